@@ -277,9 +277,13 @@ export class ChangeReader implements ChangeReading, Follower {
 
   #requestWake(): void {
     const log = this.#log
-    // `take` handles both cases.
-    if (this.#isAborted || this.#notices?.isFollowed === false) return void Promise.resolve().then(this.wake)
+    // The next `take` throws, which ends the reader.
+    if (this.#isAborted) return void Promise.resolve().then(this.wake)
+    // Must precede every other wake: `take` makes no progress in this turn, so a wake by microtask would repeat
+    // for ever, and the turn would never end.
     if (!log.pace.isFree) return void log.pace.next().then(this.wake)
+    // The dispatcher has dropped this reader: the next `take` continues in the log.
+    if (this.#notices?.isFollowed === false) return void Promise.resolve().then(this.wake)
     if (this.#notices === undefined || this.#notices.nextAfter(this.#after) !== undefined) {
       const block = this.#enter()
       if (block !== undefined) return void this.#load(block)

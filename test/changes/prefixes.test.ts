@@ -147,3 +147,35 @@ test('a reader that is ahead of the shared search gets no batch twice', async ()
     await reading.return?.()
   }
 })
+
+test('readers that the dispatcher drops during a burst wait for the next turn', async () => {
+  const entries = entriesOf(2000, 20)
+  const kept = await keptOn(new CrashDisk(), entries)
+  /** Wakes in a row without a batch. A spinning reader would also block the timeout of this test, so it is cut off. */
+  const MAX_IDLE_WAKES = 5000
+  const readers = Array.from({ length: 10 }, () => {
+    const reader = { reading: kept.log.read({ after: 0, prefix: 'k' }), seen: [] as number[], idleWakes: 0 }
+    const take = (): void => {
+      reader.idleWakes++
+      for (let batch = reader.reading.take(); batch !== undefined; batch = reader.reading.take()) {
+        reader.seen.push(batch.revision)
+        reader.idleWakes = 0
+      }
+      // Like a `for await` loop, it continues only after the dispatcher has gone through the whole burst.
+      if (reader.idleWakes < MAX_IDLE_WAKES) reader.reading.whenMore(() => queueMicrotask(take))
+    }
+    take()
+    return reader
+  })
+  await turn()
+  kept.apply(entries)
+  for (let turns = 0; turns < 100; turns++) await turn()
+  for (const { reading, seen, idleWakes } of readers) {
+    assert.ok(idleWakes < MAX_IDLE_WAKES, 'the reader spins')
+    assert.deepEqual(
+      seen,
+      entries.map(({ index }) => index),
+    )
+    await reading.return?.()
+  }
+})
