@@ -1,8 +1,10 @@
 /**
- * The files that `npm test` runs: every test file except those of `test/tools` and `test/packaging`, which need more
- * than Node.js and npm, or a build of their own. A test compares these lists with the existing files.
+ * Which test files run where. `npm run test:slow` runs the files named `*.slow.test.ts`, and `npm test` all others,
+ * except those of `test/tools` and `test/packaging`, which need more than Node.js and npm, or a build of their own. A
+ * test compares these lists with the existing files.
  */
 import { globSync } from 'node:fs'
+import { sep } from 'node:path'
 
 /**
  * Folders whose files run in one process: they leave nothing behind in it, and loading the sources takes most of
@@ -19,12 +21,6 @@ export const TOGETHER: readonly string[] = [
   'prometheus',
   'raft',
   'store',
-]
-
-/** Patterns of the files that each run in a process of their own, except those of the folders `without`. */
-export const alone = (without: readonly string[] = []): string[] => [
-  'test/*.test.ts',
-  `test/!(${['tools', 'packaging', ...TOGETHER, ...without].join('|')})/**/*.test.ts`,
 ]
 
 /**
@@ -53,6 +49,35 @@ export const SAME_EVERYWHERE: readonly string[] = [
   'watches',
 ]
 
-/** The test files of a folder of `test/`, including its subfolders. */
-export const filesOf = (folder: string, root: string): string[] =>
-  globSync(`test/${folder}/**/*.test.ts`, { cwd: root }).sort()
+const OWN_SCRIPT: readonly string[] = ['tools', 'packaging']
+
+/** The test files that one process runs: a single file, or those of a folder of `TOGETHER`. */
+export interface TestProcess {
+  /** The path of the file or folder, from the root. */
+  readonly name: string
+  readonly files: readonly string[]
+}
+
+export interface Selection {
+  /** The slow files instead of the others. Each runs in a process of its own. */
+  readonly slow?: boolean
+  /** Leaves out the folders of `SAME_EVERYWHERE`. */
+  readonly platform?: boolean
+}
+
+/** The processes of a run, for the project in `root`. */
+export function testProcesses(
+  root: string,
+  { slow = false, platform = false }: Selection = {},
+): TestProcess[] {
+  const processes = new Map<string, string[]>()
+  for (const found of globSync('test/**/*.test.ts', { cwd: root }).sort()) {
+    const file = found.replaceAll(sep, '/')
+    const folder = file.split('/')[1]!
+    if (OWN_SCRIPT.includes(folder) || (platform && SAME_EVERYWHERE.includes(folder))) continue
+    if (file.endsWith('.slow.test.ts') !== slow) continue
+    const name = !slow && TOGETHER.includes(folder) ? `test/${folder}/` : file
+    processes.set(name, [...(processes.get(name) ?? []), file])
+  }
+  return [...processes].map(([name, files]) => ({ name, files }))
+}

@@ -6,19 +6,21 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { TOGETHER, alone, filesOf } from '../../scripts/test-files.ts'
+import { TOGETHER, testProcesses } from '../../scripts/test-files.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
-const runIn = (cwd: string): string[] =>
-  [...TOGETHER.flatMap((folder) => filesOf(folder, cwd)), ...globSync(alone(), { cwd })].sort()
+const runIn = (cwd: string, slow: boolean): string[] =>
+  testProcesses(cwd, { slow })
+    .flatMap(({ files }) => files)
+    .sort()
 
 test('every test file that needs only Node.js and npm is run once', () => {
   const there = globSync('test/**/*.test.ts', { cwd: root }).filter(
     (file) => !/^test\/(?:tools|packaging)\//.test(file),
   )
   assert.ok(there.length > 100)
-  assert.deepEqual(runIn(root), there.sort())
+  assert.deepEqual([...runIn(root, false), ...runIn(root, true)].sort(), there.sort())
 })
 
 test('no test has syntax that the oldest supported Node.js lacks', () => {
@@ -30,16 +32,18 @@ test('no test has syntax that the oldest supported Node.js lacks', () => {
   assert.deepEqual(found, [])
 })
 
-test('files in nested folders are run in every folder', (t) => {
+test('nested files are run in every folder, and slow files only in their own run', (t) => {
   const cwd = mkdtempSync(join(tmpdir(), 'concord-files-'))
   t.after(() => rmSync(cwd, { recursive: true, force: true }))
   const files = [...TOGETHER, 'cli'].flatMap((folder) => [
     `test/${folder}/a.test.ts`,
     `test/${folder}/deep/deeper/b.test.ts`,
   ])
-  for (const file of files) {
+  const slow = files.map((file) => file.replace('.test.ts', '.slow.test.ts'))
+  for (const file of [...files, ...slow]) {
     mkdirSync(dirname(join(cwd, file)), { recursive: true })
     writeFileSync(join(cwd, file), '')
   }
-  assert.deepEqual(runIn(cwd), files.sort())
+  assert.deepEqual(runIn(cwd, false), files.sort())
+  assert.deepEqual(runIn(cwd, true), slow.sort())
 })

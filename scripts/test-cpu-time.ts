@@ -1,0 +1,32 @@
+// Loaded before each test file: appends the CPU time of its process, child processes included, to the file that
+// CPU_TIMES_FILE names. scripts/test.ts prints the table.
+
+import { appendFileSync, readFileSync } from 'node:fs'
+
+/** The unit of times in /proc, which is the same on every Linux. */
+const TICKS_PER_SECOND = 100
+
+/** CPU seconds of the child processes that have ended. Only Linux tells them: 0 elsewhere. */
+function childSeconds(): number {
+  if (process.platform !== 'linux') return 0
+  const stat = readFileSync('/proc/self/stat', 'latin1')
+  // cutime and cstime are fields 16 and 17; field 2 is the name, which may contain spaces.
+  const [user, system] = stat
+    .slice(stat.lastIndexOf(')') + 2)
+    .split(' ')
+    .slice(13, 15)
+  return (Number(user) + Number(system)) / TICKS_PER_SECOND
+}
+
+const output = process.env['CPU_TIMES_FILE']
+const file = process.argv[1]
+// NODE_TEST_CONTEXT is not set in the runner's own process.
+if (output !== undefined && process.env['NODE_TEST_CONTEXT'] !== undefined) {
+  // Threads and forked processes load this module too, and are already counted here.
+  delete process.env['CPU_TIMES_FILE']
+  process.on('exit', () => {
+    const { user, system } = process.cpuUsage()
+    const cpuSeconds = (user + system) / 1e6 + childSeconds()
+    appendFileSync(output, `${JSON.stringify({ file, cpuSeconds, seconds: process.uptime() })}\n`)
+  })
+}
