@@ -21,6 +21,8 @@ import { openResolved } from '../../runtime/open/open.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
+import { LONG_TEXT, PLUGINS } from './plugins-workload.ts'
 import { tickets } from './tickets.ts'
 
 const here = dirname(fileURLToPath(import.meta.url))
@@ -92,12 +94,13 @@ async function opened(
 ): Promise<Concord> {
   const dir = join(await temporary(t), 'data')
   unpack(`${directory}/data`, dir)
-  assertSame(await examine(dir, async () => slices), `${directory}/fsck.json`)
   const offsetMs = Number(textOf(`${directory}/listed-at`)) + laterMs - Date.now()
   const resolved = await resolveConfig(
     { storage: { dir, segmentBytes: 1024 * 1024 }, log: { level: 'silent' }, ...config },
     { builtins },
   )
+  const slicesHere = slicesOf([...new Set([plugin, ...Object.values(resolved.definitions)])] as never)
+  assertSame(await examine(dir, async () => slicesHere), `${directory}/fsck.json`)
   const clock = { ...systemPorts.clock, wallMs: () => Date.now() + offsetMs }
   const node = await openResolved(resolved, { clock })
   atEnd(t, () => node.close())
@@ -208,6 +211,61 @@ test('the directories of three members, of which one was killed and one is behin
   assert.deepEqual(roles.sort(), ['n1 voter', 'n2 voter', 'n3 voter'])
   await nodes[2]!.put('new', 1, LONG_TIMEOUT)
   assert.equal(await nodes[0]!.get('new', { consistency: 'strong', ...LONG_TIMEOUT }), 1)
+})
+
+test('the files of plugins: indexes, Buffers, compressed values, the change log, the audit log, an encrypted backup', async (t) => {
+  const db = await opened(t, 'plugins', MINUTE_MS, { plugins: PLUGINS })
+  assert.deepStrictEqual(await db.get('buffer'), Buffer.from('in the log'))
+  assert.equal(await db.get('compressed/snapshot'), LONG_TEXT)
+  assert.deepEqual(await db.get('compressed/log'), { text: LONG_TEXT })
+
+  const onCall = { prefix: 'user/', where: { path: 'roles', has: 'oncall' } }
+  await until('the index of roles', async () => (await db.explain(onCall)).index === 'roles')
+  assert.deepEqual(
+    (await Array.fromAsync(db.query(onCall))).map(({ key }) => key),
+    ['user/3'],
+  )
+  assert.equal((await rejection(db.put('user/4', { email: 'ada@example.com' }))).code, 'NOT_UNIQUE')
+
+  const written = [
+    'user/1',
+    'user/2',
+    'buffer',
+    'compressed/snapshot',
+    'user/3',
+    'buffer',
+    'compressed/log',
+    'user/2',
+  ]
+  const changes = []
+  for await (const batch of db.watch({ after: 0, previous: true })) {
+    changes.push(...batch.changes)
+    if (changes.length >= written.length) break
+  }
+  assert.deepEqual(
+    changes.map(({ key }) => key),
+    written,
+  )
+  const firstBuffer = { file: Buffer.from('in the snapshot'), bytes: new Uint8Array([1, 2]) }
+  assert.deepStrictEqual(changes[5]!.previous, firstBuffer)
+  assert.equal(changes[3]!.value, LONG_TEXT)
+
+  assert.equal((await db.audit.verify()).result, 'intact')
+  const audited = await Array.fromAsync(db.audit.query({ key: 'user/2' }))
+  assert.deepEqual(
+    audited.map(({ operation }) => operation),
+    ['delete', 'put'],
+  )
+
+  const [backup] = await db.backup.list()
+  assert.deepEqual([backup!.isEncrypted, backup!.problem], [true, null])
+  await db.backup.restore({ name: backup!.name })
+  assert.deepEqual(
+    (await entriesOf(db)).map(({ key }) => key),
+    ['buffer', 'compressed/snapshot', 'user/1', 'user/2'],
+  )
+  assert.deepStrictEqual(await db.get('buffer'), firstBuffer)
+  assert.equal(await db.get('compressed/snapshot'), LONG_TEXT)
 })
 
 /** The state in a snapshot's file of one block: behind the header, before the checksum of the block and the footer. */
