@@ -7,8 +7,8 @@ import { test } from 'node:test'
 import type { Context } from '../../core/plugin.ts'
 import { Anchors } from '../../plugins/audit-log/anchors.ts'
 import type { Concord } from '../../runtime/index.ts'
-import { until } from '../client/endpoint.ts'
 import { temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { reopened } from './log.ts'
 import { edit } from './written.ts'
 
@@ -27,12 +27,12 @@ test('a log that was truncated at the end of a line is detected at the next star
   const { db, log } = await reopened(t, dir, options)
   for (const key of ['a', 'b', 'c']) await db.put(key, 1)
   const { head } = await db.audit.verify()
-  await until(async () => (await reportOf(db)).anchored === head.seq)
+  await until('the head is anchored', async () => (await reportOf(db)).anchored === head.seq)
   const { file } = await reportOf(db)
   await db.close()
 
   const again = await reopened(t, dir, options)
-  await until(async () => ((await reportOf(again.db)).anchored ?? 0) > head.seq)
+  await until('a later entry is anchored', async () => ((await reportOf(again.db)).anchored ?? 0) > head.seq)
   assert.equal((await reportOf(again.db)).isCut, false)
   assert.equal((await again.db.audit.verify()).result, 'intact')
   await again.db.close()
@@ -40,7 +40,7 @@ test('a log that was truncated at the end of a line is detected at the next star
   // The remaining lines are a valid chain, and the node continues it.
   await edit(log, file, (lines) => lines.slice(0, 2))
   const cut = await reopened(t, dir, options)
-  await until(async () => (await reportOf(cut.db)).isCut)
+  await until('the cut is reported', async () => (await reportOf(cut.db)).isCut)
   for (const key of ['d', 'e', 'f', 'g']) await cut.db.put(key, 1)
   assert.equal((await cut.db.audit.verify()).result, 'altered')
   assert.equal((await reportOf(cut.db)).anchored, null)
@@ -68,17 +68,17 @@ test('a restore does not change the anchor, and the log is still intact', async 
   const { db } = await reopened(t, dir, options, config)
   await db.put('a', 1)
   const { head: before } = await db.audit.verify()
-  await until(async () => (await reportOf(db)).anchored === before.seq)
+  await until('the head is anchored', async () => (await reportOf(db)).anchored === before.seq)
   const { name } = await db.backup.create()
   await db.put('a', 2)
   const { head } = await db.audit.verify()
-  await until(async () => (await reportOf(db)).anchored === head.seq)
+  await until('the head is anchored', async () => (await reportOf(db)).anchored === head.seq)
   await db.backup.restore({ name })
   assert.equal(await db.get('a'), 1)
   assert.equal((await db.audit.verify()).result, 'intact')
   await db.close()
   const again = await reopened(t, dir, options, config)
-  await until(async () => ((await reportOf(again.db)).anchored ?? 0) > head.seq)
+  await until('a later entry is anchored', async () => ((await reportOf(again.db)).anchored ?? 0) > head.seq)
   assert.equal((await reportOf(again.db)).isCut, false)
   assert.equal((await again.db.audit.verify()).result, 'intact')
 })
@@ -87,11 +87,11 @@ test('a log that is truncated while the node writes it is detected before the ne
   const { db, log } = await reopened(t, await temporary(t), { anchorMs: 10, plainKeys: true })
   await db.put('a', 1)
   const { head } = await db.audit.verify()
-  await until(async () => (await reportOf(db)).anchored === head.seq)
+  await until('the head is anchored', async () => (await reportOf(db)).anchored === head.seq)
   const { file, isCut } = await reportOf(db)
   assert.equal(isCut, false)
   await edit(log, file, (lines) => lines.slice(0, -1))
-  await until(async () => (await reportOf(db)).isCut)
+  await until('the cut is reported', async () => (await reportOf(db)).isCut)
   assert.equal((await db.audit.verify()).result, 'altered')
 })
 

@@ -7,7 +7,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { before, test } from 'node:test'
 import workerThreads, { Worker } from 'node:worker_threads'
 import { testCluster } from '../../runtime/testing/index.ts'
-import { until } from '../client/endpoint.ts'
+import { until } from '../support/until.ts'
 import { all, entriesOf, inWords } from './log.ts'
 
 // Simulated time passes much faster than a thread works, so the deadline of the disk must not apply.
@@ -39,7 +39,7 @@ test('each node logs its own calls, and all nodes log the members of the cluster
     assert.equal((last!.metadata!['learners'] as string[]).length, 1)
     assert.notDeepEqual(last!.metadata, previous!.metadata, 'one entry for each change')
     for (const { db } of t.nodes) await db.close()
-    await until(() => dirs.every((dir) => !existsSync(dir)))
+    await until('the directories are gone', () => dirs.every((dir) => !existsSync(dir)))
   } finally {
     await t.close()
   }

@@ -6,8 +6,8 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { connect } from '../../runtime/index.ts'
-import { until } from '../client/endpoint.ts'
 import { atEnd, rejection } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { audited, all, entriesOf, filesOf, inWords, reopened } from './log.ts'
 
 interface Report {
@@ -18,7 +18,10 @@ describe('entries', () => {
   test('exist for every kind of write, once each, with their keys and revision', async (t) => {
     const { db } = await audited(t, { plainKeys: true }, { plugins: { query: true } })
     // The node reports to the others that its log can be written, which is also a change of the store.
-    await until(async () => 'n1' in ((await db.status()).reports['audit-log'] as Report).members)
+    await until(
+      'n1 has reported',
+      async () => 'n1' in ((await db.status()).reports['audit-log'] as Report).members,
+    )
     const { revision: before } = await db.status()
     await db.put('a', 1, { ttl: 60 })
     await db.putIf('b', 1, { ifAbsent: true })

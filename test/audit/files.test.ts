@@ -14,8 +14,8 @@ import { newestFirst, oldestFirst } from '../../plugins/audit-log/read-log.ts'
 import { verify } from '../../plugins/audit-log/verify.ts'
 import { WriterHandler } from '../../plugins/audit-log/writer-handler.ts'
 import type { WriterStart } from '../../plugins/audit-log/writer-messages.ts'
-import { until } from '../client/endpoint.ts'
 import { temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { all, inWords } from './log.ts'
 import { DAY_MS, NOON, batchOf, puts, writerFor } from './written.ts'
 
@@ -197,14 +197,14 @@ describe('the files of the log', () => {
       const call = { options: { follow: true }, signal: ended.signal }
       for await (const { key } of tail(dir, { operation: 'put' }, nothing(), call)) heard.add(key!)
     })()
-    await until(() => {
+    await until('the writer takes entries again', () => {
       writer.append(puts(['d']))
       return heard.has('d')
     })
     await rm(join(dir, 'audit_2026-01-31_4.jsonl'))
     assert.throws(() => writer.append(puts(['e'])), /was changed, moved or removed/)
     writer.append()
-    await until(() => heard.has('e'))
+    await until('the last entry is reported', () => heard.has('e'))
     ended.abort()
     await following
     assert.deepEqual([...heard], ['d', 'e'], 'and not what is in the oldest')
@@ -323,7 +323,7 @@ describe('the files of the log', () => {
       })
       handler.handle({ kind: 'entries', id: 1, batch: batchOf(puts(['a'])), isBehind: false })
       const soon = atAnswer
-      if (sync === 1) await until(() => synced.mock.callCount() - before === 1)
+      if (sync === 1) await until('the file is synced', () => synced.mock.callCount() - before === 1)
       handler.handle({ kind: 'close', id: 2 })
       return [soon, atAnswer]
     }

@@ -11,9 +11,9 @@ import { RestartingWriter } from '../../plugins/audit-log/restarting-writer.ts'
 import { unwritten } from '../../plugins/audit-log/resumption.ts'
 import type { FromWriter, ToWriter, WriterStart } from '../../plugins/audit-log/writer-messages.ts'
 import type { openWriter } from '../../plugins/audit-log/writer-port.ts'
-import { until } from '../client/endpoint.ts'
 import { TestClock } from '../node/held.ts'
 import { rejection } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { audited, entriesOf } from './log.ts'
 import { NOON, batchOf, puts } from './written.ts'
 
@@ -68,7 +68,7 @@ describe('a thread that ends', () => {
     const refused = await rejection(db.put('b', 1))
     assert.match(refused.message, /the thread that writes the log ended: exit code 1/)
     assert.equal(refused.code, 'NOT_READY')
-    await until(async () => (await db.audit.stats()).trouble === null)
+    await until('the failure is over', async () => (await db.audit.stats()).trouble === null)
     await db.put('c', 1)
     assert.deepEqual(
       (await entriesOf(db)).map(({ key, code }) => [key, code]),
@@ -88,10 +88,10 @@ describe('a thread that ends', () => {
       const writing = Array.from({ length: 64 }, async () => {
         for (let n = 0; n < 20; n++) await db.put(`k${made++}`, n)
       })
-      await until(() => made > round * 1280 + 400 + 100 * round)
+      await until('more entries are made', () => made > round * 1280 + 400 + 100 * round)
       await end()
       await Promise.all(writing)
-      await until(async () => (await db.audit.stats()).trouble === null)
+      await until('the failure is over', async () => (await db.audit.stats()).trouble === null)
     }
     const keys = (await entriesOf(db)).map(({ key }) => key)
     assert.equal(new Set(keys).size, made)

@@ -12,7 +12,7 @@ import type { AuditEntry, Config } from '../../runtime/index.ts'
 import { testCluster } from '../../runtime/testing/index.ts'
 import { dayOf } from '../../plugins/audit-log/files.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
-import { until } from '../client/endpoint.ts'
+import { until } from '../support/until.ts'
 import { all, entriesOf, reopened } from './log.ts'
 
 interface Report {
@@ -53,20 +53,21 @@ describe('a log that cannot be written', () => {
     await db.put('a', 1)
     const { trouble } = await reportOf(db)
     assert.match(trouble!, /EEXIST|ENOTDIR/)
-    await until(async () => (await reportOf(db)).members['n1'] === trouble)
+    await until('the failure of n1 is reported', async () => (await reportOf(db)).members['n1'] === trouble)
     await rm(log)
-    await until(async () => (await reportOf(db)).trouble === null)
+    await until('the failure is over', async () => (await reportOf(db)).trouble === null)
     await db.put('b', 1)
     assert.deepEqual(
       (await entriesOf(db)).map(({ key }) => key),
       ['a', 'b'],
     )
-    await until(async () => (await reportOf(db)).members['n1'] === null)
+    await until('n1 reports no failure', async () => (await reportOf(db)).members['n1'] === null)
   })
 
   test('is reported where no directory can be created', { skip: process.platform !== 'linux' }, async (t) => {
     const { db } = await reopened(t, await temporary(t), { dir: '/proc/concord/audit' })
     await until(
+      'the failure is reported',
       async () =>
         (await reportOf(db)).trouble?.includes("ENOENT: no such file or directory, mkdir '/proc/concord") ===
         true,
@@ -77,16 +78,16 @@ describe('a log that cannot be written', () => {
     const { db, log } = await blocked(t, {}, { plugins: { prometheus: { listen: false } } })
     const gauge = async (): Promise<string | undefined> =>
       /^concord_audit_blocked (\d)$/m.exec(await db.plugin('prometheus').text())?.[1]
-    await until(async () => (await gauge()) === '1')
+    await until('the gauge is 1', async () => (await gauge()) === '1')
     await rm(log)
-    await until(async () => (await gauge()) === '0')
+    await until('the gauge is 0', async () => (await gauge()) === '0')
   })
 
   test('has a gap when the node ends meanwhile, which the next run logs once', async (t) => {
     const { db, log } = await blocked(t)
     const dir = dirname(log)
     await db.put('a', 1)
-    await until(async () => (await reportOf(db)).members['n1'] !== undefined)
+    await until('n1 has reported', async () => (await reportOf(db)).members['n1'] !== undefined)
     const { trouble } = await reportOf(db)
     await db.close()
     await rm(log)
@@ -96,15 +97,15 @@ describe('a log that cannot be written', () => {
     const logger = pino({ level: 'error' }, { write: (line: string) => void lines.push(line) })
     const { db: next } = await reopened(t, dir, told, { log: { logger } })
     const gaps = (): Promise<AuditEntry[]> => all(next.audit.query({ operation: 'audit.lost' }))
-    await until(async () => (await gaps()).length > 0)
+    await until('the gap is recorded', async () => (await gaps()).length > 0)
     assert.equal(lines.filter((line) => line.includes('entries since then may be missing')).length, 1)
     const [{ metadata }] = (await gaps()) as [AuditEntry]
     assert.equal(metadata!['reason'], trouble)
     assert.ok(Math.abs(Date.parse(String(metadata!['since'])) - Date.now()) < 60_000)
-    await until(async () => (await reportOf(next)).members['n1'] === null)
+    await until('n1 reports no failure', async () => (await reportOf(next)).members['n1'] === null)
     await next.close()
     const { db: last } = await reopened(t, dir, told)
-    await until(async () => 'n1' in (await reportOf(last)).members)
+    await until('n1 has reported', async () => 'n1' in (await reportOf(last)).members)
     assert.equal((await all(last.audit.query({ operation: 'audit.lost' }))).length, 1)
   })
 
@@ -137,7 +138,7 @@ describe('a log that cannot be written', () => {
     assert.ok(lost > 500 && lost < 1000, String(lost))
     assert.equal(lines.filter((line) => line.includes('are lost')).length, 1)
     await rm(log)
-    await until(async () => (await reportOf(db)).trouble === null)
+    await until('the failure is over', async () => (await reportOf(db)).trouble === null)
     const told = await all(db.audit.query({ operation: 'audit.lost' }))
     assert.deepEqual(
       told.map(({ metadata }) => metadata),
@@ -169,13 +170,13 @@ describe('a log that cannot be written', () => {
   test('refuses restores, and still reports what one would change', async (t) => {
     const { db, log } = await blocked(t, { failClosed: true }, { plugins: { backup: true } })
     await rm(log)
-    await until(async () => (await reportOf(db)).trouble === null)
+    await until('the failure is over', async () => (await reportOf(db)).trouble === null)
     await db.put('a', 1)
     const { name } = await db.backup.create()
     await rm(log, { recursive: true })
     await writeFile(log, '')
     // The log is found to be unusable only when there is an entry to write.
-    await until(async () => {
+    await until('the failure is reported', async () => {
       await db.put('b', 1).catch(() => undefined)
       return (await reportOf(db)).trouble !== null
     })
@@ -200,13 +201,15 @@ describe('a log that cannot be written', () => {
       const dir = await temporary(t)
       const { log, pipe } = await hung(dir)
       const { db } = await reopened(t, dir, { dir: log, failClosed: true, deadlineMs: 1000 })
-      await until(async () => /has not responded for 1000 ms/.test((await reportOf(db)).trouble ?? ''))
+      await until('the stall is reported', async () =>
+        /has not responded for 1000 ms/.test((await reportOf(db)).trouble ?? ''),
+      )
       assert.equal((await rejection(db.put('a', 1))).code, 'NOT_READY')
       assert.equal(await db.get('a'), undefined)
       const other = await open(pipe, 'r+')
-      await until(async () => (await reportOf(db)).trouble === null)
+      await until('the failure is over', async () => (await reportOf(db)).trouble === null)
       // The thread that writes the log has a low priority, and may exceed the deadline again on a busy machine.
-      await until(() =>
+      await until('a put succeeds', () =>
         db.put('a', 1).then(
           () => true,
           () => false,

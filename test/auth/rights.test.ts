@@ -8,7 +8,7 @@ import { ConcordError } from '../../runtime/index.ts'
 import type { Permission, Store } from '../../core/plugin.ts'
 import { apiOf, type Api } from '../http/api.ts'
 import { memoryNode } from '../store/node.ts'
-import { until } from '../cluster/local-cluster.ts'
+import { until } from '../support/until.ts'
 
 /** What a call needs on the key `app/k`, or on the cluster; a list is filtered instead. */
 type Needs =
@@ -36,7 +36,10 @@ async function node(t: TestContext): Promise<{ db: Concord; api: Api; tokens: To
   await auth.revokeToken(gone.id)
   const brief = await auth.createToken({ name: 'brief', roles: ['admin'], ttl: 0.01 })
   const asBrief = db.with({ token: brief.token })
-  await until(async () => (await asBrief.status().then(() => 'known', codeOf)) === 'UNAUTHORIZED')
+  await until(
+    'the token has expired',
+    async () => (await asBrief.status().then(() => 'known', codeOf)) === 'UNAUTHORIZED',
+  )
   const reader = await auth.createToken({ name: 'reader', roles: ['viewer'] })
   const everything: Permission[] = ['read', 'write', 'delete', 'admin']
   const foreign = await auth.createToken({

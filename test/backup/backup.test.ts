@@ -11,6 +11,7 @@ import { type Concord, type Config, open } from '../../runtime/index.ts'
 import { openResolved } from '../../runtime/open/open.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 async function opened(t: TestContext, dir: string, backup: object = {}, more: Config = {}): Promise<Concord> {
   const db = await open({
@@ -249,7 +250,7 @@ suite('a backup', () => {
     await db.put('long', 1, { ttl: 6000 })
     const { name } = await db.backup.create()
     pass(601_000)
-    while ((await db.get('short')) !== undefined) await new Promise((resolve) => void setTimeout(resolve, 20))
+    await until('the key expires', async () => (await db.get('short')) === undefined)
     const plan = await db.backup.restore({ name, dryRun: true })
     assert.equal(plan.expired, 1)
     await db.backup.restore({ name })

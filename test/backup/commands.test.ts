@@ -10,6 +10,7 @@ import { progress, withProgress } from '../../plugins/backup/progress.ts'
 import { type Concord, open } from '../../runtime/index.ts'
 import { commands, launch, type Ran } from '../cli/command.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 interface Home {
   readonly db: Concord
@@ -86,7 +87,7 @@ suite('the command line of backups', () => {
     const node = launch(t, ['start'], { cwd: dir })
     await node.ready
     const creating = commands(t, dir)(['backup', 'create'])
-    while (!existsSync(join(dir, 'begun'))) await new Promise((resolve) => void setTimeout(resolve, 20))
+    await until('the command has begun', () => existsSync(join(dir, 'begun')))
     node.child.kill('SIGKILL')
     const { code, stderr } = await creating
     assert.match(stderr, /^CONNECTION_LOST: the node was lost before the result of "backup create" arrived/)

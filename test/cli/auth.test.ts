@@ -5,8 +5,9 @@ import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Concord } from '../../runtime/index.ts'
-import { addresses, until } from '../cluster/local-cluster.ts'
+import { addresses } from '../cluster/local-cluster.ts'
 import { fileNode, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { launch, type Run, startNode, type CliTest, runAll } from './command.ts'
 
 const cliTests: CliTest[] = []
@@ -65,7 +66,9 @@ cliTest(
 
     await writeFile(join(cwd, 'concord.config.mjs'), 'export default {}')
     const forgetful = launch(t, ['start'], { cwd })
-    await until(() => forgetful.stderr().includes('UNSUPPORTED: this cluster has tokens'))
+    await until('the node refuses to start', () =>
+      forgetful.stderr().includes('UNSUPPORTED: this cluster has tokens'),
+    )
     assert.match((await run(['get', 'k'])).stderr, /^UNSUPPORTED: /)
     forgetful.child.kill('SIGTERM')
     const { code, stdout } = await forgetful.ended

@@ -6,8 +6,9 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { once } from 'node:events'
 import { join } from 'node:path'
+import { until } from '../support/until.ts'
 import { createAuthority } from '../transport/certificates.ts'
-import { addresses, until } from '../cluster/local-cluster.ts'
+import { addresses } from '../cluster/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../store/node.ts'
 import { type Run, type CliTest, runAll } from './command.ts'
 
@@ -93,7 +94,7 @@ cliTest(
     const cluster = { name: 'a', members, listen: members['n1']!, secret: 'shared by both of them' }
     await writeFile(join(cwd, 'concord.config.json'), JSON.stringify({ node, cluster, shutdownMs: 100 }))
     const opened = await fileNode(t, cwd, { node, shutdownMs: 100, cluster })
-    await until(async () => (await opened.status()).waitsFor !== null)
+    await until('the node says what it waits for', async () => (await opened.status()).waitsFor !== null)
     const run = inDirectory(cwd)
     const waits = await diagnosis(run, 9)
     assert.equal(waits['node']!.result, 'failed')

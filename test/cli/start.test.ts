@@ -9,8 +9,8 @@ import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
 import { ConcordError, connect, open } from '../../runtime/index.ts'
 import { asNobody, giveToNobody } from '../nobody.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { bin, cleanEnvironment, commands, launch, startNode } from './command.ts'
 
 const placeIn = (data: string): { path: string; pid: number } =>
@@ -88,7 +88,7 @@ describe('concord start', () => {
     }
     for (const env of [{ CONCORD_NODE_ID: 'n2' }, undefined]) {
       const { child, ended, stderr } = launch(t, start, { cwd, env })
-      await until(async () => child.exitCode !== null || (await nameHere()) === 'n2')
+      await until('n2 runs or has ended', async () => child.exitCode !== null || (await nameHere()) === 'n2')
       assert.equal(child.exitCode, null, stderr())
       child.kill('SIGTERM')
       assert.equal((await ended).code, 0)
@@ -211,8 +211,8 @@ describe('concord start', () => {
       if (existsSync(`/proc/${pid}`)) process.kill(pid, 'SIGKILL')
     })
     child.kill('SIGKILL')
-    await until(() => !existsSync(join(cwd, 'data', 'lock')))
-    await until(() => !existsSync(`/proc/${pid}`))
+    await until('the lock is gone', () => !existsSync(join(cwd, 'data', 'lock')))
+    await until('the process is gone', () => !existsSync(`/proc/${pid}`))
   })
 
   test('errors before the start: exit codes 2 and 4', async (t) => {

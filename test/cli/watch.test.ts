@@ -5,8 +5,8 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import type { Concord } from '../../runtime/index.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { fileNode, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { commands, launch, type Ran, type Running } from './command.ts'
 
 interface Run {
@@ -113,7 +113,7 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
       { key: 'a/3', value: 3 },
       { key: 'a/4', value: 'x'.repeat(300_000) },
     ])
-    await until(() => at.runs.length === 3)
+    await until('the command has run three times', () => at.runs.length === 3)
     assert.deepEqual(at.told, [['put a/0'], ['put a/1'], ['put a/3', 'put a/4']])
     assert.deepEqual(
       at.runs.map(({ revision, key }) => [revision, key]),
@@ -131,11 +131,11 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     const at = await world(t)
     const running = at.watch(['--latest', '--after', '0'], 'wait')
     await at.db.put('k/0', 0)
-    await until(() => at.runs.length === 1)
+    await until('the command has run', () => at.runs.length === 1)
     const keys = Array.from({ length: 10 }, (_, one) => `k/${one + 1}`)
     for (const key of keys) await at.db.put(key, 1)
     at.go()
-    await until(() => at.told.flat().length === 11)
+    await until('all changes are delivered', () => at.told.flat().length === 11)
     assert.deepEqual(at.told.flat(), ['put k/0', ...keys.map((key) => `put ${key}`)])
     assert.ok(at.runs.length <= 3, `${at.runs.length} runs`)
     await stopped(running)
@@ -146,12 +146,12 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     await at.db.put('a', 1)
     await at.db.put('b', 1)
     const running = at.watch(['--snapshot', '--state', 'position'])
-    await until(() => at.position('position') === 2)
+    await until('the position is saved', () => at.position('position') === 2)
     assert.deepEqual(at.told, [['begin', 'put a', 'put b', 'end']])
     await stopped(running)
     const again = at.watch(['--snapshot', '--state', 'position'])
     await at.db.put('c', 1)
-    await until(() => at.position('position') === 3)
+    await until('the position is saved', () => at.position('position') === 3)
     assert.deepEqual(at.told.slice(1), [['put c']], 'not at every start')
     await stopped(again)
   })
@@ -160,7 +160,7 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     const at = await world(t)
     const flags = ['--state', 'position']
     const first = at.watch(flags, 'fail')
-    await until(() => at.position('position') === 0)
+    await until('the position is saved', () => at.position('position') === 0)
     await at.db.put('a', 1)
     const { code, stderr } = await first.ended
     assert.equal(code, 3)
@@ -168,7 +168,7 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     assert.equal(at.position('position'), 0)
     at.go()
     const second = at.watch(flags, 'fail')
-    await until(() => at.position('position') === 1)
+    await until('the position is saved', () => at.position('position') === 1)
     assert.deepEqual(at.told, [['put a'], ['put a']])
     await stopped(second)
   })
@@ -178,7 +178,7 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     const running = at.watch(['--after', '0', '--keep-going'], 'fail')
     await at.db.put('a', 1)
     await at.db.put('b', 1)
-    await until(() => at.runs.length === 2)
+    await until('the command has run again', () => at.runs.length === 2)
     assert.equal((await stopped(running)).code, 143)
     assert.match(running.stderr(), /ended with 3 at revision 1/)
   })
@@ -188,7 +188,7 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     const running = at.watch(['--after', '0', '--state', 'position'], 'wait')
     await at.db.put('a', 1)
     await at.db.put('b', 1)
-    await until(() => at.runs.length === 1)
+    await until('the command has run', () => at.runs.length === 1)
     const { code } = await stopped(running)
     assert.equal(code, 143)
     assert.equal(readFileSync(`${at.log}.signals`, 'utf8'), 'SIGTERM')
@@ -200,7 +200,7 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     await at.db.put('a', 'x'.repeat(900_000))
     const flags = ['--after', '0', '--state', 'position', '--']
     const running = at.launch([...flags, process.execPath, '-e', ''])
-    await until(() => at.position('position') === 1)
+    await until('the position is saved', () => at.position('position') === 1)
     await stopped(running)
   })
 })
@@ -211,7 +211,7 @@ test('a prefix that begins with a dash is written after --', async (t) => {
   const running = at.launch(['--after', '0', '-o', 'jsonl', '--', '-a/'])
   let printed = ''
   running.child.stdout!.on('data', (chunk) => (printed += chunk))
-  await until(() => printed.includes('"key":"-a/1"'))
+  await until('the change is printed', () => printed.includes('"key":"-a/1"'))
   await stopped(running)
 })
 
@@ -238,7 +238,7 @@ describe('concord watch refuses', () => {
     assert.equal(unknown.code, 2, 'the same command would fail again')
     assert.match(unknown.stderr, /^REVISION_UNKNOWN: .* Watch with --snapshot/)
     const running = at.watch(['--state', 'position', '--snapshot'])
-    await until(() => at.position('position') === 0)
+    await until('the position is saved', () => at.position('position') === 0)
     assert.deepEqual(at.told, [['begin', 'end']], 'a snapshot, and nothing in it')
     await stopped(running)
   })

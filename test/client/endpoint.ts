@@ -146,11 +146,6 @@ export function bytesOf(...messages: readonly Partial<Message>[]): Uint8Array {
   return writer.take()
 }
 
-/** Waits for a condition; only the time limit of the test runner applies. */
-export async function until(is: () => boolean | Promise<boolean>): Promise<void> {
-  while (!(await is())) await new Promise<void>((resolve) => void setImmediate(resolve))
-}
-
 /**
  * Greets like a node as soon as `mayGreet` resolves, and handles each request as the test says. Returns its
  * directory.

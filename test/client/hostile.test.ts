@@ -8,7 +8,8 @@ import { KIND, type Message, PROTOCOL } from '../../runtime/client/frames.ts'
 import { definePlugin } from '../../core/plugin.ts'
 import { type Config, ConcordError, connect } from '../../runtime/index.ts'
 import { rejection } from '../store/node.ts'
-import { type Listening, RawClient, bytesOf, helloOf, listening, until } from './endpoint.ts'
+import { until } from '../support/until.ts'
+import { type Listening, RawClient, bytesOf, helloOf, listening } from './endpoint.ts'
 
 /** Sends bytes on a separate connection; resolves when the node has closed it. */
 async function closedAfter(
@@ -175,7 +176,7 @@ describe('limits', () => {
     assert.equal(error.code, 'CANNOT_CONNECT')
     assert.match(error.message, /has its 20 clients already/)
     clients[0]!.socket.destroy()
-    await until(async () =>
+    await until('a client can connect', async () =>
       connect(node.dir).then(
         async (again) => (await again.close(), true),
         () => false,
@@ -218,7 +219,7 @@ describe('limits', () => {
     const db = await client()
     // More than a client may have under way, so the node does not begin all of them.
     const calls = Array.from({ length: 400 }, () => rejection(db.get('k', NEVER)))
-    await until(() => reads() === 256)
+    await until('the reads are waiting', () => reads() === 256)
     await db.close()
     await Promise.all(calls)
     await node.close()
@@ -255,7 +256,7 @@ describe('limits', () => {
       client.send(...Array.from({ length: 100 }, (_, at) => ({ id: at + 301, head: get })))
       // After all the others, so the node does not read it.
       client.send({ kind: KIND.cancel, id: 1 })
-      await until(() => signs() === 2)
+      await until('both calls have begun', () => signs() === 2)
       assert.ok(client.messages.every((message) => isSign(message) || message.kind === KIND.hello))
       // This does not delay the end of the node either.
       await node.endpoint.close()
@@ -274,7 +275,7 @@ describe('limits', () => {
       const held = Array.from({ length: 3 }, () =>
         rejection(holder.get('k', { ...NEVER, signal: abort.signal })),
       )
-      await until(() => reads() === 3)
+      await until('the reads are waiting', () => reads() === 3)
       const client = new RawClient(t, node.endpoint.path)
       await client.sendHello()
       const head = { method: 'get', key: 'k' }

@@ -8,9 +8,9 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { open } from '../../runtime/index.ts'
 import { cleanEnvironment } from '../cli/command.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { config } from '../event-stream/store.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 const index = new URL('../../runtime/index.ts', import.meta.url).href
 const SCRIPT = `
@@ -53,7 +53,7 @@ test('it waits while nothing changes and while the node is away, and ends behind
   atEnd(t, () => first.close())
   const { url } = first.plugin('http')
   const programs = [await program(t, cwd, dir), await program(t, cwd, url!)]
-  await until(() => programs.every(({ output }) => output.includes('begun')))
+  await until('all programs have begun', () => programs.every(({ output }) => output.includes('begun')))
   await first.close()
   const port = Number(new URL(url!).port)
   const second = await open({ ...config(dir), plugins: { 'event-stream': true, http: { port } } })

@@ -13,7 +13,8 @@ import { type Dialer, dialPath } from '../../runtime/client/dial.ts'
 import type { ConcordError } from '../../core/errors.ts'
 import { TestClock } from '../node/held.ts'
 import { atEnd, rejection } from '../store/node.ts'
-import { fakeNode, until } from './endpoint.ts'
+import { until } from '../support/until.ts'
+import { fakeNode } from './endpoint.ts'
 
 /** Only reports that the connection is lost. */
 const silent = { ask: () => undefined, unsentBytes: () => 0, suspended: () => undefined }
@@ -99,7 +100,7 @@ function clientBy(t: TestContext, dialer: Dialer): Several {
 async function tooLate({ clock, ask }: Several, node: Node): Promise<void> {
   const before = node.asked.length
   const late = rejection(ask({ deadlineMs: clock.nowMs + 1 }))
-  await until(() => node.asked.length > before)
+  await until('the request arrives', () => node.asked.length > before)
   await clock.advance(1)
   assert.equal((await late).code, 'TIMEOUT')
 }
@@ -115,7 +116,7 @@ describe('a connection without data from the node', () => {
     a.isMute = true
     const write = rejection(ask({ head: { method: 'put' }, isWrite: true }))
     const read = ask({ head: { method: 'getEntry' } })
-    await until(() => a.asked.includes('getEntry'))
+    await until('the request arrives', () => a.asked.includes('getEntry'))
     await tooLate(several, a)
     await clock.advance(SILENCE_MS)
     const lost = (await write) as ConcordError
@@ -137,7 +138,7 @@ describe('a connection without data from the node', () => {
     a.isMute = true
     await tooLate(several, a)
     a.isMute = false
-    await until(() => a.asked.includes('close'))
+    await until('the request arrives', () => a.asked.includes('close'))
     // The next response arrives after that to the ping.
     assert.equal(await named(ask()), 'a')
     await clock.advance(10 * SILENCE_MS)
@@ -213,10 +214,13 @@ describe('a connection on which a stream is read', () => {
     assert.equal(await named(ask()), 'a')
     a.isSilentTo = 'next'
     const record = ask({ ...endless, head: { method: 'next' } })
-    await until(() => a.asked.includes('next'))
+    await until('the request arrives', () => a.asked.includes('next'))
     for (let question = 1; question <= 3; question++) {
       await clock.advance(7000)
-      await until(() => a.asked.filter((method) => method === 'close').length === question)
+      await until(
+        'the iterator is closed',
+        () => a.asked.filter((method) => method === 'close').length === question,
+      )
       // The next response arrives after that to the ping.
       assert.equal(await named(ask()), 'a', 'a quiet stream is no dead one')
     }
@@ -234,7 +238,7 @@ describe('a connection on which a stream is read', () => {
     a.isMute = true
     const record = ask({ ...endless, head: { method: 'next' } })
     const write = ask({ head: { method: 'put' }, isWrite: true })
-    await until(() => a.asked.includes('put'))
+    await until('the request arrives', () => a.asked.includes('put'))
     clock.wallOffsetMs += 3_600_000
     await clock.advance(1000)
     assert.deepEqual(await named(record), { records: [], iterator: 7 })
@@ -249,7 +253,7 @@ describe('a connection on which a stream is read', () => {
     const { clock, client, ask } = clientOf(t, a)
     a.isSilentTo = 'next'
     const record = rejection(ask({ ...endless, head: { method: 'next' } }))
-    await until(() => a.asked.includes('next'))
+    await until('the request arrives', () => a.asked.includes('next'))
     assert.equal(clock.keepsAlive, false)
     await client.close()
     await record

@@ -16,8 +16,9 @@ import type { RemoteStore } from '../../runtime/client/remote-store.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { asNobody } from '../nobody.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { beforeNextRead } from '../transport/nodes.ts'
-import { clientOf, fakeNode, listening, until } from './endpoint.ts'
+import { clientOf, fakeNode, listening } from './endpoint.ts'
 
 const concordError = (error: unknown): ConcordError => {
   if (ConcordError.is(error)) return error
@@ -155,10 +156,10 @@ describe('the same results as in the process', () => {
     assert.deepEqual([concordError(late).code, concordError(late).outcome], ['TIMEOUT', 'unknown'])
     const abort = new AbortController()
     const aborted = rejection(db.cluster.snapshot({ signal: abort.signal }))
-    await until(() => asked.length === 3)
+    await until('all requests arrive', () => asked.length === 3)
     abort.abort('enough')
     const { signal } = asked[2] as { readonly signal: AbortSignal }
-    await until(() => signal.aborted)
+    await until('the call is aborted', () => signal.aborted)
     taken.reject(new AbortError('enough', 'unknown'))
     assert.equal((await aborted).name, 'AbortError')
     await db.status({ timeoutMs: 60_000 })
@@ -344,7 +345,7 @@ describe('a call ends', () => {
     const db = await client()
     const abort = new AbortController()
     const writing = db.put('held/k', 1, { signal: abort.signal })
-    await until(() => atDoor.size > 0)
+    await until('the call is waiting', () => atDoor.size > 0)
     abort.abort()
     // Only the node knows that nothing was proposed; a client alone would have to report `unknown`.
     const error = await rejection(writing)
@@ -389,7 +390,7 @@ describe('a call ends', () => {
     const { client, node, endpoint } = await listening(t)
     const db = await client()
     const reading = rejection(db.get('k', waiting))
-    await until(async () => (await db.status()).ready)
+    await until('the node is ready', async () => (await db.status()).ready)
     await node.close()
     await endpoint.close()
     assert.equal((await reading).code, 'STOPPED')
@@ -400,7 +401,7 @@ describe('a call ends', () => {
     const { client } = await listening(t)
     const db = await client()
     const reading = rejection(db.get('k', waiting))
-    await until(async () => (await db.status()).ready)
+    await until('the node is ready', async () => (await db.status()).ready)
     await db.close()
     assert.equal((await reading).code, 'CONNECTION_LOST')
     assert.equal((await rejection(db.get('k'))).code, 'STOPPED')

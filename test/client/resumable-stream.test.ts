@@ -8,7 +8,7 @@ import { runInNewContext } from 'node:vm'
 import { ConcordError } from '../../runtime/index.ts'
 import { HEARTBEAT_MS } from '../../runtime/client/stream-position.ts'
 import { rejection } from '../store/node.ts'
-import { until } from './endpoint.ts'
+import { until } from '../support/until.ts'
 import { type Ticking, ticking, tickingNodes } from './ticking.ts'
 
 setFlagsFromString('--expose-gc')
@@ -118,11 +118,11 @@ test('a node of a version without heartbeats is asked again without them, unless
 test('a node that opens a stream for a request of the current revision gets a request to close that stream', async (t) => {
   const node = await ticking(t, ['nothing'], [at(4)])
   const stream = node.db.ticks()
-  await until(() => node.openings.length === 1)
+  await until('the stream is requested', () => node.openings.length === 1)
   assert.deepEqual((await stream.next()).value, { revision: 4 })
-  await until(() => node.open.size === 1)
+  await until('the stream is open', () => node.open.size === 1)
   await stream.return?.()
-  await until(() => node.open.size === 0)
+  await until('the stream is closed', () => node.open.size === 0)
 })
 
 test('it ends when the client is closed, also between two attempts', async (t) => {

@@ -13,10 +13,11 @@ import {
   type Remote,
   type Store,
 } from '../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster, until } from '../cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
 import { config } from '../event-stream/store.ts'
 import { cuttableProxy, proxy } from '../http/proxies.ts'
 import { atEnd, memoryNode, rejection, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { listening } from './endpoint.ts'
 
 setFlagsFromString('--expose-gc')
@@ -62,7 +63,7 @@ test('the loop continues while its node is closed and opened again', async (t) =
   atEnd(t, () => first.close())
   const { seen, over } = follow(await connected(t, dir), { after: 0 })
   await putAll(first, keys(0, 10))
-  await until(() => seen.length === 10)
+  await until('the changes arrive', () => seen.length === 10)
   await first.close()
   const second = await open(config(dir))
   atEnd(t, () => second.close())
@@ -81,10 +82,10 @@ test('it continues at another node after a cable is cut, or a node is closed: no
   const remote = await connected(t, [way.url, urlOf(nodes[1]!), urlOf(nodes[2]!)])
   const { seen, over } = follow(remote, { after: 0 })
   await putAll(nodes[2]!, keys(0, 20))
-  await until(() => seen.length >= 10)
+  await until('the changes arrive', () => seen.length >= 10)
   way.cut()
   await putAll(nodes[2]!, keys(20, 40))
-  await until(() => seen.length >= 30)
+  await until('the changes arrive', () => seen.length >= 30)
   const closed = nodes[1]!.close()
   await putAll(nodes[2]!, [...keys(40, 60), 'end'])
   await over
@@ -97,11 +98,11 @@ test('a proxy that closes the connection, and has no node for a while, does not 
   const way = await proxy(t, db.plugin('http').url!)
   const { seen, over } = follow(await connected(t, way.url), { after: 0 })
   await db.put('a', 1)
-  await until(() => seen.length === 1)
+  await until('the change arrives', () => seen.length === 1)
   way.status = 502
   way.end()
   await db.put('b', 1)
-  await until(() => way.refused > 1)
+  await until('the client has retried', () => way.refused > 1)
   const refused = (await rejection(connect(way.url))) as ConcordError
   assert.deepEqual([refused.code, refused.retryable], ['CANNOT_CONNECT', true], 'so it is tried for ever')
   way.status = undefined
@@ -137,7 +138,7 @@ test('it begins at the call, so writes between the call and the loop are include
     const watch = remote.watch()
     const put = remote.put('between', 1)
     if (isAwaited) await put
-    else await until(async () => (await db.get('between')) === 1)
+    else await until('the write is applied', async () => (await db.get('between')) === 1)
     await remote.put('end', 1)
     const seen: string[] = []
     for await (const { changes } of watch) {
@@ -209,7 +210,7 @@ test('a watch that the application has dropped without closing it is closed on t
     for (const watch of dropped) await watch.next()
     assert.equal(stats().watches, 6)
   })()
-  await until(() => {
+  await until('the dropped watches are collected', () => {
     collectGarbage()
     return stats().watches === 1
   })

@@ -5,7 +5,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Closed } from '../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster, until } from './local-cluster.ts'
+import { until } from '../support/until.ts'
+import { LONG_TIMEOUT, localCluster } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 
@@ -72,7 +73,10 @@ test('leadership is transferred on request, from any node', { timeout: 60_000 },
   const { leader } = await nodes[0]!.status()
   const heir = NAMES.find((name) => !leader!.startsWith(`${name}/`))!
   for (const node of nodes) await node.cluster.transferLeadership(heir, LONG_TIMEOUT)
-  await until(async () => (await nodes[0]!.status()).leader?.startsWith(`${heir}/`) === true)
+  await until(
+    'the successor leads',
+    async () => (await nodes[0]!.status()).leader?.startsWith(`${heir}/`) === true,
+  )
   assert.ok(await nodes[1]!.put('a', 1, LONG_TIMEOUT))
   await assert.rejects(nodes[0]!.cluster.transferLeadership('nobody'), { code: 'INVALID_ARGUMENT' })
 })
@@ -86,7 +90,7 @@ test('H57, H58: a removed member stops with that reason; others go on', { timeou
   // The work of a node does not keep a process alive, so the test has to poll.
   let closed: Closed | undefined
   void nodes[2]!.closed.then((how) => (closed = how))
-  await until(() => closed !== undefined)
+  await until('the node has closed', () => closed !== undefined)
   assert.deepEqual([closed?.reason, (closed?.error as { code?: string }).code], ['failed', 'NODE_REMOVED'])
   assert.ok(await nodes[1]!.put('a', 1, LONG_TIMEOUT))
   assert.deepEqual(

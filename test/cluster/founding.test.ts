@@ -6,14 +6,8 @@ import { test, type TestContext } from 'node:test'
 import type { Concord } from '../../runtime/index.ts'
 import { type DnsServer, startDnsServer } from '../discovery/dns-server.ts'
 import { whyNoMulticast } from '../multicast.ts'
-import {
-  LONG_TIMEOUT,
-  type NodeConfig,
-  rolesOf,
-  type LocalCluster,
-  localCluster,
-  until,
-} from './local-cluster.ts'
+import { until } from '../support/until.ts'
+import { LONG_TIMEOUT, type NodeConfig, rolesOf, type LocalCluster, localCluster } from './local-cluster.ts'
 
 const clusterOf = async (node: Concord): Promise<string> => (await node.status()).clusterId
 
@@ -31,7 +25,7 @@ test(
     const [n1, n2] = await Promise.all(['n1', 'n2'].map((name) => start(name, left)))
     const [n4, n5] = await Promise.all(['n4', 'n5'].map((name) => start(name, right)))
     const waits = ['n1', 'n2', 'n4', 'n5'].map((name) => () => logOf(name).includes('waits for n3 to answer'))
-    for (const isSaid of waits) await until(isSaid)
+    for (const isSaid of waits) await until('the node logs what it waits for', isSaid)
     for (const node of [n1!, n2!, n4!, n5!]) assert.equal(await clusterOf(node), '')
     const n3 = await start('n3', left)
     const all = [n1!, n2!, n3, n4!, n5!]

@@ -1,7 +1,8 @@
 /** Nodes that join later: as learners, and as voters up to the wanted number. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LONG_TIMEOUT, rolesOf, localCluster, until } from './local-cluster.ts'
+import { until } from '../support/until.ts'
+import { LONG_TIMEOUT, rolesOf, localCluster } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 
@@ -22,7 +23,7 @@ test(
     assert.deepEqual(await rolesOf(alone), { voters: ['n1'], learners: ['n2'] })
     const third = await start('n3')
     await third.ready(LONG_TIMEOUT)
-    await until(async () => (await rolesOf(alone))['voters']!.length === 3)
+    await until('there are three voters', async () => (await rolesOf(alone))['voters']!.length === 3)
     const counts = [...logOf('n1').matchAll(/"voters":(\[[^\]]*\])/g)].map(
       ([, voters]) => (JSON.parse(voters!) as string[]).length,
     )
@@ -85,7 +86,7 @@ test(
     await second!.put('a', 2, LONG_TIMEOUT)
     assert.deepEqual(await rolesOf(first!), { voters: NAMES, learners: pods })
     await first!.cluster.removeMember('n3', LONG_TIMEOUT)
-    await until(async () => (await rolesOf(first!))['voters']!.length === 3)
+    await until('there are three voters', async () => (await rolesOf(first!))['voters']!.length === 3)
     const { voters, learners } = await rolesOf(first!)
     assert.equal(voters!.filter((name) => pods.includes(name)).length, 1)
     assert.equal(learners!.length, 2)

@@ -10,7 +10,8 @@ import { nodeExitCodeOf } from '../../runtime/cli/failure.ts'
 import type { Concord } from '../../runtime/index.ts'
 import { decodeIdentity, encodeIdentity } from '../../runtime/storage/file/identity.ts'
 import { identityPath } from '../../runtime/storage/file/layout.ts'
-import { LONG_TIMEOUT, rolesOf, localCluster, until } from './local-cluster.ts'
+import { until } from '../support/until.ts'
+import { LONG_TIMEOUT, rolesOf, localCluster } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 
@@ -19,7 +20,7 @@ const idOf = async (node: Concord): Promise<string> => (await node.status()).nod
 /** Until `node`'s own incarnation is a voter, and no other of its name is a member. */
 async function isVoter(asked: Concord, node: Concord): Promise<void> {
   const { id, name } = (await node.status()).node
-  await until(async () => {
+  await until('the member has its role', async () => {
     const members = await asked.cluster.members(LONG_TIMEOUT)
     const [only, ...others] = members.filter((member) => member.name === name)
     return others.length === 0 && only?.id === id && only.role === 'voter'
@@ -80,7 +81,7 @@ test(
       cluster: { members: three, listen: elsewhere, advertise: elsewhere },
     })
     const why = /n3\/\S+ at \S+ cannot join: the name n3 belongs to n3\/\S+ at \S+, which is running/
-    for (const name of ['n1', 'n3']) await until(() => why.test(logOf(name)))
+    for (const name of ['n1', 'n3']) await until('the refusal is logged', () => why.test(logOf(name)))
     await assert.rejects(stray.ready({ timeoutMs: 100 }), { code: 'NOT_READY', message: why })
     await assert.rejects(stray.get('a', { timeoutMs: 100 }), { code: 'NO_LEADER', message: why })
     assert.match((await stray.status()).waitsFor ?? '', why)
@@ -111,12 +112,12 @@ test(
     const stray = await start('n3', { storage: 'memory', cluster: { ...three, ...place } })
     const why =
       /cannot join yet: the name n3 belongs to n3\/\S+ at \S+, which may return.*`npx concord-kv member add/
-    await until(() => why.test(logOf('n3')))
+    await until('the refusal is logged', () => why.test(logOf('n3')))
     const again = await start('n3', { cluster: three })
     assert.equal(await idOf(again), real)
     await again.ready(LONG_TIMEOUT)
     // The second node asks again, and is told that the member answers.
-    await until(() => logOf('n3').includes('which is running'))
+    await until('n3 logs that the member is running', () => logOf('n3').includes('which is running'))
     assert.deepEqual(await rolesOf(nodes[0]!), { voters: NAMES, learners: [] })
     assert.equal((await stray.status()).leader, null)
   },
@@ -158,8 +159,12 @@ test(
       storage: { dir: join(dir, 'copy') },
       cluster: { listen: '127.0.0.1:0' },
     })
-    await until(() => /SECOND_RUN.*its data directory is a copy of yours/.test(logOf('n3')))
-    await until(() => ['n1', 'n2'].some((name) => logOf(name).includes('SECOND_RUN')))
+    await until('the refusal is logged', () =>
+      /SECOND_RUN.*its data directory is a copy of yours/.test(logOf('n3')),
+    )
+    await until('the refusal is logged', () =>
+      ['n1', 'n2'].some((name) => logOf(name).includes('SECOND_RUN')),
+    )
     await assert.rejects(second.get('a', { timeoutMs: 300 }), { outcome: 'not-applied' })
     assert.notEqual((await second.status()).role, 'leader')
     await first.put('a', 2, LONG_TIMEOUT)
@@ -185,8 +190,8 @@ test(
     const older = await start('n3')
     const why =
       /REGRESSED.*n3\S* has acknowledged entry \d+ of the log, and has it only up to entry \d+: its data is an older copy/
-    await until(() => why.test(logOf('n1')))
-    await until(() => why.test(logOf('n3')))
+    await until('the refusal is logged', () => why.test(logOf('n1')))
+    await until('the refusal is logged', () => why.test(logOf('n3')))
     await assert.rejects(older.get('a', { timeoutMs: 300 }), { outcome: 'not-applied' })
     assert.equal(await nodes[1]!.get('a', LONG_TIMEOUT), 4)
     await older.close()
@@ -214,9 +219,9 @@ test(
     const older = await start('n3')
     const why =
       /REGRESSED.*n3\S* has acknowledged entry \d+ of the log, and has it only up to entry \d+: its data is an older copy/
-    await until(() => why.test(logOf('n2')) && why.test(logOf('n3')))
+    await until('the refusal is logged', () => why.test(logOf('n2')) && why.test(logOf('n3')))
     // It may stay leader for a moment, by the responses of the first one.
-    await until(async () => (await second.status()).leader === null)
+    await until('the leader is lost', async () => (await second.status()).leader === null)
     await assert.rejects(second.get('a', { timeoutMs: 1000 }), { outcome: 'not-applied' })
     const again = await start('n1')
     await again.ready(LONG_TIMEOUT)
@@ -243,7 +248,9 @@ test(
     wipe('n3')
     copy('an hour ago', 'n3')
     const [first, second, third] = await Promise.all(NAMES.map((name) => start(name)))
-    await until(() => ['n1', 'n2'].every((name) => /REGRESSED.*its data is an older copy/.test(logOf(name))))
+    await until('the refusal is logged', () =>
+      ['n1', 'n2'].every((name) => /REGRESSED.*its data is an older copy/.test(logOf(name))),
+    )
     assert.equal(await first!.get('a', LONG_TIMEOUT), 4)
     assert.equal(await second!.get('a', LONG_TIMEOUT), 4)
     assert.equal((await third!.status()).leader, null)
@@ -275,7 +282,9 @@ for (const acceptLoss of [false, true]) {
       const back = await start('n3', { ...storage('n3'), acceptLoss })
       await back.ready(LONG_TIMEOUT)
       assert.equal(await back.get('a', LONG_TIMEOUT), 4)
-      await until(async () => (await back.status()).unsafe.every((each) => !each.includes('in doubt')))
+      await until('the member is no longer in doubt', async () =>
+        (await back.status()).unsafe.every((each) => !each.includes('in doubt')),
+      )
       assert.doesNotMatch(logOf('n3'), /REGRESSED/)
       // It is a voter: with the second node gone, a leader needs its vote.
       await nodes[1]!.close()
@@ -309,7 +318,7 @@ test(
     wipe('n3')
     copy('after the loss', 'n3')
     await start('n3', relaxed)
-    await until(() => /REGRESSED.*its data is an older copy/.test(logOf('n3')))
+    await until('the refusal is logged', () => /REGRESSED.*its data is an older copy/.test(logOf('n3')))
   },
 )
 

@@ -1,7 +1,8 @@
 /** Members with new addresses: addresses are replicated data, and those of the config are hints. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addresses, LONG_TIMEOUT, localCluster, until } from './local-cluster.ts'
+import { until } from '../support/until.ts'
+import { addresses, LONG_TIMEOUT, localCluster } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 
@@ -19,7 +20,7 @@ test(
     )
     await Promise.all(nodes.map((node) => node.ready(LONG_TIMEOUT)))
     assert.equal(await nodes[2]!.get('a', LONG_TIMEOUT), 1)
-    await until(async () => {
+    await until('all addresses are updated', async () => {
       const found = await nodes[1]!.cluster.members(LONG_TIMEOUT)
       return found.every(({ name, address }) => address === members[name])
     })

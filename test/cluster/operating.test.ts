@@ -11,7 +11,8 @@ import { definePlugin } from '../../core/plugin.ts'
 import { nodeExitCodeOf } from '../../runtime/cli/failure.ts'
 import { commands } from '../cli/command.ts'
 import { rejection } from '../store/node.ts'
-import { LONG_TIMEOUT, addresses, rolesOf, localCluster, until } from './local-cluster.ts'
+import { until } from '../support/until.ts'
+import { LONG_TIMEOUT, addresses, rolesOf, localCluster } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 
@@ -55,7 +56,7 @@ test('any node shows the state of all members, and which do not respond', { time
   const { startAll, dir } = await localCluster(t, NAMES)
   const nodes = await startAll()
   await nodes[0]!.put('a', 1, LONG_TIMEOUT)
-  await until(async () => (await nodes[1]!.cluster.status()).every(({ lag }) => lag === 0))
+  await until('no member lags', async () => (await nodes[1]!.cluster.status()).every(({ lag }) => lag === 0))
   const all = await nodes[1]!.cluster.status()
   assert.deepEqual(
     all.map(({ name, reachable }) => `${name} ${reachable}`).sort(),
@@ -105,7 +106,7 @@ test(
       return all.every(({ settings }) => settings['batch'] === batch)
     }
     await Promise.all(NAMES.map((name) => restart(name, 7)))
-    await until(batchesAre(7))
+    await until('the setting is in effect', batchesAre(7))
     const items = Array.from({ length: 8 }, (_, i) => ({ key: `k${i}`, value: i }))
     for (const node of nodes.values()) {
       await node.ready(LONG_TIMEOUT)
@@ -117,7 +118,7 @@ test(
       assert.ok(await batchesAre(7)(), 'one config still has another value')
     }
     await restart('n3', 9)
-    await until(batchesAre(9))
+    await until('the setting is in effect', batchesAre(9))
     await Promise.all([...nodes.values()].map((node) => node.ready(LONG_TIMEOUT)))
     assert.equal((await nodes.get('n1')!.putMany(items, LONG_TIMEOUT)).length, 8)
   },
@@ -156,7 +157,7 @@ test(
       // The third node may be the leader, and stop before it confirms a write.
       await first!.put('k', i, LONG_TIMEOUT).catch(({ outcome }) => assert.equal(outcome, 'unknown'))
     }
-    await until(() => closed !== undefined)
+    await until('the node has closed', () => closed !== undefined)
     const error = closed!.error as Error & { code: string }
     assert.equal(error.code, 'DIVERGED')
     assert.match(error.message, new RegExp(`at index ${COMPARE_EVERY} `))
@@ -174,7 +175,7 @@ test(
     wipe('n3')
     const again = await open('n3', 'right')
     await again.ready(LONG_TIMEOUT)
-    await until(async () => (await rolesOf(first!))['voters']!.includes('n3'))
+    await until('n3 votes', async () => (await rolesOf(first!))['voters']!.includes('n3'))
     assert.equal(await again.get('on', LONG_TIMEOUT), 1)
   },
 )
@@ -210,7 +211,7 @@ test(
     let error = without instanceof Error ? without : undefined
     if (!(without instanceof Error)) {
       void without.closed.then((how) => (error = how.error))
-      await until(() => error !== undefined)
+      await until('the node has failed', () => error !== undefined)
     }
     assert.match(error!.message, /slice biased.*plugins: \{ 'biased': true \}/s)
     assert.equal(nodeExitCodeOf(error), 2)

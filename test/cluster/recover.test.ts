@@ -6,7 +6,8 @@ import { test } from 'node:test'
 import { type Remote, connect } from '../../runtime/index.ts'
 import { commands, launch, startNode } from '../cli/command.ts'
 import { atEnd, temporary } from '../store/node.ts'
-import { addresses, until } from './local-cluster.ts'
+import { until } from '../support/until.ts'
+import { addresses } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 const LONG = { timeoutMs: 30_000 }
@@ -77,7 +78,7 @@ test(
     assert.ok(revision > before.revision + 1_000_000_000)
 
     const old = launch(t, ['start'], { cwd: at('n1') })
-    await until(() => /another cluster of the same name/.test(old.stderr()))
+    await until('the old member is refused', () => /another cluster of the same name/.test(old.stderr()))
     old.child.kill('SIGKILL')
     await old.ended
 
@@ -86,6 +87,7 @@ test(
     const first = await connected('n1')
     assert.equal(await first.get('after', LONG), true)
     await until(
+      'there are three voters',
       async () => (await first.cluster.members()).filter(({ role }) => role === 'voter').length === 3,
     )
     assert.equal((await first.put('again', 1, LONG)).revision, revision + 1)

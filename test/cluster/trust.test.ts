@@ -8,15 +8,9 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { Concord } from '../../runtime/index.ts'
 import { rejection } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { type Certificate, createAuthority } from '../transport/certificates.ts'
-import {
-  LONG_TIMEOUT,
-  type NodeConfig,
-  rolesOf,
-  type LocalCluster,
-  localCluster,
-  until,
-} from './local-cluster.ts'
+import { LONG_TIMEOUT, type NodeConfig, rolesOf, type LocalCluster, localCluster } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 
@@ -29,10 +23,10 @@ test('a node with another secret is refused, and both sides log it', { timeout: 
   const { start, logOf } = await localCluster(t, NAMES, { storage: 'memory' })
   const nodes = [await start('n1'), await start('n2')]
   nodes.push(await start('n3', { cluster: { secret: 'quite another secret' } }))
-  await until(() =>
+  await until('the wrong secret is logged', () =>
     logOf('n3').includes('cannot connect to the peer: it refuses the cluster.secret of this node'),
   )
-  await until(() => logOf('n1').includes('its cluster.secret is different'))
+  await until('the wrong secret is logged', () => logOf('n1').includes('its cluster.secret is different'))
   await Promise.all(nodes.map(isOutside))
 })
 
@@ -65,10 +59,12 @@ test(
     const second = await start('n2', authority)
     // It trusts the others, so both logs have to say that it is the one that is not trusted.
     const stranger = await start('n3', other, '-of-another', authority.cert + other.cert)
-    await until(() =>
+    await until('the wrong certificate is logged', () =>
       /n\d\/\S+ does not trust the certificate of the node that has dialled/.test(place.logOf('n3')),
     )
-    await until(() => /does not trust (?:its certificate|the certificate of )/.test(place.logOf('n1')))
+    await until('the wrong certificate is logged', () =>
+      /does not trust (?:its certificate|the certificate of )/.test(place.logOf('n1')),
+    )
     assert.doesNotMatch(place.logOf('n3'), /n3\/\S+ does not trust|this node does not trust/)
     await Promise.all([first, second, stranger].map(isOutside))
     await stranger.close()

@@ -10,8 +10,8 @@ import { promisify } from 'node:util'
 import { nodeExitCodeOf } from '../../runtime/cli/failure.ts'
 import { ConcordError } from '../../runtime/index.ts'
 import { bin, cleanEnvironment } from '../cli/command.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import {
   compose,
   composeNodes,
@@ -46,9 +46,9 @@ async function assertServes(nodes: readonly Started[]): Promise<void> {
     const response = await fetch(`http://${node.at(4000)}/api/v1/kv/greeting`, { method, headers, body })
     return response.ok ? response.json() : undefined
   }
-  await until(async () => (await call(nodes[0]!, 'PUT', '{"value":"hello"}')) !== undefined)
+  await until('a put succeeds', async () => (await call(nodes[0]!, 'PUT', '{"value":"hello"}')) !== undefined)
   let answer: unknown
-  await until(async () => (answer = await call(nodes.at(-1)!, 'GET')) !== undefined)
+  await until('a get succeeds', async () => (answer = await call(nodes.at(-1)!, 'GET')) !== undefined)
   assert.deepEqual(answer, { status: 'ok', data: { value: 'hello' } })
 }
 
@@ -92,7 +92,7 @@ describe('three nodes started as in', { concurrency: true, timeout: 240_000 }, (
         const at = (address: string) =>
           check.map((word) => word.replace('127.0.0.1/4000', address.replace(':', '/')))
         const [shell = '', ...args] = at(node.at(4000))
-        await until(() =>
+        await until('the health check passes', () =>
           run(shell, args).then(
             () => true,
             () => false,
@@ -157,7 +157,10 @@ describe('three nodes started as in', { concurrency: true, timeout: 240_000 }, (
     for (const probe of ['startupProbe', 'livenessProbe', 'readinessProbe'] as const) {
       const { path, port } = container[probe].httpGet
       const { containerPort } = ports.find(({ name }) => name === port)!
-      await until(async () => (await fetch(`http://${node.at(containerPort)}${path}`)).ok)
+      await until(
+        'the node is ready',
+        async () => (await fetch(`http://${node.at(containerPort)}${path}`)).ok,
+      )
     }
     const peers = documents<{ kind: string; metadata: { name: string } }>('kubernetes.yaml').find(
       ({ kind, metadata }) => kind === 'Service' && metadata.name === spec.serviceName,
@@ -189,10 +192,10 @@ describe('three nodes started as in', { concurrency: true, timeout: 240_000 }, (
     await chmod(data, 0o2775)
     const node = await start('n1', extra)
     const said = (): Promise<string> => readFile(told, 'utf8').catch(() => '')
-    await until(async () => (await said()).endsWith('\n'))
+    await until('systemd is notified', async () => (await said()).endsWith('\n'))
     assert.equal(await said(), '/run/systemd/notify --ready --status=Node n1 runs\n')
     assertNoWarnings(node)
-    await until(() => /waits for .*n2.*n3/.test(node.running.stderr()))
+    await until('the node logs what it waits for', () => /waits for .*n2.*n3/.test(node.running.stderr()))
     const warnings = node.running.stderr()
     assert.match(warnings, /data has mode 775, all users of group \d+ may write to it; 700 expected/)
     assert.match(warnings, /memory: .* its heap alone may grow to 1\d{8} MiB/)

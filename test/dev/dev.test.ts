@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
 import { type Remote, connect } from '../../runtime/index.ts'
 import { commands } from '../cli/command.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { type Session, bin, isGone, pidsIn, session } from './session.ts'
 
 const LONG = { timeoutMs: 30_000 }
@@ -39,7 +39,7 @@ describe('concord dev', { timeout: 120_000 }, () => {
     await remote.put('k', 1, LONG)
     dev.press(`${first.slice(1)}\nk\n`)
     await dev.hear(new RegExp(`${first} {2}killed`))
-    await until(() => leaderIn(dev) !== first)
+    await until('another node leads', () => leaderIn(dev) !== first)
     await remote.put('k', 2, LONG)
     dev.press('r\n')
     await dev.hear(new RegExp(`${first} {2}follower`))
@@ -49,7 +49,7 @@ describe('concord dev', { timeout: 120_000 }, () => {
     const next = leaderIn(dev)
     dev.press(`${next.slice(1)}x\n`)
     await dev.hear(new RegExp(`${next} {2}\\S+, cut off`))
-    await until(() => leaderIn(dev) !== next)
+    await until('another node leads', () => leaderIn(dev) !== next)
     dev.press('h')
     await dev.hear(new RegExp(`${next} {2}follower \\(`))
     dev.press('t')
@@ -81,12 +81,12 @@ describe('concord dev', { timeout: 120_000 }, () => {
     await dev.ended
     const pids = pidsIn(dev.said)
     assert.equal(pids.length, 2)
-    await until(() => pids.every(isGone))
+    await until('the processes are gone', () => pids.every(isGone))
 
     const hasty = session(t, cwd, ['dev'])
     await hasty.hear(/n2 {2}starting .*\n/)
     hasty.child.kill('SIGKILL')
-    await until(() => pidsIn(hasty.said).every(isGone))
+    await until('the processes are gone', () => pidsIn(hasty.said).every(isGone))
 
     const again = session(t, cwd, ['dev', '-o', 'json'])
     const [line] = await again.hear(/\{"event":"ready".*\n/)

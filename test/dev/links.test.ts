@@ -8,9 +8,9 @@ import { type Link, openLink } from '../../runtime/dev/links.ts'
 import { Lane, Pipe } from '../../runtime/dev/pipe.ts'
 import type { Clock } from '../../core/ports.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { ManualClock } from '../plugins/host-fixture.ts'
 import { atEnd } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 /** One end of a connection, and everything that it has received. */
 class End {
@@ -49,7 +49,7 @@ async function street(t: TestContext, clock: Clock = systemPorts.clock): Promise
   const meet: Street['meet'] = async () => {
     const before = guests.length
     const near = dial()
-    await until(() => guests.length > before)
+    await until('the connection arrives', () => guests.length > before)
     return [near, guests[before]!]
   }
   return { link, guests, dial, meet }
@@ -78,13 +78,13 @@ describe('a link', () => {
     const { link, meet } = await street(t)
     const [near, far] = await meet()
     near.socket.end('a question')
-    await until(() => far.hasEnded)
+    await until('the far end has ended', () => far.hasEnded)
     assert.equal(far.heard, 'a question')
     far.socket.end('answered')
-    await until(() => near.hasEnded)
+    await until('the near end has ended', () => near.hasEnded)
     assert.equal(near.heard, 'answered')
     assert.deepEqual(link.passed, { forward: 10, backward: 8 })
-    await until(() => link.connections === 0)
+    await until('the link has no connections', () => link.connections === 0)
   })
 
   test('that is cut resets its connections and refuses new ones; opened again, it has the same address', async (t) => {
@@ -92,16 +92,16 @@ describe('a link', () => {
     const { address } = link
     const [near, far] = await meet()
     link.cut()
-    await until(() => near.failure !== undefined && far.failure !== undefined)
+    await until('both ends have failed', () => near.failure !== undefined && far.failure !== undefined)
     assert.deepEqual([near.failure, far.failure], ['ECONNRESET', 'ECONNRESET'])
     const refused = dial()
-    await until(() => refused.failure !== undefined)
+    await until('the connection is refused', () => refused.failure !== undefined)
     assert.equal(refused.failure, 'ECONNREFUSED')
     await link.open()
     assert.equal(link.address, address)
     const [again, there] = await meet()
     again.socket.write('hello')
-    await until(() => there.heard === 'hello')
+    await until('the bytes arrive', () => there.heard === 'hello')
   })
 
   test('that is silent forwards nothing and loses nothing, and new connections reach nobody', async (t) => {
@@ -115,15 +115,15 @@ describe('a link', () => {
     const buried = dial()
     await once(buried.socket, 'connect')
     buried.socket.write('is anybody there')
-    await until(() => link.connections === 3)
+    await until('the link has three connections', () => link.connections === 3)
     await turns()
     assert.deepEqual([near.heard, far.heard, guests.length, buried.failure], ['', '', 2, undefined])
     assert.equal(left.failure ?? left.hasEnded, false)
     near.socket.write('three')
     await link.open()
-    await until(() => near.heard === 'two' && far.heard === 'one three')
-    await until(() => left.failure === 'ECONNRESET')
-    await until(() => buried.failure === 'ECONNRESET')
+    await until('the bytes arrive', () => near.heard === 'two' && far.heard === 'one three')
+    await until('the connection is reset', () => left.failure === 'ECONNRESET')
+    await until('the connection is reset', () => buried.failure === 'ECONNRESET')
     await meet()
   })
 
@@ -133,11 +133,11 @@ describe('a link', () => {
     await link.silence('forward')
     near.socket.write('unheard')
     far.socket.write('heard')
-    await until(() => near.heard === 'heard')
+    await until('the bytes arrive', () => near.heard === 'heard')
     assert.equal(far.heard, '')
     assert.deepEqual(link.passed, { forward: 0, backward: 5 })
     await link.open()
-    await until(() => far.heard === 'unheard')
+    await until('the bytes arrive', () => far.heard === 'unheard')
   })
 
   test('with a delay forwards each byte that much later', async (t) => {
@@ -146,24 +146,24 @@ describe('a link', () => {
     const [near, far] = await meet()
     link.delay(100)
     near.socket.write('a')
-    await until(() => clock.pending === 1)
+    await until('the bytes are delayed', () => clock.pending === 1)
     clock.advance(99)
     far.socket.write('b')
-    await until(() => clock.pending === 2)
+    await until('the bytes are delayed', () => clock.pending === 2)
     assert.deepEqual(link.passed, { forward: 0, backward: 0 })
     clock.advance(1)
     assert.deepEqual(link.passed, { forward: 1, backward: 0 })
     clock.advance(99)
     assert.deepEqual(link.passed, { forward: 1, backward: 1 })
-    await until(() => far.heard === 'a' && near.heard === 'b')
+    await until('the bytes arrive', () => far.heard === 'a' && near.heard === 'b')
     near.socket.write('c')
-    await until(() => clock.pending === 1)
+    await until('the bytes are delayed', () => clock.pending === 1)
     near.socket.end()
     await link.silence()
     clock.advance(1000)
     assert.deepEqual(link.passed, { forward: 1, backward: 1 })
     await link.open()
-    await until(() => far.heard === 'ac' && far.hasEnded)
+    await until('the bytes and the end arrive', () => far.heard === 'ac' && far.hasEnded)
   })
 
   test('forwards delayed data, and then the end, of a sender that has already closed', async (t) => {
@@ -171,13 +171,13 @@ describe('a link', () => {
     const { link, meet } = await street(t, clock)
     const [near, far] = await meet()
     near.socket.end()
-    await until(() => far.hasEnded)
+    await until('the far end has ended', () => far.hasEnded)
     link.delay(100)
     far.socket.end('last words')
     await once(far.socket, 'close')
-    await until(() => clock.pending === 1)
+    await until('the bytes are delayed', () => clock.pending === 1)
     await turns()
-    await until(() => {
+    await until('the bytes and the end arrive', () => {
       // An end that reaches the link only now is delayed by itself.
       clock.advance(100)
       return near.heard === 'last words' && near.hasEnded
@@ -191,29 +191,29 @@ describe('a link', () => {
     const pairs = [await meet(), await meet()]
     link.throttle(1000)
     for (const [near] of pairs) near.socket.write('x'.repeat(2000))
-    await until(() => clock.pending === 2)
+    await until('the bytes are delayed', () => clock.pending === 2)
     clock.advance(950)
     assert.equal(link.passed.forward, 1000)
-    await until(() => pairs.reduce((sum, [, far]) => sum + far.heard.length, 0) === 1000)
+    await until('the bytes arrive', () => pairs.reduce((sum, [, far]) => sum + far.heard.length, 0) === 1000)
     assert.ok(
       pairs.every(([, far]) => far.heard.length >= 400),
       'one of two has what both should share',
     )
     link.throttle(Infinity)
-    await until(() => pairs.every(([, far]) => far.heard.length === 2000))
+    await until('the bytes arrive', () => pairs.every(([, far]) => far.heard.length === 2000))
   })
 
   test('refuses connections without a target, and forwards them to the next one that is set', async (t) => {
     const { link, dial, meet } = await street(t)
     const [near] = await meet()
     await link.leadTo(undefined)
-    await until(() => near.failure === 'ECONNRESET')
+    await until('the connection is reset', () => near.failure === 'ECONNRESET')
     const refused = dial()
-    await until(() => refused.failure === 'ECONNREFUSED')
+    await until('the connection is refused', () => refused.failure === 'ECONNREFUSED')
     const other = await house(t)
     await link.leadTo(other.address)
     dial().socket.write('hello')
-    await until(() => other.guests[0]?.heard === 'hello')
+    await until('the bytes arrive', () => other.guests[0]?.heard === 'hello')
   })
 
   test('resets a connection when its target refuses it', async (t) => {
@@ -222,8 +222,8 @@ describe('a link', () => {
     await gone.close()
     await link.leadTo(gone.address)
     const near = dial()
-    await until(() => near.failure === 'ECONNRESET')
-    await until(() => link.connections === 0)
+    await until('the connection is reset', () => near.failure === 'ECONNRESET')
+    await until('the link has no connections', () => link.connections === 0)
   })
 
   test('reads no more than its limit while its target does not read', async () => {
@@ -242,7 +242,7 @@ describe('a link', () => {
     let arrived = 0
     target.on('data', (bytes: Buffer) => (arrived += bytes.length))
     source.end()
-    await until(() => pipe.isDone && target.readableEnded)
+    await until('the pipe is done', () => pipe.isDone && target.readableEnded)
     assert.equal(arrived, given * piece.length)
   })
 })

@@ -2,8 +2,8 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import type { TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { until } from '../cluster/local-cluster.ts'
 import { atEnd } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 export const bin = fileURLToPath(new URL('../../runtime/cli/concord.ts', import.meta.url))
 
@@ -49,7 +49,7 @@ export function session(
   atEnd(t, async () => {
     child.kill('SIGKILL')
     await ended
-    await until(() => pidsIn(said).every(isGone))
+    await until('the processes are gone', () => pidsIn(said).every(isGone))
   })
   return {
     child,
@@ -63,7 +63,7 @@ export function session(
     },
     hear: async (what) => {
       let found: RegExpExecArray | null = null
-      await until(() => {
+      await until('the expected output appears', () => {
         const isLast = hasEnded
         found = what.exec(said.slice(heard))
         if (found === null && isLast) {

@@ -10,7 +10,7 @@ import { openResolved } from '../../runtime/open/open.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { TestClock } from '../node/held.ts'
 import { atEnd } from '../store/node.ts'
-import { until } from '../transport/nodes.ts'
+import { until } from '../support/until.ts'
 
 function logged() {
   const lines: Record<string, unknown>[] = []

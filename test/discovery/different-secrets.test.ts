@@ -1,8 +1,9 @@
 /** Members that cannot talk to each other say why, not only that they wait. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addresses, until } from '../cluster/local-cluster.ts'
+import { addresses } from '../cluster/local-cluster.ts'
 import { fileNode, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 test('a node that waits for a member with another secret names that as the cause', async (t) => {
   const members = await addresses(['n1', 'n2'])
@@ -15,7 +16,7 @@ test('a node that waits for a member with another secret names that as the cause
     ),
   )
   const expected = /^n\d to answer \(127\.0\.0\.1:\d+ cannot be reached: .*its own is different/
-  await until(async () =>
+  await until('all nodes report the wrong secret', async () =>
     (await Promise.all(nodes.map((node) => node.status()))).every(({ waitsFor }) =>
       expected.test(waitsFor ?? ''),
     ),

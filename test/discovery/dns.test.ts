@@ -7,7 +7,7 @@ import type { Discovery } from '../../core/ports.ts'
 import { dnsDiscovery, type DnsOptions, type DnsResolver } from '../../runtime/discovery/dns.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { TestClock } from '../node/held.ts'
-import { until } from '../transport/nodes.ts'
+import { until } from '../support/until.ts'
 import { startDnsServer } from './dns-server.ts'
 
 const SERVICE = '_concord._tcp.app.default.svc.cluster.local'
@@ -21,7 +21,7 @@ async function looking(t: TestContext, options: DnsOptions): Promise<Discovery> 
   return discovery
 }
 
-const becomes = (discovery: Discovery, expected: readonly string[]): Promise<void> =>
+const becomes = (discovery: Discovery, expected: readonly string[]): Promise<true> =>
   until(JSON.stringify(expected), () => JSON.stringify(discovery.candidates()) === JSON.stringify(expected))
 
 test('the pods of a headless service are found by their SRV records, as they come and go', async (t) => {
@@ -65,7 +65,7 @@ test('a server that fails or does not respond removes no peer, and is reported o
   await becomes(discovery, ['10.0.0.1:4100'])
   server.state = 'failing'
   const asked = server.questions
-  while (server.questions < asked + 12) await new Promise((resolve) => setTimeout(resolve, 10))
+  await until('twelve more queries arrive', () => server.questions >= asked + 12)
   assert.deepEqual(discovery.candidates(), ['10.0.0.1:4100'])
   assert.equal(problems.length, 1)
   assert.match(problems[0]!, /DNS query for app\.default\S* failed/)
@@ -75,7 +75,7 @@ test('a server that fails or does not respond removes no peer, and is reported o
   // During a lookup without a response: close ends it at once.
   server.state = 'silent'
   const before = server.questions
-  while (server.questions === before) await new Promise((resolve) => setTimeout(resolve, 5))
+  await until('a query arrives', () => server.questions > before)
   await discovery.close()
 })
 

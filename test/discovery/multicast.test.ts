@@ -16,7 +16,7 @@ import { multicastDiscovery, type MulticastOptions } from '../../runtime/discove
 import type { Discovery } from '../../core/ports.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { whyNoMulticast } from '../multicast.ts'
-import { until } from '../transport/nodes.ts'
+import { until } from '../support/until.ts'
 
 const SECRET = 'a secret that is long enough for a test'
 /** A group for this run alone: other runs on the machine are not heard. */

@@ -9,9 +9,10 @@ import type { AddressInfo } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { definePlugin } from '../../core/plugin.ts'
 import { type Concord, open } from '../../runtime/index.ts'
-import { localCluster, until } from '../cluster/local-cluster.ts'
+import { localCluster } from '../cluster/local-cluster.ts'
 import { type Api, api } from '../http/api.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { EventSourceClient, type SentBatch } from './event-source.ts'
 
 const watching = (t: TestContext, options: object = true as never, http: object = {}): Promise<Api> =>
@@ -24,7 +25,7 @@ const firstOf = ({ batches }: EventSourceClient): SentBatch =>
 test('a message has the changes of one revision, which is its id, and a reconnect continues from there', async (t) => {
   const { db, url } = await watching(t)
   const source = new EventSourceClient(t, `${url}/api/v1/watch?prefix=app/`)
-  await until(() => source.marks.length === 1)
+  await until('the stream is open', () => source.marks.length === 1)
   const expected: string[] = []
   for (let round = 0; round < 5; round++) {
     for (let i = 0; i < 20; i++) {
@@ -36,7 +37,7 @@ test('a message has the changes of one revision, which is its id, and a reconnec
       if (i === 10) source.breakConnection()
     }
   }
-  await until(() => source.keys.length >= expected.length)
+  await until('all keys arrive', () => source.keys.length >= expected.length)
   assert.deepEqual(source.keys, expected)
   assert.equal(firstOf(source).changes[0]!.value, 'two\nlines\r\n\ndata: x')
   for (const { data, lastEventId } of source.messages) {
@@ -59,13 +60,13 @@ test('Last-Event-ID takes precedence over `after` and `snapshot` in the URL', as
   for (let i = 1; i <= 4; i++) await db.put(`k${i}`, i)
   for (const query of ['after=0', 'snapshot=true', 'after=1&snapshot=true']) {
     const source = new EventSourceClient(t, `${url}/api/v1/watch?${query}`, '3')
-    await until(() => source.keys.length > 0)
+    await until('a key arrives', () => source.keys.length > 0)
     assert.deepEqual([source.keys, source.marks], [['k4'], [3]], query)
     source.close()
   }
   // Some clients cannot set the header for a page of another origin.
   const source = new EventSourceClient(t, `${url}/api/v1/watch?after=0&lastEventId=3`)
-  await until(() => source.keys.length > 0)
+  await until('a key arrives', () => source.keys.length > 0)
   assert.deepEqual(source.keys, ['k4'])
 })
 
@@ -77,17 +78,17 @@ test('a page that reconnects during a snapshot gets it again from the start', as
       Array.from({ length: 100 }, (_, at) => ({ key: `k${String(i + at).padStart(4, '0')}`, value })),
     )
   const source = new EventSourceClient(t, `${url}/api/v1/watch?snapshot=true`)
-  await until(() => source.batches.some(({ snapshot }) => snapshot === 'part'))
+  await until('the snapshot begins', () => source.batches.some(({ snapshot }) => snapshot === 'part'))
   source.breakConnection()
   const parts = (): string[] =>
     source.batches.flatMap(({ snapshot }) => (snapshot === 'part' ? [] : [String(snapshot)]))
-  await until(() => parts().includes('end'))
+  await until('the snapshot ends', () => parts().includes('end'))
   assert.deepEqual(parts(), ['begin', 'begin', 'end'])
   assert.equal(source.connections[1]!.lastEventId, '')
   const whole = source.batches.slice(source.batches.findLastIndex(({ snapshot }) => snapshot === 'begin'))
   assert.equal(whole.flatMap(({ changes }) => changes).length, 2000)
   await db.delete('k0000')
-  await until(() => source.batches.at(-1)!.snapshot === undefined)
+  await until('a change follows the snapshot', () => source.batches.at(-1)!.snapshot === undefined)
   assert.deepEqual(
     source.batches.at(-1)!.changes.map(({ type, key }) => [type, key]),
     [['delete', 'k0000']],
@@ -97,11 +98,11 @@ test('a page that reconnects during a snapshot gets it again from the start', as
 test('heartbeats have a name and no id, and an empty message advances the position', async (t) => {
   const { db, url } = await watching(t)
   const source = new EventSourceClient(t, `${url}/api/v1/watch?prefix=app/&heartbeatMs=100`)
-  await until(() => source.named('heartbeat').length > 0)
+  await until('a heartbeat arrives', () => source.named('heartbeat').length > 0)
   const { revision } = await db.put('other', 1)
-  await until(() => source.lastEventId === String(revision))
+  await until('the event ID advances', () => source.lastEventId === String(revision))
   const count = source.named('heartbeat').length
-  await until(() => source.named('heartbeat').length > count + 1)
+  await until('more heartbeats arrive', () => source.named('heartbeat').length > count + 1)
   assert.deepEqual(source.named('heartbeat').at(-1), { revision, leaderlessMs: 0 })
   assert.deepEqual([source.marks, source.keys], [[0, revision], []])
   assert.ok(source.messages.every(({ type, hasId }) => hasId === (type === 'message')))
@@ -119,7 +120,7 @@ test('a permanent error is sent as an event, and the next connection ends the Ev
     ['wait=1s', 'refused', 'INVALID_ARGUMENT'],
   ]) {
     const source = new EventSourceClient(t, `${url}/api/v1/watch?${query}`)
-    await until(() => source.isClosed)
+    await until('the source is closed', () => source.isClosed)
     assert.deepEqual(
       source.connections.map(({ status }) => status),
       [200, 204],
@@ -134,15 +135,15 @@ test('a permanent error is sent as an event, and the next connection ends the Ev
   }
   // With `snapshot`, missing history is not an error.
   const source = new EventSourceClient(t, `${url}/api/v1/watch?snapshot=true`, '1')
-  await until(() => source.batches.some(({ snapshot }) => snapshot === 'end'))
+  await until('the snapshot ends', () => source.batches.some(({ snapshot }) => snapshot === 'end'))
 })
 
 test('at the limit, new streams are asked to return later, and open ones continue', async (t) => {
   const { db, url } = await watching(t, true as never, { streams: 2 })
   const opened = [1, 2].map(() => new EventSourceClient(t, `${url}/api/v1/watch`))
-  await until(() => opened.every(({ messages }) => messages.length > 0))
+  await until('all streams are open', () => opened.every(({ messages }) => messages.length > 0))
   const late = new EventSourceClient(t, `${url}/api/v1/watch`)
-  await until(() => late.named('bye').length > 1)
+  await until('the source is turned away twice', () => late.named('bye').length > 1)
   const refusal = late.named('bye')[0] as { readonly code: string; readonly message: string }
   assert.equal(refusal.code, 'RATE_LIMITED')
   assert.match(refusal.message, /^this client already reads 2 streams/)
@@ -152,9 +153,9 @@ test('at the limit, new streams are asked to return later, and open ones continu
   )
   assert.deepEqual([late.isClosed, ...opened.map(({ connections }) => connections.length)], [false, 1, 1])
   opened[0]!.close()
-  await until(() => late.marks.length > 0)
+  await until('the stream is open', () => late.marks.length > 0)
   await db.put('k', 1)
-  await until(() => late.keys.length === 1 && opened[1]!.keys.length === 1)
+  await until('both sources get the key', () => late.keys.length === 1 && opened[1]!.keys.length === 1)
 })
 
 test('a node that is starting asks an EventSource to return, and refuses others with a status', async (t) => {
@@ -189,12 +190,12 @@ test('a node without a leader also counts as a break, and its heartbeats say how
   })
   const url = (await cluster.start('a')).plugin('http').url!
   const source = new EventSourceClient(t, `${url}/api/v1/watch?timeout_ms=300`, '5')
-  await until(() => source.named('bye').length > 1)
+  await until('the source is turned away twice', () => source.named('bye').length > 1)
   assert.ok(!source.isClosed)
   const quiet = new EventSourceClient(t, `${url}/api/v1/watch?heartbeatMs=100`)
   const leaderless = (): number[] =>
     (quiet.named('heartbeat') as { leaderlessMs: number }[]).map(({ leaderlessMs }) => leaderlessMs)
-  await until(() => leaderless().length > 2)
+  await until('heartbeats report no leader', () => leaderless().length > 2)
   assert.ok(leaderless()[0]! > 0 && leaderless()[2]! > leaderless()[0]!)
 })
 
@@ -210,13 +211,13 @@ test('a restart of the node is a break like any other: no gap, no repeat', async
   atEnd(t, () => db.close())
   const url = db.plugin('http').url!
   const source = new EventSourceClient(t, `${url}/api/v1/watch?prefix=app/`)
-  await until(() => source.messages.length > 0)
+  await until('a message arrives', () => source.messages.length > 0)
   await db.put('app/1', 1)
-  await until(() => source.keys.length === 1)
+  await until('a key arrives', () => source.keys.length === 1)
   await db.close()
   assert.equal((source.named('bye')[0] as { readonly code: string }).code, 'STOPPED')
   db = await start(Number(new URL(url).port))
   await db.put('app/2', 2)
-  await until(() => source.keys.length === 2)
+  await until('the second key arrives', () => source.keys.length === 2)
   assert.deepEqual([source.keys, source.isClosed], [['app/1', 'app/2'], false])
 })

@@ -11,9 +11,9 @@ import { test, type TestContext } from 'node:test'
 import { createGzip } from 'node:zlib'
 import type { TelemetryEvents } from '../../core/plugin.ts'
 import { type Concord, open } from '../../runtime/index.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { api } from '../http/api.ts'
 import { atEnd } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { EventSourceClient } from './event-source.ts'
 
 type Handler = (request: IncomingMessage, response: ServerResponse) => void
@@ -44,7 +44,7 @@ for (const order of ['the server first', 'the store first'] as const) {
     const lines = await fetch(`${url}/api/v1/watch`)
     const poll = fetch(`${url}/api/v1/watch?wait=5m`).catch(() => undefined)
     const reading = lines.text()
-    await until(() => source.messages.length > 0)
+    await until('a message arrives', () => source.messages.length > 0)
     const beganMs = performance.now()
     if (order === 'the server first') await closed(server).then(() => db.close())
     else await db.close().then(() => closed(server))
@@ -61,11 +61,11 @@ test('time limits of a call apply until its stream is open, and not to its lifet
   server.requestTimeout = 300
   const source = new EventSourceClient(t, `${url}/api/v1/watch?timeout_ms=300&heartbeatMs=100`)
   // On a slow machine the first attempts may take too long.
-  await until(() => source.named('heartbeat').length > 0)
+  await until('a heartbeat arrives', () => source.named('heartbeat').length > 0)
   const { length } = source.connections
-  await until(() => source.named('heartbeat').length > 10)
+  await until('more heartbeats arrive', () => source.named('heartbeat').length > 10)
   await db.put('k', 1)
-  await until(() => source.keys.length === 1)
+  await until('a key arrives', () => source.keys.length === 1)
   assert.equal(source.connections.length, length)
 })
 
@@ -82,10 +82,10 @@ test('the latency of a stream is the time to its first record, and is reported a
     unsubscribe('concord.call.finished', hearFinished)
   })
   const source = new EventSourceClient(t, `${url}/api/v1/watch?heartbeatMs=100`)
-  await until(() => source.named('heartbeat').length > 4)
+  await until('more heartbeats arrive', () => source.named('heartbeat').length > 4)
   assert.deepEqual([opened.length, finished.length], [1, 0])
   source.close()
-  await until(() => finished.length > 0)
+  await until('the call has finished', () => finished.length > 0)
   assert.deepEqual([opened[0]!.operation, finished[0]!.call], ['watch', opened[0]!.call])
   assert.ok(finished[0]!.durationMs > opened[0]!.durationMs + 400)
 })
@@ -93,12 +93,12 @@ test('the latency of a stream is the time to its first record, and is reported a
 test('open streams do not count towards the limit of requests, and end with their clients', async (t) => {
   const { db, url } = await api(t, { requests: 2 }, { plugins: { 'event-stream': true } })
   const sources = [1, 2, 3, 4].map(() => new EventSourceClient(t, `${url}/api/v1/watch`))
-  await until(() => sources.every(({ marks }) => marks.length > 0))
+  await until('all streams are open', () => sources.every(({ marks }) => marks.length > 0))
   assert.equal((await fetch(`${url}/api/v1/kv`)).status, 200)
   const { stats } = db.plugin('event-stream')
   assert.equal(stats().watches, 4)
   for (const source of sources) source.close()
-  await until(() => stats().watches === 0)
+  await until('no watch is open', () => stats().watches === 0)
 })
 
 test('records that a client does not read are not created, and delay no writer', async (t) => {
@@ -109,14 +109,14 @@ test('records that a client does not read are not created, and delay no writer',
   socket.write('GET /api/v1/watch?after=0 HTTP/1.1\r\nHost: x\r\n\r\n')
   let heard = 0
   socket.on('data', (piece) => (heard += piece.length))
-  await until(() => heard > 0)
+  await until('bytes arrive', () => heard > 0)
   socket.pause()
   const value = 'x'.repeat(100_000)
   for (let i = 0; i < 300; i++) await db.put(`k${i % 4}`, `${i} ${value}`)
   // Only as much of the 30 MB as the buffers on the way can hold.
   assert.ok(socket.bytesRead < 15e6, `${socket.bytesRead} bytes were sent`)
   socket.resume()
-  await until(() => heard > 30e6)
+  await until('30 MB have arrived', () => heard > 30e6)
 })
 
 test('a server that compresses its responses passes on each event at once', async (t) => {
@@ -148,8 +148,8 @@ test('a server that compresses its responses passes on each event at once', asyn
     }
   const { db, url } = await mounted(t, compressing)
   const source = new EventSourceClient(t, `${url}/api/v1/watch`)
-  await until(() => source.messages.length === 1)
+  await until('a message arrives', () => source.messages.length === 1)
   await db.put('k', 1)
-  await until(() => source.keys.length === 1)
+  await until('a key arrives', () => source.keys.length === 1)
   assert.equal(source.connections[0]!.headers.get('content-encoding'), 'gzip')
 })

@@ -9,10 +9,10 @@ import { pino } from 'pino'
 import type { PluginSpace } from '../../core/plugin.ts'
 import { Tickets } from '../../plugins/event-stream/http/tickets.ts'
 import { type Concord, open } from '../../runtime/index.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { api, apiOf } from '../http/api.ts'
 import { ManualClock } from '../storage/fixtures.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { EventSourceClient } from './event-source.ts'
 
 async function start(t: TestContext, dir: string): Promise<Concord> {
@@ -47,31 +47,31 @@ test('a ticket reopens its first stream, also after a restart, and opens no othe
     `${db.plugin('http').url}/api/v1/watch?${query}&ticket=${of}`
 
   const source = new EventSourceClient(t, urlOf(ticket))
-  await until(() => source.messages.length > 0)
+  await until('a message arrives', () => source.messages.length > 0)
   source.breakConnection()
-  await until(() => source.connections.length > 1)
+  await until('the source reconnects', () => source.connections.length > 1)
   await db.with({ token }).put('app/a', 1)
-  await until(() => source.keys.length === 1)
+  await until('a key arrives', () => source.keys.length === 1)
   assert.deepEqual(
     source.connections.map(({ status }) => status),
     [200, 200],
   )
 
   const other = new EventSourceClient(t, urlOf(ticket, 'prefix=app/secret/'))
-  await until(() => other.isClosed)
+  await until('the source is closed', () => other.isClosed)
   assert.match(refusal(other), /it can only reopen its first stream/)
 
   await db.close()
   db = await start(t, dir)
   const again = new EventSourceClient(t, urlOf(ticket), source.lastEventId)
-  await until(() => again.messages.length > 0)
+  await until('a message arrives', () => again.messages.length > 0)
   await db.with({ token }).put('app/b', 1)
-  await until(() => again.keys.length === 1)
+  await until('a key arrives', () => again.keys.length === 1)
 
   // The revocation of the token ends the open stream, and the ticket for new ones.
   await db.plugin('auth').revokeToken(reader.id)
   await db.with({ token }).put('app/c', 1)
-  await until(() => again.isClosed)
+  await until('the source is closed', () => again.isClosed)
   assert.deepEqual([again.keys.length, again.named('refused').length], [1, 1])
 })
 
@@ -103,9 +103,9 @@ test('pages with tickets of the same token are counted separately, and one ticke
     new EventSourceClient(t, `${url}/api/v1/watch?ticket=${ticket}`)
   const [one, other] = [await ticketOf(db, token), await ticketOf(db, token)]
   const pages = [pageOf(one), pageOf(other)]
-  await until(() => pages.every(({ marks }) => marks.length > 0))
+  await until('all streams are open', () => pages.every(({ marks }) => marks.length > 0))
   const again = pageOf(one)
-  await until(() => again.named('bye').length > 0)
+  await until('the source is turned away', () => again.named('bye').length > 0)
   assert.equal((again.named('bye')[0] as { readonly code: string }).code, 'RATE_LIMITED')
 })
 
@@ -168,7 +168,7 @@ test('neither a ticket nor its token is in the log or in the files of the node',
   const url = `${db.plugin('http').url}/api/v1/watch?ticket=${ticket}`
   const source = new EventSourceClient(t, url)
   const wrong = new EventSourceClient(t, `${url}&prefix=other`)
-  await until(() => source.marks.length > 0 && wrong.isClosed)
+  await until('one source is open and the other closed', () => source.marks.length > 0 && wrong.isClosed)
   await db.close()
   const secret = ticket.split('.')[2]!
   const files = await readdir(`${dir}/data`, { recursive: true, withFileTypes: true })

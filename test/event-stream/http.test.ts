@@ -8,9 +8,9 @@ import { Readable } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { poll } from '../../plugins/event-stream/http/long-poll.ts'
 import type { WatchBatch } from '../../plugins/event-stream/index.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { type Api, api } from '../http/api.ts'
 import { ManualClock } from '../storage/fixtures.ts'
+import { until } from '../support/until.ts'
 
 interface Batch {
   readonly revision: number
@@ -223,7 +223,7 @@ test('a pending long poll returns its position when the node closes', async (t) 
   subscribe('concord.call.opened', hear)
   t.after(() => unsubscribe('concord.call.opened', hear))
   const answer = fetch(`${url}/api/v1/watch?wait=5m&after=1`)
-  await until(() => isWaiting)
+  await until('the request is waiting', () => isWaiting)
   await db.close()
   assert.deepEqual(await (await answer).json(), { status: 'ok', data: { batches: [], revision: 1 } })
 })

@@ -8,7 +8,8 @@ import { OpenWatches } from '../../plugins/event-stream/open-watches.ts'
 import { launch } from '../cli/command.ts'
 import { atEnd, memoryNode, rejection, temporary } from '../store/node.ts'
 import { ManualClock } from '../storage/fixtures.ts'
-import { config, until } from './store.ts'
+import { until } from '../support/until.ts'
+import { config } from './store.ts'
 
 test('the number of watches of one caller is limited, and the refusal names the limit', async (t) => {
   const db = await memoryNode(t, { plugins: { 'event-stream': { watchesPerCaller: 3 } } })
@@ -109,7 +110,7 @@ test('a watch that the application has dropped without closing it is no longer o
   }
   // The last ones may still be in a register.
   const { stats } = db.plugin('event-stream')
-  await until(() => {
+  await until('the dropped watches are collected', () => {
     collect()
     return stats().watches < 10
   })

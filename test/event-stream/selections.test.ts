@@ -5,7 +5,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect, type WatchSelection } from '../../runtime/index.ts'
 import { fileNode, memoryNode, rejection, temporary } from '../store/node.ts'
-import { until, untilEnd } from './store.ts'
+import { until } from '../support/until.ts'
+import { untilEnd } from './store.ts'
 
 const plugins = { 'event-stream': true } as const
 
@@ -62,7 +63,7 @@ test('an application can exclude its own writes from its watch', async (t) => {
   })()
   await db.put('a', 1, { requestId: 'another/1' })
   await db.put('b', 1)
-  await until(async () => (await db.get('total')) === 2)
+  await until('the total is 2', async () => (await db.get('total')) === 2)
   await db.put('end', 1)
   assert.deepEqual(await watching, ['a', 'b', 'end'])
   const all = (await untilEnd(db, { after: 0 })).flatMap(({ changes }) => changes)

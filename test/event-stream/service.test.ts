@@ -6,7 +6,8 @@ import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
 import { connect, type WatchBatch } from '../../runtime/index.ts'
 import { fileNode, memoryNode, rejection, temporary } from '../store/node.ts'
-import { short, until } from './store.ts'
+import { until } from '../support/until.ts'
+import { short } from './store.ts'
 
 const plugins = { 'event-stream': true } as const
 
@@ -42,7 +43,10 @@ test('each subscriber gets all matching changes, and the next batch after it has
   await db.put('other', 'b')
   const { revision } = await db.put('user:2', 'c')
   await db.delete('user:1')
-  await until(() => all.length === 4 && some.length === 2 && second.revision !== undefined)
+  await until(
+    'both watches have their changes',
+    () => all.length === 4 && some.length === 2 && second.revision !== undefined,
+  )
   assert.deepEqual(short(all), ['1 put user:1', '2 put other', '3 put user:2', '4 delete user:1'])
   assert.deepEqual(short(some), ['1 put user:1', '3 put user:2'])
   assert.equal(second.revision, revision)

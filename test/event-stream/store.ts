@@ -22,8 +22,3 @@ export async function untilEnd(db: Store, options?: WatchOptions): Promise<Watch
 /** `3 put key` for each change. */
 export const short = (batches: readonly WatchBatch[]): string[] =>
   batches.flatMap(({ revision, changes }) => changes.map(({ type, key }) => `${revision} ${type} ${key}`))
-
-/** Waits for a condition, with time for the node to work. */
-export async function until(isTrue: () => unknown): Promise<void> {
-  while (!(await isTrue())) await new Promise((resolve) => setImmediate(resolve))
-}

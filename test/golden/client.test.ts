@@ -19,7 +19,7 @@ import { ConcordError, ERROR_CODES, type ErrorCode, connect } from '../../runtim
 import { RawClient } from '../client/endpoint.ts'
 import { LONG_TIMEOUT } from '../cluster/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../store/node.ts'
-import { until } from '../transport/nodes.ts'
+import { until } from '../support/until.ts'
 import { calls } from './client-calls.ts'
 import { tickets } from './tickets.ts'
 

@@ -34,7 +34,8 @@ import type { Message } from '../../core/raft/message.ts'
 import { MAGIC } from '../../runtime/transport/frames.ts'
 import { type HelloMessage, type Lane, readHelloMessage } from '../../runtime/transport/hello.ts'
 import { readMessage, writeMessage } from '../../runtime/transport/message-codec.ts'
-import { isConnected, rawSocket, startNode, type TestNode, until } from '../transport/nodes.ts'
+import { until } from '../support/until.ts'
+import { isConnected, rawSocket, startNode, type TestNode } from '../transport/nodes.ts'
 
 const HEADER_BYTES = 9
 

@@ -12,8 +12,8 @@ import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import type { TLSSocket } from 'node:tls'
 import { open } from '../../runtime/index.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { type Certificate, createAuthority } from '../transport/certificates.ts'
 import { api, routeOf } from './api.ts'
 import { responsesTo, serveBelowPath } from './connections.ts'
@@ -185,7 +185,7 @@ describe('connections', () => {
     const upgrade = get('/api/v1/connect', 'Connection: Upgrade', 'Upgrade: concord-endpoint')
     assert.match(await responsesTo(t, url, upgrade), /^HTTP\/1\.1 503 /)
     held[0]!.destroy()
-    await until(async () => (await fetch(`${url}/api/v1/kv/a`)).status === 404)
+    await until('the node serves reads', async () => (await fetch(`${url}/api/v1/kv/a`)).status === 404)
     await db.close()
   })
 
@@ -242,7 +242,8 @@ describe('connections', () => {
       })
     for (const address of addresses) assert.equal(await found(address), 'first timeout=33')
     use(ca.issue('second'))
-    for (const address of addresses) await until(async () => (await found(address)).startsWith('second'))
+    for (const address of addresses)
+      await until('the new certificate is served', async () => (await found(address)).startsWith('second'))
   })
 })
 

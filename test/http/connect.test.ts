@@ -7,9 +7,9 @@ import { describe, test, type TestContext } from 'node:test'
 import { type Concord, ConcordError, connect, type Remote } from '../../runtime/index.ts'
 import type { RemoteStore } from '../../runtime/client/remote-store.ts'
 import { Upgrades } from '../../plugins/http/upgrade.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { TestClock } from '../node/held.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { api, apiOf } from './api.ts'
 import { responsesTo } from './connections.ts'
 import { cuttableProxy } from './proxies.ts'
@@ -27,15 +27,13 @@ async function reached(
 }
 
 /** Retries until there is a free place: the end of the connection before is noticed a moment later. */
-async function eventually(run: () => Promise<Remote>): Promise<Remote> {
-  for (;;) {
-    try {
-      return await run()
-    } catch (error) {
-      if ((error as ConcordError).code !== 'OVERLOADED') throw error
-    }
-  }
-}
+const connectWhenFree = (url: string): Promise<Remote> =>
+  until('a connection is accepted', () =>
+    connect(url).catch((error: ConcordError) => {
+      if (error.code !== 'OVERLOADED') throw error
+      return undefined
+    }),
+  )
 
 const SECRET = 'concord_bootstrap_of_the_test_with_enough_of_it_0123456789'
 
@@ -152,7 +150,7 @@ describe('the same store in another process, by URL', () => {
     way.cut()
     const clusters = [(await db.status()).clusterId, (await other.db.status()).clusterId]
     // On a slow machine the first calls may end before the client has found the other cluster.
-    await until(async () => {
+    await until('the error names both clusters', async () => {
       const { message } = await rejection(remote.get('a', { timeoutMs: 500 }))
       return clusters.every((id) => message.includes(id))
     })
@@ -237,7 +235,7 @@ describe('refused clients', () => {
   test('a client that closes frees its place for the next one', async (t) => {
     const { db, url } = await api(t, {}, { limits: { connections: 1 } })
     for (let each = 0; each < 5; each++) {
-      const remote = await eventually(() => connect(url))
+      const remote = await connectWhenFree(url)
       await remote.put('a', each)
       await remote.close()
     }
@@ -324,14 +322,14 @@ describe('refused clients', () => {
       },
     })
     const said = responsesTo(t, await upgrading(t, upgrades), upgradeTo('concord-endpoint'))
-    await until(() => places.size === 1)
+    await until('the place is taken', () => places.size === 1)
     for (const left of [2, 1]) {
       await clock.advance(60_000)
       assert.deepEqual([places.size, verdicts.length], [1, left])
     }
     await clock.advance(60_000)
     assert.match(await said, /^HTTP\/1\.1 101 /)
-    await until(() => places.size === 0)
+    await until('the place is free', () => places.size === 0)
     await clock.advance(600_000)
     assert.equal(verdicts.length, 0)
   })

@@ -3,7 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { LONG_TIMEOUT, localCluster, until } from '../cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
+import { until } from '../support/until.ts'
 import { type Api, api, apiOf } from './api.ts'
 
 const KEY = '/api/v1/kv/k'
@@ -140,7 +141,7 @@ test('without a quorum a node is live and started, but neither ready nor healthy
   assert.deepEqual((await call('GET', '/health')).body.cluster.nodes.sort(), ['n1', 'n2'])
   await one!.put('k', 1, LONG_TIMEOUT)
   await other!.close()
-  await until(async () => (await call('GET', '/health')).status === 503)
+  await until('the node is unhealthy', async () => (await call('GET', '/health')).status === 503)
   const { body, headers } = await call('GET', '/api/v1/health')
   assert.deepEqual([body.status, body.error.code], ['unhealthy', 'CLUSTER_UNAVAILABLE'])
   assert.equal(headers.get('retry-after'), '1')

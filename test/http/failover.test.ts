@@ -8,8 +8,9 @@ import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { type Concord, type ConcordError, type Config, connect, type Remote } from '../../runtime/index.ts'
 import { definePlugin } from '../../core/plugin.ts'
-import { LONG_TIMEOUT, localCluster, until } from '../cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
 import { atEnd, rejection, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { createAuthority } from '../transport/certificates.ts'
 import { api, type Api } from './api.ts'
 import { cuttableProxy } from './proxies.ts'
@@ -28,7 +29,7 @@ async function three(t: TestContext): Promise<Concord[]> {
   const nodes = await startAll()
   const leads = async (db: Concord): Promise<boolean> => (await db.status()).role === 'leader'
   const roles = async (): Promise<boolean[]> => Promise.all(nodes.map(leads))
-  await until(async () => (await roles()).includes(true))
+  await until('a node leads', async () => (await roles()).includes(true))
   const leader = nodes[(await roles()).indexOf(true)]!
   return [leader, ...nodes.filter((each) => each !== leader)]
 }
@@ -75,10 +76,10 @@ describe('a client of three nodes', () => {
       isOver = true
     })
     calls.catch(() => undefined)
-    await until(() => isOver || written > 20)
+    await until('more writes succeed', () => isOver || written > 20)
     await nodes[0]!.close()
     const before = written
-    await until(() => isOver || written > before + 20)
+    await until('more writes succeed', () => isOver || written > before + 20)
     isOver = true
     await calls
     assert.equal(await nodes[1]!.get('count', LONG_TIMEOUT), written, 'each exactly once')

@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { type Socket, connect } from 'node:net'
 import { describe, test, type TestContext } from 'node:test'
-import { until } from '../cluster/local-cluster.ts'
 import { answer as answerOf } from '../../core/plugin.ts'
+import { until } from '../support/until.ts'
 import { type Api, api, routeOf } from './api.ts'
 
 const portOf = ({ url }: Api): number => Number(new URL(url).port)
@@ -25,7 +25,7 @@ async function say(
   socket.write(bytes)
   let isOver = false
   socket.on('close', () => (isOver = true))
-  await until(() => isOver || isEnough(text))
+  await until('the response arrives', () => isOver || isEnough(text))
   socket.destroy()
   return text
 }
@@ -88,10 +88,14 @@ describe('a body', () => {
       socket.on('close', () => (isOver = true))
       socket.write(head)
       for (let sent = 0; text === '' && !isOver && sent < 1000; sent++) {
-        if (!socket.write(chunk)) await until(() => socket.writableLength === 0 || text !== '' || isOver)
+        if (!socket.write(chunk))
+          await until(
+            'the chunk is sent or refused',
+            () => socket.writableLength === 0 || text !== '' || isOver,
+          )
         await new Promise((resolve) => void setImmediate(resolve))
       }
-      await until(() => isOver)
+      await until('the socket is closed', () => isOver)
       assert.deepEqual(statusesIn(text), [status], head)
       assert.match(text, /^connection: close\r$/im, head)
     }
@@ -249,12 +253,12 @@ describe('a request', () => {
     }
     const node = await api(t, { requests: 300 }, routeOf({ path: '/held', handle }))
     const behind = (many: number): Socket => piled(t, node, many)
-    const ended = (socket: Socket): Promise<void> => until(() => socket.destroyed)
+    const ended = (socket: Socket): Promise<true> => until('the socket is closed', () => socket.destroyed)
 
     // Too many behind one; the places of those that it held are free again.
     for (let at = 0; at < 3; at++) await ended(behind(257))
     const line = behind(256)
-    await until(() => held === 4)
+    await until('four requests are held', () => held === 4)
     // Too many of all together.
     await ended(behind(45))
     await works(node)
@@ -262,7 +266,7 @@ describe('a request', () => {
     released.resolve({})
     let text = ''
     line.on('data', (piece: Buffer) => (text += piece.toString()))
-    await until(() => statusesIn(text).length === 257)
+    await until('all responses arrive', () => statusesIn(text).length === 257)
     assert.deepEqual(new Set(statusesIn(text)), new Set([200]))
     await works(node)
   })
@@ -318,9 +322,9 @@ describe('connections', () => {
       socket.on('error', () => undefined)
       socket.on('close', () => closed++)
     }
-    await until(() => closed >= 150)
+    await until('the excess connections are closed', () => closed >= 150)
     sockets.forEach((socket) => socket.destroy())
-    await until(() =>
+    await until('the server responds again', () =>
       fetch(`${node.url}/livez`).then(
         ({ ok }) => ok,
         () => false,
@@ -347,7 +351,7 @@ describe('connections', () => {
       socket.pause()
       socket.write(request('GET /api/v1/large').repeat(10))
     }
-    await until(() => made >= 10)
+    await until('items are produced', () => made >= 10)
     for (let i = 0; i < 20; i++) await works(node)
     assert.equal(made, 10)
     sockets.forEach((socket) => socket.destroy())

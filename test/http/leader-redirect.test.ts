@@ -4,7 +4,8 @@ import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
 import type { Concord, Store } from '../../runtime/index.ts'
 import { reachableAt } from '../../plugins/http/leader-redirect.ts'
-import { LONG_TIMEOUT, localCluster, until } from '../cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
+import { until } from '../support/until.ts'
 import { type Api, apiOf } from './api.ts'
 
 interface Pair {
@@ -18,7 +19,7 @@ const isLeader = async (db: Store): Promise<boolean> => (await db.status()).role
 async function pair(t: TestContext): Promise<Pair> {
   const { startAll } = await localCluster(t, ['n1', 'n2'], { plugins: { http: { port: 0 } } })
   const [one, other] = (await startAll()) as [Concord, Concord]
-  await until(async () => (await isLeader(one)) || (await isLeader(other)))
+  await until('a node leads', async () => (await isLeader(one)) || (await isLeader(other)))
   return (await isLeader(one))
     ? { leader: one, follower: apiOf(other) }
     : { leader: other, follower: apiOf(one) }
@@ -28,7 +29,10 @@ describe('forward=never', () => {
   test('redirects to the leader, with the same path and query, and the redirected call succeeds', async (t) => {
     const { leader, follower } = await pair(t)
     // A node that has just learned of a leader may not know its URL yet: 503 until then.
-    await until(async () => (await follower.call('GET', '/api/v1/kv/a?forward=never')).status === 307)
+    await until(
+      'the follower redirects',
+      async () => (await follower.call('GET', '/api/v1/kv/a?forward=never')).status === 307,
+    )
     const at = '/api/v1/kv/a%2Fb?forward=never&timeout_ms=9000'
     const one = { body: { value: 1 } }
     const sentAway = await follower.call('PUT', at, one)
@@ -78,6 +82,7 @@ describe('forward=never', () => {
       assert.equal(passedOn.status, 200, `${method} ${path}`)
     }
     await until(
+      'the follower has the key',
       async () =>
         (await follower.call('GET', '/api/v1/kv/a?consistency=eventual&forward=never')).status === 200,
     )
@@ -91,7 +96,10 @@ describe('forward=never', () => {
     const { call, db } = apiOf(await starting)
     await leader.ready(LONG_TIMEOUT)
     if (!(await isLeader(leader))) await leader.cluster.transferLeadership('n2', LONG_TIMEOUT)
-    await until(async () => (await db.status()).leader === (await leader.status()).node.id)
+    await until(
+      'the node knows the leader',
+      async () => (await db.status()).leader === (await leader.status()).node.id,
+    )
     const lost = await call('GET', '/api/v1/kv/a?forward=never')
     assert.deepEqual(
       [lost.status, lost.body.error.code, lost.body.error.outcome, lost.headers.get('retry-after')],
@@ -113,7 +121,7 @@ describe('forward=never', () => {
     const stranger = await call('GET', path)
     assert.deepEqual([stranger.status, stranger.headers.get('location')], [401, null])
     const headers = { authorization: `Bearer ${token}` }
-    await until(async () => (await call('GET', path, { headers })).status === 307)
+    await until('the follower redirects', async () => (await call('GET', path, { headers })).status === 307)
     const away = await call('GET', path, { headers: { ...headers, accept: 'application/problem+json' } })
     assert.equal(away.headers.get('location'), advertise + path)
     assert.deepEqual([away.body.status, away.body.code], [307, 'NOT_LEADER'])

@@ -17,8 +17,8 @@ import { fastify } from 'fastify'
 import { pino } from 'pino'
 import { answer } from '../../core/plugin.ts'
 import { open } from '../../runtime/index.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { memoryNode, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { type Certificate, createAuthority } from '../transport/certificates.ts'
 import { networkOf } from '../../plugins/http/client-key.ts'
 import { api, apiOf, routeOf } from './api.ts'
@@ -163,7 +163,7 @@ describe('limits', () => {
     const slow = routeOf({ path: '/slow', handle: () => waiting.promise })
     const { call } = await api(t, { requests: 2 }, slow)
     const held = [call('GET', '/api/v1/slow'), call('GET', '/api/v1/slow')]
-    await until(async () => (await call('GET', '/api/v1/status')).status === 503)
+    await until('requests are refused', async () => (await call('GET', '/api/v1/status')).status === 503)
     const refused = await call('PUT', '/api/v1/kv/a', { body: { value: 1 } })
     assert.deepEqual(
       [refused.status, refused.body.error.code, refused.body.error.outcome],
@@ -172,7 +172,7 @@ describe('limits', () => {
     assert.equal(refused.headers.get('retry-after'), '1')
     waiting.resolve()
     for (const one of await Promise.all(held)) assert.equal(one.status, 200)
-    await until(async () => (await call('GET', '/api/v1/status')).status === 200)
+    await until('requests are served', async () => (await call('GET', '/api/v1/status')).status === 200)
   })
 
   test('of bodies and media types are reported', async (t) => {
@@ -222,14 +222,14 @@ describe('a streaming response', () => {
     const { value } = await reader.read()
     assert.match(Buffer.from(value).toString(), /^0 x/)
     // Without a reader only the buffers on the way are filled, however much the node does.
-    await until(async () => {
+    await until('the producer pauses', async () => {
       const before = made
       for (let i = 0; i < 20; i++) await (await fetch(`${url}/livez`)).text()
       return made === before
     })
     assert.ok(made < 64 * 1024, `${made} KiB were made for a client that does not read`)
     abort.abort()
-    await until(() => ended)
+    await until('the stream has ended', () => ended)
   })
 
   test('ends when the node closes, which does not wait for the client', async (t) => {
@@ -252,6 +252,7 @@ describe('a streaming response', () => {
     abort.abort()
     await Promise.allSettled(held.map((one) => one.text()))
     await until(
+      'the route responds again',
       async () =>
         (await fetch(`${url}/api/v1/numbers`, { signal: AbortSignal.timeout(200) }).catch(() => undefined))
           ?.status === 200,
@@ -292,7 +293,7 @@ describe('TLS', () => {
       })
     assert.equal(await subject(), 'first')
     use(ca.issue('second'))
-    await until(async () => (await subject()) === 'second')
+    await until('the new certificate is served', async () => (await subject()) === 'second')
   })
 
   test('with an authority for clients refuses clients without a certificate of it', async (t) => {
@@ -336,9 +337,9 @@ test('a request under way when the node closes is completed; later ones are refu
   const slow = routeOf({ path: '/slow', handle: () => waiting.promise.then(() => ({ done: true })) })
   const { db, url } = await api(t, {}, slow)
   const under = fetch(`${url}/api/v1/slow`)
-  await until(async () => (await fetch(`${url}/readyz`)).ok)
+  await until('the node is ready', async () => (await fetch(`${url}/readyz`)).ok)
   const closed = db.close()
-  await until(() =>
+  await until('the server has closed', () =>
     fetch(`${url}/livez`).then(
       () => false,
       () => true,
@@ -372,14 +373,14 @@ test('a response that is ready when the node closes is sent completely; a client
     return socket
   }
   const [taker, idler] = [ask(), ask()]
-  await until(() => made === 2)
+  await until('both items are produced', () => made === 2)
   const closed = db.close()
   let taken = 0
   let isOver = false
   taker.on('data', (piece: Buffer) => (taken += piece.length))
   taker.on('close', () => (isOver = true))
   taker.resume()
-  await until(() => isOver)
+  await until('the stream has ended', () => isOver)
   assert.ok(taken > large.length, `${taken} bytes of ${large.length}, and the head`)
   await closed
   assert.deepEqual(complaints, [])

@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { snapshotSource } from '../../core/machine/index.ts'
 import type { Message } from '../../core/raft/index.ts'
 import { Log, c } from '../machine/harness.ts'
+import { until } from '../support/until.ts'
 import { heldNode, TestClock } from './held.ts'
 import { outcome } from './outcome.ts'
 
@@ -41,12 +42,6 @@ test('a node whose log overtakes a snapshot takes none of its own before it has 
   )
   const membership = { voters, outgoing: [], learners: [], members, removed: [] }
   const receive = (message: Message): void => driver.receive(LEADER, message)
-  const until = async (condition: () => boolean): Promise<void> => {
-    for (let tries = 0; !condition(); tries++) {
-      assert.ok(tries < 10_000, 'the state is not reached')
-      await new Promise((resolve) => setImmediate(resolve))
-    }
-  }
 
   snapshots.held = 'write'
   const meta = { index, term, clusterTime, wallTime, membership }
@@ -57,9 +52,9 @@ test('a node whose log overtakes a snapshot takes none of its own before it has 
     ...{ entries: log.entries, commitIndex: index, round: 1, clusterTime },
   })
   const settled = clock.settle()
-  await until(() => driver.machine.appliedIndex === index - 1)
+  await until('the entries are applied', () => driver.machine.appliedIndex === index - 1)
   snapshots.letGo()
-  await until(() => driver.status().snapshotIndex === index)
+  await until('the snapshot is installed', () => driver.status().snapshotIndex === index)
   assert.equal(driver.machine.appliedIndex, index - 1, 'the restore is in progress')
   const early = outcome(driver.snapshot())
   await settled

@@ -13,8 +13,8 @@ import {
 import { type RequestStart, definePlugin } from '../../core/plugin.ts'
 import { conventionsFor } from '../../plugins/otel/conventions.ts'
 import { RequestSpans } from '../../plugins/otel/requests.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { rejection } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { tracedNode } from './node.ts'
 
 const { SpanStatusCode, context, trace } = api
@@ -96,7 +96,7 @@ test('writes that are committed together share one batch, in the trace of the fi
   exporter.reset()
   await Promise.all(['a', 'b', 'c'].map((key) => db.put(key, 1)))
   const writes = ended('concord.api.put').map((span) => span.spanContext())
-  await until(() => ended('concord.raft.apply').length > 0)
+  await until('the spans have ended', () => ended('concord.raft.apply').length > 0)
   const batches = ended('concord.raft.batch')
   assert.deepEqual(
     batches.map(({ parentSpanContext }) => parentSpanContext?.spanId).toSorted(byText),
@@ -147,7 +147,7 @@ test('background calls of plugins, probes and unsampled callers create no spans'
   }
   await get('00')
   await get('01')
-  await until(() => ended('GET /api/v1/kv/:key').length > 0)
+  await until('the spans have ended', () => ended('GET /api/v1/kv/:key').length > 0)
   const names = exporter.getFinishedSpans().map(({ name }) => name)
   assert.deepEqual(names, ['concord.api.get_entry', 'GET /api/v1/kv/:key'])
 })
@@ -184,7 +184,7 @@ test('a request has the attributes of the conventions, with its route instead of
   const { db } = await tracedNode(t, true, { http: { port: 0 } })
   const url = new URL(db.plugin('http').url!)
   await fetch(`${url.origin}/api/v1/kv/CANARY`, { headers: { 'user-agent': 'a test' } })
-  await until(() => ended('GET /api/v1/kv/:key').length > 0)
+  await until('the spans have ended', () => ended('GET /api/v1/kv/:key').length > 0)
   assert.deepEqual(ended('GET /api/v1/kv/:key')[0]?.attributes, {
     'http.request.method': 'GET',
     'http.route': '/api/v1/kv/:key',
@@ -206,7 +206,7 @@ test('the sample ratio applies to requests that begin here', async (t) => {
   assert.match(mine.headers.get('traceparent')!, /^00-[0-9a-f]{32}-[0-9a-f]{16}-00$/)
   const traceparent = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`
   await fetch(url, { headers: { traceparent } })
-  await until(() => ended('GET /api/v1/kv/:key').length > 0)
+  await until('the spans have ended', () => ended('GET /api/v1/kv/:key').length > 0)
   const traces = exporter.getFinishedSpans().map((span) => span.spanContext().traceId)
   assert.deepEqual(new Set(traces), new Set(['a'.repeat(32)]))
 })

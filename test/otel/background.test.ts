@@ -10,8 +10,9 @@ import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-ho
 import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace'
 import { connect } from '../../runtime/index.ts'
 import { testCluster } from '../../runtime/testing/index.ts'
-import { LONG_TIMEOUT, localCluster, until } from '../cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { tracedNode } from './node.ts'
 import { receiver } from './receiver.ts'
 
@@ -85,7 +86,7 @@ test('connections of a client create no spans, even within a span', async (t) =>
   atEnd(t, () => remote.close())
   assert.ok(requests > before, 'they are seen')
   await remote.put('a', 1)
-  await until(async () => names().includes('application'))
+  await until('the spans have ended', async () => names().includes('application'))
   assert.equal(names().includes('http request'), false)
 })
 
@@ -96,9 +97,9 @@ test('a scheduled backup creates no spans, but a requested one does', async (t) 
   const { db } = await tracedNode(t, true, { backup: { dir, schedule: '* * * * * *' } })
   subscribe('concord.backup.finished', hear)
   t.after(() => unsubscribe('concord.backup.finished', hear))
-  await until(() => isTraced.length > 0)
+  await until('a backup has run', () => isTraced.length > 0)
   assert.equal(isTraced[0], false)
-  await until(async () => {
+  await until('a backup is traced', async () => {
     await db.backup.create().catch(() => undefined) // a scheduled one may be under way
     return isTraced.includes(true)
   })

@@ -16,8 +16,8 @@ import { type CommandCall, type Context, definePlugin } from '../../core/plugin.
 import { readEndpointFile } from '../../runtime/client/socket-path.ts'
 import { type Config, type Remote, connect } from '../../runtime/index.ts'
 import { RawClient, clientOf } from '../client/endpoint.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 /** The service of a plugin that makes calls of the store. */
 interface Trade {
@@ -61,7 +61,7 @@ test('a call through the socket of a node', async (t) => {
   await watch.next()
   const remote = await clientOf(t, dir)
   await inSpan(() => remote.put('CANARY', 'CANARY'))
-  await until(() => Promise.resolve(ended('concord.api.put').length > 0))
+  await until('the spans have ended', () => ended('concord.api.put').length > 0)
   const [[outer], [client], [server]] = [ended('application'), ended('put'), ended('concord.api.put')]
   assert.deepEqual([client?.kind, server?.kind], [SpanKind.CLIENT, SpanKind.SERVER])
   assert.deepEqual(
@@ -101,7 +101,7 @@ test('a transaction function is one span of the client, with its calls of the no
   const { dir } = await tracedNode(t)
   const remote = await clientOf(t, dir)
   await inSpan(() => remote.txn(async (tx) => tx.put('a', [await tx.get('b')])))
-  await until(() => Promise.resolve(ended('concord.api.txn').length > 1))
+  await until('the spans have ended', () => ended('concord.api.txn').length > 1)
   const [client] = ended('txn')
   for (const server of ended('concord.api.txn')) assert.equal(parentOf(server), client?.spanContext().spanId)
 })
@@ -134,7 +134,7 @@ test('a command of a plugin, and a call of its service, have a span, with the ca
   for await (const _ of records);
   await (node.plugin('trade' as never) as Trade).once()
   const puts = () => ended('concord.api.put').map(parentOf)
-  await until(() => Promise.resolve(puts().length === 4))
+  await until('the spans have ended', () => puts().length === 4)
   const [once, often, here] = ['once', 'often', 'here'].map((name) => {
     const [span, ...more] = ended(`concord.api.trade.${name}`)
     assert.equal(more.length, 0)
@@ -150,7 +150,7 @@ test('an unsampled caller creates no spans, neither at the client nor at the nod
   const caller = { traceId: 'a'.repeat(32), spanId: 'b'.repeat(16), traceFlags: 0 }
   await context.with(trace.setSpanContext(context.active(), caller), () => remote.put('a', 1))
   await inSpan(() => remote.put('a', 1))
-  await until(() => Promise.resolve(ended('concord.api.put').length > 0))
+  await until('the spans have ended', () => ended('concord.api.put').length > 0)
   assert.equal(ended('concord.api.put').length, 1)
   assert.equal(ended('put').length, 1)
 })

@@ -6,7 +6,7 @@ import { registerHooks } from 'node:module'
 import { test } from 'node:test'
 import type { Context, Span, SpanContext, Tracer } from '@opentelemetry/api'
 import { connect } from '../../runtime/index.ts'
-import { until } from '../cluster/local-cluster.ts'
+import { until } from '../support/until.ts'
 import { tracedNode } from './node.ts'
 
 registerHooks({
@@ -44,7 +44,7 @@ test('the spans of Concord are children of those of the application, and changes
   const { value: batch } = await watch.next()
   const put = ended.find(({ name }) => name === 'concord.api.put')!
   assert.equal(batch?.changes[0]?.trace, `00-${put.context.traceId}-${put.context.spanId}-01`)
-  await until(() =>
+  await until('the spans have ended', () =>
     ended.some(({ name, parent }) => name === 'concord.raft.batch' && parent === put.context.spanId),
   )
   assert.deepEqual(warnings(), [])

@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { gunzipSync } from 'node:zlib'
 import { Server, ServerCredentials, loadPackageDefinition } from '@grpc/grpc-js'
 import { type MethodDefinition, loadSync } from '@grpc/proto-loader'
-import { until } from '../cluster/local-cluster.ts'
+import { until } from '../support/until.ts'
 
 export interface ReceivedSpan {
   readonly name: string
@@ -134,7 +134,7 @@ export async function receiver(t: TestContext): Promise<Receiver> {
     grpc: `http://127.0.0.1:${port}`,
     async span(name: string, where: (span: ReceivedSpan) => boolean = () => true): Promise<ReceivedSpan> {
       const find = () => received.spans.find((span) => span.name === name && where(span))
-      await until(async () => find() !== undefined)
+      await until('the span is exported', async () => find() !== undefined)
       return find()!
     },
   })

@@ -12,8 +12,8 @@ import { Connections } from '../../plugins/otel/connections.ts'
 import { conventionsFor } from '../../plugins/otel/conventions.ts'
 import { exportOptions, urlFor } from '../../plugins/otel/endpoint.ts'
 import { resourceOf } from '../../plugins/otel/resource.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { rejection } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { tracedNode } from './node.ts'
 import { receiver } from './receiver.ts'
 
@@ -89,7 +89,7 @@ test('spans that the receiver refuses are reported once, without the headers', a
   const { db, lines } = await tracedNode(t, { exporter: 'otlp', endpoint, headers: { key: 'CANARY' } })
   const told = () => lines.filter(({ msg }) => /spans are lost/.test(String(msg)))
   await db.put('a', 1)
-  await until(() => told().length > 0)
+  await until('the failure is logged', () => told().length > 0)
   await db.put('a', 1)
   await db.close()
   assert.deepEqual(
@@ -157,7 +157,7 @@ test('a receiver that does not respond delays no call', async (t) => {
   const { port } = silent.address() as AddressInfo
   const { db } = await tracedNode(t, { exporter: 'otlp', endpoint: `http://127.0.0.1:${port}` })
   await Promise.all(Array.from({ length: 10_000 }, (_, at) => db.put(`k${at % 10}`, at)))
-  await until(() => sockets.length > 0)
+  await until('the exporter connects', () => sockets.length > 0)
   assert.equal((await db.put('a', 1)).revision, 10_001)
   silent.close()
   for (const socket of sockets) socket.destroy()
@@ -178,7 +178,7 @@ for (const exporter of ['otlp', 'otlp-grpc', 'zipkin'] as const) {
     const { port } = silent.address() as AddressInfo
     const { db } = await tracedNode(t, { exporter, endpoint: `http://127.0.0.1:${port}` })
     await db.put('a', 1)
-    await until(() => ends.length > 0)
+    await until('a connection has ended', () => ends.length > 0)
     await db.close()
     await Promise.all(ends)
   })

@@ -4,7 +4,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Concord } from '../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster, until } from '../cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
+import { until } from '../support/until.ts'
 import { type ReceivedSpan, type Receiver, receiver } from './receiver.ts'
 
 const TRACE_ID = '0af7651916cd43dd8448eb211c80319c'
@@ -27,7 +28,7 @@ for (const exporter of ['otlp', 'otlp-grpc'] as const) {
       plugins: { http: { port: 0 }, otel, 'event-stream': true },
     })
     const nodes = await startAll()
-    await until(async () => (await Promise.all(nodes.map(isLeader))).includes(true))
+    await until('a node leads', async () => (await Promise.all(nodes.map(isLeader))).includes(true))
     const roles = await Promise.all(nodes.map(isLeader))
     const follower = nodes[roles.indexOf(false)]!
     const names = await Promise.all(nodes.map(async (node) => (await node.status()).node.name))

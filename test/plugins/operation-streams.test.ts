@@ -7,8 +7,8 @@ import { get, type IncomingMessage } from 'node:http'
 import { describe, test, type TestContext } from 'node:test'
 import { AbortError, type Concord, ConcordError, connect, type Remote } from '../../runtime/index.ts'
 import type { OperationCall } from '../../core/plugin.ts'
-import { until } from '../client/endpoint.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { all, call, declared, pluginOf } from './surfaces.ts'
 
 interface Row {
@@ -199,7 +199,7 @@ describe('the source of a stream ends', () => {
       const at = await world(t, { rows: source.operation })
       const store = at[where]
       for await (const _ of streamOf(store, 'rows')) break
-      await until(() => source.ended === 1)
+      await until('the source has ended', () => source.ended === 1)
 
       const returned = streamOf(store, 'rows')
       assert.deepEqual(await take(returned, pauseAt), [0, 1])
@@ -209,7 +209,7 @@ describe('the source of a stream ends', () => {
         (await Promise.all(waiting)).map(({ done }) => done),
         [true, true],
       )
-      await until(() => source.ended === 2)
+      await until('the source has ended', () => source.ended === 2)
 
       const caller = new AbortController()
       const aborted = streamOf(store, 'rows', { signal: caller.signal })
@@ -217,7 +217,7 @@ describe('the source of a stream ends', () => {
       const refused = rejection(aborted.next())
       caller.abort()
       assert.ok((await refused) instanceof AbortError)
-      await until(() => source.ended === 3)
+      await until('the source has ended', () => source.ended === 3)
     })
 
     test(`when the node closes, and its reader gets an error: ${where}`, async (t) => {
@@ -243,11 +243,11 @@ describe('the source of a stream ends', () => {
     const refused = rejection(rows.next())
     await remote.close()
     assert.equal((await refused).code, 'CONNECTION_LOST')
-    await until(() => source.ended === 1)
+    await until('the source has ended', () => source.ended === 1)
     const answer = await response(`${url}/rows`)
     await take(rowsIn(answer), pauseAt)
     answer.destroy()
-    await until(() => source.ended === 2)
+    await until('the source has ended', () => source.ended === 2)
   })
 
   test('over HTTP when the node closes, with the error in the last line', async (t) => {
@@ -276,16 +276,16 @@ describe('the source of a stream ends', () => {
     const open = upTo(128).map(() => streamOf(remote, 'rows'))
     for (const each of open) await take(each, 1)
     assert.equal((await rejection(streamOf(remote, 'rows').next())).code, 'OVERLOADED')
-    await until(() => ended === 1)
+    await until('the source has ended', () => ended === 1)
     await Promise.all(open.map((each) => each.return!()))
-    await until(() => ended === 129)
+    await until('the sources have ended', () => ended === 129)
 
     const answers = [await response(`${url}/rows`), await response(`${url}/rows`)]
     assert.equal((await response(`${url}/rows`)).resume().statusCode, 429)
-    await until(() => ended === 130)
+    await until('the sources have ended', () => ended === 130)
     for (const answer of answers) answer.destroy()
     assert.equal((await fetch(`${url}/rows`, { method: 'HEAD' })).status, 200)
-    await until(() => ended === begun)
+    await until('the sources have ended', () => ended === begun)
     assert.equal(begun, 133)
   })
 })
@@ -326,7 +326,7 @@ describe('the pace of a stream', () => {
     assert.ok(source.asked < 32, `${source.asked} MiB`)
     assert.equal(await db.get('none'), undefined)
     answer.destroy()
-    await until(() => source.ended === 1)
+    await until('the source has ended', () => source.ended === 1)
   })
 
   test('has no time limit: a reader that is slow with a page continues after it', async (t) => {

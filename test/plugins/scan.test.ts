@@ -5,6 +5,7 @@ import { describe, test, type TestContext } from 'node:test'
 import { type KeyRange, type ScannedRecord, definePlugin, operation } from '../../core/plugin.ts'
 import type { Concord, Config } from '../../runtime/index.ts'
 import { memoryNode } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { fails } from './host-fixture.ts'
 
 type Pick = (record: ScannedRecord) => unknown
@@ -174,7 +175,7 @@ describe('a scan', () => {
     })) as Called
     await db.put('gone', 1, { ttl: 0.001 })
     await db.put('here', 2)
-    while (db.local.get('gone') !== undefined) await new Promise((resolve) => setImmediate(resolve))
+    await until('the key expires', () => db.local.get('gone') === undefined)
     const { pages } = await db.scanned({ range: {}, pick: ({ value }) => value, consistency: 'eventual' })
     assert.deepEqual(pages, [['here was 2']])
   })

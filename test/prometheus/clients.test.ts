@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect } from '../../runtime/index.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { api } from '../http/api.ts'
 import { temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { failure, scraped } from './node.ts'
 import { read, valueOf } from './page.ts'
 
@@ -29,10 +29,10 @@ test('bodies over HTTP and messages of connected clients are counted in both dir
   await call('GET', '/livez')
   await call('PUT', '/api/v1/kv/a', { body: { value } })
   const body = JSON.stringify({ value }).length
-  await until(async () => (await sizes('received')).count === 1)
+  await until('the request is counted', async () => (await sizes('received')).count === 1)
   assert.equal((await sizes('received')).sum, body)
   const { text } = await call('GET', '/api/v1/kv/a')
-  await until(async () => (await sizes('sent')).count === 2)
+  await until('the responses are counted', async () => (await sizes('sent')).count === 2)
   const { sum } = await sizes('sent')
   assert.ok(sum >= text.length && sum < text.length + 500, `${sum} bytes`)
 
@@ -45,7 +45,7 @@ test('bodies over HTTP and messages of connected clients are counted in both dir
     streamed += Buffer.from(chunk).toString()
     if (streamed.includes(value)) break
   }
-  await until(async () => (await sizes('sent')).count === 3)
+  await until('the responses are counted', async () => (await sizes('sent')).count === 3)
   assert.ok((await sizes('sent')).sum > sum + 5000)
 
   const before = await sizes('received')

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { testCluster } from '../../runtime/testing/index.ts'
 import { EventLoopDelay } from '../../plugins/prometheus/event-loop.ts'
-import { until } from '../cluster/local-cluster.ts'
+import { until } from '../support/until.ts'
 import { read, valueOf } from './page.ts'
 
 test('an idle process has under 2 ms; a block is shown at once, and no longer after two windows', async (t) => {
@@ -14,7 +14,7 @@ test('an idle process has under 2 ms; a block is shown at once, and no longer af
   t.after(() => delay.stop())
   const quantile = (wanted: number): number => delay.quantiles.find(([one]) => one === wanted)![1]
   assert.equal(quantile(1), 0)
-  await until(() => {
+  await until('the median is low', () => {
     const median = quantile(0.5)
     // Other processes have delayed this one: what comes next is measured anew.
     if (median >= 0.002) delay.turn()
@@ -22,7 +22,7 @@ test('an idle process has under 2 ms; a block is shown at once, and no longer af
   })
 
   block(300)
-  await until(() => quantile(1) > 0.28)
+  await until('the stall is measured', () => quantile(1) > 0.28)
   const later = monitorEventLoopDelay({ resolution: 10 })
   later.enable()
   delay.turn()
@@ -47,7 +47,7 @@ test('the page after a block shows it, and the one a few minutes later does not'
   await sleep(30)
   assert.ok((await longest()) > 0.28)
   // If it is still there, another delay of a busy machine is the cause.
-  await until(async () => {
+  await until('the stall has left the window', async () => {
     await cluster.advance(150_000)
     return (await longest()) < 0.28
   })

@@ -11,6 +11,7 @@ import type { Query } from '../../plugins/query/index.ts'
 import type { Concord } from '../../runtime/index.ts'
 import { pick, type Random, random } from '../machine/harness.ts'
 import { temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { type Known, anyEntry, anyKey, anyQuery, anySelection } from './naive.ts'
 
 /** Opens the node in `dir`, which is empty the first time, and again after each restart. */
@@ -107,7 +108,7 @@ async function write(db: Concord, known: Map<string, Known>, chance: Random): Pr
     case 4: {
       await db.put(key, entry.value as never, { ttl: 0.001 })
       known.delete(key)
-      while (db.local.get(key) !== undefined) await new Promise((resolve) => setImmediate(resolve))
+      await until('the key expires', () => db.local.get(key) === undefined)
       return
     }
     case 5: {

@@ -5,8 +5,9 @@ import { describe, test } from 'node:test'
 import { testCluster } from '../../runtime/testing/index.ts'
 import type { Concord } from '../../runtime/index.ts'
 import type { Query } from '../../plugins/query/index.ts'
-import { LONG_TIMEOUT, localCluster, until } from '../cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
 import { fileNode, memoryNode, rejection, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 const on = { plugins: { query: true } }
 const EMAIL = { name: 'email', prefix: 'user/', path: 'email', unique: true }
@@ -189,7 +190,7 @@ test(
     await start('n1', { plugins: { query: { indexes: [EMAIL] } } })
     const without = await start('n2')
     const warning = /"level":40,.*"index":"email","msg":"an index is not built yet: .*n2 cannot apply/
-    await until(() => warning.test(logOf('n1')))
+    await until('the warning is logged', () => warning.test(logOf('n1')))
     await without.put('user/1', 1, LONG_TIMEOUT)
   },
 )
@@ -210,7 +211,7 @@ test('an index in the config that cannot be built is in the status, and an inval
   const isBuilt = async (name: string): Promise<boolean> =>
     (await node.explain({ where: { path: name, eq: 'x' } })).index === name
   await node.put('k', { last: 'y' })
-  while (!(await isBuilt('last'))) await new Promise((resolve) => setImmediate(resolve))
+  await until('the last index is built', () => isBuilt('last'))
   const { last: _, ...refused } = await missing()
   assert.deepEqual(Object.keys(refused).toSorted(), ['email', 'other'])
   assert.match((await missing())['email']!, /"user\/1" and "user\/x"/)

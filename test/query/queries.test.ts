@@ -9,6 +9,7 @@ import type { Concord, Config } from '../../runtime/index.ts'
 import { testCluster } from '../../runtime/testing/index.ts'
 import { fails } from '../plugins/host-fixture.ts'
 import { memoryNode } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 const on = (t: TestContext, config: Config = {}): Promise<Concord> =>
   memoryNode(t, { ...config, plugins: { query: true, ...config.plugins } })
@@ -139,7 +140,7 @@ describe('a result', () => {
     const db = await on(t)
     await db.put('a', 1, { ttl: 0.001 })
     await db.put('b', 1)
-    while (db.local.get('a') !== undefined) await new Promise((resolve) => setImmediate(resolve))
+    await until('the key expires', () => db.local.get('a') === undefined)
     assert.deepEqual(await keysOf(db), ['b'])
     assert.equal(await db.count(), 1)
   })

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConcordError, type ConditionalResult } from '../../runtime/index.ts'
 import { testCluster } from '../../runtime/testing/index.ts'
+import { until } from '../support/until.ts'
 import { memoryNode, rejection } from './node.ts'
 
 const okay = (result: ConditionalResult): number => {
@@ -217,7 +218,7 @@ test('two concurrent reads of a transaction return one consistent state', async 
     { key: 'a', value: 'old', ttl: 0.001 },
     { key: 'b', value: 'old' },
   ])
-  while (db.local.get('a') !== undefined) await new Promise((resolve) => setImmediate(resolve))
+  await until('the key expires', () => db.local.get('a') === undefined)
   const seen = db.txn(async (tx) => {
     const [a, b] = await Promise.all([tx.get('a'), tx.get('b')])
     return [a, b]

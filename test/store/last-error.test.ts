@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Closed, Concord } from '../../runtime/index.ts'
 import { definePlugin } from '../../core/plugin.ts'
-import { until } from '../cluster/local-cluster.ts'
+import { until } from '../support/until.ts'
 import { fileNode, temporary } from './node.ts'
 
 test('the status of a node contains its last fatal error, also after a clean stop', async (t) => {
@@ -28,7 +28,7 @@ test('the status of a node contains its last fatal error, also after a clean sto
   let closed: Closed | undefined
   void first.closed.then((how) => (closed = how))
   await assert.rejects((first.plugin('odd' as never) as { go(): Promise<unknown> }).go(), { code: 'STOPPED' })
-  await until(() => closed !== undefined)
+  await until('the node has closed', () => closed !== undefined)
 
   isBroken = false
   for (const how of ['after the failure', 'and after a clean stop']) {

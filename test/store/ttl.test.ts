@@ -7,6 +7,7 @@ import { resolveConfig } from '../../runtime/config/index.ts'
 import type { AppliedBatch } from '../../core/host/hook-events.ts'
 import { definePlugin } from '../../core/plugin.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
+import { until } from '../support/until.ts'
 import { atEnd, fileNode, memoryNode, temporary } from './node.ts'
 
 /** A plugin that records the changes that its tap gets. */
@@ -23,10 +24,6 @@ function spy(): { batches: AppliedBatch[]; definition: ReturnType<typeof defineP
   return { batches, definition }
 }
 
-async function until(holds: () => boolean): Promise<void> {
-  while (!holds()) await new Promise((resolve) => setTimeout(resolve, 5))
-}
-
 test('a key expires at its time, by a change that observing taps get', async (t) => {
   const { batches, definition } = spy()
   const db = await memoryNode(t, { use: [definition], plugins: { spy: true } } as never)
@@ -34,7 +31,9 @@ test('a key expires at its time, by a change that observing taps get', async (t)
   assert.equal(await db.get('a'), 1)
   const { touched, revision } = await db.touch('a', 0.05)
   assert.equal(touched, true)
-  await until(() => batches.some(({ changes }) => changes.some(({ type }) => type === 'expire')))
+  await until('the key expires', () =>
+    batches.some(({ changes }) => changes.some(({ type }) => type === 'expire')),
+  )
   assert.equal(await db.get('a'), undefined)
   const expired = batches.flatMap(({ changes }) => changes).find(({ type }) => type === 'expire')
   assert.equal(expired?.key, 'a')
@@ -71,7 +70,7 @@ test('touch does not revive an absent or an expired key', async (t) => {
   const db = await memoryNode(t)
   assert.equal((await db.touch('none', 5)).touched, false)
   await db.put('a', 1, { ttl: 0.001 })
-  await until(() => db.local.get('a') === undefined)
+  await until('the key expires', () => db.local.get('a') === undefined)
   assert.equal((await db.touch('a', 5)).touched, false)
   assert.equal(await db.get('a'), undefined)
 })
@@ -79,7 +78,7 @@ test('touch does not revive an absent or an expired key', async (t) => {
 test('conditions treat an expired key as absent: a lock can be taken again', async (t) => {
   const db = await memoryNode(t)
   assert.equal((await db.putIf('lock', 'me', { ifAbsent: true, ttl: 0.001 })).ok, true)
-  await until(() => db.local.get('lock') === undefined)
+  await until('the key expires', () => db.local.get('lock') === undefined)
   const taken = await db.putIf('lock', 'you', { ifAbsent: true, ttl: 60 })
   assert.equal(taken.ok, true)
 })
@@ -104,7 +103,7 @@ test('a thousand keys that expire together are all removed, in bounded commands'
   for (let at = 0; at < 1000; at += 100) {
     await db.putMany(Array.from({ length: 100 }, (_, n) => ({ key: `k${at + n}`, value: n, ttl: 0.02 })))
   }
-  await until(() => {
+  await until('all keys expire', () => {
     const gone = batches.flatMap(({ changes }) => changes.filter(({ type }) => type === 'expire'))
     return gone.length === 1000
   })

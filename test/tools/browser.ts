@@ -6,8 +6,8 @@ import { spawn } from 'node:child_process'
 import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { until } from '../cluster/local-cluster.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 export interface Page {
   /** Every URL that the page, its frames or its workers have requested, including blocked requests. */
@@ -66,7 +66,7 @@ export async function browse(t: TestContext): Promise<Page> {
   })
   const port = join(profile, 'DevToolsActivePort')
   let address: string | undefined
-  await until(async () => {
+  await until('chromium listens', async () => {
     assert.ok(hasEnded === undefined, `chromium ${hasEnded}`)
     const [at, path] = (await readFile(port, 'utf8').catch(() => '')).split('\n')
     if (path !== undefined && path !== '') address = `ws://127.0.0.1:${at}${path}`
@@ -158,7 +158,8 @@ async function pageOf({ send, on }: Connection): Promise<Page> {
     return result.value
   }
   const find = (selector: string) => `document.querySelector(${JSON.stringify(selector)})`
-  const whenThere = (selector: string) => until(() => evaluate<boolean>(`${find(selector)} !== null`))
+  const whenThere = (selector: string) =>
+    until('the element appears', () => evaluate<boolean>(`${find(selector)} !== null`))
   return {
     requests,
     complaints,
@@ -172,7 +173,9 @@ async function pageOf({ send, on }: Connection): Promise<Page> {
       await whenThere(selector)
       await evaluate(`{ const field = ${find(selector)}; field.focus(); field.select() }`)
       await send('Input.insertText', { text }, sessionId)
-      await until(() => evaluate<boolean>(`${find(selector)}.value === ${JSON.stringify(text)}`))
+      await until('the field has the text', () =>
+        evaluate<boolean>(`${find(selector)}.value === ${JSON.stringify(text)}`),
+      )
       await evaluate(`${find(selector)}.blur()`) // The page reads the text when the field loses the focus.
     },
   }

@@ -9,8 +9,8 @@ import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
 import { cleanEnvironment, commands, startNode } from '../cli/command.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 const run = promisify(execFile)
 const TOKEN = `sk_concord_${'t'.repeat(43)}`
@@ -97,7 +97,7 @@ const withoutFractions = (text: string): string => text.replaceAll(/"ttl":\d+\.\
 async function greet(at: string): Promise<void> {
   const headers = { authorization: `Bearer ${TOKEN}`, 'content-type': 'application/json' }
   const body = JSON.stringify({ value: 'hello' })
-  await until(async () => {
+  await until('a put succeeds', async () => {
     const { status } = await fetch(`http://${at}/api/v1/kv/greeting`, { method: 'PUT', headers, body })
     return status === 200
   })

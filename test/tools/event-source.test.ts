@@ -8,8 +8,8 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { type Concord, type Config, open } from '../../runtime/index.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { browse, type Page } from './browser.ts'
 
 /** Serves one page, at its own origin. */
@@ -54,7 +54,7 @@ async function world(
   show(html(url))
   const page = await browse(t)
   await page.open(origin)
-  await until(() => page.evaluate<boolean>('document.readyState === "complete"'))
+  await until('the page is loaded', () => page.evaluate<boolean>('document.readyState === "complete"'))
   const restart = async (): Promise<Concord> => {
     await db.close()
     return (db = await start(Number(new URL(url).port)))
@@ -81,19 +81,19 @@ test('the example in docs/http.md follows its keys, and a page continues after a
   const shown = (): Promise<string[]> =>
     page.evaluate(`[...document.querySelectorAll('#flags li')].map((item) => item.textContent)`)
   await db.put('flags/a', 'on')
-  await until(async () => (await shown()).length === 1)
+  await until('the page shows the change', async () => (await shown()).length === 1)
   await listen(page, `${url}/api/v1/watch?prefix=flags/`)
-  await until(async () => (await heard(page)).includes('open'))
+  await until('the stream is open', async () => (await heard(page)).includes('open'))
   await db.put('flags/b', 'off')
-  await until(async () => (await heard(page)).includes('flags/b'))
+  await until('the change arrives', async () => (await heard(page)).includes('flags/b'))
   const after = await restart()
   // Before the browser returns.
   for (const key of ['flags/c', 'other', 'flags/d']) await after.put(key, 'on')
   await after.delete('flags/a')
-  await until(async () => (await heard(page)).includes('flags/a'))
+  await until('the change arrives', async () => (await heard(page)).includes('flags/a'))
   const keys = (await heard(page)).filter((one) => one.startsWith('flags/'))
   assert.deepEqual(keys, ['flags/b', 'flags/c', 'flags/d', 'flags/a'])
-  await until(async () => !(await shown()).includes('flags/a: on'))
+  await until('the page shows the change', async () => !(await shown()).includes('flags/a: on'))
   assert.deepEqual(await shown(), ['flags/b: off', 'flags/c: on', 'flags/d: on'])
   assert.ok(!(await heard(page)).includes('refused'))
 })
@@ -110,15 +110,17 @@ test('a ticket opens and reopens the stream until its token is revoked', async (
   })
   const { data } = (await response.json()) as { data: { ticket: string } }
   await listen(page, `${url}/api/v1/watch?prefix=app/&ticket=${data.ticket}`)
-  await until(async () => (await heard(page)).includes('open'))
+  await until('the stream is open', async () => (await heard(page)).includes('open'))
   await db.with({ token }).put('app/a', 1)
-  await until(async () => (await heard(page)).includes('app/a'))
+  await until('the change arrives', async () => (await heard(page)).includes('app/a'))
   const after = await restart()
   await after.with({ token }).put('app/b', 1)
-  await until(async () => (await heard(page)).includes('app/b'))
+  await until('the change arrives', async () => (await heard(page)).includes('app/b'))
   await after.plugin('auth').revokeToken(reader.id)
   await after.with({ token }).put('app/c', 1)
-  await until(() => page.evaluate<boolean>('source.readyState === EventSource.CLOSED'))
+  await until('the source is closed', () =>
+    page.evaluate<boolean>('source.readyState === EventSource.CLOSED'),
+  )
   const all = await heard(page)
   assert.deepEqual(
     all.filter((one) => one.startsWith('app/') || one === 'refused'),

@@ -6,8 +6,8 @@ import { readFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { startNode } from '../cli/command.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 const COUNT = 5000
 /** For both ends of a connection, and the received part of a request. */
@@ -45,7 +45,7 @@ test('five thousand idle connections leave capacity for other calls', async (t) 
     sockets.push(socket)
     if (at % 2 === 0) socket.write('GET /livez HTTP/1.1\r\nHo')
     // The queue of the kernel for new connections is shorter than this.
-    if (at % 100 === 99) await until(() => connected === at + 1)
+    if (at % 100 === 99) await until('the connections are open', () => connected === at + 1)
   }
   for (let i = 0; i < 20; i++) await call()
   const grown = residentBytes(node.child.pid!) - before

@@ -8,10 +8,10 @@ import { createServer, get } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { until } from '../cluster/local-cluster.ts'
 import { failure, scraped } from '../prometheus/node.ts'
 import { atEnd, temporary } from '../store/node.ts'
 import { recordTraces } from '../prometheus/traces.ts'
+import { until } from '../support/until.ts'
 import { startPrometheus } from './prometheus.ts'
 
 /** The messages of promtool about a page, one per line; empty without problems. */
@@ -96,7 +96,7 @@ test('Prometheus reads the same metrics from the text format and from OpenMetric
   const file = join(await temporary(t), 'prometheus.yml')
   await writeFile(file, JSON.stringify(config))
   const prometheus = await startPrometheus(t, file)
-  await until(async () => (await prometheus.query('up == 1')).length === 2)
+  await until('all targets are up', async () => (await prometheus.query('up == 1')).length === 2)
 
   const said = async (job: string): Promise<Set<string>> => {
     const samples = await prometheus.query(
@@ -124,7 +124,7 @@ test('Prometheus reads the same metrics from the text format and from OpenMetric
   )
   assert.equal(put!.value, 20)
 
-  await until(async () => {
+  await until('exemplars are scraped', async () => {
     const query = 'query_exemplars?query=concord_request_duration_seconds_bucket&start=0&end=9999999999'
     const found = await prometheus.ask<readonly Exemplars[]>(query)
     const traces = new Set(exporter.getFinishedSpans().map((span) => span.spanContext().traceId))

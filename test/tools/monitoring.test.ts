@@ -7,8 +7,8 @@ import { cp, readFile, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { until } from '../cluster/local-cluster.ts'
 import { temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { type MonitoredNode, monitoredCluster } from './monitored-cluster.ts'
 import { blocksOf, scrape } from './minute-blocks.ts'
 import { type Prometheus, startPrometheus } from './prometheus.ts'
@@ -90,7 +90,7 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
     (await readFile(original, 'utf8')).replaceAll('record: concord_', 'record: again_'),
   )
   const prometheus = await startPrometheus(t, config)
-  await until(async () => (await prometheus.query('sum(up)'))[0]?.value === 3)
+  await until('all targets are up', async () => (await prometheus.query('sum(up)'))[0]?.value === 3)
   const { name: backup } = await nodes[0]!.db.backup.create()
   await nodes[0]!.db.backup.verify({ name: backup })
   const scrapes = [await scrape(targets)]
@@ -106,7 +106,7 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
 
   await t.test('every panel, every recording rule and every alert has data', async () => {
     let missing: readonly Query[] = [...panels, ...rules]
-    await until(async () => {
+    await until('every query has data', async () => {
       missing = await withoutData(prometheus, missing)
       return missing.length === 0
     })
@@ -126,7 +126,7 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
       const samples = await prometheus.query(panels.find((panel) => panel.title === title)!.expr)
       return samples.reduce((sum, { value }) => sum + value, 0)
     }
-    await until(async () => {
+    await until('the dashboard shows the status', async () => {
       const { keys, revision, members, commitIndex } = await nodes[0]!.db.status()
       return (
         (await shown('Total Keys')) === keys &&
@@ -144,7 +144,10 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
       assert.equal(recorded.length, 11)
       for (const name of recorded.filter((each) => !each.endsWith('_milliseconds'))) {
         const exported = `sum by (instance) (${name.replace('again_', 'concord_')})`
-        await until(async () => (await prometheus.query(`${name} == on (instance) ${exported}`)).length === 3)
+        await until(
+          'all nodes have the metric',
+          async () => (await prometheus.query(`${name} == on (instance) ${exported}`)).length === 3,
+        )
       }
     },
   )
@@ -174,7 +177,7 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
         .replace(':9568', `:${port}`),
     )
     const other = await startPrometheus(inner, file)
-    await until(async () => (await other.query('up == 1')).length === 2)
+    await until('all targets are up', async () => (await other.query('up == 1')).length === 2)
     const found = await other.query('concord_build_info')
     assert.deepEqual(
       found.map(({ labels }) => `${labels['namespace']} ${labels['instance']} ${labels['node_id']}`).sort(),
@@ -187,6 +190,7 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
     // One of them has demoted a node.
     await nodes[0]!.db.cluster.promote('n3')
     await until(
+      'there are three voters',
       async () => (await prometheus.query('min(concord_raft_members{role="voter"})'))[0]?.value === 3,
     )
   })
@@ -202,9 +206,9 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
         .filter((name) => names.has(name))
         .sort()
     }
-    await until(async () => (await raised()).length === 0)
+    await until('no alert is raised', async () => (await raised()).length === 0)
     nodes[2]!.process.child.kill('SIGKILL')
-    await until(async () => (await raised()).length > 1)
+    await until('alerts are raised', async () => (await raised()).length > 1)
     assert.deepEqual(await raised(), ['ConcordFaultToleranceLost', 'ConcordNodeDown'])
   })
 })

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { open, type Config } from '../../runtime/index.ts'
 import { multicastDiscovery } from '../../runtime/discovery/multicast.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { until } from '../transport/nodes.ts'
+import { until } from '../support/until.ts'
 
 const ip = (command: string): unknown => execFileSync('ip', command.split(' '), { stdio: 'inherit' })
 function connectNetwork(): void {
@@ -33,7 +33,7 @@ const node = (name: string): ReturnType<typeof multicastDiscovery> =>
     systemPorts,
   )
 const [a, b] = [node('a'), node('b')]
-const see = (found: boolean): Promise<void> =>
+const see = (found: boolean): Promise<true> =>
   until(`the nodes find each other: ${found}`, () =>
     [a, b].every((each) => each.candidates().length === Number(found)),
   )

@@ -10,9 +10,9 @@ import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { connect } from '../../runtime/index.ts'
-import { until } from '../cluster/local-cluster.ts'
 import { atEnd, temporary } from '../store/node.ts'
 import { api } from '../http/api.ts'
+import { until } from '../support/until.ts'
 
 async function freePort(): Promise<number> {
   const server = createServer().listen(0, '127.0.0.1')
@@ -51,7 +51,7 @@ http {
     await ended
   })
   const url = `http://127.0.0.1:${port}`
-  await until(async () => {
+  await until('nginx listens', async () => {
     assert.equal(child.exitCode, null, complaints)
     return fetch(url).then(
       () => true,
@@ -90,7 +90,10 @@ test('with the documented config everything works: connect, large bodies, stream
   const reading = (async () => {
     for await (const piece of watched.body!) seen += Buffer.from(piece).toString()
   })().catch(() => undefined)
-  await until(async () => (await db.put('a', 'seen at once'), seen.includes('seen at once')))
+  await until(
+    'the change arrives',
+    async () => (await db.put('a', 'seen at once'), seen.includes('seen at once')),
+  )
   abort.abort()
   await reading
   const large = await put(`${at}/api/v1/kv/a`, 'x'.repeat(15_000_000))

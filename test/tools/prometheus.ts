@@ -2,8 +2,8 @@
 import { execFile, spawn } from 'node:child_process'
 import type { TestContext } from 'node:test'
 import { promisify } from 'node:util'
-import { until } from '../cluster/local-cluster.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 
 const run = promisify(execFile)
 
@@ -44,7 +44,7 @@ export async function startPrometheus(t: TestContext, config: string, data?: str
   child.once('spawn', spawned.resolve)
   child.once('error', spawned.reject)
   await spawned.promise
-  await until(() => {
+  await until('prometheus is ready', () => {
     if (child.exitCode !== null) throw new Error(`prometheus ended with ${child.exitCode}\n${log}`)
     return log.includes('Server is ready to receive web requests')
   })

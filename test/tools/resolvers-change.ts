@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { dnsDiscovery } from '../../runtime/discovery/dns.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { until } from '../transport/nodes.ts'
+import { until } from '../support/until.ts'
 
 const asked = new Set<string>()
 

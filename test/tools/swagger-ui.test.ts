@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { until } from '../cluster/local-cluster.ts'
 import { serveBelowPath } from '../http/connections.ts'
 import { memoryNode } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { browse, type Page } from './browser.ts'
 
 interface Shown {
@@ -15,7 +15,9 @@ interface Shown {
 /** Opens an operation, and returns the selector of its element. */
 async function tryOut(page: Page, method: string, path: string): Promise<string> {
   const summary = `.opblock-${method} [data-path="${path}"]`
-  await until(() => page.evaluate<boolean>(`document.querySelector('${summary}') !== null`))
+  await until('the element appears', () =>
+    page.evaluate<boolean>(`document.querySelector('${summary}') !== null`),
+  )
   const id = await page.evaluate<string>(`document.querySelector('${summary}').closest('.opblock').id`)
   const operation = `[id="${id}"]`
   await page.click(`${operation} .opblock-summary-control`)
@@ -27,7 +29,9 @@ async function tryOut(page: Page, method: string, path: string): Promise<string>
 async function execute(page: Page, operation: string): Promise<Shown> {
   await page.click(`${operation} .execute`)
   const live = `${operation} .live-responses-table`
-  await until(() => page.evaluate<boolean>(`document.querySelector('${live} pre code') !== null`))
+  await until('the element appears', () =>
+    page.evaluate<boolean>(`document.querySelector('${live} pre code') !== null`),
+  )
   const [status, body] = await page.evaluate<[string, string]>(
     `['tbody td.response-col_status', 'pre code'].map((part) => document.querySelector('${live} ' + part).textContent)`,
   )

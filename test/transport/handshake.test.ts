@@ -17,6 +17,7 @@ import {
   writeRefusal,
 } from '../../runtime/transport/hello.ts'
 import type { Security } from '../../runtime/transport/security.ts'
+import { until } from '../support/until.ts'
 import {
   bytes,
   connected,
@@ -27,7 +28,6 @@ import {
   rawSocket,
   startNode,
   type TestNode,
-  until,
   within,
 } from './nodes.ts'
 

@@ -11,6 +11,7 @@ import { writeMessage } from '../../runtime/transport/message-codec.ts'
 import { Reader } from '../../core/codec/bytes.ts'
 import type { Security } from '../../runtime/transport/security.ts'
 import { seeded } from '../codec/fuzz.ts'
+import { until } from '../support/until.ts'
 import {
   bytes,
   connected,
@@ -20,7 +21,6 @@ import {
   rawSocket,
   startNode,
   type TestNode,
-  until,
   within,
 } from './nodes.ts'
 

@@ -9,6 +9,7 @@ import { test, type TestContext } from 'node:test'
 
 import type { Clock } from '../../core/ports.ts'
 import { tcpTransport } from '../../runtime/transport/tcp.ts'
+import { until } from '../support/until.ts'
 import {
   bytes,
   connected,
@@ -18,7 +19,6 @@ import {
   proxyTo,
   startNode,
   type TestNode,
-  until,
   within,
   world,
 } from './nodes.ts'

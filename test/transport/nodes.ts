@@ -21,6 +21,7 @@ import type { NodeId } from '../../core/raft/types.ts'
 import { tcpTransport } from '../../runtime/transport/tcp.ts'
 import type { TcpOptions } from '../../runtime/transport/options.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
+import { until } from '../support/until.ts'
 
 export const SECRET = 'a secret that is long enough for a test'
 
@@ -105,15 +106,6 @@ export async function startNode(t: TestContext, name: string, options: NodeOptio
 export function introduce(...nodes: readonly TestNode[]): void {
   const peers = nodes.map(({ id, address }) => ({ id, address }))
   for (const { transport } of nodes) transport.setPeers(peers)
-}
-
-/** Waits for a condition. Fails after ten seconds, with the name of the condition. */
-export async function until(what: string, holds: () => boolean): Promise<void> {
-  const end = performance.now() + 10_000
-  while (!holds()) {
-    if (performance.now() > end) throw new Error(`still not: ${what}`)
-    await new Promise((resolve) => setTimeout(resolve, 5))
-  }
 }
 
 export const isConnected = (node: TestNode, to: TestNode): boolean =>

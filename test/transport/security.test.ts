@@ -15,19 +15,9 @@ import { promisify } from 'node:util'
 import type { Security } from '../../runtime/transport/security.ts'
 import { presharedKey } from '../../runtime/transport/security.ts'
 import { tcpTransport } from '../../runtime/transport/tcp.ts'
+import { until } from '../support/until.ts'
 import { createAuthority } from './certificates.ts'
-import {
-  bytes,
-  connected,
-  introduce,
-  rawSocket,
-  SECRET,
-  startNode,
-  text,
-  until,
-  within,
-  world,
-} from './nodes.ts'
+import { bytes, connected, introduce, rawSocket, SECRET, startNode, text, within, world } from './nodes.ts'
 
 const secret = (value: string, clusterName = 'test'): Security => ({
   kind: 'secret',

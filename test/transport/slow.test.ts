@@ -5,7 +5,8 @@ import { test, type TestContext } from 'node:test'
 
 import type { AppendEntries, Message } from '../../core/raft/message.ts'
 import { InFlight } from '../../runtime/transport/in-flight.ts'
-import { bytes, connected, entries, heartbeat, proxyTo, startNode, until, within } from './nodes.ts'
+import { until } from '../support/until.ts'
+import { bytes, connected, entries, heartbeat, proxyTo, startNode, within } from './nodes.ts'
 
 const MEGABIT = 1_000_000 / 8
 

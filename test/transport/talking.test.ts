@@ -5,6 +5,7 @@ import { test } from 'node:test'
 
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
+import { until } from '../support/until.ts'
 import {
   beforeNextRead,
   bytes,
@@ -15,7 +16,6 @@ import {
   proxyTo,
   startNode,
   text,
-  until,
   within,
   world,
 } from './nodes.ts'

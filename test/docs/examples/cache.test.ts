@@ -6,7 +6,8 @@ import { test } from 'node:test'
 import { Cache } from '../../../docs/examples/cache.ts'
 import { follow } from '../../../docs/examples/follow.ts'
 import { memoryNode } from '../../store/node.ts'
-import { restarting, until } from './restarting.ts'
+import { until } from '../../support/until.ts'
+import { restarting } from './restarting.ts'
 
 const LIMIT = { timeout: 60_000 }
 
@@ -20,9 +21,9 @@ test('puts, deletions and expiries reach the cache', LIMIT, async (t) => {
   cache.addEventListener('change', () => seen.push([...cache].map(([, value]) => value)))
 
   await db.put('users/bob', 2, { ttl: 0.01 })
-  await until(() => seen.length === 2)
+  await until('both changes are seen', () => seen.length === 2)
   await db.delete('users/ada')
-  await until(() => cache.size === 0)
+  await until('the cache is empty', () => cache.size === 0)
   assert.deepEqual(seen, [[1, 2], [1], []])
 
   await cache.close()
@@ -42,12 +43,12 @@ test(
     assert.equal(cache.size, 3)
 
     await node.restart((db) => db.put('k/b', 2))
-    await until(() => cache.get('k/b') === 2)
+    await until('the cache is current', () => cache.get('k/b') === 2)
     await node.restart((db) => db.deleteMany(['k/a', 'k/b']), true)
-    await until(() => cache.get('k/a') === undefined)
+    await until('the cache is current', () => cache.get('k/a') === undefined)
     assert.deepEqual([...cache], [['k/c', 1]])
     await node.db.put('k/d', 4)
-    await until(() => cache.get('k/d') === 4)
+    await until('the cache is current', () => cache.get('k/d') === 4)
   },
 )
 

@@ -8,7 +8,8 @@ import { test, type TestContext } from 'node:test'
 import type { Store } from '../../../runtime/index.ts'
 import { capture } from '../../../docs/examples/capture.ts'
 import { memoryNode, temporary } from '../../store/node.ts'
-import { restarting, until } from './restarting.ts'
+import { until } from '../../support/until.ts'
+import { restarting } from './restarting.ts'
 
 const LIMIT = { timeout: 60_000 }
 
@@ -54,19 +55,19 @@ test('each change is stored once, through restarts of the consumer and of the no
   const file = join(await temporary(t), 'k.db')
   await node.db.put('k/a', 1)
   const first = capturing(t, node.client, file)
-  await until(() => first.changes().length === 1)
+  await until('the changes are captured', () => first.changes().length === 1)
   await node.db.put('k/b', { at: new Date(0), n: 5n })
   await node.db.put('k/c', 1, { ttl: 0.01 })
-  await until(() => first.changes().length === 4)
+  await until('the changes are captured', () => first.changes().length === 4)
   await first.stop()
 
   await node.db.put('k/a', 2)
   await node.db.put('elsewhere', 1)
   const second = capturing(t, node.client, file)
-  await until(() => second.changes().length === 5)
+  await until('the changes are captured', () => second.changes().length === 5)
   await node.restart((db) => db.delete('k/a'))
   await node.db.put('k/d', 4)
-  await until(() => second.changes().length === 7)
+  await until('the changes are captured', () => second.changes().length === 7)
   assert.deepEqual(second.changes(), [
     'put k/a 1',
     'put k/b {"at":{"$date":"1970-01-01T00:00:00.000Z"},"n":{"$bigint":"5"}}',
@@ -84,12 +85,12 @@ test('without the history, only the differences are stored, each once', LIMIT, a
   const file = join(await temporary(t), 'k.db')
   await node.db.putMany(['a', 'b', 'c'].map((name) => ({ key: `k/${name}`, value: name })))
   const before = capturing(t, node.client, file)
-  await until(() => before.changes().length === 3)
+  await until('the changes are captured', () => before.changes().length === 3)
   await node.restart(async (db) => {
     await db.delete('k/a')
     await db.put('k/b', 'new')
   }, true)
-  await until(() => before.changes().length > 3)
+  await until('the changes are captured', () => before.changes().length > 3)
   assert.deepEqual(before.changes().slice(3), ['put k/b "new"', 'delete k/a'])
   assert.deepEqual(before.entries(), { 'k/b': '"new"', 'k/c': '"c"' })
   await before.stop()
@@ -97,7 +98,7 @@ test('without the history, only the differences are stored, each once', LIMIT, a
   // Also while the consumer is not running.
   await node.restart((db) => db.delete('k/c'), true)
   const after = capturing(t, node.client, file)
-  await until(() => after.changes().length > 5)
+  await until('the changes are captured', () => after.changes().length > 5)
   assert.deepEqual(after.changes().slice(5), ['delete k/c'])
 })
 
@@ -111,16 +112,16 @@ test(
     await first.putMany(['a', 'b'].map((name) => ({ key: `k/${name}`, value: name })))
     for (let n = 0; n < 5; n++) await first.put('k/c', n)
     const before = capturing(t, first, file)
-    await until(() => before.changes().length === 3)
+    await until('the changes are captured', () => before.changes().length === 3)
     await before.stop()
 
     const second = await memoryNode(t, config)
     await second.put('k/b', 'b')
     const after = capturing(t, second, file)
-    await until(() => after.changes().length > 3)
+    await until('the changes are captured', () => after.changes().length > 3)
     assert.deepEqual(after.changes().slice(3), ['delete k/a', 'delete k/c'])
     await second.put('k/d', 1)
-    await until(() => after.changes().length > 5)
+    await until('the changes are captured', () => after.changes().length > 5)
     assert.deepEqual(after.entries(), { 'k/b': '"b"', 'k/d': '1' })
   },
 )
@@ -130,7 +131,7 @@ test('after a crash between the rows and the position, neither is stored', LIMIT
   const file = join(await temporary(t), 'k.db')
   await node.db.put('k/a', 1)
   const first = capturing(t, node.client, file)
-  await until(() => first.changes().length === 1)
+  await until('the changes are captured', () => first.changes().length === 1)
   await first.stop()
 
   await node.db.putMany(['b', 'c'].map((name) => ({ key: `k/${name}`, value: 1 })))
@@ -144,6 +145,6 @@ test('after a crash between the rows and the position, neither is stored', LIMIT
   sql.close()
 
   const again = capturing(t, node.client, file)
-  await until(() => again.changes().length > 1)
+  await until('the changes are captured', () => again.changes().length > 1)
   assert.deepEqual(again.changes(), ['put k/a 1', 'put k/b 1', 'put k/c 1'])
 })

@@ -5,7 +5,6 @@
 import { cp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { type Concord, type Remote, connect, open } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../store/node.ts'
 
@@ -56,9 +55,4 @@ export async function restarting(t: TestContext): Promise<Restarting> {
       db = await open(config(dir))
     },
   }
-}
-
-/** Waits for a condition; only the time limit of the test applies. */
-export async function until(holds: () => boolean): Promise<void> {
-  while (!holds()) await sleep(5)
 }

@@ -4,7 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { announce, Services } from '../../../docs/examples/services.ts'
 import { memoryNode } from '../../store/node.ts'
-import { restarting, until } from './restarting.ts'
+import { until } from '../../support/until.ts'
+import { restarting } from './restarting.ts'
 
 interface Instance {
   readonly url: string
@@ -22,14 +23,14 @@ test('an instance is listed while its key is renewed, and no longer', LIMIT, asy
   services.addEventListener('change', () => listed.push(urls(services, 'api')))
 
   const first = await announce(db, 'api', { url: 'a' })
-  await until(() => listed.length === 1)
+  await until('the list is reported', () => listed.length === 1)
   await announce(db, 'api-internal', { url: 'b' })
-  await until(() => listed.length === 2)
+  await until('the list is reported', () => listed.length === 2)
   // A process that was killed does not renew its key.
   await db.put('services/api/dead', { url: 'c' }, { ttl: 0.01 })
-  await until(() => listed.length === 4)
+  await until('the list is reported', () => listed.length === 4)
   await first.close()
-  await until(() => listed.length === 5)
+  await until('the list is reported', () => listed.length === 5)
   assert.deepEqual(
     listed.map((instances) => instances.sort()),
     [['a'], ['a'], ['a', 'c'], ['a'], []],
@@ -42,14 +43,17 @@ test('an instance whose key was deleted by mistake is listed again', LIMIT, asyn
   const services = await Services.open<Instance>(db)
   t.after(() => services.close())
   const announced = await announce(db, 'api', { url: 'a' }, 0.3)
-  await until(() => services.instancesOf('api').length === 1)
+  await until('one instance is listed', () => services.instancesOf('api').length === 1)
   // If this process is delayed, the key expires and is created again.
   let key: string | undefined
   while (key === undefined) [key] = await keysOf(db)
   const listed: number[] = []
   services.addEventListener('change', () => listed.push(services.instancesOf('api').length))
   await db.delete(key)
-  await until(() => listed.includes(0) && listed.lastIndexOf(1) > listed.indexOf(0))
+  await until(
+    'the instance is listed again',
+    () => listed.includes(0) && listed.lastIndexOf(1) > listed.indexOf(0),
+  )
   await announced.close()
   assert.deepEqual(await keysOf(db), [])
 })
@@ -68,10 +72,10 @@ test('the list and the instances survive restarts of the node', LIMIT, async (t)
   t.after(() => services.close())
   assert.deepEqual(urls(services, 'api').sort(), ['a', 'b'])
   await node.restart((db) => db.put('services/api/new', { url: 'c' }))
-  await until(() => services.instancesOf('api').length === 3)
+  await until('three instances are listed', () => services.instancesOf('api').length === 3)
   await node.restart((db) => db.deleteMany(['services/api/new', 'services/api/other']), true)
-  await until(() => services.instancesOf('api').length === 1)
+  await until('one instance is listed', () => services.instancesOf('api').length === 1)
   assert.deepEqual(urls(services, 'api'), ['a'])
   await announced.close()
-  await until(() => services.instancesOf('api').length === 0)
+  await until('no instance is listed', () => services.instancesOf('api').length === 0)
 })

@@ -4,7 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Settings } from '../../../docs/examples/settings.ts'
 import { memoryNode } from '../../store/node.ts'
-import { restarting, until } from './restarting.ts'
+import { until } from '../../support/until.ts'
+import { restarting } from './restarting.ts'
 
 interface Known {
   readonly uploads: number
@@ -40,11 +41,11 @@ test(
     ])
     await db.put('settings/uploads', 'many')
     await db.put('settings/hosts', [])
-    await until(() => told.length === 3)
+    await until('the changes are reported', () => told.length === 3)
     assert.match(String(settings.problem), /uploads: found string/)
     await db.put('settings/unknown', 1)
     await db.delete('settings/uploads')
-    await until(() => told.length === 5)
+    await until('the changes are reported', () => told.length === 5)
     assert.equal(settings.problem, undefined)
     assert.deepEqual(told, [
       'change {"uploads":20,"hosts":["a","b"]}',
@@ -74,7 +75,7 @@ test(
     settings.addEventListener('change', () => uploads.push(settings.current.uploads))
     await db.put('settings/uploads', 1)
     await db.put('settings/uploads', 2)
-    await until(() => surfaced.length === 2)
+    await until('both errors surface', () => surfaced.length === 2)
     assert.deepEqual(uploads, [1, 2])
   },
 )
@@ -91,7 +92,7 @@ test('settings follow a node that restarts, with its history and without', LIMIT
   const settings = await Settings.open(node.client, 'settings/', parse)
   t.after(() => settings.close())
   await node.restart((db) => db.put('settings/uploads', 6))
-  await until(() => settings.current.uploads === 6)
+  await until('the setting is current', () => settings.current.uploads === 6)
   await node.restart((db) => db.delete('settings/uploads'), true)
-  await until(() => settings.current.uploads === 10)
+  await until('the setting is current', () => settings.current.uploads === 10)
 })
