@@ -384,7 +384,8 @@ function gone(file: string, source: string, all: ReadonlySet<string>): string[] 
   }
   return [...blank(source).comments].flatMap(([at, text]) =>
     [...text.matchAll(/[\w./-]*[\w-]\.ts\b/g)]
-      .filter(([name]) => !isThere(name))
+      // After a `*` it is the end of a pattern.
+      .filter(({ 0: name, index }) => text[index - 1] !== '*' && !isThere(name))
       .map(({ 0: name, index }) => `${file}:${lineOf(source, at + index)} names ${name}, which is not there`),
   )
 }
