@@ -67,11 +67,14 @@ function assertSame({ problems, log, loaded }: Examined, file: string): void {
   )
 }
 
-async function entriesOf(store: Store): Promise<Entry[]> {
-  const found: Entry[] = []
-  for await (const entry of store.entries({ consistency: 'strong', ...LONG_TIMEOUT })) found.push(entry)
+async function listOf<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const found: T[] = []
+  for await (const item of items) found.push(item)
   return found
 }
+
+const entriesOf = (store: Store): Promise<Entry[]> =>
+  listOf(store.entries({ consistency: 'strong', ...LONG_TIMEOUT }))
 
 /** Every key, and no other. Of times to live some time has passed. */
 async function assertEntries(store: Store, expected: readonly Entry[], passedS = Infinity): Promise<void> {
@@ -222,7 +225,7 @@ test('the files of plugins: indexes, Buffers, compressed values, the change log,
   const onCall = { prefix: 'user/', where: { path: 'roles', has: 'oncall' } }
   await until('the index of roles', async () => (await db.explain(onCall)).index === 'roles')
   assert.deepEqual(
-    (await Array.fromAsync(db.query(onCall))).map(({ key }) => key),
+    (await listOf(db.query(onCall))).map(({ key }) => key),
     ['user/3'],
   )
   assert.equal((await rejection(db.put('user/4', { email: 'ada@example.com' }))).code, 'NOT_UNIQUE')
@@ -251,7 +254,7 @@ test('the files of plugins: indexes, Buffers, compressed values, the change log,
   assert.equal(changes[3]!.value, LONG_TEXT)
 
   assert.equal((await db.audit.verify()).result, 'intact')
-  const audited = await Array.fromAsync(db.audit.query({ key: 'user/2' }))
+  const audited = await listOf(db.audit.query({ key: 'user/2' }))
   assert.deepEqual(
     audited.map(({ operation }) => operation),
     ['delete', 'put'],
