@@ -9,30 +9,37 @@ import { ConcordError } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
 
 /**
+ * The event loop runs real timers after at most 48 rounds of I/O, even while its sockets are always ready. Callbacks that
+ * have not run after this many file accesses, one after the other, and after this time, never will.
+ */
+const MIN_ROUNDS = 500
+const MIN_SECONDS = 0.5
+
+/**
+ * Resolves as soon as the timers have run, however late.
+ *
  * @param needsSockets false for a single node in memory.
  * @throws `NOT_READY` - names what was replaced, and how the test can avoid that.
  */
 export async function checkTimers(clock: Clock, needsSockets: boolean): Promise<void> {
-  let hasTimers = false
-  let hasTicks = false
-  clock.soon(() => {
-    hasTimers = true
-  })
-  const stream = new PassThrough().once('close', () => {
-    hasTicks = true
-  })
-  stream.destroy()
-  // File access needs neither. Between the two calls the event loop runs the callback of `soon`.
-  await fileRead()
-  await fileRead()
-  if (!hasTimers)
+  if (!(await isCalledBack((done) => clock.soon(done))))
     throw replaced('setTimeout and setImmediate', 'import concord-kv before the test replaces them')
-  if (!hasTicks && needsSockets) {
+  if (needsSockets && !(await isCalledBack((done) => new PassThrough().once('close', done).destroy()))) {
     throw replaced(
       'process.nextTick, which sockets of Node.js need',
       "leave it out: useFakeTimers({ toNotFake: ['nextTick', 'queueMicrotask'] })",
     )
   }
+}
+
+/** Waits by file accesses and measures by `process.uptime`, which fake timers leave alone. */
+async function isCalledBack(schedule: (done: () => void) => void): Promise<boolean> {
+  const called = new Promise<true>((resolve) => schedule(() => resolve(true)))
+  const endSeconds = process.uptime() + MIN_SECONDS
+  for (let round = 0; round < MIN_ROUNDS || process.uptime() < endSeconds; round++) {
+    if (await Promise.race([called, fileRead()])) return true
+  }
+  return false
 }
 
 const fileRead = (): Promise<void> => new Promise((resolve) => stat('.', () => resolve()))

@@ -2,8 +2,11 @@
 // store is open, or before it is opened. The store goes on by the system's clock.
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
+import { stat } from 'node:fs'
 import { type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
+import { checkTimers } from '../../runtime/open/fake-timers.ts'
+import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { fileNode, memoryNode, temporary } from './node.ts'
 
 const run = promisify(execFile)
@@ -76,6 +79,12 @@ test('a signal that is no instance of the global AbortSignal, as in jsdom, abort
     db.get('a', { signal: {} as AbortSignal }),
     /signal: found an object, expected an AbortSignal/,
   )
+})
+
+test('timers that run only after many rounds of I/O, as in a server with busy sockets, are not taken for fake ones', async () => {
+  const afterFileAccesses = (left: number, run: () => void): void =>
+    left === 0 ? run() : stat('.', () => afterFileAccesses(left - 1, run))
+  await checkTimers({ ...systemPorts.clock, soon: (run) => afterFileAccesses(48, run) }, true)
 })
 
 const opened = (before: string, config: string): string =>
