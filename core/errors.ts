@@ -52,6 +52,7 @@ export const ERROR_CODES = {
   OVERLOADED: later,
   CONFLICT: later,
   STORAGE_FULL: later,
+  MEMORY_FULL: later,
   STOPPED: never,
   // The write may have been proposed.
   TIMEOUT: unknown,

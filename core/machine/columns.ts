@@ -47,14 +47,15 @@ export interface Columns {
   end: number
   /** Head of the list of freed slots, plus 1; 0 when there is none. */
   free: number
-  /** Total size of the values that have memory of their own. */
+  /** Total size and number of the values that have memory of their own. */
   largeBytes: number
+  largeCount: number
 }
 
 export function createColumns(bits: number): Columns {
   const pages: Page[] = []
   const arena = createArena((slot, place) => setCell(columns, slot, place))
-  const columns: Columns = { pages, arena, bits, end: 0, free: 0, largeBytes: 0 }
+  const columns: Columns = { pages, arena, bits, end: 0, free: 0, largeBytes: 0, largeCount: 0 }
   return columns
 }
 
@@ -98,6 +99,7 @@ export function setLarge(columns: Columns, slot: number, bytes: Buffer | undefin
   page.large ??= Array<undefined>(1 << columns.bits).fill(undefined)
   const row = rowOf(columns, slot)
   columns.largeBytes += (bytes?.length ?? 0) - (page.large[row]?.length ?? 0)
+  columns.largeCount += (bytes === undefined ? 0 : 1) - (page.large[row] === undefined ? 0 : 1)
   page.large[row] = bytes
 }
 

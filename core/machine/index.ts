@@ -1,6 +1,6 @@
 /** The interface of the machine for the running node, the store and the test kit. */
 export { apply, type Applied, guardHolds } from './apply.ts'
-export type { Compare, Guard, HashTable, Header, Op } from './command.ts'
+export type { Command, Compare, Guard, HashTable, Header, Op } from './command.ts'
 export {
   appendCommand,
   encodeBatch,
@@ -52,6 +52,15 @@ export {
   spaceOf,
   stateHash,
 } from './machine.ts'
+export {
+  type MemoryUse,
+  addUse,
+  growthBy,
+  memoryUse,
+  memoryUseOfRecord,
+  memoryUseOfSpace,
+  noUse,
+} from './memory-use.ts'
 export { add } from './ops.ts'
 export { type RecordedBatch, RecordedReader } from './recorded.ts'
 export { Recorder } from './recorder.ts'
@@ -63,7 +72,7 @@ export {
   restoring,
   restoringIn,
 } from './restore.ts'
-export { MAX_REVISION, type RestorePlan } from './restore-plan.ts'
+export { MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './restore-plan.ts'
 export type * from './result.ts'
 export { BUFFER_VERSION, DEFAULT_SETTINGS, SETTING_BOUNDS, type Settings, checkSettings } from './settings.ts'
 export type { Slice, SliceMeta } from './slice.ts'

@@ -99,6 +99,11 @@ export class MemberIndex implements Derived {
     return this.#bound === undefined
   }
 
+  /** What the list takes of V8's heap. */
+  get heapBytes(): number {
+    return this.#order.heapBytes
+  }
+
   /** Updates the list for a few milliseconds. Returns whether it is now up to date. */
   catchUp(space: Keyspace): boolean {
     if (this.#bound !== undefined) this.#look(space, this.#bound)

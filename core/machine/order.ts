@@ -22,28 +22,52 @@ export interface Order {
   hasRemovals: boolean
   /** Some key contains a unit of U+D800 or above: only then does the order of bytes differ from that of units. */
   wide: boolean
+  /** The sum of `heapBytesOf` all keys, including pending changes. */
+  heapBytes: number
 }
 
-export const createOrder = (): Order => ({ chunks: [], pending: [], hasRemovals: false, wide: false })
+export const createOrder = (): Order => ({
+  chunks: [],
+  pending: [],
+  hasRemovals: false,
+  wide: false,
+  heapBytes: 0,
+})
 
 /** Returns true when so many changes are pending that the caller should call `merge` first. */
 export function keyAdded(order: Order, key: string): boolean {
-  if (!order.wide && isWide(key)) order.wide = true
+  countIn(order, key)
   return order.pending.push(key) >= PENDING_KEYS
 }
 
 export function keyRemoved(order: Order, key: string): boolean {
   order.hasRemovals = true
+  order.heapBytes -= heapBytesOf(key)
   return order.pending.push(key) >= PENDING_KEYS
 }
 
 /** Adds a key after all others, for loading sorted keys. */
 export function appendKey(order: Order, key: string): void {
-  if (!order.wide && isWide(key)) order.wide = true
+  countIn(order, key)
   const last = order.chunks.at(-1)
   if (last === undefined || last.length >= CUT_KEYS) order.chunks.push([key])
   else last.push(key)
 }
+
+function countIn(order: Order, key: string): void {
+  const isTwoByte = TWO_BYTE.test(key)
+  if (isTwoByte && !order.wide && WIDE.test(key)) order.wide = true
+  order.heapBytes += stringBytes(key, isTwoByte)
+}
+
+/** What a key takes of V8's heap. */
+export const heapBytesOf = (key: string): number => stringBytes(key, TWO_BYTE.test(key))
+
+/** The header of a string and its padding, and the references to it. */
+const STRING_BYTES = 40
+
+const stringBytes = (key: string, isTwoByte: boolean): number =>
+  STRING_BYTES + (isTwoByte ? 2 * key.length : key.length)
 
 export function isBefore(order: Order, a: string, b: string): boolean {
   return order.wide ? compareKeys(a, b) < 0 : a < b
@@ -204,9 +228,8 @@ function sortKeys(order: Order, keys: string[]): void {
 }
 
 /** Costs nothing on a string that V8 stores with one byte per character. */
+const TWO_BYTE = /[\u0100-\uffff]/
 const WIDE = /[\ud800-\uffff]/
-
-const isWide = (key: string): boolean => WIDE.test(key)
 
 /** Keys, or entries of an index, from one bound on and before another. */
 export interface TextRange {

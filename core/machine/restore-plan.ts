@@ -24,6 +24,9 @@ export interface RestorePlan {
   readonly revision?: number | undefined
 }
 
+/** The keys of staged parts begin with this. */
+export const STAGED_PREFIX = 'restore/'
+
 /** Leaves more revisions than a cluster can use up, whatever revision a backup claims to have. */
 export const MAX_REVISION = 2 ** 52
 

@@ -3,10 +3,12 @@ import type { NodeChangeLog } from '../changes/change-log.ts'
 import type { Change, Machine, RestoreDone, Slice } from '../machine/index.ts'
 import type { Clock, LogStore, SnapshotStore } from '../ports.ts'
 import type { Entry, Leadership, Membership, NodeId, Raft } from '../raft/index.ts'
+import type { MemoryLimits, MemoryStatus } from '../store/types.ts'
 import type { Telemetry } from '../telemetry.ts'
 import type { SettingValues } from './member-data.ts'
 import type { Comparison } from './divergence.ts'
 import type { Installed } from './installs.ts'
+import type { MemoryLevel } from './memory-quota.ts'
 import type { Network } from './network.ts'
 import type { SnapshotDone } from './snapshots.ts'
 
@@ -28,6 +30,8 @@ export interface DriverLimits {
   readonly queueBytes: number
   /** Bytes of log since the last snapshot after which the next one is taken. */
   readonly snapshotLogBytes: number
+  /** Default: none. */
+  readonly memory?: MemoryLimits | undefined
   /** The intended number of voters. */
   readonly voters: number
 }
@@ -67,6 +71,8 @@ export interface DriverEvents {
    * again.
    */
   space(isFull: boolean, isOutOfFiles?: boolean): void
+  /** The data has come near the memory quota, has reached it, or has shrunk again. */
+  memory?(level: MemoryLevel, status: MemoryStatus): void
   /** This node's disk has long been much slower than those of a quorum: leadership goes to `successor`. */
   slowDisk?(successor: NodeId): void
   /** The state was replaced by a leader's snapshot: changes up to it were not seen one by one. */

@@ -106,6 +106,8 @@ export interface NodeFigures {
     /** The part of it that the values take. */
     readonly valueBytes: number
   }
+  /** The estimated memory of the data, and the quotas of the smallest member. */
+  readonly memory: LogStatus['memory']
   /** The log, and the directory that it is in. */
   readonly log: {
     /** Entries that are held in memory, for members that are behind. */
@@ -184,6 +186,7 @@ export function figuresOf(counted: Counted): Omit<NodeFigures, 'calls' | 'transa
       ),
       ...memoryOf(machine),
     },
+    memory: log.memory,
     log: {
       entries: lastIndex - baseIndex,
       memoryBytes: logBytes,

@@ -9,6 +9,7 @@ import { type CommandResult, encodeInto } from '../machine/index.ts'
 import type { LogStore } from '../ports.ts'
 import { propose, quorumRoomBytes, status, uncommittedBytes } from '../raft/index.ts'
 import type { EntryId } from '../raft/index.ts'
+import type { MemoryQuota } from './memory-quota.ts'
 import { PostponedProposal } from './postponed.ts'
 import type { Proposals } from './proposals.ts'
 import type { CallDeadline } from './replicated-log.ts'
@@ -23,17 +24,20 @@ type IntakeOwner = Pick<
 export class CommandIntake {
   readonly #proposals: Proposals
   readonly #log: Pick<LogStore, 'hasRoom' | 'isOutOfFiles'>
+  readonly #memory: MemoryQuota
   readonly #queueBytes: number
   readonly #owner: IntakeOwner
 
   constructor(
     proposals: Proposals,
     log: Pick<LogStore, 'hasRoom' | 'isOutOfFiles'>,
+    memory: MemoryQuota,
     queueBytes: number,
     owner: IntakeOwner,
   ) {
     this.#proposals = proposals
     this.#log = log
+    this.#memory = memory
     this.#queueBytes = queueBytes
     this.#owner = owner
   }
@@ -64,7 +68,27 @@ export class CommandIntake {
       this.#owner.plan()
       return refused(this.#noRoom(), observer)
     }
-    return this.#wait(start, deadline, map, observer)
+    if (mayUseReserve || this.#memory.isFarFromQuota(this.#proposals.queuedBytes))
+      return this.#wait(start, deadline, map, observer)
+    return this.#waitWithinQuota(start, deadline, map, observer)
+  }
+
+  #waitWithinQuota<R>(
+    start: number,
+    deadline: CallDeadline,
+    map: ((result: CommandResult) => R) | undefined,
+    observer: Observer | undefined,
+  ): Promise<R> {
+    const { writer } = this.#proposals
+    let release: (() => void) | undefined
+    try {
+      release = this.#memory.reserve(writer.buffer.subarray(start, writer.length))
+    } catch (error) {
+      writer.truncate(start)
+      return refused(error, observer)
+    }
+    const result = this.#wait(start, deadline, map, observer)
+    return release === undefined ? result : result.finally(release)
   }
 
   /**

@@ -51,11 +51,12 @@ export interface NodeFacts {
   readonly appliedIndex: number
   readonly stalls: LogStatus['stalls']
   readonly waitsFor: LogStatus['waitsFor']
+  readonly memory: LogStatus['memory']
 }
 
 export function logStatus(
   raft: Status,
-  { isStopped, ready, appliedIndex, stalls, waitsFor }: NodeFacts,
+  { isStopped, ready, appliedIndex, stalls, waitsFor, memory }: NodeFacts,
 ): LogStatus {
   const { role, term, leader, commitIndex, lastIndex, snapshotIndex, membership } = raft
   const voters = votersOf(membership)
@@ -74,6 +75,7 @@ export function logStatus(
     snapshotIndex,
     waitsFor,
     stalls,
+    memory,
     members,
   }
 }

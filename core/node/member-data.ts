@@ -3,6 +3,7 @@ import { MalformedError } from '../codec/bytes.ts'
 import type { MemberState } from '../store/types.ts'
 
 const NUMBERS = ['term', 'commitIndex', 'appliedIndex', 'lastIndex', 'snapshotIndex', 'revision'] as const
+const MEMORY_LIMITS = ['quotaBytes', 'heapQuotaBytes', 'capacityBytes'] as const
 const ROLES: readonly unknown[] = ['follower', 'preCandidate', 'candidate', 'leader', 'stopped']
 
 /** Throws `MalformedError`. */
@@ -17,10 +18,13 @@ export function memberStateOf(value: unknown): MemberState {
     typeof stateHash?.hash === 'string' &&
     Number.isSafeInteger(stateHash.index) &&
     Number.isFinite(found.wallMs) &&
-    areTexts(found.urls ?? {})
+    areTexts(found.urls ?? {}) &&
+    (found.memory === undefined || MEMORY_LIMITS.every((name) => isSize(found.memory?.[name])))
   if (!isState) throw new MalformedError('the state of a member expected', 0)
   return found
 }
+
+const isSize = (bytes: unknown): boolean => Number.isSafeInteger(bytes) && (bytes as number) > 0
 
 const areTexts = (urls: unknown): boolean =>
   typeof urls === 'object' && urls !== null && Object.values(urls).every((url) => typeof url === 'string')

@@ -3,7 +3,7 @@
  * a setting or a slice, and the status of each.
  */
 import { stateHash } from '../machine/index.ts'
-import type { MemberState, MemberStatus } from '../store/types.ts'
+import type { MemberState, MemberStatus, MemoryLimits } from '../store/types.ts'
 import { VERSION } from '../base/version.ts'
 import { SettingsAgreement, type AgreementOwner } from './agreement.ts'
 import { Divergence, type DivergenceOwner } from './divergence.ts'
@@ -22,8 +22,15 @@ export class MemberQueries {
   readonly #owner: MemberQueriesOwner
   readonly #network: Network
   readonly #urls: DriverStart['urls']
+  readonly #memory: MemoryLimits
 
-  constructor(owner: MemberQueriesOwner, network: Network, start: Pick<DriverStart, 'wanted' | 'urls'>) {
+  constructor(
+    owner: MemberQueriesOwner,
+    network: Network,
+    start: Pick<DriverStart, 'wanted' | 'urls'>,
+    memory: MemoryLimits,
+  ) {
+    this.#memory = memory
     this.#owner = owner
     this.#network = network
     this.#urls = start.urls
@@ -40,7 +47,18 @@ export class MemberQueries {
     const log = { commitIndex, appliedIndex, lastIndex, snapshotIndex }
     const wallMs = this.#owner.wallMs()
     const urls = Object.fromEntries(this.#urls ?? [])
-    return { role, term, ready, ...log, revision, version: VERSION, stateHash: hash, wallMs, urls }
+    return {
+      role,
+      term,
+      ready,
+      ...log,
+      revision,
+      version: VERSION,
+      stateHash: hash,
+      wallMs,
+      urls,
+      memory: this.#memory,
+    }
   }
 
   memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {

@@ -11,6 +11,7 @@ import { Expiry } from './expiry.ts'
 import { Forwarding } from './forwarding.ts'
 import { Installs } from './installs.ts'
 import { CommandIntake } from './intake.ts'
+import { MemoryQuota, NO_MEMORY_LIMITS } from './memory-quota.ts'
 import { MissingChanges } from './missing-changes.ts'
 import { Proposals } from './proposals.ts'
 import { Reading } from './reading.ts'
@@ -26,6 +27,7 @@ export interface NodeParts {
   readonly commitTimes: CommitTimes
   readonly replicationTimes: ReplicationTimes
   readonly room: Room
+  readonly memory: MemoryQuota
   readonly snapshots: Snapshots
   readonly intake: CommandIntake
   readonly forwarding: Forwarding
@@ -52,7 +54,10 @@ export function nodePartsOf(
   const proposals = new Proposals(limits)
   const snapshots = new Snapshots(ports, limits.snapshotLogBytes, context)
   const installs = new Installs(ports, start.slices, context)
-  const memberQueries = new MemberQueries(context, network, start)
+  const memory = new MemoryQuota(context, network, limits.memory ?? NO_MEMORY_LIMITS, (level, status) =>
+    events.memory?.(level, status),
+  )
+  const memberQueries = new MemberQueries(context, network, start, memory.own)
   const { divergence } = memberQueries
   const expiry = new Expiry(context, telemetry.event('ttl.cleanup'))
   return {
@@ -60,8 +65,9 @@ export function nodePartsOf(
     commitTimes: new CommitTimes(telemetry.event('log.commit'), () => context.nowMs()),
     replicationTimes: new ReplicationTimes(telemetry.event('log.replicate'), () => context.nowMs()),
     room: new Room(log, (isFull, isOutOfFiles) => events.space(isFull, isOutOfFiles)),
+    memory,
     snapshots,
-    intake: new CommandIntake(proposals, log, limits.queueBytes, context),
+    intake: new CommandIntake(proposals, log, memory, limits.queueBytes, context),
     forwarding: new Forwarding(context, proposals, ports),
     writing: new Writing(ports, context),
     installs,

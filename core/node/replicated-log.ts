@@ -34,7 +34,7 @@ export interface ReplicatedLog {
    * see also `Postponed`.
    *
    * @param observer receives the outcome of the command once, also when it is refused.
-   * @throws `STOPPED`, `OVERLOADED`, `STORAGE_FULL` - nothing was applied. Later: see `Store`.
+   * @throws `STOPPED`, `OVERLOADED`, `STORAGE_FULL`, `MEMORY_FULL` - nothing was applied. Later: see `Store`.
    */
   propose<R>(
     encode: (writer: Writer) => void,
@@ -99,6 +99,7 @@ export interface LogStatus extends Pick<
   | 'lastIndex'
   | 'snapshotIndex'
   | 'stalls'
+  | 'memory'
   | 'waitsFor'
 > {
   readonly members: readonly Member[]

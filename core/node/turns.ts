@@ -4,7 +4,7 @@
  * write is in flight, and what accumulates meanwhile forms the next one (group commit).
  *
  * Raft and the machine are kept and stepped here. Each part of a turn has a file of its own: ticker, intake,
- * forwarding, writing, room, applying, expiry, reading, snapshots, installs, cluster changes, member queries.
+ * forwarding, writing, room, memory quota, applying, expiry, reading, snapshots, installs, cluster changes, member queries.
  * Their interface to this file is in node-context.ts.
  */
 import { assert } from '../base/assert.ts'
@@ -179,7 +179,14 @@ export class Turns {
     const { isStopped, isReady: ready, machine } = this
     const { stalls } = this.parts.ticker
     const { waitsFor = null } = this.#network
-    const facts = { isStopped, ready, appliedIndex: machine.appliedIndex, stalls, waitsFor }
+    const facts = {
+      isStopped,
+      ready,
+      appliedIndex: machine.appliedIndex,
+      stalls,
+      waitsFor,
+      memory: this.parts.memory.status,
+    }
     return logStatus(status(this.#raft), facts)
   }
 
@@ -325,6 +332,7 @@ export class Turns {
     changes.considerDisk()
     if (room.lacksSpace) this.#changeLog?.freeSpace()
     this.parts.memberQueries.consider()
+    this.parts.memory.check()
     this.parts.installs.tidy()
     this.parts.missingChanges?.consider()
     this.parts.writing.settleTail(status(this.#raft).tailInDoubt)

@@ -9,6 +9,7 @@
  * - `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL`, `INVALID_OPTION`, `VALUE_TOO_LARGE`,
  *   `BATCH_TOO_LARGE`: the call is invalid. Nothing was sent.
  * - `NO_LEADER`, `NOT_READY`, `OVERLOADED`, `STORAGE_FULL`: temporarily impossible. Nothing was applied; may be retried.
+ * - `MEMORY_FULL`: the write would exceed the memory quota of `details.member`. Nothing was applied; may be retried after deletes.
  * - `CONFLICT`: other calls were changing `details.key` until the deadline. Nothing was applied; may be retried. Only for
  *   transaction functions, and for `putIf` and `deleteIf` with `expected` or `condition`.
  * - `TIMEOUT`, `LEADERSHIP_LOST`, `CONNECTION_LOST`: check `outcome`. `unknown`: the call may have

@@ -296,6 +296,28 @@ export interface MemberState {
    * URLs at which clients reach its plugins, by their names: `http`. Only of plugins that have reported one.
    */
   readonly urls?: Readonly<Record<string, string>> | undefined
+  /** How much data it can hold. Absent for a member of a version without a quota. */
+  readonly memory?: MemoryLimits | undefined
+}
+
+/** How much data a node can hold, in bytes. */
+export interface MemoryLimits {
+  /** For keys, values and indexes together: `limits.memoryBytes`, or what its container or machine can hold. */
+  readonly quotaBytes: number
+  /** For the part of them that is on V8's heap: keys and indexes. Derived from the limit of the heap. */
+  readonly heapQuotaBytes: number
+  /** For a restore, which holds the data twice: what its container or machine can hold, or `quotaBytes` if that is more. */
+  readonly capacityBytes: number
+}
+
+/** The memory of the data, and the limits of the smallest member. A write that would exceed a quota is refused. */
+export interface MemoryStatus extends MemoryLimits {
+  /** Estimated from the keys, values and indexes of users and plugins, in bytes: the same on every member. */
+  readonly usedBytes: number
+  /** The part of `usedBytes` that is on V8's heap. */
+  readonly heapUsedBytes: number
+  /** The name of the member that is nearest to one of its quotas. */
+  readonly limitedBy: string
 }
 
 /** A member, as seen by the node that serves the call. */
@@ -340,13 +362,15 @@ export interface Status {
   readonly revision: Revision
   /** Number of the users' keys, without those of plugins; an expired one counts until it is removed. */
   readonly keys: number
+  /** The memory that the data takes, and its quota. */
+  readonly memory: MemoryStatus
   /** The settings that every node uses, whatever its own config says. */
   readonly settings: Readonly<Record<string, number>>
   /** The members of the cluster, according to this node's log. */
   readonly members: readonly Member[]
   /** Equal on every node at the same index. */
   readonly stateHash: { readonly hash: string; readonly index: number }
-  /** Descriptions of settings that reduce safety, and of a full volume; empty if there are none. */
+  /** Descriptions of settings that reduce safety, and of a full volume or memory; empty if there are none. */
   readonly unsafe: readonly string[]
   /** Names of the plugins that are on, in the order of their setup. */
   readonly plugins: readonly string[]

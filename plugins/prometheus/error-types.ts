@@ -31,6 +31,7 @@ export const ERROR_TYPES: Readonly<Record<FailureCode, 'client' | 'server'>> = {
   OVERLOADED: 'server',
   CONFLICT: 'client',
   STORAGE_FULL: 'server',
+  MEMORY_FULL: 'server',
   STOPPED: 'server',
   TIMEOUT: 'server',
   LEADERSHIP_LOST: 'server',

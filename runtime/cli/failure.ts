@@ -92,6 +92,7 @@ export function exitCodeOf(error: unknown, verb?: string): number {
       return EXIT.unavailable
     case 'OVERLOADED':
     case 'STORAGE_FULL':
+    case 'MEMORY_FULL':
     case 'REQUEST_TABLE_FULL':
     case 'REVISION_EXHAUSTED':
       return EXIT.limit
@@ -202,6 +203,7 @@ const NEXT: Readonly<Record<string, string | ((again: string) => string)>> = {
   PLUGIN_NOT_ENABLED: pluginsOf,
   PLUGIN_UNKNOWN: pluginsOf,
   STOPPED: (again) => (isElsewhere(again) ? stateOf(again) : `${COMMAND} start${again}`),
+  MEMORY_FULL: '`concord status` shows the use and the quota',
   STORAGE_FULL: 'free space on the volume, then run the same command again',
   UNAUTHORIZED: '--token-file FILE, or the variable CONCORD_TOKEN',
 }

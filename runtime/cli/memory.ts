@@ -1,27 +1,13 @@
 /** Warns when a node may need more memory than its container or its machine has. */
-import { totalmem } from 'node:os'
-import { getHeapStatistics } from 'node:v8'
 import type { ResolvedConfig } from '../config/index.ts'
-
-export interface Memory {
-  /** What the process may use before the kernel kills it. */
-  readonly availableBytes: number
-  /** What V8's heap grows to before Node.js ends the process. */
-  readonly heapBytes: number
-}
-
-/** The smaller one of what the machine has and what the container may use. */
-export function memoryOfProcess(): Memory {
-  const availableBytes = Math.min(totalmem(), process.constrainedMemory() || Infinity)
-  return { availableBytes, heapBytes: getHeapStatistics().heap_size_limit }
-}
+import type { ProcessMemory } from '../open/memory-limits.ts'
 
 const megabytes = (bytes: number): string => `${Math.round(bytes / 1024 / 1024)} MiB`
 
 /** Outside the heap are the log since the last snapshot and the buffers that `limits` bounds. The keys come on top. */
 export function memoryWarning(
   { limits, snapshot }: Pick<ResolvedConfig, 'limits' | 'snapshot'>,
-  { availableBytes, heapBytes }: Memory,
+  { availableBytes, heapBytes }: ProcessMemory,
 ): string | undefined {
   const buffers = snapshot.logBytes + limits.queueBytes + limits.iteratorBytes
   if (heapBytes + buffers <= availableBytes) return undefined

@@ -1,5 +1,6 @@
 /** `concord status`: the state of the node; with `--cluster`, the state of every member. */
 import type { MemberStatus, Status } from '../../core/store/types.ts'
+import { describeMemory } from '../../core/node/memory-quota.ts'
 import type { Cli } from './cli.ts'
 import { withNode } from './connection.ts'
 import { type Column, facts, inCell } from './text.ts'
@@ -57,7 +58,8 @@ function describe(found: Status): string {
     ['plugins', plugins.length === 0 ? 'none' : plugins.join(', ')],
     ['stalls', stalls.count === 0 ? 'none' : `${stalls.count}, the worst ${Math.round(stalls.worstMs)} ms`],
   ]
-  // Nodes of older versions have neither of these.
+  // Nodes of older versions have none of these.
+  if (found.memory !== undefined) pairs.splice(6, 0, ['memory', describeMemory(found.memory)])
   if (typeof waitsFor === 'string') pairs.splice(3, 0, ['waits for', inCell(waitsFor)])
   for (const [plugin, report] of Object.entries(found.reports ?? {})) pairs.push([plugin, inWords(report)])
   for (const warning of unsafe) pairs.push(['unsafe', warning])

@@ -185,6 +185,7 @@ const EARLIER_CODES: { readonly [Code in ErrorCode]?: ErrorCode } = {
   REVISION_UNKNOWN: 'INVALID_ARGUMENT',
   NOT_UNIQUE: 'INVALID_ARGUMENT',
   RULE_BROKEN: 'INVALID_ARGUMENT',
+  MEMORY_FULL: 'STORAGE_FULL',
 }
 
 interface Failure {

@@ -281,6 +281,15 @@ const limits = {
       'x-unit': 'bytes',
       'x-env': 'CONCORD_LIMITS_QUEUE_BYTES',
     },
+    memoryBytes: {
+      type: 'integer',
+      description:
+        'Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. Default: what the container or the machine can hold.',
+      minimum: MiB,
+      maximum: 1024 * 1024 * MiB,
+      'x-unit': 'bytes',
+      'x-env': 'CONCORD_LIMITS_MEMORY_BYTES',
+    },
     connections: {
       type: 'integer',
       description:

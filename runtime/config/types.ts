@@ -166,6 +166,10 @@ export interface LimitsOptions {
    */
   readonly queueBytes?: number | undefined
   /**
+   * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
+   */
+  readonly memoryBytes?: number | undefined
+  /**
    * Clients that may be connected at once, by the node's own socket and by HTTP upgrades together. (default 256; 1 to 65 535)
    */
   readonly connections?: number | undefined
@@ -389,6 +393,10 @@ export interface LimitsConfig {
    * Commands that wait to be written, and, counted apart, writes that a plugin holds. Past it new ones are refused with `OVERLOADED`. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes: number
+  /**
+   * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
+   */
+  readonly memoryBytes?: number | undefined
   /**
    * Clients that may be connected at once, by the node's own socket and by HTTP upgrades together. (default 256; 1 to 65 535)
    */

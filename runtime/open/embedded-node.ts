@@ -20,6 +20,7 @@ import { TokenGuardedLog } from '../../core/store/token-guarded-log.ts'
 import type { NodeLog } from './node-log.ts'
 import { createBudget, pluginSpace, stateHash } from '../../core/machine/index.ts'
 import type { Driver } from '../../core/node/driver.ts'
+import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
 import type { PluginHost } from '../../core/host/host.ts'
@@ -349,8 +350,9 @@ export class OpenNode extends Kv implements Concord {
     const { name, incarnation, clusterId } = this.#storage.identity
     const { machine } = this.#driver
     const { storage } = config
+    const log = this.#driver.status()
     return {
-      ...this.#driver.status(),
+      ...log,
       node: { id, name, incarnation },
       clusterId,
       version: VERSION,
@@ -364,6 +366,7 @@ export class OpenNode extends Kv implements Concord {
         ...host.unsafe,
         ...this.#unauthenticatedClients(),
         ...currentProblems(this.#driver, this.#storage.log.isOutOfFiles === true),
+        ...[memoryQuotaWarning(log.memory) ?? []].flat(),
       ],
       plugins: host.names,
       reports: Object.fromEntries([...host.reports].map(([plugin, report]) => [plugin, report()])),

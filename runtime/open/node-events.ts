@@ -6,6 +6,7 @@ import type { Hooks } from '../../core/host/hooks.ts'
 import { differingMembers } from './configured-members.ts'
 import type { Driver } from '../../core/node/driver.ts'
 import type { DriverEvents } from '../../core/node/driver-ports.ts'
+import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peering } from '../../core/node/peering.ts'
 import type { OpenNode } from './embedded-node.ts'
 import type { Log } from '../../core/host/context-types.ts'
@@ -78,6 +79,10 @@ export function driverEvents({
         log.warn('the volume is full: new writes are refused until there is space for the log')
       } else log.info('there is space for the log again: writes are accepted')
       if (space.isWanted) space.emit({ isFull })
+    },
+    memory: (level, status) => {
+      if (level === 'ok') log.info({ ...status }, 'memory: the store uses less than 80 % of its quota again')
+      else log.warn({ ...status }, memoryQuotaWarning(status))
     },
     slowDisk: (successor) =>
       log.warn(

@@ -15,6 +15,7 @@ import { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { PluginHost } from '../../core/host/host.ts'
 import { checkTimers } from './fake-timers.ts'
+import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
 import { type NodeLog, createLog } from './node-log.ts'
 import { alone, beginning, foundingOf } from '../../core/node/initial-state.ts'
 import { Driver } from '../../core/node/driver.ts'
@@ -245,6 +246,7 @@ class NodeBuilder {
         entryBytes: config.limits.entryBytes,
         queueBytes: config.limits.queueBytes,
         snapshotLogBytes: config.snapshot.logBytes,
+        memory: memoryLimits(config, memoryOfProcess()),
         voters: peers?.voters ?? 1,
       },
       driverEvents({

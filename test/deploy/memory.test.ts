@@ -3,7 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { memoryOfProcess, memoryWarning } from '../../runtime/cli/memory.ts'
+import { memoryWarning } from '../../runtime/cli/memory.ts'
+import { memoryOfProcess } from '../../runtime/open/memory-limits.ts'
 
 const MiB = 1024 * 1024
 

@@ -1,0 +1,262 @@
+/**
+ * Keeps the state within the memory of the smallest member. Every member holds all data, so each node refuses the
+ * commands of its own callers that would exceed that quota, before they are proposed. Nothing is refused when the log
+ * is applied: a member with too much data still starts, reads and deletes.
+ *
+ * The quotas come from the members' status reports, not from the log: a member that restarts with more memory needs
+ * no write to say so, and members of earlier versions, which report none, can take part.
+ */
+import { ConcordError } from '../errors.ts'
+import {
+  type Command,
+  type MemoryUse,
+  STAGED_PREFIX,
+  USERS,
+  addUse,
+  decodeCommand,
+  growthBy,
+  memoryUse,
+  memoryUseOfSpace,
+  noUse,
+  spaceOf,
+} from '../machine/index.ts'
+import type { NodeId } from '../raft/index.ts'
+import type { MemoryLimits, MemoryStatus } from '../store/types.ts'
+import type { Network } from './network.ts'
+import type { NodeContext } from './node-context.ts'
+import { decodeState } from './peer-answers.ts'
+import { encodeCall } from './peer-calls.ts'
+
+/** `full` begins before 100 %, because the last bytes stay free when every write is larger than they are. */
+export type MemoryLevel = 'ok' | 'high' | 'full'
+
+const HIGH_SHARE = 0.8
+const FULL_SHARE = 0.99
+/** A level is left only this far below its share, so that use around a threshold does not fill the node's log. */
+const HYSTERESIS = 0.02
+/**
+ * Commands are examined only when the queued ones times this exceed the free memory. A command adds at most about 16
+ * times its size, so those that pass unexamined take at most an eighth of what is free.
+ */
+const UNEXAMINED_FACTOR = 128
+/** Each plugin may store this share of the quota even when it is reached: revocations and backups need writes. */
+const PLUGIN_RESERVE_SHARE = 1 / 32
+const MIN_PLUGIN_RESERVE_BYTES = 1024 * 1024
+/** Between two requests for the quota of a member. */
+const POLL_MS = 5000
+/** The same for a member that has not answered yet, and the time that it has for an answer. */
+const FIRST_POLL_MS = 1000
+
+export const NO_MEMORY_LIMITS: MemoryLimits = {
+  quotaBytes: Number.MAX_SAFE_INTEGER,
+  heapQuotaBytes: Number.MAX_SAFE_INTEGER,
+  capacityBytes: Number.MAX_SAFE_INTEGER,
+}
+
+type QuotaOwner = Pick<NodeContext, 'self' | 'membership' | 'machine' | 'nowMs'>
+
+interface Peer {
+  nextPollMs: number
+  /** Its last report, which also holds while it is down: it has to load the state when it returns. */
+  limits: MemoryLimits | undefined
+}
+
+export class MemoryQuota {
+  readonly own: MemoryLimits
+  readonly #owner: QuotaOwner
+  readonly #network: Pick<Network, 'call'>
+  readonly #onLevel: (level: MemoryLevel, status: MemoryStatus) => void
+  readonly #peers = new Map<NodeId, Peer>()
+  /** The growth of the examined commands that are not applied yet. */
+  readonly #reserved = noUse()
+  #smallest: MemoryLimits
+  #level: MemoryLevel = 'ok'
+  #use = noUse()
+  #measuredAtIndex = -1
+  #freeBytes = 0
+
+  constructor(
+    owner: QuotaOwner,
+    network: Pick<Network, 'call'>,
+    own: MemoryLimits,
+    onLevel: (level: MemoryLevel, status: MemoryStatus) => void,
+  ) {
+    this.#owner = owner
+    this.#network = network
+    this.own = own
+    this.#smallest = own
+    this.#onLevel = onLevel
+  }
+
+  get status(): MemoryStatus {
+    this.#measure()
+    return this.#statusWith(this.#use)
+  }
+
+  /** Whether commands of this size in total fit, whatever they are. Called for every command. */
+  isFarFromQuota(queuedBytes: number): boolean {
+    if (this.#owner.machine().appliedIndex !== this.#measuredAtIndex) this.#measure()
+    return queuedBytes * UNEXAMINED_FACTOR < this.#freeBytes
+  }
+
+  /**
+   * Sets aside the memory that an encoded command would add. Returns the function that releases it, to be called when
+   * the command has been applied or given up; undefined when it adds nothing.
+   *
+   * @throws `MEMORY_FULL`
+   */
+  reserve(encoded: Uint8Array): (() => void) | undefined {
+    const command = decodeCommand(encoded)
+    const { bytes, heapBytes } = growthBy(this.#owner.machine(), command)
+    const growth = { bytes: Math.max(0, bytes), heapBytes: Math.max(0, heapBytes) }
+    if (growth.bytes === 0 && growth.heapBytes === 0) return undefined
+    const after = addUse(addUse({ ...this.#use }, this.#reserved), growth)
+    const exceeds =
+      (growth.bytes > 0 && after.bytes > this.#smallest.quotaBytes) ||
+      (growth.heapBytes > 0 && after.heapBytes > this.#smallest.heapQuotaBytes)
+    if (exceeds && !this.#isExempt(command, growth)) throw memoryFull('this write', this.#statusWith(after))
+    addUse(this.#reserved, growth)
+    return () => void addUse(this.#reserved, growth, -1)
+  }
+
+  #isExempt(command: Command, growth: MemoryUse): boolean {
+    if (command.header.space === USERS) return false
+    // A restore replaces the data, and checks the size of its result itself.
+    if (command.kind === 'put' && command.key.startsWith(STAGED_PREFIX)) return true
+    const space = spaceOf(this.#owner.machine(), command.header.space)!
+    const after = addUse(memoryUseOfSpace(space), growth)
+    const reserveOf = (quota: number): number =>
+      Math.max(MIN_PLUGIN_RESERVE_BYTES, quota * PLUGIN_RESERVE_SHARE)
+    const { quotaBytes, heapQuotaBytes } = this.#smallest
+    return after.bytes <= reserveOf(quotaBytes) && after.heapBytes <= reserveOf(heapQuotaBytes)
+  }
+
+  /** Called at every tick: follows the members' quotas, and reports when the level of use changes. */
+  check(): void {
+    this.#pollMembers()
+    this.#measure()
+    const share = usedShare(
+      { usedBytes: this.#use.bytes, heapUsedBytes: this.#use.heapBytes },
+      this.#smallest,
+    )
+    if (this.#level === levelAt(share) || this.#level === levelAt(share + HYSTERESIS)) return
+    this.#level = levelAt(share)
+    this.#onLevel(this.#level, this.#statusWith(this.#use))
+  }
+
+  #measure(): void {
+    const machine = this.#owner.machine()
+    const { quotaBytes, heapQuotaBytes } = this.#smallest
+    this.#use = memoryUse(machine)
+    this.#measuredAtIndex = machine.appliedIndex
+    this.#freeBytes = Math.min(quotaBytes - this.#use.bytes, heapQuotaBytes - this.#use.heapBytes)
+  }
+
+  #pollMembers(): void {
+    const { members } = this.#owner.membership()
+    const nowMs = this.#owner.nowMs()
+    for (const id of this.#peers.keys()) {
+      if (!Object.hasOwn(members, id) && this.#peers.delete(id)) this.#findSmallest()
+    }
+    for (const id of Object.keys(members)) {
+      if (id === this.#owner.self()) continue
+      const peer = this.#peers.get(id) ?? { nextPollMs: nowMs, limits: undefined }
+      this.#peers.set(id, peer)
+      if (nowMs >= peer.nextPollMs) void this.#poll(id, peer, nowMs)
+    }
+  }
+
+  async #poll(id: NodeId, peer: Peer, nowMs: number): Promise<void> {
+    peer.nextPollMs = nowMs + FIRST_POLL_MS
+    try {
+      const answer = await this.#network.call(id, encodeCall({ kind: 'state' }), {
+        deadlineMs: peer.nextPollMs,
+      })
+      peer.limits = decodeState(answer).memory
+      peer.nextPollMs = nowMs + POLL_MS
+      this.#findSmallest()
+    } catch {
+      // The next poll asks again.
+    }
+  }
+
+  #findSmallest(): void {
+    const all = [this.own, ...[...this.#peers.values()].flatMap(({ limits }) => limits ?? [])]
+    const least = (name: keyof MemoryLimits): number => Math.min(...all.map((limits) => limits[name]))
+    this.#smallest = {
+      quotaBytes: least('quotaBytes'),
+      heapQuotaBytes: least('heapQuotaBytes'),
+      capacityBytes: least('capacityBytes'),
+    }
+    this.#measure()
+  }
+
+  #statusWith({ bytes: usedBytes, heapBytes: heapUsedBytes }: MemoryUse): MemoryStatus {
+    const used = { usedBytes, heapUsedBytes }
+    let fullest = { id: this.#owner.self(), share: usedShare(used, this.own) }
+    for (const [id, { limits }] of this.#peers) {
+      const share = limits === undefined ? 0 : usedShare(used, limits)
+      if (share > fullest.share) fullest = { id, share }
+    }
+    const limitedBy = this.#owner.membership().members[fullest.id]?.name ?? fullest.id.split('/')[0]!
+    return { ...used, ...this.#smallest, limitedBy }
+  }
+}
+
+type Used = Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'>
+
+/** Of the two quotas, the share of the one that is nearer to its end: 1 when it is reached. */
+const usedShare = (used: Used, limits: MemoryLimits): number =>
+  Math.max(used.usedBytes / limits.quotaBytes, used.heapUsedBytes / limits.heapQuotaBytes)
+
+const levelAt = (share: number): MemoryLevel =>
+  share >= FULL_SHARE ? 'full' : share >= HIGH_SHARE ? 'high' : 'ok'
+
+const inMiB = (bytes: number): string => `${Math.round((bytes / 1024 / 1024) * 10) / 10} MiB`
+
+const isHeapFuller = (status: MemoryStatus): boolean =>
+  status.heapUsedBytes / status.heapQuotaBytes > status.usedBytes / status.quotaBytes
+
+/** `41 MiB of the 48 MiB that n2 has for data`, about the quota that is nearer to its end. */
+export function describeMemory(status: MemoryStatus): string {
+  const { usedBytes, quotaBytes, heapUsedBytes, heapQuotaBytes, limitedBy } = status
+  return isHeapFuller(status)
+    ? `${inMiB(heapUsedBytes)} of the ${inMiB(heapQuotaBytes)} of heap that ${limitedBy} has for keys and indexes`
+    : `${inMiB(usedBytes)} of the ${inMiB(quotaBytes)} that ${limitedBy} has for data`
+}
+
+function remedyFor(status: MemoryStatus): string {
+  return isHeapFuller(status)
+    ? `delete keys, or give ${status.limitedBy} a larger heap (--max-old-space-size)`
+    : `delete keys, or give ${status.limitedBy} more memory (limits.memoryBytes)`
+}
+
+/** For the node's log and `status().unsafe`; undefined below 80 % of the quota. */
+export function memoryQuotaWarning(status: MemoryStatus): string | undefined {
+  const level = levelAt(usedShare(status, status))
+  if (level === 'ok') return undefined
+  const when = level === 'full' ? 'are refused' : 'will be refused at the quota'
+  return `memory: the store uses ${describeMemory(status)}. Writes that add data ${when}: ${remedyFor(status)}`
+}
+
+/** @param after the use if `what` were carried out. */
+function memoryFull(what: string, after: MemoryStatus): ConcordError {
+  const { limitedBy: member, ...details } = after
+  const text = `memory quota exceeded: with ${what}, the store would use ${describeMemory(after)}; ${remedyFor(after)}`
+  return new ConcordError('MEMORY_FULL', text, { details: { member, ...details } })
+}
+
+/**
+ * Checks a change that is too large for `reserve` to judge by its command.
+ *
+ * @param after the use when it is complete.
+ * @param peak the use while it runs, which may exceed a configured quota as long as the process can hold it.
+ * @throws `MEMORY_FULL`
+ */
+export function checkFits(what: string, status: MemoryStatus, after: MemoryUse, peak: MemoryUse): void {
+  const final = { ...status, usedBytes: after.bytes, heapUsedBytes: after.heapBytes }
+  if (usedShare(final, status) > 1) throw memoryFull(what, final)
+  const { capacityBytes: quotaBytes } = status
+  const meanwhile = { ...status, usedBytes: peak.bytes, heapUsedBytes: peak.heapBytes, quotaBytes }
+  if (usedShare(meanwhile, meanwhile) > 1) throw memoryFull(`${what} in progress`, meanwhile)
+}
