@@ -82,9 +82,9 @@ test('a signal that is no instance of the global AbortSignal, as in jsdom, abort
 })
 
 test('timers that run only after many rounds of I/O, as in a server with busy sockets, are not taken for fake ones', async () => {
-  const afterFileAccesses = (left: number, run: () => void): void =>
-    left === 0 ? run() : stat('.', () => afterFileAccesses(left - 1, run))
-  await checkTimers({ ...systemPorts.clock, soon: (run) => afterFileAccesses(48, run) }, true)
+  const afterFileAccesses = (left: number, done: () => void): void =>
+    left === 0 ? done() : stat('.', () => afterFileAccesses(left - 1, done))
+  await checkTimers({ ...systemPorts.clock, soon: (done) => afterFileAccesses(48, done) }, true)
 })
 
 const opened = (before: string, config: string): string =>
