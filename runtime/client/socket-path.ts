@@ -10,6 +10,7 @@
  */
 import { createHash } from 'node:crypto'
 import { lstat, mkdir, mkdtemp, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises'
+import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -117,11 +118,27 @@ async function read(path: string): Promise<EndpointFile | undefined> {
   }
 }
 
+export async function hasEndpointFiles(dir: string): Promise<boolean> {
+  for (const path of [currentPath(dir), endpointFilePath(dir)]) {
+    if ((await stat(path).catch(() => undefined)) === undefined) return false
+  }
+  return true
+}
+
 /** Removes the files that the last node has left here, if it was killed. */
 export async function removeEndpoint(dir: string): Promise<void> {
   const endpoint = await readEndpointFile(dir)
-  if (endpoint !== undefined) await removeSocket(dir, endpoint.path)
+  // In a copy of a running node's directory, the file names the socket of that node.
+  if (endpoint !== undefined && !(await isListening(endpoint.path))) await removeSocket(dir, endpoint.path)
   await rm(currentPath(dir), { force: true })
+}
+
+async function isListening(path: string): Promise<boolean> {
+  if (!basename(dirname(path)).startsWith(TEMPORARY)) return false
+  const socket = connect(path)
+  return new Promise<boolean>((resolve) => {
+    socket.once('connect', () => resolve(true)).on('error', () => resolve(false))
+  }).finally(() => socket.destroy())
 }
 
 /** A path from a file is removed only when it is one that `socketPaths` makes. */
@@ -131,5 +148,11 @@ export async function removeSocket(dir: string, path: string): Promise<void> {
   if (parent === dir) return rm(path, { force: true })
   if (!basename(parent).startsWith(TEMPORARY)) return
   await rm(path, { force: true })
-  await rmdir(parent).catch(() => undefined)
+  await removeSocketDirectory(dir, path)
+}
+
+/** Removes the directory of a socket outside of the data directory, if it is empty. */
+export async function removeSocketDirectory(dir: string, path: string): Promise<void> {
+  const parent = dirname(path)
+  if (parent !== dir && basename(parent).startsWith(TEMPORARY)) await rmdir(parent).catch(() => undefined)
 }

@@ -2,13 +2,15 @@
  * The node's own socket: other processes of this machine, of the same user, reach the node here. It has no
  * port, does not keep its process alive, and is removed before the lock of the directory is released.
  */
-import { chmod } from 'node:fs/promises'
-import { type Server, createServer } from 'node:net'
+import type { Socket } from 'node:net'
 import type { Log } from '../../core/host/context-types.ts'
+import { SocketListener } from './socket-listener.ts'
 import {
   type EndpointFile,
+  hasEndpointFiles,
   removeEndpoint,
   removeSocket,
+  removeSocketDirectory,
   socketPaths,
   writeEndpointFile,
 } from './socket-path.ts'
@@ -17,6 +19,8 @@ import type { Sessions } from './sessions.ts'
 export interface EndpointOptions {
   /** The data directory, whose lock the caller holds. */
   readonly dir: string
+  /** Rejects if `dir` no longer leads to the directory of this node. */
+  readonly verify?: (() => Promise<void>) | undefined
   /** Takes over incoming connections. */
   readonly sessions: Sessions
   readonly from: Pick<EndpointFile, 'config' | 'mode'>
@@ -30,45 +34,76 @@ export interface Endpoint {
   close(): Promise<void>
 }
 
+export interface RepairableEndpoint extends Endpoint {
+  /** Of its files, for the log. */
+  readonly name: string
+  /** Whether the socket, or a file that names it, was deleted. */
+  isDamaged(): Promise<boolean>
+  /** Creates them again. Open connections are not affected. */
+  repair(): Promise<void>
+}
+
 /**
  * Listens, and records the path in the data directory. Undefined when there is no path to listen on, which is
  * logged: the node runs nevertheless, but cannot be reached from other processes.
  */
-export async function openEndpoint(options: EndpointOptions): Promise<Endpoint | undefined> {
-  const { dir, log } = options
+export async function openEndpoint(options: EndpointOptions): Promise<RepairableEndpoint | undefined> {
+  const endpoint = new SocketEndpoint(options)
   try {
-    await removeEndpoint(dir)
-    const listener = new Listener(options)
-    const path = await listener.listen()
-    await writeEndpointFile(dir, { path, ...options.from })
-    return { path, close: () => listener.close() }
+    await options.verify?.()
+    await removeEndpoint(options.dir)
+    await endpoint.repair()
+    return endpoint
   } catch (error) {
-    log.warn({ err: error }, 'no socket: other processes, and the command line, cannot reach this node')
+    options.log.warn(
+      { err: error },
+      'no socket: other processes, and the command line, cannot reach this node',
+    )
+    await endpoint.stopListening().catch(() => undefined)
     return undefined
   }
 }
 
-class Listener {
+class SocketEndpoint implements RepairableEndpoint {
+  readonly name = 'files of the socket'
   readonly #options: EndpointOptions
-  readonly #server: Server
-  #path = ''
+  #listener: SocketListener | undefined
+  #repairing: Promise<void> | undefined
+  #isClosed = false
+  path = ''
 
   constructor(options: EndpointOptions) {
     this.#options = options
-    this.#server = createServer((socket) => void options.sessions.accept(socket, true)).unref()
   }
 
-  async listen(): Promise<string> {
-    const { dir } = this.#options
+  async isDamaged(): Promise<boolean> {
+    const isWhole =
+      (await this.#listener?.isInPlace()) === true && (await hasEndpointFiles(this.#options.dir))
+    return !isWhole && !this.#isClosed
+  }
+
+  async repair(): Promise<void> {
+    if (!this.#isClosed) await (this.#repairing = this.#publish())
+  }
+
+  async #publish(): Promise<void> {
+    if ((await this.#listener?.isInPlace()) !== true) {
+      await this.stopListening()
+      this.#listener = await this.#listen()
+      this.path = this.#listener.path
+    }
+    await writeEndpointFile(this.#options.dir, { path: this.path, ...this.#options.from })
+  }
+
+  async #listen(): Promise<SocketListener> {
+    const { dir, sessions, log } = this.#options
+    const accept = (socket: Socket): void => void sessions.accept(socket, true)
     let failure: unknown = new Error('every path for a socket is too long')
     for await (const path of socketPaths(dir)) {
       try {
-        await listening(this.#server, path)
-        // Connections are only accepted once the mode of the socket's file is set.
-        if (process.platform !== 'win32') await chmod(path, 0o600)
-        this.#server.on('error', (error) => this.#options.log.warn({ err: error }, 'the socket failed'))
-        this.#path = path
-        return path
+        return await SocketListener.open(path, accept, (error) =>
+          log.warn({ err: error }, 'the socket failed'),
+        )
       } catch (error) {
         failure = error
         await removeSocket(dir, path).catch(() => undefined)
@@ -77,23 +112,30 @@ class Listener {
     throw failure
   }
 
-  async close(): Promise<void> {
-    const { dir, log, sessions } = this.#options
-    const closed = new Promise((resolve) => this.#server.close(resolve))
-    await sessions.close()
-    await removeSocket(dir, this.#path)
-      .then(() => removeEndpoint(dir))
-      .catch((error: unknown) => log.warn({ err: error }, 'could not remove the socket'))
-    await closed
+  async stopListening(): Promise<void> {
+    const listener = this.#listener
+    this.#listener = undefined
+    if (listener === undefined) return
+    await listener.close()
+    await removeSocketDirectory(this.#options.dir, listener.path)
   }
-}
 
-function listening(server: Server, path: string): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once('error', reject)
-    server.listen({ path, exclusive: true }, () => {
-      server.off('error', reject)
-      resolve()
-    })
-  })
+  async close(): Promise<void> {
+    const { log, sessions } = this.#options
+    this.#isClosed = true
+    await this.#repairing?.catch(() => undefined)
+    await this.#remove().catch((error: unknown) => log.warn({ err: error }, 'could not remove the socket'))
+    await sessions.close()
+  }
+
+  async #remove(): Promise<void> {
+    const { dir, verify } = this.#options
+    await this.stopListening()
+    try {
+      await verify?.()
+    } catch {
+      return // the files at this path may be those of another node
+    }
+    await removeEndpoint(dir)
+  }
 }

@@ -3,7 +3,7 @@
  * its cluster are replaced, and the ports of plugins are shifted. Everything else is as written, in the
  * active mode.
  */
-import { dirname } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { Environment } from '../config/environment.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { isPlainObject, type Tree } from '../config/layers.ts'
@@ -35,7 +35,7 @@ export async function configOf(
     noConfig: false,
   })
   const plugins = Object.entries(config.plugins).map(
-    ([name, options]) => [name, shifted(options, at)] as const,
+    ([name, options]) => [name, withOwnDirectory(name, shifted(options, at), node.name)] as const,
   )
   return { ...config, plugins: Object.fromEntries(plugins) }
 }
@@ -66,6 +66,16 @@ function without({ storage, ...rest }: Tree): Tree {
   if (!isPlainObject(storage)) return others
   const kept = Object.fromEntries(Object.entries(storage).filter(([key]) => key !== 'dir'))
   return { ...others, storage: kept }
+}
+
+/** Only one node can lock the directory of an audit log, so each gets a subdirectory. */
+function withOwnDirectory<Options extends Readonly<Record<string, unknown>> | false>(
+  plugin: string,
+  options: Options,
+  node: string,
+): Options {
+  if (plugin !== 'audit-log' || options === false || typeof options['dir'] !== 'string') return options
+  return { ...options, dir: join(options['dir'], node) }
 }
 
 /** The convention is that a plugin's option `port` is one to listen on. */

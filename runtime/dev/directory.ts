@@ -3,6 +3,7 @@ import { readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ConcordError } from '../../core/errors.ts'
 import { nodeDisk } from '../storage/file/disk.ts'
+import { DATA_LOCK } from '../storage/file/layout.ts'
 import { lockDirectory, type DirectoryLock } from '../storage/file/lock.ts'
 
 const FACTS = 'dev.json'
@@ -10,7 +11,7 @@ const FACTS = 'dev.json'
  * Locked while the nodes run. It has this name because an earlier version accepts a directory only if all
  * names in it are of the form below.
  */
-const LOCK = 'n0.log'
+const LOCK = { ...DATA_LOCK, kernel: 'n0.log' }
 const OWN = /^(?:dev\.json|\.gitignore|lock|lock\.sock|n\d|n\d\.log)$/
 
 export interface DevDirectory {

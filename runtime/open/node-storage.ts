@@ -2,12 +2,18 @@
 import { assert } from '../../core/base/assert.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import type { ChangeStore, Entropy, IdentityStore, LogStore, SnapshotStore } from '../../core/ports.ts'
-import { groupWarning, openFileStorage, type StorageHost } from '../storage/file/storage.ts'
+import {
+  type FileStorage,
+  buildOutputWarning,
+  groupWarning,
+  openFileStorage,
+  type StorageHost,
+} from '../storage/file/storage.ts'
 import { MemoryIdentity, openMemoryStorage } from '../storage/memory.ts'
 import type { SystemPorts } from './system-ports.ts'
 
 /** The storage of a node: durable files, or memory. */
-export interface NodeStorage {
+export interface NodeStorage extends Partial<Pick<FileStorage, 'dir' | 'verify' | 'watch'>> {
   readonly identity: IdentityStore
   /** Id of this run, and of the previous one; null if there was none, or for storage in memory. */
   readonly runId: string
@@ -19,6 +25,8 @@ export interface NodeStorage {
   readonly tailInDoubt: boolean
   /** A warning for the operator about the directory; undefined if there is none. */
   readonly warning?: string | undefined
+  /** Why the place of the directory endangers its data, for the log and the status; undefined if it does not. */
+  readonly unsafe?: string | undefined
   readonly log: LogStore
   readonly snapshots: SnapshotStore
   /** Takes no space until it is used. */
@@ -53,7 +61,11 @@ export async function filesOf(
     host,
   })
   return {
-    warning: host === undefined ? await groupWarning(storage.dir) : undefined,
+    warning: host === undefined ? await groupWarning(opened.dir) : undefined,
+    unsafe: host === undefined ? await buildOutputWarning('storage.dir', opened.dir) : undefined,
+    dir: opened.dir,
+    verify: opened.verify,
+    watch: (others, onRepair) => opened.watch(others, onRepair),
     identity: opened.identity,
     runId: opened.runId,
     previousRunId: opened.previousRunId,

@@ -1,7 +1,7 @@
 /**
  * `open`: the only place that knows all components of a node. It starts them, and closes them in reverse order
- * if that fails. The order of the start: config -> plugins set up, hooks sealed -> directory locked ->
- * recovered -> driver started -> plugins ready -> socket open.
+ * if that fails. The order of the start: config -> directory locked -> plugins set up, hooks sealed ->
+ * recovered -> driver started -> plugins ready -> socket open -> files watched.
  */
 import { checkIsAlone } from './alone-check.ts'
 import { IN_DOUBT, type StartAct, checkAct, isInDoubt } from './accept-loss.ts'
@@ -9,7 +9,7 @@ import { idOf } from '../../core/base/address.ts'
 import { agreeOnSettings, differing, wantedSettings } from './agreed-settings.ts'
 import { checkClusterName, recordClusterName } from './cluster-name.ts'
 import { type Config, DRIFT_MS, type ResolvedConfig, loadConfig, resolveConfig } from '../config/index.ts'
-import { type Endpoint, openEndpoint } from '../client/socket-server.ts'
+import { type RepairableEndpoint, openEndpoint } from '../client/socket-server.ts'
 import type { Sessions } from '../client/sessions.ts'
 import { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -147,6 +147,7 @@ class NodeBuilder {
       pluginOptions,
       off: config.offPlugins,
     }
+    const dataDir = (): string | undefined => this.#dataDir
     const versions = new Map<string, number>()
     // First, so that the operations of plugins that are on take precedence.
     addMethodsOfOffPlugins(config.offPlugins)
@@ -158,7 +159,13 @@ class NodeBuilder {
       known: config.known,
       ports: hostPortsOf(
         this,
-        { id: node.id, dataDir: this.#dataDir, isSimulated: system.isDiskSimulated === true },
+        {
+          id: node.id,
+          get dataDir() {
+            return dataDir()
+          },
+          isSimulated: system.isDiskSimulated === true,
+        },
         system.entropy,
         (plugin) => versions.get(plugin),
       ),
@@ -171,21 +178,22 @@ class NodeBuilder {
     for (const [option, plugin] of this.host.callOptions) pluginOptions.set(option, plugin)
   }
 
-  /** Undefined for a node that has no files which a command or a plugin could use. */
+  /** The real path, once the storage is open. Undefined for a node that has no files which a command or a plugin could use. */
   get #dataDir(): string | undefined {
-    const { storage } = this.config
-    return storage === 'memory' || this.#system.isDiskSimulated === true ? undefined : storage.dir
+    return this.#system.isDiskSimulated === true ? undefined : this.storage?.dir
   }
 
   async open(): Promise<OpenNode> {
     const { config, host, nodeLog, clock } = this
     const { entropy } = this.#system
     for (const warning of config.warnings) nodeLog.log.warn(warning)
-    await host.setup()
     const storage = (this.storage = await this.#system.openStorage(config, this.#system))
     const { identity, warning } = storage
     if (warning !== undefined) nodeLog.log.warn(warning)
+    if (storage.unsafe !== undefined) nodeLog.log.warn(storage.unsafe)
     checkClusterName(identity, config)
+    // Only now: a plugin may write from its setup on, and the directory could have been that of a running node.
+    await host.setup()
     const id = idOf(identity)
     const peers = (this.peers = await this.#openPeers(storage))
     const founding = peers === undefined ? await alone(identity, clock, entropy) : foundingOf(identity)
@@ -286,7 +294,17 @@ class NodeBuilder {
     }))
     node.attach(sessions)
     await host.ready()
-    node.attachSocket(await this.#openEndpoint(sessions))
+    const endpoint = await this.#openEndpoint(storage, sessions)
+    node.attachSocket(endpoint)
+    storage.watch?.(endpoint === undefined ? [] : [endpoint], (files, error) => {
+      if (error === undefined)
+        nodeLog.log.warn(`another process deleted ${files}; the node has created them again`)
+      else
+        nodeLog.log.error(
+          { err: error },
+          `another process deleted ${files}; the node cannot create them again`,
+        )
+    })
     return node
   }
 
@@ -330,11 +348,15 @@ class NodeBuilder {
   /**
    * Opens the socket for other processes of this machine; none without a data directory, in which they find its path.
    */
-  async #openEndpoint(sessions: Sessions): Promise<Endpoint | undefined> {
-    const { storage, file, mode } = this.config
-    if (storage === 'memory') return undefined
+  async #openEndpoint(
+    { dir, verify }: NodeStorage,
+    sessions: Sessions,
+  ): Promise<RepairableEndpoint | undefined> {
+    const { file, mode } = this.config
+    if (dir === undefined) return undefined
     return this.#system.openEndpoint?.({
-      dir: storage.dir,
+      dir,
+      verify,
       sessions,
       from: { config: file ?? null, mode: mode ?? null },
       log: this.nodeLog.log,

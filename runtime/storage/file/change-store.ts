@@ -25,6 +25,7 @@ import { corrupted, storageRefused } from './errors.ts'
 import type { FileOwner } from './file-header.ts'
 import { changeFileName, changesDir, parseChangeFileName } from './layout.ts'
 import type { Space } from './space.ts'
+import type { DataFile } from './watchdog.ts'
 
 /** From this size on, the next block goes into a new file. */
 const FILE_BYTES = 8 * 1024 * 1024
@@ -48,6 +49,8 @@ interface ChangeFile {
   /** Offset of the next block. */
   end: number
   needed: number
+  /** Blocks are still appended. */
+  isGrowing?: boolean
 }
 
 interface Place {
@@ -76,6 +79,10 @@ export class FileChanges implements ChangeStore {
   constructor(options: ChangeStoreOptions) {
     this.#options = options
     this.#dir = changesDir(options.dir)
+  }
+
+  get dataFiles(): readonly DataFile[] {
+    return this.#files
   }
 
   #queue<R>(action: string, work: () => Promise<R>): Promise<R> {
@@ -208,7 +215,7 @@ export class FileChanges implements ChangeStore {
     try {
       const header = encodeHeader(owner())
       await writeAll(handle, header, 0)
-      const file = { path, end: header.length, needed: 0 }
+      const file = { path, end: header.length, needed: 0, isGrowing: true }
       this.#files.push(file)
       this.#current = { file, handle }
       return this.#current
@@ -224,6 +231,7 @@ export class FileChanges implements ChangeStore {
     const current = this.#current
     if (current === undefined) return
     await this.#syncCurrent()
+    current.file.isGrowing = false
     this.#current = undefined
     await current.handle.close()
     await this.#removeEmpty()

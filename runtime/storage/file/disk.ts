@@ -29,6 +29,13 @@ export interface DiskFile {
 /** `create`: a new, empty file, which replaces an existing one. */
 export type OpenMode = 'create' | 'update' | 'read'
 
+export interface FileState {
+  /** Device and inode. */
+  readonly id: string
+  readonly bytes: number
+  readonly modifiedNs: bigint
+}
+
 export interface Disk {
   open(path: string, mode: OpenMode, options?: { readonly durable?: boolean }): Promise<DiskFile>
   rename(from: string, to: string): Promise<void>
@@ -39,6 +46,8 @@ export interface Disk {
   makeDir(dir: string): Promise<boolean>
   /** Makes all files created, renamed and unlinked in `dir` durable. */
   syncDir(dir: string): Promise<void>
+  /** Undefined if nothing exists at the path. Absent on a disk that no other process can change. */
+  readonly stat?: ((path: string) => Promise<FileState | undefined>) | undefined
   /** True while a call waits for a file descriptor. Absent: such calls fail. */
   readonly isWaiting?: boolean
   /** Free and total size of the volume that contains `dir`. */
@@ -115,6 +124,22 @@ class NodeFile implements DiskFile {
   }
 }
 
+export const idOfFile = ({ dev, ino }: fs.BigIntStats): string => `${dev}:${ino}`
+
+/** NFS reports `ESTALE` for a file that another machine has deleted. */
+const NOT_FOUND: readonly unknown[] = ['ENOENT', 'ENOTDIR', 'ESTALE']
+
+/** Undefined if nothing exists at the path. */
+export async function statFile(path: string): Promise<FileState | undefined> {
+  try {
+    const stats = await fs.promises.stat(path, { bigint: true })
+    return { id: idOfFile(stats), bytes: Number(stats.size), modifiedNs: stats.mtimeNs }
+  } catch (error) {
+    if (NOT_FOUND.includes(errorCode(error))) return undefined
+    throw error
+  }
+}
+
 /** The disk of this machine. */
 export const nodeDisk: Disk = {
   async open(path, mode, { durable = false } = {}) {
@@ -124,6 +149,7 @@ export const nodeDisk: Disk = {
 
   rename: (from, to) => fs.promises.rename(from, to),
   unlink: (path) => fs.promises.unlink(path),
+  stat: statFile,
 
   async list(dir) {
     try {

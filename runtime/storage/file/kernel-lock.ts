@@ -18,7 +18,7 @@ const FILE_MODE = 0o600
 const TIMEOUT_MS = 100
 
 const SQLITE_BUSY = 5
-/** SQLITE_READONLY and SQLITE_CANTOPEN: `whyNotWritable` finds the cause. */
+/** SQLITE_READONLY and SQLITE_CANTOPEN: `notWritableError` finds the cause. */
 const NOT_WRITABLE: readonly unknown[] = [8, 14]
 
 export interface KernelLock {
@@ -28,11 +28,13 @@ export interface KernelLock {
 /**
  * Undefined: another process or thread holds the lock. `unsupported`: the runtime or the file system has no such
  * locks.
+ *
+ * @param mayBlock false: does not wait for `TIMEOUT_MS`.
  */
-export function lockFile(path: string): KernelLock | 'unsupported' | undefined {
+export function lockFile(path: string, mayBlock: boolean): KernelLock | 'unsupported' | undefined {
   const sqlite = loadSqlite()
   if (sqlite === undefined) return 'unsupported'
-  const lock = attemptLock(sqlite, path)
+  const lock = attemptLock(sqlite, path, mayBlock ? TIMEOUT_MS : 0)
   return lock ?? (hasLocks(sqlite, path) ? undefined : 'unsupported')
 }
 
@@ -40,13 +42,17 @@ export function lockFile(path: string): KernelLock | 'unsupported' | undefined {
 const loadSqlite = (): typeof Sqlite | undefined =>
   withoutWarnings(() => process.getBuiltinModule('node:sqlite'))
 
-function attemptLock({ DatabaseSync }: typeof Sqlite, path: string): KernelLock | undefined {
+function attemptLock(
+  { DatabaseSync }: typeof Sqlite,
+  path: string,
+  timeoutMs: number,
+): KernelLock | undefined {
   const isNew = !fs.existsSync(path)
   let database: Sqlite.DatabaseSync | undefined
   try {
     database = new DatabaseSync(path)
     // The journal stays in memory: a killed process would leave a journal file behind.
-    database.exec(`PRAGMA busy_timeout = ${TIMEOUT_MS}; PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE`)
+    database.exec(`PRAGMA busy_timeout = ${timeoutMs}; PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE`)
     if (isNew) fs.chmodSync(path, FILE_MODE)
     return held(database)
   } catch (error) {
@@ -81,7 +87,7 @@ function held(database: Sqlite.DatabaseSync): KernelLock {
 function hasLocks(sqlite: typeof Sqlite, path: string): boolean {
   const dir = fs.mkdtempSync(`${path}.`)
   try {
-    const lock = attemptLock(sqlite, join(dir, 'probe'))
+    const lock = attemptLock(sqlite, join(dir, 'probe'), 0)
     lock?.release()
     return lock !== undefined
   } finally {

@@ -4,7 +4,7 @@
  *
  *   identity.json, identity                the identity of the node: see identity-files.ts
  *   .lock                                  locked by the process that has the directory open; empty
- *   lock, lock.sock                        names that process; the locks of earlier versions
+ *   lock, lock.sock                        names that process; a second lock, and the only one of earlier versions
  *   log/segment-0000000000000001.log       the log
  *   log/spare-0000000000000001.zeros       space allocated in advance
  *   snapshots/snapshot-<index>-<term>.snap
@@ -32,9 +32,32 @@ export const snapshotDir = (dir: string): string => join(dir, 'snapshots')
 export const changesDir = (dir: string): string => join(dir, 'changes')
 export const identityPath = (dir: string): string => join(dir, 'identity.json')
 export const latestIdentityPath = (dir: string): string => join(dir, 'identity')
-/** Hidden, because earlier versions take other unknown names for files of another program. */
-export const KERNEL_LOCK = '.lock'
-export const lockPath = (dir: string): string => join(dir, 'lock')
+
+/** The names of the files that lock a directory. */
+export interface LockFiles {
+  /**
+   * The kernel locks this file. It is never deleted: another process may have it open, and would then hold the lock of a
+   * deleted file.
+   */
+  readonly kernel: string
+  /** Names the process that holds the lock. */
+  readonly holder: string
+  /** On Linux, a socket that is also visible from other network namespaces. */
+  readonly socket: string | undefined
+  /** Distinguishes this lock from others on the same directory. */
+  readonly keySuffix: string
+}
+
+/** `.lock` is hidden, because earlier versions take other unknown names for files of another program. */
+export const DATA_LOCK: LockFiles = { kernel: '.lock', holder: 'lock', socket: 'lock.sock', keySuffix: '' }
+
+/** The directory of a plugin may contain files of other programs, and is copied while in use: `fs.cp` fails at a socket. */
+export const PLUGIN_LOCK: LockFiles = {
+  kernel: '.concord.lock',
+  holder: '.concord.pid',
+  socket: undefined,
+  keySuffix: '/plugin',
+}
 
 export const segmentName = (sequence: number): string => `segment-${digits(sequence)}.log`
 export const snapshotName = ({ index, term }: EntryId): string =>

@@ -1,74 +1,95 @@
 /**
- * The locks by which earlier versions detect that a directory is in use. A node also takes these, so that it and a node of
- * an earlier version exclude each other.
+ * A second lock beside the kernel's, which a process loses when it reads the locked file, as a backup of its own directory does.
+ * It is also the only lock of earlier versions, so that they and this one exclude each other.
  *
  * On Linux: an abstract socket named after the directory's device and inode, and a socket in the directory, which is also
  * visible to processes in other network namespaces. Elsewhere: the process named in the lock file is running.
  */
 import fs from 'node:fs'
 import { connect, createServer, type Server } from 'node:net'
+import { join } from 'node:path'
 
-import { errorCode, isOutOfDescriptors } from './disk.ts'
-import { lockPath, temporary } from './layout.ts'
+import { errorCode, isOutOfDescriptors, statFile } from './disk.ts'
+import { DATA_LOCK, type LockFiles, temporary } from './layout.ts'
 import { readHolder } from './lock-holder.ts'
 import { ageOfProcess } from './process-age.ts'
 
-const SOCKET = 'lock.sock'
 /** Error codes of connecting to a socket on which no process listens. */
 const NOT_LISTENING: readonly unknown[] = ['ECONNREFUSED', 'ENOENT']
 /** `ps` has a resolution of 1 s, and some file systems one of 2 s. */
 const TOLERANCE_MS = 3000
 
 export interface LegacyLock {
-  /** False if a node of an earlier version, which started at the same time, has taken the directory. */
-  isHeld(): boolean
+  /** False if the socket in the directory was deleted, or replaced by a node of an earlier version that started at the same time. */
+  isHeld(): Promise<boolean>
+  /** Creates that socket again if necessary. False if another process listens there. */
+  retake(): Promise<boolean>
   release(): Promise<void>
+}
+
+const WITHOUT_SOCKET: LegacyLock = {
+  isHeld: async () => true,
+  retake: async () => true,
+  release: async () => {},
 }
 
 /**
  * Returns undefined if the directory is in use.
  *
  * @param key identifies the directory on this machine.
+ * @param fd a descriptor of the directory, which stays open until the lock is released.
  */
-export async function takeLegacyLock(dir: string, key: string): Promise<LegacyLock | undefined> {
-  if (process.platform === 'linux') return bindSockets(dir, key)
-  return (await isInUse(dir)) ? undefined : { isHeld: () => true, release: async () => {} }
-}
-
-async function bindSockets(dir: string, key: string): Promise<LegacyLock | undefined> {
+export async function takeLegacyLock(
+  dir: string,
+  key: string,
+  files: LockFiles,
+  fd: number | undefined,
+): Promise<LegacyLock | undefined> {
+  if (process.platform !== 'linux') return (await isInUse(dir, files)) ? undefined : WITHOUT_SOCKET
   const abstract = await listen(`\0concord-kv/${key}`)
   if (abstract === undefined) return undefined
-  let fd: number | undefined
-  const close = async (): Promise<void> => {
-    await closeServer(abstract)
-    if (fd !== undefined) fs.closeSync(fd)
+  // Through a descriptor, because the path of a socket is limited to 107 bytes, and the directory may be moved.
+  const local =
+    files.socket === undefined ? WITHOUT_SOCKET : socketFile(`/proc/self/fd/${fd}/${files.socket}`)
+  const release = async (): Promise<void> => {
+    try {
+      await local.release()
+    } finally {
+      await closeServer(abstract)
+    }
   }
+  let isTaken = false
   try {
-    // Through a descriptor, because the path of a socket is limited to 107 bytes.
-    fd = fs.openSync(dir, fs.constants.O_RDONLY)
-    const path = `/proc/self/fd/${fd}/${SOCKET}`
-    const local = await replaceSocket(path)
-    if (local === undefined) {
-      await close()
-      return undefined
-    }
-    const inode = local === null ? undefined : inodeOf(path)
-    const isHeld = (): boolean => inodeOf(path) === inode
-    return {
-      isHeld,
-      async release() {
-        // Closing the server deletes any file at its path, including the socket of another process.
-        await (isHeld() ? closeServer(local) : withAside(path, () => closeServer(local)))
-        await close()
-      },
-    }
-  } catch (error) {
-    await close()
-    throw error
+    isTaken = await local.retake()
+  } finally {
+    if (!isTaken) await release()
   }
+  return isTaken ? { ...local, release } : undefined
 }
 
-const inodeOf = (path: string): number | undefined => fs.statSync(path, { throwIfNoEntry: false })?.ino
+/** The socket in the directory, which exists from the first `retake` on. */
+function socketFile(path: string): LegacyLock {
+  let server: Server | null | undefined
+  let id: string | undefined
+  const isHeld = async (): Promise<boolean> =>
+    server === null || (id !== undefined && (await statFile(path))?.id === id)
+  const release = async (): Promise<void> => {
+    const old = server
+    if (old === undefined) return
+    // Closing the server deletes any file at its path, including the socket of another process.
+    await ((await isHeld()) ? closeServer(old) : withAside(path, () => closeServer(old)))
+    server = id = undefined
+  }
+  const retake = async (): Promise<boolean> => {
+    if (await isHeld()) return true
+    await release()
+    server = await replaceSocket(path)
+    if (server === undefined) return false
+    if (server !== null) id = (await statFile(path))?.id
+    return true
+  }
+  return { isHeld, retake, release }
+}
 
 /**
  * Replaces the socket of a process that has ended. The old socket is renamed first and checked again: another process may
@@ -78,16 +99,16 @@ async function replaceSocket(path: string): Promise<Server | null | undefined> {
   if (await answers(path)) return undefined
   const aside = temporary(path)
   try {
-    fs.renameSync(path, aside)
+    await fs.promises.rename(path, aside)
   } catch (error) {
     if (errorCode(error) !== 'ENOENT') throw error
     return listen(path)
   }
   if (await answers(aside)) {
-    fs.renameSync(aside, path)
+    await fs.promises.rename(aside, path)
     return undefined
   }
-  fs.rmSync(aside, { force: true })
+  await fs.promises.rm(aside, { force: true })
   return listen(path)
 }
 
@@ -115,10 +136,10 @@ function closeServer(server: Server | null): Promise<void> {
 
 async function withAside(path: string, work: () => Promise<void>): Promise<void> {
   const aside = temporary(path)
-  const isThere = inodeOf(path) !== undefined
-  if (isThere) fs.renameSync(path, aside)
+  const isThere = (await statFile(path)) !== undefined
+  if (isThere) await fs.promises.rename(path, aside)
   await work()
-  if (isThere) fs.renameSync(aside, path)
+  if (isThere) await fs.promises.rename(aside, path)
 }
 
 /** Whether a running process listens on the socket. After a process was killed, the kernel refuses the connection. */
@@ -143,13 +164,14 @@ function answers(path: string): Promise<boolean> {
  * It may have lost the kernel's lock: on POSIX systems this happens when it closes any descriptor of that file, as an
  * application does that copies the directory of its own node. Such a process is only respected if its age is known.
  */
-export async function isInUse(dir: string): Promise<boolean> {
-  const holder = await readHolder(dir)
+export async function isInUse(dir: string, files = DATA_LOCK): Promise<boolean> {
+  const path = join(dir, files.holder)
+  const holder = await readHolder(path)
   if (holder === undefined || holder.pid === process.pid) return false
   const hadKernelLock = holder.hasKernelLock === true
   if ((hadKernelLock && process.platform === 'win32') || !isRunning(holder.pid)) return false
   const ageMs = await ageOfProcess(holder.pid)
-  return ageMs === undefined ? !hadKernelLock : ageMs + TOLERANCE_MS > (await ageOfFile(lockPath(dir)))
+  return ageMs === undefined ? !hadKernelLock : ageMs + TOLERANCE_MS > (await ageOfFile(path))
 }
 
 /** Measured with the clock of the file system. */

@@ -3,7 +3,6 @@ import fs from 'node:fs'
 import os from 'node:os'
 
 import { errorCode, isDiskFull } from './disk.ts'
-import { lockPath } from './layout.ts'
 
 export interface Holder {
   readonly pid: number
@@ -17,7 +16,7 @@ export interface Holder {
   readonly hasKernelLock?: boolean
 }
 
-export async function writeHolder(dir: string, hasKernelLock: boolean): Promise<void> {
+export async function writeHolder(path: string, hasKernelLock: boolean): Promise<void> {
   const holder: Holder = {
     pid: process.pid,
     startTime: startTimeOf(process.pid),
@@ -26,9 +25,9 @@ export async function writeHolder(dir: string, hasKernelLock: boolean): Promise<
     hasKernelLock,
   }
   // Not through a temporary file: a node of an earlier version that starts at the same time uses the same name for that.
-  await fs.promises.rm(lockPath(dir), { force: true })
+  await fs.promises.rm(path, { force: true })
   try {
-    await fs.promises.writeFile(lockPath(dir), `${JSON.stringify(holder)}\n`, { mode: 0o600 })
+    await fs.promises.writeFile(path, `${JSON.stringify(holder)}\n`, { mode: 0o600 })
   } catch (error) {
     // A node must be able to start on a full volume.
     if (!isDiskFull(error)) throw error
@@ -36,9 +35,9 @@ export async function writeHolder(dir: string, hasKernelLock: boolean): Promise<
 }
 
 /** Undefined if the file does not exist or is incomplete. */
-export async function readHolder(dir: string): Promise<Holder | undefined> {
+export async function readHolder(path: string): Promise<Holder | undefined> {
   try {
-    const holder = JSON.parse(await fs.promises.readFile(lockPath(dir), 'utf8')) as Partial<Holder> | null
+    const holder = JSON.parse(await fs.promises.readFile(path, 'utf8')) as Partial<Holder> | null
     return typeof holder?.pid === 'number' ? (holder as Holder) : undefined
   } catch (error) {
     if (errorCode(error) === 'ENOENT' || error instanceof SyntaxError) return undefined

@@ -1,15 +1,17 @@
 /**
  * Only one process may use a data directory (H43), on one machine or in containers that share the volume: the one that holds
  * the kernel's lock on a file in the directory. The kernel releases it when the process ends for whatever reason, so no stale
- * lock can remain.
+ * lock can remain. The directories of plugins are locked in the same way.
  */
 import fs from 'node:fs'
 import { join, resolve } from 'node:path'
+import { promisify } from 'node:util'
 
 import { ConcordError } from '../../../core/errors.ts'
-import { takeLegacyLock } from './legacy-lock.ts'
+import { idOfFile, statFile } from './disk.ts'
+import { type LegacyLock, takeLegacyLock } from './legacy-lock.ts'
 import { type KernelLock, lockFile } from './kernel-lock.ts'
-import { KERNEL_LOCK, lockPath } from './layout.ts'
+import { DATA_LOCK, type LockFiles } from './layout.ts'
 import { type Holder, describeHolder, isThisProcess, readHolder, writeHolder } from './lock-holder.ts'
 
 export interface DirectoryLock {
@@ -26,45 +28,140 @@ export interface DirectoryLock {
  * Directories that this thread uses, by device and inode, with their locks. The reference matters: a garbage-collected lock
  * is released.
  */
-const held = new Map<string, KernelLock | undefined>()
+const held = new Map<string, SystemLock>()
+
+const openFd = promisify(fs.open)
+const closeFd = promisify(fs.close)
 
 /**
  * Rejects with `DIRECTORY_LOCKED`, naming the holder; nothing in the directory has then been changed.
  *
- * @param file the file in the directory that is locked. It is created if necessary and never deleted: another process may
- *   have it open, and would then hold the lock of a deleted file.
+ * @param mayBlock false on a running node: the attempt does not wait for a process that requests the lock at the same time.
  */
-export async function lockDirectory(dir: string, file = KERNEL_LOCK): Promise<DirectoryLock> {
-  const { dev, ino } = await fs.promises.stat(dir, { bigint: true })
-  const key = `${dev}:${ino}`
-  if (held.has(key)) throw alreadyOpenHere(dir)
-  held.set(key, undefined)
-  const releases: (() => unknown)[] = [() => held.delete(key)]
-  const release = async (): Promise<void> => {
-    for (const each of releases.splice(0).reverse()) await each()
+export async function lockDirectory(dir: string, files = DATA_LOCK, mayBlock = true): Promise<SystemLock> {
+  const lock = new SystemLock(dir, idOfFile(await fs.promises.stat(dir, { bigint: true })), files)
+  await lock.take(mayBlock)
+  return lock
+}
+
+/** The lock of a directory on this machine. It belongs to the directory, not to its path, which may later lead to another one. */
+export class SystemLock implements DirectoryLock {
+  /** Device and inode of the directory. */
+  readonly id: string
+  readonly #dir: string
+  readonly #files: LockFiles
+  readonly #key: string
+  /** Keeps the inode in use: after a deletion, a new directory at the same path could otherwise get the same one. */
+  #fd: number | undefined
+  #kernel: { readonly lock: KernelLock; readonly id: string | undefined } | undefined
+  #legacy: LegacyLock | undefined
+  #hasHolderFile = false
+  #releasing: Promise<void> | undefined
+
+  constructor(dir: string, id: string, files: LockFiles) {
+    this.id = id
+    this.#dir = dir
+    this.#files = files
+    this.#key = `${id}${files.keySuffix}`
   }
-  try {
-    const kernelLock = lockFile(join(resolve(dir), file))
-    if (kernelLock === undefined) throw await inUse(dir)
-    const hasKernelLock = kernelLock !== 'unsupported'
-    if (hasKernelLock) {
-      held.set(key, kernelLock)
-      releases.push(() => kernelLock.release())
+
+  get #kernelPath(): string {
+    return join(resolve(this.#dir), this.#files.kernel)
+  }
+
+  get #holderPath(): string {
+    return join(this.#dir, this.#files.holder)
+  }
+
+  async take(mayBlock: boolean): Promise<void> {
+    if (held.has(this.#key)) throw alreadyOpenHere(this.#dir)
+    held.set(this.#key, this)
+    try {
+      // NTFS does not reuse the ids of files.
+      if (process.platform !== 'win32') this.#fd = await openFd(this.#dir, fs.constants.O_RDONLY)
+      await this.#takeKernelLock(mayBlock)
+      this.#legacy = await takeLegacyLock(this.#dir, this.#key, this.#files, this.#fd)
+      if (this.#legacy === undefined) throw await this.#inUse()
+      await writeHolder(this.#holderPath, this.#kernel !== undefined)
+      this.#hasHolderFile = true
+    } catch (error) {
+      await this.release()
+      throw error
     }
-    const earlierLock = await takeLegacyLock(dir, key)
-    if (earlierLock === undefined) throw await inUse(dir)
-    releases.push(() => earlierLock.release())
-    await writeHolder(dir, hasKernelLock)
-    releases.push(() => fs.promises.rm(lockPath(dir), { force: true }).catch(() => undefined))
-    return {
-      release,
-      async confirm() {
-        if (!earlierLock.isHeld()) throw inUseBy(dir, undefined)
-      },
+  }
+
+  async #takeKernelLock(mayBlock: boolean): Promise<void> {
+    const lock = lockFile(this.#kernelPath, mayBlock)
+    if (lock === undefined) throw await this.#inUse()
+    this.#kernel?.lock.release()
+    this.#kernel = undefined
+    if (lock === 'unsupported') return
+    const found = await statFile(this.#kernelPath).catch((error: unknown) => {
+      lock.release()
+      throw error
+    })
+    this.#kernel = { lock, id: found?.id }
+  }
+
+  async confirm(): Promise<void> {
+    if ((await this.#legacy?.isHeld()) === false) throw inUseBy(this.#dir, undefined)
+  }
+
+  /** Whether the path still leads to the directory that was locked. */
+  async isInPlace(): Promise<boolean> {
+    return (await statFile(this.#dir))?.id === this.id
+  }
+
+  /** Whether a file of the lock was deleted or replaced, so that another process could lock the directory. */
+  async isDamaged(): Promise<boolean> {
+    return (
+      (await this.#lacksKernelFile()) ||
+      (await this.#legacy?.isHeld()) === false ||
+      (await statFile(this.#holderPath)) === undefined
+    )
+  }
+
+  async #lacksKernelFile(): Promise<boolean> {
+    return this.#kernel !== undefined && (await statFile(this.#kernelPath))?.id !== this.#kernel.id
+  }
+
+  /**
+   * Creates and locks the missing files again; the directory must be in place. Rejects with `DIRECTORY_LOCKED` if another
+   * process has locked it in the meantime.
+   */
+  async repair(): Promise<void> {
+    if (await this.#lacksKernelFile()) await this.#takeKernelLock(false)
+    if ((await this.#legacy?.retake()) === false) throw await this.#inUse()
+    await writeHolder(this.#holderPath, this.#kernel !== undefined)
+  }
+
+  release(): Promise<void> {
+    return (this.#releasing ??= this.#release())
+  }
+
+  async #release(): Promise<void> {
+    try {
+      if (this.#hasHolderFile) await this.#removeHolderFile().catch(() => undefined)
+      await this.#legacy?.release()
+    } finally {
+      this.#kernel?.lock.release()
+      held.delete(this.#key)
+      if (this.#fd !== undefined) await closeFd(this.#fd)
     }
-  } catch (error) {
-    await release()
-    throw error
+  }
+
+  /** Leaves the file of another process, and that of another directory at the same path. */
+  async #removeHolderFile(): Promise<void> {
+    const holder = await readHolder(this.#holderPath)
+    if ((holder === undefined || isThisProcess(holder)) && (await this.isInPlace()))
+      await fs.promises.rm(this.#holderPath, { force: true })
+  }
+
+  async #inUse(): Promise<ConcordError> {
+    const holder = await readHolder(this.#holderPath)
+    return holder !== undefined && isThisProcess(holder)
+      ? alreadyOpenHere(this.#dir)
+      : inUseBy(this.#dir, holder)
   }
 }
 
@@ -73,11 +170,6 @@ function alreadyOpenHere(dir: string): ConcordError {
     retryable: false,
     details: { dir, pid: process.pid },
   })
-}
-
-async function inUse(dir: string): Promise<ConcordError> {
-  const holder = await readHolder(dir)
-  return holder !== undefined && isThisProcess(holder) ? alreadyOpenHere(dir) : inUseBy(dir, holder)
 }
 
 function inUseBy(dir: string, holder: Holder | undefined): ConcordError {

@@ -28,6 +28,7 @@ import { writeBatch, writeClose, writeIdleMark } from './record.ts'
 import type { ReadLog } from './recovery.ts'
 import type { SegmentHeader } from './segment.ts'
 import type { Space, Spare } from './space.ts'
+import type { DataFile } from './watchdog.ts'
 
 export type FsyncMode = 'always' | 'interval' | 'never'
 
@@ -69,6 +70,8 @@ export class FileLog implements LogStore {
   #writer = new Writer()
   /** The segment to which batches are appended. */
   #current: OpenSegment | undefined
+  /** The same, but it remains when the log is closed. */
+  #last: OpenSegment | undefined
   #older: ClosedSegment[] = []
   #hardState: HardState = { term: 0, votedFor: null }
   #next: Index = 1
@@ -134,7 +137,7 @@ export class FileLog implements LogStore {
       return undefined
     }
     const current = await reopenSegment(disk, newest, log, this.#syncsEach)
-    this.#current = current
+    this.#last = this.#current = current
     this.#older = log.segments
       .slice(0, -1)
       .map(({ file, maxIndex, bytes }) => ({ path: file.path, maxIndex, bytes }))
@@ -315,7 +318,7 @@ export class FileLog implements LogStore {
       incarnation,
     }
     const place = { disk, dir: this.#dir, durable: this.#syncsEach }
-    this.#current = await createSegment(place, spare, header, this.#hardState, this.#writer)
+    this.#last = this.#current = await createSegment(place, spare, header, this.#hardState, this.#writer)
     this.#atRest = false
     space.segmentOpened(spare.bytes)
   }
@@ -412,6 +415,16 @@ export class FileLog implements LogStore {
       this.#marked = true
       await current.file.close()
     })
+  }
+
+  /** Undefined before the recovery. */
+  get lastSegment(): OpenSegment | undefined {
+    return this.#last
+  }
+
+  /** The segments before the last one. */
+  get dataFiles(): readonly DataFile[] {
+    return this.#older
   }
 
   /** The log ends with an idle mark or a closing mark: nothing that was acknowledged is missing. */

@@ -19,6 +19,8 @@ const ZEROS = Buffer.alloc(256 * 1024)
 export interface OpenSegment {
   readonly file: DiskFile
   readonly path: string
+  /** Device and inode of the file; undefined on a simulated disk. */
+  readonly id: string | undefined
   readonly header: SegmentHeader
   /** Offset after the last batch, and the chain at that offset. */
   end: number
@@ -47,6 +49,10 @@ export async function syncSegment(segment: OpenSegment): Promise<void> {
   segment.durable = Math.max(segment.durable, end)
 }
 
+/** If the file is gone already, its id is one that no file has. */
+const idAt = async ({ stat }: Disk, path: string): Promise<string | undefined> =>
+  stat && ((await stat(path))?.id ?? 'deleted')
+
 /** Turns a file of zeros into a segment: header and hard state are durable before the file gets its name. */
 export async function createSegment(
   { disk, dir, durable }: { readonly disk: Disk; readonly dir: string; readonly durable: boolean },
@@ -63,18 +69,20 @@ export async function createSegment(
   const frame = { salt: header.salt, start, durable: start, chain: 0 }
   const chain = writeBatch(writer, frame, { entries: [], hardState })
   const head = writer.buffer.subarray(0, writer.length)
+  let id: string | undefined
   try {
     await writeAll(file, Buffer.concat([encodeSegmentHeader(header), head]), 0)
     if (!durable) await syncFile(file)
     await disk.rename(spare.path, path)
     await disk.syncDir(dir)
+    id = await idAt(disk, path)
   } catch (error) {
     await file.close()
     throw error
   }
   const end = start + head.length
   const maxIndex = header.firstIndex - 1
-  return { file, path, header, end, chain, durable: end, sparse: spare.sparse === true, maxIndex }
+  return { file, path, id, header, end, chain, durable: end, sparse: spare.sparse === true, maxIndex }
 }
 
 /** Opens the last segment of a log that was read, and durably overwrites its torn tail with zeros (H33). */
@@ -86,7 +94,9 @@ export async function reopenSegment(
 ): Promise<OpenSegment> {
   const file = await disk.open(path, 'update', { durable })
   const { end, chain } = last
+  let id: string | undefined
   try {
+    id = await idAt(disk, path)
     if (!cleanStop) await rewrite(file, last.durable, end)
     for (let at = end; at < usedTo; at += ZEROS.length) {
       await writeAll(file, ZEROS.subarray(0, Math.min(ZEROS.length, usedTo - at)), at)
@@ -97,7 +107,7 @@ export async function reopenSegment(
     throw inFile(path, error)
   }
   // It may have been sparse; this is not recorded.
-  return { file, path, header, end, chain, durable: end, sparse: true, maxIndex }
+  return { file, path, id, header, end, chain, durable: end, sparse: true, maxIndex }
 }
 
 /**

@@ -9,6 +9,7 @@ const FIRST_MS = 10
 const LAST_MS = 500
 
 export class RetryingDisk implements Disk {
+  readonly stat: Disk['stat']
   readonly #disk: Disk
   readonly #clock: Clock
   /** The waiting calls: a function that ends each wait, with its timer. */
@@ -16,6 +17,7 @@ export class RetryingDisk implements Disk {
   #isRetrying = false
 
   constructor(disk: Disk, clock: Clock) {
+    this.stat = disk.stat
     this.#disk = disk
     this.#clock = clock
   }

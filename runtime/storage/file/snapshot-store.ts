@@ -25,6 +25,7 @@ import {
 } from './snapshot-file.ts'
 import { FileSnapshotWriter } from './snapshot-writer.ts'
 import type { Space } from './space.ts'
+import type { DataFile } from './watchdog.ts'
 
 export interface SnapshotOptions {
   readonly disk: Disk
@@ -41,6 +42,8 @@ interface Known {
   /** All of its checksums were verified in this run. */
   verified: boolean
   damage: Damage | undefined
+  /** A new snapshot at the same index is taking its name. */
+  isReplaced?: boolean
 }
 
 const newestFirst = (a: EntryId, b: EntryId): number => b.index - a.index || b.term - a.term
@@ -74,6 +77,12 @@ export class FileSnapshots implements SnapshotStore {
   /** Snapshots that were skipped, for callers that need their contents. */
   get unreadable(): readonly Damage[] {
     return this.#known.flatMap(({ damage }) => (damage === undefined ? [] : [damage]))
+  }
+
+  /** The snapshot from which a restart would begin. */
+  get dataFiles(): readonly DataFile[] {
+    const newest = this.#known.find(({ damage }) => damage === undefined)
+    return newest === undefined || newest.isReplaced === true ? [] : [newest]
   }
 
   async latest(): Promise<SnapshotReader | undefined> {
@@ -125,6 +134,7 @@ export class FileSnapshots implements SnapshotStore {
       const file = await disk.open(temp, 'create')
       const fail = (action: string, error: unknown): ConcordError => this.#fail(action, path, error)
       const whole = async (bytes: number): Promise<void> => {
+        for (const known of this.#known) if (known.path === path) known.isReplaced = true
         await disk.rename(temp, path)
         await disk.syncDir(this.#dir)
         this.#add(meta, true)

@@ -4,7 +4,7 @@
  *
  * While one of these files cannot be created, the volume counts as full: `hasRoom` returns false before a command is appended,
  * and creation is retried with increasing delays until there is space. All of this runs in the background, one file at a time,
- * in pieces. A full disk is the only error that is not fatal.
+ * in pieces. Only a full disk and the deletion of these files are not fatal.
  */
 import { dirname, join } from 'node:path'
 
@@ -33,6 +33,8 @@ const LARGE_BATCH_BYTES = 128 * 1024
 /** On a full volume, entries leave this much space for term and vote, but at most a quarter of the reserve. */
 const HARD_STATE_BYTES = 64 * 1024
 const HARD_STATE_SHARE = 4
+/** The ballast shrinks when it is this many times as large as a new one would be. */
+const BALLAST_EXCESS = 2
 const RETRY_FIRST_MS = 50
 const RETRY_LAST_MS = 5000
 
@@ -74,7 +76,8 @@ export class Space {
   /** Minimum size of the next segment, and the preferred size if the volume allows it. */
   #needBytes = 0
   #wishBytes = SMALL_BYTES
-  #snapshotBytes = 0
+  /** Undefined until a snapshot was loaded or taken. */
+  #snapshotBytes: number | undefined
   #volume = { freeBytes: 0, totalBytes: 0 }
   /** Bytes written since the volume was measured, and how many of them took space that was free then. */
   #writtenBytes = 0
@@ -171,7 +174,7 @@ export class Space {
 
   get #neededBallast(): number {
     const share = Math.floor(this.#volume.totalBytes / BALLAST_SHARE)
-    return Math.max(this.#leastBytes, Math.min(this.#snapshotBytes, share))
+    return Math.max(this.#leastBytes, Math.min(this.#snapshotBytes ?? 0, share))
   }
 
   /** `bytes` is the size of the current segment: the next one will be twice as large. */
@@ -218,7 +221,7 @@ export class Space {
   /** The values of the last measurement; this call starts the next one. */
   usage(): { readonly snapshotBytes: number; readonly freeBytes: number; readonly totalBytes: number } {
     this.work()
-    return { snapshotBytes: this.#snapshotBytes, ...this.#volume }
+    return { snapshotBytes: this.#snapshotBytes ?? 0, ...this.#volume }
   }
 
   /** Free space that sparse files can rely on. */
@@ -272,11 +275,13 @@ export class Space {
       if (next !== undefined && next.bytes >= bytes) {
         this.#next = undefined
         this.#needBytes = 0
+        if (await this.#isGone(next.path)) continue
         return next
       }
       const reserve = this.#reserve
       if (this.#full && reserve !== undefined && reserve.bytes >= bytes) {
         this.#reserve = undefined
+        if (await this.#isGone(reserve.path)) continue
         return reserve
       }
       if (this.#broken !== undefined) throw this.#broken
@@ -332,6 +337,35 @@ export class Space {
 
   // ---------------------------------------------------------------------------------------------- making
 
+  async #isGone(path: string): Promise<boolean> {
+    const { stat } = this.#options.disk
+    return stat !== undefined && (await stat(path)) === undefined
+  }
+
+  /** Whether another process has deleted a spare file, the ballast, or the directory of the ballast. */
+  async isDamaged(): Promise<boolean> {
+    for (const path of this.#paths) if ((await this.#isGone(path)) && this.#paths.includes(path)) return true
+    return false
+  }
+
+  get #paths(): string[] {
+    const ballast = this.#ballastBytes > 0 ? this.#ballastPath : dirname(this.#ballastPath)
+    return [ballast, ...[this.#next, this.#reserve].flatMap((spare) => spare?.path ?? [])]
+  }
+
+  /** Forgets the deleted files, and begins to create them again. */
+  async repair(): Promise<void> {
+    const { disk, dir } = this.#options
+    if (await disk.makeDir(snapshotDir(dir))) await disk.syncDir(dir)
+    for (const path of this.#paths) {
+      if (!(await this.#isGone(path))) continue
+      if (path === this.#next?.path) this.#next = undefined
+      if (path === this.#reserve?.path) this.#reserve = undefined
+      if (path === this.#ballastPath) this.#ballastBytes = 0
+    }
+    this.work()
+  }
+
   /** Creates missing files, after one was used or space may have been freed. */
   work(): void {
     if (this.#closed || this.#broken !== undefined || this.#working !== undefined) return
@@ -345,8 +379,11 @@ export class Space {
   async #makeAll(): Promise<void> {
     try {
       await this.#measure()
-      for (let one = this.#missing(); one !== undefined && !this.#closed; one = this.#missing()) {
-        if (await this.#make(one.path, one.bytes)) one.done()
+      while (!this.#closed) {
+        const one = this.#isBallastTooLarge ? 'excess' : this.#missing()
+        if (one === undefined) break
+        if (one === 'excess') await this.#shrinkBallast()
+        else if (await this.#make(one.path, one.bytes)) one.done()
         for (const path of this.#discarded.splice(0)) await this.#options.disk.unlink(path)
         await this.#measure()
       }
@@ -358,10 +395,30 @@ export class Space {
         // Callers that still wait for a large segment request it again; for others a small one is better than none.
         this.#needBytes = 0
         this.#retryLater()
+      } else if (errorCode(error) === 'ENOENT' && this.#options.disk.stat !== undefined) {
+        // Another process has deleted a file without data. A loss of data is found by the watchdog.
+        this.#retryLater()
       } else if (!this.#closed) {
         this.#broken = storageFailed('allocate space in', this.#options.dir, error)
         this.#options.failed(this.#broken)
       }
+    }
+  }
+
+  get #isBallastTooLarge(): boolean {
+    const limit = withSlack(this.#neededBallast) * BALLAST_EXCESS
+    return this.#snapshotBytes !== undefined && this.#ballastBytes > limit
+  }
+
+  /** Frees the space that a larger snapshot has reserved. Truncation needs no free space, and no fsync. */
+  async #shrinkBallast(): Promise<void> {
+    const bytes = withSlack(this.#neededBallast)
+    this.#ballastBytes = bytes
+    const file = await this.#options.disk.open(this.#ballastPath, 'update')
+    try {
+      await file.resize(bytes)
+    } finally {
+      await file.close()
     }
   }
 

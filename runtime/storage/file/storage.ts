@@ -1,7 +1,10 @@
 /**
  * Opens a data directory with its lock, identity, log and snapshots. Code outside this folder imports only this file.
  */
+import fs from 'node:fs'
+
 import { assert } from '../../../core/base/assert.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import type {
   ChangeStore,
   Clock,
@@ -19,19 +22,21 @@ import {
   sweepDirectory,
 } from './directory.ts'
 import { FileChanges } from './change-store.ts'
-import { type Disk, isDiskFull, nodeDisk } from './disk.ts'
+import { type Disk, isDiskFull, nodeDisk, statFile } from './disk.ts'
 import { cannotOpen, storageFailed } from './errors.ts'
-import { writeIdentity } from './identity-files.ts'
+import { readIdentity, writeIdentity } from './identity-files.ts'
 import { type Identity, type IdentityFile, mayHaveLost, type Run } from './identity.ts'
-import { type DirectoryLock, lockDirectory } from './lock.ts'
+import { type DirectoryLock, SystemLock, lockDirectory } from './lock.ts'
 import { FileLog, type FsyncMode } from './log-store.ts'
 import { FileSnapshots } from './snapshot-store.ts'
-import { identityPath } from './layout.ts'
+import { identityPath, latestIdentityPath } from './layout.ts'
 import { RetryingDisk } from './retrying-disk.ts'
 import { Space } from './space.ts'
+import { type Repairable, type RepairListener, Watchdog, verifyingDisk } from './watchdog.ts'
 
+export { buildOutputWarning } from './build-output.ts'
 export { groupWarning }
-export type { FsyncMode }
+export type { FsyncMode, Repairable, RepairListener }
 
 const DEFAULT_SEGMENT_BYTES = 64 * 1024 * 1024
 const DEFAULT_INTERVAL_MS = 100
@@ -41,6 +46,8 @@ export interface StorageHost {
   readonly disk: Disk
   lock(dir: string): Promise<DirectoryLock>
   prepare(dir: string): Promise<void>
+  /** Resolves symbolic links. Absent on a disk that has none. */
+  realPath?(dir: string): Promise<string>
   /** See boot.ts. */
   bootId(clock: Clock): string
 }
@@ -49,6 +56,7 @@ const thisMachine: StorageHost = {
   disk: nodeDisk,
   lock: lockDirectory,
   prepare: (dir) => prepareDirectory(nodeDisk, dir),
+  realPath: (dir) => fs.promises.realpath(dir),
   bootId,
 }
 
@@ -69,6 +77,8 @@ export interface FileStorageOptions {
 }
 
 export interface FileStorage {
+  /** The real path of the directory. Links are resolved once: a deployment may remove or change them later. */
+  readonly dir: string
   /** The identity as it is on disk. */
   readonly identity: IdentityStore
   /** Ids of this run, fsynced when `log.recover` resolves, and of the previous one. */
@@ -86,8 +96,16 @@ export interface FileStorage {
   readonly changes: ChangeStore
   /** This node has caught up with a leader, or an operator has accepted the loss. */
   settle(): Promise<void>
+  /** Rejects with `STORAGE_FAILED`, and fails the log, if `dir` no longer leads to the files of this node. */
+  readonly verify: () => Promise<void>
+  /**
+   * From now on, the log fails within seconds if files with data are deleted, moved or replaced. Other files of the storage,
+   * and those of `others`, are created again. Call it once, after the recovery. Does nothing on a simulated disk.
+   */
+  watch(others: readonly Repairable[], onRepair: RepairListener): void
   /**
    * Closes the log and the snapshots, and releases the directory. Records a `clean` stop unless a write has failed.
+   * Rejects with `STORAGE_FAILED` after that if files were lost since the last check of `watch`.
    */
   close(clean: boolean): Promise<void>
 }
@@ -101,24 +119,26 @@ export interface FileStorage {
  *   not applied. The first two change nothing.
  */
 export async function openFileStorage(options: FileStorageOptions): Promise<FileStorage> {
-  const { dir, host = thisMachine } = options
+  const { host = thisMachine } = options
   let lock: DirectoryLock | undefined
   try {
-    await host.prepare(dir)
+    await host.prepare(options.dir)
+    const dir = (await host.realPath?.(options.dir)) ?? options.dir
     await refuseForeignDirectory(host.disk, dir)
     lock = await host.lock(dir)
     const content = await identify(host.disk, dir, options.name, options)
     await sweepDirectory(host.disk, dir)
-    const storage = new OpenStorage(options, host, lock, content)
+    const storage = new OpenStorage({ ...options, dir }, host, lock, content)
     await storage.open()
     return storage
   } catch (error) {
     await lock?.release()
-    throw await cannotOpen(dir, error)
+    throw await cannotOpen(options.dir, error)
   }
 }
 
 class OpenStorage implements FileStorage {
+  readonly dir: string
   readonly log: FileLog
   readonly snapshots: FileSnapshots
   readonly changes: FileChanges
@@ -130,14 +150,26 @@ class OpenStorage implements FileStorage {
   readonly #disk: RetryingDisk
   readonly #lock: DirectoryLock
   readonly #space: Space
+  readonly #watchdog: Watchdog | undefined
   #content: IdentityFile
+  /** Sizes and times of the identity files when they were last found to be this node's. */
+  #identityStamp = ''
   /** Writes of the identity, one after another. */
   #writing: Promise<void> = Promise.resolve()
 
   constructor(options: FileStorageOptions, host: StorageHost, lock: DirectoryLock, content: IdentityFile) {
     const { dir, clock, entropy, fsync = 'always', fsyncIntervalMs = DEFAULT_INTERVAL_MS } = options
     const { segmentBytes = DEFAULT_SEGMENT_BYTES } = options
-    const disk = new RetryingDisk(host.disk, clock)
+    const failed = (error: Error): void => void this.log.fail(error)
+    if (lock instanceof SystemLock) {
+      const files = () => [...this.snapshots.dataFiles, ...this.log.dataFiles, ...this.changes.dataFiles]
+      this.#watchdog = new Watchdog({ dir, clock, lock, segment: () => this.log.lastSegment, files, failed })
+    }
+    const disk = new RetryingDisk(
+      this.#watchdog ? verifyingDisk(host.disk, () => this.verify()) : host.disk,
+      clock,
+    )
+    this.dir = dir
     const { run, hasLog } = content
     this.#options = options
     this.#host = host
@@ -146,7 +178,6 @@ class OpenStorage implements FileStorage {
     this.#content = content
     this.runId = entropy.id()
     this.previousRunId = run?.id ?? null
-    const failed = (error: Error): void => void this.log.fail(error)
     const owner = (): Identity => this.#content.identity
     this.identity = this.#liveIdentity()
     const space = new Space({ disk, dir, clock, segmentBytes, failed })
@@ -252,8 +283,48 @@ class OpenStorage implements FileStorage {
     }
   }
 
+  readonly verify = async (): Promise<void> => this.#watchdog?.verify()
+
+  watch(others: readonly Repairable[], onRepair: RepairListener): void {
+    const lock = this.#lock
+    const space = this.#space
+    if (!(lock instanceof SystemLock)) return
+    const own: Repairable[] = [
+      { name: 'lock files', isDamaged: () => lock.isDamaged(), repair: () => lock.repair() },
+      {
+        name: 'identity files',
+        isDamaged: () => this.#lacksIdentity(),
+        repair: () => this.#replace(() => ({})),
+      },
+      { name: 'files that reserve space', isDamaged: () => space.isDamaged(), repair: () => space.repair() },
+    ]
+    this.#watchdog?.start([...own, ...others], onRepair)
+  }
+
+  /** Whether an identity file is missing. One of another node or another run is a loss. */
+  async #lacksIdentity(): Promise<boolean> {
+    const { dir } = this
+    const writing = this.#writing
+    await writing
+    const found = [await statFile(identityPath(dir)), await statFile(latestIdentityPath(dir))]
+    if (found.includes(undefined)) return true
+    const stamp = found.map((file) => `${file?.bytes} ${file?.modifiedNs}`).join(' ')
+    if (stamp === this.#identityStamp) return false
+    const content = await readIdentity(this.#host.disk, dir).catch((error: unknown) => {
+      if (ConcordError.is(error)) return null
+      throw error
+    })
+    // During a write the two files may not match each other.
+    if (content === undefined || writing !== this.#writing) return false
+    if (content?.run?.id !== this.runId) throw this.#watchdog!.lose(identityPath(dir), 'was replaced')
+    this.#identityStamp = stamp
+    return false
+  }
+
   async close(clean: boolean): Promise<void> {
     this.#disk.end()
+    // Before the closing mark, which must not go into a segment that was overwritten.
+    const loss = await this.#watchdog?.stop()
     try {
       await this.log.close(clean)
       await this.snapshots.close()
@@ -265,5 +336,6 @@ class OpenStorage implements FileStorage {
       await this.#writing.catch(() => undefined)
       await this.#lock.release()
     }
+    if (loss !== undefined) throw loss
   }
 }

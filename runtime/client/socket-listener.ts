@@ -1,0 +1,93 @@
+/**
+ * Listens on a unix socket or a named pipe. When a server closes, Node.js deletes whatever file has its path by then, which
+ * may be the socket of another node. This listener deletes only its own.
+ */
+import fs from 'node:fs'
+import { chmod, lstat, rename } from 'node:fs/promises'
+import { type Server, type Socket, createServer } from 'node:net'
+import { basename, dirname } from 'node:path'
+import { promisify } from 'node:util'
+
+const openFd = promisify(fs.open)
+const closeFd = promisify(fs.close)
+const IS_PIPE = process.platform === 'win32'
+
+export class SocketListener {
+  readonly path: string
+  readonly #server: Server
+  /** The path that the server was given. On Linux it leads through `#fd`, and so follows the directory if that is moved. */
+  #boundPath: string
+  #fd: number | undefined
+  #id: string | undefined
+
+  private constructor(path: string, server: Server) {
+    this.path = this.#boundPath = path
+    this.#server = server
+  }
+
+  static async open(
+    path: string,
+    accept: (socket: Socket) => void,
+    failed: (error: Error) => void,
+  ): Promise<SocketListener> {
+    const listener = new SocketListener(path, createServer(accept).unref())
+    try {
+      await listener.#listen()
+    } catch (error) {
+      await listener.close()
+      throw error
+    }
+    listener.#server.on('error', failed)
+    return listener
+  }
+
+  async #listen(): Promise<void> {
+    if (process.platform === 'linux') {
+      this.#fd = await openFd(dirname(this.path), fs.constants.O_RDONLY)
+      // Fails where /proc is not mounted.
+      await this.#bind(`/proc/self/fd/${this.#fd}/${basename(this.path)}`).catch(() => undefined)
+    }
+    if (!this.#server.listening) await this.#bind(this.path)
+    if (IS_PIPE) return
+    this.#id = await idAt(this.#boundPath)
+    await chmod(this.#boundPath, 0o600)
+  }
+
+  #bind(path: string): Promise<void> {
+    this.#boundPath = path
+    return new Promise((resolve, reject) => {
+      this.#server.once('error', reject)
+      this.#server.listen({ path, exclusive: true }, () => {
+        this.#server.off('error', reject)
+        resolve()
+      })
+    })
+  }
+
+  /** Whether clients reach this listener at its path. */
+  async isInPlace(): Promise<boolean> {
+    return IS_PIPE || (await idAt(this.path)) === this.#id
+  }
+
+  /** Accepts no more connections, and does not wait for the open ones. */
+  async close(): Promise<void> {
+    const path = this.#boundPath
+    const aside = `${path}.tmp`
+    try {
+      const found = this.#id === undefined ? undefined : await idAt(path)
+      const isForeign = found !== undefined && found !== this.#id
+      if (isForeign) await rename(path, aside)
+      this.#server.close()
+      if (isForeign) await rename(aside, path)
+    } finally {
+      // The number of the descriptor must not be reused while the server still has it in its path.
+      if (this.#server.listening) this.#server.close()
+      if (this.#fd !== undefined) await closeFd(this.#fd)
+    }
+  }
+}
+
+async function idAt(path: string): Promise<string | undefined> {
+  const found = await lstat(path, { bigint: true }).catch(() => undefined)
+  return found && `${found.dev}:${found.ino}`
+}
