@@ -7,6 +7,10 @@ export interface WatchSelection {
   readonly name: string
   /** See `WatchOptions.prefix`. */
   readonly prefix?: string
+  /** See `WatchOptions.glob`. */
+  readonly glob?: string
+  /** See `WatchOptions.regex`. */
+  readonly regex?: string | RegExp
   /** See `WatchOptions.pattern`. */
   readonly pattern?: string
   /** See `WatchOptions.types`. */
@@ -15,15 +19,28 @@ export interface WatchSelection {
 
 /** The options of a watch: which changes it delivers, and where it starts. */
 export interface WatchOptions extends CallOptions {
-  /** Only keys that start with this; default all. The caller needs the permission `read` on all of them. */
+  /**
+   * Only keys that start with this; default all; at most 2048 characters. The caller needs the permission `read` on
+   * all of them, or on all that start like `glob` before its first `*`.
+   */
   readonly prefix?: string | undefined
-  /** Only keys that match this pattern, in which `*` stands for any characters: `user:*:name`. */
+  /**
+   * Only keys that match this as a whole: `user:*:name`. `*` stands for any characters, every other character for
+   * itself. At most 2048 characters.
+   */
+  readonly glob?: string | undefined
+  /**
+   * Only keys in which this regular expression matches anywhere. Text has the RE2 syntax, at most 500 characters and 600
+   * compiled steps, and needs the package `re2js` on the node. A `RegExp` is accepted only in the node's own process.
+   */
+  readonly regex?: string | RegExp | undefined
+  /** Selects the same keys as `glob`. Prefer that: in queries, `pattern` is a regular expression. */
   readonly pattern?: string | undefined
   /** Only changes of these types; default all. */
   readonly types?: readonly Change['type'][] | undefined
   /**
-   * 1 to 32 selections in one stream, instead of `prefix`, `pattern` and `types`. Each change lists the selections
-   * that it matches. The caller needs the permission `read` on each prefix.
+   * 1 to 32 selections in one stream, instead of the options above. Each change lists the selections that it matches.
+   * The caller needs the permission `read` on each. Their regular expressions may have 1200 steps together.
    */
   readonly selections?: readonly WatchSelection[] | undefined
   /**
@@ -126,7 +143,8 @@ export interface WatchMethod {
    *   `maxBatchBytes`: watch with `snapshot: true`, or read the keys again and continue after `details.oldest`.
    *   `REVISION_UNKNOWN` - the store has never had that revision: it is another cluster, or it has lost its data.
    *   `OVERLOADED` - the caller has reached `watchesPerCaller`; `details.count` has the number. `SNAPSHOT_TOO_OLD` -
-   *   the reader was too slow for three snapshots in a row. `INVALID_ARGUMENT`, `FORBIDDEN`, `STOPPED`, `AbortError`.
+   *   the reader was too slow for three snapshots in a row. `PLUGIN_FAILED` - a `regex` is text, and `re2js` is not
+   *   installed. `INVALID_ARGUMENT`, `FORBIDDEN`, `STOPPED`, `AbortError`.
    */
   <T = unknown>(options?: WatchOptions): Watch<T>
 }

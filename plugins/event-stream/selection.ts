@@ -1,14 +1,27 @@
 /** Decides which changes a watch delivers, and which of its selections each change matches. */
-import { type Access, type Change, ConcordError } from '../../core/plugin.ts'
+import {
+  type Access,
+  type Change,
+  compileGlob,
+  compileRegex,
+  ConcordError,
+  type KeyGlob,
+  type KeyRegex,
+  SELECTOR_LIMITS,
+} from '../../core/plugin.ts'
 
 const TYPES: readonly Change['type'][] = ['put', 'delete', 'expire', 'touch']
 const MAX_SELECTIONS = 32
 const MAX_NAME_LENGTH = 64
-const MEMBERS: readonly string[] = ['name', 'prefix', 'pattern', 'types']
+const MEMBERS: readonly string[] = ['name', 'prefix', 'glob', 'regex', 'pattern', 'types']
+/** Steps of all regular expressions of one watch: a key is matched against all of them without a pause. */
+const MAX_REGEX_STEPS = 2 * SELECTOR_LIMITS.regexSteps
 
 /** The fields in the input of `watch` that select changes. */
 export interface SelectionInput {
   readonly prefix?: string | undefined
+  readonly glob?: string | undefined
+  readonly regex?: unknown
   readonly pattern?: string | undefined
   readonly types?: readonly string[] | undefined
   readonly selections?: unknown
@@ -24,15 +37,31 @@ export interface Selected {
   readonly access: readonly Access[]
   /** All selected keys start with this. */
   readonly prefix: string
+  /** If true, `compile` must have resolved before the first `match`. */
+  readonly hasRegex: boolean
+  /**
+   * Compiles the regular expressions. This is costly, so it follows the check of the permissions.
+   *
+   * @throws `INVALID_ARGUMENT`, and `PLUGIN_FAILED` if re2js is needed and not installed.
+   */
+  compile(pause: () => Promise<void> | undefined): Promise<void>
   /** Undefined: the change is not selected. */
   match(change: Selectable): Match | undefined
 }
 
 interface ParsedSelection {
-  readonly prefix: string
-  /** All selected keys start with this: the prefix, or the longer fixed start of the pattern. */
+  /** The caller needs the permission `read` on the keys with this prefix. */
+  readonly access: Access
+  /** All selected keys start with this: the prefix, or the longer fixed start of a glob. */
   readonly beginning: string
+  readonly regex: RegexField | undefined
   matches(change: Selectable): boolean
+}
+
+interface RegexField {
+  readonly field: string
+  readonly given: unknown
+  compiled?: KeyRegex
 }
 
 const parsed = new WeakMap<SelectionInput, Selected>()
@@ -51,15 +80,15 @@ export function selectionOf(input: SelectionInput): Selected {
   return selected
 }
 
-function read({ selections, except, prefix, pattern, types }: SelectionInput): Selected {
-  const single = { prefix, pattern, types }
+function read({ selections, except, prefix, glob, regex, pattern, types }: SelectionInput): Selected {
+  const single = { prefix, glob, regex, pattern, types }
+  if (except !== undefined) textOf('except', except)
   const isIncluded = ({ requestId }: Selectable): boolean =>
     except === undefined || requestId === undefined || !requestId.startsWith(except)
   if (selections === undefined) {
     const one = parseOne('', single)
     return {
-      access: [{ permission: 'read', prefix: one.prefix }],
-      prefix: one.beginning,
+      ...combined([one]),
       match: (change) => (one.matches(change) && isIncluded(change) ? UNNAMED : undefined),
     }
   }
@@ -68,8 +97,7 @@ function read({ selections, except, prefix, pattern, types }: SelectionInput): S
   }
   const all = parseAll(selections)
   return {
-    access: [...all.values()].map((one) => ({ permission: 'read', prefix: one.prefix })),
-    prefix: sharedStart([...all.values()].map(({ beginning }) => beginning)),
+    ...combined([...all.values()]),
     match: (change) => {
       const names: string[] = []
       for (const [name, one] of all) if (one.matches(change)) names.push(name)
@@ -80,6 +108,37 @@ function read({ selections, except, prefix, pattern, types }: SelectionInput): S
 
 const UNNAMED: Match = {}
 
+function combined(all: readonly ParsedSelection[]): Omit<Selected, 'match'> {
+  const regexes = all.flatMap(({ regex }) => regex ?? [])
+  return {
+    access: all.map(({ access }) => access),
+    prefix: sharedStart(all.map(({ beginning }) => beginning)),
+    hasRegex: regexes.length > 0,
+    compile: (pause) => compileAll(regexes, pause),
+  }
+}
+
+async function compileAll(
+  regexes: readonly RegexField[],
+  pause: () => Promise<void> | undefined,
+): Promise<void> {
+  let steps = 0
+  for (const regex of regexes) {
+    const { field, given } = regex
+    regex.compiled = await compileRegex(given, {
+      user: 'plugin "event-stream": a regex as text',
+      refuse: (expected) => refuse(field, shown(given), expected),
+      isLongLived: true,
+    })
+    steps += regex.compiled.steps
+    if (steps > MAX_REGEX_STEPS) {
+      const expected = `at most ${MAX_REGEX_STEPS} in all regular expressions of a watch`
+      refuse(field, `${steps} steps up to this one`, expected)
+    }
+    await pause()
+  }
+}
+
 /** All selections, by name. */
 function parseAll(selections: unknown): ReadonlyMap<string, ParsedSelection> {
   if (!Array.isArray(selections) || selections.length === 0 || selections.length > MAX_SELECTIONS) {
@@ -87,14 +146,14 @@ function parseAll(selections: unknown): ReadonlyMap<string, ParsedSelection> {
     refuse(
       'selections',
       found,
-      `a list of 1 to ${MAX_SELECTIONS} selections: [{ name, prefix, pattern, types }]`,
+      `a list of 1 to ${MAX_SELECTIONS} selections: [{ name, prefix, glob, regex, types }]`,
     )
   }
   const all = new Map<string, ParsedSelection>()
   for (const [place, found] of (selections as readonly unknown[]).entries()) {
     const at = `selections[${place}]`
     if (typeof found !== 'object' || found === null || Array.isArray(found))
-      refuse(at, shown(found), '{ name, prefix, pattern, types }')
+      refuse(at, shown(found), '{ name, prefix, glob, regex, types }')
     // Read only once: a getter could return another value the second time.
     const copy: Readonly<Record<string, unknown>> = { ...found }
     const { name } = copy
@@ -111,66 +170,66 @@ function parseAll(selections: unknown): ReadonlyMap<string, ParsedSelection> {
   return all
 }
 
-function parseOne(
-  at: string,
-  { prefix = '', pattern, types }: Readonly<Record<string, unknown>>,
-): ParsedSelection {
-  if (typeof prefix !== 'string') refuse(`${at}prefix`, shown(prefix), 'a string')
-  if (pattern !== undefined && typeof pattern !== 'string') refuse(`${at}pattern`, shown(pattern), 'a string')
-  const expected = `some of ${TYPES.join(', ')}`
-  if (types !== undefined && !Array.isArray(types)) refuse(`${at}types`, shown(types), expected)
-  const list = types as readonly unknown[] | undefined
-  if (list?.length === 0) refuse(`${at}types`, 'an empty list', expected)
-  for (const type of list ?? []) {
-    if (!TYPES.includes(type as Change['type'])) refuse(`${at}types`, shown(type), expected)
-  }
-  const wanted = new Set<unknown>(list ?? TYPES)
-  const form = pattern === undefined ? undefined : matching(pattern)
-  const start = form?.start ?? ''
-  // Such a watch would never deliver anything.
-  if (pattern === '') refuse(`${at}pattern`, '""', 'a pattern for the whole key, such as "user:*:name"')
-  if (pattern !== undefined && !canBegin(pattern, prefix)) {
-    const whole = `a pattern for the whole key, which starts with the prefix ${shown(prefix)}`
-    refuse(`${at}pattern`, shown(pattern), whole)
-  }
+function parseOne(at: string, fields: Readonly<Record<string, unknown>>): ParsedSelection {
+  const { prefix: given = '' } = fields
+  const prefix = textOf(`${at}prefix`, given)
+  const wanted = typesOf(`${at}types`, fields['types'])
+  const glob = globOf(`${at}glob`, fields['glob'], prefix)
+  // A glob narrows the permission that is needed. `pattern` does not, and a regular expression has no fixed start.
+  const readable = longer(prefix, glob?.start)
+  const pattern = globOf(`${at}pattern`, fields['pattern'], readable)
+  const regex: RegexField | undefined =
+    fields['regex'] === undefined ? undefined : { field: `${at}regex`, given: fields['regex'] }
   return {
-    prefix,
-    beginning: start.startsWith(prefix) ? start : prefix,
+    access: { permission: 'read', prefix: readable },
+    beginning: longer(readable, pattern?.start),
+    regex,
     matches: ({ key, type }) =>
-      key.startsWith(prefix) && wanted.has(type) && (form === undefined || form.matches(key)),
+      key.startsWith(prefix) &&
+      wanted.has(type) &&
+      (glob === undefined || glob.matches(key)) &&
+      (pattern === undefined || pattern.matches(key)) &&
+      (regex === undefined || regex.compiled!.matches(key)),
   }
 }
 
-/** Whether a key can have this prefix and match the pattern. */
-function canBegin(pattern: string, prefix: string): boolean {
-  const star = pattern.indexOf('*')
-  return star < 0
-    ? pattern.startsWith(prefix)
-    : pattern.slice(0, star).startsWith(prefix) || prefix.startsWith(pattern.slice(0, star))
+const longer = (prefix: string, start = ''): string => (start.startsWith(prefix) ? start : prefix)
+
+function textOf(field: string, found: unknown): string {
+  const { length } = SELECTOR_LIMITS
+  if (typeof found !== 'string') refuse(field, shown(found), 'a string')
+  if (found.length > length) refuse(field, `${found.length} characters`, `at most ${length}`)
+  if (!found.isWellFormed()) refuse(field, shown(found), 'a string without lone surrogates')
+  return found
 }
 
-/** `*` stands for any characters, or none. Linear time: each part is searched once, from left to right. */
-function matching(pattern: string): { readonly start: string; matches(key: string): boolean } {
-  const [start = '', ...rest] = pattern.split('*')
-  const last = rest.pop()
-  if (last === undefined) return { start, matches: (key) => key === pattern }
-  const matches = (key: string): boolean => {
-    if (!key.startsWith(start)) return false
-    let at = start.length
-    for (const part of rest) {
-      at = key.indexOf(part, at)
-      if (at < 0) return false
-      at += part.length
-    }
-    return key.length - last.length >= at && key.endsWith(last)
+function typesOf(field: string, types: unknown = TYPES): ReadonlySet<unknown> {
+  const expected = `some of ${TYPES.join(', ')}`
+  if (!Array.isArray(types)) refuse(field, shown(types), expected)
+  if (types.length === 0) refuse(field, 'an empty list', expected)
+  for (const type of types as readonly unknown[]) {
+    if (!TYPES.includes(type as Change['type'])) refuse(field, shown(type), expected)
   }
-  return { start, matches }
+  return new Set(types)
 }
 
-function sharedStart(texts: readonly string[]): string {
-  const [first = '', ...others] = texts
-  let { length } = first
-  for (const other of others) while (!other.startsWith(first.slice(0, length))) length--
+/** Refuses a glob that no key with the prefix can match: the watch would never deliver anything. */
+function globOf(field: string, found: unknown, prefix: string): KeyGlob | undefined {
+  if (found === undefined) return undefined
+  const text = textOf(field, found)
+  if (text === '') refuse(field, '""', 'a pattern for the whole key, such as "user:*:name"')
+  const glob = compileGlob(text)
+  if (glob.start.startsWith(prefix) || (text.includes('*') && prefix.startsWith(glob.start))) return glob
+  return refuse(
+    field,
+    shown(text),
+    `a pattern for the whole key, which starts with the prefix ${shown(prefix)}`,
+  )
+}
+
+function sharedStart([first = '', ...others]: readonly string[]): string {
+  let length = 0
+  while (length < first.length && others.every((other) => other[length] === first[length])) length++
   // Do not split a surrogate pair.
   return first.slice(0, length).isWellFormed() ? first.slice(0, length) : first.slice(0, length - 1)
 }

@@ -2,19 +2,13 @@
  * The batches of one watch: first its beginning, then the selected changes from the change log, and between them
  * reports of its position. Available batches are returned without a promise.
  */
-import {
-  type BufferedIterator,
-  type ChangeBatch,
-  type ChangeReading,
-  ConcordError,
-  type Revision,
-} from '../../core/plugin.ts'
+import { type BufferedIterator, ConcordError, type Revision } from '../../core/plugin.ts'
 import { compacted, tooLarge } from './errors.ts'
-import type { WatchBatch, WatchedChange } from './methods.ts'
+import type { WatchBatch } from './methods.ts'
 import type { OpenWatch } from './open-watches.ts'
 import { TimedReader } from './timed-reader.ts'
+import { SelectedReading } from './selected-reading.ts'
 import type { Selected } from './selection.ts'
-import { watchedChangeOf } from './watched-change.ts'
 import type { Watching } from './watching.ts'
 
 /**
@@ -53,8 +47,8 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   readonly #parts: WatchStreamParts
   #beginning: Beginning
   #interrupted = 0
-  #reading: ChangeReading | undefined
-  #reader: TimedReader<ChangeBatch> | undefined
+  #reading: SelectedReading | undefined
+  #reader: TimedReader<WatchBatch> | undefined
   /** Revision of the last batch that was delivered. */
   #delivered: Revision
   /** When the caller began to wait. The time in which it was busy does not count as silence. */
@@ -88,11 +82,8 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     const reading = this.#reading
     if (reading === undefined) return undefined
     try {
-      for (let batch = reading.take(); batch !== undefined; batch = reading.take()) {
-        const value = this.#selectedOf(batch)
-        if (value !== undefined) return value
-      }
-      return undefined
+      const batch = reading.take()
+      return batch && this.#deliver(batch)
     } catch (error) {
       this.#restart(error)
       return undefined
@@ -113,11 +104,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       try {
         if (this.#reading !== undefined) return await this.#wait()
         const { done, value } = await this.#beginning.next()
-        if (done !== true) {
-          this.#setDelivered(value.revision)
-          this.#parts.watching.open.changes += value.changes.length
-          return { done: false, value }
-        }
+        if (done !== true) return { done: false, value: this.#deliver(value) }
         this.#interrupted = 0
         this.#follow(value)
       } catch (error) {
@@ -134,9 +121,16 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   }
 
   #follow(after: Revision): void {
-    const { watching, selected, signal } = this.#parts
+    const { watching, selected, options, signal } = this.#parts
+    const { previous, maxBatchBytes } = options
     this.#delivered = after
-    this.#reading = watching.changes.read({ after, prefix: selected.prefix, signal })
+    this.#reading = new SelectedReading(watching.changes.read({ after, prefix: selected.prefix, signal }), {
+      selected,
+      previous,
+      maxBatchBytes,
+      clock: watching.clock,
+      tooLarge: (revision, bytes) => tooLarge(this.#delivered, revision, { bytes, maxBatchBytes }),
+    })
     this.#reader = new TimedReader(this.#reading, watching.clock)
   }
 
@@ -149,14 +143,11 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     for (;;) {
       const next = await this.#reader!.next(Math.min(beatMs, progressMs))
       if (next?.done === true) return next
-      const value = next && (this.#selectedOf(next.value) ?? this.take())
-      if (value !== undefined) return { done: false, value }
-      // `take` has found that the watch must restart.
-      if (this.#reading === undefined) return this.next()
-      // Also checked between changes that are not selected: skipping millions of them takes time.
+      if (next !== undefined && next.value.changes.length > 0)
+        return { done: false, value: this.#deliver(next.value) }
       const sinceMs = clock.monotonicMs()
       if (sinceMs < Math.min(beatMs, progressMs)) continue
-      if (sinceMs >= beatMs || this.#reading.position !== this.#delivered)
+      if (sinceMs >= beatMs || this.#reading!.position !== this.#delivered)
         return { done: false, value: this.#positionReport() }
       progressMs = sinceMs + PROGRESS_MS
     }
@@ -178,23 +169,10 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     return { revision, clusterTime, changes: [], ...leaderless }
   }
 
-  /** Undefined if no change of the batch is selected. */
-  #selectedOf({ revision, clusterTime, wallTime, changes }: ChangeBatch): WatchBatch | undefined {
-    const { selected, options } = this.#parts
-    const { previous, maxBatchBytes } = options
-    const found: WatchedChange[] = []
-    let bytes = 0
-    for (const change of changes) {
-      const match = selected.match(change)
-      if (match === undefined) continue
-      bytes += change.valueBytes + (previous ? change.previousBytes : 0)
-      if (bytes <= maxBatchBytes) found.push(watchedChangeOf(change, previous, match.selections))
-    }
-    if (bytes > maxBatchBytes) throw tooLarge(this.#delivered, revision, { bytes, maxBatchBytes })
-    if (found.length === 0) return undefined
-    this.#setDelivered(revision)
-    this.#parts.watching.open.changes += found.length
-    return { revision, clusterTime, wallTime, changes: found }
+  #deliver(batch: WatchBatch): WatchBatch {
+    this.#setDelivered(batch.revision)
+    this.#parts.watching.open.changes += batch.changes.length
+    return batch
   }
 
   /**

@@ -10,11 +10,18 @@ export const watch = operation({
   summary: 'changes of keys, in order, as they are committed',
   input: {
     prefix: { type: 'string', optional: true, description: 'only keys that start with this' },
-    pattern: {
+    glob: {
       type: 'string',
       optional: true,
-      description: 'only keys that match this pattern; * stands for any characters',
+      description: 'only keys that match this as a whole; * stands for any characters',
     },
+    regex: {
+      type: 'value',
+      schema: { type: 'string', minLength: 1 },
+      optional: true,
+      description: 'only keys in which this regular expression (RE2) matches anywhere',
+    },
+    pattern: { type: 'string', optional: true, description: 'in a watch, the same as glob' },
     types: {
       type: 'array',
       items: { type: 'string' },
@@ -34,6 +41,8 @@ export const watch = operation({
           properties: {
             name: { type: 'string', minLength: 1, maxLength: 64 },
             prefix: { type: 'string' },
+            glob: { type: 'string' },
+            regex: { type: 'string' },
             pattern: { type: 'string' },
             types: { type: 'array', items: { type: 'string' }, minItems: 1 },
           },
@@ -75,24 +84,31 @@ export const watch = operation({
   effect: 'read',
   stream: true,
   resumable: true,
-  verb: { arguments: ['prefix'] },
+  verb: {
+    arguments: ['prefix'],
+    // A regular expression is text, even if it looks like JSON.
+    input: ({ options: { regex } }) => (regex === undefined ? {} : { regex }),
+  },
   route: false, // see http/routes.ts, which supports more formats
   run: (call: OperationCall<EventStream>, input) => {
     const watching = watchingOf(call.service)
     const selected = selectionOf(input)
     const { actor, signal, calledAt } = call
-    return new WatchStream({
-      watching,
-      selected,
-      options: input,
-      actor,
-      signal,
-      calledAt,
-      beginning: begin(call, selected, input),
-      // Eventual, because the following changes are read on this node, too: the watch can then continue without a
-      // leader.
-      snapshot: () => snapshotOf(call, watching, selected, 'eventual'),
-    })
+    const open = (): WatchStream =>
+      new WatchStream({
+        watching,
+        selected,
+        options: input,
+        actor,
+        signal,
+        calledAt,
+        beginning: begin(call, selected, input),
+        // Eventual, because the following changes are read on this node, too: the watch can then continue without a
+        // leader.
+        snapshot: () => snapshotOf(call, watching, selected, 'eventual'),
+      })
+    if (!selected.hasRegex) return open()
+    return selected.compile(() => call.pause()).then(open)
   },
 })
 

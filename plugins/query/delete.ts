@@ -2,11 +2,19 @@
  * Deletes the keys of a selection. The keys are selected with a linearizable read, and each batch is one command that
  * deletes all of its keys if none of them has changed since. If some have changed, another command deletes the others.
  */
-import { type Key, type OperationCall, type Revision, type Store, ConcordError } from '../../core/plugin.ts'
+import {
+  type Key,
+  type OperationCall,
+  type Revision,
+  type Store,
+  ConcordError,
+  SELECTOR_LIMITS,
+} from '../../core/plugin.ts'
 import { accessPathOf } from './access-path.ts'
+import { isEvidentlyGlob, matchesEveryKey, readRegex } from './pattern.ts'
 import { refuse, refuseDescribed } from './refuse.ts'
 import { type Call, searchFor } from './search.ts'
-import { type SelectionInput, boundsOf, isOfAllKeys } from './selection.ts'
+import { type SelectionInput, boundsOf, startOf } from './selection.ts'
 
 export interface DeletionInput extends SelectionInput {
   readonly all: boolean
@@ -48,26 +56,50 @@ const BATCH = 500
 /** Maximum number of segments in the result. */
 const MAX_SEGMENTS = 20
 
-/** @throws `INVALID_ARGUMENT` - also if the selection contains all keys, and `all` is not set. Nothing was deleted. */
-export function checkIsIntended(input: DeletionInput): void {
-  const isOfAll = isOfAllKeys(input)
-  if (isOfAll && !input.all) {
-    const expected =
-      'a prefix, suffix, contains, pattern or range that is not empty, or all: true for all keys'
-    refuseDescribed('deleteWhere', input.where === undefined ? 'no selection' : 'only `where`', expected)
+const GLOB_OR_REGEX = '`glob` for a glob, `regex` for a regular expression, or all: true'
+
+/** @throws `INVALID_ARGUMENT` - the selection may contain all keys, and `all` is not set. Nothing was deleted. */
+async function checkIsIntended(input: DeletionInput): Promise<void> {
+  const { prefix, suffix, contains, glob, regex, pattern, range } = input
+  const isNarrowed = range !== undefined || [prefix, suffix, contains].some((text = '') => text !== '')
+  const hasPattern = [glob, regex, pattern].some((one) => one !== undefined)
+  if (input.all) {
+    if (isNarrowed && !hasPattern)
+      refuse('all', true, 'no `all` together with a prefix, suffix, contains or range')
+    return
   }
-  if (!isOfAll && input.all)
-    refuse('all', true, 'no `all` together with a prefix, suffix, contains, pattern or range')
+  if (pattern !== undefined) return checkPattern(pattern)
+  if (isNarrowed || (glob !== undefined && !/^\*+$/.test(glob))) return
+  if (regex !== undefined && !matchesEveryKey(regex, await readRegex(regex, 'regex'))) return
+  if (hasPattern) {
+    const field = regex === undefined ? 'glob' : 'regex'
+    refuse(field, input[field], 'one that does not match every key, or all: true for all keys')
+  }
+  const expected =
+    'a prefix, suffix, contains, glob, regex or range that is not empty, or all: true for all keys'
+  refuseDescribed('deleteWhere', input.where === undefined ? 'no selection' : 'only `where`', expected)
+}
+
+/** `pattern` is a glob in a watch, but a regular expression here, where `t*` matches every key. */
+async function checkPattern(pattern: unknown): Promise<void> {
+  if (
+    typeof pattern === 'string' &&
+    pattern.length <= SELECTOR_LIMITS.regexLength &&
+    isEvidentlyGlob(pattern)
+  )
+    refuse('pattern', pattern, `a regular expression, but this looks like a glob: use ${GLOB_OR_REGEX}`)
+  if (matchesEveryKey(pattern, await readRegex(pattern, 'pattern')))
+    refuse('pattern', pattern, `a regular expression that does not match every key: use ${GLOB_OR_REGEX}`)
 }
 
 export async function deleteWhere(
   call: Call & Pick<OperationCall, 'store'>,
   input: DeletionInput,
 ): Promise<Deletion> {
-  checkIsIntended(input)
-  const { prefix = '', limit, offset, dryRun } = input
+  await checkIsIntended(input)
+  const { limit, offset, dryRun } = input
   const search = await searchFor(call, input, { isForWrite: true })
-  const report = new Report(prefix)
+  const report = new Report(startOf(input))
   const batches = new Batches(call.store, (batch) => unchanged(call, input, batch))
   const scan = search.scan(limit, ({ key, revision }): Candidate | undefined =>
     search.matches > offset ? { key, revision } : undefined,

@@ -7,7 +7,7 @@
  * - `INVALID_ARGUMENT`: a field is unknown, undefined or of the wrong type; the message has its path. Nothing was
  *   read.
  * - `UNAUTHORIZED`, `FORBIDDEN`: the token is missing or unknown, or has no permission to read these keys.
- * - `PLUGIN_FAILED`: the pattern is text, and the package `re2js` is not installed.
+ * - `PLUGIN_FAILED`: a regular expression is text, and the package `re2js` is not installed.
  * - `SNAPSHOT_TOO_OLD`: during a long read, writes have replaced more than `limits.iteratorBytes`, or the reader has
  *   requested no entry for a minute; in key order, pass `details.cursor` as `after` to continue.
  * - `TIMEOUT` and other errors of the store: see their `outcome`. Streams have no deadline.
@@ -46,8 +46,8 @@ export interface Query<T = unknown> extends Selection<T> {
 /** The input of `deleteWhere`. */
 export interface DeleteSelection<T = unknown> extends Selection<T> {
   /**
-   * Confirms that the selection may contain all keys. Without it, a selection is refused if its only condition is
-   * `where`.
+   * Confirms that the selection may contain all keys. Without it, a selection is refused if its only conditions are
+   * `where` and a `glob` or `regex` that matches every key, and if its `pattern` matches every key or looks like a glob.
    */
   readonly all?: boolean
   /** Only reports what would be deleted. Default false. */
@@ -87,9 +87,9 @@ export interface QueryMethods {
    * Deletes the keys that match the selection in a linearizable read and have not changed since. They are deleted in
    * atomic steps of at most `limits.batch` keys; `timeoutMs` applies to all steps together.
    *
-   * Also needs the permission `delete` on the prefix.
+   * Also needs the permission `delete` on the prefix, or on the start of `glob` before its first `*`.
    *
-   * @throws `INVALID_ARGUMENT` - the selection contains all keys, and `all` is not set. Nothing was deleted.
+   * @throws `INVALID_ARGUMENT` - the selection may contain all keys, and `all` is not set. Nothing was deleted.
    * @throws `TIMEOUT` and other errors with the outcome `unknown` - some keys may be deleted. Repeat the call to
    *   delete the others.
    */

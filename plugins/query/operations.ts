@@ -23,16 +23,19 @@ import { type Call, count, explain, query } from './search.ts'
 import type { QueryService } from './service.ts'
 import { type SelectionInput, boundsOf } from './selection.ts'
 
+const regex = { type: 'value', schema: { type: 'string', minLength: 1 }, optional: true } as const
+
 const selection = {
   prefix: { type: 'string', optional: true, description: 'the key starts with this' },
   suffix: { type: 'string', optional: true, description: 'the key ends with this' },
   contains: { type: 'string', optional: true, description: 'the key contains this' },
-  pattern: {
-    type: 'value',
-    schema: { type: 'string', minLength: 1 },
+  glob: {
+    type: 'string',
     optional: true,
-    description: 'an RE2 pattern that matches anywhere in the key',
+    description: 'the whole key matches this; * stands for any characters',
   },
+  regex: { ...regex, description: 'this regular expression (RE2) matches anywhere in the key' },
+  pattern: { ...regex, description: 'in a query, the same as regex' },
   range: {
     type: 'array',
     items: { type: 'string' },
@@ -70,9 +73,11 @@ const whole = {
 /** These select nothing, so a loop over pages can pass `after: undefined` for the first one. */
 const strict = { except: ['order', 'limit', 'after', 'values'] } as const
 
-/** A pattern is text, even if it looks like a number. */
+/** A regular expression is text, even if it looks like JSON. */
 const typed = ({ options }: { readonly options: Readonly<Record<string, unknown>> }): object =>
-  options['pattern'] === undefined ? {} : { pattern: options['pattern'] }
+  Object.fromEntries(
+    ['regex', 'pattern'].flatMap((name) => (options[name] === undefined ? [] : [[name, options[name]]])),
+  )
 const verb = { arguments: ['prefix'], input: typed }
 
 /** With `values: false`, the undefined value is not printed. */

@@ -1,12 +1,15 @@
 /** Validates a selection, and converts it to a range of keys and a test for records. */
 import { isPromise } from 'node:util/types'
 import type { Entry, Key, ScannedRecord } from '../../core/plugin.ts'
-import { ConcordError, compareKeys } from '../../core/plugin.ts'
-import { type KeyTest, readPattern } from './pattern.ts'
-import { refuse } from './refuse.ts'
+import { ConcordError, SELECTOR_LIMITS, compareKeys, compileGlob } from '../../core/plugin.ts'
+import { type KeyTest, readRegex } from './pattern.ts'
+import { refuse, refuseDescribed } from './refuse.ts'
 import { type Filter, type Matcher, type Observations, readFilter } from './where.ts'
 
-/** Selects keys. A key matches if all given members apply; without any, all keys match. */
+/**
+ * Selects keys. A key matches if all given members apply; without any, all keys match. Each text has at most 2048
+ * characters.
+ */
 export interface Selection<T = unknown> {
   /** The key starts with this. End it with the separator: `users` also matches `users-archive/`. */
   readonly prefix?: string
@@ -14,10 +17,15 @@ export interface Selection<T = unknown> {
   readonly suffix?: string
   /** The key contains this. */
   readonly contains?: string
+  /** The whole key matches this: `user:*:name`. `*` stands for any characters, every other character for itself. */
+  readonly glob?: string
   /**
-   * The pattern matches anywhere in the key. Text is an RE2 pattern, runs in linear time and needs the package
-   * `re2js`. A `RegExp` is accepted only in the node's own process, and runs unchanged.
+   * This regular expression matches anywhere in the key. Text has the RE2 syntax, at most 500 characters and 600 compiled
+   * steps, runs in linear time and needs the package `re2js`. A `RegExp` is accepted only in the node's own process, and
+   * runs unchanged.
    */
+  readonly regex?: string | RegExp
+  /** Selects the same keys as `regex`. Prefer that: in a watch, `pattern` is a glob. */
   readonly pattern?: string | RegExp
   /** The first and the last key, both included, in the order of their UTF-8 bytes. These keys need not exist. */
   readonly range?: readonly [from: string, to: string]
@@ -44,13 +52,18 @@ export interface SelectionInput {
   readonly prefix?: string | undefined
   readonly suffix?: string | undefined
   readonly contains?: string | undefined
+  readonly glob?: string | undefined
+  readonly regex?: unknown
   readonly pattern?: unknown
   readonly range?: readonly string[] | undefined
   readonly where?: unknown
 }
 
-/** @throws `INVALID_ARGUMENT` */
-export function boundsOf({ prefix = '', range }: SelectionInput): KeyBounds {
+/** @throws `INVALID_ARGUMENT` - also for a text that is too long. */
+export function boundsOf(input: SelectionInput): KeyBounds {
+  checkLengths(input)
+  const { range } = input
+  const prefix = startOf(input)
   if (range === undefined) return { prefix, from: undefined, to: undefined }
   if (range.length !== 2) refuse('range', range, 'two keys, the first and the last')
   const [from, to] = range as readonly [string, string]
@@ -58,22 +71,35 @@ export function boundsOf({ prefix = '', range }: SelectionInput): KeyBounds {
   return { prefix: shared.startsWith(prefix) ? shared : prefix, from, to }
 }
 
-/** Whether only `where` restricts the selection: all keys are then read, and all may match. */
-export const isOfAllKeys = ({ prefix, suffix, contains, pattern, range }: SelectionInput): boolean =>
-  [prefix, suffix, contains].every((text) => text === undefined || text === '') &&
-  pattern === undefined &&
-  range === undefined
+/** The prefix, or the longer fixed start of the glob. */
+export function startOf({ prefix = '', glob = '' }: SelectionInput): string {
+  const { start } = compileGlob(glob)
+  return start.startsWith(prefix) ? start : prefix
+}
 
-/** @throws `INVALID_ARGUMENT`, and `PLUGIN_FAILED` if a pattern needs a package that is not installed. */
+function checkLengths({ prefix, suffix, contains, glob, range = [] }: SelectionInput): void {
+  const { length } = SELECTOR_LIMITS
+  const texts = { prefix, suffix, contains, glob, 'range[0]': range[0], 'range[1]': range[1] }
+  for (const [field, text = ''] of Object.entries(texts)) {
+    if (text.length > length) refuseDescribed(field, `${text.length} characters`, `at most ${length}`)
+  }
+}
+
+/** @throws `INVALID_ARGUMENT`, and `PLUGIN_FAILED` if a regular expression needs a package that is not installed. */
 export async function readSelection(input: SelectionInput): Promise<Selected> {
-  const { suffix = '', contains = '', pattern, where } = input
+  const { suffix = '', contains = '', glob, regex, pattern, where } = input
+  const bounds = boundsOf(input)
   const keyTests: KeyTest[] = []
   if (suffix !== '') keyTests.push((key) => key.endsWith(suffix))
   if (contains !== '') keyTests.push((key) => key.includes(contains))
-  if (pattern !== undefined) keyTests.push(await readPattern(pattern, 'pattern'))
+  if (glob === '') refuse('glob', glob, 'a pattern for the whole key, such as "user:*:name"')
+  const compiled = glob === undefined ? undefined : compileGlob(glob)
+  if (compiled !== undefined) keyTests.push((key) => compiled.matches(key))
+  if (regex !== undefined) keyTests.push(await readRegex(regex, 'regex'))
+  if (pattern !== undefined) keyTests.push(await readRegex(pattern, 'pattern'))
   const valueTest = where === undefined ? undefined : readWhere(where)
   return {
-    ...boundsOf(input),
+    ...bounds,
     matches: (record, observed) =>
       keyTests.every((test) => test(record.key)) && (valueTest === undefined || valueTest(record, observed)),
   }

@@ -57,6 +57,11 @@ test('a ticket reopens its first stream, also after a restart, and opens no othe
     [200, 200],
   )
 
+  for (const added of ['glob=app/*a', 'regex=a']) {
+    const changed = new EventSourceClient(t, urlOf(ticket, `prefix=app/&${added}`))
+    await until('the other selection is refused', () => changed.named('refused').length > 0)
+    assert.match(refusal(changed), /another selection/)
+  }
   const other = new EventSourceClient(t, urlOf(ticket, 'prefix=app/secret/'))
   await until('the source is closed', () => other.isClosed)
   assert.match(refusal(other), /it can only reopen its first stream/)

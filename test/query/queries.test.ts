@@ -221,7 +221,7 @@ describe('a selection never becomes wider by mistake', () => {
     [{ range: ['n/'] }, /^range: found a list, expected two keys/],
     [{ pattern: '' }, /^pattern: found ""/],
     [{ pattern: '(?=n)' }, /^pattern: found "\(\?=n\)", expected an RE2 pattern/],
-    [{ pattern: '(a{30}){30}' }, /expected a simpler pattern: this one has \d+ steps, the maximum is 100/],
+    [{ pattern: '(a{30}){30}' }, /expected a simpler pattern: this one has \d+ steps, the maximum is 600/],
   ]
   test('unknown, undefined and empty conditions are refused, and nothing is deleted', async (t) => {
     const db = await on(t)

@@ -90,6 +90,8 @@ cliTest('each query has the same result on every surface', async (t, inDirectory
     ['query', { order: 'descending', limit: 3 }, [keys[4]!, keys[3]!, keys[2]!]],
     ['query', { range: ['k/123', 'k/\uff5e'] }, keys.slice(1, 3)],
     ['query', { pattern: '123' }, ['k/123']],
+    ['query', { regex: '123' }, ['k/123']],
+    ['query', { glob: '*/1' }, ['k/1', 'l/1']],
     [
       'query',
       {

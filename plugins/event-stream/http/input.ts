@@ -84,8 +84,10 @@ export function requestOf(
 
 /** The selection of a watch as text: identical for all requests that an `EventSource` makes for one stream. */
 export function selectedBy(options: WatchOptions): string {
-  const { prefix = '', pattern, types, selections, except, previous = false } = options
-  return JSON.stringify([prefix, pattern, types, selections, except, previous])
+  const { prefix = '', glob, regex, pattern, types, selections, except, previous = false } = options
+  // Only if present, so that a ticket reopens its stream at members of versions without these options, too.
+  const added = glob === undefined && regex === undefined ? [] : [glob, regex]
+  return JSON.stringify([prefix, pattern, types, selections, except, previous, ...added])
 }
 
 /** Options that HTTP validates and passes to the store with every call. */
