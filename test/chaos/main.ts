@@ -7,11 +7,14 @@
  * too little effect, so the run proves nothing. With `--weak` all reads are eventual, and the run succeeds if
  * stale ones are detected.
  *
+ * `npm run chaos -- combined --minutes 10 [--seed S] [--burst N] [--from DIR]` runs all plugins at once (combined/run.ts).
+ *
  * `npm run chaos -- failover | partition | transfer | pause | slow | busy | idle | readers [--tries N]` runs
  * one measurement.
  */
 import { rmSync } from 'node:fs'
 import { parseArgs } from 'node:util'
+import { runCombined } from './combined/run.ts'
 import { type Episode, runEpisode } from './episode.ts'
 import { FAULTS, faultsNamed } from './faults/faults.ts'
 import { MEASUREMENTS } from './measure/measurements.ts'
@@ -25,6 +28,8 @@ const { values, positionals } = parseArgs({
     seed: { type: 'string', default: String(Date.now() % 1_000_000) },
     nodes: { type: 'string', default: '3' },
     fault: { type: 'string', multiple: true },
+    burst: { type: 'string', default: '2000' },
+    from: { type: 'string' },
     tries: { type: 'string' },
     weak: { type: 'boolean', default: false },
     quiet: { type: 'boolean', default: false },
@@ -32,7 +37,34 @@ const { values, positionals } = parseArgs({
 })
 
 const [what] = positionals
-process.exitCode = what === undefined ? await chaos() : await measure(what)
+process.exitCode = await (what === undefined ? chaos() : what === 'combined' ? combined() : measure(what))
+
+function teller(): (line: string) => void {
+  const beganMs = performance.now()
+  return (line) => {
+    if (!values.quiet)
+      console.log(`  ${((performance.now() - beganMs) / 1000).toFixed(1).padStart(6)} s  ${line}`)
+  }
+}
+
+async function combined(): Promise<number> {
+  console.log(`combined workload: ${values.minutes} minutes, seed ${values.seed}`)
+  const plan = {
+    seed: number('seed'),
+    seconds: number('minutes') * 60,
+    burstKeys: number('burst'),
+    from: values.from,
+    tell: teller(),
+  }
+  const { violations, counts, missing, dir } = await runCombined(plan)
+  console.log(JSON.stringify(counts))
+  for (const message of violations.slice(0, 10)) console.error(`VIOLATION (seed ${plan.seed}) ${message}`)
+  if (violations.length > 0)
+    console.error(`${violations.length} violations; data and logs are kept in ${dir}`)
+  else if (missing.length > 0) console.error(`this run does not count: it had no ${missing.join(', ')}`)
+  else console.log('ok: nothing broke')
+  return violations.length > 0 ? 1 : missing.length > 0 ? 2 : 0
+}
 
 async function measure(name: string): Promise<number> {
   const run = MEASUREMENTS[name]
@@ -55,18 +87,13 @@ async function chaos(): Promise<number> {
   console.log(`chaos: ${values.minutes} minutes, seed ${values.seed}, ${nodes} nodes, ${episodes} episodes`)
   for (let at = 0; at < episodes; at++) {
     const seed = number('seed') + at
-    const beganMs = performance.now()
-    const tell = (line: string): void => {
-      if (!values.quiet)
-        console.log(`  ${((performance.now() - beganMs) / 1000).toFixed(1).padStart(6)} s  ${line}`)
-    }
     const episode = await runEpisode({
       seed,
       nodes,
       seconds: seconds / episodes,
       faults,
       isWeak: values.weak,
-      tell,
+      tell: teller(),
     })
     if (values.weak) return rejected(episode)
     report(seed, episode)
@@ -106,7 +133,7 @@ function report(seed: number, { facts, tallies, measures, problems, counts, dir 
   else if (!counts) console.error(`seed ${seed} did not bite: this run does not count`)
 }
 
-function number(name: 'minutes' | 'seed' | 'nodes' | 'tries'): number {
+function number(name: 'burst' | 'minutes' | 'seed' | 'nodes' | 'tries'): number {
   const value = Number(values[name])
   if (!Number.isFinite(value) || value < 0) throw new RangeError(`--${name} ${values[name]}: not a number`)
   return value

@@ -132,6 +132,8 @@ export class NodeCluster {
         if (!this.leaders.has(term)) this.leaders.set(term, { name: who, atMs: performance.now() })
       },
       stall: (who, durationMs) => void this.stalls.push({ name: who, durationMs }),
+      hangs: (who) =>
+        void this.problems.push({ rule: 'event loops turn', message: `${who} hangs`, evidence: [] }),
       isThere: (who, is) => this.net.isThere(who, is),
       endedByItself: (node, ended) => this.#endedByItself(node, ended),
     })

@@ -13,6 +13,7 @@ import { openTransport } from '../../runtime/open/node-peers.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { type Routes, rerouted } from './rerouted.ts'
 import { reporter } from './observed-changes.ts'
+import { sendHeartbeats } from './watchdog.ts'
 import { type InProcessWatch, watchInside } from './watchers/in-process-watch.ts'
 
 export interface Orders {
@@ -42,6 +43,7 @@ export type Report =
 const orders = JSON.parse(process.argv[2]!) as Orders
 const { config, routes, changesFile, wallOffsetMs, snapshotLogBytes, inside } = orders
 let offsetMs = wallOffsetMs
+sendHeartbeats()
 const say = (report: Report): void => void process.send?.(report)
 
 try {

@@ -9,6 +9,7 @@ import type { Config } from '../../runtime/index.ts'
 import type { DiskFaults } from './disk-shim.ts'
 import type { Command, Orders, Report } from './node.ts'
 import type { Routes } from './rerouted.ts'
+import { watchEventLoop } from './watchdog.ts'
 import type { InProcessWatch } from './watchers/in-process-watch.ts'
 
 const SCRIPT = join(import.meta.dirname, 'node.ts')
@@ -41,6 +42,8 @@ export interface Ended {
 export interface ProcessNews {
   leads(name: string, term: number): void
   stall(name: string, durationMs: number): void
+  /** Its event loop has stopped. */
+  hangs(name: string): void
   /** Called when its process is about to start, or has ended. */
   isThere(name: string, is: boolean): void
   /** Called when it has ended without a request. */
@@ -108,8 +111,13 @@ export class NodeProcess {
       if (report.kind === 'opened') opened.resolve()
       else if (report.kind === 'failed') failure = report
       else if (report.kind === 'stall') this.#news.stall(name, report.durationMs)
-      else if (report.isSelf) this.#news.leads(name, report.term)
+      else if (report.kind === 'leader' && report.isSelf) this.#news.leads(name, report.term)
     })
+    watchEventLoop(
+      child,
+      () => this.isPaused,
+      () => this.#news.hangs(name),
+    )
     this.#ended = new Promise((resolve) => {
       child.once('exit', (code, signal) => {
         const ended = { code, signal, failure }

@@ -1,0 +1,71 @@
+/** A process of the combined workload (application.ts), from the outside and under a watchdog. */
+import { type ChildProcess, spawn } from 'node:child_process'
+import { closeSync, openSync } from 'node:fs'
+import { join } from 'node:path'
+import { childEnvironment } from '../process.ts'
+import { STOPPED_MS, watchEventLoop } from '../watchdog.ts'
+import type { Command, Orders, Report } from './application.ts'
+
+const SCRIPT = join(import.meta.dirname, 'application.ts')
+
+export class ApplicationProcess {
+  /** Resolves when the workload has begun, or the process has ended. */
+  readonly ready: Promise<void>
+  counts: Readonly<Record<string, number>> = {}
+  readonly #child: ChildProcess
+  readonly #ended: Promise<void>
+  #answered = Promise.withResolvers<void>()
+  #isPaused = false
+  #signal: NodeJS.Signals | undefined
+
+  /** @param records the directory for its log. */
+  constructor(orders: Orders, records: string, onViolation: (message: string) => void) {
+    const violation = (message: string): void => onViolation(`${orders.name}: ${message}`)
+    const log = openSync(join(records, `${orders.name}.log`), 'a')
+    const child = spawn(process.execPath, [SCRIPT, JSON.stringify(orders)], {
+      stdio: ['ignore', log, log, 'ipc'],
+      env: childEnvironment(records),
+    })
+    closeSync(log)
+    this.#child = child
+    child.on('message', (report: Report) => {
+      if (report.kind === 'counts') this.counts = report.counts
+      else if (report.kind === 'violation') violation(report.message)
+      else if (report.kind === 'ready' || report.kind === 'done') this.#answered.resolve()
+    })
+    this.#ended = new Promise((resolve) => {
+      child.once('exit', (code, signal) => {
+        const isExpected = this.#signal === 'SIGKILL' || (this.#signal === 'SIGTERM' && code === 0)
+        if (!isExpected) violation(`the process has ended: ${code ?? signal}`)
+        resolve()
+      })
+    })
+    this.ready = Promise.race([this.#answered.promise, this.#ended])
+    watchEventLoop(
+      child,
+      () => this.#isPaused,
+      () => {
+        violation(`the event loop has not turned for ${STOPPED_MS} ms`)
+        void this.end('SIGKILL')
+      },
+    )
+  }
+
+  /** Resolves when it has done that, or has ended. */
+  ask(command: Command): Promise<void> {
+    this.#answered = Promise.withResolvers()
+    this.#child.send(command, () => {})
+    return Promise.race([this.#answered.promise, this.#ended])
+  }
+
+  setPaused(isPaused: boolean): void {
+    this.#isPaused = isPaused
+    this.#child.kill(isPaused ? 'SIGSTOP' : 'SIGCONT')
+  }
+
+  end(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
+    this.#signal = signal
+    this.#child.kill(signal)
+    return this.#ended
+  }
+}

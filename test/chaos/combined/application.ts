@@ -1,0 +1,65 @@
+/**
+ * A process of the combined workload: a member that runs the workload on its own node, or a client. Its argument is a
+ * JSON `Orders`. It uses only the public API, so that it also runs on another version of Concord.
+ */
+import type * as Concord from '../../../runtime/index.ts'
+import { sendHeartbeats } from '../watchdog.ts'
+import { Workload } from './workload.ts'
+
+export interface Orders {
+  readonly name: string
+  /** URL of the module that exports `open` and `connect`. */
+  readonly entry: string
+  readonly token: string
+  readonly role: { readonly config: Concord.Config } | { readonly connectTo: string | readonly string[] }
+  readonly isOperator: boolean
+  readonly burstKeys: number
+}
+
+export type Command = 'stop writing' | 'check'
+
+export type Report =
+  | { readonly kind: 'ready' | 'done' }
+  | { readonly kind: 'counts'; readonly counts: Readonly<Record<string, number>> }
+  | { readonly kind: 'violation'; readonly message: string }
+
+const START_MS = 120_000
+
+const { name, entry, token, role, isOperator, burstKeys } = JSON.parse(process.argv[2]!) as Orders
+const say = (report: Report): void => void process.send!(report, () => {})
+const violation = (message: string): void => say({ kind: 'violation', message })
+process.once('disconnect', () => process.exit(1))
+sendHeartbeats()
+
+const { open, connect } = (await import(entry)) as typeof Concord
+const node = 'config' in role ? await open(role.config) : undefined
+await node?.ready({ timeoutMs: START_MS })
+const store = 'config' in role ? node! : await connect(role.connectTo, { token, timeoutMs: START_MS })
+const db = store.with({ token })
+// The first token is in the config, but a new cluster accepts it only once it is in the log.
+while (
+  !(await db.get('any').then(
+    () => true,
+    () => false,
+  ))
+)
+  await new Promise((resolve) => setTimeout(resolve, 100))
+
+const workload = new Workload(db, { name, isOperator, burstKeys, violation })
+const sayCounts = (): void => say({ kind: 'counts', counts: workload.counts })
+setInterval(sayCounts, 1000)
+void node?.closed.then(({ error }) => error && violation(`the node has stopped: ${error.stack}`))
+process.once('SIGTERM', () => void store.close().then(() => process.exit(0)))
+process.on('message', (command: Command) => void obey(command))
+say({ kind: 'ready' })
+
+async function obey(command: Command): Promise<void> {
+  if (command === 'stop writing') await workload.stopWriting()
+  else {
+    await workload.checkAndEnd()
+    const audit = node && (await db.audit.verify({ timeoutMs: START_MS }))
+    if (audit !== undefined && audit.result !== 'intact') violation(`the audit log: ${JSON.stringify(audit)}`)
+  }
+  sayCounts()
+  say({ kind: 'done' })
+}

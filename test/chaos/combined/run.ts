@@ -1,0 +1,253 @@
+/**
+ * The combined workload: three members with all nine plugins, each of which is also an application, and clients by
+ * socket and by HTTP. Members are killed, paused and restarted in turn, while their metrics are scraped and a collector
+ * receives their spans. With `from`, the cluster begins in that version and is upgraded member by member instead.
+ */
+import { once } from 'node:events'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import type { Config } from '../../../runtime/index.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
+import { addresses } from '../../cluster/local-cluster.ts'
+import { pause } from '../node-cluster.ts'
+import { ApplicationProcess } from './application-process.ts'
+import type { Orders } from './application.ts'
+
+const MEMBERS = ['n1', 'n2', 'n3']
+const TOKEN = 'sk_concord_the.first.token.of.the.combined.workload'
+const THIS_VERSION = import.meta.resolve('../../../runtime/index.ts')
+/** Time without a fault, in which every part of the workload runs. */
+const CALM_MS = 8000
+/** Longer than an election timeout. */
+const PAUSE_MS = 2500
+/** Starting, or the last checks, never take this long unless something hangs. */
+const STEP_MS = 300_000
+/** A run in which one of these never happened proves nothing. */
+const REQUIRED = [
+  'verified',
+  'changes',
+  'increments',
+  'queries',
+  'revocations',
+  'backups',
+  'restores',
+  'scrapes',
+  'exports',
+  'faults',
+]
+
+export interface CombinedPlan {
+  readonly seed: number
+  /** The run goes on beyond this, at most `STEP_MS`, until everything in `REQUIRED` has happened. */
+  readonly seconds: number
+  /** Number of puts that each application makes at once. */
+  readonly burstKeys: number
+  /** A built checkout of an earlier version. */
+  readonly from: string | undefined
+  readonly tell: (line: string) => void
+}
+
+export interface CombinedResult {
+  readonly violations: readonly string[]
+  readonly counts: Readonly<Record<string, number>>
+  /** What in `REQUIRED` never happened. */
+  readonly missing: readonly string[]
+  /** The directory with the data and the logs, if there are violations. */
+  readonly dir: string | undefined
+}
+
+export async function runCombined(plan: CombinedPlan): Promise<CombinedResult> {
+  const dir = await mkdtemp(join(tmpdir(), 'concord-combined-'))
+  const collector = createServer((request, response) => {
+    fleet.own.exports++
+    request.resume().once('end', () => response.end())
+  })
+  await once(collector.listen(0, '127.0.0.1'), 'listening')
+  const where = { peers: await addresses(MEMBERS), http: await addresses(MEMBERS) }
+  const fleet = new Fleet(
+    dir,
+    where,
+    `http://127.0.0.1:${(collector.address() as AddressInfo).port}`,
+    plan.burstKeys,
+  )
+  const scraper = setInterval(() => void fleet.scrape(), 1000)
+  try {
+    await play(fleet, plan)
+  } catch (error) {
+    fleet.violations.push((error as Error).message)
+  } finally {
+    clearInterval(scraper)
+    await fleet.endAll('SIGKILL')
+    collector.close().closeAllConnections()
+  }
+  const { violations, counts, missing } = fleet
+  if (violations.length === 0) await rm(dir, { recursive: true, force: true })
+  return { violations, counts, missing, dir: violations.length === 0 ? undefined : dir }
+}
+
+async function play(fleet: Fleet, { seed, seconds, from, tell }: CombinedPlan): Promise<void> {
+  const endMs = performance.now() + seconds * 1000
+  const first = from === undefined ? THIS_VERSION : pathToFileURL(resolve(from, 'dist/runtime/index.js')).href
+  await Promise.all(MEMBERS.map((name) => fleet.startMember(name, first)))
+  await Promise.all([fleet.startClient('socket', THIS_VERSION), fleet.startClient('http', first)])
+  const faults = from === undefined ? randomFaults(fleet, new Stream(seed, 'faults')) : upgrade(fleet, first)
+  const isOver = (): boolean =>
+    fleet.violations.length > 0 || performance.now() > endMs + (fleet.missing.length === 0 ? 0 : STEP_MS)
+  for (const [what, fault] of faults) {
+    await pause(CALM_MS)
+    if (from === undefined ? isOver() : fleet.violations.length > 0) break
+    tell(what)
+    await fault()
+    fleet.own.faults++
+  }
+  while (!isOver()) await pause(500)
+  if (fleet.violations.length > 0) return
+  await fleet.askAll('stop writing')
+  await fleet.askAll('check')
+  await inTime('closing', fleet.endAll('SIGTERM'))
+}
+
+type Fault = readonly [what: string, run: () => Promise<void>]
+
+function* randomFaults(fleet: Fleet, random: Stream): Generator<Fault> {
+  for (let n = 0; ; n++) {
+    const name = random.pick(MEMBERS)
+    if (n % 3 === 0) yield [`kill ${name}`, () => fleet.restart(name, 'SIGKILL', THIS_VERSION)]
+    else if (n % 3 === 1) yield [`pause ${name}`, () => fleet.pause(name)]
+    else yield [`restart ${name}`, () => fleet.restart(name, 'SIGTERM', THIS_VERSION)]
+  }
+}
+
+/** The first member goes back to the earlier version once. */
+function* upgrade(fleet: Fleet, earlier: string): Generator<Fault> {
+  yield ['upgrade n1', () => fleet.restart('n1', 'SIGTERM', THIS_VERSION)]
+  yield ['upgrade n2', () => fleet.restart('n2', 'SIGTERM', THIS_VERSION)]
+  yield ['take n1 back', () => fleet.restart('n1', 'SIGTERM', earlier)]
+  yield ['upgrade n3', () => fleet.restart('n3', 'SIGTERM', THIS_VERSION)]
+  yield ['upgrade n1 again', () => fleet.restart('n1', 'SIGTERM', THIS_VERSION)]
+  yield ['kill n2', () => fleet.restart('n2', 'SIGKILL', THIS_VERSION)]
+}
+
+interface Addresses {
+  readonly peers: Readonly<Record<string, string>>
+  readonly http: Readonly<Record<string, string>>
+}
+
+class Fleet {
+  readonly violations: string[] = []
+  /** What this process has done or received. */
+  readonly own = { scrapes: 0, exports: 0, faults: 0 }
+  readonly #dir: string
+  readonly #where: Addresses
+  readonly #collectorUrl: string
+  readonly #burstKeys: number
+  readonly #running = new Map<string, ApplicationProcess>()
+  readonly #all: ApplicationProcess[] = []
+
+  constructor(dir: string, where: Addresses, collectorUrl: string, burstKeys: number) {
+    this.#burstKeys = burstKeys
+    this.#dir = dir
+    this.#where = where
+    this.#collectorUrl = collectorUrl
+  }
+
+  get counts(): Record<string, number> {
+    const sums: Record<string, number> = { ...this.own }
+    for (const { counts } of this.#all) {
+      for (const [what, count] of Object.entries(counts)) sums[what] = (sums[what] ?? 0) + count
+    }
+    return sums
+  }
+
+  get missing(): string[] {
+    const { counts } = this
+    return REQUIRED.filter((what) => !counts[what])
+  }
+
+  startMember(name: string, entry: string): Promise<void> {
+    return this.#start(name, entry, { config: this.#configOf(name) })
+  }
+
+  startClient(name: 'socket' | 'http', entry: string): Promise<void> {
+    const urls = Object.values(this.#where.http).map((address) => `http://${address}`)
+    return this.#start(name, entry, { connectTo: name === 'http' ? urls : join(this.#dir, 'n1') })
+  }
+
+  #start(name: string, entry: string, role: Orders['role']): Promise<void> {
+    const orders = {
+      name: `${name}-${this.#all.length}`,
+      entry,
+      token: TOKEN,
+      role,
+      isOperator: name === 'http',
+      burstKeys: this.#burstKeys,
+    }
+    const application = new ApplicationProcess(orders, this.#dir, (message) => this.violations.push(message))
+    this.#all.push(application)
+    this.#running.set(name, application)
+    return inTime(`the start of ${name}`, application.ready)
+  }
+
+  async restart(name: string, signal: 'SIGKILL' | 'SIGTERM', entry: string): Promise<void> {
+    await inTime(`the end of ${name}`, this.#running.get(name)!.end(signal))
+    await this.startMember(name, entry)
+  }
+
+  async pause(name: string): Promise<void> {
+    this.#running.get(name)!.setPaused(true)
+    await pause(PAUSE_MS)
+    this.#running.get(name)!.setPaused(false)
+  }
+
+  askAll(command: Parameters<ApplicationProcess['ask']>[0]): Promise<unknown> {
+    return inTime(command, Promise.all([...this.#running.values()].map((each) => each.ask(command))))
+  }
+
+  endAll(signal: 'SIGKILL' | 'SIGTERM'): Promise<unknown> {
+    return Promise.all([...this.#running.values()].map((each) => each.end(signal)))
+  }
+
+  /** A member that is down, or has no leader, does not count. */
+  async scrape(): Promise<void> {
+    const address = this.#where.http[MEMBERS[Math.floor(performance.now() / 1000) % MEMBERS.length]!]
+    const request = { headers: { authorization: `Bearer ${TOKEN}` }, signal: AbortSignal.timeout(5000) }
+    const page = await fetch(`http://${address}/metrics`, request)
+      .then((response) => response.text())
+      .catch(() => '')
+    if (page.includes('concord_revision')) this.own.scrapes++
+  }
+
+  #configOf(name: string): Config {
+    const { peers, http } = this.#where
+    return {
+      node: { id: name },
+      storage: { dir: join(this.#dir, name), segmentBytes: 4 * 1024 * 1024 },
+      cluster: { name: 'combined', members: peers, listen: peers[name], secret: 'a secret of some length' },
+      snapshot: { logBytes: 2 * 1024 * 1024, keepBytes: 512 * 1024 },
+      log: { level: 'info', format: 'json' },
+      shutdownMs: 3000,
+      pluginTimeoutMs: 60_000,
+      plugins: {
+        'audit-log': { reads: 0.01, rotateBytes: 8 * 1024 * 1024 },
+        auth: { bootstrapToken: TOKEN },
+        backup: { dir: join(this.#dir, 'backups'), key: 'the passphrase of the combined workload' },
+        compression: true,
+        'event-stream': { retainBytes: 2 * 1024 * 1024, retainMs: 1000 },
+        http: { port: Number(http[name]!.split(':')[1]) },
+        otel: { exporter: 'otlp', endpoint: this.#collectorUrl },
+        prometheus: { listen: false },
+        query: true,
+      },
+    }
+  }
+}
+
+async function inTime<T>(what: string, work: Promise<T>): Promise<T> {
+  const late = Promise.withResolvers<never>()
+  const timer = setTimeout(() => late.reject(new Error(`${what} took more than ${STEP_MS} ms`)), STEP_MS)
+  return Promise.race([work, late.promise]).finally(() => clearTimeout(timer))
+}
