@@ -15,6 +15,11 @@ spec:
   replicas: 3
   # With OrderedReady, the first pod would wait forever for a quorum, and a bad image could not be replaced. Cannot be changed later.
   podManagementPolicy: Parallel
+  # With Parallel, RollingUpdate deletes a pod even while another one is down, and ignores the PodDisruptionBudget: that
+  # loses the quorum. To apply a new template, evict the pods one by one: see "A new version" in docs/deploy.md.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null # removes the default from an existing StatefulSet, which otherwise refuses OnDelete
   minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: concord }

@@ -28,7 +28,9 @@ ajv.addSchema(schemas, 'kubernetes')
 
 const problemsOf = (resource: Resource): unknown[] => {
   const validate = ajv.getSchema(`kubernetes#/$defs/${resource.kind}`)!
-  return validate(resource)
+  // For `kubectl apply`, null means that the field is absent.
+  const applied: unknown = JSON.parse(JSON.stringify(resource, (_name, value: unknown) => value ?? undefined))
+  return validate(applied)
     ? []
     : validate.errors!.map(({ instancePath, message }) => `${instancePath} ${message}`)
 }
@@ -49,9 +51,18 @@ describe('kubernetes.yaml', () => {
     assert.equal(problemsOf(bad).length, 2)
   })
 
+  const of = (kind: string, name = 'concord') =>
+    resources.find((each) => each.kind === kind && each.metadata.name === name)!
+
+  test('a new template deletes no pod, and the budget for evictions keeps a quorum', () => {
+    const { updateStrategy, replicas, selector } = of('StatefulSet').spec!
+    assert.deepEqual(updateStrategy, { type: 'OnDelete', rollingUpdate: null })
+    const budget = of('PodDisruptionBudget').spec!
+    assert.deepEqual(budget['selector'], selector)
+    assert.ok(2 * (budget['maxUnavailable'] as number) < (replicas as number))
+  })
+
   test('settings that cannot be changed later without an outage', () => {
-    const of = (kind: string, name = 'concord') =>
-      resources.find((each) => each.kind === kind && each.metadata.name === name)!
     const { podManagementPolicy, template } = of('StatefulSet').spec as {
       podManagementPolicy: string
       template: {
