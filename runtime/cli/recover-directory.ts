@@ -126,8 +126,9 @@ export async function resumeRecovery(
   slices: () => Promise<readonly Slice[]>,
 ): Promise<Recovered | undefined> {
   const building = buildingDir(dir)
-  if ((await exists(identityPath(building))) && !(await exists(identityPath(dir)))) {
-    return swap(dir, await slices())
+  if (!(await exists(identityPath(dir)))) {
+    // Without either identity this is not a data directory, and nothing in it is ours.
+    return (await exists(identityPath(building))) ? swap(dir, await slices()) : undefined
   }
   // Left by an attempt that changed nothing, or by one that was interrupted before this last step.
   await rm(building, { recursive: true, force: true })

@@ -3,8 +3,8 @@
  * the certificates that it signed. Keys are readable by their owner only, and no file is overwritten without
  * confirmation.
  */
-import { X509Certificate } from 'node:crypto'
-import fs, { readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { X509Certificate, randomUUID } from 'node:crypto'
+import fs, { readFile, rename, stat, writeFile } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
 import { inShell } from '../../core/base/in-shell.ts'
 import { makeDirectory } from '../../core/base/make-directory.ts'
@@ -108,8 +108,7 @@ async function write(files: Issued, issued: Issued): Promise<void> {
     [files.key, issued.key, 0o600],
     [files.cert, issued.cert, 0o644],
   ] as const) {
-    const fresh = `${file}.new`
-    await rm(fresh, { force: true })
+    const fresh = `${file}.${randomUUID()}.tmp`
     await writeFile(fresh, text, { mode, flag: 'wx' })
     await rename(fresh, file)
   }

@@ -50,7 +50,7 @@ export async function takeDirectory(
     const nodes = made ?? count ?? 3
     // Only once: tools that watch a project restart it when such a file changes.
     if (made === undefined) {
-      await writeFile(join(dir, '.gitignore'), '*\n')
+      await writeFile(join(dir, '.gitignore'), '*\n', { flag: 'wx' }).catch(unlessExists)
       await writeFile(join(dir, FACTS), `${JSON.stringify({ format: 1, nodes })}\n`, { mode: 0o600 })
     }
     return { dir, count: nodes, isNew: made === undefined, lock }
@@ -60,9 +60,20 @@ export async function takeDirectory(
   }
 }
 
+function unlessExists(error: NodeJS.ErrnoException): void {
+  if (error.code !== 'EEXIST') throw error
+}
+
+/** The file with the facts proves that the others are ours, so it goes last. */
 async function empty(dir: string): Promise<void> {
-  const names = (await readdir(dir)).filter((name) => /^n[1-9](?:\.log)?$/.test(name) || name === FACTS)
-  await Promise.all(names.map((name) => rm(join(dir, name), { recursive: true, force: true })))
+  const names = await readdir(dir)
+  const nodes = names.filter((name) => /^n[1-9](?:\.log)?$/.test(name))
+  if (nodes.length > 0 && !names.includes(FACTS)) {
+    const why = `${dir} is not a directory of concord dev: it contains ${nodes[0]}, but no ${FACTS}`
+    throw new ConcordError('INVALID_OPTION', why)
+  }
+  await Promise.all(nodes.map((name) => rm(join(dir, name), { recursive: true, force: true })))
+  await rm(join(dir, FACTS), { force: true })
 }
 
 async function readCount(dir: string): Promise<number | undefined> {

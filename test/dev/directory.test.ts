@@ -43,3 +43,14 @@ test('is refused when it contains other files', async (t) => {
   assert.match(message, /is not a directory of concord dev: it contains thesis\.txt/)
   assert.deepEqual(readdirSync(dir), ['thesis.txt'])
 })
+
+test('files that only have the names of its own are neither deleted nor replaced', async (t) => {
+  const dir = await temporary(t)
+  mkdirSync(join(dir, 'n1'))
+  writeFileSync(join(dir, '.gitignore'), 'mine')
+  const { message } = await rejection(takeDirectory(dir, undefined, true))
+  assert.match(message, /is not a directory of concord dev: it contains n1, but no dev\.json/)
+  await (await takeDirectory(dir, undefined, false)).lock.release()
+  assert.ok(existsSync(join(dir, 'n1')))
+  assert.equal(readFileSync(join(dir, '.gitignore'), 'utf8'), 'mine')
+})
