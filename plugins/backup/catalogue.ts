@@ -1,49 +1,105 @@
-/** Lists the backups in a storage place, from their first and last lines. */
-import { ConcordError } from '../../core/plugin.ts'
+/** Lists the backups in a storage place, from their first and last lines, and verifies them. */
+import { type Clock, ConcordError } from '../../core/plugin.ts'
+import { usersKeys } from './contents.ts'
 import { LINE_BYTES_MAX, problemOf, trailerOf } from './header.ts'
-import type { BackupInfo } from './methods.ts'
+import type { BackupInfo, BackupReport } from './methods.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
-import { openedHeader } from './read-file.ts'
+import { openedHeader, readBackup } from './read-file.ts'
 
 export const SUFFIX = '.backup'
 const TRAILER_BYTES = 256
 /** Number of files that are read in parallel. */
 const TOGETHER = 8
+/** A file can decay without a change of its size or time, so a successful verification counts only for this long. */
+const VERIFIED_MS = 7 * 86_400_000
 
-const PREFIX = 'concord_backup_'
+export const NAME_PREFIX = 'concord_backup_'
 
 /** `concord_backup_20260131T030000.000Z.backup`, so that the alphabetical order is the order of time. */
 export const nameOf = (createdMs: number): string =>
-  `${PREFIX}${new Date(createdMs).toISOString().replaceAll(/[-:]/g, '')}${SUFFIX}`
+  `${NAME_PREFIX}${new Date(createdMs).toISOString().replaceAll(/[-:]/g, '')}${SUFFIX}`
+
+declare module './methods.ts' {
+  interface BackupInfo {
+    /** Id of the cluster that created the backup; null if the header cannot be read, or has none. */
+    readonly cluster: string | null
+  }
+}
+
+export interface Listed {
+  readonly file: KeptFile
+  readonly info: BackupInfo
+}
+
+/** Changes when the file is replaced. */
+const idOf = ({ modifiedMs, sizeBytes, name }: KeptFile): string => `${modifiedMs}/${sizeBytes}/${name}`
 
 /** The backups in a place. Each file is read once, since a backup never changes: a bucket may have hundreds. */
 export class Catalogue {
   readonly #place: BackupPlace
   readonly #secrets: readonly string[]
-  /** Backups without a problem, by name, size and time of their file. */
+  readonly #clock: Clock
+  /** Backups whose first and last lines show no problem, by `idOf` their file. */
   #known: ReadonlyMap<string, BackupInfo> = new Map()
+  /** The last verification of each file, by `idOf`; `atMs` is a wall time. */
+  readonly #verdicts = new Map<string, { readonly problem: string | null; readonly atMs: number }>()
 
   /** @param secrets candidates for the keys of encrypted backups. */
-  constructor(place: BackupPlace, secrets: readonly string[]) {
+  constructor(place: BackupPlace, secrets: readonly string[], clock: Clock) {
     this.#place = place
     this.#secrets = secrets
+    this.#clock = clock
   }
 
   /** The newest backup first. */
-  async list(): Promise<BackupInfo[]> {
+  async list(): Promise<Listed[]> {
     const files = (await this.#place.list()).filter(({ name }) => name.endsWith(SUFFIX))
-    const found: (readonly [id: string, info: BackupInfo])[] = []
+    const found: Listed[] = []
     for (let at = 0; at < files.length; at += TOGETHER) {
       found.push(...(await Promise.all(files.slice(at, at + TOGETHER).map((file) => this.#find(file)))))
     }
-    this.#known = new Map(found.filter(([, { problem }]) => problem === null))
-    return found.map(([, info]) => info).toSorted((a, b) => Date.parse(b.createdAt) - Date.parse(a.createdAt))
+    const sound = found.filter(({ info }) => info.problem === null)
+    this.#known = new Map(sound.map(({ file, info }) => [idOf(file), info]))
+    const ids = new Set(files.map(idOf))
+    for (const id of this.#verdicts.keys()) if (!ids.has(id)) this.#verdicts.delete(id)
+    return found
+      .map((listed) => this.#withVerdict(listed))
+      .toSorted((a, b) => Date.parse(b.info.createdAt) - Date.parse(a.info.createdAt))
   }
 
-  async #find(file: KeptFile): Promise<readonly [id: string, info: BackupInfo]> {
-    const id = `${file.modifiedMs}/${file.sizeBytes}/${file.name}`
-    const known = file.unreadable === undefined ? this.#known.get(id) : undefined
-    return [id, known ?? (await infoOf(this.#place, file, this.#secrets))]
+  /** Reads the whole file. Throws if it cannot be read now, or if its key is missing. */
+  async verify(file: KeptFile, signal?: AbortSignal): Promise<BackupReport> {
+    const { name } = file
+    let keys = 0
+    let problem: string | null = null
+    try {
+      const { header, state } = await readBackup(this.#place.read(name), this.#secrets)
+      for await (const _ of usersKeys(header, state)) {
+        signal?.throwIfAborted()
+        if (++keys % 1024 === 0) await new Promise<void>((resolve) => void this.#clock.after(0, resolve))
+      }
+    } catch (error) {
+      if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error
+      problem = problemOf(error)
+    }
+    this.#verdicts.set(idOf(file), { problem, atMs: this.#clock.wallMs() })
+    return { name, isValid: problem === null, problem, keys }
+  }
+
+  /** Whether this node has read the whole file recently, and found it intact. */
+  isVerified(file: KeptFile): boolean {
+    const verdict = this.#verdicts.get(idOf(file))
+    return verdict?.problem === null && Math.abs(this.#clock.wallMs() - verdict.atMs) < VERIFIED_MS
+  }
+
+  async #find(file: KeptFile): Promise<Listed> {
+    const known = file.unreadable === undefined ? this.#known.get(idOf(file)) : undefined
+    return { file, info: known ?? (await infoOf(this.#place, file, this.#secrets)) }
+  }
+
+  #withVerdict({ file, info }: Listed): Listed {
+    const problem = info.problem ?? this.#verdicts.get(idOf(file))?.problem ?? null
+    return { file, info: { ...info, problem } }
   }
 }
 
@@ -60,7 +116,7 @@ export async function mustFind(place: BackupPlace, name: string): Promise<KeptFi
   const [newest] = files.toSorted((a, b) => b.modifiedMs - a.modifiedMs)
   const hint = newest === undefined ? 'there is none' : `the newest is ${newest.name}`
   // Not the name of a backup that was made here: probably a copy.
-  const isFile = /[/\\]/.test(name) || (name.endsWith(SUFFIX) && !name.startsWith(PREFIX))
+  const isFile = /[/\\]/.test(name) || (name.endsWith(SUFFIX) && !name.startsWith(NAME_PREFIX))
   const upload = isFile
     ? '. To restore a local file, upload it first: `npx concord-kv backup upload FILE`'
     : ''
@@ -70,13 +126,13 @@ export async function mustFind(place: BackupPlace, name: string): Promise<KeptFi
 
 async function infoOf(place: BackupPlace, file: KeptFile, secrets: readonly string[]): Promise<BackupInfo> {
   const { name, sizeBytes, modifiedMs, unreadable } = file
-  const unknown = { revision: null, keys: null, node: null, version: null, isEncrypted: false }
+  const unknown = { revision: null, keys: null, node: null, cluster: null, version: null, isEncrypted: false }
   const about = { name, sizeBytes, createdAt: new Date(modifiedMs).toISOString() }
   if (unreadable !== undefined) return { ...about, ...unknown, problem: unreadable }
   try {
     const start = await bytesOf(place, name, 0, Math.min(LINE_BYTES_MAX, sizeBytes))
     const { header } = openedHeader(start.subarray(0, start.indexOf('\n') + 1), secrets)
-    const { revision, keys, node, version, createdMs, encryption } = header
+    const { revision, keys, node, cluster = null, version, createdMs, encryption } = header
     const end = await bytesOf(place, name, Math.max(0, sizeBytes - TRAILER_BYTES), sizeBytes)
     const last = end.subarray(Math.max(0, end.lastIndexOf('{'))).toString('latin1')
     const isComplete = last.endsWith('\n') && trailerOf(last) !== undefined
@@ -86,6 +142,7 @@ async function infoOf(place: BackupPlace, file: KeptFile, secrets: readonly stri
       revision,
       keys,
       node,
+      cluster,
       version,
       isEncrypted: encryption !== undefined,
       problem: isComplete ? null : 'it is cut short',

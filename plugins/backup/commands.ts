@@ -26,7 +26,7 @@ function retentionOf(call: Call) {
     )
   if (keepDays !== undefined && keepDays < 0)
     throw new ConcordError('INVALID_ARGUMENT', `keep-days: found ${keepDays}, expected a number from 0`)
-  return { keepCount, keepDays }
+  return { keepCount, keepDays, cluster: call.options['cluster'] as string | undefined }
 }
 
 const flag = (summary: string): CommandOption => ({ type: 'boolean', summary })
@@ -36,6 +36,7 @@ const textOf = ({
   keys,
   sizeBytes,
   node,
+  cluster,
   version,
   isEncrypted,
   problem,
@@ -46,6 +47,8 @@ const textOf = ({
     ...(keys === null ? [] : [`  Entries: ${keys}`]),
     `  Size: ${sizeText(sizeBytes)}`,
     ...(node === null ? [] : [`  Node: ${node}`, `  Version: ${version}`]),
+    // Nodes of earlier versions do not send it.
+    ...(typeof cluster === 'string' ? [`  Cluster: ${cluster}`] : []),
     ...(isEncrypted ? ['  Encrypted'] : []),
     ...(problem === null ? [] : [`  ✗ ${problem}`]),
   ].join('\n')
@@ -129,8 +132,9 @@ export const commands: readonly PluginCommand<Backups>[] = [
     options: {
       'keep-count': { type: 'number', summary: retention.keepCount.description },
       'keep-days': { type: 'number', summary: retention.keepDays.description },
+      cluster: { type: 'string', summary: retention.cluster.description },
     },
-    run: (call) => call.service.cleanup(retentionOf(call), REPORTED),
+    run: (call) => call.service.cleanup(retentionOf(call), { signal: call.signal, ...REPORTED }),
     text: ({ removed }: { readonly removed: readonly string[] }) =>
       removed.length === 0
         ? '✓ No backups to delete'

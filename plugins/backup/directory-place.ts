@@ -1,16 +1,15 @@
 /** Stores backups in a directory of the node's machine, which may be a mounted one. */
-import { createReadStream, createWriteStream } from 'node:fs'
+import { createReadStream } from 'node:fs'
 import fs, { open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { type Clock, ConcordError, makeDirectory } from '../../core/plugin.ts'
+import { ConcordError, makeDirectory } from '../../core/plugin.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 
-const PART = '.part'
-/** A partial file without a write for this long belongs to a run that was killed. */
-const LEFT_MS = 3_600_000
+/** Not just `.part`, which browsers append to a download. */
+const PART = '.concord.part'
 
-export function directoryPlace(dir: string, clock: Clock): BackupPlace {
+export function directoryPlace(dir: string): BackupPlace {
   return {
     name: dir,
     async list() {
@@ -24,21 +23,36 @@ export function directoryPlace(dir: string, clock: Clock): BackupPlace {
     read: (name, range) =>
       createReadStream(join(dir, name), range && { start: range.from, end: range.to - 1 }),
     async write(name, file, signal) {
-      const part = join(dir, `${name}${PART}`)
       try {
         await makeDirectory(dir, fs)
-        await removeLeft(dir, clock.wallMs())
-        await pipeline(createReadStream(file), createWriteStream(part, { mode: 0o600, flush: true }), {
-          signal,
-        })
-        await rename(part, join(dir, name))
+        await writeNew(dir, name, file, signal)
         await syncDirectory(dir)
       } catch (error) {
-        await rm(part, { force: true }).catch(() => undefined)
         throw cannot(dir, error as NodeJS.ErrnoException)
       }
     },
     remove: (name) => rm(join(dir, name), { force: true }),
+    removeUnfinished: (name) => rm(join(dir, `${name}${PART}`), { force: true }),
+  }
+}
+
+/**
+ * Never replaces a file: clusters with the same schedule may choose the same name. The partial file is created
+ * exclusively, and so is also the lock for that name.
+ */
+async function writeNew(dir: string, name: string, file: string, signal: AbortSignal): Promise<void> {
+  const part = join(dir, `${name}${PART}`)
+  const taken = (): Error => new ConcordError('CONFLICT', `the backups in ${dir}: ${name} already exists`)
+  const handle = await open(part, 'wx', 0o600).catch((error: NodeJS.ErrnoException) => {
+    throw error.code === 'EEXIST' ? taken() : error
+  })
+  try {
+    await pipeline(createReadStream(file), handle.createWriteStream({ flush: true }), { signal })
+    if ((await fileOf(dir, name)) !== undefined) throw taken()
+    await rename(part, join(dir, name))
+  } catch (error) {
+    await rm(part, { force: true }).catch(() => undefined)
+    throw error
   }
 }
 
@@ -48,14 +62,6 @@ async function fileOf(dir: string, name: string): Promise<KeptFile | undefined> 
     return found.isFile() ? { name, sizeBytes: found.size, modifiedMs: found.mtimeMs } : undefined
   } catch {
     return undefined // the file was removed in the meantime
-  }
-}
-
-async function removeLeft(dir: string, nowMs: number): Promise<void> {
-  for (const name of await readdir(dir)) {
-    if (!name.endsWith(PART)) continue
-    const found = await fileOf(dir, name)
-    if (found !== undefined && nowMs - found.modifiedMs > LEFT_MS) await rm(join(dir, name), { force: true })
   }
 }
 
@@ -71,7 +77,7 @@ async function syncDirectory(dir: string): Promise<void> {
 }
 
 function cannot(dir: string, error: NodeJS.ErrnoException): Error {
-  if (error.code === undefined || error.name === 'AbortError') return error
+  if (error.code === undefined || error.name === 'AbortError' || ConcordError.is(error)) return error
   const isReadOnly = error.code === 'EROFS' || error.code === 'EACCES'
   const hint = isReadOnly
     ? `. The node runs as uid ${process.getuid?.() ?? '?'}; under systemd, ReadWritePaths=${dir} lets it write there`

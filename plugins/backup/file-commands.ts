@@ -25,9 +25,9 @@ const pause = (ms?: number): Promise<void> => setTimeout(ms)
 async function download({ store, arguments: given }: ClientCommandCall, report: Progress): Promise<Moved> {
   const name = given['name'] as string
   const path = given['file'] as string
-  const part = `${path}.part`
+  const part = `${path}.${process.pid}.part`
   await mustBeNew(path)
-  const file = await opened(part, 'w')
+  const file = await opened(part, 'wx')
   let sizeBytes = 0
   try {
     let total = Infinity
@@ -75,7 +75,7 @@ async function upload({ store, arguments: given }: ClientCommandCall, report: Pr
   }
 }
 
-async function opened(path: string, flags: 'r' | 'w'): Promise<FileHandle> {
+async function opened(path: string, flags: 'r' | 'wx'): Promise<FileHandle> {
   return open(path, flags, 0o600).catch((error: Error) => {
     throw wrongFile(path, error.message)
   })

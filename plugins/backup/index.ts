@@ -38,9 +38,9 @@ export const backup = definePlugin({
     ctx.onReady(() => {
       void schedule?.begin()
       // If the storage place cannot be reached now, the first backup reports it.
-      void untraced(() => backups.begin()).catch((error: unknown) =>
-        ctx.log.warn({ err: error }, 'cannot list the backups'),
-      )
+      void untraced(() => backups.begin()).catch((error: unknown) => {
+        if (!ctx.signal.aborted) ctx.log.warn({ err: error }, 'cannot list the backups')
+      })
     })
     for (const route of routesOf(backups)) ctx.routes.add(route)
     ctx.onClose(() => {

@@ -19,6 +19,12 @@ export const retention = {
     optional: true,
     description: 'also keep backups younger than this many days',
   },
+  cluster: {
+    type: 'string',
+    minLength: 1,
+    optional: true,
+    description: 'id of another cluster, as in the list: delete its old backups instead',
+  },
 } as const
 
 export const restoreInput = {
@@ -116,6 +122,6 @@ export const operations = {
     effect: 'cluster',
     verb: false,
     route: { method: 'POST', path: '/backups/cleanup', tag },
-    run: ({ service }: Call, given) => service.cleanup(given, REPORTED),
+    run: ({ service, signal }: Call, given) => service.cleanup(given, { signal, ...REPORTED }),
   }),
 }

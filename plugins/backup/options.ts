@@ -4,12 +4,14 @@ import type { BackupPlace } from './place.ts'
 
 export interface S3Options {
   readonly bucket: string
-  /** Prefix for the names of the objects, such as `concord/`. Default none. */
+  /** Folder in the bucket, such as `concord/`; slashes at its ends are optional. Default none. */
   readonly prefix?: string | undefined
   /** Endpoint of another S3-compatible service, with or without `https://`. Default Amazon S3. */
   readonly endpoint?: string | undefined
   /** Default: the region that the AWS SDK finds, else `us-east-1`. */
   readonly region?: string | undefined
+  /** Time limit in ms for a request, and again for each MiB that it transfers; 100 to 3,600,000. Default 30,000. */
+  readonly timeoutMs?: number | undefined
 }
 
 export interface BackupOptions {
@@ -79,13 +81,22 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
           description: 'Name of an existing bucket.',
           'x-env': 'CONCORD_BACKUP_S3_BUCKET',
         },
-        prefix: { type: 'string', description: 'Prefix for the names of the objects, such as `concord/`.' },
+        prefix: {
+          type: 'string',
+          description: 'Folder in the bucket, such as `concord/`; slashes at its ends are optional.',
+        },
         endpoint: {
           ...text,
           description: 'Endpoint of another S3-compatible service. Default Amazon S3.',
           'x-env': 'CONCORD_BACKUP_S3_ENDPOINT',
         },
         region: { ...text, description: 'Default: the region that the AWS SDK finds, else `us-east-1`.' },
+        timeoutMs: {
+          type: 'integer',
+          description: 'Time limit for a request, and again for each MiB that it transfers. Default 30,000.',
+          minimum: 100,
+          maximum: 3_600_000,
+        },
       },
     },
     place: {

@@ -38,6 +38,9 @@ function named(place: BackupPlace): BackupPlace {
     },
     write: (to, file, signal) => withName(() => place.write(to, file, signal)),
     remove: (file) => withName(() => place.remove(file)),
+    ...(typeof place.removeUnfinished === 'function' && {
+      removeUnfinished: (file, signal) => withName(() => place.removeUnfinished!(file, signal)),
+    }),
   }
 }
 

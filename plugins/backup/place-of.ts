@@ -1,6 +1,7 @@
 /** Creates the storage place that the config selects. */
 import { join } from 'node:path'
 import type { Context } from '../../core/plugin.ts'
+import { type Lifetime, withDeadlines } from './deadlines.ts'
 import { directoryPlace } from './directory-place.ts'
 import { type BackupConfig, invalidOption } from './options.ts'
 import { ownPlace } from './own-place.ts'
@@ -9,7 +10,7 @@ import { s3Place } from './s3-place.ts'
 
 /** @throws `CONFIG_INVALID` - the config selects none, or more than one. */
 export async function placeOf(
-  { node, clock }: Pick<Context, 'node' | 'clock'>,
+  ctx: Lifetime & Pick<Context, 'node'>,
   config: BackupConfig,
 ): Promise<BackupPlace> {
   const { dir, s3, place } = config
@@ -18,9 +19,15 @@ export async function placeOf(
   )
   if (named.length > 1)
     throw invalidOption('', `expected one of dir, s3 and place, found ${named.join(' and ')}`)
-  if (s3 !== undefined) return s3Place(s3, clock)
-  if (place !== undefined) return ownPlace(place)
-  if (dir !== undefined) return directoryPlace(dir, clock)
-  if (node.dataDir !== undefined) return directoryPlace(join(node.dataDir, 'backups'), clock)
+  if (s3 !== undefined) return s3Place(s3, ctx)
+  if (place !== undefined) return withDeadlines(await ownPlace(place), ctx)
+  const path = directoryOf(ctx.node, config)
+  if (path !== undefined) return withDeadlines(directoryPlace(path), ctx)
   throw invalidOption('', 'expected dir, s3 or place, since the node has no directory of its own; found none')
+}
+
+/** The directory for the backups; undefined if the config selects another kind of place, or the node has none. */
+function directoryOf({ dataDir }: Context['node'], { dir, s3, place }: BackupConfig): string | undefined {
+  if (s3 !== undefined || place !== undefined) return undefined
+  return dir ?? (dataDir === undefined ? undefined : join(dataDir, 'backups'))
 }

@@ -10,6 +10,8 @@ export interface KeptFile {
   readonly modifiedMs: number
   /** Set if the file must be brought back from an archive before it can be read: the reason, and what to do. */
   readonly unreadable?: string | undefined
+  /** True if the file is in an archive, even while a copy can be read. Retention neither counts nor deletes it. */
+  readonly isArchived?: boolean | undefined
 }
 
 /** Implement this interface for your own storage; `plugins.backup.place` is a function that returns it. */
@@ -27,4 +29,9 @@ export interface BackupPlace {
   write(name: string, file: string, signal: AbortSignal): Promise<void>
   /** Succeeds if the file does not exist. */
   remove(name: string): Promise<void>
+  /**
+   * Deletes what a failed or killed `write` of this name may have left, but never a complete file. Called before a later
+   * write, only with names that this cluster has written. Default: such writes leave nothing.
+   */
+  removeUnfinished?(name: string, signal: AbortSignal): Promise<void>
 }

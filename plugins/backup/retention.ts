@@ -1,6 +1,8 @@
-/** Selects and deletes old backups. */
-import type { BackupInfo } from './methods.ts'
-import type { BackupPlace } from './place.ts'
+/** Selects the old backups that may be deleted. */
+import { ConcordError } from '../../core/plugin.ts'
+import { type Catalogue, type Listed, nameOf } from './catalogue.ts'
+import type { BackupReport } from './methods.ts'
+import type { KeptFile } from './place.ts'
 
 /** A valid backup, as far as its header and trailer show. */
 export interface Aged {
@@ -21,39 +23,82 @@ export interface Retention {
 const DAY_MS = 86_400_000
 
 /**
- * Names of the backups that neither rule keeps. The newest one is always kept.
+ * The backups that `keepCount` keeps, or the newest one without that rule.
  *
  * Both orders count, that of the times and that of the revisions: after an error of a wall clock, the times of some
- * backups are wrong; in a cluster that was founded again without a restore, the revisions begin again.
+ * backups are wrong.
  */
-export function expendable(
-  backups: readonly Aged[],
-  { keepCount, keepDays }: Retention,
-  nowMs: number,
-): string[] {
-  if (keepCount === undefined && keepDays === undefined) return []
-  const newest = [
-    backups.toSorted((a, b) => b.createdMs - a.createdMs),
-    backups.toSorted((a, b) => b.revision - a.revision),
-  ]
-  const counted = new Set(newest.flatMap((order) => order.slice(0, keepCount ?? 1)))
-  const isYoung = ({ createdMs }: Aged): boolean =>
-    keepDays !== undefined && nowMs - createdMs < keepDays * DAY_MS
-  return newest[0]!.filter((one) => !counted.has(one) && !isYoung(one)).map(({ name }) => name)
+function counted<T extends Aged>(backups: readonly T[], { keepCount = 1 }: Retention): Set<T> {
+  return new Set([
+    ...backups.toSorted((a, b) => b.createdMs - a.createdMs).slice(0, keepCount),
+    ...backups.toSorted((a, b) => b.revision - a.revision).slice(0, keepCount),
+  ])
 }
 
-/** Backups with a problem are neither counted nor deleted. Returns the names of the deleted ones. */
-export async function deleteOld(
-  place: BackupPlace,
-  backups: readonly BackupInfo[],
+/** Names of the backups that neither rule keeps, the newest first. The newest of all is always kept. */
+export function expendable(backups: readonly Aged[], rules: Retention, nowMs: number): string[] {
+  const { keepCount, keepDays } = rules
+  if (keepCount === undefined && keepDays === undefined) return []
+  const kept = counted(backups, rules)
+  const isYoung = ({ createdMs }: Aged): boolean =>
+    keepDays !== undefined && nowMs - createdMs < keepDays * DAY_MS
+  return backups
+    .filter((one) => !kept.has(one) && !isYoung(one))
+    .toSorted((a, b) => b.createdMs - a.createdMs)
+    .map(({ name }) => name)
+}
+
+/**
+ * Whether retention applies to the backup: this cluster created it under this name, and it is neither known to be damaged
+ * nor in an archive. A copy under another name was put there to be kept.
+ */
+export const isManagedBy = (cluster: string, { file, info }: Listed): boolean =>
+  info.cluster === cluster &&
+  info.name === nameOf(Date.parse(info.createdAt)) &&
+  info.problem === null &&
+  file.isArchived !== true
+
+export interface Selection {
+  /** Names of the backups to delete. */
+  readonly names: readonly string[]
+  /** Of the backups that were read whole for this selection. */
+  readonly reports: readonly BackupReport[]
+}
+
+/**
+ * Applies the rules, and counts only backups that are verified. Reads nothing if there is nothing to delete. Otherwise
+ * reads those counted backups that have no recent verification, and in any case one that is intact and stays.
+ *
+ * @throws the error of a read: no backup is deleted while the place fails.
+ */
+export async function selectOld(
+  catalogue: Pick<Catalogue, 'verify' | 'isVerified'>,
+  backups: readonly Listed[],
   rules: Retention,
-  nowMs: number,
-): Promise<readonly string[]> {
-  const good = backups.filter(({ problem }) => problem === null)
-  const aged = good.map(({ name, createdAt, revision }) => {
-    return { name, createdMs: Date.parse(createdAt), revision: revision ?? 0 }
+  { nowMs, signal }: { readonly nowMs: number; readonly signal: AbortSignal },
+): Promise<Selection> {
+  const reports: BackupReport[] = []
+  const isIntact = async (file: KeptFile): Promise<boolean> => {
+    if (reports.some(({ isValid }) => isValid) && catalogue.isVerified(file)) return true
+    signal.throwIfAborted()
+    try {
+      reports.push(await catalogue.verify(file, signal))
+      return reports.at(-1)!.isValid
+    } catch (error) {
+      // The file was moved to an archive after its header was read.
+      if (ConcordError.is(error) && error.code === 'NOT_READY') return false
+      throw error
+    }
+  }
+  let candidates = backups.map(({ file, info: { name, createdAt, revision } }) => {
+    return { file, name, createdMs: Date.parse(createdAt), revision: revision ?? 0 }
   })
-  const names = expendable(aged, rules, nowMs)
-  for (const name of names) await place.remove(name)
-  return names
+  for (;;) {
+    const names = expendable(candidates, rules, nowMs)
+    if (names.length === 0) return { names, reports }
+    const unusable = new Set<Aged>()
+    for (const one of counted(candidates, rules)) if (!(await isIntact(one.file))) unusable.add(one)
+    if (unusable.size === 0) return { names, reports }
+    candidates = candidates.filter((one) => !unusable.has(one))
+  }
 }

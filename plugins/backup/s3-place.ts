@@ -3,12 +3,13 @@ import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import type * as OfS3 from '@aws-sdk/client-s3'
-import type * as OfUpload from '@aws-sdk/lib-storage'
-import { type Clock, ConcordError, missingPackage } from '../../core/plugin.ts'
-import { SUFFIX } from './catalogue.ts'
-import { invalidOption, type S3Options } from './options.ts'
+import { ConcordError } from '../../core/plugin.ts'
+import { NAME_PREFIX } from './catalogue.ts'
+import type { Lifetime } from './deadlines.ts'
+import type { S3Options } from './options.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
-import { addContentMd5 } from './s3-md5.ts'
+import { S3Requests, statusOf } from './s3-requests.ts'
+import { isName } from './transfers.ts'
 
 /**
  * Size of a part, which stays in memory until it is uploaded. It is the minimum of all services; most accept 10,000
@@ -16,144 +17,161 @@ import { addContentMd5 } from './s3-md5.ts'
  */
 const PART_BYTES = 5 * 1024 * 1024
 const MAX_PARTS = 9000
-/** An upload that was begun this long ago belongs to a process that was killed. */
-const LEFT_MS = 86_400_000
+/** Storage classes whose objects can be read only while a restored copy exists. `GLACIER_IR` is always readable. */
 const ARCHIVED = new Set<string | undefined>(['GLACIER', 'DEEP_ARCHIVE'])
+/** The service does not accept the request as it is, or the credentials do not permit it. */
+const REFUSALS = new Set<number | undefined>([400, 403, 501])
 
 /** @throws `PLUGIN_FAILED` - the SDK is not installed. `CONFIG_INVALID` - a bucket or an endpoint that cannot exist. */
-export async function s3Place(options: S3Options, clock: Clock): Promise<BackupPlace> {
-  const { bucket, prefix = '', region } = options
-  const endpoint = endpointOf(options)
-  if (bucket.includes('://'))
-    throw invalidOption('s3.bucket', `found ${JSON.stringify(bucket)}, expected only the name of the bucket`)
-  const { s3, Upload } = await load()
-  const client = new s3.S3Client({
-    region: region ?? (await regionOf(s3)),
-    // Other services may not support the newer checksums, so the SDK sends them only where the protocol requires
-    // them.
-    ...(endpoint !== undefined && {
-      endpoint,
-      forcePathStyle: true,
-      requestChecksumCalculation: 'WHEN_REQUIRED' as const,
-      responseChecksumValidation: 'WHEN_REQUIRED' as const,
-    }),
-  })
-  if (endpoint !== undefined) addContentMd5(client, clock)
-  const place = `s3://${bucket}/${prefix}`
-  const at = (name: string) => ({ Bucket: bucket, Key: prefix + name })
-  const translateErrors = async <T>(work: Promise<T>): Promise<T> =>
-    work.catch((error: unknown) => {
-      throw cannot(place, error as S3Error, clock.wallMs())
-    })
-  /** Parts of an upload that was not completed are not listed as objects, and are paid for. */
-  const abortLeft = async (): Promise<void> => {
-    const { Uploads = [] } = await client.send(
-      new s3.ListMultipartUploadsCommand({ Bucket: bucket, Prefix: prefix }),
-    )
-    for (const { Key = '', UploadId, Initiated } of Uploads) {
-      const isLeft = Initiated !== undefined && clock.wallMs() - Initiated.getTime() > LEFT_MS
-      if (isLeft && Key.endsWith(SUFFIX) && !Key.slice(prefix.length).includes('/'))
-        await client.send(new s3.AbortMultipartUploadCommand({ Bucket: bucket, Key, UploadId }))
+export async function s3Place(options: S3Options, lifetime: Lifetime): Promise<BackupPlace> {
+  // With the prefix as typed: the name is the label of metrics, whose series must continue after an upgrade.
+  const name = `s3://${options.bucket}/${options.prefix ?? ''}`
+  return new S3Place(name, options, await S3Requests.open(name, options, lifetime))
+}
+
+/** `shop`, `/shop`, `./shop` and `shop//` all mean the folder `shop/`. MinIO refuses or rewrites the other forms. */
+function folderOf(prefix: string): string {
+  const segments = prefix.split('/').filter((segment) => segment !== '' && segment !== '.')
+  return segments.map((segment) => `${segment}/`).join('')
+}
+
+class S3Place implements BackupPlace {
+  readonly name: string
+  readonly #bucket: string
+  readonly #requests: S3Requests
+  readonly #folder: string
+  /** Earlier versions put the prefix before the name as it was typed; MinIO then dropped leading slashes. */
+  readonly #earlierPrefixes: readonly string[]
+  /** Keys of the objects under those prefixes by file name, as of the last listing. */
+  #earlierKeys = new Map<string, string>()
+
+  constructor(name: string, { bucket, prefix = '' }: S3Options, requests: S3Requests) {
+    this.name = name
+    this.#bucket = bucket
+    this.#requests = requests
+    this.#folder = folderOf(prefix)
+    const earlier = new Set([prefix, prefix.replace(/^\/+/, '')])
+    this.#earlierPrefixes = [...earlier].filter((one) => one !== this.#folder)
+  }
+
+  async list(): Promise<KeptFile[]> {
+    const files = new Map((await this.#filesUnder(this.#folder)).map((file) => [file.name, file]))
+    const earlierKeys = new Map<string, string>()
+    for (const prefix of this.#earlierPrefixes) {
+      for (const file of await this.#filesUnder(prefix).catch(ifRefused([]))) {
+        // `shop` also matches the backups of `shop-eu` and `shop2`.
+        const isOfPrefix = prefix.endsWith('/') || (isName(file.name) && file.name.indexOf(NAME_PREFIX) <= 0)
+        if (!isOfPrefix || files.has(file.name)) continue
+        files.set(file.name, file)
+        earlierKeys.set(file.name, prefix + file.name)
+      }
+    }
+    this.#earlierKeys = earlierKeys
+    return [...files.values()]
+  }
+
+  async *read(
+    name: string,
+    range?: { readonly from: number; readonly to: number },
+  ): AsyncGenerator<Uint8Array> {
+    const requests = this.#requests
+    const Range = range && `bytes=${range.from}-${range.to - 1}`
+    const command = new requests.s3.GetObjectCommand({ ...this.#objectOf(name), Range })
+    const { Body } = await requests.send<OfS3.GetObjectCommandOutput>(command)
+    yield* requests.body(name, Body as Readable)
+  }
+
+  async write(name: string, file: string, signal: AbortSignal): Promise<void> {
+    const { size } = await stat(file)
+    this.#earlierKeys.delete(name)
+    const Body = createReadStream(file)
+    try {
+      const params = { ...this.#objectOf(name), Body, ContentType: 'application/octet-stream' }
+      await this.#requests.upload(params, Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS)), signal)
+    } finally {
+      Body.on('error', () => undefined).destroy()
     }
   }
-  return {
-    name: place,
-    async list() {
-      const files: KeptFile[] = []
-      let next: string | undefined
-      do {
-        const page = await translateErrors(
-          client.send(
-            new s3.ListObjectsV2Command({ Bucket: bucket, Prefix: prefix, ContinuationToken: next }),
-          ),
-        )
-        for (const { Key = '', Size = 0, LastModified, StorageClass } of page.Contents ?? []) {
-          const name = Key.slice(prefix.length)
-          const file = { name, sizeBytes: Size, modifiedMs: LastModified?.getTime() ?? 0 }
-          const isArchived = ARCHIVED.has(StorageClass)
-          if (!name.includes('/'))
-            files.push(isArchived ? { ...file, unreadable: archived(StorageClass!) } : file)
-        }
-        next = page.NextContinuationToken
-      } while (next !== undefined)
-      return files
-    },
-    async *read(name, range) {
-      const Range = range && `bytes=${range.from}-${range.to - 1}`
-      const { Body } = await translateErrors(client.send(new s3.GetObjectCommand({ ...at(name), Range })))
-      yield* Body as Readable
-    },
-    async write(name, file, signal) {
-      // The credentials may not permit this, and a few services do not support it: the backup matters more.
-      await abortLeft().catch(() => undefined)
-      const { size } = await stat(file)
-      const upload = new Upload({
-        client,
-        params: { ...at(name), Body: createReadStream(file), ContentType: 'application/octet-stream' },
-        partSize: Math.max(PART_BYTES, Math.ceil(size / MAX_PARTS)),
-      })
-      const stop = (): void => void upload.abort()
-      signal.addEventListener('abort', stop, { once: true })
-      try {
-        signal.throwIfAborted()
-        await translateErrors(upload.done())
-      } finally {
-        signal.removeEventListener('abort', stop)
+
+  async remove(name: string): Promise<void> {
+    await this.#requests.send(new this.#requests.s3.DeleteObjectCommand(this.#objectOf(name)))
+  }
+
+  /** Parts of an upload that was not completed are not listed as objects, and are paid for. */
+  async removeUnfinished(name: string, signal: AbortSignal): Promise<void> {
+    const requests = this.#requests
+    const [Bucket, key] = [this.#bucket, this.#folder + name]
+    // MinIO lists uploads only by their whole key, not by a part of it.
+    const list = new requests.s3.ListMultipartUploadsCommand({ Bucket, Prefix: key })
+    const { Uploads = [] } = await requests.send<OfS3.ListMultipartUploadsCommandOutput>(list, signal)
+    for (const { Key, UploadId } of Uploads) {
+      if (Key === key)
+        await requests.send(new requests.s3.AbortMultipartUploadCommand({ Bucket, Key, UploadId }), signal)
+    }
+  }
+
+  #objectOf(name: string): { readonly Bucket: string; readonly Key: string } {
+    return { Bucket: this.#bucket, Key: this.#earlierKeys.get(name) ?? this.#folder + name }
+  }
+
+  async #filesUnder(prefix: string): Promise<KeptFile[]> {
+    let objects = await this.#objectsUnder(prefix)
+    // A restored object keeps its storage class. Not all services know the attribute, so it is requested only if needed.
+    if (objects.some(({ StorageClass }) => ARCHIVED.has(StorageClass)))
+      objects = await this.#objectsUnder(prefix, ['RestoreStatus']).catch(ifRefused(objects))
+    return objects.map((object) => fileOf(object.Key!.slice(prefix.length), object))
+  }
+
+  /** Without the objects in folders below the prefix. */
+  async #objectsUnder(prefix: string, attributes?: ['RestoreStatus']): Promise<OfS3._Object[]> {
+    const objects: OfS3._Object[] = []
+    const tokens = new Set<string>()
+    for (let token: string | undefined; ;) {
+      const page = await this.#requests.send<OfS3.ListObjectsV2CommandOutput>(
+        new this.#requests.s3.ListObjectsV2Command({
+          Bucket: this.#bucket,
+          Prefix: prefix,
+          Delimiter: '/',
+          ContinuationToken: token,
+          OptionalObjectAttributes: attributes,
+        }),
+      )
+      for (const object of page.Contents ?? []) {
+        const { Key = '' } = object
+        if (Key !== prefix && Key.startsWith(prefix) && !Key.includes('/', prefix.length))
+          objects.push(object)
       }
-    },
-    async remove(name) {
-      await translateErrors(client.send(new s3.DeleteObjectCommand(at(name))))
-    },
+      // A page may be empty and still have a successor.
+      token = page.NextContinuationToken ?? ''
+      if (!(page.IsTruncated ?? token !== '')) return objects
+      if (token === '' || tokens.has(token)) {
+        const text = `${this.name}: the service truncated the list of objects without a new continuation token`
+        throw new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied' })
+      }
+      tokens.add(token)
+    }
   }
 }
 
-/** With `https://` unless it has a scheme. */
-function endpointOf({ endpoint }: S3Options): string | undefined {
-  if (endpoint === undefined) return undefined
-  const url = /^https?:\/\//.test(endpoint) ? endpoint : `https://${endpoint}`
-  if (URL.canParse(url)) return url
-  throw invalidOption(
-    's3.endpoint',
-    `found ${JSON.stringify(endpoint)}, expected one such as https://s3.example.com`,
-  )
-}
-
-async function load(): Promise<{ s3: typeof OfS3; Upload: typeof OfUpload.Upload }> {
-  const packages = ['@aws-sdk/client-s3', '@aws-sdk/lib-storage'] as const
-  try {
-    // Awaited separately, so that bundlers recognize that each package may be missing.
-    const s3 = await import('@aws-sdk/client-s3')
-    const { Upload } = await import('@aws-sdk/lib-storage')
-    return { s3, Upload }
-  } catch (error) {
-    throw missingPackage(error, 'plugins.backup.s3', ...packages)
+function fileOf(
+  name: string,
+  { Size = 0, LastModified, StorageClass, RestoreStatus }: OfS3._Object,
+): KeptFile {
+  const file = { name, sizeBytes: Size, modifiedMs: LastModified?.getTime() ?? 0 }
+  if (!ARCHIVED.has(StorageClass)) return file
+  const isRestoring = RestoreStatus?.IsRestoreInProgress
+  if (isRestoring === false) return { ...file, isArchived: true }
+  const next = isRestoring === true ? 'wait until the object is restored' : 'restore the object there first'
+  return {
+    ...file,
+    isArchived: true,
+    unreadable: `a rule of the bucket has moved it to ${StorageClass}: ${next}`,
   }
 }
 
-/** From variables or the files of AWS. Other services rarely use the region, but the SDK requires one. */
-const regionOf = ({ S3Client }: typeof OfS3): Promise<string> =>
-  new S3Client({}).config.region().catch(() => 'us-east-1')
-
-const archived = (storageClass: string): string =>
-  `a rule of the bucket has moved it to ${storageClass}: restore the object there first`
-
-interface S3Error extends NodeJS.ErrnoException {
-  readonly $response?: { readonly headers?: Readonly<Record<string, string>> }
-}
-
-function cannot(place: string, error: S3Error, nowMs: number): Error {
-  if (error.name === 'AbortError') return error
-  const { name, message, code, $response } = error
-  const clocks = name === 'RequestTimeTooSkewed' ? clockDifference(nowMs, $response?.headers?.['date']) : ''
-  const tls = code === 'EPROTO' ? '; the endpoint of a service without TLS begins with http://' : ''
-  const text = `${place}: ${name}: ${message.trim()}${clocks}${tls}`
-  return new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied', retryable: true, cause: error })
-}
-
-/** @param date header of the response, by the clock of the service. */
-function clockDifference(nowMs: number, date = ''): string {
-  const seconds = Math.round((nowMs - Date.parse(date)) / 1000)
-  if (Number.isNaN(seconds)) return `; the clock of this machine says ${new Date(nowMs).toISOString()}`
-  const side = seconds < 0 ? 'behind' : 'ahead of'
-  return `; the clock of this machine is ${Math.abs(seconds)} s ${side} that of the service`
-}
+const ifRefused =
+  <T>(fallback: T) =>
+  (error: unknown): T => {
+    if (REFUSALS.has(statusOf(error))) return fallback
+    throw error
+  }

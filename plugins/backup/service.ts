@@ -3,30 +3,35 @@ import { stat } from 'node:fs/promises'
 import { ConcordError, type Context, type Store, VERSION } from '../../core/plugin.ts'
 import { type CalledBy, type Caller, isCancelled, REPORTED, reported } from './caller.ts'
 import { Catalogue, mustFind, nameOf } from './catalogue.ts'
-import { usersKeys } from './contents.ts'
-import { formatFor, type Header, problemOf } from './header.ts'
+import { formatFor, type Header } from './header.ts'
 import type { BackupInfo, BackupReport, RestoreReport, RestoreRequest } from './methods.ts'
 import type { BackupConfig } from './options.ts'
 import { Outcomes } from './outcomes.ts'
 import { PartUploads } from './parts.ts'
 import type { BackupPlace } from './place.ts'
-import { type BackupFile, readBackup } from './read-file.ts'
 import { checkRequest, Restorer } from './restorer.ts'
-import { type Retention, deleteOld } from './retention.ts'
+import { type Retention, isManagedBy, selectOld } from './retention.ts'
 import { keyIdOf, newSalt } from './sealing.ts'
 import { Spool } from './spool.ts'
 import { type Received, receive } from './transfers.ts'
 import { inTurn } from './turn.ts'
 import { backupFile } from './write-file.ts'
+import { WriteJournal } from './write-journal.ts'
 
 /** Plugins whose keys are not part of a backup: anchors of the nodes' audit logs, and the notes of this plugin. */
 const LEFT_OUT = ['audit-log', 'backup']
+
+interface CleanupRequest extends Retention {
+  /** Id of the cluster whose backups are deleted. Default: this one. */
+  readonly cluster?: string | undefined
+}
 
 export class Backups {
   readonly #ctx: Context
   readonly #config: BackupConfig
   readonly #spool: Spool
   readonly place: BackupPlace
+  readonly #journal: WriteJournal
   readonly #catalogue: Catalogue
   readonly #restorer: Restorer
   readonly outcomes: Outcomes
@@ -38,7 +43,8 @@ export class Backups {
     this.#config = config
     this.#spool = new Spool(ctx.node.dataDir)
     this.place = place
-    this.#catalogue = new Catalogue(place, this.#secrets)
+    this.#journal = new WriteJournal(ctx, place)
+    this.#catalogue = new Catalogue(place, this.#secrets, ctx.clock)
     this.#restorer = new Restorer(ctx, this.#secrets)
     this.parts = new PartUploads(ctx, (name, content) => this.receive(name, content, ctx.signal, REPORTED))
     this.outcomes = new Outcomes(ctx, place.name)
@@ -53,14 +59,17 @@ export class Backups {
   async begin(): Promise<void> {
     await this.#spool.removeLeftovers()
     const nowMs = this.#ctx.clock.wallMs()
-    const good = (await this.list()).filter(({ problem }) => problem === null)
+    const all = await this.list()
+    if (all.length === 0) return
+    const { clusterId } = await this.#ctx.store.status()
+    const good = all.filter(({ problem, cluster }) => problem === null && cluster === clusterId)
     // A time in the future comes from a wall clock that was wrong, and would hide for long that backups fail.
     const newest = good.map(({ createdAt }) => Date.parse(createdAt)).find((createdMs) => createdMs <= nowMs)
     if (newest !== undefined) this.outcomes.found(newest)
   }
 
-  list(): Promise<BackupInfo[]> {
-    return this.#catalogue.list()
+  async list(): Promise<BackupInfo[]> {
+    return (await this.#catalogue.list()).map(({ info }) => info)
   }
 
   /** @throws `CONFLICT` - another backup is running. */
@@ -117,7 +126,7 @@ export class Backups {
     const report = progress && ((bytes: number) => progress(bytes, reading.share))
     const file = backupFile(header, reading, { level, secret, progress: report })
     const sizeBytes = await this.#spool.with(file, signal, async (path) => {
-      await this.place.write(name, path, signal)
+      await this.#journal.write(name, path, signal)
       return (await stat(path)).size
     })
     return {
@@ -127,6 +136,7 @@ export class Backups {
       revision,
       keys,
       node: node.id,
+      cluster: cluster ?? null,
       version: header.version,
       isEncrypted: secret !== undefined,
       problem: null,
@@ -134,21 +144,9 @@ export class Backups {
   }
 
   async verify(name: string): Promise<BackupReport> {
-    const report = await this.#verify(name)
+    const report = await this.#catalogue.verify(await mustFind(this.place, name))
     this.outcomes.verified(report.isValid)
     return report
-  }
-
-  async #verify(name: string): Promise<BackupReport> {
-    let keys = 0
-    try {
-      const { header, state } = await this.#open(name)
-      for await (const _ of usersKeys(header, state)) if (++keys % 1024 === 0) await this.pause()
-      return { name, isValid: true, problem: null, keys }
-    } catch (error) {
-      if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error
-      return { name, isValid: false, problem: problemOf(error), keys }
-    }
   }
 
   /** See `Restorer.restore`. */
@@ -181,30 +179,50 @@ export class Backups {
     signal: AbortSignal,
     by: CalledBy = {},
   ): Promise<Received> {
-    const to = { place: this.place, spool: this.#spool, secrets: this.#secrets }
+    const to = { place: this.place, journal: this.#journal, spool: this.#spool, secrets: this.#secrets }
     return reported(this.#ctx, 'upload', by, { name }, () => receive(to, name, content, signal))
   }
 
-  cleanup(given: Retention = {}, by: CalledBy = {}): Promise<{ readonly removed: readonly string[] }> {
-    return reported(this.#ctx, 'cleanup', by, {}, () => this.#cleanup(given))
+  cleanup(
+    given: CleanupRequest = {},
+    by: Partial<Caller> = {},
+  ): Promise<{ readonly removed: readonly string[] }> {
+    return reported(this.#ctx, 'cleanup', by, {}, () => this.#cleanup(given, by.signal ?? this.#ctx.signal))
   }
 
-  async #cleanup(given: Retention): Promise<{ readonly removed: readonly string[] }> {
+  async #cleanup(
+    given: CleanupRequest,
+    signal: AbortSignal,
+  ): Promise<{ readonly removed: readonly string[] }> {
+    const { store, clock, log } = this.#ctx
     const isGiven = given.keepCount !== undefined || given.keepDays !== undefined
     const rules = isGiven ? given : this.#config
-    const removed = await deleteOld(this.place, await this.list(), rules, this.#ctx.clock.wallMs())
-    if (removed.length > 0) this.#ctx.log.info({ removed }, 'old backups deleted')
-    return { removed }
+    const all = await this.#catalogue.list()
+    const clusters = [...new Set(all.flatMap(({ info }) => info.cluster ?? []))]
+    if (given.cluster !== undefined && !clusters.includes(given.cluster)) {
+      const text = `cluster: found ${JSON.stringify(given.cluster)}, expected the id of a cluster with backups in ${this.place.name}: ${clusters.join(', ') || 'there is none'}`
+      throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'cluster' } })
+    }
+    const cluster = given.cluster ?? (await store.status()).clusterId
+    const others = clusters.filter((one) => one !== cluster)
+    if (others.length > 0) log.info({ clusters: others }, 'retention keeps the backups of other clusters')
+    const managed = all.filter((listed) => isManagedBy(cluster, listed))
+    const nowMs = clock.wallMs()
+    const { names, reports } = await selectOld(this.#catalogue, managed, rules, { nowMs, signal })
+    const damaged = reports.filter(({ isValid }) => !isValid)
+    for (const { name, problem } of damaged) log.warn({ name, problem }, 'a backup is damaged')
+    if (reports.length > 0) this.outcomes.verified(damaged.length === 0)
+    for (const name of names) {
+      signal.throwIfAborted()
+      await this.place.remove(name)
+    }
+    if (names.length > 0) log.info({ removed: names }, 'old backups deleted')
+    return { removed: names }
   }
 
   /** Runs after each scheduled backup. */
   async tidy(): Promise<void> {
-    if (!this.outcomes.hasFailed) await this.#cleanup({})
-  }
-
-  async #open(name: string): Promise<BackupFile> {
-    await mustFind(this.place, name)
-    return readBackup(this.place.read(name), this.#secrets)
+    if (!this.outcomes.hasFailed) await this.#cleanup({}, this.#ctx.signal)
   }
 
   /** Yields to other work for this many ms. */

@@ -4,13 +4,16 @@
  * before it changes anything.
  */
 import { createWriteStream } from 'node:fs'
-import fs, { mkdtemp, readdir, rm } from 'node:fs/promises'
+import fs, { mkdtemp, readdir, rm, rmdir } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { ConcordError, makeDirectory } from '../../core/plugin.ts'
 
 const PREFIX = 'backup-'
+/** What `mkdtemp` makes of the prefix. */
+const DIRECTORY = /^backup-[a-zA-Z0-9]{6}$/
+const FILE = 'content'
 
 export class Spool {
   readonly dir: string
@@ -32,8 +35,13 @@ export class Spool {
   async #removeFiles(): Promise<void> {
     if (this.dir === tmpdir()) return
     const names = await readdir(this.dir).catch(() => [])
-    for (const name of names)
-      if (name.startsWith(PREFIX)) await rm(join(this.dir, name), { recursive: true, force: true })
+    for (const name of names.filter((one) => DIRECTORY.test(one))) {
+      const dir = join(this.dir, name)
+      // `plugins.backup.dir` may be the same directory, with files of the user in it.
+      if ((await readdir(dir).catch(() => [])).join('/') !== FILE) continue
+      await rm(join(dir, FILE), { force: true })
+      await rmdir(dir)
+    }
   }
 
   /** Calls `use` with the path of a file that contains these bytes, and deletes the file afterwards. */
@@ -46,7 +54,7 @@ export class Spool {
     await makeDirectory(this.dir, fs)
     const dir = await mkdtemp(join(this.dir, PREFIX))
     try {
-      const file = join(dir, 'content')
+      const file = join(dir, FILE)
       await pipeline(content, createWriteStream(file, { mode: 0o600 }), { signal }).catch((error: Error) => {
         throw fullOr(error, this.dir)
       })

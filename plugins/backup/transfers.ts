@@ -7,6 +7,7 @@ import { usersKeys } from './contents.ts'
 import type { BackupPlace } from './place.ts'
 import { readBackup } from './read-file.ts'
 import type { Spool } from './spool.ts'
+import type { WriteJournal } from './write-journal.ts'
 
 /** Names that contain no path, and no characters with a special meaning in a shell or a bucket. */
 const NAME = /^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,200}\.backup$/
@@ -16,6 +17,13 @@ const SHARE = 0.5
 export interface Received {
   readonly name: string
   readonly keys: number
+}
+
+interface Destination {
+  readonly place: BackupPlace
+  readonly journal: WriteJournal
+  readonly spool: Spool
+  readonly secrets: readonly string[]
 }
 
 /** Whether a new backup can have this name. */
@@ -35,7 +43,7 @@ export function checkNewName(name: string): void {
  * @throws `CORRUPTED`, `INVALID_ARGUMENT`, `STORAGE_FULL`
  */
 export async function receive(
-  { place, spool, secrets }: { place: BackupPlace; spool: Spool; secrets: readonly string[] },
+  { place, journal, spool, secrets }: Destination,
   name: string,
   content: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
@@ -49,7 +57,7 @@ export async function receive(
   return spool.with(withinRoom(content, spool.dir), signal, async (file) => {
     const { header, state } = await readBackup(createReadStream(file), secrets)
     for await (const _ of usersKeys(header, state)) signal.throwIfAborted()
-    await place.write(name, file, signal)
+    await journal.write(name, file, signal)
     return { name, keys: header.keys }
   })
 }

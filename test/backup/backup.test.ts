@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { type TestContext, suite, test } from 'node:test'
 
 import { pino } from 'pino'
+import { directoryPlace } from '../../plugins/backup/directory-place.ts'
 import { builtins } from '../../plugins/index.ts'
 import { resolveConfig } from '../../runtime/config/index.ts'
 import { type Concord, type Config, open } from '../../runtime/index.ts'
@@ -304,19 +305,56 @@ suite('a backup', () => {
     assert.equal(await other.get('a'), 1)
   })
 
-  test('files of a killed run are removed by a later one', async (t) => {
+  test('temporary files of a killed run are removed at the next start, and no others', async (t) => {
+    const dir = await temporary(t)
+    const spool = join(dir, 'backup')
+    for (const name of ['backup-a1B2c3', 'backup-weekly']) await mkdir(join(spool, name), { recursive: true })
+    const foreign = ['backup-2026.backup', join('backup-weekly', 'notes')]
+    for (const name of [join('backup-a1B2c3', 'content'), ...foreign]) await writeFile(join(spool, name), 'x')
+    const db = await opened(t, dir, { dir: spool })
+    const { name } = await db.backup.create()
+    const left = await readdir(spool, { recursive: true })
+    assert.deepEqual(left.toSorted(), [...foreign, 'backup-weekly', name].toSorted())
+  })
+
+  test('the partial file of a failed run is removed after a restart, and no other', async (t) => {
     const dir = await temporary(t)
     const places = join(dir, 'backups')
-    await mkdir(join(dir, 'data', 'backup', 'backup-x'), { recursive: true })
-    await writeFile(join(dir, 'data', 'backup', 'backup-x', 'content'), 'x')
+    const first = await opened(t, join(dir, 'data'), { dir: places })
+    const other = await opened(t, join(dir, 'other'))
+    const bytes = await readFile(join(dir, 'other', 'backups', (await other.backup.create()).name))
+    const upload = { name: 'copy.backup', at: 0, bytes, isLast: true }
+    const { place } = first.plugin('backup')
+    // Like a process that is killed while it writes.
+    place.write = async (name) => {
+      await writeFile(join(places, `${name}.concord.part`), 'x')
+      throw new Error('killed')
+    }
     await mkdir(places)
-    for (const name of ['old.backup.part', 'new.backup.part']) await writeFile(join(places, name), 'x')
-    const longAgo = new Date(Date.now() - 86_400_000)
-    await utimes(join(places, 'old.backup.part'), longAgo, longAgo)
+    await assert.rejects(first.backup.create(), /killed/)
+    await assert.rejects(first.backup.upload(upload), /killed/)
+    await first.close()
+    assert.deepEqual(await readdir(places), ['copy.backup.concord.part'])
+    const foreign = ['concord_backup_20200101T000000.000Z.backup.concord.part', 'dump.tar.001.part']
+    for (const name of foreign) {
+      await writeFile(join(places, name), 'x')
+      await utimes(join(places, name), 0, 0)
+    }
     const db = await opened(t, join(dir, 'data'), { dir: places })
+    await db.ready()
     const { name } = await db.backup.create()
-    assert.deepEqual((await readdir(places)).toSorted(), [name, 'new.backup.part'])
-    assert.deepEqual(await readdir(join(dir, 'data', 'backup')), [])
+    assert.deepEqual((await readdir(places)).toSorted(), [...foreign, name].toSorted())
+  })
+
+  test('never replaces a file of the same name', async (t) => {
+    const dir = await temporary(t)
+    const { signal } = new AbortController()
+    const files = { source: 'ours', 'a.backup': 'theirs', 'b.backup.concord.part': 'theirs' }
+    for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
+    for (const name of ['a.backup', 'b.backup'])
+      await assert.rejects(directoryPlace(dir).write(name, join(dir, 'source'), signal), { code: 'CONFLICT' })
+    const found = (await readdir(dir)).map(async (name) => [name, await readFile(join(dir, name), 'utf8')])
+    assert.deepEqual(Object.fromEntries(await Promise.all(found)), files)
   })
 
   test('old ones are removed by the rules, but never the newest', async (t) => {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite, test, type TestContext } from 'node:test'
 
@@ -44,6 +44,14 @@ suite('the command line of backups', () => {
     )
     const deleted = await run('cleanup', '--keep-count', '1', '-o', 'table')
     assert.equal(deleted.stdout, `✓ Deleted 2 old backup(s)\n  ${made[1]!.name}\n  ${made[0]!.name}\n`)
+  })
+
+  test('a download leaves a partial file of another program alone', async (t) => {
+    const { db, dir, run } = await home(t)
+    const { name } = await db.backup.create()
+    await writeFile(join(dir, 'copy.backup.part'), 'of a browser')
+    assert.equal((await run('download', name, 'copy.backup')).code, 0)
+    assert.equal(await readFile(join(dir, 'copy.backup.part'), 'utf8'), 'of a browser')
   })
 
   test('refuses wrong files and names with a short error, and leaves no files', async (t) => {

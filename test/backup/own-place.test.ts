@@ -1,12 +1,18 @@
 // A storage of the application: its errors name it, and what it returns is checked.
 import assert from 'node:assert/strict'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { suite, test, type TestContext } from 'node:test'
 
+import { withDeadlines } from '../../plugins/backup/deadlines.ts'
 import type { BackupPlace } from '../../plugins/backup/place.ts'
 import { pino } from 'pino'
 import { type Concord, open } from '../../runtime/index.ts'
 import { testCluster } from '../../runtime/testing/index.ts'
-import { atEnd } from '../store/node.ts'
+import { ManualClock } from '../plugins/host-fixture.ts'
+import { atEnd, temporary } from '../store/node.ts'
+import { until } from '../support/until.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
 
@@ -122,6 +128,26 @@ suite('an own storage for backups', () => {
     await assert.rejects(db.backup.create({ timeoutMs: 500 }), { code: 'TIMEOUT' })
     await nextIsMade()
     assert.equal(await failed(), 1)
+  })
+
+  test('that never responds fails each call at its deadline', async (t) => {
+    const clock = new ManualClock()
+    const never = (): Promise<never> => new Promise(() => undefined)
+    const read = () => ({ [Symbol.asyncIterator]: () => ({ next: never, return: never }) })
+    const { signal } = new AbortController()
+    const place = withDeadlines(
+      { name: 'stuck', list: never, read, write: never, remove: never },
+      { clock, signal },
+    )
+    const file = join(await temporary(t), 'content')
+    await writeFile(file, '')
+    const calls = [place.list(), buffer(place.read('a')), place.write('a', file, signal), place.remove('a')]
+    const failed = calls.map((call) =>
+      assert.rejects(call, { code: 'STORAGE_FAILED', message: /^stuck: .* within 900000 ms$/ }),
+    )
+    await until('all calls have begun', () => clock.pending === calls.length)
+    clock.advance(900_000)
+    await Promise.all(failed)
   })
 
   test('must list names, sizes and times', async (t) => {

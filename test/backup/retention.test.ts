@@ -1,8 +1,16 @@
 // Which backups the rules for retention delete.
 import assert from 'node:assert/strict'
-import { suite, test } from 'node:test'
+import { randomBytes } from 'node:crypto'
+import { type TestContext, suite, test } from 'node:test'
 
 import { type Aged, expendable } from '../../plugins/backup/retention.ts'
+import { type Concord, open } from '../../runtime/index.ts'
+import { atEnd } from '../store/node.ts'
+import { until } from '../support/until.ts'
+import { type MemoryPlace, memoryPlace } from './memory-place.ts'
+import { ownTemporary } from './own-temporary.ts'
+
+ownTemporary()
 
 const DAY = 86_400_000
 const NOW = Date.UTC(2026, 5, 30)
@@ -41,5 +49,100 @@ suite('retention', () => {
     const fresh = daily(2).map((one) => ({ ...one, revision: one.revision - 990 }))
     const removed = expendable([...old, ...fresh], { keepCount: 2 }, NOW)
     assert.deepEqual(removed, ['old 2', 'old 3', 'old 4'])
+  })
+})
+
+async function opened(t: TestContext, place: MemoryPlace): Promise<Concord> {
+  const plugins = { backup: { place: () => place } }
+  const db = await open({ storage: 'memory', log: { level: 'silent' }, timeoutMs: 60_000, plugins })
+  atEnd(t, () => db.close())
+  return db
+}
+
+/** Returns their names, the oldest first. */
+async function create(db: Concord, count: number): Promise<string[]> {
+  const names: string[] = []
+  while (names.length < count) {
+    await db.put('key', randomBytes(2000))
+    const { name, createdAt } = await db.backup.create()
+    names.push(name)
+    await until('the next backup gets another name', () => Date.now() > Date.parse(createdAt))
+  }
+  return names
+}
+
+/** Changes one bit in the middle, and neither the size nor the time of the file. */
+function damage({ files }: MemoryPlace, name: string): void {
+  const bytes = files.get(name)!
+  bytes[bytes.length >> 1]! ^= 1
+}
+
+suite('a cleanup', () => {
+  test('counts only backups that it has verified, and the list names the damaged ones', async (t) => {
+    const place = memoryPlace()
+    const db = await opened(t, place)
+    const names = await create(db, 5)
+    for (const name of names.slice(3)) damage(place, name)
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 2 }), { removed: [names[0]] })
+    const listed = await db.backup.list()
+    assert.deepEqual(
+      listed.map(({ problem }) => problem === null),
+      [false, false, true, true],
+    )
+  })
+
+  test('keeps an intact backup when verified ones have decayed since', async (t) => {
+    const place = memoryPlace()
+    const db = await opened(t, place)
+    const names = await create(db, 4)
+    for (const name of names) await db.backup.verify({ name })
+    for (const name of names.slice(2)) damage(place, name)
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [names[0]] })
+  })
+
+  test('downloads only what it has not verified, and nothing if it deletes nothing', async (t) => {
+    const place = memoryPlace()
+    const { read } = place
+    const downloads: string[] = []
+    place.read = (name, range) => {
+      if (range === undefined) downloads.push(name)
+      return read(name, range)
+    }
+    const db = await opened(t, place)
+    const names = await create(db, 5)
+    await db.backup.cleanup({ keepCount: 5 })
+    assert.deepEqual(downloads, [])
+    await db.backup.cleanup({ keepCount: 3 })
+    assert.deepEqual(downloads.splice(0), names.slice(2).toReversed())
+    const next = await create(db, 1)
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 3 }), { removed: [names[2]] })
+    assert.deepEqual(downloads, next)
+  })
+
+  test('deletes nothing when a download fails', async (t) => {
+    const place = memoryPlace()
+    const db = await opened(t, place)
+    await create(db, 2)
+    await db.backup.list()
+    place.read = () => {
+      throw new Error('connection reset')
+    }
+    await assert.rejects(db.backup.cleanup({ keepCount: 1 }), { code: 'STORAGE_FAILED' })
+    assert.equal(place.files.size, 2)
+  })
+
+  test('leaves copies, and the backups of another cluster unless it is named', async (t) => {
+    const place = memoryPlace()
+    const [ours, theirs] = [await opened(t, place), await opened(t, place)]
+    const [own, others] = [await create(ours, 2), await create(theirs, 2)]
+    place.files.set('before-migration.backup', place.files.get(own[0]!)!)
+    assert.deepEqual(await ours.backup.cleanup({ keepCount: 1 }), { removed: [own[0]] })
+    const { clusterId: cluster } = await theirs.status()
+    await assert.rejects(ours.plugin('backup').cleanup({ cluster: 'typo' }), {
+      code: 'INVALID_ARGUMENT',
+      message: new RegExp(`cluster: found "typo", expected .*${cluster}`),
+    })
+    assert.deepEqual(await ours.plugin('backup').cleanup({ keepCount: 1, cluster }), { removed: [others[0]] })
+    assert.deepEqual([...place.files.keys()], [own[1], others[1], 'before-migration.backup'])
   })
 })

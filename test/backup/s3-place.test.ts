@@ -2,17 +2,20 @@
 import assert from 'node:assert/strict'
 import { createHash, randomBytes } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
-import { createServer } from 'node:http'
+import { type ServerResponse, createServer } from 'node:http'
 import { type AddressInfo, createServer as createTcpServer } from 'node:net'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { type TestContext, suite, test } from 'node:test'
 
 import S3rver from 's3rver'
+import type { S3Options } from '../../plugins/backup/options.ts'
 import { s3Place } from '../../plugins/backup/s3-place.ts'
-import { open } from '../../runtime/index.ts'
+import { type Concord, open } from '../../runtime/index.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { s3Server } from './s3-server.ts'
+import { ManualClock } from '../plugins/host-fixture.ts'
+import { until } from '../support/until.ts'
+import { type S3Server, s3Server } from './s3-server.ts'
 import { atEnd, temporary } from '../store/node.ts'
 
 const AWS = /^AWS_/
@@ -33,6 +36,17 @@ function withAws(t: TestContext, variables: Record<string, string>): void {
     Object.assign(process.env, before)
   })
 }
+
+const lifetime = (clock = systemPorts.clock) => ({ clock, signal: new AbortController().signal })
+
+async function opened(t: TestContext, { endpoint }: S3Server, s3: Partial<S3Options> = {}): Promise<Concord> {
+  const backup = { s3: { bucket: 'backups', endpoint, ...s3 } }
+  const db = await open({ storage: 'memory', log: { level: 'silent' }, plugins: { backup } })
+  atEnd(t, () => db.close())
+  return db
+}
+
+const namesIn = async (db: Concord): Promise<string[]> => (await db.backup.list()).map(({ name }) => name)
 
 const KEYS = { AWS_ACCESS_KEY_ID: 'S3RVER', AWS_SECRET_ACCESS_KEY: 'S3RVER' }
 
@@ -81,7 +95,7 @@ suite('backups in a bucket', () => {
       const isChunked = String(headers['content-encoding']).includes('aws-chunked')
       return isNew || isChunked ? { status: 400, code: 'InvalidArgument' } : undefined
     }
-    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, systemPorts.clock)
+    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, lifetime())
     const { file, bytes } = await largeFile(t)
     await place.write('a.backup', file, signal)
     assert.ok(server.objects.get('a.backup')!.equals(bytes))
@@ -97,7 +111,7 @@ suite('backups in a bucket', () => {
       const expected = createHash('md5').update(body).digest('base64')
       return headers['content-md5'] === expected ? undefined : { status: 400, code: 'InvalidRequest' }
     }
-    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, systemPorts.clock)
+    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, lifetime())
     const { file, bytes } = await largeFile(t)
     await place.write('large.backup', file, signal)
     assert.ok(server.objects.get('large.backup')!.equals(bytes))
@@ -130,23 +144,214 @@ suite('backups in a bucket', () => {
     )
   })
 
-  test('an upload of a killed process is removed by a later one', async (t) => {
+  test('an archived backup can be used once its object is restored, and retention leaves it', async (t) => {
     withAws(t, KEYS)
     const server = await s3Server(t)
-    const s3 = { bucket: 'backups', prefix: 'concord/', endpoint: server.endpoint }
-    const place = await s3Place(s3, systemPorts.clock)
-    const [old, now] = [new Date(Date.now() - 2 * 86_400_000), new Date()]
-    server.unfinished.set('killed', { key: 'concord/a.backup', begun: old })
-    server.unfinished.set('under way', { key: 'concord/b.backup', begun: now })
-    server.unfinished.set('of others', { key: 'concord/logs/c.backup', begun: old })
-    server.unfinished.set('no backup', { key: 'concord/film', begun: old })
+    const db = await opened(t, server)
+    await db.put('a', 1)
+    const { name } = await db.backup.create()
+    await db.put('a', 2)
+    await db.backup.create()
+    server.storageClasses.set(name, 'DEEP_ARCHIVE')
+    server.restoring.set(name, true)
+    await assert.rejects(db.backup.restore({ name }), { code: 'NOT_READY', message: /wait until the object/ })
+    server.restoring.set(name, false)
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [] })
+    await db.backup.restore({ name })
+    assert.equal(await db.get('a'), 1)
+
+    server.refuse = ({ headers }) =>
+      'x-amz-optional-object-attributes' in headers ? { status: 501, code: 'NotImplemented' } : undefined
+    assert.match((await db.backup.list())[1]!.problem!, /DEEP_ARCHIVE: restore the object there first/)
+    server.storageClasses.set(name, 'GLACIER_IR')
+    assert.equal((await db.backup.verify({ name })).isValid, true)
+    server.storageClasses.set(name, 'INTELLIGENT_TIERING')
+    server.refuse = ({ key }) => (key === name ? { status: 403, code: 'InvalidObjectState' } : undefined)
+    await assert.rejects(db.backup.restore({ name }), { code: 'NOT_READY', message: /archive tier/ })
+  })
+
+  test('the parts of a failed upload are removed by the next backup, those of others stay', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    const db = await opened(t, server, { prefix: 'concord' })
+    server.unfinished.set('of another cluster', 'concord/concord_backup_20200101T000000.000Z.backup')
+    // As if the process were killed during an upload in parts.
+    server.refuse = ({ isUpload, key }) => {
+      if (!isUpload) return undefined
+      server.unfinished.set('own', key).set('longer key', `${key}.gpg`)
+      return { status: 403, code: 'AccessDenied' }
+    }
+    await assert.rejects(db.backup.create(), { code: 'STORAGE_FAILED' })
+    server.refuse = ({ query }) => (query.has('uploads') ? { status: 403, code: 'AccessDenied' } : undefined)
+    await db.backup.create()
+    assert.ok(server.unfinished.has('own'), 'a backup succeeds without the permission to list uploads')
+    server.refuse = () => undefined
+    await db.backup.create()
+    assert.deepEqual([...server.unfinished.keys()], ['of another cluster', 'longer key'])
+  })
+
+  test('all spellings of a prefix mean the same folder', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
     const file = join(await temporary(t), 'content')
     await writeFile(file, 'small')
-    await place.write('new.backup', file, signal)
-    assert.deepEqual([...server.unfinished.keys()], ['under way', 'of others', 'no backup'])
-    server.refuse = ({ query }) => (query.has('uploads') ? { status: 403, code: 'AccessDenied' } : undefined)
-    await place.write('other.backup', file, signal)
-    assert.equal(String(server.objects.get('concord/other.backup')), 'small')
+    // As MinIO does.
+    server.refuse = ({ query }) =>
+      /\/\/|^\.\//.test(query.get('prefix') ?? '')
+        ? { status: 400, code: 'XMinioInvalidObjectName' }
+        : undefined
+    const folders = {
+      'shop/': ['shop', 'shop/', '/shop', '/shop/', './shop', 'shop//'],
+      'a/b/': ['a//b', '//a/b/'],
+      '': ['', '/'],
+    }
+    for (const [folder, prefixes] of Object.entries(folders)) {
+      for (const prefix of prefixes) {
+        const place = await s3Place({ bucket: 'backups', prefix, endpoint: server.endpoint }, lifetime())
+        await place.write('a.backup', file, signal)
+        assert.deepEqual([...server.objects.keys()], [`${folder}a.backup`], prefix)
+        assert.deepEqual(
+          (await place.list()).map(({ name }) => name),
+          ['a.backup'],
+          prefix,
+        )
+        await place.remove('a.backup')
+      }
+    }
+  })
+
+  test('backups under the prefix as it was typed stay visible, those of a longer prefix do not', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    const db = await opened(t, server, { prefix: '/shop' })
+    const made = [await db.backup.create(), await db.backup.create(), await db.backup.create()]
+    const [onAws, onMinio, latest] = made.map(({ name }) => name) as [string, string, string]
+    const bytes = server.objects.get(`shop/${onAws}`)!
+    for (const [prefix, name] of [
+      ['/shop', onAws],
+      ['shop', onMinio],
+    ]) {
+      server.objects.set(`${prefix}${name}`, server.objects.get(`shop/${name}`)!)
+      server.objects.delete(`shop/${name}`)
+    }
+    const others = [`shop-eu${onAws}`, `shop2${onAws}`, `shop-eu/${onAws}`, `shop/eu/${onAws}`]
+    for (const key of others) server.objects.set(key, bytes)
+    assert.deepEqual(await namesIn(db), [latest, onMinio, onAws])
+    for (const name of [onAws, onMinio]) assert.equal((await db.backup.verify({ name })).isValid, true)
+    assert.deepEqual(await db.backup.cleanup({ keepCount: 1 }), { removed: [onMinio, onAws] })
+    assert.deepEqual([...server.objects.keys()], [`shop/${latest}`, ...others])
+  })
+
+  test('a listing reads all pages, and fails if they never end', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    server.pageSize = 2
+    for (const key of ['a', 'b', 'c', 'd', 'e', 'logs/1', 'logs/2', 'logs/3'])
+      server.objects.set(key, Buffer.of(1))
+    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, lifetime())
+    assert.equal((await place.list()).map(({ name }) => name).join(''), 'abcde')
+    assert.equal(server.requests.length, 3, 'objects in other folders cost no requests')
+    for (const next of ['', '<NextContinuationToken>same</NextContinuationToken>']) {
+      server.intercept = (_request, response) => {
+        response.end(`<ListBucketResult><IsTruncated>true</IsTruncated>${next}</ListBucketResult>`)
+        return true
+      }
+      await assert.rejects(place.list(), {
+        code: 'STORAGE_FAILED',
+        message: /without a new continuation token/,
+      })
+    }
+  })
+
+  test('each kind of request fails at its deadline, and closes its connection', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    const clock = new ManualClock()
+    // The checksum of a part yields between its steps.
+    const own = Object.assign(clock, { soon: (run: () => void) => void setImmediate(run) })
+    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, lifetime(own))
+    const small = join(await temporary(t), 'small')
+    await writeFile(small, 'small')
+    const large = join(await temporary(t), 'large')
+    await writeFile(large, Buffer.alloc(5 * 1024 * 1024 + 1))
+    const write = () => place.write('a.backup', large, signal)
+    const stalls: readonly (readonly [
+      () => Promise<unknown>,
+      request: RegExp,
+      limitMs: number,
+      body?: string,
+    ])[] = [
+      [() => place.list(), /^GET/, 30_000],
+      [() => place.list(), /^GET/, 30_000, '<ListBucketResult>'],
+      [() => buffer(place.read('a.backup')), /^GET/, 30_000],
+      [() => place.remove('a.backup'), /^DELETE/, 30_000],
+      [() => place.removeUnfinished!('a.backup', signal), /^GET/, 30_000],
+      [() => place.write('a.backup', small, signal), /^PUT/, 30_000],
+      [write, /^POST uploads/, 30_000],
+      [write, /^PUT partNumber=1/, 180_000],
+      [write, /^POST uploadId/, 600_000, ' '],
+    ]
+    for (const [call, stalled, limitMs, body] of stalls) {
+      let [hasArrived, isClosed] = [false, false]
+      server.intercept = ({ method, query }, response) => {
+        if (!stalled.test(`${method} ${query.toString()}`)) return false
+        if (body !== undefined) response.write(body)
+        response.on('close', () => (isClosed = true))
+        return (hasArrived = true)
+      }
+      const message = new RegExp(`a request did not finish within ${limitMs} ms; plugins.backup.s3.timeoutMs`)
+      const failed = assert.rejects(call(), { code: 'STORAGE_FAILED', message })
+      await until('only the stalled request is open', () => hasArrived && clock.pending === 1)
+      clock.advance(limitMs)
+      await failed
+      await until('the connection is closed', () => isClosed)
+      await until('the parts are removed', () => server.unfinished.size === 0 && clock.pending === 0)
+    }
+  })
+
+  test('a download fails when its body trickles, but not when its reader is slow', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    const clock = new ManualClock()
+    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, lifetime(clock))
+    let body!: ServerResponse
+    server.intercept = (_request, response) => (body = response).write('a')
+    const chunks = place.read('a.backup')[Symbol.asyncIterator]()
+    await chunks.next()
+    clock.advance(3_600_000)
+    const second = chunks.next()
+    await until('the reader waits', () => clock.pending === 1)
+    clock.advance(20_000)
+    body.write('b')
+    assert.equal(String((await second).value), 'b')
+    const failed = assert.rejects(chunks.next(), {
+      code: 'STORAGE_FAILED',
+      message: /reading a\.backup stalled/,
+    })
+    await until('the reader waits', () => clock.pending === 1)
+    clock.advance(10_000)
+    await failed
+    await until('the connection is closed', () => body.closed)
+  })
+
+  test('a stuck backup is counted and frees the next, and a closing node ends its requests', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    const db = await opened(t, server, { timeoutMs: 100 })
+    server.intercept = () => true
+    for (let run = 0; run < 2; run++)
+      await assert.rejects(db.backup.create(), { code: 'STORAGE_FAILED', message: /within 100 ms/ })
+    assert.equal(((await db.status()).reports['backup'] as { failed: number }).failed, 2)
+
+    let listing: ServerResponse | undefined
+    server.intercept = ({ query }, response) => {
+      if (query.get('prefix') === 'patient/') listing = response
+      return true
+    }
+    const patient = await opened(t, server, { prefix: 'patient/', timeoutMs: 3_600_000 })
+    await until('the node lists the backups', () => listing)
+    await patient.close()
+    await until('the connection is closed', () => listing!.closed)
   })
 
   test('an endpoint without a scheme is used with TLS and its own name', async (t) => {
@@ -162,7 +367,7 @@ suite('backups in a bucket', () => {
     await new Promise<void>((resolve) => void server.listen(0, '127.0.0.1', resolve))
     atEnd(t, async () => server.close())
     const { port } = server.address() as AddressInfo
-    const place = await s3Place({ bucket: 'backups', endpoint: `localhost:${port}` }, systemPorts.clock)
+    const place = await s3Place({ bucket: 'backups', endpoint: `localhost:${port}` }, lifetime())
     await assert.rejects(place.list(), { code: 'STORAGE_FAILED' })
     const hello = await first.promise
     assert.equal(hello[0], 22, 'a TLS handshake')
@@ -183,7 +388,7 @@ suite('backups in a bucket', () => {
     const server = await s3Server(t)
     const place = await s3Place(
       { bucket: 'backups', endpoint: server.endpoint.replace('http://', '') },
-      systemPorts.clock,
+      lifetime(),
     )
     await assert.rejects(place.list(), {
       code: 'STORAGE_FAILED',
@@ -210,7 +415,7 @@ suite('backups in a bucket', () => {
     t.after(() => role.close())
     const { port } = role.address() as AddressInfo
     withAws(t, { AWS_CONTAINER_CREDENTIALS_FULL_URI: `http://127.0.0.1:${port}/role` })
-    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, systemPorts.clock)
+    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, lifetime())
     const { file, bytes } = await largeFile(t)
     await place.write('a.backup', file, signal)
     assert.ok(server.objects.get('a.backup')!.equals(bytes))
@@ -232,7 +437,7 @@ suite('backups in a bucket', () => {
       headers: { date: new Date(Date.now() + aheadMs).toUTCString() },
     })
     server.refuse = ({ headers }) => (skewed(String(headers['x-amz-date'])) ? refusal() : undefined)
-    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, systemPorts.clock)
+    const place = await s3Place({ bucket: 'backups', endpoint: server.endpoint }, lifetime())
     const { file, bytes } = await largeFile(t)
     await place.write('a.backup', file, signal)
     assert.ok(server.objects.get('a.backup')!.equals(bytes))

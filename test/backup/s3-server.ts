@@ -31,10 +31,16 @@ export interface S3Server {
   readonly objects: Map<string, Buffer>
   /** By key; others are `STANDARD`. */
   readonly storageClasses: Map<string, string>
+  /** By key, for archived objects: whether their restoration is still in progress. */
+  readonly restoring: Map<string, boolean>
+  /** Maximum number of objects in a page of a listing. */
+  pageSize: number
   readonly requests: S3Request[]
-  /** Uploads that were begun and not completed, by their ids. */
-  readonly unfinished: Map<string, { readonly key: string; readonly begun: Date }>
+  /** Keys of the uploads that were begun and not completed, by their ids. */
+  readonly unfinished: Map<string, string>
   refuse: (request: S3Request) => Refusal | undefined
+  /** Returns true for a request that it answers itself, or never. */
+  intercept: (request: S3Request, response: ServerResponse) => boolean
 }
 
 const BUCKET = '/backups/'
@@ -45,7 +51,7 @@ export async function s3Server(t: TestContext): Promise<S3Server> {
   const parts = new Map<string, Map<number, Buffer>>()
   const found: { -readonly [K in keyof S3Server]: S3Server[K] } = {
     ...{ endpoint: '', objects, storageClasses, requests: [], refuse: () => undefined },
-    unfinished: new Map(),
+    ...{ unfinished: new Map(), restoring: new Map(), pageSize: 1000, intercept: () => false },
   }
   const answer = (request: S3Request, response: ServerResponse): void => {
     const { method, key, query, body, headers } = request
@@ -56,10 +62,11 @@ export async function s3Server(t: TestContext): Promise<S3Server> {
       found.unfinished.delete(uploadId)
       return void response.writeHead(204).end()
     }
-    if (key === '') return void response.end(listing(objects, storageClasses, query.get('prefix') ?? ''))
+    if (key === '') return void response.end(listing(found, request))
     if (method === 'POST' && query.has('uploads')) {
       const id = `upload-${parts.size}`
       parts.set(id, new Map())
+      found.unfinished.set(id, key)
       return void response.end(
         xml(
           'InitiateMultipartUploadResult',
@@ -74,6 +81,7 @@ export async function s3Server(t: TestContext): Promise<S3Server> {
     if (method === 'POST' && uploadId !== null) {
       const all = [...parts.get(uploadId)!].toSorted(([a], [b]) => a - b).map(([, part]) => part)
       objects.set(key, Buffer.concat(all))
+      found.unfinished.delete(uploadId)
       return void response.end(
         xml('CompleteMultipartUploadResult', `<Key>${key}</Key><ETag>"${all.length}"</ETag>`),
       )
@@ -92,19 +100,22 @@ export async function s3Server(t: TestContext): Promise<S3Server> {
     response.writeHead(206).end(object.subarray(Number(range[1]), Number(range[2]) + 1))
   }
   const server = createServer((incoming, response) => {
-    void buffer(incoming).then((body) => {
+    const serve = (body: Buffer): void => {
       const { pathname, searchParams: query } = new URL(incoming.url!, 'http://s3')
       const method = incoming.method!
       const isUpload = method === 'PUT'
       const key = decodeURIComponent(pathname).slice(BUCKET.length)
       const request = { method, key, headers: incoming.headers, query, body, isUpload }
       found.requests.push(request)
+      if (found.intercept(request, response)) return
       const refusal = found.refuse(request)
       if (refusal === undefined) return answer(request, response)
       const { status, code, headers = {}, more = '' } = refusal
       response.writeHead(status, headers)
       response.end(xml('Error', `<Code>${code}</Code><Message>refused by the test</Message>${more}`))
-    })
+    }
+    // The client may give up a request while it sends the body.
+    void buffer(incoming).then(serve, () => undefined)
   })
   await new Promise<void>((resolve) => void server.listen(0, '127.0.0.1', resolve))
   t.after(() => {
@@ -116,23 +127,29 @@ export async function s3Server(t: TestContext): Promise<S3Server> {
 }
 
 function listing(
-  objects: ReadonlyMap<string, Buffer>,
-  classes: ReadonlyMap<string, string>,
-  prefix: string,
+  { objects, storageClasses, restoring, pageSize }: S3Server,
+  { query, headers }: S3Request,
 ): string {
-  const contents = [...objects]
-    .filter(([key]) => key.startsWith(prefix))
-    .map(
-      ([key, { length }]) =>
-        `<Contents><Key>${key}</Key><LastModified>2026-01-01T00:00:00.000Z</LastModified><Size>${length}</Size><StorageClass>${classes.get(key) ?? 'STANDARD'}</StorageClass></Contents>`,
-    )
-  return xml('ListBucketResult', `<IsTruncated>false</IsTruncated>${contents.join('')}`)
+  const prefix = query.get('prefix') ?? ''
+  const keys = [...objects.keys()]
+    .filter((key) => key.startsWith(prefix) && !(query.has('delimiter') && key.includes('/', prefix.length)))
+    .toSorted()
+  const from = Number(query.get('continuation-token') ?? 0)
+  const contents = keys.slice(from, from + pageSize).map((key) => {
+    const hasStatus = restoring.has(key) && headers['x-amz-optional-object-attributes'] === 'RestoreStatus'
+    const status = `<RestoreStatus><IsRestoreInProgress>${restoring.get(key)}</IsRestoreInProgress></RestoreStatus>`
+    return `<Contents><Key>${key}</Key><LastModified>2026-01-01T00:00:00.000Z</LastModified><Size>${objects.get(key)!.length}</Size><StorageClass>${storageClasses.get(key) ?? 'STANDARD'}</StorageClass>${hasStatus ? status : ''}</Contents>`
+  })
+  const isTruncated = from + pageSize < keys.length
+  // Some services send the element on the last page too, without content.
+  const next = `<NextContinuationToken>${isTruncated ? from + pageSize : ''}</NextContinuationToken>`
+  return xml('ListBucketResult', `<IsTruncated>${isTruncated}</IsTruncated>${next}${contents.join('')}`)
 }
 
 const uploadsOf = (unfinished: S3Server['unfinished']): string => {
   const uploads = [...unfinished].map(
-    ([id, { key, begun }]) =>
-      `<Upload><Key>${key}</Key><UploadId>${id}</UploadId><Initiated>${begun.toISOString()}</Initiated></Upload>`,
+    ([id, key]) =>
+      `<Upload><Key>${key}</Key><UploadId>${id}</UploadId><Initiated>2020-01-01T00:00:00.000Z</Initiated></Upload>`,
   )
   return xml('ListMultipartUploadsResult', `<IsTruncated>false</IsTruncated>${uploads.join('')}`)
 }

@@ -1,0 +1,185 @@
+/** Sends requests to S3 through the AWS SDK: each with a deadline, and with errors that name the bucket and the cause. */
+import type { Readable } from 'node:stream'
+import { isUint8Array } from 'node:util/types'
+import type * as OfS3 from '@aws-sdk/client-s3'
+import type * as OfUpload from '@aws-sdk/lib-storage'
+import { type Clock, ConcordError, missingPackage } from '../../core/plugin.ts'
+import { Deadlines, type Lifetime, MIB } from './deadlines.ts'
+import { invalidOption, type S3Options } from './options.ts'
+import { addContentMd5 } from './s3-md5.ts'
+
+const TIMEOUT_MS = 30_000
+/** S3 may need several minutes to assemble the parts of an upload, so that request gets a multiple of the time. */
+const COMPLETE_FACTOR = 20
+
+interface Sdk {
+  readonly s3: typeof OfS3
+  readonly Upload: typeof OfUpload.Upload
+}
+
+interface Command {
+  readonly input: object
+}
+
+interface S3Error extends NodeJS.ErrnoException {
+  readonly $response?: { readonly headers?: Readonly<Record<string, string>> }
+  readonly $metadata?: { readonly httpStatusCode?: number }
+}
+
+export class S3Requests {
+  readonly s3: typeof OfS3
+  readonly #Upload: typeof OfUpload.Upload
+  readonly #client: OfS3.S3Client
+  readonly #place: string
+  readonly #timeoutMs: number
+  readonly #clock: Clock
+  readonly #deadlines: Deadlines
+
+  /** @throws `PLUGIN_FAILED` - the SDK is not installed. `CONFIG_INVALID` - a bucket or an endpoint that cannot exist. */
+  static async open(place: string, options: S3Options, lifetime: Lifetime): Promise<S3Requests> {
+    const { bucket, region, timeoutMs = TIMEOUT_MS } = options
+    const endpoint = endpointOf(options)
+    if (bucket.includes('://'))
+      throw invalidOption(
+        's3.bucket',
+        `found ${JSON.stringify(bucket)}, expected only the name of the bucket`,
+      )
+    const sdk = await load()
+    const client = new sdk.s3.S3Client({
+      region: region ?? (await regionOf(sdk.s3)),
+      // Other services may not support the newer checksums, so the SDK sends them only where the protocol requires
+      // them.
+      ...(endpoint !== undefined && {
+        endpoint,
+        forcePathStyle: true,
+        requestChecksumCalculation: 'WHEN_REQUIRED' as const,
+        responseChecksumValidation: 'WHEN_REQUIRED' as const,
+      }),
+    })
+    if (endpoint !== undefined) addContentMd5(client, lifetime.clock)
+    return new S3Requests(place, sdk, client, timeoutMs, lifetime)
+  }
+
+  private constructor(place: string, sdk: Sdk, client: OfS3.S3Client, timeoutMs: number, lifetime: Lifetime) {
+    this.s3 = sdk.s3
+    this.#Upload = sdk.Upload
+    this.#client = client
+    this.#place = place
+    this.#timeoutMs = timeoutMs
+    this.#clock = lifetime.clock
+    this.#deadlines = new Deadlines(lifetime, place, '; plugins.backup.s3.timeoutMs sets the limit')
+    lifetime.signal.addEventListener('abort', () => client.destroy())
+  }
+
+  /**
+   * The deadline covers the search for credentials, the retries of the SDK, and the body of any response but that of
+   * `GetObject`, which is read through `body`.
+   *
+   * @throws `STORAGE_FAILED`, and `NOT_READY` for an archived object.
+   */
+  send<Output>(command: Command, signal?: AbortSignal): Promise<Output> {
+    const { Body } = command.input as { readonly Body?: unknown }
+    const isComplete = command instanceof this.s3.CompleteMultipartUploadCommand
+    const factor = isComplete ? COMPLETE_FACTOR : 1 + (isUint8Array(Body) ? Math.floor(Body.length / MIB) : 0)
+    const send = (abortSignal: AbortSignal): Promise<unknown> =>
+      this.#client.send(command as OfS3.GetObjectCommand, { abortSignal }).catch((error: S3Error) => {
+        throw this.#translated(error)
+      })
+    return this.#deadlines.run('a request', factor * this.#timeoutMs, send, signal) as Promise<Output>
+  }
+
+  async *body(name: string, body: Readable): AsyncGenerator<Uint8Array, void, undefined> {
+    try {
+      yield* this.#deadlines.stream(name, this.#timeoutMs, body)
+    } catch (error) {
+      throw this.#translated(error as S3Error)
+    }
+  }
+
+  /** Uploads an object, in parts if it is larger than `partSize`. Rejects at the first failure of a request. */
+  async upload(params: OfS3.PutObjectCommandInput, partSize: number, signal: AbortSignal): Promise<void> {
+    signal.throwIfAborted()
+    const failure = new AbortController()
+    const failed = Promise.withResolvers<never>()
+    const fail = (error: unknown): void => {
+      failed.reject(error)
+      failure.abort(error)
+    }
+    // `Upload` passes no signal to its requests, and sends the remaining parts after one has failed.
+    const send = (command: Command): Promise<unknown> => {
+      if (command instanceof this.s3.AbortMultipartUploadCommand) return this.send(command)
+      return this.send(command, failure.signal).catch((error: unknown) => {
+        fail(error)
+        throw error
+      })
+    }
+    const client = { config: this.#client.config, send } as unknown as OfS3.S3Client
+    const cancel = (): void => fail(signal.reason)
+    signal.addEventListener('abort', cancel)
+    try {
+      const done = new this.#Upload({ client, params, partSize }).done().catch((error: S3Error) => {
+        throw this.#translated(error)
+      })
+      await Promise.race([failed.promise, done])
+    } finally {
+      signal.removeEventListener('abort', cancel)
+    }
+  }
+
+  #translated(error: S3Error): Error {
+    if (error.name === 'AbortError' || ConcordError.is(error)) return error
+    const { name, message, code, $response } = error
+    // A listing does not show the archive tiers of Intelligent-Tiering.
+    if (name === 'InvalidObjectState') {
+      const problem = 'the object is in an archive tier: restore it there first'
+      return new ConcordError('NOT_READY', `${this.#place}: ${problem}`, {
+        cause: error,
+        details: { problem },
+      })
+    }
+    const date = $response?.headers?.['date']
+    const clocks = name === 'RequestTimeTooSkewed' ? clockDifference(this.#clock.wallMs(), date) : ''
+    const tls = code === 'EPROTO' ? '; the endpoint of a service without TLS begins with http://' : ''
+    const text = `${this.#place}: ${name}: ${message.trim()}${clocks}${tls}`
+    return new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied', retryable: true, cause: error })
+  }
+}
+
+/** The HTTP status behind an error of `S3Requests`; undefined if there was no response. */
+export const statusOf = (error: unknown): number | undefined =>
+  ((error as Error).cause as S3Error | undefined)?.$metadata?.httpStatusCode
+
+/** With `https://` unless it has a scheme. */
+function endpointOf({ endpoint }: S3Options): string | undefined {
+  if (endpoint === undefined) return undefined
+  const url = /^https?:\/\//.test(endpoint) ? endpoint : `https://${endpoint}`
+  if (URL.canParse(url)) return url
+  throw invalidOption(
+    's3.endpoint',
+    `found ${JSON.stringify(endpoint)}, expected one such as https://s3.example.com`,
+  )
+}
+
+async function load(): Promise<Sdk> {
+  const packages = ['@aws-sdk/client-s3', '@aws-sdk/lib-storage'] as const
+  try {
+    // Awaited separately, so that bundlers recognize that each package may be missing.
+    const s3 = await import('@aws-sdk/client-s3')
+    const { Upload } = await import('@aws-sdk/lib-storage')
+    return { s3, Upload }
+  } catch (error) {
+    throw missingPackage(error, 'plugins.backup.s3', ...packages)
+  }
+}
+
+/** From variables or the files of AWS. Other services rarely use the region, but the SDK requires one. */
+const regionOf = ({ S3Client }: typeof OfS3): Promise<string> =>
+  new S3Client({}).config.region().catch(() => 'us-east-1')
+
+/** @param date header of the response, by the clock of the service. */
+function clockDifference(nowMs: number, date = ''): string {
+  const seconds = Math.round((nowMs - Date.parse(date)) / 1000)
+  if (Number.isNaN(seconds)) return `; the clock of this machine says ${new Date(nowMs).toISOString()}`
+  const side = seconds < 0 ? 'behind' : 'ahead of'
+  return `; the clock of this machine is ${Math.abs(seconds)} s ${side} that of the service`
+}

@@ -1,0 +1,78 @@
+/**
+ * Records each write to the storage place in the replicated state until it is complete. The record is the proof that a
+ * partial file or a multipart upload belongs to this cluster: nothing else in the place is ever treated as a leftover.
+ */
+import { ConcordError, type Context } from '../../core/plugin.ts'
+import type { BackupPlace } from './place.ts'
+
+const PREFIX = 'writing/'
+/** In seconds; longer than the interval of a monthly schedule. */
+const TTL = 35 * 86_400
+/** A write that another node began this long ago is no longer running. */
+const ABANDONED_MS = 86_400_000
+/** Bound of the records while leftovers cannot be removed; further writes are not recorded. */
+const MAX_RECORDS = 100
+
+interface Begun {
+  readonly name: string
+  readonly node: string
+  /** In ms since 1970 UTC. */
+  readonly sinceMs: number
+}
+
+type JournalContext = Pick<Context, 'space' | 'node' | 'clock' | 'log'>
+
+export class WriteJournal {
+  readonly #ctx: JournalContext
+  readonly #place: BackupPlace
+  /** Names of the files that this process is writing. */
+  readonly #running = new Set<string>()
+
+  constructor(ctx: JournalContext, place: BackupPlace) {
+    this.#ctx = ctx
+    this.#place = place
+  }
+
+  /** Like `BackupPlace.write`; first removes the leftovers of earlier writes. */
+  async write(name: string, file: string, signal: AbortSignal): Promise<void> {
+    const { space, node, clock, log } = this.#ctx
+    if (this.#place.removeUnfinished === undefined) return this.#place.write(name, file, signal)
+    // The backup matters more than its bookkeeping, so no failure of the journal fails it.
+    await this.#removeLeftovers(signal).catch((error: unknown) => {
+      if (!signal.aborted) log.warn({ err: error }, 'cannot remove the parts of an unfinished backup')
+    })
+    const key = `${PREFIX}${node.id}/${name}`
+    const forget = (): Promise<unknown> => space.delete(key).catch(() => undefined)
+    this.#running.add(name)
+    try {
+      const begun = { name, node: node.id, sinceMs: clock.wallMs() } satisfies Begun
+      if (this.#records().length < MAX_RECORDS)
+        await space.put(key, begun, { ttl: TTL }).catch(() => undefined)
+      await this.#place.write(name, file, signal)
+      await forget()
+    } catch (error) {
+      // The file of that name belongs to another writer.
+      if (ConcordError.is(error) && error.code === 'CONFLICT' && !signal.aborted) await forget()
+      throw error
+    } finally {
+      this.#running.delete(name)
+    }
+  }
+
+  #records(): { readonly key: string; readonly value: Begun }[] {
+    return [...this.#ctx.space.local.scan<Begun>({ prefix: PREFIX })]
+  }
+
+  async #removeLeftovers(signal: AbortSignal): Promise<void> {
+    const { space, node, clock } = this.#ctx
+    const records = this.#records()
+    const mayBeRunning = ({ name, node: writer, sinceMs }: Begun): boolean =>
+      writer === node.id ? this.#running.has(name) : clock.wallMs() - sinceMs < ABANDONED_MS
+    for (const { key, value } of records) {
+      if (records.some(({ value: other }) => other.name === value.name && mayBeRunning(other))) continue
+      await this.#place.removeUnfinished?.(value.name, signal)
+      // Each node may have its own directory: the writer still needs its record.
+      if (value.node === node.id) await space.delete(key)
+    }
+  }
+}
