@@ -195,6 +195,13 @@ export function refusedAs(code: ErrorCode, details: Readonly<Record<string, unkn
   if (code === 'NOT_UNIQUE' || code === 'RULE_BROKEN') {
     return new ConcordError(code, brokenRule(details as unknown as BrokenRule), { details })
   }
+  if (code === 'PLUGIN_FAILED') {
+    const { why, ...facts } = details
+    return new ConcordError(code, `${String(why)}; nothing was applied`, {
+      outcome: 'not-applied',
+      details: facts,
+    })
+  }
   const facts = Object.entries(details).map(([name, value]) => `${name} ${String(value)}`)
   return new ConcordError(code, [REFUSALS[code] ?? code, ...facts].join(', '), { details })
 }

@@ -1,12 +1,14 @@
 /**
  * Checks the slices whose data a restore contains: every member has to support their versions before anything
- * changes.
+ * changes. Also finds out which of that data cannot be restored.
  */
 import { ConcordError } from '../errors.ts'
-import { USERS, encodeSliceRegister } from '../machine/index.ts'
+import { RESTORED_OBSERVERS_VERSION, USERS, encodeSliceRegister } from '../machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { Deadline } from '../ports.ts'
+import { leftOutOf, observersIn } from './left-out.ts'
 import { SavedSlices, refuseNewer } from './saved-slices.ts'
+import type { LeftOut } from './whole-state-types.ts'
 
 const REGISTER_MS = 10_000
 
@@ -14,18 +16,23 @@ const REGISTER_MS = 10_000
 type OfAll = (ask: (deadline: Deadline) => Promise<void>) => Promise<void>
 
 export class RestoredSlices {
+  /** `RestorePlan.observers`; known once the first chunk has been passed on. */
+  observers: readonly string[] = []
+  leftOut: readonly LeftOut[] = []
   readonly #log: ReplicatedLog
   readonly #spaces: Readonly<Record<string, number>>
   readonly #ofAll: OfAll
+  readonly #prefix: string | undefined
   readonly #saved = new SavedSlices()
   /** Slices that are not active here, or only in an older version. */
   readonly #missing = new Map<string, number>()
 
-  /** @param spaces as in `RestoreOptions`. */
-  constructor(log: ReplicatedLog, spaces: Readonly<Record<string, number>>, ofAll: OfAll) {
+  /** `spaces` and `prefix` are those of `RestoreOptions`. */
+  constructor(log: ReplicatedLog, spaces: Readonly<Record<string, number>>, ofAll: OfAll, prefix?: string) {
     this.#log = log
     this.#spaces = spaces
     this.#ofAll = ofAll
+    this.#prefix = prefix
   }
 
   /**
@@ -69,11 +76,29 @@ export class RestoredSlices {
   async #check(): Promise<void> {
     const { machine } = this.#log
     refuseNewer(this.#saved, machine, this.#spaces)
+    const offElsewhere = new Set<string>()
     for (const [name, version] of this.#saved.versions) {
       if (!(name in this.#spaces) || !machine.slices.has(name)) continue
       const active = [...machine.active.values()].find((slice) => slice.name === name)
       if (active !== undefined && active.version >= version) continue
       if (await this.#isSupported(name, version, active !== undefined)) this.#missing.set(name, version)
+      else offElsewhere.add(name)
+    }
+    const scope = { spaces: this.#spaces, prefix: this.#prefix }
+    const observers = observersIn(this.#saved, machine, scope).filter((name) => !offElsewhere.has(name))
+    const objection = observers.length === 0 ? undefined : await this.#objectionToObservers()
+    if (objection === undefined) this.observers = observers
+    this.leftOut = leftOutOf(this.#saved, machine, scope, { offElsewhere, objection })
+  }
+
+  /** The restore takes place nevertheless, as far as all members support it. */
+  async #objectionToObservers(): Promise<string | undefined> {
+    try {
+      await this.#ofAll((deadline) => this.#log.confirmApplyVersion(RESTORED_OBSERVERS_VERSION, deadline))
+      return undefined
+    } catch (error) {
+      if (ConcordError.is(error) && ['UNSUPPORTED', 'NOT_READY'].includes(error.code)) return error.message
+      throw error
     }
   }
 

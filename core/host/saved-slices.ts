@@ -1,12 +1,15 @@
-/** Finds out which slices a state stream contains, and in which versions, from its first records. */
+/** Finds out which slices and indexes a state stream contains, from its first records. */
 import { ConcordError } from '../errors.ts'
-import { type Machine, StateParser } from '../machine/index.ts'
+import { type IndexDefinition, type Machine, StateParser } from '../machine/index.ts'
 
 const SLICE = 'slice/'
+const INDEX = 'index/'
 
 export class SavedSlices {
   /** By name. */
   readonly versions = new Map<string, number>()
+  /** By `SLICE/NAME`. */
+  readonly indexes = new Map<string, IndexDefinition>()
   /** Undefined once all of them are known. */
   #parser: StateParser | undefined = new StateParser()
 
@@ -18,10 +21,12 @@ export class SavedSlices {
   see(chunk: Uint8Array): void {
     if (this.#parser === undefined) return
     try {
-      for (const { space, key, value } of this.#parser.records(chunk)) {
+      for (const record of this.#parser.records(chunk)) {
         // Facts precede all keys.
-        if (space !== 'facts') return void (this.#parser = undefined)
+        if (record.space !== 'facts') return void (this.#parser = undefined)
+        const { key, value } = record
         if (key.startsWith(SLICE)) this.versions.set(key.slice(SLICE.length), Number(value))
+        if (key.startsWith(INDEX)) this.indexes.set(key.slice(INDEX.length), Object(value) as IndexDefinition)
       }
     } catch {
       // The bytes are not a state: the restore reports that.

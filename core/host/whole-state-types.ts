@@ -18,17 +18,32 @@ export interface WholeState {
    *
    * @throws `UNSUPPORTED` - a member runs a version without restores, or a plugin that is too old for its data in `state`.
    *   `NOT_READY` - a member has not responded for 10 s. `CORRUPTED` - the bytes are not a state. `VALUE_TOO_LARGE`, `NOT_UNIQUE`,
-   *   `RULE_BROKEN` - a key breaks a rule of this cluster. `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile. Also the
+   *   `RULE_BROKEN` - a key breaks a rule of this cluster. `PLUGIN_FAILED` - a slice fails for a key.
+   *   `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile. Also the
    *   errors of `check` and of a write.
    */
-  restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreDone>
+  restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult>
   /**
    * Checks whether this node accepts the state, by its first records; the rest of `state` is not read. Changes nothing, and
-   * contacts no other member.
+   * contacts no other member. `leftOut` is that of a restore, as far as this node knows.
    *
    * @throws `UNSUPPORTED` - a plugin here is too old for its data in `state`. `INVALID_ARGUMENT` - `revision` is out of bounds.
    */
-  check(state: AsyncIterable<Uint8Array>, options: CheckOptions): Promise<void>
+  check(state: AsyncIterable<Uint8Array>, options: CheckOptions): Promise<Pick<RestoreResult, 'leftOut'>>
+}
+
+/** Data of a plugin that a backup has, and that a restore does not bring back into force. */
+export interface LeftOut {
+  /** Name of the plugin. */
+  readonly plugin: string
+  /** For people: what is left out, why, and what to do. */
+  readonly message: string
+}
+
+/** The result of `ctx.state.restore`. */
+export interface RestoreResult extends RestoreDone {
+  /** Of the plugins in `spaces`; empty if all their data was restored. */
+  readonly leftOut: readonly LeftOut[]
 }
 
 /** The options of `ctx.state.read`. */
@@ -68,6 +83,8 @@ export interface StateReading extends AsyncIterable<Uint8Array> {
 
 /** The options of `ctx.state.check`. */
 export interface CheckOptions {
+  /** As in `RestoreOptions`. Default: all keys of the users are replaced. */
+  readonly prefix?: string | undefined
   /** Plugins whose keys are replaced, as `StateReading.spaces` has them. Default: none. */
   readonly spaces?: Readonly<Record<string, number>> | undefined
   /** `StateReading.cluster`. Default: unknown, and most likely this cluster. */

@@ -9,6 +9,7 @@ import {
   CONTINUED_REVISIONS_VERSION,
   FACTS,
   type Machine,
+  RESTORED_OBSERVERS_VERSION,
   RESTORE_VERSION,
   type RestoreDone,
   type RestorePlan,
@@ -20,6 +21,7 @@ import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { Deadline, Clock } from '../ports.ts'
 import type { Admitted } from '../store/admission.ts'
 import { revisionToContinue } from './continued-revision.ts'
+import { leftOutOf } from './left-out.ts'
 import { SavedSlices, refuseNewer } from './saved-slices.ts'
 import { RestoredSlices } from './restored-slices.ts'
 import { PART_OVERHEAD_BYTES, Stager } from './stager.ts'
@@ -28,6 +30,7 @@ import type {
   CheckOptions,
   ReadStateOptions,
   RestoreOptions,
+  RestoreResult,
   StateReading,
   WholeState,
 } from './whole-state-types.ts'
@@ -100,7 +103,10 @@ export class StateOfCluster implements WholeState {
     }
   }
 
-  async check(state: AsyncIterable<Uint8Array>, options: CheckOptions): Promise<void> {
+  async check(
+    state: AsyncIterable<Uint8Array>,
+    options: CheckOptions,
+  ): Promise<Pick<RestoreResult, 'leftOut'>> {
     const { machine } = this.#ports.log()
     revisionToContinue(options, machine, this.#ports.clusterId())
     const saved = new SavedSlices()
@@ -108,10 +114,12 @@ export class StateOfCluster implements WholeState {
       saved.see(chunk)
       if (saved.isComplete) break
     }
-    refuseNewer(saved, machine, options.spaces ?? {})
+    const { spaces = {}, prefix = '' } = options
+    refuseNewer(saved, machine, spaces)
+    return { leftOut: leftOutOf(saved, machine, { spaces, prefix }) }
   }
 
-  async restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreDone> {
+  async restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
     const { prefix, spaces = {}, clusterTime, elapsedMs, signal, progress } = options
     const { clock, space, nextId, clusterId } = this.#ports
     const partTimeoutMs = options.timeoutMs ?? SWITCH_MS
@@ -125,7 +133,7 @@ export class StateOfCluster implements WholeState {
     const staged = `restore/${nextId()}/`
     const partBytes = partBytesOf(log.machine)
     const stager = new Stager(space, staged, { clock, partBytes, timeoutMs: partTimeoutMs, signal })
-    const slices = new RestoredSlices(log, spaces, (ask) => this.#ofAll(signal, ask))
+    const slices = new RestoredSlices(log, spaces, (ask) => this.#ofAll(signal, ask), prefix)
     try {
       for await (const chunk of slices.checked(state)) {
         await stager.add(chunk)
@@ -133,10 +141,21 @@ export class StateOfCluster implements WholeState {
       }
       const parts = await stager.end()
       await slices.activate()
+      const { observers, leftOut } = slices
+      const needed = observers.length === 0 ? rules : Math.max(rules, RESTORED_OBSERVERS_VERSION)
       // From here on older versions cannot take part in the cluster, so this comes last.
-      await this.#ofAll(signal, (deadline) => log.raiseApplyVersion(rules, deadline))
-      const plan = { staged, parts, prefix, spaces, clusterTime, elapsedMs }
-      return await this.#switch(revision === undefined ? plan : { ...plan, revision }, options)
+      await this.#ofAll(signal, (deadline) => log.raiseApplyVersion(needed, deadline))
+      const plan = {
+        staged,
+        parts,
+        prefix,
+        spaces,
+        clusterTime,
+        elapsedMs,
+        ...(observers.length > 0 && { observers }),
+      }
+      const done = await this.#switch(revision === undefined ? plan : { ...plan, revision }, options)
+      return { ...done, leftOut }
     } catch (error) {
       // A restore whose outcome is unknown may still be applied, and then takes the parts itself.
       if (!(error instanceof Unknown)) await stager.discard().catch(() => undefined) // otherwise they expire

@@ -21,6 +21,8 @@ import { removeExpired, isFull, findRequest, remember } from './requests.ts'
 import { GROUP, preloadWrites } from './preload.ts'
 import type { Recorder } from './recorder.ts'
 import type { Change, CommandResult, Refused, RestoreDone } from './result.ts'
+import type { SliceFailure, SliceHistory } from './slice-failure.ts'
+import { hasFailures, isSliceRecord } from './slice-records.ts'
 import { runSlice } from './slice.ts'
 import type { Run } from './write.ts'
 import { deleteKey, expireKey, findAndExpire, nextRevision, putKey, touchKey } from './write.ts'
@@ -34,6 +36,10 @@ export interface Applied {
   readonly table: HashTable | undefined
   /** Users' keys that had changed, which made a transaction fail; absent when there were none. */
   readonly conflicts?: readonly string[]
+  /** The calls of slices that have failed; absent when no slice was called. */
+  readonly sliceFailures?: readonly SliceFailure[]
+  /** The entry says that a slice has failed on a member. */
+  readonly reportsFailure?: true
 }
 
 /** Leaves room for the revisions that one command can use: no revision is ever inexact. */
@@ -45,9 +51,10 @@ const LAST_REVISION = Number.MAX_SAFE_INTEGER - 1024
  * @param recorder records the changes of the users' keys.
  * @param restored the result of `restoring` for the first restore in the entry. The machine must then be the one that
  * it returned, which after a refusal is the one from before.
+ * @param history for an entry that may have been applied before a restart.
  *
- * Throws `UnsupportedByThisNode`, `MalformedError`, or the exception that a bug causes. The machine must not be used
- * afterwards, and the node stops.
+ * Throws `UnsupportedByThisNode`, `MalformedError`, `PLUGIN_FAILED` for a slice that contradicts `history`, or the
+ * exception that a bug causes. The machine must not be used afterwards, and the node stops.
  */
 export function apply(
   machine: Machine,
@@ -55,6 +62,7 @@ export function apply(
   wantChanges: boolean,
   recorder?: Recorder,
   restored?: RestoreDone | Refused,
+  history?: SliceHistory,
 ): Applied {
   assert(
     entry.index === machine.appliedIndex + 1,
@@ -66,26 +74,44 @@ export function apply(
   machine.wallTime = entry.wallTime
   removeExpired(machine)
   const changes: Change[] = []
-  let table: HashTable | undefined
-  let conflicts: readonly string[] | undefined
   const results: CommandResult[] = []
+  const applied: { -readonly [Field in keyof Applied]: Applied[Field] } = {
+    results,
+    changes,
+    table: undefined,
+  }
   if (commands.length > 0) {
     const header = commands[0]!.header
     const seen = wantChanges ? changes : undefined
-    const run: Run = { machine, entry, changes: seen, recorder, header, effects: 0, restored }
+    const run: Run = {
+      machine,
+      entry,
+      changes: seen,
+      recorder,
+      header,
+      position: 0,
+      effects: 0,
+      restored,
+      history,
+    }
     recorder?.begin(entry, machine.clusterTime)
     for (const [at, command] of commands.entries()) {
       if (at % GROUP === 0) preloadWrites(machine.users, commands, at)
+      run.position = at
       results.push(applyCommand(run, command))
-      if (command.kind === 'hashes') table = command.table
+      if (command.kind === 'hashes') {
+        if (!isSliceRecord(command.table)) applied.table = command.table
+        else if (hasFailures(command.table)) applied.reportsFailure = true
+      }
     }
-    conflicts = run.conflicts
+    if (run.conflicts !== undefined) applied.conflicts = run.conflicts
+    if (run.sliceFailures !== undefined) applied.sliceFailures = run.sliceFailures
     // A restore's changes were not recorded one by one: readers have to start again after it.
     if (recorder !== undefined && restored !== undefined && 'restored' in restored) recorder.isTooLarge = true
   }
   machine.appliedTerm = entry.term
   machine.appliedIndex = entry.index
-  return conflicts === undefined ? { results, changes, table } : { results, changes, table, conflicts }
+  return applied
 }
 
 function applyCommand(run: Run, command: Command): CommandResult {
@@ -261,6 +287,7 @@ function retire(run: Run, name: string): CommandResult {
   const id = machine.spaceIds.get(name)
   if (id === undefined || !machine.active.has(id)) return { retired: false, revision: machine.revision }
   retireSlice(machine, name)
+  machine.retiredIndex = run.entry.index
   return { retired: true, ...changed(run) }
 }
 
@@ -270,8 +297,7 @@ function commandSlice(run: Run, command: Command & { readonly kind: 'slice' }): 
   const active = machine.active.get(id)
   if (active === undefined) return refuse('SLICE_MISSING', { space: id })
   if (isTooLarge(machine, command.bytes)) return tooLarge(machine, active.name, command.bytes)
-  const answer = runSlice(run, machine.spaces.get(id)!, active, command)
-  return { answer, revision: machine.revision }
+  return runSlice(run, machine.spaces.get(id)!, active, command)
 }
 
 /** An entry can have one restore. A second one is refused, because the first has consumed the staged records. */

@@ -51,16 +51,23 @@ interface LastHeader {
 }
 
 /** The first restore command of an entry; undefined when there is none. */
-export function restoreIn(data: Uint8Array): (Command & { readonly kind: 'restore' }) | undefined {
+export const restoreIn = (data: Uint8Array): (Command & { readonly kind: 'restore' }) | undefined =>
+  commandsIn(data, 'restore')[0]
+
+/** The commands of one kind in an entry; the others are not decoded. */
+export function commandsIn<Kind extends Command['kind']>(
+  data: Uint8Array,
+  kind: Kind,
+): (Command & { readonly kind: Kind })[] {
+  const commands: Command[] = []
   const reader = new Reader(data)
+  const wanted = KIND[kind]
   while (reader.remaining > 0) {
     const bytes = reader.varint()
     const from = reader.skip(bytes)
-    if (data[from + KIND_AT] !== KIND.restore) continue
-    const command = read(new Reader(data, from, from + bytes))
-    if (command.kind === 'restore') return command
+    if (data[from + KIND_AT] === wanted) commands.push(read(new Reader(data, from, from + bytes)))
   }
-  return undefined
+  return commands as (Command & { readonly kind: Kind })[]
 }
 
 /** Decodes one command. */

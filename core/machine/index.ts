@@ -67,6 +67,7 @@ export { Recorder } from './recorder.ts'
 export { findRequest } from './requests.ts'
 export {
   CONTINUED_REVISIONS_VERSION,
+  RESTORED_OBSERVERS_VERSION,
   RESTORE_VERSION,
   type Restored,
   restoring,
@@ -76,6 +77,8 @@ export { MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './restore-plan.ts
 export type * from './result.ts'
 export { BUFFER_VERSION, DEFAULT_SETTINGS, SETTING_BOUNDS, type Settings, checkSettings } from './settings.ts'
 export type { Slice, SliceMeta } from './slice.ts'
+export type { SliceFailure, SliceHistory } from './slice-failure.ts'
+export { RecordedHistory, type SliceRecord, encodeSliceRecord } from './slice-records.ts'
 export type { SliceSpace } from './slice-space.ts'
 export { StateParser, type StateRecord } from './read-state.ts'
 export { snapshotLoader } from './snapshot-loader.ts'

@@ -5,14 +5,17 @@
  * An index is in force when its fact contains no build progress. Until then it refuses no write and answers no query,
  * because the build may still find two keys with the same terms.
  */
+import { describe } from '../base/describe.ts'
 import { MalformedError } from '../codec/bytes.ts'
-import { type Stored, compareKeys, openStored } from '../codec/index.ts'
+import { type Stored, compareKeys, openStored, storedOf } from '../codec/index.ts'
+import { ConcordError } from '../errors.ts'
 import { removeFact, setEncodedFact } from './fact.ts'
 import { dueAt, find, keyAt, keysInOrder, scan } from './keyspace.ts'
 import type { Machine } from './machine.ts'
 import { type IndexDefinition, MemberIndex } from './member-index.ts'
 import { setRules } from './rules.ts'
 import { encode } from './slice-space.ts'
+import type { Undo } from './undo.ts'
 import { UniqueTerms } from './unique-terms.ts'
 
 export const INDEX = 'index/'
@@ -45,6 +48,59 @@ export type BuildStep =
   | { readonly state: 'building' | 'ready' }
   /** Two keys have the same terms. The index has been dropped. */
   | { readonly state: 'refused'; readonly keys: readonly [string, string] }
+
+/**
+ * Returns a copy of a definition that a slice has passed. A later write or load would fail on an invalid one, and no
+ * command could be refused for that.
+ *
+ * @throws `INVALID_ARGUMENT`
+ */
+export function checkIndex(name: string, definition: IndexDefinition): IndexDefinition {
+  const { prefix, paths, unique, multi } = Object(definition) as IndexDefinition
+  if (typeof name === 'string' && !name.isWellFormed())
+    throw invalidIndex('name', name, 'text without lone surrogates')
+  if (typeof prefix !== 'string') throw invalidIndex('prefix', prefix, 'a string')
+  if (!arePaths(paths)) throw invalidIndex('paths', paths, 'an array of arrays of field names')
+  if (!isFlag(unique)) throw invalidIndex('unique', unique, 'a boolean')
+  if (!isFlag(multi)) throw invalidIndex('multi', multi, 'a boolean')
+  return openStored(storedOf(encode({ prefix, paths, unique, multi }))) as IndexDefinition
+}
+
+const invalidIndex = (field: string, found: unknown, expected: string): ConcordError =>
+  new ConcordError(
+    'INVALID_ARGUMENT',
+    `indexes.create: ${field}: found ${describe(found)}, expected ${expected}`,
+    {
+      details: { field },
+    },
+  )
+
+const isFlag = (found: unknown): boolean => found === undefined || typeof found === 'boolean'
+
+const arePaths = (found: unknown): boolean =>
+  Array.isArray(found) &&
+  Array.from(found).every(
+    (path) =>
+      Array.isArray(path) &&
+      Array.from(path).every((name) => typeof name === 'string' || typeof name === 'number'),
+  )
+
+/** Call it before an index is created, dropped or built. */
+export function saveIndexFor(undo: Undo, machine: Machine, owner: string, name: string): void {
+  const id = `${owner}/${name}`
+  const index = machine.indexes.get(id)
+  const [building, bound] = [index?.building, index?.unique?.bound]
+  undo.saveKey(machine.facts, INDEX + id)
+  undo.add(() => {
+    if (index === undefined) {
+      machine.indexes.delete(id)
+      return listen(machine)
+    }
+    index.building = building
+    if (index.unique !== undefined) index.unique.bound = bound
+    setIndex(machine, id, index)
+  })
+}
 
 /** @param owner the slice that requests it; names are local to a slice. */
 export function createIndex(
@@ -92,6 +148,7 @@ export function buildIndex(
   name: string,
   max: number,
   revision: number,
+  undo: Undo,
 ): BuildStep | undefined {
   const id = `${owner}/${name}`
   const index = machine.indexes.get(id)
@@ -104,6 +161,8 @@ export function buildIndex(
   const isMended = building.stage === 'check' && unique.duplicates === 0
   const keys = isMended ? [] : keysInOrder(users, isFirst ? prefix : building.after, isFirst, max)
   let last = building.after
+  const added: number[] = []
+  undo.add(() => unique.takeBack(users, added))
   for (const key of keys) {
     if (!key.startsWith(prefix)) break
     const slot = find(users, key)
@@ -111,6 +170,7 @@ export function buildIndex(
     if (building.stage === 'add') {
       unique.add(users, slot)
       unique.bound = key
+      added.push(slot)
     }
     // Checked after each key: adding one takes time proportional to the number of keys with the same terms.
     const other =
@@ -158,8 +218,8 @@ export function indexIn(fact: string, value: unknown): IndexFact {
     typeof found.prefix === 'string' &&
     Array.isArray(found.paths) &&
     found.paths.every((path) => Array.isArray(path)) &&
-    typeof found.unique === 'boolean' &&
-    typeof found.multi === 'boolean'
+    isFlag(found.unique) &&
+    isFlag(found.multi)
   if (!isSound) throw new MalformedError(`an invalid fact: ${fact}`, 0)
   return found
 }
@@ -177,6 +237,10 @@ function addIndex(
     unique: definition.unique ? new UniqueTerms(definition, bound) : undefined,
     building,
   }
+  setIndex(machine, id, index)
+}
+
+function setIndex(machine: Machine, id: string, index: Index): void {
   // In the order of their facts, as after a load: slices see this order, and expired keys that block several indexes
   // are removed in it.
   const all = [...machine.indexes, [id, index] as const].toSorted(([a], [b]) => compareKeys(a, b))

@@ -256,6 +256,12 @@ export function restore(
   appendKey(space.order, key)
 }
 
+/** Adds an absent key with the record that it had before: undoes its change or removal. */
+export function reinsert(space: Keyspace, about: Omit<RecordView, 'value'>, value: Encoded): void {
+  add(space, about.key, value, about.revision, about.createRevision, about.version, about.expiresAt)
+  if (keyAdded(space.order, about.key)) mergeOrder(space)
+}
+
 function add(
   space: Keyspace,
   key: string,

@@ -54,6 +54,8 @@ export interface Machine {
   rules: Rules | undefined
   /** The code of slices that this node has, by name. Not replicated. */
   readonly slices: ReadonlyMap<string, Slice>
+  /** Index of the last entry that retired a slice; 0 if none has since the state was loaded. Not replicated. */
+  retiredIndex: number
 }
 
 /** An empty machine at index 0. `slices`: the code of all slices that this node has. */
@@ -77,6 +79,7 @@ export function createMachine(slices: readonly Slice[] = []): Machine {
     indexes: new Map(),
     rules: undefined,
     slices: new Map(slices.map((slice) => [slice.name, slice])),
+    retiredIndex: 0,
   }
 }
 

@@ -209,9 +209,13 @@ function isAhead(space: SpaceParts, snapshot: ReadSnapshot, key: string): boolea
 function keep(space: SpaceParts, snapshot: ReadSnapshot, slot: number, gone: boolean): void {
   const record = rawAt(space.columns, slot)
   const bytes = OVERHEAD_BYTES + record.key.length + record.envelope.content.length
-  hold(snapshot, bytes)
-  snapshot.keptCount++
-  keptMap(snapshot, record.key).set(record.key, { record, bytes, gone })
+  const map = keptMap(snapshot, record.key)
+  const { size } = map
+  // A record is saved a second time if its first change was undone.
+  if (map.set(record.key, { record, bytes, gone }).size > size) {
+    hold(snapshot, bytes)
+    snapshot.keptCount++
+  }
   if (gone) addToHeap(snapshot.gone, record.key, beforeIn(space.order))
   keepWithin(snapshot.reader.budget)
 }

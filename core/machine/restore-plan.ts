@@ -13,6 +13,11 @@ export interface RestorePlan {
   readonly prefix?: string | undefined
   /** Plugins whose keys are replaced: name -> the id of its space in the records. */
   readonly spaces: Readonly<Record<string, number>>
+  /**
+   * Those of `spaces` whose slice observes changes, and whose keys are replaced nevertheless; any other such slice keeps
+   * its keys, and sees the restore as changes. Only with `prefix` `''`. Needs `applyVersion` 5.
+   */
+  readonly observers?: readonly string[] | undefined
   /** The clusterTime of the records, in ms. */
   readonly clusterTime: number
   /** How much of the times to live has elapsed since, in ms. */
@@ -37,6 +42,7 @@ export function isPlan(plan: unknown): plan is RestorePlan {
     parts,
     prefix,
     spaces,
+    observers = [],
     clusterTime,
     elapsedMs,
     revision = 0,
@@ -46,6 +52,7 @@ export function isPlan(plan: unknown): plan is RestorePlan {
     Number.isSafeInteger(parts) &&
     (prefix === undefined || typeof prefix === 'string') &&
     Object.values(Object(spaces) as object).every(Number.isSafeInteger) &&
+    Array.isArray(observers) &&
     Number.isFinite(clusterTime) &&
     Number.isFinite(elapsedMs) &&
     Number.isSafeInteger(revision)

@@ -21,8 +21,11 @@ import { checkRules } from './ops.ts'
 import { MAX_REVISION, type RestorePlan, isPlan } from './restore-plan.ts'
 import { RestoredIndexes } from './restored-indexes.ts'
 import type { Refused, RestoreDone } from './result.ts'
+import { type Observer, setRules } from './rules.ts'
+import { Failed, RESTORE_POSITION, type SliceFailure, type SliceHistory } from './slice-failure.ts'
+import { observeChanges } from './slice-observer.ts'
 import { RECORDS } from './snapshot-format.ts'
-import { FrameReader, readRecord } from './snapshot-frames.ts'
+import { FrameReader, type SavedRecord, readRecord } from './snapshot-frames.ts'
 import { snapshotLoader } from './snapshot-loader.ts'
 import { snapshotSource } from './snapshot-source.ts'
 import { type Run, deleteKey, expireKey, nextRevision, putKey } from './write.ts'
@@ -38,17 +41,25 @@ type RestoreCommand = Command & { readonly kind: 'restore' }
 export interface Restored {
   readonly machine: Machine
   readonly result: RestoreDone | Refused
+  /** As in `Applied`. */
+  readonly sliceFailures?: readonly SliceFailure[] | undefined
 }
 
 /** The values of `applyVersion` that introduced restores, and restores that continue the revisions of another cluster. */
 export const RESTORE_VERSION = 2
 export const CONTINUED_REVISIONS_VERSION = 3
+/** The `applyVersion` that introduced `RestorePlan.observers`. */
+export const RESTORED_OBSERVERS_VERSION = 5
 
 /** The steps of the restore in an entry; undefined when it has none, and can be applied directly. */
-export function restoringIn(machine: Machine, entry: Entry): Generator<void, Restored> | undefined {
+export function restoringIn(
+  machine: Machine,
+  entry: Entry,
+  history?: SliceHistory,
+): Generator<void, Restored> | undefined {
   if (machine.settings.applyVersion < RESTORE_VERSION || entry.kind !== 'commands') return undefined
   const command = restoreIn(entry.data)
-  return command === undefined ? undefined : restoring(machine, entry, command)
+  return command === undefined ? undefined : restoring(machine, entry, command, history)
 }
 
 /** Runs in steps of at most a few milliseconds. Between them the machine can be read, but nothing may be applied to it. */
@@ -56,13 +67,25 @@ export function* restoring(
   machine: Machine,
   entry: Entry,
   command: RestoreCommand,
+  history?: SliceHistory,
 ): Generator<void, Restored> {
-  const { guard } = command.header
+  const { header } = command
+  const { guard } = header
   if (guard !== undefined && !guardHolds(machine, guard))
     return { machine, result: refuse('RIGHTS_CHANGED', {}) }
   const copy = yield* copied(machine)
-  const result = yield* restoreInto(copy, entry, command)
-  return { machine: 'refused' in result ? machine : copy, result }
+  const unobserved = { changes: undefined, recorder: undefined }
+  const run: Run = {
+    machine: copy,
+    entry,
+    ...unobserved,
+    header,
+    position: RESTORE_POSITION,
+    effects: 0,
+    history,
+  }
+  const result = yield* restoreInto(run, command)
+  return { machine: 'refused' in result ? machine : copy, result, sliceFailures: run.sliceFailures }
 }
 
 function* copied(machine: Machine): Generator<void, Machine> {
@@ -73,18 +96,15 @@ function* copied(machine: Machine): Generator<void, Machine> {
       loader.push(chunk)
       yield
     }
-    return loader.finish()
+    return Object.assign(loader.finish(), { retiredIndex: machine.retiredIndex })
   } finally {
     source.close()
   }
 }
 
 /** After a refusal, the copy must be discarded. */
-function* restoreInto(
-  machine: Machine,
-  entry: Entry,
-  { header, body }: RestoreCommand,
-): Generator<void, RestoreDone | Refused> {
+function* restoreInto(run: Run, { header, body }: RestoreCommand): Generator<void, RestoreDone | Refused> {
+  const { machine, entry } = run
   const staging = spaceOf(machine, header.space)
   const plan = openStored(body) as RestorePlan
   if (staging === undefined || !isPlan(plan)) return refuse('INVALID_ARGUMENT', { field: 'restore' })
@@ -94,11 +114,11 @@ function* restoreInto(
       return refuse('INVALID_ARGUMENT', { field: 'revision', most: MAX_REVISION })
     machine.revision = Math.max(machine.revision, plan.revision)
   }
-  const run: Run = { machine, entry, changes: undefined, recorder: undefined, header, effects: 0 }
   const restore = new Restore(run, plan, staging)
   try {
     yield* restore.remove()
     yield* restore.add()
+    yield* restore.resumeObservers()
   } catch (error) {
     if (error instanceof Stopped) return error.refused
     if (error instanceof MalformedError) return refuse('CORRUPTED', { problem: error.message })
@@ -123,6 +143,8 @@ class Restore {
   readonly #indexes: RestoredIndexes
   /** The spaces to restore, by their ids in the records. */
   readonly #spaces: ReadonlyMap<number, { readonly space: Keyspace; readonly prefix: string }>
+  /** Slices whose keys come from the backup, where they match the users' keys: they must not see these as changes. */
+  readonly #suspended: readonly Observer[]
 
   constructor(run: Run, plan: RestorePlan, staging: Keyspace) {
     this.#run = run
@@ -133,9 +155,11 @@ class Restore {
     const { machine } = run
     const users =
       plan.prefix === undefined ? [] : [[USERS, { space: machine.users, prefix: plan.prefix }] as const]
+    this.#suspended = suspendObservers(machine, plan)
+    const isSuspended = (name: string): boolean => this.#suspended.some(({ plugin }) => plugin === name)
     const plugins = Object.entries(plan.spaces).flatMap(([name, id]) => {
       const known = machine.spaceIds.get(name)
-      if (known !== undefined && isDerived(machine, known)) return []
+      if (known !== undefined && isDerived(machine, known) && !isSuspended(name)) return []
       const space = known === undefined ? makeSpace(machine, name, this.revision) : machine.spaces.get(known)!
       return [[id, { space, prefix: '' }] as const]
     })
@@ -151,8 +175,10 @@ class Restore {
         for (const key of keys) {
           if (!key.startsWith(prefix)) break
           const slot = find(space, key)
-          if (dueAt(space, slot, run.machine.clusterTime)) expireKey(run, space, slot, this.revision)
-          else {
+          if (dueAt(space, slot, run.machine.clusterTime)) {
+            expireKey(run, space, slot, this.revision)
+            this.#stopIfFailed()
+          } else {
             this.#checkRules(space, { op: 'delete', key })
             deleteKey(run, space, slot, this.revision)
             if (space.id === USERS) this.removed++
@@ -166,16 +192,49 @@ class Restore {
   }
 
   *add(): Generator<void> {
+    for (const frame of this.#frames()) yield* this.#addFrame(frame)
+    this.#indexes.finish()
+  }
+
+  /** The restored keys of suspended slices still account for the users' keys that were left out: these expire now. */
+  *resumeObservers(): Generator<void> {
+    if (this.#suspended.length === 0) return
+    observeChanges(this.#run.machine)
+    if (this.expired === 0) return
+    for (const frame of this.#frames()) {
+      const isOfUsers = frame.u8() === RECORDS && frame.varint() === USERS
+      if (isOfUsers) yield* this.#expireLeftOut(frame)
+      yield
+    }
+  }
+
+  *#expireLeftOut(frame: Reader): Generator<void> {
+    for (let count = 1; frame.remaining > 0; count++) {
+      const { key, value, deadline } = readRecord(frame)
+      if (this.#ttlMsOf(deadline) === undefined) {
+        for (const observer of this.#suspended) observer.expiring(this.#run, key, value, this.revision)
+        this.#stopIfFailed()
+      }
+      if (count % STEP_KEYS === 0) yield
+    }
+  }
+
+  /** An expiry goes on without a slice that fails, but a restore that the slice cannot follow is refused. */
+  #stopIfFailed(): void {
+    const failure = this.#run.sliceFailures?.[0]
+    if (failure !== undefined) throw new Stopped(new Failed(failure).refusal)
+  }
+
+  *#frames(): Generator<Reader> {
     const { staged, parts } = this.#plan
     const frames = new FrameReader()
     for (let part = 0; part < parts; part++) {
       const slot = find(this.#staging, `${staged}${part}`)
       const bytes = slot < 0 ? undefined : openAt(this.#staging, slot)
       if (!isBytes(bytes)) throw new Stopped(refuse('INVALID_ARGUMENT', { field: `${staged}${part}` }))
-      for (const frame of frames.read(bytes)) yield* this.#addFrame(frame)
+      yield* frames.read(bytes)
     }
     if (frames.partBytes > 0) throw new MalformedError('the end of a frame expected', frames.partBytes)
-    this.#indexes.finish()
   }
 
   *#addFrame(frame: Reader): Generator<void> {
@@ -193,10 +252,16 @@ class Restore {
     yield
   }
 
-  #addRecord(space: Keyspace, { key, value, deadline }: ReturnType<typeof readRecord>): void {
-    const { clusterTime, elapsedMs } = this.#plan
-    const ttlMs = deadline === 0 ? 0 : deadline - clusterTime - elapsedMs
-    if (ttlMs < 0 || (ttlMs === 0 && deadline !== 0)) {
+  /** What is left of a record's TTL; 0 if it has none, undefined if it has ended. */
+  #ttlMsOf(deadline: number): number | undefined {
+    if (deadline === 0) return 0
+    const ttlMs = deadline - this.#plan.clusterTime - this.#plan.elapsedMs
+    return ttlMs > 0 ? ttlMs : undefined
+  }
+
+  #addRecord(space: Keyspace, { key, value, deadline }: SavedRecord): void {
+    const ttlMs = this.#ttlMsOf(deadline)
+    if (ttlMs === undefined) {
       this.expired++
       return
     }
@@ -215,6 +280,7 @@ class Restore {
     if (this.#run.machine.rules === undefined) return
     const refused = checkRules(this.#run, space, [op])
     if (refused !== undefined) throw new Stopped(refused)
+    this.#stopIfFailed()
   }
 
   /** Deletes the staged records, so that a second command with the same plan is refused. */
@@ -227,7 +293,16 @@ class Restore {
   }
 }
 
-/** Whether the keys of a space are derived from the users' keys, whose restored changes its slice sees as well. */
+/** Removes the observers that the plan names from the rules, and returns them. */
+function suspendObservers(machine: Machine, { observers = [], prefix, spaces }: RestorePlan): Observer[] {
+  if (machine.settings.applyVersion < RESTORED_OBSERVERS_VERSION || prefix !== '') return []
+  const all = machine.rules?.observers ?? []
+  const suspended = all.filter(({ plugin }) => observers.includes(plugin) && Object.hasOwn(spaces, plugin))
+  setRules(machine, { observers: all.filter((one) => !suspended.includes(one)) })
+  return suspended
+}
+
+/** Whether the keys of a space may be derived from the users' keys. */
 function isDerived({ active, slices }: Machine, space: number): boolean {
   const slice = active.get(space)
   return slice !== undefined && slices.get(slice.name)?.change !== undefined

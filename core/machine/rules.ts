@@ -23,10 +23,11 @@ export interface PredictedChange {
 
 /** A slice that observes changes. */
 export interface Observer {
+  readonly plugin: string
   /** Prefix of the keys whose changes it observes. */
   readonly prefix: string
-  /** Returns why the change is refused, or undefined. `settle` keeps the writes of the slice, `forget` discards them. */
-  foresee(run: Run, change: PredictedChange): string | undefined
+  /** Returns the refusal of the change, or undefined. `settle` keeps the writes of the slice, `forget` discards them. */
+  foresee(run: Run, change: PredictedChange): Refused | undefined
   settle(run: Run): void
   forget(): void
   /** A key expires, which cannot be refused. */
@@ -176,10 +177,10 @@ function objection(
 ): Refused | undefined {
   for (const change of changes) {
     for (const observer of observers) {
-      const why = observer.foresee(run, change)
-      if (why === undefined) continue
+      const refused = observer.foresee(run, change)
+      if (refused === undefined) continue
       for (const one of observers) one.forget()
-      return { refused: 'RULE_BROKEN', details: { why, key: change.key } }
+      return refused
     }
   }
   for (const one of observers) one.settle(run)

@@ -13,9 +13,9 @@ export const BUFFER_VERSION = 4
 
 /**
  * The newest rules of `apply` that this build supports. Version 2 adds restores, version 3 restores that continue the
- * revisions of another cluster, version 4 `BUFFERS`.
+ * revisions of another cluster, version 4 Buffers, version 5 restores of the keys of slices that observe changes.
  */
-export const APPLY_VERSION = 4
+export const APPLY_VERSION = 5
 
 export interface Settings {
   /** The version of the rules that `apply` follows; raised when every member supports the new one. */

@@ -7,17 +7,11 @@ import { type Encoded, checkKey, openEncoded } from '../codec/index.ts'
 import { find } from './keyspace.ts'
 import type { Keyspace } from './keyspace.ts'
 import type { ActiveSlice, Machine } from './machine.ts'
+import type { Refused } from './result.ts'
 import { type PredictedChange, type Observer, setRules } from './rules.ts'
 import { type DerivedSpace, type SeenChange, type Slice, type SliceMeta, requireSlice } from './slice.ts'
-import {
-  type SliceRun,
-  checkRunning,
-  encode,
-  failed,
-  runSliceCode,
-  usersKeys,
-  valueIn,
-} from './slice-space.ts'
+import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
+import { encode, usersKeys, valueIn } from './slice-space.ts'
 import type { Run } from './write.ts'
 import { deleteKey, nextRevision, putKey } from './write.ts'
 
@@ -47,14 +41,21 @@ class SliceObserver implements Observer {
     this.prefix = slice.prefix ?? ''
   }
 
-  foresee(run: Run, { type, key, previous, next }: PredictedChange): string | undefined {
-    return key.startsWith(this.prefix) ? this.#show(run, new Seen(type, key, previous, next)) : undefined
+  get plugin(): string {
+    return this.#slice.name
+  }
+
+  foresee(run: Run, { type, key, previous, next }: PredictedChange): Refused | undefined {
+    if (!key.startsWith(this.prefix)) return undefined
+    const why = this.#show(run, new Seen(type, key, previous, next))
+    if (why instanceof Failed) return why.refusal
+    return why === undefined ? undefined : { refused: 'RULE_BROKEN', details: { why, key } }
   }
 
   expiring(run: Run, key: string, previous: Encoded, revision: number): void {
     if (!key.startsWith(this.prefix)) return
-    this.#show(run, new Seen('expire', key, previous, undefined))
-    this.#write(run, revision)
+    if (this.#show(run, new Seen('expire', key, previous, undefined)) instanceof Failed) this.forget()
+    else this.#write(run, revision)
   }
 
   settle(run: Run): void {
@@ -65,15 +66,14 @@ class SliceObserver implements Observer {
     this.#written.clear()
   }
 
-  #show(run: Run, change: SeenChange): string | undefined {
-    const { name } = this.#slice
-    return runSliceCode(name, `change of the key ${JSON.stringify(change.key)}`, (sliceRun) => {
+  #show(run: Run, change: SeenChange): string | Failed | undefined {
+    const step = change.type === 'expire' ? 'expire' : 'change'
+    return runSliceCode(run, this.plugin, step, change.key, (sliceRun) => {
       const why: unknown = this.#slice.change!(this.#derivedSpace(run, sliceRun), change, this.#meta(run))
       if (why === undefined || typeof why === 'string') return why
       if (isThenable(why)) why.then(undefined, () => {})
-      throw failed(
-        name,
-        `change returned ${isThenable(why) ? 'a promise' : `a ${typeof why}`}; it must return the reason to refuse the command, as text, or undefined`,
+      throw new InvalidResult(
+        `returned ${isThenable(why) ? 'a promise' : `a ${typeof why}`}; it must return the reason to refuse the command, as text, or undefined`,
       )
     })
   }

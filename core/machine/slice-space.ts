@@ -1,20 +1,18 @@
 /** A slice's own keys as its code sees them: synchronously, for one command, with all changes at one revision. */
-import { MalformedError, Writer } from '../codec/bytes.ts'
+import { Writer } from '../codec/bytes.ts'
 import { Encoded, checkKey, encodeValue, openStored } from '../codec/index.ts'
-import { ConcordError } from '../errors.ts'
 import type { Keyspace, ScanOptions } from './keyspace.ts'
 import { dueAt, find, openAt, scan } from './keyspace.ts'
 import type { Machine } from './machine.ts'
+import { type SliceRun, checkRunning } from './slice-failure.ts'
+import type { Undo } from './undo.ts'
 import type { Run } from './write.ts'
 import { deleteKey, expireKey, nextRevision, putKey } from './write.ts'
 
 /** The slice's own keys. Values are copies: changing one has no effect until it is `put`. */
 export interface SliceSpace {
   get<T = unknown>(key: string): T | undefined
-  /**
-   * Throws `INVALID_KEY`, `INVALID_VALUE` and `VALUE_TOO_LARGE`. Catch them where input can cause them, because an
-   * error that leaves the slice stops the node.
-   */
+  /** Throws `INVALID_KEY`, `INVALID_VALUE` and `VALUE_TOO_LARGE`. */
   put(key: string, value: unknown): void
   /** Returns whether the key existed. */
   delete(key: string): boolean
@@ -27,48 +25,15 @@ export interface SliceSpace {
 /** As they were before the current command. */
 export type UsersKeys = Pick<SliceSpace, 'get' | 'scan'>
 
-/** One run of the slice's code. Its space must not be used afterwards. */
-export interface SliceRun {
-  readonly slice: string
-  isOver: boolean
-}
-
-/**
- * Runs code of the slice. An exception in it is a bug of the plugin and stops the node, so the error names the plugin.
- *
- * @param what was called, for the error.
- */
-export function runSliceCode<T>(slice: string, what: string, work: (sliceRun: SliceRun) => T): T {
-  const sliceRun: SliceRun = { slice, isOver: false }
-  try {
-    return work(sliceRun)
-  } catch (error) {
-    // A stored value that does not decode is damage, and no bug of the plugin that reads it.
-    const isNamed = ConcordError.is(error) && error.code === 'PLUGIN_FAILED'
-    throw isNamed || error instanceof MalformedError ? error : failed(slice, `${what} threw an error`, error)
-  } finally {
-    sliceRun.isOver = true
-  }
-}
-
-export function checkRunning({ slice, isOver }: SliceRun): void {
-  if (isOver) throw failed(slice, 'space is used after apply has returned; it is valid for one command only')
-}
-
-export function failed(slice: string, why: string, cause?: unknown): ConcordError {
-  const reason = cause instanceof Error ? `${why}: ${cause.message}` : why
-  const details = { plugin: slice, step: 'apply' }
-  return new ConcordError('PLUGIN_FAILED', `plugin "${slice}": ${reason}`, { details, cause })
-}
-
 /**
  * The space as the slice sees it. Keys that are due appear absent; they are removed when the slice puts or deletes
  * them, as part of the slice's own change.
  */
-export function sliceSpace(run: Run, space: Keyspace, sliceRun: SliceRun): SliceSpace {
+export function sliceSpace(run: Run, space: Keyspace, sliceRun: SliceRun, undo: Undo): SliceSpace {
   const { machine } = run
   const revision = nextRevision(run)
   const meet = (key: string) => {
+    undo.saveKey(space, key)
     const slot = find(space, key)
     if (slot < 0 || !dueAt(space, slot, machine.clusterTime)) return slot
     machine.revision = revision

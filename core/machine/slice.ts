@@ -2,18 +2,31 @@
  * Slices: deterministic commands of plugins over their own space. The code is local; its name and version are
  * replicated. A node that lacks the code, or has an older version, stops instead of continuing without it.
  *
- * An exception in a slice is a bug on every node, and stops this one: the error leaves `apply`. The same happens when
- * a slice returns before it has finished: its later effects would be outside of the log, and different on every node.
+ * A command in which the slice throws is undone and refused (slice-failure.ts). So is one from which it returns before
+ * it has finished: its later effects would be outside of the log, and different on every node.
  */
 import { isThenable } from '../base/thenable.ts'
 import { Writer } from '../codec/bytes.ts'
 import { encodeValue, openStored } from '../codec/index.ts'
+import { messageOf } from '../errors.ts'
 import type { Command } from './command.ts'
-import { type BuildStep, buildIndex, createIndex, dropIndex, indexesOf, rebuildIndex } from './indexes.ts'
+import {
+  type BuildStep,
+  buildIndex,
+  checkIndex,
+  createIndex,
+  dropIndex,
+  indexesOf,
+  rebuildIndex,
+  saveIndexFor,
+} from './indexes.ts'
 import type { Keyspace } from './keyspace.ts'
 import type { ActiveSlice, Machine } from './machine.ts'
 import type { IndexDefinition } from './member-index.ts'
-import { type SliceSpace, failed, runSliceCode, sliceSpace } from './slice-space.ts'
+import type { Refused, SliceDone } from './result.ts'
+import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
+import { type SliceSpace, sliceSpace } from './slice-space.ts'
+import { Undo } from './undo.ts'
 import { UnsupportedByThisNode } from './unsupported.ts'
 import type { Run } from './write.ts'
 import { nextRevision } from './write.ts'
@@ -79,13 +92,13 @@ export function requireSlice(machine: Machine, name: string, version: number): S
   })
 }
 
-/** Runs one command of an active slice. All its changes have one revision. Returns the slice's answer. */
+/** Runs one command of an active slice. All its changes have one revision. */
 export function runSlice(
   run: Run,
   space: Keyspace,
   active: ActiveSlice,
   command: Command & { readonly kind: 'slice' },
-): unknown {
+): SliceDone | Refused {
   const { machine, entry } = run
   const slice = requireSlice(machine, active.name, Math.max(active.version, command.version))
   const meta: SliceMeta = {
@@ -97,30 +110,39 @@ export function runSlice(
     version: command.version,
   }
   const given = openStored(command.body) as never
-  return runSliceCode(active.name, 'apply', (sliceRun) => {
-    const own = { ...sliceSpace(run, space, sliceRun), indexes: sliceIndexes(run, active.name) }
-    return checkAnswer(active.name, slice.apply(own, given, meta))
+  const undo = new Undo(run)
+  const done = runSliceCode(run, active.name, 'apply', undefined, (sliceRun) => {
+    const own = { ...sliceSpace(run, space, sliceRun, undo), indexes: sliceIndexes(run, sliceRun, undo) }
+    return { answer: checkAnswer(slice.apply(own, given, meta)), revision: machine.revision }
   })
+  if (!(done instanceof Failed)) return done
+  undo.rollBack()
+  return done.refusal
 }
 
 /** The answer of a slice must be a value, like its input, because the caller may be on another node. */
-function checkAnswer(slice: string, answer: unknown): unknown {
+function checkAnswer(answer: unknown): unknown {
   if (answer === undefined) return undefined
   if (isThenable(answer)) {
     answer.then(undefined, () => {}) // an unhandled rejection would end the process
-    throw failed(slice, 'apply returned a promise; it must be synchronous')
+    throw new InvalidResult('returned a promise; it must be synchronous')
   }
   try {
     encodeValue(new Writer(64), answer)
-  } catch (error) {
-    throw failed(slice, 'apply returned something that is not a value', error)
+  } catch (cause) {
+    throw new InvalidResult(`returned something that is not a value: ${messageOf(cause)}`, { cause })
   }
   return answer
 }
 
-function sliceIndexes(run: Run, slice: string): SliceIndexes {
+function sliceIndexes(run: Run, sliceRun: SliceRun, undo: Undo): SliceIndexes {
   const { machine } = run
+  const { slice } = sliceRun
   const revision = nextRevision(run)
+  const prepare = (name: string): void => {
+    checkRunning(sliceRun)
+    saveIndexFor(undo, machine, slice, name)
+  }
   const changed = <T>(result: T): T => {
     run.effects++
     machine.revision = revision
@@ -128,11 +150,22 @@ function sliceIndexes(run: Run, slice: string): SliceIndexes {
   }
   return {
     list: () => indexesOf(machine, slice),
-    create: (name, definition) => changed(createIndex(machine, slice, name, definition, revision)),
-    drop: (name) => dropIndex(machine, slice, name) && changed(true),
-    rebuild: (name) => rebuildIndex(machine, slice, name),
+    create: (name, definition) => {
+      const checked = checkIndex(name, definition)
+      prepare(name)
+      changed(createIndex(machine, slice, name, checked, revision))
+    },
+    drop: (name) => {
+      prepare(name)
+      return dropIndex(machine, slice, name) && changed(true)
+    },
+    rebuild: (name) => {
+      prepare(name)
+      return rebuildIndex(machine, slice, name)
+    },
     build: (name, keys) => {
-      const step = buildIndex(machine, slice, name, keys, revision)
+      prepare(name)
+      const step = buildIndex(machine, slice, name, keys, revision, undo)
       return step === undefined ? undefined : changed(step)
     },
   }

@@ -53,6 +53,12 @@ export class UniqueTerms implements Derived {
     this.#add(space, slot, uniqueTermsOf(encodedAt(space, slot), this.definition))
   }
 
+  /** Undoes `add` for these slots; the index is then being built again. */
+  takeBack(space: Keyspace, slots: readonly number[]): void {
+    this.isInForce = false
+    for (const slot of slots) this.#drop(space, slot, encodedAt(space, slot))
+  }
+
   /** Whether no other key has a term of this value. `slot` is that of the key to which it is written; -1: a new key. */
   isFree(space: Keyspace, slot: number, value: Encoded): boolean {
     this.#checked = undefined

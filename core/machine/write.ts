@@ -24,6 +24,7 @@ import {
 import { USERS, type Machine } from './machine.ts'
 import type { Recorder } from './recorder.ts'
 import type { Change, RecordView, Refused, RestoreDone } from './result.ts'
+import type { SliceFailure, SliceHistory } from './slice-failure.ts'
 
 /** One entry being applied. */
 export interface Run {
@@ -35,12 +36,18 @@ export interface Run {
   readonly recorder: Recorder | undefined
   /** Header of the current command. */
   header: CommandHeader
+  /** Position of the current command in the entry. */
+  position: number
   /** Number of changes that the current command has made itself, without the removal of keys that it found due. */
   effects: number
   /** Result of the restore in this entry, which ran before; undefined once it has been returned. */
   restored?: RestoreDone | Refused | undefined
   /** Users' keys that had changed, which made transactions of the entry fail. */
   conflicts?: string[]
+  /** Undefined unless the entry may have been applied before a restart. */
+  readonly history: SliceHistory | undefined
+  /** Undefined until the code of a slice is called. */
+  sliceFailures?: SliceFailure[] | undefined
 }
 
 const NO_CALLER = { actor: undefined, requestId: undefined, trace: undefined }

@@ -3,14 +3,15 @@
  * their commands get their results, and watchers get the changes.
  */
 import { assert } from '../base/assert.ts'
-import { apply, kindsIn, tracesIn } from '../machine/index.ts'
-import type { Machine, Recorder, Restored } from '../machine/index.ts'
+import { apply, kindsIn, restoringIn, tracesIn } from '../machine/index.ts'
+import type { Machine, Recorder, Restored, SliceFailure, SliceHistory } from '../machine/index.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import type { Divergence } from './divergence.ts'
 import type { DriverEvents, DriverPorts, DriverStart } from './driver-ports.ts'
 import type { Installs } from './installs.ts'
 import type { Proposals } from './proposals.ts'
+import type { SliceFailures } from './slice-failures.ts'
 import type { Snapshots } from './snapshots.ts'
 import { unusableStateError } from './unusable.ts'
 
@@ -22,11 +23,13 @@ export interface ApplyingParts {
   readonly snapshots: Snapshots
   readonly installs: Installs
   readonly divergence: Divergence
+  readonly sliceFailures: SliceFailures
 }
 
 export class Applying {
   machine: Machine
   readonly #recoveredIndex: number
+  readonly #history: SliceHistory | undefined
   readonly #ports: DriverPorts
   readonly #parts: ApplyingParts
   readonly #events: DriverEvents
@@ -35,6 +38,7 @@ export class Applying {
   constructor(start: DriverStart, ports: DriverPorts, parts: ApplyingParts, events: DriverEvents) {
     this.machine = start.machine
     this.#recoveredIndex = start.recoveredIndex
+    this.#history = start.sliceHistory
     this.#ports = ports
     this.#parts = parts
     this.#events = events
@@ -57,10 +61,11 @@ export class Applying {
     const startedMs = isTold ? this.#nowMs() : 0
     const { changeLog } = this.#ports
     const recorder = changeLog?.recorderFor(entry)
-    const { results, changes, table, conflicts } = this.#applied(entry, wanted, recorder, restored?.result)
+    const applied = this.#applied(entry, wanted, recorder, restored?.result)
+    const { results, changes, table, conflicts } = applied
     changeLog?.applied(entry, this.machine.revision)
     const replay = entry.index <= this.#recoveredIndex
-    this.#parts.divergence.applied(entry.index, table, replay)
+    this.#parts.divergence.applied(entry.index, table, replay, applied.reportsFailure)
     if (isTold) {
       const { index, data } = entry
       const durationMs = this.#nowMs() - startedMs
@@ -80,12 +85,42 @@ export class Applying {
     }
     this.#parts.snapshots.count(entry.data.length)
     if (conflicts !== undefined) this.#events.conflicts?.(conflicts)
+    this.#slicesCalled(entry, restored?.sliceFailures, applied.sliceFailures)
     this.#parts.proposals.settle(entry.index, entry.term, results)
     if (wanted && changes.length > 0) {
       this.#events.applied(entry, this.machine.revision, changes, replay)
     }
     if (restored !== undefined && 'restored' in restored.result)
       this.#events.restored?.({ ...restored.result, index: entry.index, replay })
+  }
+
+  /** The steps of the restore in an entry; undefined when it has none. They throw like `apply`. */
+  restoring(entry: Entry): Generator<void, Restored> | undefined {
+    const steps = restoringIn(this.machine, entry, this.#historyOf(entry))
+    return steps && this.#explaining(steps, entry)
+  }
+
+  *#explaining(steps: Generator<void, Restored>, entry: Entry): Generator<void, Restored> {
+    try {
+      return yield* steps
+    } catch (error) {
+      throw unusableStateError(error, `entry ${entry.index}`)
+    }
+  }
+
+  #historyOf({ index }: Entry): SliceHistory | undefined {
+    return index <= this.#recoveredIndex ? this.#history : undefined
+  }
+
+  #slicesCalled(
+    { index }: Entry,
+    inRestore: readonly SliceFailure[] | undefined,
+    inCommands: readonly SliceFailure[] | undefined,
+  ): void {
+    if (inRestore === undefined && inCommands === undefined) return
+    const failures = [...(inRestore ?? []), ...(inCommands ?? [])]
+    this.#parts.sliceFailures.applied(index, failures)
+    if (failures.length > 0) this.#parts.snapshots.sliceFailed(index)
   }
 
   #applied(
@@ -95,7 +130,7 @@ export class Applying {
     restored: Restored['result'] | undefined,
   ): ReturnType<typeof apply> {
     try {
-      return apply(this.machine, entry, wanted, recorder, restored)
+      return apply(this.machine, entry, wanted, recorder, restored, this.#historyOf(entry))
     } catch (error) {
       throw unusableStateError(error, `entry ${entry.index}`, this.#ports.dataDir)
     }
@@ -107,7 +142,8 @@ export class Applying {
     assert(installed !== undefined, `the snapshot at ${meta.index} was loaded before it counted as received`)
     this.machine = installed.machine
     this.#ports.changeLog?.installed(installed.machine, meta)
-    this.#parts.snapshots.installed()
+    this.#parts.snapshots.installed(meta.index)
+    this.#parts.sliceFailures.installed(meta.index)
     this.#parts.proposals.skipTo(meta.index)
     this.#events.installed(installed)
   }

@@ -3,7 +3,7 @@
  * arrive. A restore of a million keys takes seconds: it is done a few milliseconds at a time, and later
  * entries wait. Until it is done, reads get the state from before it.
  */
-import { type Machine, type Restored, restoringIn } from '../machine/index.ts'
+import type { Restored } from '../machine/index.ts'
 import type { Clock } from '../ports.ts'
 import type { Entry } from '../raft/index.ts'
 
@@ -13,7 +13,8 @@ const SLICE_MS = 4
 const MAX_WAITING_BYTES = 64 * 1024 * 1024
 
 export interface BacklogOwner {
-  machine(): Machine
+  /** The steps of the restore in an entry; undefined when it has none. */
+  restoring(entry: Entry): Generator<void, Restored> | undefined
   /** @param restored the new state, if the entry restores a backup. */
   apply(entry: Entry, restored?: Restored): void
   /** Entries have been applied outside of a turn. */
@@ -76,7 +77,7 @@ export class Backlog {
   }
 
   #take(entry: Entry, atMs?: number): void {
-    const steps = restoringIn(this.#owner.machine(), entry)
+    const steps = this.#owner.restoring(entry)
     if (steps === undefined) this.#owner.apply(entry)
     else this.#restore = { entry, atMs: atMs ?? this.#clock.monotonicMs(), steps }
   }

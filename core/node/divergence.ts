@@ -4,6 +4,8 @@
  * own hash. A node stops if a strict majority of all voters agree on another hash. Without such a majority no
  * node can tell which state is right: that is reported, and no snapshot is taken of a state in doubt.
  *
+ * The voters also compare at each entry that reports the failure of a slice, which may have failed on one node alone.
+ *
  * A lost report costs one comparison: the next index follows.
  */
 import { ConcordError } from '../errors.ts'
@@ -55,10 +57,11 @@ export class Divergence {
    * Called for each applied entry. Entries replayed at startup are compared, but not reported: their table is
    * in the log.
    *
+   * @param isRequested the entry requests a comparison.
    * @throws `DIVERGED` - this node has another state than a majority of the voters.
    */
-  applied(index: Index, table: HashTable | undefined, replay: boolean): void {
-    if (index % COMPARE_EVERY === 0) this.#note(index, replay)
+  applied(index: Index, table: HashTable | undefined, replay: boolean, isRequested = false): void {
+    if (isRequested || index % COMPARE_EVERY === 0) this.#note(index, replay)
     if (table !== undefined) this.#compare(table)
   }
 

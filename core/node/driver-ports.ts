@@ -1,6 +1,6 @@
 /** The initial state of a driver, the ports that it uses, and its events. */
 import type { NodeChangeLog } from '../changes/change-log.ts'
-import type { Change, Machine, RestoreDone, Slice } from '../machine/index.ts'
+import type { Change, Machine, RecordedHistory, RestoreDone, Slice, SliceFailure } from '../machine/index.ts'
 import type { Clock, LogStore, SnapshotStore } from '../ports.ts'
 import type { Entry, Leadership, Membership, NodeId, Raft } from '../raft/index.ts'
 import type { MemoryLimits, MemoryStatus } from '../store/types.ts'
@@ -19,6 +19,8 @@ export interface DriverStart {
   readonly slices: readonly Slice[]
   /** Index of the last entry that was found at startup: entries up to here are replayed. */
   readonly recoveredIndex: number
+  /** How the calls of slices in those entries have ended before the restart. */
+  readonly sliceHistory?: RecordedHistory | undefined
   /** Replicated settings that this node's config requests. */
   readonly wanted?: SettingValues | undefined
   /** Where clients reach the plugins of this node, by their names; more may come while it runs. */
@@ -79,6 +81,8 @@ export interface DriverEvents {
   installed(installed: Installed): void
   /** A backup has replaced keys: their changes are not reported one by one. */
   restored?(restored: RestoredKeys): void
+  /** A slice has failed, and the node continues. `count`: the failures of that slice since the start, with this one. */
+  sliceFailed?(failure: SliceFailure, count: number): void
   /** The membership has changed; also called once at the start. */
   membership(membership: Membership): void
   /** The voters had different states at an index; this node is not known to be wrong, and continues. */

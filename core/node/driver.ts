@@ -22,6 +22,7 @@ import type { Operated, Operation } from './operator.ts'
 import type { Reading } from './reading.ts'
 import type { ReadPoint } from './reads.ts'
 import type { AuthorizedCall, LogStatus, CallDeadline, ReplicatedLog } from './replicated-log.ts'
+import { pendingMembers } from './retirement.ts'
 import { type ServingNode, serve } from './serving.ts'
 import { Turns, wasRemoved } from './turns.ts'
 import type { Observer } from './waiters.ts'
@@ -166,6 +167,12 @@ export class Driver implements ReplicatedLog, ServingNode {
 
   confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
     return keepAliveDuring(this.#clock, deadline, this.memberQueries.confirmSlice(name, version, deadline))
+  }
+
+  confirmRetirement(deadline: CallDeadline): Promise<string[]> {
+    const { appliedIndex } = this.machine
+    const ask = (bounded: CallDeadline) => this.memberQueries.objectionsToRetirement(appliedIndex, bounded)
+    return keepAliveDuring(this.#clock, deadline, pendingMembers(this.#clock, deadline, ask))
   }
 
   confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {

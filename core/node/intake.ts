@@ -91,6 +91,11 @@ export class CommandIntake {
     return release === undefined ? result : result.finally(release)
   }
 
+  /** A command of the node itself that belongs to writes which it has accepted: also taken while the node drains. */
+  async proposeFollowUp(encode: (writer: Writer) => void, deadline: CallDeadline): Promise<unknown> {
+    return this.#wait(encodeInto(this.#proposals.writer, encode), deadline, undefined, undefined)
+  }
+
   /**
    * Appends entries that a follower has collected, if this node leads.
    *

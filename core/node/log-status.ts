@@ -50,13 +50,14 @@ export interface NodeFacts {
   /** Applied index of the machine: a restore takes some time after the log has returned it. */
   readonly appliedIndex: number
   readonly stalls: LogStatus['stalls']
+  readonly sliceFailures: LogStatus['sliceFailures']
   readonly waitsFor: LogStatus['waitsFor']
   readonly memory: LogStatus['memory']
 }
 
 export function logStatus(
   raft: Status,
-  { isStopped, ready, appliedIndex, stalls, waitsFor, memory }: NodeFacts,
+  { isStopped, ready, appliedIndex, stalls, sliceFailures, waitsFor, memory }: NodeFacts,
 ): LogStatus {
   const { role, term, leader, commitIndex, lastIndex, snapshotIndex, membership } = raft
   const voters = votersOf(membership)
@@ -75,6 +76,7 @@ export function logStatus(
     snapshotIndex,
     waitsFor,
     stalls,
+    sliceFailures,
     memory,
     members,
   }

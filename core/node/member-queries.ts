@@ -10,8 +10,9 @@ import { Divergence, type DivergenceOwner } from './divergence.ts'
 import type { DriverStart } from './driver-ports.ts'
 import { memberStates } from './member-states.ts'
 import type { Network } from './network.ts'
-import { objections, objectionToSlice, refuseSlice } from './objections.ts'
+import { type Objection, objections, objectionToSlice, refuseSlice } from './objections.ts'
 import type { CallDeadline } from './replicated-log.ts'
+import { objectionToRetirement } from './retirement.ts'
 import type { NodeContext } from './node-context.ts'
 
 type MemberQueriesOwner = DivergenceOwner & AgreementOwner & Pick<NodeContext, 'wallMs' | 'status' | 'ledBy'>
@@ -89,6 +90,20 @@ export class MemberQueries {
   /** Why this node does not support a slice; empty when it does. */
   objectionToSlice(name: string, version: number): string {
     return objectionToSlice(this.#owner.machine(), name, version)
+  }
+
+  /** Why this node still needs the slices that were retired up to `index`; empty when it does not. */
+  objectionToRetirement(index: number): string {
+    return objectionToRetirement(this.#owner.machine(), this.#owner.status().snapshotIndex, index)
+  }
+
+  /** The same of all members, including this node. */
+  async objectionsToRetirement(index: number, deadline: CallDeadline): Promise<Objection[]> {
+    const others = await objections(this.#owner, this.#network, { kind: 'retired', index }, deadline)
+    const reason = this.objectionToRetirement(index)
+    const self = this.#owner.self()
+    const member = this.#owner.membership().members[self]?.name ?? self
+    return reason === '' ? others : [...others, { member, reason, isAnswer: true }]
   }
 
   /** Called at every tick. */

@@ -17,6 +17,7 @@ import { Proposals } from './proposals.ts'
 import { Reading } from './reading.ts'
 import { ReplicationTimes } from './replication-times.ts'
 import { Room } from './room.ts'
+import { SliceFailures } from './slice-failures.ts'
 import { Snapshots } from './snapshots.ts'
 import { Ticker } from './ticker.ts'
 import type { NodeContext } from './node-context.ts'
@@ -37,6 +38,7 @@ export interface NodeParts {
   /** Absent when no plugin reads changes. */
   readonly missingChanges: MissingChanges | undefined
   readonly memberQueries: MemberQueries
+  readonly sliceFailures: SliceFailures
   readonly applying: Applying
   readonly expiry: Expiry
   readonly ticker: Ticker
@@ -60,6 +62,16 @@ export function nodePartsOf(
   const memberQueries = new MemberQueries(context, network, start, memory.own)
   const { divergence } = memberQueries
   const expiry = new Expiry(context, telemetry.event('ttl.cleanup'))
+  const intake = new CommandIntake(proposals, log, memory, limits.queueBytes, context)
+  const sliceFailures = new SliceFailures(
+    context,
+    {
+      log: (encode, timeoutMs) => intake.proposeFollowUp(encode, { deadlineMs: context.nowMs() + timeoutMs }),
+      report: (failure, count) => events.sliceFailed?.(failure, count),
+    },
+    start.machine.appliedIndex,
+    start.sliceHistory,
+  )
   return {
     proposals,
     commitTimes: new CommitTimes(telemetry.event('log.commit'), () => context.nowMs()),
@@ -67,14 +79,20 @@ export function nodePartsOf(
     room: new Room(log, (isFull, isOutOfFiles) => events.space(isFull, isOutOfFiles)),
     memory,
     snapshots,
-    intake: new CommandIntake(proposals, log, memory, limits.queueBytes, context),
+    intake,
     forwarding: new Forwarding(context, proposals, ports),
     writing: new Writing(ports, context),
     installs,
     changes: new ClusterChanges(context, network, limits.voters, (successor) => events.slowDisk?.(successor)),
     missingChanges: changeLog && new MissingChanges(changeLog, network, context),
     memberQueries,
-    applying: new Applying(start, ports, { proposals, snapshots, installs, divergence }, events),
+    sliceFailures,
+    applying: new Applying(
+      start,
+      ports,
+      { proposals, snapshots, installs, divergence, sliceFailures },
+      events,
+    ),
     expiry,
     ticker: new Ticker(clock, context),
     reading: new Reading(context, ports, expiry),

@@ -31,6 +31,8 @@ export type PeerCall =
   | { readonly kind: 'settings'; readonly values: SettingValues }
   /** Whether the called node has this slice, at this version or above. Answer: why not, or nothing. */
   | { readonly kind: 'slice'; readonly name: string; readonly version: number }
+  /** Whether the called node can start without the slices that were retired up to `index`. Answer: why not, or nothing. */
+  | { readonly kind: 'retired'; readonly index: Index }
   /**
    * The block of the change log with the last change up to the revision `through`, from the byte `offset` on. Answer:
    * `ChangesPiece`.
@@ -50,6 +52,7 @@ const SLICE = 8
 /** A kind of its own: a node that cannot check the guard has to refuse. */
 const OPERATE_GUARDED = 9
 const CHANGES = 10
+const RETIRED = 11
 
 const MAX_KEYS = 65_536
 /** Initial buffer size, enough for most questions and answers; a waiting call keeps its buffer. */
@@ -105,6 +108,10 @@ export function encodeCall(call: PeerCall): Uint8Array {
       writer.utf8(call.name)
       writer.varint(call.version)
       break
+    case 'retired':
+      writer.u8(RETIRED)
+      writer.varint(call.index)
+      break
     case 'changes':
       writer.u8(CHANGES)
       writer.varint(call.through)
@@ -153,6 +160,8 @@ function readCall(reader: Reader): PeerCall {
       return { kind: 'settings', values: settingValuesOf(decodeValue(reader.bytes(reader.remaining))) }
     case SLICE:
       return { kind: 'slice', name: reader.utf8(), version: reader.varint() }
+    case RETIRED:
+      return { kind: 'retired', index: reader.varint() }
     case CHANGES:
       return { kind: 'changes', through: reader.varint(), offset: reader.varint() }
     default:

@@ -3,10 +3,10 @@
  * commits and applies it again. In steps, so that a large state does not block the event loop.
  */
 import type { NodeChangeLog } from '../changes/change-log.ts'
-import { createMachine, snapshotLoader } from '../machine/index.ts'
+import { RecordedHistory, createMachine, snapshotLoader } from '../machine/index.ts'
 import type { Machine, Slice } from '../machine/index.ts'
-import type { Clock, LogStore, RecoveredLog, SnapshotReader, SnapshotStore } from '../ports.ts'
-import { recoverRaft } from '../raft/index.ts'
+import type { Clock, Failure, LogStore, RecoveredLog, SnapshotReader, SnapshotStore } from '../ports.ts'
+import { recoverRaft, status } from '../raft/index.ts'
 import type { Raft, RaftConfig, SnapshotMeta, Term } from '../raft/index.ts'
 import { unusableStateError } from './unusable.ts'
 
@@ -25,12 +25,18 @@ export interface RecoveryPorts {
   readonly changeLog?: Pick<NodeChangeLog, 'recover'> | undefined
   /** Whether acknowledged entries may be missing at the end of the log. Called after the log was read. */
   readonly tailInDoubt?: ((lastTerm: Term) => Promise<boolean>) | undefined
+  /** The error that ended the last run that failed. */
+  readonly lastFailure?: Failure | undefined
+  /** The operator accepts that a changed slice refuses writes which it has accepted before. */
+  readonly acceptLoss?: boolean | undefined
 }
 
 export interface Recovery {
   readonly raft: Raft
   readonly machine: Machine
   readonly recoveredIndex: number
+  /** Undefined on a node without slices. */
+  readonly sliceHistory: RecordedHistory | undefined
   /** The part that was cut off the end of the log: a write that was never acknowledged. */
   readonly cut: RecoveredLog['cut']
   /** The snapshot that the machine began with. */
@@ -56,7 +62,7 @@ export async function recover(
   const snapshot = reader?.meta ?? founding
   const durationMs = ports.clock.monotonicMs() - startedMs
   const loaded = reader && { index: snapshot.index, sizeBytes: reader.sizeBytes, durationMs }
-  const { hardState, entries, cut } = await ports.log.recover(snapshot.index, snapshot.term)
+  const { hardState, entries, cut, cleanStop } = await ports.log.recover(snapshot.index, snapshot.term)
   await ports.changeLog?.recover({ machine, snapshot, entries })
   const tailInDoubt = await ports.tailInDoubt?.(entries.at(-1)?.term ?? snapshot.term)
   const time = { monotonicMs: ports.clock.monotonicMs(), wallMs: ports.clock.wallMs() }
@@ -65,7 +71,13 @@ export async function recover(
     ports.clock,
   )
   const recoveredIndex = entries.at(-1)?.index ?? snapshot.index
-  return { raft, machine, recoveredIndex, cut, loaded }
+  const sliceHistory = slices.length === 0 ? undefined : new RecordedHistory(config.id)
+  if (sliceHistory !== undefined) {
+    const hasAppliedAll = cleanStop && status(raft).membership.voters.length === 1
+    await inSteps(sliceHistory.read(entries, hasAppliedAll, ports.lastFailure?.message), ports.clock)
+    if (ports.acceptLoss === true) sliceHistory.acceptLoss()
+  }
+  return { raft, machine, recoveredIndex, sliceHistory, cut, loaded }
 }
 
 /** Returns a function to call between two steps: it pauses when they have taken long enough. */

@@ -84,6 +84,11 @@ export interface ReplicatedLog {
    * Like `confirmApplyVersion`, and puts the rules into effect: from then on no node that lacks them can take part.
    */
   raiseApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void>
+  /**
+   * Waits until the members can start without the slices that have been retired. Resolves before the deadline, with the
+   * names of those that have not confirmed it.
+   */
+  confirmRetirement(deadline: CallDeadline): Promise<string[]>
   /** Takes a snapshot of the machine, and drops the log behind it. */
   snapshot(): Promise<{ readonly index: number; readonly revision: number }>
 }
@@ -99,6 +104,7 @@ export interface LogStatus extends Pick<
   | 'lastIndex'
   | 'snapshotIndex'
   | 'stalls'
+  | 'sliceFailures'
   | 'memory'
   | 'waitsFor'
 > {

@@ -48,7 +48,7 @@ export interface ServingNode {
   operateHere(operation: Operation, call: AuthorizedCall): Promise<Operated>
   /** Absent when no plugin reads it. */
   readonly changeLog?: Pick<NodeChangeLog, 'blockWith'> | undefined
-  readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionToSlice'> & {
+  readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionToSlice' | 'objectionToRetirement'> & {
     readonly agreement: Pick<SettingsAgreement, 'objection'>
     readonly divergence: Pick<Divergence, 'reported'>
   }
@@ -70,6 +70,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
   if (call.kind === 'state') return encodeState(memberQueries.state)
   if (call.kind === 'settings') return encodeObjection(memberQueries.agreement.objection(call.values))
   if (call.kind === 'slice') return encodeObjection(memberQueries.objectionToSlice(call.name, call.version))
+  if (call.kind === 'retired') return encodeObjection(memberQueries.objectionToRetirement(call.index))
   if (call.kind === 'changes') return changes(node, call)
   if (!node.leads)
     throw new ConcordError('NOT_LEADER', 'the node that received the request is not the leader')

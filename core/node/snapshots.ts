@@ -1,6 +1,9 @@
 /**
  * Decides when to take a snapshot of the machine, and writes it: from a consistent view, in small steps,
  * while writes continue. The log is compacted only up to a snapshot that is durable (H41).
+ *
+ * A snapshot is also taken to remove entries that only the present code of a plugin applies correctly: the commands of
+ * a slice that was retired, and those in which a slice has failed and which its next release may accept.
  */
 import { ConcordError } from '../errors.ts'
 import { snapshotSource } from '../machine/index.ts'
@@ -20,12 +23,18 @@ const FAR_BEHIND = 8
 const WORTHWHILE_BYTES = 1024 * 1024
 /** Pause after a snapshot that found no space. */
 const RETRY_MS = 5000
+/** Time from the failure of a slice to its snapshot: the voters compare their states first. */
+const AFTER_FAILURE_MS = 5000
+/** Least time between two snapshots for failures of slices, which any client may cause. */
+const BETWEEN_FAILURES_MS = 60_000
 
 export interface SnapshotDone {
   readonly meta: SnapshotMeta
   readonly revision: number
   readonly sizeBytes: number
   readonly durationMs: number
+  /** Entries up to this index must not be sent to other members any more. */
+  readonly dropThrough: number
 }
 
 type SnapshotOwner = Pick<NodeContext, 'raft' | 'machine' | 'isFull' | 'snapshotTaken' | 'failed'>
@@ -42,6 +51,10 @@ export class Snapshots {
   #notBeforeMs = -Infinity
   #running: Promise<SnapshotDone> | undefined
   #stopping = false
+  /** Index of the last snapshot that this run has taken or installed. */
+  #lastIndex = 0
+  /** The last entry in which a slice has failed, and when a snapshot is due for it. */
+  #failure = { index: 0, dueMs: -Infinity }
   /** The state is in doubt: no snapshot is taken. */
   inDoubt = false
 
@@ -63,8 +76,15 @@ export class Snapshots {
   }
 
   /** A leader's snapshot has replaced everything that was counted. */
-  installed(): void {
+  installed(index: number): void {
     this.#sinceLast = 0
+    this.#lastIndex = index
+  }
+
+  sliceFailed(index: number): void {
+    const { dueMs } = this.#failure
+    const nextMs = Math.max(this.#clock.monotonicMs() + AFTER_FAILURE_MS, dueMs + BETWEEN_FAILURES_MS)
+    this.#failure = { index, dueMs: this.#failure.index > this.#lastIndex ? dueMs : nextMs }
   }
 
   get isFarBehind(): boolean {
@@ -73,10 +93,15 @@ export class Snapshots {
 
   /** Takes a snapshot if it is due. Called in every turn: it may be time to retry. */
   consider(): void {
-    if (this.#sinceLast < this.#dueBytes || this.#running !== undefined || this.#stopping) return
+    if (!this.#isDue || this.#running !== undefined || this.#stopping) return
     if (this.inDoubt || this.#isBehind) return
     if (this.#clock.monotonicMs() < this.#notBeforeMs) return
     this.#start().catch(() => undefined)
+  }
+
+  get #isDue(): boolean {
+    if (this.#sinceLast >= this.#dueBytes || this.#owner.machine().retiredIndex > this.#lastIndex) return true
+    return this.#failure.index > this.#lastIndex && this.#clock.monotonicMs() >= this.#failure.dueMs
   }
 
   /**
@@ -120,6 +145,7 @@ export class Snapshots {
         this.#running = undefined
         this.#sinceLast = Math.max(0, this.#sinceLast - covered)
         this.#lastBytes = done.sizeBytes
+        this.#lastIndex = Math.max(this.#lastIndex, done.meta.index)
         this.#owner.snapshotTaken(done)
         return done
       },
@@ -137,6 +163,7 @@ export class Snapshots {
     const startedMs = this.#clock.monotonicMs()
     const machine = this.#owner.machine()
     const { revision } = machine
+    const dropThrough = Math.max(machine.retiredIndex, this.#failure.index)
     const meta = snapshotMeta(this.#owner.raft(), machine.appliedIndex)
     const source = snapshotSource(machine)
     this.#changeLog?.close()
@@ -165,7 +192,7 @@ export class Snapshots {
       source.close()
     }
     await this.#store.prune()
-    return { meta, revision, sizeBytes, durationMs: this.#clock.monotonicMs() - startedMs }
+    return { meta, revision, sizeBytes, dropThrough, durationMs: this.#clock.monotonicMs() - startedMs }
   }
 }
 

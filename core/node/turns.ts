@@ -68,7 +68,7 @@ export class Turns {
     this.parts = nodePartsOf(start, ports, limits, events, this.#context())
     const { applying, reading } = this.parts
     this.#backlog = new Backlog(ports.clock, {
-      machine: () => this.machine,
+      restoring: (entry) => applying.restoring(entry),
       apply: (entry, restored) => applying.apply(entry, restored),
       moved: () => {
         reading.advance()
@@ -184,6 +184,7 @@ export class Turns {
       ready,
       appliedIndex: machine.appliedIndex,
       stalls,
+      sliceFailures: Object.fromEntries(this.parts.sliceFailures.counts),
       waitsFor,
       memory: this.parts.memory.status,
     }
@@ -289,7 +290,7 @@ export class Turns {
   }
 
   #snapshotTaken(done: SnapshotDone): void {
-    this.input({ type: 'snapshotTaken', meta: done.meta })
+    this.input({ type: 'snapshotTaken', meta: done.meta, dropThrough: done.dropThrough })
     this.#events.snapshot(done)
   }
 
@@ -333,6 +334,7 @@ export class Turns {
     if (room.lacksSpace) this.#changeLog?.freeSpace()
     this.parts.memberQueries.consider()
     this.parts.memory.check()
+    this.parts.sliceFailures.maybeRecord()
     this.parts.installs.tidy()
     this.parts.missingChanges?.consider()
     this.parts.writing.settleTail(status(this.#raft).tailInDoubt)

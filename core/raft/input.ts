@@ -20,8 +20,11 @@ export type Input =
   | { readonly type: 'storageFailed' }
   /** A linearizable read; answered in `Ready.reads` or `Ready.refusedReads` under this id, exactly once. */
   | { readonly type: 'read'; readonly id: number }
-  /** A snapshot of this node's own machine is durable; `meta` came from `snapshotMeta`. */
-  | { readonly type: 'snapshotTaken'; readonly meta: SnapshotMeta }
+  /**
+   * A snapshot of this node's own machine is durable; `meta` came from `snapshotMeta`. Entries up to `dropThrough`, at
+   * most `meta.index`, are not retained for followers.
+   */
+  | { readonly type: 'snapshotTaken'; readonly meta: SnapshotMeta; readonly dropThrough?: number | undefined }
   /** Answers one `Ready.snapshotReads`. `data` may be shorter than requested; empty only with `done`. */
   | {
       readonly type: 'snapshotChunkRead'

@@ -39,16 +39,16 @@ export function snapshotMeta(raft: RaftState, index: Index): SnapshotMeta {
   return { index, term, clusterTime, wallTime, membership: membershipAt(log, index) }
 }
 
-export function onSnapshotTaken(raft: RaftState, meta: SnapshotMeta): void {
+export function onSnapshotTaken(raft: RaftState, meta: SnapshotMeta, dropThrough: Index = 0): void {
   if (meta.index <= raft.log.snapshot.index) return
   assert(meta.index <= raft.appliedIndex, `a snapshot at ${meta.index}, ahead of what is applied`)
   adoptSnapshot(raft.log, meta)
-  compactLog(raft)
+  compactLog(raft, dropThrough)
 }
 
-function compactLog(raft: RaftState): void {
+function compactLog(raft: RaftState, dropThrough: Index = 0): void {
   const { log } = raft
-  const target = Math.min(compactionTarget(raft), log.stagedIndex)
+  const target = Math.min(Math.max(compactionTarget(raft), dropThrough), log.stagedIndex)
   if (target <= log.base.index) return
   compact(log, target)
   raft.out.compact = target

@@ -88,7 +88,7 @@ function handle(raft: RaftState, input: Input): void {
     case 'read':
       return read(raft, input.id)
     case 'snapshotTaken':
-      return onSnapshotTaken(raft, input.meta)
+      return onSnapshotTaken(raft, input.meta, input.dropThrough)
     case 'snapshotChunkRead':
       return onChunkRead(raft, input)
     case 'snapshotReadFailed':

@@ -210,13 +210,20 @@ export interface Cluster {
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
    * Removes the slice of a plugin from the replicated state, so that nodes no longer need the plugin.
-   * Its keys are kept. `retired` is false if there was no slice. Any command of the plugin adds the slice
-   * again: turn the plugin off on every node, and take a snapshot, which removes its old commands from the log.
+   * Its keys are kept. `retired` is false if there was no slice. Any command of the plugin adds the slice again.
+   *
+   * Every member then takes a snapshot, which removes the plugin's old commands from its log. `pending` names the members
+   * that have not confirmed this before the deadline, and is absent when all have: they need the plugin until they do.
+   * Call again to check; a member that is down has to start once more with the plugin.
    */
   retire(
     plugin: string,
     options?: CallOptions,
-  ): Promise<{ readonly retired: boolean; readonly revision: Revision }>
+  ): Promise<{
+    readonly retired: boolean
+    readonly revision: Revision
+    readonly pending?: readonly string[] | undefined
+  }>
 }
 
 /** Synchronous reads of this node's applied state: feature flags inside a render loop. */

@@ -115,6 +115,10 @@ export class TokenGuardedLog implements ReplicatedLog {
     return this.#log.confirmSlice(name, version, deadline)
   }
 
+  confirmRetirement(deadline: CallDeadline): Promise<string[]> {
+    return this.#log.confirmRetirement(deadline)
+  }
+
   confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
     return this.#log.confirmApplyVersion(applyVersion, deadline)
   }

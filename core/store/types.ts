@@ -378,6 +378,8 @@ export interface Status {
   readonly reports: Readonly<Record<string, object>>
   /** How often the event loop was blocked for longer than 200 ms since the start, and the longest time. */
   readonly stalls: { readonly count: number; readonly worstMs: number }
+  /** By plugin: how often its slice has thrown an error or returned an invalid result since the start. */
+  readonly sliceFailures: Readonly<Record<string, number>>
   /** The error that ended this run, or the last one that failed; `at` in milliseconds since 1970 UTC. */
   readonly lastError: { readonly code: string; readonly message: string; readonly at: number } | null
   /** Where the data is. `fsync`: `always`, `interval` or `never`. */

@@ -69,6 +69,11 @@ export interface RestoreReport {
   readonly changed?: number | undefined
   /** With `withAuth`: tokens that stop working, because the backup lacks them or has another secret for them. */
   readonly endedTokens?: readonly { readonly id: string; readonly name: string }[] | undefined
+  /**
+   * Data of plugins in the backup that is not in force after the restore; absent if there is none, and with `prefix`. A
+   * dry run knows only the reasons on this node.
+   */
+  readonly leftOut?: readonly { readonly plugin: string; readonly message: string }[] | undefined
   /** Revision of all restored keys; null in a dry run. */
   readonly revision: number | null
 }

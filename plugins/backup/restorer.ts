@@ -13,6 +13,8 @@ import type { Caller } from './caller.ts'
 
 const AUTH = 'auth'
 
+type LeftOut = NonNullable<RestoreReport['leftOut']>
+
 interface SavedKey {
   readonly key: string
   readonly value: unknown
@@ -53,8 +55,13 @@ export class Restorer {
       this.#check(saved, request, store),
     )
     const ofTokens = endedTokens === undefined ? {} : { endedTokens }
-    await this.#opened(file, ({ header, state }) => this.#ctx.state.check(state, originOf(header, request)))
-    if (dryRun) return { name, dryRun, ...difference, ...ofTokens, revision: null }
+    const { skipped, expected } = await this.#opened(file, async ({ header, state }) => ({
+      skipped: skippedOf(header, request),
+      expected: await this.#ctx.state.check(state, originOf(header, request)),
+    }))
+    const ofPlugins = ({ leftOut }: { readonly leftOut: LeftOut }) =>
+      skipped.length + leftOut.length === 0 ? {} : { leftOut: [...skipped, ...leftOut] }
+    if (dryRun) return { name, dryRun, ...difference, ...ofTokens, ...ofPlugins(expected), revision: null }
     const done = await this.#opened(file, ({ header, state }, share) =>
       this.#ctx.state.restore(state, {
         ...originOf(header, request),
@@ -71,7 +78,10 @@ export class Restorer {
       { name, prefix, restored, revision, by: caller.actor, ...ofTokens },
       'restored from a backup',
     )
-    return { name, dryRun, restored, removed, expired, ...ofTokens, revision }
+    const report = { name, dryRun, restored, removed, expired, ...ofTokens, ...ofPlugins(done), revision }
+    for (const { plugin, message } of report.leftOut ?? [])
+      this.#ctx.log.warn({ name }, `the restore has left out data of plugin "${plugin}": ${message}`)
+    return report
   }
 
   /**
@@ -132,6 +142,12 @@ function spacesOf(
 ): Record<string, number> {
   if (prefix !== '') return {}
   return Object.fromEntries(Object.entries(spaces).filter(([name]) => name !== AUTH || withAuth))
+}
+
+/** What a restore of all keys leaves out because the request does not ask for it. */
+function skippedOf({ spaces }: Header, { prefix = '', withAuth = false }: RestoreRequest): LeftOut {
+  if (prefix !== '' || withAuth || !(AUTH in spaces)) return []
+  return [{ plugin: AUTH, message: 'its tokens and roles are only restored with withAuth (--with-auth)' }]
 }
 
 async function* none(): AsyncGenerator<never, void, undefined> {}

@@ -156,7 +156,7 @@ export const node = {
   ),
   pluginFailures: counter(
     'concord_plugin_failures_total',
-    'Errors thrown by hooks, listeners and lifecycle steps of a plugin.',
+    'Errors thrown by the slice, hooks, listeners and lifecycle steps of a plugin.',
     'plugin',
   ),
   build: gauge(

@@ -6,7 +6,7 @@ import { systemPorts } from '../open/system-ports.ts'
 import { bootId } from '../storage/file/boot.ts'
 import { type DirectoryContents, type ValidSnapshot, readDirectory } from '../storage/file/check.ts'
 import { quarantined } from '../storage/file/directory.ts'
-import { mayHaveLost } from '../storage/file/identity.ts'
+import { type Identity, mayHaveLost } from '../storage/file/identity.ts'
 import { identityPath } from '../storage/file/layout.ts'
 import type { ReadLog } from '../storage/file/recovery.ts'
 import type { Cli } from './cli.ts'
@@ -55,7 +55,7 @@ export async function examine(
   problems.push(...contents.problems)
   if (log === undefined || slices === undefined) return { ...contents, problems, loaded: undefined }
   try {
-    const loaded = await loadWith(snapshots.at(-1), log, slices)
+    const loaded = await loadWith(snapshots.at(-1), log, slices, content?.identity)
     return { ...contents, problems: [...problems, ...loaded.problems], loaded }
   } catch (error) {
     return { ...contents, problems: [...problems, await storageError(error, dir)], loaded: undefined }
@@ -71,10 +71,11 @@ async function loadWith(
   newest: ValidSnapshot | undefined,
   log: ReadLog,
   slices: () => Promise<readonly Slice[]>,
+  identity: Identity | undefined,
 ): Promise<Loaded> {
   const snapshot = newest && { path: newest.path, ...newest.meta }
-  const loaded = await loadState(snapshot, log, [])
+  const loaded = await loadState(snapshot, log, [], identity)
   if (loaded.needs === null) return loaded
   const known = await slices()
-  return known.length === 0 ? loaded : loadState(snapshot, log, known)
+  return known.length === 0 ? loaded : loadState(snapshot, log, known, identity)
 }

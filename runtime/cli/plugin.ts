@@ -84,21 +84,28 @@ export async function create(cli: Cli, name: string): Promise<void> {
 }
 
 /**
- * Removes a plugin from the state, then, by a snapshot, from the log: a node without it could not apply its old
- * commands.
+ * Removes a plugin from the state, and by a snapshot of every member from the log: a node without it could not apply
+ * its old commands.
  */
 export async function retire(cli: Cli, name: string): Promise<void> {
   await cli.confirm(`remove the plugin ${JSON.stringify(name)} from the replicated state?`)
   await withNode(cli, async (node) => {
-    const { retired, revision } = await node.cluster.retire(name)
-    if (retired) await takeSnapshot(cli, node)
-    cli.show({ plugin: name, retired, revision }, () =>
+    const done = await node.cluster.retire(name)
+    const { retired, revision, pending } = done
+    // A node of an earlier version takes no snapshot by itself, and does not know whether it needs one.
+    await takeSnapshot(cli, node)
+    cli.show({ plugin: name, ...done }, () =>
       retired ? `retired ${name} at revision ${revision}` : `${name} had no slice in the state`,
     )
-    if (!retired) return
-    cli.hint(
-      `Its keys are kept. Now turn it off, plugins: { ${JSON.stringify(name)}: false }, and restart the node; until then a command of the plugin adds it to the state again.`,
-    )
+    if (pending !== undefined) {
+      cli.hint(
+        `Not confirmed by ${pending.join(', ')}: keep the plugin on there, and run this command again. A member that is down has to start once more with the plugin; for one with an earlier version of Concord, run the command on that member.`,
+      )
+    } else if (retired) {
+      cli.hint(
+        `Its keys are kept. Now turn it off, plugins: { ${JSON.stringify(name)}: false }, and restart each member; until then a command of the plugin adds it to the state again.`,
+      )
+    }
   })
 }
 

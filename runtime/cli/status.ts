@@ -62,6 +62,8 @@ function describe(found: Status): string {
   if (found.memory !== undefined) pairs.splice(6, 0, ['memory', describeMemory(found.memory)])
   if (typeof waitsFor === 'string') pairs.splice(3, 0, ['waits for', inCell(waitsFor)])
   for (const [plugin, report] of Object.entries(found.reports ?? {})) pairs.push([plugin, inWords(report)])
+  for (const [plugin, count] of Object.entries(found.sliceFailures ?? {}))
+    pairs.push(['slice failures', `${count} of plugin ${plugin}`])
   for (const warning of unsafe) pairs.push(['unsafe', warning])
   if (lastError !== null) {
     const when = new Date(lastError.at).toISOString()

@@ -3,12 +3,15 @@
  * as a node that starts on these files would. Reads only. All entries of the log are treated as committed: with one
  * voter they are, and in a larger cluster a node cannot tell from its own files whether the last ones are.
  */
+import { idOf } from '../../core/base/address.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { ConcordError } from '../../core/errors.ts'
 import {
   type Machine,
   type Restored,
   type Slice,
+  type SliceHistory,
+  RecordedHistory,
   UnsupportedByThisNode,
   apply,
   createMachine,
@@ -21,6 +24,7 @@ import {
 import { unusableStateError } from '../../core/node/unusable.ts'
 import type { Entry } from '../../core/raft/index.ts'
 import { nodeDisk } from '../storage/file/disk.ts'
+import type { Identity } from '../storage/file/identity.ts'
 import { isBehind } from '../storage/file/log-reading.ts'
 import { LogImage, type ReadLog } from '../storage/file/recovery.ts'
 import { scanSegment } from '../storage/file/segment-reading.ts'
@@ -57,11 +61,15 @@ export interface Loaded {
 /** At most this many undecodable entries are reported. */
 const MAX_PROBLEMS = 100
 
-/** @param snapshot the newest complete one; undefined when there is none. */
+/**
+ * @param snapshot the newest complete one; undefined when there is none.
+ * @param identity of the directory; undefined when it is damaged.
+ */
 export async function loadState(
   snapshot: { readonly path: string; readonly index: number; readonly term: number } | undefined,
   log: ReadLog,
   slices: readonly Slice[],
+  identity: Identity | undefined,
 ): Promise<Loaded> {
   const { index = 0, term } = snapshot ?? {}
   const entries = isBehind(log.image, index, term) ? [] : log.image.entries.filter((one) => one.index > index)
@@ -79,7 +87,10 @@ export async function loadState(
       machine: null,
     }
   }
-  return applyAll(machine, entries, problems)
+  const history = new RecordedHistory(identity === undefined ? '' : idOf(identity))
+  const hasAppliedAll = log.isMarked && identity?.founding?.members.length === 1
+  if (slices.length > 0) Array.from(history.read(entries, hasAppliedAll, identity?.failure?.message))
+  return applyAll(machine, entries, problems, history)
 }
 
 async function load(path: string, slices: readonly Slice[]): Promise<Machine> {
@@ -96,16 +107,21 @@ async function load(path: string, slices: readonly Slice[]): Promise<Machine> {
 }
 
 /** Applies entries until one fails. A machine that has thrown is not used again. */
-function applyAll(loaded: Machine, entries: readonly Entry[], problems: readonly ConcordError[]): Loaded {
+function applyAll(
+  loaded: Machine,
+  entries: readonly Entry[],
+  problems: readonly ConcordError[],
+  history: SliceHistory,
+): Loaded {
   let machine = loaded
   const firstBad = problems[0]?.details?.['index']
   for (const entry of entries) {
     if (entry.index === firstBad) break
     const before = stateOf(machine)
     try {
-      const restored = restoredBy(machine, entry)
+      const restored = restoredBy(machine, entry, history)
       machine = restored?.machine ?? machine
-      apply(machine, entry, false, undefined, restored?.result)
+      apply(machine, entry, false, undefined, restored?.result, history)
     } catch (error) {
       const where = `entry ${entry.index}`
       const needs = needOf(error, where)
@@ -118,8 +134,8 @@ function applyAll(loaded: Machine, entries: readonly Entry[], problems: readonly
 }
 
 /** Runs all steps of a restore in the entry at once; undefined when the entry has none. */
-function restoredBy(machine: Machine, entry: Entry): Restored | undefined {
-  const steps = restoringIn(machine, entry)
+function restoredBy(machine: Machine, entry: Entry, history: SliceHistory): Restored | undefined {
+  const steps = restoringIn(machine, entry, history)
   for (let step = steps?.next(); step !== undefined; step = steps!.next())
     if (step.done === true) return step.value
   return undefined

@@ -15,7 +15,8 @@ export interface StartAct {
   /**
    * The node may vote although its log may have lost acknowledged writes (a loss of power with `storage.fsync` other
    * than `always`). Recorded durably, so that it is needed only once. Writes that no other member has are lost then.
-   * Default false; has no effect on a node whose log is complete.
+   * Also lets the node start although a plugin's slice now fails for a write in its log that it has accepted before; that
+   * write is lost. Default false; has no effect otherwise.
    */
   readonly acceptLoss?: boolean | undefined
 }

@@ -15,6 +15,7 @@ import type { Telemetry } from '../../core/telemetry.ts'
 
 /** Between two `cluster.status` events. */
 const STATUS_MS = 10_000
+const LOGGED_FAILURES = 10
 
 export interface DriverEventsParts {
   /** The id of this node in the membership. */
@@ -48,6 +49,7 @@ export function driverEvents({
   const restored = telemetry.event('state.restored')
   const space = telemetry.event('storage.space')
   const differs = telemetry.event('state.differs')
+  const pluginFailed = telemetry.event('plugin.failed')
   let lastDifference: string | undefined
   return {
     wantsChanges: () => hooks.applied.isUsed(),
@@ -116,6 +118,17 @@ export function driverEvents({
       node()?.stateReplaced()
       log.info({ ...done }, 'keys restored from a backup')
       if (restored.isWanted) restored.emit(done)
+    },
+    sliceFailed: ({ plugin, step, index, error }, count) => {
+      // Any client can repeat the write, so the log gets the first failures and then ever fewer.
+      if (count <= LOGGED_FAILURES || Number.isInteger(Math.log2(count))) {
+        const effect = step === 'expire' ? 'the key has expired without it' : 'the command is refused'
+        log.error(
+          { plugin, index, count, err: error },
+          `the slice of plugin "${plugin}" has failed: ${effect}`,
+        )
+      }
+      if (pluginFailed.isWanted) pluginFailed.emit({ plugin, hook: `slice.${step}`, message: error.message })
     },
     failed: (error) => void node()?.stop({ reason: 'failed', error }),
   }

@@ -201,7 +201,7 @@ class NodeBuilder {
     const consensus = raftConfig(config, id, promisedMs, entropy)
     const changeLog = host.retention && new NodeChangeLog(host.retention, { clock, store: storage.changes })
     this.changeLog = changeLog
-    const { raft, machine, recoveredIndex, cut, loaded } = await recover(
+    const { raft, machine, recoveredIndex, sliceHistory, cut, loaded } = await recover(
       consensus,
       beginning(founding),
       host.slices,
@@ -212,6 +212,8 @@ class NodeBuilder {
         dataDir: this.#dataDir,
         changeLog,
         tailInDoubt: (lastTerm) => isInDoubt(storage, this.#act, nodeLog.log, lastTerm),
+        lastFailure: identity.failure,
+        acceptLoss: this.#act.acceptLoss,
       },
     )
     if (peers === undefined) checkIsAlone(status(raft).membership, id, this.#dataDir)
@@ -232,6 +234,7 @@ class NodeBuilder {
         machine,
         slices: host.slices,
         recoveredIndex,
+        sliceHistory,
         wanted: peers && wantedSettings(config),
         urls: host.urls,
       },

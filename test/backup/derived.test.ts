@@ -1,6 +1,8 @@
-// State that plugins derive from the users' keys follows these in a restore, whatever the backup contains.
+// What plugins keep in their slices across a restore: rules, derived keys and indexes.
 import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
+
+import { pino } from 'pino'
 
 import { type SliceChange, type SliceSpace, definePlugin } from '../../core/plugin.ts'
 import { type Concord, type Config, open } from '../../runtime/index.ts'
@@ -38,8 +40,87 @@ async function opened(t: TestContext, dir: string, more: Config = {}): Promise<C
   return db
 }
 
+/** Keeps a limit, which a command sets, next to a count that it derives. It fails for the value `'bug'`. */
+const quotaOf = (hasBug: boolean) =>
+  definePlugin({
+    name: 'quota',
+    version: '1.0.0',
+    apiVersion: 1,
+    slice: {
+      version: 1,
+      apply: (space: SliceSpace, most: number) => space.put('most', most),
+      change(space: Omit<SliceSpace, 'scan'>, { previous, value }: SliceChange) {
+        if (hasBug && value === 'bug') throw new Error('a bug of mine')
+        const used =
+          (space.get<number>('used') ?? 0) + Number(value !== undefined) - Number(previous !== undefined)
+        return used > space.get<number>('most')! ? 'too many keys' : (space.put('used', used) as undefined)
+      },
+    },
+    setup: ({ slice, space }) => ({
+      limit: (most: number) => slice.propose(most),
+      state: () => Promise.all([space.get('most'), space.get('used')]),
+    }),
+  })
+
+const quota = quotaOf(false)
+const withQuota = (plugin = quota) => ({ use: [plugin], plugins: { quota: true } }) as Config
+
 suite('a restore', () => {
-  test('passes its changes to slices that follow changes, and does not touch their keys', async (t) => {
+  test('brings back the rules of a slice, in an empty store and over stricter ones', async (t) => {
+    const dir = await temporary(t)
+    const db = await opened(t, dir, withQuota())
+    await db.plugin(quota).limit(2)
+    await db.putMany(['a', 'b'].map((key) => ({ key, value: 1 })))
+    const { name } = await db.backup.create()
+    await db.deleteMany(['a', 'b'])
+    await db.plugin(quota).limit(0)
+    for (const target of [db, await opened(t, dir, withQuota())]) {
+      assert.equal((await target.backup.restore({ name })).leftOut, undefined)
+      assert.deepEqual(await target.plugin(quota).state(), [2, 2])
+      await assert.rejects(target.put('c', 1), { code: 'RULE_BROKEN' })
+    }
+  })
+
+  test('is refused, with the name of the plugin, when a slice fails for a key', async (t) => {
+    const db = await opened(t, await temporary(t), withQuota(quotaOf(true)))
+    await db.put('a', 'bug')
+    const { name } = await db.backup.create()
+    await db.put('a', 'fine')
+    await db.plugin(quota).limit(5)
+    await assert.rejects(db.backup.restore({ name }), { code: 'PLUGIN_FAILED', message: /"quota".* "a"/ })
+    assert.deepEqual([await db.get('a'), (await db.status()).sliceFailures], ['fine', { quota: 1 }])
+  })
+
+  test('names what it leaves out, in its result and in the log', async (t) => {
+    const dir = await temporary(t)
+    const db = await opened(t, dir, withQuota())
+    await db.plugin(quota).limit(2)
+    await db.indexes.create({ name: 'by-mail', prefix: 'users/', path: 'mail' })
+    const { name } = await db.backup.create()
+    const lines: string[] = []
+    const logger = pino({ level: 'warn' }, { write: (line) => void lines.push(line) })
+    const without = await opened(t, dir, { log: { logger }, plugins: { query: false } })
+    for (const dryRun of [true, false]) {
+      const { leftOut = [] } = await without.backup.restore({ name, dryRun })
+      assert.deepEqual(
+        leftOut.map(({ plugin }) => plugin),
+        ['quota', 'query'],
+      )
+      assert.match(
+        leftOut[1]!.message,
+        /indexes \("by-mail"\) are not in force: the plugin is off on this node/,
+      )
+    }
+    assert.equal(lines.filter((line) => line.includes('has left out data of plugin')).length, 2)
+    await db.indexes.drop({ name: 'by-mail' })
+    await db.indexes.create({ name: 'by-mail', prefix: 'users/', path: 'email' })
+    assert.match(
+      (await db.backup.restore({ name })).leftOut![0]!.message,
+      /"by-mail" is not restored.*another index/,
+    )
+  })
+
+  test("keeps the keys that a slice derives from the users' keys in step with them", async (t) => {
     const more = { use: [counter], plugins: { counter: true } } as Config
     const db = await opened(t, await temporary(t), more)
     const { count } = db.plugin(counter)
@@ -60,8 +141,8 @@ suite('a restore', () => {
     const withCounter = (version: number) =>
       opened(t, dir, { use: [counterOf(version)], plugins: { counter: true } } as Config)
     const newer = await withCounter(3)
-    await newer.put('a', 1)
     await newer.plugin(counter).count()
+    await newer.put('a', 1)
     const { name } = await newer.backup.create()
     const older = await withCounter(2)
     await older.put('b', 1)

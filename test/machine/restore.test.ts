@@ -38,6 +38,29 @@ const records = (log: Log) =>
 const refused = (result: unknown): string => (result as { refused: string }).refused
 
 suite('a restore', () => {
+  test('replaces the keys of an observing slice, which then sees the expiry of keys that are left out', () => {
+    const counter: Slice = {
+      name: 'counter',
+      version: 1,
+      apply: (space) => space.put('rule', 'set'),
+      change: (space, { type }) => space.put(type, (space.get<number>(type) ?? 0) + 1),
+    }
+    const old = new Log([counter])
+    old.commit(c.sliceRegister('counter', 1), c.slice(16, 1, 0), c.put('a', 1), c.put('b', 1, { ttlMs: 50 }))
+    const restored = (applyVersion: number) => {
+      const log = new Log([counter])
+      log.commit(c.settings({ applyVersion }), c.sliceRegister('counter', 1), c.put('other', 1))
+      const more = { spaces: { counter: 16 }, observers: ['counter'], clusterTime: 1000, elapsedMs: 50 }
+      const { space, plan } = stage(log, snapshotBytes(old.machine), more)
+      log.commit(c.restore(space, plan), c.put('later', 1))
+      return Object.fromEntries(
+        [...scan(pluginSpace(log.machine, 'counter')!)].map(({ key, value }) => [key, value]),
+      )
+    }
+    assert.deepEqual(restored(5), { rule: 'set', put: 3, expire: 1 })
+    assert.deepEqual(restored(4), { put: 3, delete: 1 })
+  })
+
   test('replaces all keys at one revision, which is the next one', () => {
     const old = new Log()
     for (let i = 0; i < 1000; i++) old.commit(c.put(`k${i}`, { i, text: 'x'.repeat(i % 90) }))

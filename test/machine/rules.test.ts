@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import type { ConcordError } from '../../core/errors.ts'
+import type { Refused } from '../../core/machine/result.ts'
 import { createMachine } from '../../core/machine/index.ts'
 import type { IndexDefinition, Slice } from '../../core/machine/index.ts'
 import { Log, c, contents, dump, load, random, replay, snapshotBytes } from './harness.ts'
@@ -151,16 +151,14 @@ test('an error of a slice that observes changes names the plugin and the key', (
       () => {
         throw new TypeError('no such thing')
       },
-      'change of the key "k" threw an error: no such thing',
+      'threw an error: no such thing',
     ],
-    [async () => undefined, 'change returned a promise; it must return the reason'],
-    [() => 5, 'change returned a number; it must return the reason'],
+    [async () => undefined, 'returned a promise; it must return the reason'],
+    [() => 5, 'returned a number; it must return the reason'],
   ]
   for (const [change, why] of cases) {
-    assert.throws(
-      () => begun({ ...counter('amy'), change }).one(c.put('k', 1)),
-      ({ code, message }: ConcordError) =>
-        code === 'PLUGIN_FAILED' && message.startsWith(`plugin "amy": ${why}`),
-    )
+    const { refused, details } = begun({ ...counter('amy'), change }).one(c.put('k', 1)) as Refused
+    assert.equal(refused, 'PLUGIN_FAILED')
+    assert.ok(String(details['why']).startsWith(`plugin "amy": change of the key "k" ${why}`))
   }
 })

@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { MalformedError } from '../../core/codec/bytes.ts'
-import { runSliceCode } from '../../core/machine/slice-space.ts'
 import { ConcordError } from '../../core/errors.ts'
 import {
   UnsupportedByThisNode,
@@ -73,7 +72,7 @@ describe('spaces', () => {
 })
 
 describe('slices', () => {
-  test('that use their space after they have returned stop the node, and change nothing', async () => {
+  test('that use their space after they have returned get an error, and change nothing', async () => {
     let later: Promise<unknown> | undefined
     const kept: SliceSpace[] = []
     const slow: Slice = {
@@ -113,11 +112,13 @@ describe('slices', () => {
     assert.equal(stateHash(log.machine), hash)
 
     const other = fresh()
-    assert.throws(() => other.one(c.slice(16, 1, 'async')), failed(/apply returned a promise/))
+    const whyRefused = (result: unknown) => (result as { details: { why: string } }).details.why
+    assert.match(whyRefused(other.one(c.slice(16, 1, 'async'))), /apply returned a promise/)
     await assert.rejects(later!, isOver)
-    assert.throws(
-      () => fresh().one(c.slice(16, 1, 'function')),
-      failed(/apply returned something that is not a value/),
+    assert.equal(pluginSpace(other.machine, 'slow')!.count, 0)
+    assert.match(
+      whyRefused(fresh().one(c.slice(16, 1, 'function'))),
+      /apply returned something that is not a value/,
     )
   })
 
@@ -228,21 +229,14 @@ describe('slices', () => {
     assert.throws(() => fresh.one(c.sliceRegister('votes', 3)), lacks('votes'))
   })
 
-  test('H66: an exception of a slice leaves apply, and the entry counts as not applied', () => {
-    const log = new Log([votes])
-    log.one(c.sliceRegister('votes', 1))
-    const { appliedIndex } = log.machine
-    assert.throws(() => log.one(c.slice(16, 1, { throw: 'a bug of the plugin' })), {
-      code: 'PLUGIN_FAILED',
-      message: 'plugin "votes": apply threw an error: a bug of the plugin',
-    })
-    assert.equal(log.machine.appliedIndex, appliedIndex)
-  })
-
-  test('a damaged value that a slice reads is not reported as a bug of the plugin', () => {
+  test('H66: damage that a slice reads leaves apply, and the entry counts as not applied', () => {
     const read = (): never => {
       throw new MalformedError('a value expected', 0)
     }
-    assert.throws(() => runSliceCode('votes', 'apply', read), MalformedError)
+    const log = new Log([{ ...votes, apply: read }])
+    log.one(c.sliceRegister('votes', 1))
+    const { appliedIndex } = log.machine
+    assert.throws(() => log.one(c.slice(16, 1, {})), MalformedError)
+    assert.equal(log.machine.appliedIndex, appliedIndex)
   })
 })

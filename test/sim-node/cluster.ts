@@ -25,7 +25,7 @@ export interface Member {
   isGone: boolean
   /** Its disk was replaced, and the cluster has not accepted the new computer yet. */
   isReplaced: boolean
-  /** The next command of the slice throws on this node. */
+  /** The next command of the slice finds damage on this node. */
   hasBug: boolean
   /** It has run into the bug, and may stop. */
   isBroken: boolean

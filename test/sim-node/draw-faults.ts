@@ -33,7 +33,7 @@ export type Fault =
   | { at: number; kind: 'disk-full'; target: Target; all: boolean; forMs: number }
   /** A byte of the log is changed before a node starts again. */
   | { at: number; kind: 'rot'; target: number; bits: number; downMs: number }
-  /** The next command of a plugin's slice throws on a single node: that node must stop. */
+  /** The next command of a plugin's slice finds damage on a single node: that node must stop. */
   | { at: number; kind: 'bug'; target: Target }
   | { at: number; kind: 'snapshot'; target: Target }
   | { at: number; kind: 'transfer'; bits: number }

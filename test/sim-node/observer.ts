@@ -1,6 +1,7 @@
 /**
  * The plugin on every node: it reports to the checks what the node applies, and has a slice that may throw.
  */
+import { MalformedError } from '../../core/codec/bytes.ts'
 import type { AppliedBatch } from '../../core/host/hook-events.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import { type ChangeLog, definePlugin } from '../../core/plugin.ts'
@@ -28,6 +29,7 @@ export const observerOf = (cluster: SimulatedCluster, member: Member): AnyDefini
         const count = (space.get<number>('count') ?? 0) + 1
         space.put('count', count)
         if (member.hasBug) breakDown(member)
+        if (number % 4 === 0) throw new Error('a bug that all nodes have')
         space.put(`number ${count % 5}`, number)
         return count
       },
@@ -44,7 +46,7 @@ export const observerOf = (cluster: SimulatedCluster, member: Member): AnyDefini
 function breakDown(member: Member): never {
   member.hasBug = false
   member.isBroken = true
-  throw new Error('a bug that one node alone has')
+  throw new MalformedError('a value that is damaged on one node alone', 0)
 }
 
 function hearOfLeader(

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Closed, Concord } from '../../runtime/index.ts'
+import { MalformedError } from '../../core/codec/bytes.ts'
 import { definePlugin } from '../../core/plugin.ts'
 import { until } from '../support/until.ts'
 import { fileNode, temporary } from './node.ts'
@@ -16,7 +17,7 @@ test('the status of a node contains its last fatal error, also after a clean sto
     slice: {
       version: 1,
       apply() {
-        if (isBroken) throw new Error('a bug of a plugin')
+        if (isBroken) throw new MalformedError('a damaged value', 0)
         return 'mended'
       },
     },
@@ -34,11 +35,7 @@ test('the status of a node contains its last fatal error, also after a clean sto
   for (const how of ['after the failure', 'and after a clean stop']) {
     const again = await open()
     const { lastError } = await again.status()
-    assert.deepEqual(
-      [lastError?.code, /a bug of a plugin/.test(lastError!.message)],
-      ['PLUGIN_FAILED', true],
-      how,
-    )
+    assert.deepEqual([lastError?.code, /a damaged value/.test(lastError!.message)], ['CORRUPTED', true], how)
     assert.ok(lastError!.at > 0)
     await again.close()
   }

@@ -104,28 +104,6 @@ test('a command behind the retirement of its slice is refused, and a second call
   assert.equal((await service.add(5)).sum, 6, 'the advice in the message works')
 })
 
-test('a slice that throws stops the node with that error', async (t) => {
-  const broken = definePlugin({
-    name: 'counter',
-    version: '1.0.0',
-    apiVersion: 1,
-    slice: {
-      version: 1,
-      apply() {
-        throw new Error('a bug of mine')
-      },
-    },
-    setup: (ctx) => ({ add: () => ctx.slice.propose({ add: 1 } as never) }),
-  })
-  const db = await memoryNode(t, withPlugin(broken))
-  const error = await rejection((db.plugin('counter' as never) as Counter).add(1))
-  assert.equal((error as ConcordError).code, 'STOPPED')
-  const { reason, error: cause } = await db.closed
-  assert.equal(reason, 'failed')
-  assert.match(String(cause), /a bug of mine/)
-  assert.equal((await rejection(db.get('a'))).cause, cause)
-})
-
 test('a plugin can write while the node closes, an application cannot', async (t) => {
   const seen: unknown[] = []
   const last = definePlugin({

@@ -112,7 +112,12 @@ const withSetup = (setup: (ctx: Context<unknown, unknown>) => unknown): Plugin =
   definePlugin({ ...base, name: 'broken', setup })
 const withApply = (apply: (space: never, command: never, meta: never) => unknown): Plugin =>
   definePlugin({ ...base, name: 'broken', setup: nothing, slice: { version: 1, apply: apply as never } })
-const withChange = (change: (space: Space, change: { readonly value: never }) => unknown): Plugin =>
+const withChange = (
+  change: (
+    space: Space,
+    change: { readonly value: never; readonly key: string; readonly type: string },
+  ) => unknown,
+): Plugin =>
   definePlugin({
     ...base,
     name: 'broken',
@@ -376,7 +381,31 @@ const broken: readonly Broken[] = [
     what: 'assumes that each value of the users is an object',
     plugin: () => withChange((space, { value }) => space.put('names', (value as { name: unknown }).name)),
     options: { commands: COMMANDS },
-    expected: [['slice-total', /change throws for a put of .*every node would stop/]],
+    expected: [['slice-total', /change throws for a put of .*would get PLUGIN_FAILED/]],
+  },
+  {
+    what: 'passes the values of the users to JSON.stringify',
+    plugin: () => withChange((_, { value }) => void JSON.stringify(value)),
+    options: { commands: COMMANDS },
+    expected: [['slice-total', /change throws for a put of 12n .*BigInt/]],
+  },
+  {
+    what: 'uses a segment of a key as a key',
+    plugin: () => withChange((space, { key }) => space.put(key.split('/')[1]!, 1)),
+    options: { commands: COMMANDS },
+    expected: [['slice-total', /change throws for a put of 'text' at the key 'user\/'/]],
+  },
+  {
+    what: 'adds a prefix to the keys of the users',
+    plugin: () => withChange((space, { key }) => space.put(`seen/${key}`, 1)),
+    options: { commands: COMMANDS },
+    expected: [['slice-total', /change throws for a put of 'text' at the key 'user\/kkk/]],
+  },
+  {
+    what: 'does not expect expiries',
+    plugin: () => withChange((_, { type }) => assert.notEqual(type, 'expire', 'no expiry')),
+    options: { commands: COMMANDS },
+    expected: [['slice-total', /change throws for the expiry of the key 'user\/key'/]],
   },
   {
     what: 'refuses every second change of the users',

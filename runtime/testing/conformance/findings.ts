@@ -11,7 +11,7 @@
  * and their schemas compile. `lifecycle`: setup, ready, drain and close end in time and do not fail. `window`: no tap
  * throws, returns a promise or is slow. `exercise`: the test's use of the plugin works. `left-behind`: no timers, handles,
  * listeners or globals remain after the close. `again`: the plugin can be opened again in the same process. `shared`: two
- * nodes in one process share no state. `slice-total`: `apply` returns a result for every command. `slice-deterministic`: the
+ * nodes in one process share no state. `slice-total`: `apply` and `change` have a result for every input. `slice-deterministic`: the
  * same commands give the same state and the same results. `slice-snapshot`: they also do so on a state from a snapshot.
  */
 export type ConformanceRule =

@@ -1,13 +1,14 @@
 /**
  * Tests a slice on state machines without a node: runs the same commands on two of them and on one that is loaded from a
- * snapshot halfway, then malformed commands. The system dates of the two runs are thirty years apart.
+ * snapshot halfway, then malformed commands and extreme writes. The system dates of the two runs are thirty years apart.
  */
 import { inspect, isDeepStrictEqual } from 'node:util'
 import { Writer } from '../../../core/codec/bytes.ts'
-import { messageOf } from '../../../core/errors.ts'
+import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { slicesOf } from '../../../core/host/host.ts'
 import {
+  DEFAULT_SETTINGS,
   type Machine,
   type Slice,
   USERS,
@@ -15,15 +16,18 @@ import {
   apply,
   createMachine,
   encodeDelete,
+  encodeIncrement,
   encodePut,
   encodeSlice,
   encodeSliceRegister,
+  encodeTouch,
   pluginSpace,
   snapshotLoader,
   snapshotSource,
   stateHash,
 } from '../../../core/machine/index.ts'
 import type { Entry } from '../../../core/raft/types.ts'
+import { extremeKeys, extremeValues } from './extreme-writes.ts'
 import type { Findings } from './findings.ts'
 import { atDate } from './mock-date.ts'
 import { unexpectedCommands } from './unexpected-commands.ts'
@@ -33,6 +37,8 @@ const SECOND_DATE = Date.UTC(2031, 5, 15)
 /** Time between two entries. */
 const STEP_MS = 1000
 const SNAPSHOT_BYTES = 64 * 1024
+/** A message that quotes its input differs for each one. */
+const MAX_REPORTED = 10
 
 export function checkSliceRules(
   definition: AnyDefinition,
@@ -61,6 +67,7 @@ export function checkSliceRules(
     return
   }
   checkUnexpectedCommands(slice, commands, findings)
+  checkExtremeWrites(slice, commands, findings)
 }
 
 /** The result of one command. */
@@ -92,22 +99,64 @@ function writeAsUser(machine: Machine): unknown {
   const [slice] = machine.slices.values()
   if (slice?.change === undefined) return undefined
   const key = `${slice.prefix ?? ''}key`
-  const changes = [
-    ...USERS_VALUES.map((value) => ({
-      what: `a put of ${shown(value)}`,
-      encode: (writer: Writer) =>
-        encodePut(writer, { space: USERS }, key, value, undefined, machine.settings.valueBytes),
-    })),
-    { what: 'a delete', encode: (writer: Writer) => encodeDelete(writer, { space: USERS }, key) },
+  const writes = [...USERS_VALUES.map((value) => putOf(key, value)), deleteOf(key)]
+  return writes.map((one) => write(machine, one))
+}
+
+interface Write {
+  readonly what: string
+  readonly encode: (writer: Writer) => void
+}
+
+const HEADER = { space: USERS }
+
+const putOf = (key: string, value: unknown, ttlMs?: number): Write => ({
+  what: `a put of ${shown(value)} at the key ${shown(key)}`,
+  encode: (writer) => encodePut(writer, HEADER, key, value, ttlMs, DEFAULT_SETTINGS.valueBytes),
+})
+
+const deleteOf = (key: string, what = 'a delete'): Write => ({
+  what: `${what} of the key ${shown(key)}`,
+  encode: (writer) => encodeDelete(writer, HEADER, key),
+})
+
+/** Creates, changes and removes the key in every way. Each write is an entry, so the TTL ends before the last one. */
+const lifeOf = (key: string, value: unknown): Write[] => [
+  putOf(key, value),
+  putOf(key, value),
+  {
+    what: `a touch of the key ${shown(key)}`,
+    encode: (writer) => encodeTouch(writer, HEADER, key, 10 * STEP_MS),
+  },
+  deleteOf(key),
+  putOf(key, value, STEP_MS / 2),
+  deleteOf(key, 'the expiry'),
+]
+
+function write(machine: Machine, { what, encode }: Write): unknown {
+  try {
+    return commit(machine, encode)
+  } catch (error) {
+    const advice = 'the caller would get PLUGIN_FAILED; accept the change, or return the reason to refuse it'
+    throw new Error(`change throws for ${what}: ${messageOf(error)}: ${advice}`, { cause: error })
+  }
+}
+
+/** Writes every type of value, and then ordinary values at extreme keys. */
+function checkExtremeWrites(slice: Slice, commands: readonly unknown[], findings: Findings): void {
+  if (slice.change === undefined) return
+  const prefix = slice.prefix ?? ''
+  const key = `${prefix}key`
+  const increment: Write = {
+    what: `an increment of the key ${shown(key)} by a bigint`,
+    encode: (writer) => encodeIncrement(writer, HEADER, key, 1n, undefined),
+  }
+  const writes = [
+    ...extremeValues().flatMap((value) => lifeOf(key, value)),
+    increment,
+    ...extremeKeys(prefix).flatMap((one) => USERS_VALUES.flatMap((value) => lifeOf(one, value))),
   ]
-  return changes.map(({ what, encode }) => {
-    try {
-      return commit(machine, encode)
-    } catch (error) {
-      const advice = 'every node would stop; to refuse a change, return the reason'
-      throw new Error(`change throws for ${what}: ${messageOf(error)}: ${advice}`, { cause: error })
-    }
-  })
+  reportFailures(slice, commands, findings, writes, write)
 }
 
 function send(machine: Machine, command: unknown): Outcome {
@@ -121,11 +170,12 @@ function send(machine: Machine, command: unknown): Outcome {
     const { answer } = result as { readonly answer: unknown }
     return { answer, hash: stateHash(machine) }
   } catch (error) {
-    const advice = 'every node would stop; to refuse a command, return a result that says so'
+    const advice = 'the caller would get PLUGIN_FAILED; to refuse a command, return a result that says so'
     throw new Error(`apply throws for ${shown(command)}: ${messageOf(error)}: ${advice}`, { cause: error })
   }
 }
 
+/** Throws the error of a slice that fails. */
 function commit(machine: Machine, encode: (writer: Writer) => void) {
   const command = new Writer(256)
   encode(command)
@@ -135,7 +185,9 @@ function commit(machine: Machine, encode: (writer: Writer) => void) {
   const clusterTime = index * STEP_MS
   const stamps = { clusterTime, wallTime: FIRST_DATE + clusterTime }
   const entry: Entry = { index, term: 1, kind: 'commands', ...stamps, data: data.take() }
-  return apply(machine, entry, true).results
+  const { results, sliceFailures = [] } = apply(machine, entry, true)
+  if (sliceFailures[0] !== undefined) throw sliceFailures[0].error
+  return results
 }
 
 function bytesOf(machine: Machine): Uint8Array[] {
@@ -173,24 +225,32 @@ function compare(
   findings.add(rule, `${command}, leads to ${what} ${where}: ${why}`)
 }
 
-/** A command of another version, of another program or of random content must not stop a cluster. */
+/** A command of another version, of another program or of random content must have a result. */
 function checkUnexpectedCommands(slice: Slice, commands: readonly unknown[], findings: Findings): void {
-  const start = (): Machine => {
-    const machine = begin(slice)
-    run(machine, commands, FIRST_DATE)
-    return machine
-  }
-  let machine = start()
+  reportFailures(slice, commands, findings, unexpectedCommands(commands), send)
+}
+
+/** Tries each input on the state that `commands` lead to. */
+function reportFailures<Input>(
+  slice: Slice,
+  commands: readonly unknown[],
+  findings: Findings,
+  inputs: Iterable<Input>,
+  attempt: (machine: Machine, input: Input) => unknown,
+): void {
+  const machine = begin(slice)
   const reported = new Set<string>()
-  for (const command of unexpectedCommands(commands)) {
+  for (const input of inputs) {
     try {
-      send(machine, command)
+      if (machine.appliedIndex === 1) run(machine, commands, FIRST_DATE)
+      attempt(machine, input)
     } catch (error) {
-      // The same bug fails with many commands, and is reported once.
-      const why = messageOf((error as Error).cause)
-      if (!reported.has(why)) findings.add('slice-total', messageOf(error))
+      // The same bug fails with many inputs, and is reported once.
+      const { cause: failure } = error as Error
+      const thrown = (failure as Error | undefined)?.cause ?? failure
+      const why = ConcordError.is(thrown) && thrown !== failure ? thrown.code : messageOf(thrown)
+      if (!reported.has(why) && reported.size < MAX_REPORTED) findings.add('slice-total', messageOf(error))
       reported.add(why)
-      machine = start()
     }
   }
 }

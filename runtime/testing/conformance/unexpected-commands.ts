@@ -23,7 +23,7 @@ const INVALID_COMMANDS: readonly unknown[] = [
   new Set([1]),
   new Uint8Array(3),
 ]
-const REPLACEMENTS: readonly unknown[] = [undefined, null, -1, 'odd', {}, []]
+const REPLACEMENTS: readonly unknown[] = [undefined, null, -1, 12n, 'odd', '', 'k'.repeat(1024), {}, []]
 
 /** Generates all of them; `commands` are valid ones. */
 export function* unexpectedCommands(commands: readonly unknown[]): Generator<unknown> {

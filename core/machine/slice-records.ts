@@ -1,0 +1,128 @@
+/**
+ * Records in the log that say in which entries the slices of a member have failed, and in which they have not; and the
+ * history that a restart builds from them (slice-failure.ts).
+ *
+ * A record changes no state. It is encoded as a `hashes` command with index 0, which versions without records apply
+ * and ignore, so writing one needs no agreement of the members. Its first pair is the member and `FROM THROUGH`; each
+ * further one is `INDEX POSITION STEP PLUGIN` and the key of an expiry.
+ */
+import { MalformedError, type Writer } from '../codec/bytes.ts'
+import type { Entry } from '../raft/types.ts'
+import type { HashTable } from './command.ts'
+import { commandsIn } from './decode.ts'
+import { encodeHashes } from './encode.ts'
+import { SUCCEEDED_BEFORE, type SliceCall, type SliceHistory } from './slice-failure.ts'
+import { UnsupportedByThisNode } from './unsupported.ts'
+
+export interface SliceRecord {
+  readonly member: string
+  /** The member has applied the entries with these indexes and all between them. */
+  readonly from: number
+  readonly through: number
+  /** The calls that failed in them, except those that an earlier record of the member has. */
+  readonly failures: readonly SliceCall[]
+}
+
+export const isSliceRecord = ({ index }: HashTable): boolean => index === 0
+
+/** @param record is a slice record. */
+export const hasFailures = (record: HashTable): boolean => record.hashes.length > 1
+
+export function encodeSliceRecord(writer: Writer, { member, from, through, failures }: SliceRecord): void {
+  const hashes = [[member, `${from} ${through}`] as const, ...failures.map(pairOf)]
+  encodeHashes(writer, { index: 0, voters: 0, hashes })
+}
+
+/** Any other failure ends its command, so only those of expiries need their key. */
+const pairOf = ({ index, position, step, plugin, key }: SliceCall): readonly [string, string] => [
+  `${index} ${position} ${step} ${plugin}`,
+  step === 'expire' ? key! : '-',
+]
+
+/** A leader that appends commands this long after an entry has applied that entry. */
+const APPLIED_AFTER_MS = 10_000
+
+/** The history of one member, from the entries that its log has after its snapshot. */
+export class RecordedHistory implements SliceHistory {
+  readonly #self: string
+  readonly #own = new Set<string>()
+  readonly #ofAnyMember = new Set<string>()
+  readonly #ranges: (readonly [from: number, through: number])[] = []
+  #firstRecorded = Infinity
+  /** All entries up to this index were applied, and the records have all their failures. */
+  #appliedThrough = 0
+  /** The same for a log without records: versions that write none stop at a failure, and append no later commands. */
+  #followedThrough = 0
+  #isLossAccepted = false
+
+  /** @param self the member's id. */
+  constructor(self: string) {
+    this.#self = self
+  }
+
+  /**
+   * Reads the records of the log, and yields after each entry. For entries without one, the arguments are evidence too.
+   *
+   * @param hasAppliedAll the node is the only voter, and has stopped cleanly.
+   * @param lastFailure the message with which the node last failed. A start that fails removes the mark of the clean stop.
+   */
+  *read(entries: readonly Entry[], hasAppliedAll: boolean, lastFailure = ''): Generator<void, void> {
+    const last = entries.findLast(({ kind }) => kind === 'commands')
+    const stoppedAt = lastFailure.endsWith(SUCCEEDED_BEFORE)
+      ? /^entry (\d+)/.exec(lastFailure)?.[1]
+      : undefined
+    for (const entry of entries) {
+      if (entry.kind !== 'commands') continue
+      if (hasAppliedAll || entry.index === Number(stoppedAt)) this.#appliedThrough = entry.index
+      if (last!.term > entry.term || last!.clusterTime - entry.clusterTime > APPLIED_AFTER_MS)
+        this.#followedThrough = entry.index
+      for (const record of recordsIn(entry)) this.#add(record)
+      yield
+    }
+  }
+
+  /** From now on a call may fail although it has succeeded before. */
+  acceptLoss(): void {
+    this.#isLossAccepted = true
+  }
+
+  /** Whether a record covers this entry. */
+  covers(index: number): boolean {
+    return this.#ranges.some(([from, through]) => from <= index && index <= through)
+  }
+
+  /** Only by the member's own records: a failure on another member alone must not spread. */
+  hasFailed(call: SliceCall): boolean {
+    return this.#own.size > 0 && this.#own.has(pairOf(call).join('\n'))
+  }
+
+  hasSucceeded(call: SliceCall): boolean {
+    if (this.#isLossAccepted || this.#ofAnyMember.has(pairOf(call).join('\n'))) return false
+    const { index } = call
+    if (index <= this.#appliedThrough) return true
+    return index < this.#firstRecorded ? index <= this.#followedThrough : this.covers(index)
+  }
+
+  #add({ hashes: [head, ...failures] }: HashTable): void {
+    if (head === undefined) return
+    const [from = Infinity, through = 0] = head[1].split(' ').map(Number)
+    this.#ranges.push([from, through])
+    if (from < this.#firstRecorded) this.#firstRecorded = from
+    for (const pair of failures) {
+      this.#ofAnyMember.add(pair.join('\n'))
+      if (head[0] === this.#self) this.#own.add(pair.join('\n'))
+    }
+  }
+}
+
+/** None if the entry cannot be decoded: applying it reports that. */
+function recordsIn({ data }: Entry): HashTable[] {
+  try {
+    return commandsIn(data, 'hashes')
+      .map(({ table }) => table)
+      .filter(isSliceRecord)
+  } catch (error) {
+    if (error instanceof MalformedError || error instanceof UnsupportedByThisNode) return []
+    throw error
+  }
+}
