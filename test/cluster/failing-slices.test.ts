@@ -40,7 +40,10 @@ async function begun(t: TestContext, nodes: number, plugin: typeof FIXED) {
   const start = async (name: string, code: typeof FIXED, act = {}) => {
     use[0] = code
     const { db } = await cluster.start(name, act)
-    await db.get('any').catch((error: Error) => Promise.reject(error.cause))
+    await db.get('any').catch(async (error: Error) => {
+      await cluster.until(() => !cluster.node(name).isUp)
+      throw error.cause
+    })
     return db
   }
   return { cluster, start }
