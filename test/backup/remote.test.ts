@@ -2,13 +2,14 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { setTimeout } from 'node:timers/promises'
 
 import { connect, open } from '../../runtime/index.ts'
 import { atEnd, temporary } from '../store/node.ts'
+import { stopSystemClock } from '../support/clock.ts'
 import { memoryPlace } from './memory-place.ts'
 
 test('a backup may take longer than the default timeout, unless the call sets one', async (t) => {
+  const clock = stopSystemClock(t)
   const dir = join(await temporary(t), 'data')
   const place = memoryPlace()
   const timeoutMs = 400
@@ -18,7 +19,7 @@ test('a backup may take longer than the default timeout, unless the call sets on
   const client = await connect(dir)
   atEnd(t, () => client.close())
   await client.put('a', 1)
-  place.before = () => setTimeout(2 * timeoutMs)
+  place.before = () => clock.advance(2 * timeoutMs)
   const { name } = await client.backup.create()
   assert.equal((await db.backup.list())[0]!.name, name)
   await assert.rejects(client.backup.create({ timeoutMs }), { code: 'TIMEOUT' })

@@ -8,9 +8,9 @@ import { ClientLocks } from '../../runtime/client/client-locks.ts'
 import { KIND, type Message } from '../../runtime/client/frames.ts'
 import type { RequestHead } from '../../runtime/client/messages.ts'
 import { KeyLocks } from '../../core/store/key-locks.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { TestClock } from '../node/held.ts'
 import { rejection } from '../store/node.ts'
+import { stopSystemClock } from '../support/clock.ts'
 import { until } from '../support/until.ts'
 import { RawClient, clientOf, fakeNode, listening } from './endpoint.ts'
 
@@ -93,21 +93,22 @@ test('a client transaction that ends during a read leaves no turn behind', async
 })
 
 test('a client that waits for its turn until the deadline gets a conflict with the key', async (t) => {
+  const clock = stopSystemClock(t)
   const { node, client } = await listening(t)
   const db = await client()
   const { done, end } = await holder(node, 'n')
-  // The node gets 160 of the 200 ms. On a slow machine its response may need more than the rest, and the holder
-  // would lose its turn after 250 ms.
-  const { after } = systemPorts.clock
-  const onlyAtNode: typeof after = (delayMs, ...rest) =>
-    after(delayMs > 160 && delayMs <= 250 ? 60_000 : delayMs, ...rest)
-  t.mock.method(systemPorts.clock, 'after', onlyAtNode)
   const calls = [
     db.txn((tx) => tx.increment('n'), { timeoutMs: 200 }),
     db.putIf('n', 1, { condition: () => true, timeoutMs: 200 }),
     db.putIf('n', 1, { expected: 1, timeoutMs: 200 }),
   ]
-  for (const error of await Promise.all(calls.map(rejection))) {
+  const errors = Promise.all(calls.map(rejection))
+  // One call at a time waits at the node, for four fifths of the time that is left.
+  for (const shareMs of [160, 32]) {
+    await until('a call waits at the node', () => clock.delaysMs.includes(shareMs))
+    await clock.advance(shareMs)
+  }
+  for (const error of await errors) {
     assert.ok(ConcordError.is(error), String(error))
     assert.deepEqual([error.code, error.outcome, error.details], ['CONFLICT', 'not-applied', { key: 'n' }])
   }

@@ -2,6 +2,7 @@
 // is no response.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { chmod, stat } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
@@ -16,6 +17,7 @@ import type { RemoteStore } from '../../runtime/client/remote-store.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { asNobody } from '../nobody.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
+import { stopSystemClock } from '../support/clock.ts'
 import { until } from '../support/until.ts'
 import { beforeNextRead } from '../transport/nodes.ts'
 import { clientOf, fakeNode, listening } from './endpoint.ts'
@@ -140,6 +142,7 @@ describe('the same results as in the process', () => {
   })
 
   test('calls on the cluster end at their deadline and with their signal, like all calls', async (t) => {
+    const clock = stopSystemClock(t)
     const { node, client } = await listening(t)
     const db = await client()
     const taken = Promise.withResolvers<{ index: number; revision: number }>()
@@ -152,7 +155,10 @@ describe('the same results as in the process', () => {
     }
     assert.equal((await db.cluster.snapshot({ timeoutMs: 60_000 })).index > 0, true)
     assert.ok((asked[0] as { readonly timeoutMs: number }).timeoutMs > 5000, 'the deadline of the call')
-    const late = await rejection(db.cluster.snapshot({ timeoutMs: 20 }))
+    const hasty = rejection(db.cluster.snapshot({ timeoutMs: 20 }))
+    await until('the second request arrives', () => asked.length === 2)
+    await clock.advance(20)
+    const late = await hasty
     assert.deepEqual([concordError(late).code, concordError(late).outcome], ['TIMEOUT', 'unknown'])
     const abort = new AbortController()
     const aborted = rejection(db.cluster.snapshot({ signal: abort.signal }))
@@ -282,7 +288,8 @@ describe('entries', () => {
   })
 
   test('that are not read are closed by the node, with the position from which to continue', async (t) => {
-    const { client, node } = await listening(t, { iteratorIdleMs: 1 })
+    const clock = stopSystemClock(t)
+    const { client, node } = await listening(t, { iteratorIdleMs: 1000 })
     const db = await client()
     await node.putMany(Array.from({ length: 300 }, (_, at) => ({ key: `k${1000 + at}`, value: at })))
     const entries = db.entries()
@@ -293,7 +300,7 @@ describe('entries', () => {
           for await (const { key } of entries) {
             first.push(key)
             // The page has been read; the time limit of the node must end before the next one is requested.
-            if (first.length === 256) await new Promise((resolve) => void setTimeout(resolve, 20))
+            if (first.length === 256) await clock.advance(1000)
           }
         })(),
       ),
@@ -353,13 +360,24 @@ describe('a call ends', () => {
   })
 
   test('with an unknown outcome, if it is a write without a response in time', async (t) => {
-    const db = await clientOf(t, await fakeNode(t, () => undefined))
-    const error = concordError(await rejection(db.put('k', 1, { timeoutMs: 20 })))
-    assert.deepEqual([error.code, error.outcome, error.retryable], ['TIMEOUT', 'unknown', false])
-    const guarded = db.put('k', 1, { timeoutMs: 20, requestId: 'r' })
-    assert.equal(concordError(await rejection(guarded)).retryable, true)
-    const read = concordError(await rejection(db.get('k', { timeoutMs: 20 })))
-    assert.deepEqual([read.code, read.outcome, read.retryable], ['TIMEOUT', 'not-applied', true])
+    const clock = stopSystemClock(t)
+    let asked = 0
+    const db = await clientOf(t, await fakeNode(t, () => asked++))
+    const calls = [
+      db.put('k', 1, { timeoutMs: 20 }),
+      db.put('other', 1, { timeoutMs: 20, requestId: 'r' }),
+      db.get('k', { timeoutMs: 20 }),
+    ].map(async (call) => concordError(await rejection(call)))
+    await until('all requests arrive', () => asked === 3)
+    await clock.advance(20)
+    assert.deepEqual(
+      (await Promise.all(calls)).map(({ code, outcome, retryable }) => [code, outcome, retryable]),
+      [
+        ['TIMEOUT', 'unknown', false],
+        ['TIMEOUT', 'unknown', true],
+        ['TIMEOUT', 'not-applied', true],
+      ],
+    )
   })
 
   test('with the response that arrived while this process was blocked until after the deadline', async (t) => {
@@ -604,13 +622,17 @@ describe('connect', () => {
   })
 
   test('times out at a socket that does not respond', async (t) => {
+    const clock = stopSystemClock(t)
     const dir = await temporary(t)
     const path = join(dir, 'endpoint.sock')
     const server = createServer((socket) => atEnd(t, async () => void socket.destroy()))
     await new Promise<void>((resolve) => server.listen(path, resolve))
     atEnd(t, () => new Promise((resolve) => server.close(resolve)))
     await writeEndpointFile(dir, { path, config: null, mode: null })
-    const error = await rejection(connect(dir, { timeoutMs: 20 }))
+    const connecting = rejection(connect(dir, { timeoutMs: 20 }))
+    await once(server, 'connection')
+    await clock.advance(20)
+    const error = await connecting
     assert.equal(error.code, 'CANNOT_CONNECT')
     assert.match(error.message, /does not answer/)
   })

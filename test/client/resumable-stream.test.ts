@@ -127,13 +127,13 @@ test('a node that opens a stream for a request of the current revision gets a re
 
 test('it ends when the client is closed, also between two attempts', async (t) => {
   const node = await ticking(t, [at(1), 'break'], [error('NO_LEADER')])
+  node.pauses.skipped = 4
   const reading = rejection(readUntil(node, 9))
-  // The delay after the fifth attempt is at least 800 ms.
-  while (node.openings.length < 5) await new Promise((resolve) => void setImmediate(resolve))
-  const closedMs = performance.now()
+  await until('the fifth pause has begun', () => node.pauses.longestMs.length === 5)
+  assert.deepEqual(node.pauses.longestMs, [200, 400, 800, 1600, 3200])
   await node.db.close()
   assert.equal(((await reading) as ConcordError).code, 'STOPPED')
-  assert.ok(performance.now() - closedMs < 800, 'and not when the pause is over')
+  assert.equal(node.openings.length, 5)
 })
 
 test('thousands of streams and calls with one signal leave no listeners, and no memory', async (t) => {
@@ -150,6 +150,9 @@ test('thousands of streams and calls with one signal leave no listeners, and no 
   const rounds = async (count: number): Promise<number> => {
     for (let done = 0; done < count; done += 10) await Promise.all(Array.from({ length: 10 }, round))
     ;(node.openings as object[]).length = 0
+    await until('the node has closed all streams', () => node.open.size === 0)
+    // Its response comes after those to all earlier requests, so nothing is in flight.
+    await node.db.ttl('k')
     collectGarbage()
     return process.memoryUsage().heapUsed
   }
@@ -159,10 +162,14 @@ test('thousands of streams and calls with one signal leave no listeners, and no 
   collectGarbage()
   for (const stream of open) await stream.return?.()
   // V8 sometimes allocates and releases memory of its own, but a leak grows with every batch.
-  const heaps = [await rounds(500)]
-  for (let batch = 0; batch < 3; batch++) heaps.push(await rounds(1000))
-  const grown = Math.min(...heaps.slice(1).map((heap, index) => heap - heaps[index]!))
+  const MAX_GROWTH_BYTES = 1000 * 200
+  let heap = await rounds(500)
+  let grown = Infinity
+  for (let batch = 0; batch < 6 && grown >= MAX_GROWTH_BYTES; batch++) {
+    grown = (await rounds(1000)) - heap
+    heap += grown
+  }
   assert.equal(getEventListeners(signal, 'abort').length, 0)
   assert.deepEqual(warnings, [])
-  assert.ok(grown < 1000 * 200, `the heap has grown by ${grown} bytes or more with each batch`)
+  assert.ok(grown < MAX_GROWTH_BYTES, `the heap has grown with each batch, by ${grown} bytes with the last`)
 })

@@ -9,7 +9,8 @@ import { type RequestHead, failureOf } from '../../runtime/client/messages.ts'
 import { RemoteStore } from '../../runtime/client/remote-store.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { atEnd } from '../store/node.ts'
-import { clientOf, fakeNode } from './endpoint.ts'
+import { ManualClock } from '../support/clock.ts'
+import { fakeNode } from './endpoint.ts'
 
 /**
  * The response to one request for a page: records, the end of the stream, an error, or the end of the
@@ -28,20 +29,29 @@ export interface Node {
   readonly open: ReadonlyMap<unknown, unknown>
 }
 
+/** The pauses of the client between two attempts. Its clock advances during these, and at no other time. */
+interface Pauses {
+  /** The upper bound of each pause so far. */
+  readonly longestMs: number[]
+  /** This many pauses end at once; the time of the next one never passes. */
+  skipped: number
+}
+
 export interface Ticking extends Node {
+  readonly pauses: Pauses
   readonly db: Remote & { ticks(input?: object): AsyncIterableIterator<{ readonly revision: number }> }
 }
 
 export async function ticking(t: TestContext, ...openings: Openings): Promise<Ticking> {
-  const node = await tickingNode(t, openings)
-  return { ...node, db: (await clientOf(t, node.dir)) as Ticking['db'] }
+  const { nodes, ...client } = await tickingNodes(t, openings)
+  return { ...nodes[0]!, ...client }
 }
 
 /** One client of several nodes, which it uses in this order. */
 export async function tickingNodes(
   t: TestContext,
   ...each: readonly Openings[]
-): Promise<Pick<Ticking, 'db'> & { readonly nodes: readonly Node[] }> {
+): Promise<Pick<Ticking, 'db' | 'pauses'> & { readonly nodes: readonly Node[] }> {
   const nodes = await Promise.all(each.map((openings) => tickingNode(t, openings)))
   let first = 0
   const dialer = {
@@ -50,9 +60,17 @@ export async function tickingNodes(
     dial: () => dialPath(join(nodes[first]!.dir, 'endpoint.sock')),
     moveOn: () => void (first = (first + 1) % nodes.length),
   }
-  const client = new EndpointClient(dialer, systemPorts)
+  const clock = new ManualClock()
+  const client = new EndpointClient(dialer, { ...systemPorts, clock })
   atEnd(t, () => client.close())
-  return { nodes, db: new RemoteStore(client, await client.hello(5000)) as unknown as Ticking['db'] }
+  const pauses: Pauses = { longestMs: [], skipped: Infinity }
+  const pause = client.pause.bind(client)
+  client.pause = (longestMs, signal) => {
+    const paused = pause(longestMs, signal)
+    if (pauses.longestMs.push(longestMs) <= pauses.skipped) void clock.advance(longestMs)
+    return paused
+  }
+  return { nodes, pauses, db: new RemoteStore(client, await client.hello(5000)) as unknown as Ticking['db'] }
 }
 
 async function tickingNode(t: TestContext, openings: Openings): Promise<Node> {

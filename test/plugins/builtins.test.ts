@@ -102,7 +102,7 @@ describe('an operation of a plugin that is off', () => {
     })
     const db = await openIn(t, at.dir, ['concord-plugin-greedy', 'concord-plugin-acme'])
     await db.put('a', 1)
-    assert.equal(await db.with({ timeoutMs: 1000 }).get('a'), 1)
+    assert.equal(await db.with({ timeoutMs: 60_000 }).get('a'), 1)
     assert.equal((await db.cluster.members()).length, 1)
   })
 })

@@ -10,6 +10,7 @@ import { cuttableProxy } from '../http/proxies.ts'
 import { AbortError, type Concord, ConcordError, connect } from '../../runtime/index.ts'
 import { definePlugin, type OperationCall, type TelemetryEvents } from '../../core/plugin.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
+import { stopSystemClock } from '../support/clock.ts'
 import { all, call, declared, nodeWith, pluginOf } from './surfaces.ts'
 
 /** A `run` that ends when its signal aborts, or never, and the reason of that signal. */
@@ -39,9 +40,13 @@ describe('an operation that does not end', () => {
     ['write', 'unknown'],
   ] as const) {
     test(`rejects at its deadline: ${effect}`, async (t) => {
-      const { run, reason } = endless()
+      const clock = stopSystemClock(t)
+      const { run, reason, begun } = endless()
       const db = await nodeWith(t, { hang: declared({ effect, run }) })
-      const error = await rejection(call(db, 'hang', { timeoutMs: 20 }))
+      const hanging = rejection(call(db, 'hang', { timeoutMs: 20 }))
+      await begun
+      await clock.advance(20)
+      const error = await hanging
       assert.match(error.message, /^hang has not ended in time/)
       assert.deepEqual(await failure(Promise.reject(error)), { code: 'TIMEOUT', outcome })
       assert.equal(await reason, error.cause ?? error)

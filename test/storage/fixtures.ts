@@ -1,7 +1,7 @@
 // Shared by the tests of the storage: a manual clock, seeded random numbers, entries, and storage on a model
 // of a disk.
 
-import type { Clock, Entropy } from '../../core/ports.ts'
+import type { Entropy } from '../../core/ports.ts'
 import type { Entry, HardState, Membership, SnapshotMeta } from '../../core/raft/types.ts'
 import type { DirectoryLock } from '../../runtime/storage/file/lock.ts'
 import {
@@ -10,6 +10,7 @@ import {
   openFileStorage,
 } from '../../runtime/storage/file/storage.ts'
 import type { CrashDisk } from '../../runtime/testing/disk.ts'
+import { ManualClock, settled } from '../support/clock.ts'
 
 /** Seeded, so that a failure can be repeated. */
 export function random(seed: number): () => number {
@@ -22,43 +23,7 @@ export function random(seed: number): () => number {
   }
 }
 
-export class ManualClock implements Clock {
-  nowMs = 0
-  readonly #timers = new Set<{ atMs: number; run: () => void }>()
-
-  monotonicMs(): number {
-    return this.nowMs
-  }
-  wallMs(): number {
-    return 1_700_000_000_000 + this.nowMs
-  }
-  after(delayMs: number, run: () => void): unknown {
-    const timer = { atMs: this.nowMs + delayMs, run }
-    this.#timers.add(timer)
-    return timer
-  }
-  cancel(timer: unknown): void {
-    this.#timers.delete(timer as { atMs: number; run: () => void })
-  }
-  soon(run: () => void): void {
-    setImmediate(run)
-  }
-  /** Advances time and runs due timers; then lets the operations of the disk complete. */
-  async advance(ms: number): Promise<void> {
-    this.nowMs += ms
-    for (const timer of this.#timers) {
-      if (timer.atMs > this.nowMs) continue
-      this.#timers.delete(timer)
-      timer.run()
-    }
-    await settled()
-  }
-}
-
-/** Waits until all operations on the model of a disk have completed. */
-export async function settled(): Promise<void> {
-  for (let i = 0; i < 20; i++) await new Promise((resolve) => setImmediate(resolve))
-}
+export { ManualClock, settled }
 
 export function seededEntropy(seed: number): Entropy {
   const next = random(seed)

@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { setTimeout } from 'node:timers/promises'
 import { AbortError, type Concord, ConcordError, type Store, type Transaction } from '../../runtime/index.ts'
 import type { OpenNode } from '../../runtime/open/embedded-node.ts'
 import { testCluster } from '../../runtime/testing/index.ts'
+import { stopSystemClock } from '../support/clock.ts'
 import { memoryNode, rejection } from './node.ts'
 
 const add = async (tx: Transaction, key: string): Promise<void> =>
@@ -172,15 +172,19 @@ test('with one caller on each node no transaction takes longer than half a secon
 })
 
 test('transactions that take longer than a turn run about twice each', async (t) => {
+  const clock = stopSystemClock(t)
   const db = await memoryNode(t, { timeoutMs: 60_000 })
   let runs = 0
+  let done = 0
   const call = (): Promise<void> =>
     db.txn(async (tx) => {
       runs++
       await add(tx, 'n')
-      await setTimeout(300)
+      await new Promise<void>((resolve) => clock.after(300, resolve))
     })
-  await Promise.all(Array.from({ length: 10 }, call))
+  const calls = Promise.all(Array.from({ length: 10 }, () => call().finally(() => done++)))
+  while (done < 10) await clock.advance(10)
+  await calls
   assert.equal(await db.get('n'), 10)
   assert.ok(runs <= 25, `${runs} runs`)
 })

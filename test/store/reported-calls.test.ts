@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { type Context, definePlugin } from '../../core/plugin.ts'
 import { type Concord, open } from '../../runtime/index.ts'
+import { stopSystemClock } from '../support/clock.ts'
 
 const NAMES = [
   'call.started',
@@ -105,12 +106,12 @@ test('an event is emitted once, before the caller continues', async (t) => {
 })
 
 test('a slow listener is reported by name, also for a call that completes together with others', async (t) => {
+  const clock = stopSystemClock(t)
   const slow: string[] = []
   const { db } = await nodeWith(t, ({ telemetry }) => {
     telemetry.on('plugin.slow', ({ hook }) => void slow.push(hook))
     telemetry.on('call.finished', ({ keys }) => {
-      const until = performance.now() + 60
-      while (keys === 'slow' && performance.now() < until);
+      if (keys === 'slow') clock.nowMs += 60
     })
   })
   await Promise.all([db.put('quick', 1), db.put('slow', 1), db.put('after', 1)])

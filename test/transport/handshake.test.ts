@@ -28,7 +28,7 @@ import {
   rawSocket,
   startNode,
   type TestNode,
-  within,
+  inTime,
 } from './nodes.ts'
 
 const plain: { security: Security } = { security: { kind: 'plain', insecure: false } }
@@ -128,7 +128,7 @@ test('H44: a node that really lacks entries is refused after it was asked again,
 test('a call to a node that refuses the connection is not applied, and its error gives the reason', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
   b.admit = refuseAs('NOT_FOUNDED', 'b/x belongs to no cluster yet')
-  await assert.rejects(a.transport.call({ address: b.address }, bytes('x'), within(5000)), {
+  await assert.rejects(a.transport.call({ address: b.address }, bytes('x'), inTime()), {
     code: 'CANNOT_CONNECT',
     outcome: 'not-applied',
     message: /b\/x belongs to no cluster yet/,
@@ -163,7 +163,7 @@ test('H30: a node does not connect to itself, by id or by address', async (t) =>
   const a = await startNode(t, 'a')
   a.transport.setPeers([a])
   assert.deepEqual(a.transport.stats().peers, [])
-  await assert.rejects(a.transport.call({ address: a.address }, bytes('x'), within(5000)), {
+  await assert.rejects(a.transport.call({ address: a.address }, bytes('x'), inTime()), {
     code: 'CANNOT_CONNECT',
     message: /a\/x has reached itself/,
   })
@@ -176,10 +176,10 @@ test('P04: messages from a guest never reach Raft, but a guest may make calls', 
   introduce(a, b)
   await connected(a, b)
   a.transport.send(b.id, { type: 'requestVote', term: 1e9, lastIndex: 1, lastTerm: 1, reason: 'timeout' })
-  await a.transport.call(b.id, bytes('x'), within(5000))
+  await a.transport.call(b.id, bytes('x'), inTime())
   assert.deepEqual(b.messages, [])
   b.answer = async (from) => bytes(String(from.isMember))
-  assert.equal(Buffer.from(await a.transport.call(b.id, bytes('x'), within(5000))).toString(), 'false')
+  assert.equal(Buffer.from(await a.transport.call(b.id, bytes('x'), inTime())).toString(), 'false')
 })
 
 test('a second run of the same incarnation is checked with the first one in view, and can be refused', async (t) => {
@@ -230,7 +230,7 @@ test('an admission is valid for its connection; after reconnect both sides check
       asked++
       finish = () => resolve(request)
     })
-  const call = a.transport.call(b.id, bytes('x'), within(5000))
+  const call = a.transport.call(b.id, bytes('x'), inTime())
   await until('b has been asked', () => asked === 1)
   b.admit = () => ({ accept: 'member' })
   b.hello = { ...b.hello, clusterId: 'founded' }
@@ -370,7 +370,7 @@ test('P02: a replayed session is closed before any of its calls reaches the node
   const proxy = await proxyTo(t, b.address)
   const recorded: Buffer[] = []
   proxy.watch = (chunk) => recorded.push(chunk)
-  await a.transport.call({ address: proxy.address }, bytes('transfer the money'), within(5000))
+  await a.transport.call({ address: proxy.address }, bytes('transfer the money'), inTime())
   await a.transport.close()
   let asked = 0
   b.answer = (_from, request) => (asked++, Promise.resolve(request))

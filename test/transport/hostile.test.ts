@@ -21,7 +21,7 @@ import {
   rawSocket,
   startNode,
   type TestNode,
-  within,
+  inTime,
 } from './nodes.ts'
 
 const plain: { security: Security } = { security: { kind: 'plain', insecure: false } }
@@ -41,7 +41,7 @@ for (const [name, security, count] of [
     assert.deepEqual(b.notices, [], 'a connection that sends nothing is not logged')
     introduce(a, b)
     await connected(a, b)
-    await a.transport.call(b.id, bytes('x'), within(5000))
+    await a.transport.call(b.id, bytes('x'), inTime())
   })
 }
 
@@ -67,7 +67,7 @@ for (const [name, security] of [
     const sockets = await Promise.all(Array.from({ length: 50 }, () => rawSocket(t, b.address)))
     for (const socket of sockets) socket.write(randomBytes(300))
     await until('all are closed', () => sockets.every(({ closed }) => closed))
-    await a.transport.call(b.id, bytes('x'), within(5000))
+    await a.transport.call(b.id, bytes('x'), inTime())
     assert.equal(a.transport.stats().peers[0]!.reconnects, 0)
     assert.deepEqual(b.messages, [])
   })

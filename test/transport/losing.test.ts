@@ -8,7 +8,7 @@ import { createServer, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
 
 import type { Clock } from '../../core/ports.ts'
-import { tcpTransport } from '../../runtime/transport/tcp.ts'
+import { ManualClock } from '../support/clock.ts'
 import { until } from '../support/until.ts'
 import {
   bytes,
@@ -19,7 +19,7 @@ import {
   proxyTo,
   startNode,
   type TestNode,
-  within,
+  inTime,
   world,
 } from './nodes.ts'
 
@@ -56,29 +56,33 @@ test('a peer that closes its connections and accepts new ones is not lost', asyn
 })
 
 test('a peer that stops responding is not lost, but its connection is soon closed', async (t) => {
-  const { a, b, proxy } = await pair(t, { pingMs: 20, deadMs: 100 })
+  const clock = new ManualClock()
+  const { a, b, proxy } = await pair(t, { clock, pingMs: 20, deadMs: 100 })
+  await clock.advance(20)
   await healthy(a)
   proxy.silent = true
-  await until('a has given the connection up', () => !isConnected(a, b))
+  await clock.advance(79)
+  assert.ok(isConnected(a, b), 'not before deadMs')
+  await clock.advanceUntil('a has given the connection up', () => !isConnected(a, b), 20)
   assert.match(a.notices.at(-1)!.message, /no data has arrived/)
   await proxy.stop()
-  await until('a is refused', () =>
-    a.notices.some(({ message }) => /^cannot connect to the peer: .*ECONNREFUSED/.test(message)),
+  await clock.advanceUntil(
+    'a is refused',
+    () => a.notices.some(({ message }) => /^cannot connect to the peer: .*ECONNREFUSED/.test(message)),
+    100,
   )
   assert.deepEqual(a.lost, [], 'it was silent first, so it is not known to be dead')
 })
 
 test('a half-open connection is also detected by the node that was dialled', async (t) => {
-  const [a, b] = [
-    await startNode(t, 'a', { pingMs: 20, deadMs: 100 }),
-    await startNode(t, 'b', { pingMs: 20, deadMs: 100 }),
-  ]
+  const options = { clock: new ManualClock(), pingMs: 20, deadMs: 100 }
+  const [a, b] = [await startNode(t, 'a', options), await startNode(t, 'b', options)]
   const proxy = await proxyTo(t, b.address)
   a.transport.setPeers([{ id: b.id, address: proxy.address }])
   await connected(a, b)
   await until('b has let both in', () => b.transport.stats().connections === 2)
   proxy.silent = true
-  await until('b has nothing left', () => b.transport.stats().connections === 0)
+  await options.clock.advanceUntil('b has nothing left', () => b.transport.stats().connections === 0, 20)
 })
 
 test('a peer that was never reached is not lost, however often it refuses connections', async (t) => {
@@ -108,45 +112,24 @@ async function dialsOf(t: TestContext, port: number, count: number): Promise<num
   return dials
 }
 
-test('the delays between connection attempts double up to a maximum, with jitter', async (t) => {
-  const pauses: number[] = []
-  let chance = 0
-  const clock = {
-    ...world.clock,
-    after: (delayMs: number, run: () => void) => {
-      // Only the delays between attempts have a fraction, and are this short.
-      if (delayMs <= 50 * 2 ** 5 && delayMs % 1 !== 0) pauses.push(delayMs)
-      return world.clock.after(Math.min(delayMs, 5000), run)
-    },
-  }
-  // Never 0 or a half, so that the delays differ from other timers by their fraction.
-  const entropy = { ...world.entropy, random: () => ((chance += 0.123) % 0.9) + 0.0501 }
-  const b = await startNode(t, 'b')
-  const a = tcpTransport(
-    {
-      listen: '127.0.0.1:0',
-      security: { kind: 'secret', secret: 'another secret than b has', clusterName: 'test' },
-      maxBackoffMs: 200,
-      minBackoffMs: 10,
-    },
-    { clock, entropy },
-  )
-  t.after(() => a.close())
-  const { hello } = await startNode(t, 'a')
-  await a.listen({
-    hello: () => hello,
-    acknowledged: () => ({ term: 0, upTo: new Map() }),
-    admit: () => ({ accept: 'member' }),
-    message: () => {},
-    answer: () => Promise.resolve(bytes('')),
-    peerLost: () => {},
-    report: () => {},
+/** The delays before the next attempts of `count` connections. All other timers are longer. */
+const pausesOf = (clock: ManualClock, count: number): Promise<number[]> =>
+  until(`${count} connections wait for their next attempt`, () => {
+    const pauses = clock.delaysMs.filter((delayMs) => delayMs <= 400)
+    return pauses.length === count && pauses
   })
-  a.setPeers([b])
-  await until('it has tried often', () => pauses.length >= 8)
-  for (const [at, pause] of pauses.slice(0, 8).entries()) {
-    const full = Math.min(200, 10 * 2 ** at)
-    assert.ok(pause >= full / 2 && pause < full, `pause ${at} is ${pause} ms of ${full}`)
+
+test('the delays between connection attempts double up to a maximum, with jitter', async (t) => {
+  const clock = new ManualClock()
+  let chance = 0
+  const entropy = { ...world.entropy, random: () => (chance += 0.123) % 1 }
+  const security = { kind: 'secret', secret: 'another secret than b has', clusterName: 'test' } as const
+  const a = await startNode(t, 'a', { clock, entropy, security, minBackoffMs: 10, maxBackoffMs: 200 })
+  a.transport.setPeers([await startNode(t, 'b')])
+  for (const full of [10, 20, 40, 80, 160, 200, 200, 200]) {
+    const [pause] = await pausesOf(clock, 1)
+    assert.ok(pause! > full / 2 && pause! < full, `${pause} ms of ${full}`)
+    await clock.advance(full)
   }
 })
 
@@ -180,8 +163,8 @@ test('H08: a node that was itself paused does not consider its peers dead', asyn
   const talk = () =>
     Promise.all(
       [bytes('small'), Buffer.alloc(50_000)].flatMap((request) => [
-        a.transport.call(b.id, request, within(5000 + stoodStillMs)),
-        b.transport.call(a.id, request, within(5000 + stoodStillMs)),
+        a.transport.call(b.id, request, { deadlineMs: clock.monotonicMs() + 60_000 }),
+        b.transport.call(a.id, request, { deadlineMs: clock.monotonicMs() + 60_000 }),
       ]),
     )
   stoodStillMs = 300_000
@@ -193,27 +176,14 @@ test('H08: a node that was itself paused does not consider its peers dead', asyn
 })
 
 test('a peer that accepts connections and closes them at once is dialled less and less often', async (t) => {
-  const pauses: number[] = []
-  const clock: Clock = {
-    ...world.clock,
-    after: (delayMs, run, options) => {
-      // Only the delays between attempts have a random fraction.
-      if (delayMs % 1 !== 0) pauses.push(delayMs)
-      return world.clock.after(delayMs, run, options)
-    },
-  }
-  const [a, b] = [await startNode(t, 'a', { clock, pingMs: 60_000 }), await startNode(t, 'b')]
-  const proxy = await proxyTo(t, b.address)
-  b.admit = () => {
-    setTimeout(() => proxy.cut(), 30)
-    return { accept: 'member' }
-  }
-  a.transport.setPeers([{ id: b.id, address: proxy.address }])
-  await until('a long pause', () => pauses.some((pause) => pause >= 400))
-  // Each delay is between half and all of 50, 100, 200 ms …, and each of the two connections has one of each.
+  const clock = new ManualClock()
+  const { a, b, proxy } = await pair(t, { clock, pingMs: 60_000 })
   for (const full of [50, 100, 200, 400]) {
-    const alike = pauses.filter((pause) => pause >= full / 2 && pause < full)
-    assert.ok(alike.length <= 2, `${alike.length} pauses of ${full} ms: ${pauses.join(', ')}`)
+    proxy.cut()
+    for (const pause of await pausesOf(clock, 2))
+      assert.ok(pause >= full / 2 && pause < full, `${pause} ms of ${full}`)
+    await clock.advance(full)
+    await connected(a, b)
   }
 })
 
@@ -223,44 +193,50 @@ test('a node that is removed from the peers is no longer dialled, and gets no me
   await until('b has no connection', () => b.transport.stats().connections === 0)
   assert.deepEqual(a.transport.stats().peers, [])
   a.transport.send(b.id, heartbeat(1))
-  await assert.rejects(a.transport.call(b.id, bytes('x'), within(5000)), { code: 'CANNOT_CONNECT' })
+  await assert.rejects(a.transport.call(b.id, bytes('x'), inTime()), { code: 'CANNOT_CONNECT' })
   assert.deepEqual(a.lost, [])
 })
 
 test('the statistics of a peer contain its traffic, round-trip time and reconnects', async (t) => {
   const { a, b, proxy } = await pair(t)
   await healthy(a)
-  await a.transport.call(b.id, Buffer.alloc(100_000), within(5000))
+  await a.transport.call(b.id, Buffer.alloc(100_000), inTime())
   const before = statsOf(a)
   assert.equal(before.id, b.id)
   assert.equal(before.address, proxy.address)
   assert.ok(before.sentBytes > 100_000 && before.receivedBytes > 100_000)
-  assert.ok(before.rttMs! >= 0 && before.rttMs! < 5000)
+  assert.ok(before.rttMs! >= 0 && before.rttMs! < 60_000)
   proxy.cut()
   await until('a is connected anew', () => statsOf(a).reconnects === 1 && isConnected(a, b))
   assert.ok(statsOf(a).sentBytes > before.sentBytes, 'a new connection continues the count')
 })
 
 test('a connection to an address is closed when idle, and dialled again for the next call', async (t) => {
-  const [a, b] = [await startNode(t, 'a', { idleMs: 50 }), await startNode(t, 'b')]
-  await a.transport.call({ address: b.address }, bytes('x'), within(5000))
-  await until('it is closed', () => b.transport.stats().connections === 0)
-  await a.transport.call({ address: b.address }, bytes('x'), within(5000))
+  const clock = new ManualClock()
+  const [a, b] = [await startNode(t, 'a', { clock, idleMs: 50 }), await startNode(t, 'b')]
+  await a.transport.call({ address: b.address }, bytes('x'), inTime())
+  await clock.advanceUntil('it is closed', () => b.transport.stats().connections === 0, 50)
+  await a.transport.call({ address: b.address }, bytes('x'), inTime())
   // It is not idle while a response is pending.
-  b.answer = () => new Promise((resolve) => setTimeout(() => resolve(bytes('late')), 300))
-  await a.transport.call({ address: b.address }, bytes('x'), within(5000))
+  b.answer = async () => {
+    for (let times = 0; times < 6; times++) await clock.advance(50)
+    return bytes('late')
+  }
+  await a.transport.call({ address: b.address }, bytes('x'), inTime())
 })
 
 test('a connection to an address is not idle while it is being established', async (t) => {
-  const [a, b] = [await startNode(t, 'a', { idleMs: 10 }), await startNode(t, 'b')]
+  const clock = new ManualClock()
+  const [a, b] = [await startNode(t, 'a', { clock, idleMs: 10 }), await startNode(t, 'b')]
   const proxy = await proxyTo(t, b.address)
-  // The handshake takes longer than an idle connection is kept.
-  proxy.bytesPerSecond = 1000
-  await a.transport.call({ address: proxy.address }, bytes('x'), within(5000))
+  // Each message of the handshake takes longer than an idle connection is kept.
+  proxy.watch = () => void clock.advance(20)
+  await a.transport.call({ address: proxy.address }, bytes('x'), inTime())
 })
 
 test('a host name is resolved again from time to time, even if its node is called constantly', async (t) => {
-  const [a, b] = [await startNode(t, 'a', { idleMs: 50 }), await startNode(t, 'b')]
+  const clock = new ManualClock()
+  const [a, b] = [await startNode(t, 'a', { clock, idleMs: 50 }), await startNode(t, 'b')]
   const { lookup } = dns
   let looked = 0
   const toHere = (name: string, options: dns.LookupOptions, callback: () => void): void => {
@@ -269,7 +245,7 @@ test('a host name is resolved again from time to time, even if its node is calle
   }
   t.mock.method(dns, 'lookup', toHere as never)
   const address = b.address.replace('127.0.0.1', 'b.test')
-  const deadline = within(5000)
-  while (looked < 3) await a.transport.call({ address }, bytes('x'), deadline)
-  assert.ok(b.transport.stats().connections <= 2, 'the earlier ones are closed')
+  const call = (): Promise<unknown> => a.transport.call({ address }, bytes('x'), inTime())
+  await clock.advanceUntil('the name is resolved three times', () => call().then(() => looked >= 3), 20)
+  await until('the earlier connections are closed', () => b.transport.stats().connections <= 2)
 })

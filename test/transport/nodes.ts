@@ -49,12 +49,16 @@ export interface NodeOptions extends Partial<TcpOptions> {
 
 export const world = systemPorts
 
+/** Longer than any pause of a busy machine. Tests of these limits set their own, on a `ManualClock`. */
+const PATIENT_MS = 60_000
+const TIMING = { pingMs: 50, deadMs: PATIENT_MS, handshakeMs: PATIENT_MS }
+
 /** Listens on a free port of loopback; closed after the test. */
 export async function startNode(t: TestContext, name: string, options: NodeOptions = {}): Promise<TestNode> {
   const { clock = world.clock, entropy = world.entropy, clusterName = 'test', ...others } = options
   const { runId = `${name}-run-1`, incarnation = 'x', ...rest } = others
   const transport = tcpTransport(
-    { listen: '127.0.0.1:0', security: { kind: 'secret', secret: SECRET, clusterName }, pingMs: 50, ...rest },
+    { listen: '127.0.0.1:0', security: { kind: 'secret', secret: SECRET, clusterName }, ...TIMING, ...rest },
     { clock, entropy },
   )
   const node: TestNode = {
@@ -122,7 +126,8 @@ export function beforeNextRead(run: () => void): void {
   for (const end = performance.now() + 5; performance.now() < end;);
 }
 
-export const within = (ms: number, signal?: AbortSignal) => ({ deadlineMs: performance.now() + ms, signal })
+/** The deadline of a call that is not expected to time out. */
+export const inTime = (signal?: AbortSignal) => ({ deadlineMs: performance.now() + PATIENT_MS, signal })
 
 export const bytes = (text: string): Uint8Array => Buffer.from(text)
 export const text = (answer: Uint8Array): string => Buffer.from(answer).toString()

@@ -17,7 +17,7 @@ import { presharedKey } from '../../runtime/transport/security.ts'
 import { tcpTransport } from '../../runtime/transport/tcp.ts'
 import { until } from '../support/until.ts'
 import { createAuthority } from './certificates.ts'
-import { bytes, connected, introduce, rawSocket, SECRET, startNode, text, within, world } from './nodes.ts'
+import { bytes, connected, introduce, rawSocket, SECRET, startNode, text, inTime, world } from './nodes.ts'
 
 const secret = (value: string, clusterName = 'test'): Security => ({
   kind: 'secret',
@@ -34,7 +34,7 @@ async function refusedOnBothSides(
 ): Promise<void> {
   const a = await startNode(t, 'a', { security: ours })
   const b = await startNode(t, 'b', { security: theirs })
-  await assert.rejects(a.transport.call({ address: b.address }, bytes('x'), within(6000)), {
+  await assert.rejects(a.transport.call({ address: b.address }, bytes('x'), inTime()), {
     code: 'CANNOT_CONNECT',
     outcome: 'not-applied',
     message: here,
@@ -85,7 +85,7 @@ test('P01: a node with a secret sends nothing to a server that shows a certifica
   t.after(() => impostor.close())
   const { port } = impostor.address() as { port: number }
   const a = await startNode(t, 'a')
-  const call = a.transport.call({ address: `127.0.0.1:${port}` }, bytes('x'), within(6000))
+  const call = a.transport.call({ address: `127.0.0.1:${port}` }, bytes('x'), inTime())
   await assert.rejects(call, { code: 'CANNOT_CONNECT', outcome: 'not-applied' })
   assert.deepEqual(heard, [])
 })
@@ -128,7 +128,7 @@ test('the traffic between nodes with a secret is encrypted', async (t) => {
   await once(tap, 'listening')
   t.after(() => tap.close())
   const { port } = tap.address() as { port: number }
-  const answer = await a.transport.call({ address: `127.0.0.1:${port}` }, bytes('the content'), within(5000))
+  const answer = await a.transport.call({ address: `127.0.0.1:${port}` }, bytes('the content'), inTime())
   assert.equal(text(answer), 'the content')
   const all = Buffer.concat(passed).toString('latin1')
   assert.doesNotMatch(all, /the content|a-run-1|CNCDPEER/)
@@ -148,7 +148,7 @@ test('mutual TLS: nodes with certificates of the same authority connect, and lea
   const b = await startNode(t, 'b', { security: withCertificate(authority.issue('b')) })
   introduce(a, b)
   await Promise.all([connected(a, b), connected(b, a)])
-  assert.equal(text(await a.transport.call(b.id, bytes('x'), within(5000))), 'x')
+  assert.equal(text(await a.transport.call(b.id, bytes('x'), inTime())), 'x')
   for (const { certificateNames } of b.handshakes) assert.deepEqual(certificateNames, ['a', 'a.example'])
 })
 
@@ -165,7 +165,7 @@ test('P01: mutual TLS: a certificate of another authority is refused, and both s
 test('P01: mutual TLS: a certificate for clients only is refused at the port for peers', async (t) => {
   const a = await startNode(t, 'a', { security: withCertificate(authority.issue('a', ['client'])) })
   const b = await startNode(t, 'b', { security: withCertificate() })
-  const call = a.transport.call({ address: b.address }, bytes('x'), within(6000))
+  const call = a.transport.call({ address: b.address }, bytes('x'), inTime())
   await assert.rejects(call, { code: 'CANNOT_CONNECT', message: /not one of a peer/ })
   assert.equal(a.notices[0]!.reason, 'NOT_TRUSTED')
   assert.equal(b.notices[0]!.reason, 'NOT_TRUSTED')
@@ -182,14 +182,14 @@ test('P01: mutual TLS: a node with the certificate of another node is refused, w
   ] as const) {
     const honest = impostor.hello
     impostor.hello = { ...honest, ...asC }
-    const call = a.transport.call({ address: b.address }, bytes('x'), within(6000))
+    const call = a.transport.call({ address: b.address }, bytes('x'), inTime())
     await assert.rejects(call, { code: 'CANNOT_CONNECT', message: /certificate of c\/x is for [ab], / })
     await until('the other has said why', () => other.notices.length > 0)
     for (const { notices } of [a, b]) assert.equal(notices.at(-1)!.reason, 'NOT_TRUSTED')
     assert.deepEqual(other.handshakes, [])
     impostor.hello = honest
   }
-  assert.equal(text(await a.transport.call({ address: b.address }, bytes('x'), within(6000))), 'x')
+  assert.equal(text(await a.transport.call({ address: b.address }, bytes('x'), inTime())), 'x')
 })
 
 test('mutual TLS: a node does not start with the certificate of another node, but accepts a wildcard certificate', async (t) => {
@@ -222,7 +222,7 @@ test('mutual TLS: a key of another certificate is refused when the transport is 
 
 test('plain: works on loopback, and requires the option insecure on other addresses', async (t) => {
   const [a, b] = [await startNode(t, 'a', { security: plain }), await startNode(t, 'b', { security: plain })]
-  assert.equal(text(await a.transport.call({ address: b.address }, bytes('x'), within(5000))), 'x')
+  assert.equal(text(await a.transport.call({ address: b.address }, bytes('x'), inTime())), 'x')
   for (const listen of ['0.0.0.0:0', '[::]:0', '192.0.2.7:4100', 'node.example:4100']) {
     assert.throws(() => tcpTransport({ listen, security: plain }, world), {
       code: 'INVALID_OPTION',

@@ -5,8 +5,9 @@ import { test, type TestContext } from 'node:test'
 
 import type { AppendEntries, Message } from '../../core/raft/message.ts'
 import { InFlight } from '../../runtime/transport/in-flight.ts'
+import { ManualClock } from '../support/clock.ts'
 import { until } from '../support/until.ts'
-import { bytes, connected, entries, heartbeat, proxyTo, startNode, within } from './nodes.ts'
+import { bytes, connected, entries, heartbeat, proxyTo, startNode, inTime } from './nodes.ts'
 
 const MEGABIT = 1_000_000 / 8
 
@@ -28,7 +29,7 @@ test('H10: heartbeats, votes and small calls pass 4 MB of entries on a link of 1
   for (let round = 1; round <= 10; round++) {
     a.transport.send(b.id, heartbeat(round))
     await until(`heartbeat ${round}`, () => b.messages.filter(isHeartbeat).length === round)
-    await a.transport.call(b.id, bytes('a small call'), within(5000))
+    await a.transport.call(b.id, bytes('a small call'), inTime())
   }
   a.transport.send(b.id, { type: 'timeoutNow', term: 3 })
   await until('a vote', () => b.messages.some(({ message }) => message.type === 'timeoutNow'))
@@ -47,7 +48,7 @@ test('H10: results and votes do not wait behind unsent calls, and are not droppe
   const calls: Promise<unknown>[] = []
   while (calls.length < 3000) {
     for (let n = 0; n < 200; n++) {
-      calls.push(a.transport.call(b.id, Buffer.alloc(15_000), within(60_000)).catch((error: Error) => error))
+      calls.push(a.transport.call(b.id, Buffer.alloc(15_000), inTime()).catch((error: Error) => error))
     }
     await new Promise((resolve) => setImmediate(resolve))
   }
@@ -74,7 +75,7 @@ test('H10: entries are not sent again while they are under way', async (t) => {
   }
   proxy.bytesPerSecond = undefined
   await until('the entries have come', () => b.messages.length >= 4)
-  await a.transport.call(b.id, bytes('x'), within(5000))
+  await a.transport.call(b.id, bytes('x'), inTime())
   assert.deepEqual(
     b.messages.map(({ message }) => (message as AppendEntries).prevIndex),
     [0, 4, 8, 12],
@@ -82,7 +83,9 @@ test('H10: entries are not sent again while they are under way', async (t) => {
 })
 
 test('on a fast connection, heartbeats do not overtake entries', async (t) => {
-  const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
+  // No time passes, so the connection is fast on any machine.
+  const clock = new ManualClock()
+  const [a, b] = [await startNode(t, 'a', { clock }), await startNode(t, 'b')]
   a.transport.setPeers([b])
   await connected(a, b)
   for (let n = 0; n < 20; n++) {

@@ -5,6 +5,7 @@ import { test } from 'node:test'
 
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
+import { ManualClock } from '../support/clock.ts'
 import { until } from '../support/until.ts'
 import {
   beforeNextRead,
@@ -16,12 +17,14 @@ import {
   proxyTo,
   startNode,
   text,
-  within,
+  inTime,
   world,
 } from './nodes.ts'
 
 test('messages arrive at their receiver in order, with the id of the sender', async (t) => {
-  const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
+  // After a pause of 20 ms, heartbeats would take the other connection and overtake.
+  const clock = new ManualClock()
+  const [a, b] = [await startNode(t, 'a', { clock }), await startNode(t, 'b')]
   introduce(a, b)
   await connected(a, b)
   for (let round = 1; round <= 100; round++) a.transport.send(b.id, heartbeat(round))
@@ -54,10 +57,10 @@ test('calls by id and by address get a response', async (t) => {
   introduce(a, b)
   await connected(a, b)
   b.answer = async (from, request) => bytes(`${from.id} of ${from.hello.clusterId} asked ${text(request)}`)
-  assert.equal(text(await a.transport.call(b.id, bytes('why'), within(5000))), 'a/x of c1 asked why')
+  assert.equal(text(await a.transport.call(b.id, bytes('why'), inTime())), 'a/x of c1 asked why')
   const other = await startNode(t, 'c')
   assert.equal(
-    text(await other.transport.call({ address: b.address }, bytes('who'), within(5000))),
+    text(await other.transport.call({ address: b.address }, bytes('who'), inTime())),
     'c/x of c1 asked who',
   )
 })
@@ -69,7 +72,7 @@ test('a thousand concurrent calls, small and large, each get their own response'
   const questions = Array.from({ length: 1000 }, (_, at) =>
     bytes(`${at} `.repeat(at % 50 === 0 ? 30_000 : 1)),
   )
-  const answers = await Promise.all(questions.map((each) => a.transport.call(b.id, each, within(9000))))
+  const answers = await Promise.all(questions.map((each) => a.transport.call(b.id, each, inTime())))
   for (const [at, answer] of answers.entries()) assert.deepEqual(Buffer.from(answer), questions[at])
 })
 
@@ -86,17 +89,17 @@ test('a call that cannot be sent has the outcome not-applied', async (t) => {
   const isNotApplied = (code: string) => (error: unknown) =>
     (ConcordError.is(error) && error.code === code && error.outcome === 'not-applied') ||
     assert.fail(String(error))
-  await assert.rejects(a.transport.call('nobody/x', bytes('x'), within(5000)), isNotApplied('CANNOT_CONNECT'))
+  await assert.rejects(a.transport.call('nobody/x', bytes('x'), inTime()), isNotApplied('CANNOT_CONNECT'))
   await assert.rejects(
-    a.transport.call({ address: '127.0.0.1:1' }, bytes('x'), within(5000)),
+    a.transport.call({ address: '127.0.0.1:1' }, bytes('x'), inTime()),
     isNotApplied('CANNOT_CONNECT'),
   )
   const b = await startNode(t, 'b')
   introduce(a, b)
   await connected(a, b)
   const huge = Buffer.alloc(20 * 1024 * 1024)
-  await assert.rejects(a.transport.call(b.id, huge, within(5000)), isNotApplied('BATCH_TOO_LARGE'))
-  await assert.rejects(a.transport.call(b.id, bytes('x'), within(5000, AbortSignal.abort('why'))), {
+  await assert.rejects(a.transport.call(b.id, huge, inTime()), isNotApplied('BATCH_TOO_LARGE'))
+  await assert.rejects(a.transport.call(b.id, bytes('x'), inTime(AbortSignal.abort('why'))), {
     name: 'AbortError',
     outcome: 'not-applied',
     cause: 'why',
@@ -110,7 +113,7 @@ test('H31: a call whose response is lost has an unknown outcome, and is not sent
   await connected(a, b)
   let asked = 0
   b.answer = () => new Promise(() => asked++)
-  const call = a.transport.call(b.id, bytes('put'), within(60_000))
+  const call = a.transport.call(b.id, bytes('put'), inTime())
   await until('the request has come', () => asked === 1)
   proxy.cut()
   await assert.rejects(call, { code: 'CONNECTION_LOST', outcome: 'unknown', retryable: false })
@@ -119,17 +122,19 @@ test('H31: a call whose response is lost has an unknown outcome, and is not sent
 })
 
 test('a call that ends after it was sent has an unknown outcome; one that was not sent yet is not applied', async (t) => {
-  const [a, b] = [await startNode(t, 'a', { controlQueueBytes: 64 * 1024 * 1024 }), await startNode(t, 'b')]
+  const clock = new ManualClock()
+  const a = await startNode(t, 'a', { clock, controlQueueBytes: 64 * 1024 * 1024 })
+  const b = await startNode(t, 'b')
   introduce(a, b)
   await connected(a, b)
-  b.answer = () => new Promise(() => {})
-  await assert.rejects(a.transport.call(b.id, bytes('x'), within(50)), {
-    code: 'TIMEOUT',
-    outcome: 'unknown',
-  })
+  let asked = 0
+  b.answer = () => new Promise(() => asked++)
+  const late = a.transport.call(b.id, bytes('x'), { deadlineMs: 50 })
+  await until('the first request arrives', () => asked === 1)
+  await Promise.all([assert.rejects(late, { code: 'TIMEOUT', outcome: 'unknown' }), clock.advance(50)])
   const controller = new AbortController()
-  const aborted = a.transport.call(b.id, bytes('x'), within(5000, controller.signal))
-  await until('it has come', () => a.transport.stats().peers[0]!.queuedBytes === 0)
+  const aborted = a.transport.call(b.id, bytes('x'), inTime(controller.signal))
+  await until('the second request arrives', () => asked === 2)
   controller.abort('enough')
   await assert.rejects(aborted, { name: 'AbortError', outcome: 'unknown' })
 
@@ -138,8 +143,15 @@ test('a call that ends after it was sent has an unknown outcome; one that was no
   proxy.bytesPerSecond = 100_000
   a.transport.setPeers([{ id: b.id, address: proxy.address }])
   await connected(a, b)
-  const large = [1, 2, 3].map(() => a.transport.call(b.id, Buffer.alloc(5_000_000), within(300)))
-  const [first, , last] = await Promise.allSettled(large)
+  let passed = 0
+  proxy.watch = (chunk) => (passed += chunk.length)
+  const deadline = { deadlineMs: clock.nowMs + 300 }
+  const large = Promise.allSettled(
+    [1, 2, 3].map(() => a.transport.call(b.id, Buffer.alloc(5_000_000), deadline)),
+  )
+  await until('the first call is being sent', () => passed > 10_000)
+  await clock.advance(300)
+  const [first, , last] = await large
   assert.equal((first as PromiseRejectedResult).reason.outcome, 'unknown')
   assert.equal((last as PromiseRejectedResult).reason.outcome, 'not-applied')
 })
@@ -156,7 +168,10 @@ test('a response that arrived while this process was blocked until after the dea
     beforeNextRead(() => expire?.())
     return Promise.resolve(request)
   }
-  assert.equal(text(await a.transport.call(b.id, bytes('x'), within(50_000))), 'x')
+  assert.equal(
+    text(await a.transport.call(b.id, bytes('x'), { deadlineMs: performance.now() + 50_000 })),
+    'x',
+  )
   assert.ok(expire !== undefined)
 })
 
@@ -165,7 +180,7 @@ test('a failed handler results in an error with an unknown outcome, without inte
   introduce(a, b)
   await connected(a, b)
   b.answer = () => Promise.reject(new Error('the insides'))
-  await assert.rejects(a.transport.call(b.id, bytes('x'), within(5000)), (error: ConcordError) => {
+  await assert.rejects(a.transport.call(b.id, bytes('x'), inTime()), (error: ConcordError) => {
     assert.equal(error.code, 'INTERNAL')
     assert.equal(error.outcome, 'unknown')
     assert.doesNotMatch(error.message, /insides/)
@@ -179,11 +194,11 @@ test('H76: a node with too many calls under way refuses new ones, which are not 
   await connected(a, b)
   const answers: (() => void)[] = []
   b.answer = (_from, request) => new Promise((resolve) => answers.push(() => resolve(request)))
-  const calls = Array.from({ length: 1030 }, () => a.transport.call(b.id, bytes('x'), within(9000)))
+  const calls = Array.from({ length: 1030 }, () => a.transport.call(b.id, bytes('x'), inTime()))
   const settled = Promise.allSettled(calls)
   await until('as many as are served', () => answers.length === 1024)
   await until('all have been sent', () => a.transport.stats().peers[0]!.queuedBytes === 0)
-  await assert.rejects(a.transport.call(b.id, bytes('y'), within(5000)), {
+  await assert.rejects(a.transport.call(b.id, bytes('y'), inTime()), {
     code: 'OVERLOADED',
     outcome: 'not-applied',
   })
@@ -198,15 +213,15 @@ test('close ends calls: those that were sent have an unknown outcome, all others
   await connected(a, b)
   let asked = 0
   b.answer = () => new Promise(() => asked++)
-  const sent = a.transport.call(b.id, bytes('x'), within(60_000))
+  const sent = a.transport.call(b.id, bytes('x'), inTime())
   await until('it has come', () => asked === 1)
-  const unsent = a.transport.call(b.id, bytes('y'), within(60_000))
+  const unsent = a.transport.call(b.id, bytes('y'), inTime())
   await Promise.all([
     a.transport.close(),
     assert.rejects(sent, { outcome: 'unknown' }),
     assert.rejects(unsent, { code: 'STOPPED', outcome: 'not-applied' }),
   ])
-  await assert.rejects(a.transport.call(b.id, bytes('z'), within(5000)), { code: 'STOPPED' })
+  await assert.rejects(a.transport.call(b.id, bytes('z'), inTime()), { code: 'STOPPED' })
   await a.transport.close()
   assert.equal(a.transport.stats().connections, 0)
 })
@@ -220,7 +235,7 @@ test('a message to a node that is not a peer is sent over the connection which t
   b.transport.send(a.id, { type: 'removed', term: 4, index: 9 })
   await until('the answer has come', () => a.messages.length === 1)
   assert.deepEqual(a.messages, [{ from: b.id, message: { type: 'removed', term: 4, index: 9 } }])
-  assert.equal(text(await b.transport.call(a.id, bytes('x'), within(5000))), 'x')
+  assert.equal(text(await b.transport.call(a.id, bytes('x'), inTime())), 'x')
 })
 
 test('H76: the queue to a slow peer is bounded; what does not fit is dropped and counted', async (t) => {
@@ -249,5 +264,5 @@ test('a peer can be dialled at another address than the known one', async (t) =>
   a.transport.setPeers([{ id: b.id, address: 'b.somewhere:1' }])
   b.transport.setPeers([{ id: a.id, address: a.address }])
   await connected(a, b)
-  assert.equal(text(await a.transport.call({ address: 'b.somewhere:1' }, bytes('who'), within(5000))), 'who')
+  assert.equal(text(await a.transport.call({ address: 'b.somewhere:1' }, bytes('who'), inTime())), 'who')
 })
