@@ -97,7 +97,7 @@ async function servedByNext(): Promise<unknown[]> {
   ok(process.execPath, [next, 'build'], project)
   const server = spawn(process.execPath, [next, 'start', '-H', '127.0.0.1', '-p', '0'], {
     cwd: project,
-    env: environment(),
+    env: { ...environment(), DATA_DIR: join(temp, 'next.data') },
     stdio: ['ignore', 'pipe', 'pipe'],
   })
   try {
