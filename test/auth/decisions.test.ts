@@ -8,6 +8,7 @@ import type { AuthService } from '../../plugins/auth/index.ts'
 import { type Concord, ConcordError } from '../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../runtime/testing/index.ts'
 import { pick, random, type Random } from '../machine/harness.ts'
+import { seeds } from '../support/seeds.ts'
 
 const PREFIXES = ['a/', 'b/']
 const ROLES = ['r1', 'r2', 'viewer']
@@ -189,7 +190,8 @@ test('a token has the permissions that were granted last, on every node, through
     setup: (ctx) => ctx.telemetry.on('snapshot.installed', () => void installed++),
   })
   let letIn = 0
-  for (let seed = 1; seed <= 3; seed++) {
+  const all = seeds(3)
+  for (const seed of all) {
     const chance = random(seed)
     const t = await testCluster({
       seed,
@@ -224,7 +226,7 @@ test('a token has the permissions that were granted last, on every node, through
     }
   }
   assert.ok(installed > 0, 'a snapshot was installed on a node that ran')
-  assert.ok(letIn > 500, `${letIn} calls were let in`)
+  assert.ok(letIn > (500 * all.length) / 3, `${letIn} calls were let in`)
 })
 
 test('a revoked token is refused by the very next call, on every node that has applied the revocation', async () => {

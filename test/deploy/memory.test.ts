@@ -1,4 +1,4 @@
-// The warning of a node that may need more memory than its container has. nodes.test.ts tests that `concord
+// The warning of a node that may need more memory than its container has. nodes.slow.test.ts tests that `concord
 // start` checks it.
 
 import assert from 'node:assert/strict'

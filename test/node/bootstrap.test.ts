@@ -12,6 +12,7 @@ import {
   encodeJoinRequest,
 } from '../../core/node/join-messages.ts'
 import type { Founding, IdentityStore } from '../../core/ports.ts'
+import { seeds } from '../support/seeds.ts'
 import { TestClock } from './held.ts'
 
 /** The contents of a data directory; a new one is a new incarnation. */
@@ -250,8 +251,9 @@ test('a late proposal does not replace a later one of the same coordinator', asy
 
 test('H44: with late and lost messages, crashes and wiped nodes, no founder of a cluster belongs to another', async () => {
   let founded = 0
-  for (let seed = 1; seed <= 200; seed++) founded += await chaos(seed)
-  assert.ok(founded > 100, `only ${founded} clusters were founded at all`)
+  const all = seeds(200, 20)
+  for (const seed of all) founded += await chaos(seed)
+  assert.ok(founded > all.length / 2, `only ${founded} clusters were founded at all`)
 })
 
 function randomOf(seed: number): () => number {
@@ -336,8 +338,12 @@ test('a coordinator abandons its proposal when a node with a lower name appears'
 
 test('H44: with more candidates than expected, all found one cluster, whatever messages were lost before', async () => {
   let before = 0
-  for (let seed = 1; seed <= 80; seed++) before += await unsteady(seed)
-  assert.ok(before > 0 && before < 80, `${before} of 80 were founded before all were there for good`)
+  const all = seeds(80, 16)
+  for (const seed of all) before += await unsteady(seed)
+  assert.ok(
+    before > 0 && before < all.length,
+    `${before} of ${all.length} were founded before all were there for good`,
+  )
 })
 
 /**

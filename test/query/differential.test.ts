@@ -6,14 +6,13 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { NewIndex } from '../../plugins/query/index.ts'
 import { fileNode } from '../store/node.ts'
+import { seeds } from '../support/seeds.ts'
 import { type Prepare, agrees } from './differential.ts'
-
-const SEEDS = process.env['SEED'] === undefined ? [1, 2] : [Number(process.env['SEED'])]
 
 const plain: Prepare = (t, dir) =>
   fileNode(t, dir, { storage: { dir: join(dir, 'data'), fsync: 'never' }, plugins: { query: true } })
 
-for (const seed of SEEDS) {
+for (const seed of seeds(2)) {
   test(`seed ${seed}: in key order`, async (t) => {
     const { matches } = await agrees(t, seed, plain)
     assert.ok(matches > 1000, `the queries have found ${matches} entries`)
@@ -30,7 +29,7 @@ const INDEXES: readonly NewIndex[] = [
   { name: 'a/', prefix: 'a/', path: ['a.b'] },
 ]
 
-for (const seed of SEEDS) {
+for (const seed of seeds(2)) {
   test(`seed ${seed}: with indexes`, async (t) => {
     const { indexes } = await agrees(t, seed, async (each, dir) => {
       const db = await plain(each, dir)

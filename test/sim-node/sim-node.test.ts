@@ -1,30 +1,10 @@
-// The simulator of whole nodes: a few seeds with faults, and that runs are reproducible. Long runs: `npm run
-// sim:node`.
+// The simulator of whole nodes: runs are reproducible, and its history refuses wrong values.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { runBatch } from '../sim/batch.ts'
-import { hunt } from '../sim/mutants/hunt.ts'
-import { nodeMutants } from '../sim/mutants/numbered.ts'
 import { History, type ReportedChange } from './history.ts'
 import { drawPlan } from './plan.ts'
 import { run } from './run.ts'
-import { simulator } from './simulator.ts'
-
-test('eight seeds with faults violate no invariant, and the cluster serves again after each', async () => {
-  const tally = await runBatch(simulator, {
-    seed: 1,
-    stride: 1,
-    seeds: 8,
-    seconds: Infinity,
-    nodes: 0,
-    events: 4000,
-  })
-  assert.equal(tally.failed, undefined)
-  const { writes, reads, restarts, leaderChanges } = tally.counters
-  for (const [what, count] of Object.entries({ writes, reads, restarts, leaderChanges }))
-    assert.ok(count > 0, `${what} never happened`)
-})
 
 test('a seed always has the same trace, and another seed has another one', async () => {
   const options = { seed: 2029, nodes: 3, events: 2000 }
@@ -53,11 +33,4 @@ test('the history accepts only values that were in the store at the same moment,
   assert.throws(() => history.report('n2', 2, [put('a', '9')]), /one order of changes/)
   assert.throws(() => history.report('n2', 3, [put('a', '9')]), /one order of changes/)
   assert.throws(() => history.refuse('3'), /refused is not applied/)
-})
-
-// A mutant that the first seed detects, so it runs each time.
-test('the simulator detects a machine that expires by the wall clock of the entry (M24)', () => {
-  const mutant = nodeMutants.find(({ id }) => id === 'M24')!
-  const verdict = hunt(mutant, 1, 20)
-  assert.ok(verdict.caught, `M24 lives after ${verdict.seeds} seeds`)
 })

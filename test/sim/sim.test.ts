@@ -1,14 +1,11 @@
-// The simulator itself: a few dozen seeds of the Raft core, that runs are reproducible, and that known bugs
-// are detected. Long runs: `npm run sim`; all mutants: `npm run mutants`.
+// The simulator itself: runs are reproducible and can be narrowed, and the mutants match the source.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { EventQueue } from '../../runtime/testing/event-queue.ts'
-import { runBatch } from './batch.ts'
 import { simulator } from './core.ts'
 import { formatIndexes, narrow, parseIndexes } from './narrow.ts'
-import { hunt } from './mutants/hunt.ts'
 import { changeMutants } from './mutants/changes.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { otherMutants } from './mutants/others.ts'
@@ -16,29 +13,6 @@ import { drawPlan } from './plan.ts'
 import { Stream } from '../../runtime/testing/prng.ts'
 import { run } from './run.ts'
 import { dropByHalves } from './shrink.ts'
-
-test('sixty seeds with faults violate no invariant, and the cluster recovers after each', async () => {
-  const tally = await runBatch(simulator, {
-    seed: 1,
-    stride: 1,
-    seeds: 60,
-    seconds: Infinity,
-    nodes: 0,
-    events: 5000,
-  })
-  assert.equal(tally.failed, undefined)
-  const { leaderChanges, writesAcked, reads, leaseReads, snapshotsInstalled, crashesWhilePersisting } =
-    tally.counters
-  const reached = {
-    leaderChanges,
-    writesAcked,
-    reads,
-    leaseReads,
-    snapshotsInstalled,
-    crashesWhilePersisting,
-  }
-  for (const [what, count] of Object.entries(reached)) assert.ok(count > 0, `${what} never happened`)
-})
 
 test('a seed always has the same trace, and another seed has another one', () => {
   const options = { seed: 20_240_229, nodes: 5, events: 5000 }
@@ -103,20 +77,3 @@ test('each of the 24 numbered bugs is in the table, and each patch still matches
     }
   }
 })
-
-for (const direction of ['late-answers', 'forgetful-voter', 'false-alarm', 'blind-leader'] as const) {
-  test(`six seeds of the coincidence ${direction} violate no invariant`, async () => {
-    const seeds = { seed: 1, stride: 1, seeds: 6, seconds: Infinity, nodes: 0, events: 5000 }
-    const { failed } = await runBatch(simulator, { ...seeds, directed: direction })
-    assert.equal(failed, undefined)
-  })
-}
-
-// H01, H14: two mutants that are detected quickly, so they run each time.
-for (const id of ['M02', 'M05']) {
-  const mutant = coreMutants.find((one) => one.id === id)!
-  test(`the simulator detects a core that ${mutant.name} (${id})`, () => {
-    const verdict = hunt(mutant, 1, 500)
-    assert.ok(verdict.caught, `${id} lives after ${verdict.seeds} seeds`)
-  })
-}

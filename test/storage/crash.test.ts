@@ -8,6 +8,7 @@ import { test } from 'node:test'
 import type { Entry, HardState } from '../../core/raft/types.ts'
 import type { FileStorage, FsyncMode } from '../../runtime/storage/file/storage.ts'
 import { CrashDisk } from '../../runtime/testing/disk.ts'
+import { seeds } from '../support/seeds.ts'
 import { command, metaAt, readSnapshot, recoverOn, takeSnapshot, voteFor, random } from './fixtures.ts'
 
 /** All that a node may rely on after a restart. */
@@ -207,16 +208,13 @@ function shown(state: Recovered | State): string {
   })
 }
 
-/** More by hand: `SEEDS=5000 node --test test/storage/crash.test.ts`. */
-const SEEDS = Number(process.env['SEEDS'] ?? 40)
-
 for (const fsync of ['always', 'interval', 'never'] as const) {
   for (const [what, ofPower] of [
     ['power', true],
     ['the process', false],
   ] as const) {
     test(`fsync ${fsync}: after a failure of ${what}, everything promised as durable is recovered, and nothing else`, async () => {
-      for (let seed = 1; seed <= SEEDS; seed++) await lives(seed, fsync, ofPower)
+      for (const seed of seeds(40, 2)) await lives(seed, fsync, ofPower)
     })
   }
 }

@@ -8,9 +8,9 @@ import { test } from 'node:test'
 import { pino } from 'pino'
 import { Stream } from '../../runtime/testing/prng.ts'
 import { type TestCluster, testCluster } from '../../runtime/testing/index.ts'
+import { seeds } from '../support/seeds.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
-const SEEDS = Number(process.env['SEEDS'] ?? 2)
 
 /** By its own word and that of the leader: a change of members is over then. */
 async function isVoter(cluster: TestCluster, name: string): Promise<boolean> {
@@ -64,6 +64,6 @@ async function history(fsync: 'always' | 'interval' | 'never', seed: number): Pr
 
 for (const fsync of ['always', 'interval', 'never'] as const) {
   test(`H44: with fsync ${fsync} a member that is behind for a valid reason is admitted`, async () => {
-    for (let seed = 1; seed <= SEEDS; seed++) assert.deepEqual(await history(fsync, seed), [], `seed ${seed}`)
+    for (const seed of seeds(2)) assert.deepEqual(await history(fsync, seed), [], `seed ${seed}`)
   })
 }

@@ -1,0 +1,30 @@
+// The simulator of whole nodes: a few seeds with faults, and a known bug. Long runs: `npm run sim:node`.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { runBatch } from '../sim/batch.ts'
+import { hunt } from '../sim/mutants/hunt.ts'
+import { nodeMutants } from '../sim/mutants/numbered.ts'
+import { simulator } from './simulator.ts'
+
+test('eight seeds with faults violate no invariant, and the cluster serves again after each', async () => {
+  const tally = await runBatch(simulator, {
+    seed: 1,
+    stride: 1,
+    seeds: 8,
+    seconds: Infinity,
+    nodes: 0,
+    events: 4000,
+  })
+  assert.equal(tally.failed, undefined)
+  const { writes, reads, restarts, leaderChanges } = tally.counters
+  for (const [what, count] of Object.entries({ writes, reads, restarts, leaderChanges }))
+    assert.ok(count > 0, `${what} never happened`)
+})
+
+// A mutant that the first seed detects, so it runs each time.
+test('the simulator detects a machine that expires by the wall clock of the entry (M24)', () => {
+  const mutant = nodeMutants.find(({ id }) => id === 'M24')!
+  const verdict = hunt(mutant, 1, 20)
+  assert.ok(verdict.caught, `M24 lives after ${verdict.seeds} seeds`)
+})
