@@ -1,12 +1,13 @@
 /**
  * How recently this node's state was up to date with a leader, for callers that read the applied state and
  * limit its age. A message from the leader is not enough: what it had committed by then must also be applied
- * on this node.
+ * on this node. A new leader knows what is committed only once an entry of its own term is (6.4): after a
+ * restart of all members, its commit index is that of its snapshot.
  */
+import { termAt } from './log.ts'
 import type { RaftState } from './raft.ts'
-import { isEstablished } from './role.ts'
 import { quorumHeardAtMs } from './timer.ts'
-import type { Index } from './types.ts'
+import type { Index, Term } from './types.ts'
 
 export interface Contact {
   /**
@@ -14,18 +15,25 @@ export interface Contact {
    * replaced.
    */
   readonly index: Index
+  /** Term of that leader. */
+  readonly term: Term
   readonly atMs: number
   /** Arrival time of the previous such message, whose commit index is applied. */
   readonly beforeMs: number
 }
 
-export const NO_CONTACT: Contact = { index: 0, atMs: -Infinity, beforeMs: -Infinity }
+export const NO_CONTACT: Contact = { index: 0, term: 0, atMs: -Infinity, beforeMs: -Infinity }
 
 /** Notes the commit index in a message from the leader. */
 export function noteLeaderCommit(raft: RaftState, index: Index): void {
   const { contact, time } = raft
-  if (raft.appliedIndex < contact.index) return
-  raft.contact = { index, atMs: time.monotonicMs, beforeMs: contact.atMs }
+  if (!hasApplied(raft, contact)) return
+  raft.contact = { index, term: raft.term, atMs: time.monotonicMs, beforeMs: contact.atMs }
+}
+
+function hasApplied({ appliedIndex, log }: RaftState, { index, term }: Contact): boolean {
+  const appliedTerm = termAt(log, appliedIndex)
+  return appliedIndex >= index && typeof appliedTerm === 'number' && appliedTerm >= term
 }
 
 /**
@@ -34,6 +42,6 @@ export function noteLeaderCommit(raft: RaftState, index: Index): void {
  */
 export function contactAtMs(raft: RaftState): number {
   const { role, contact } = raft
-  if (role.kind === 'leader') return isEstablished(raft) ? quorumHeardAtMs(raft, role) : -Infinity
-  return raft.appliedIndex >= contact.index ? contact.atMs : contact.beforeMs
+  if (role.kind !== 'leader') return hasApplied(raft, contact) ? contact.atMs : contact.beforeMs
+  return raft.appliedIndex >= role.noopIndex ? quorumHeardAtMs(raft, role) : -Infinity
 }

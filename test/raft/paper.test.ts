@@ -661,10 +661,10 @@ describe('contact with a leader', () => {
     return contactMs(cluster.node('n1').raft, { monotonicMs, wallMs })
   }
   const heartbeat = (commitIndex: number): AppendEntries =>
-    append({ term: 2, prevIndex: 1, prevTerm: 1, commitIndex })
+    append({ term: 2, prevIndex: 1, prevTerm: 2, commitIndex })
 
   test('counts from when the follower had applied what the leader had committed', () => {
-    const node = new Lone({ term: 2, log: [1] })
+    const node = new Lone({ term: 2, log: [2] })
     assert.equal(touch(node), Infinity)
     node.hear('n2', heartbeat(1))
     assert.equal(touch(node), 0)
@@ -672,8 +672,16 @@ describe('contact with a leader', () => {
     assert.equal(touch(node), 50)
   })
 
-  test('does not count while the leader’s entries do not arrive', () => {
+  test('does not count until an entry of the leader’s term is applied', () => {
     const node = new Lone({ term: 2, log: [1] })
+    node.hear('n2', { ...heartbeat(1), prevTerm: 1, entries: entriesOf([2], 2) })
+    assert.equal(touch(node), Infinity)
+    node.hear('n2', { ...heartbeat(2), prevIndex: 2 })
+    assert.equal(touch(node), 0)
+  })
+
+  test('does not count while the leader’s entries do not arrive', () => {
+    const node = new Lone({ term: 2, log: [2] })
     node.hear('n2', heartbeat(1))
     for (let beats = 0; beats < 10; beats++) {
       node.cluster.advance(50)
@@ -688,7 +696,7 @@ describe('contact with a leader', () => {
   })
 
   test('does not count while received entries are not on disk', () => {
-    const node = new Lone({ term: 2, log: [1] })
+    const node = new Lone({ term: 2, log: [2] })
     node.hear('n2', heartbeat(1))
     node.cluster.node('n1').isDiskFast = false
     node.cluster.advance(50)
