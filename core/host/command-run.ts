@@ -2,6 +2,7 @@
 import { AbortError, ConcordError, messageOf } from '../errors.ts'
 import type { BegunCall, Called } from '../store/call-events.ts'
 import { revisionIn } from '../store/call-events.ts'
+import type { Authorization } from './context-types.ts'
 import type { AnyDefinition } from './definition.ts'
 import type { CommandCall, PluginCommand } from './plugin-command.ts'
 
@@ -56,12 +57,17 @@ export async function runCommand(
   command: PluginCommand,
   call: CommandCall,
   begun: BegunCall | undefined,
+  whileAuthorized: Authorization['whileAuthorized'],
 ): Promise<unknown> {
   try {
     const run = (): unknown => command.run(call)
     const result: unknown = await (begun === undefined ? run() : begun.run(run))
-    if (isAsyncIterable(result))
-      return streamOf(plugin, command.name, begun === undefined ? result : ofCall(result, begun), begun)
+    if (isAsyncIterable(result)) {
+      const records = begun === undefined ? result : ofCall(result, begun)
+      // Progress belongs to one action, whose caller must learn the outcome: a restore may end that caller's own token.
+      const stream = command.progress === undefined ? whileAuthorized(records) : records
+      return streamOf(plugin, command.name, stream, begun)
+    }
     begun?.ended({ error: undefined, revision: revisionIn(result) })
     return result
   } catch (error) {

@@ -73,6 +73,23 @@ export interface PluginSpace {
   }
 }
 
+/** A caller that `Context.authorize` has admitted. */
+export interface Authorization {
+  /** The caller, for example `token:ID`; undefined without auth. */
+  readonly actor: string | undefined
+  /**
+   * Returns the records of `source` for as long as the same check would succeed. Within a second after that, even while no
+   * record arrives, `source` is closed and the reader gets the error of the check.
+   */
+  readonly whileAuthorized: <T>(source: AsyncIterable<T>) => AsyncIterable<T>
+}
+
+/** The caller of `db.status()`. */
+export interface StatusReader {
+  /** False if it may read only some keys: the status must then reveal nothing about the others. */
+  readonly mayReadAllKeys: boolean
+}
+
 /** The node that a plugin runs on. */
 export interface NodeOfPlugins {
   /** `node.id` of the config. */
@@ -127,22 +144,18 @@ export interface Context<Command = never, Result = never> {
     readonly indexes: PluginIndexes
     /**
      * Proposes a command to this plugin's slice; resolves with what `apply` returned, once a quorum has
-     * it on disk and this node has applied it. Rejects with the errors of a write.
+     * it on disk and this node has applied it. Rejects with the errors of a write. The command is the plugin's own, and has
+     * no actor: an operation proposes for its caller with `call.propose`.
      */
     propose(command: Command, options?: WriteOptions): Promise<Result>
   }
   /**
-   * Checks whether a token permits an action other than a store call; resolves with the
-   * `actor`, for example `token:ID`; undefined without auth.
+   * Checks whether a token permits an action other than a store call.
    *
    * @param access the permissions required; when the list is empty, any valid token is accepted.
    * @throws `UNAUTHORIZED`, `FORBIDDEN`, or the error of the linearizable read that the check needs.
    */
-  authorize(
-    operation: string,
-    access: readonly Access[],
-    token: string | undefined,
-  ): Promise<{ readonly actor: string | undefined }>
+  authorize(operation: string, access: readonly Access[], token: string | undefined): Promise<Authorization>
   /**
    * For methods of the service that do the same as an operation of the plugin: runs `work`, and reports it as a call of
    * that operation by the application, so that it appears in metrics and in the audit log. Not for use within operations,
@@ -181,7 +194,7 @@ export interface Context<Command = never, Result = never> {
    * Only during `setup`: adds data of this plugin to `reports` in `db.status()`. `fn` returns plain data and must not
    * throw.
    */
-  reports(fn: () => object): void
+  reports(fn: (reader: StatusReader) => object): void
   /** Publishes the URL of this plugin on this node: `cluster.status()` of any node has it in `state.urls`. */
   reachedAt(url: string): void
   /** Adds HTTP routes of this plugin. `all` has those of all plugins, and is complete from `onReady` on. */

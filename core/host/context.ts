@@ -6,7 +6,9 @@ import { ConcordError } from '../errors.ts'
 import type { Access, Caller } from './hook-events.ts'
 import type { PluginTaps } from './hooks.ts'
 import { changesFor, checkRetention } from './kept-changes.ts'
+import type { CallerState, WriteAuthority } from './space.ts'
 import type {
+  Authorization,
   ChangeLog,
   ChangeRetention,
   Context,
@@ -17,6 +19,7 @@ import type {
   Plugin,
   PluginSpace,
   PluginTelemetry,
+  StatusReader,
   Store,
   WholeState,
   WriteOptions,
@@ -43,12 +46,10 @@ export interface HostPorts {
   /** See `Context.applicationStore`. */
   readonly applicationStore: Store
   space(plugin: string): PluginSpace
+  /** The plugin's space and slice, written with the rights of a caller. */
+  stateFor(plugin: string, authority: WriteAuthority): CallerState
   /** See `Context.authorize`. */
-  authorize(
-    operation: string,
-    access: readonly Access[],
-    token: string | undefined,
-  ): Promise<{ readonly actor: string | undefined }>
+  authorize(operation: string, access: readonly Access[], token: string | undefined): Promise<Authorization>
   /**
    * Starts the events of a call that does not go through the store; undefined if they have no listeners.
    *
@@ -97,7 +98,7 @@ export interface ContextHost {
   /** Called before the result of a call that may write is returned, which waits for their promises. */
   readonly holds: Hold[]
   /** Data of plugins for the status of the node. */
-  readonly reports: Map<string, () => object>
+  readonly reports: Map<string, (reader: StatusReader) => object>
   readonly knownOperations: readonly KnownOperation[]
   phase(): Phase
   /** Requests this retention of the change log. */
@@ -150,7 +151,7 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
       host.unsafe.push(`plugins.${name}: ${text}`)
       log.warn(text)
     },
-    reports: (fn: () => object) => {
+    reports: (fn: (reader: StatusReader) => object) => {
       if (host.phase() !== 'setup') throw late(name, 'reports', 'during setup')
       host.reports.set(name, fn)
     },

@@ -44,6 +44,16 @@ export interface CallRequest {
   decidedBy: { readonly plugin: string; readonly key: Key } | undefined
   /** For `entries` and operations that scan keys: whether the caller may see a key; undefined: all requested keys. */
   visible: ((key: Key) => boolean) | undefined
+  /**
+   * For `status` and `members`: the prefixes of the keys that the caller may read, if it may not read all. The result then
+   * counts only these keys, and has no hash of the state.
+   */
+  visiblePrefixes?: readonly string[] | undefined
+  /**
+   * True if this is no new call, but another check for one that was admitted: open streams are checked about three times a
+   * second. A tap that counts or logs calls should skip it; a tap that decides must decide as for a new call.
+   */
+  readonly isRecheck?: boolean | undefined
   /** Who uses the store: the application, a plugin, or a client of the node's socket. */
   readonly caller: Caller
 }

@@ -12,7 +12,7 @@ import type { Access } from './hook-events.ts'
 import { createHooks, type HookSet, type Hooks } from './hooks.ts'
 import { widerRetention } from './kept-changes.ts'
 import type { ChangeRetention } from '../changes/types.ts'
-import type { KnownOperation, Log } from './context-types.ts'
+import type { Authorization, KnownOperation, Log, StatusReader } from './context-types.ts'
 import type { Plugin } from './contract.ts'
 import type { CommandCall, PluginCommand } from './plugin-command.ts'
 import type { Slice } from './slice.ts'
@@ -51,7 +51,7 @@ export type CommandInput = Omit<CommandCall, 'service' | 'actor' | 'authorize' |
 }
 
 const STEP_TIMEOUT_MS = 10_000
-const NO_ACTOR = { actor: undefined }
+const UNCHECKED: Authorization = { actor: undefined, whileAuthorized: (source) => source }
 
 export class PluginHost {
   readonly hooks: Hooks
@@ -76,7 +76,7 @@ export class PluginHost {
   /** Results of calls that may write wait for the promises of these functions. Complete after `setup`. */
   readonly holds: Hold[] = []
   /** Data of plugins for the status of the node. */
-  readonly reports = new Map<string, () => object>()
+  readonly reports = new Map<string, (reader: StatusReader) => object>()
   /** The retention of the change log that plugins have requested; undefined if none has. Complete after `setup`. */
   retention: ChangeRetention | undefined
   /** The operations that plugins add to the store, by name. */
@@ -98,6 +98,7 @@ export class PluginHost {
       this.#sorted.map(({ definition }) => definition),
       this.callOptions,
       (name) => this.#installed.get(name)?.service,
+      (name, authority) => options.ports.stateFor(name, authority),
     )
     this.#knownOperations = knownOperations(this.operations)
     const failures = new Map<string, number>()
@@ -165,14 +166,14 @@ export class PluginHost {
       const { permission = 'admin' } = command
       const authorize = (wanted: readonly Access[]) => this.#options.ports.authorize(name, wanted, call.token)
       const access = accessFor(permission)
-      const { actor } = access === undefined ? NO_ACTOR : await authorize(access)
+      const { actor, whileAuthorized } = access === undefined ? UNCHECKED : await authorize(access)
       const full = { ...call, isLocal: call.isLocal === true, actor, authorize, service }
       // A verb that only calls the store is reported by the events of these calls.
       const begun =
         access === undefined
           ? undefined
           : this.#options.ports.begin(operationCalledBy(definition, command, full), 'client')
-      return runCommand(definition.name, command, full, begun)
+      return runCommand(definition.name, command, full, begun, whileAuthorized)
     }
     throw new ConcordError(
       'PLUGIN_NOT_ENABLED',

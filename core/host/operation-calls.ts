@@ -6,6 +6,7 @@
 import { within } from '../base/deadline.ts'
 import { describe } from '../base/describe.ts'
 import { AbortError, ConcordError, messageOf } from '../errors.ts'
+import { CallRights } from './call-rights.ts'
 import type { Access, Caller } from './hook-events.ts'
 import type { KeyRange, Operation, OperationCall, Scan, ScannedRecord } from './operation.ts'
 import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
@@ -20,12 +21,15 @@ import {
   revisionIn,
 } from '../store/call-events.ts'
 import { type Call, type CallRules, OPTIONS } from '../store/calls.ts'
-import type { Admitted } from '../store/admission.ts'
+import type { AccessMonitor, Monitoring } from '../store/access-monitor.ts'
+import type { Admission, Admitted } from '../store/admission.ts'
+import type { ScanParts } from '../store/key-scan.ts'
+import type { CallerState, WriteAuthority } from './space.ts'
 import type { FollowedCall } from '../tracing.ts'
 import { type PluginMethod, pluginIsOff } from '../store/store-methods.ts'
 import type { Store, StoreDefaults } from '../store/store.ts'
 import type { HoldAnswer } from '../store/held-answers.ts'
-import type { Revision } from '../store/types.ts'
+import type { Revision, WriteOptions } from '../store/types.ts'
 
 /** An operation of a plugin that is on. */
 export interface Registered {
@@ -35,6 +39,8 @@ export interface Registered {
   readonly operation: Operation
   /** What `setup` returned; undefined before. */
   readonly service: () => unknown
+  /** The plugin's space and slice, written with the rights of a caller. */
+  readonly stateFor: (authority: WriteAuthority) => CallerState
 }
 
 /** What a store provides for the operations that are called on it. */
@@ -43,7 +49,8 @@ export interface CalledStore {
   readonly rules: CallRules
   check(options: object | undefined, allowed: ReadonlySet<string>): Call
   admit(operation: string, access: readonly Access[], call: Call): Admitted | Promise<Admitted>
-  still(admitted: Admitted): Admitted
+  readonly admission: Admission
+  readonly monitor: AccessMonitor
   /** Creates the store for `run` of an operation. `changed` is called when it has written something, or may have. */
   lend(operation: string, defaults: StoreDefaults, changed: () => void): Store
   /** For a store that `lend` created: the operation that uses it. */
@@ -58,11 +65,10 @@ export interface CalledStore {
   revision(): Revision
   /** Like `OperationCall.scan`, for this plugin, for a store with these defaults. */
   scan<T>(
-    plugin: string,
+    parts: Pick<ScanParts, 'plugin' | 'clock' | 'onAdmitted'>,
     defaults: StoreDefaults,
     range: KeyRange,
     pick: (record: ScannedRecord) => T | undefined,
-    clock: Clock,
   ): Scan<T>
 }
 
@@ -76,14 +82,16 @@ interface Called {
   readonly record: CallRecord
   /** See `OperationCall.calledAt`. */
   readonly calledAt: Revision
+  /** Only for a stream. */
+  readonly monitoring?: Monitoring
 }
 
 /** An admitted call: its checked options, and the work that is left to do. */
 interface Entered {
   readonly call: Call
-  readonly admitted: Admitted
-  /** Whether `run` has written to the store that it was given. */
-  readonly hasChanged: () => boolean
+  readonly rights: CallRights
+  /** Whether `run` has written something before it failed with this error. */
+  readonly hasChanged: (error: unknown) => boolean
   readonly work: () => unknown
 }
 
@@ -174,7 +182,8 @@ export class OperationCalls {
   async #run(one: Registered, called: Called): Promise<unknown> {
     const { store } = called
     const abort = new AbortController()
-    const { call, hasChanged, work } = await this.#enter(one, called, abort.signal)
+    const startedMs = this.#clock.monotonicMs()
+    const { call, rights, hasChanged, work } = await this.#enter(one, called, abort.signal)
     const mayWrite = one.operation.effect !== 'read'
     const follow = (): void => abort.abort(call.signal?.reason)
     if (this.#closing.signal.aborted) abort.abort(this.#closing.signal.reason)
@@ -184,14 +193,16 @@ export class OperationCalls {
     try {
       const deadline = { deadlineMs: call.deadlineMs, signal: abort.signal }
       const result = await within(this.#clock, deadline, Promise.resolve(work()), () => late(one))
+      // A call that writes is checked with each command, and may revoke its own token.
       if (mayWrite) store.changed?.()
+      else rights.checkResult(this.#clock.monotonicMs() - startedMs)
       return result
     } catch (error) {
       abort.abort(error)
       const shown = explained(
         one,
         this.#isCausedByClosing(error) ? this.#closing.signal.reason : error,
-        hasChanged(),
+        hasChanged(error),
       )
       if ((shown as ConcordError).outcome === 'unknown') store.changed?.()
       throw shown
@@ -209,6 +220,7 @@ export class OperationCalls {
 
   #stream(name: string, one: Registered | ConcordError, given: unknown, store: CalledStore): OperationStream {
     let begun: BegunCall | undefined
+    let monitoring: Monitoring | undefined
     const calledAt = store.revision()
     const known = one instanceof Error ? undefined : one
     const record = recordOf(name, known, store)
@@ -222,29 +234,30 @@ export class OperationCalls {
       this.#closing.signal.throwIfAborted()
       const source = new StreamSource(begun?.ended)
       this.#streams.add(record, stream, store.caller, source.dropped)
-      const { call, work, admitted, hasChanged } = await this.#enter(
+      monitoring = store.monitor.start(stream)
+      const { call, work, rights, hasChanged } = await this.#enter(
         one,
-        { given, store, record, calledAt },
+        { given, store, record, calledAt, monitoring },
         signal,
       )
       stream.endWith(call.signal)
-      let latest = admitted
       let isOpened = false
       return {
         source: async () => source.from(iterableOf(await work())),
         calledAt,
         still: () => {
-          latest = store.still(latest)
+          rights.recheck()
           if (isOpened) return
           isOpened = true
           begun?.opened()
         },
         pause: this.#pauses(),
-        explain: (error) => explained(one, error, hasChanged()),
+        explain: (error) => explained(one, error, hasChanged(error)),
       }
     }
     const stream = new OperationStream(open, ({ error, records }) => {
       this.#streams.delete(record)
+      monitoring?.stop()
       begun?.ended({ error, records })
     })
     return stream
@@ -258,7 +271,7 @@ export class OperationCalls {
    */
   async #enter(
     one: Registered,
-    { given, store, record, calledAt }: Called,
+    { given, store, record, calledAt, monitoring }: Called,
     signal: AbortSignal,
   ): Promise<Entered> {
     const { plugin, name, operation, service } = one
@@ -274,36 +287,49 @@ export class OperationCalls {
     const access = accessOf(operation, input)
     // The calls that `run` makes are authorized, but the events of this call name its caller, too.
     if (access === undefined) record.actor = store.actorOf(name, options)
-    const admitted = access === undefined ? UNCHECKED : await store.admit(name, access, call)
-    const { actor } = admitted.request
-    const { token } = call.options
-    const leftMs = Math.max(1, Math.min(call.deadlineMs - this.#clock.monotonicMs(), 2 ** 31 - 1))
-    const defaults = {
-      ...options,
-      signal,
+    const admitted = access === undefined ? undefined : await store.admit(name, access, call)
+    const rights = new CallRights(one, store, call, admitted, monitoring)
+    const limits = (): Pick<StoreDefaults, 'signal' | 'timeoutMs'> => {
       // A stream has no deadline: each of its store calls has its own.
-      ...(operation.stream === true ? {} : { timeoutMs: leftMs }),
+      if (operation.stream === true) return { signal }
+      return {
+        signal,
+        timeoutMs: Math.max(1, Math.min(call.deadlineMs - this.#clock.monotonicMs(), 2 ** 31 - 1)),
+      }
     }
-    const { requestId: _, ...ofStore } = defaults as StoreDefaults & { readonly requestId?: string }
+    const { requestId: _, ...ofStore } = { ...options, ...limits() } as StoreDefaults & {
+      readonly requestId?: string
+    }
     let isChanged = false
+    let hasProposed = false
+    const changed = (): void => {
+      isChanged = true
+      store.changed?.()
+    }
+    const state = one.stateFor({ defaults: limits, admit: () => rights.admitWrite(), changed })
+    const scanParts = { plugin, clock: this.#clock, onAdmitted: rights.onScan }
     const operationCall: OperationCall = {
       service: service(),
-      store: store.lend(name, ofStore, () => {
-        isChanged = true
-        store.changed?.()
-      }),
-      token,
-      actor,
+      store: store.lend(name, ofStore, changed),
+      space: state,
+      propose: async <Result>(command: unknown, more?: WriteOptions) => {
+        const answer = await state.proposeSlice(command, { requestId: call.requestId, ...more })
+        hasProposed = true
+        return answer as Result
+      },
+      mayRead: (keys) => store.admission.mayRead(call, keys),
+      token: call.options.token,
+      actor: admitted?.request.actor,
       requestId: call.requestId,
       calledAt,
       signal,
-      scan: (range, pick) => store.scan(plugin, ofStore, range, pick, this.#clock),
+      scan: (range, pick) => store.scan(scanParts, ofStore, range, pick),
       pause: this.#pauses(),
     }
     return {
       call,
-      admitted,
-      hasChanged: () => isChanged,
+      rights,
+      hasChanged: (error) => isChanged || (hasProposed && !mayBeAnswerOfSlice(error)),
       work: () => operation.run(operationCall as never, input as never),
     }
   }
@@ -337,7 +363,9 @@ export function withTimeOf(
   return { ...call, deadlineMs: call.deadlineMs - rules.timeoutMs + timeoutMs }
 }
 
-const UNCHECKED = { request: { actor: undefined }, guard: undefined } as Admitted
+/** A slice refuses a command by its result, which `run` turns into an error: that command has changed nothing. */
+const mayBeAnswerOfSlice = (error: unknown): boolean =>
+  ConcordError.is(error) && !error.retryable && error.code !== 'UNAUTHORIZED'
 
 /** The permissions to check here; undefined: none. */
 function accessOf({ access }: Operation, input: object): readonly Access[] | undefined {
@@ -414,7 +442,7 @@ const late = ({ name }: Registered): ConcordError =>
  * then the outcome is unknown, and no client may retry by itself. Any other error is a fault of the plugin, and the outcome
  * is unknown if the call may write. The same holds for such a call after a timeout, and when the node stops.
  *
- * @param hasChanged whether `run` has written to the store that it was given.
+ * @param hasChanged whether `run` has written something.
  */
 function explained({ plugin, name, operation }: Registered, error: unknown, hasChanged: boolean): unknown {
   const mayWrite = operation.effect !== 'read'

@@ -5,6 +5,7 @@ import type { AnyDefinition } from './definition.ts'
 import { BESIDE_INPUT, type Registered } from './operation-calls.ts'
 import { routeOf } from './operation-route.ts'
 import { verbName } from './operation-verb.ts'
+import type { CallerState, WriteAuthority } from './space.ts'
 import type { Route } from './routes.ts'
 import { addPluginMethod, ownNames, storeOperations } from '../store/store-methods.ts'
 
@@ -17,6 +18,7 @@ export function operationsOf(
   definitions: readonly AnyDefinition[],
   callOptions: ReadonlyMap<string, string>,
   service: (plugin: string) => unknown,
+  stateFor: (plugin: string, authority: WriteAuthority) => CallerState,
 ): ReadonlyMap<string, Registered> {
   const found = new Map<string, Registered>()
   const verbs = new Map(
@@ -43,7 +45,13 @@ export function operationsOf(
       const owner = verb === undefined ? undefined : verbs.get(verb)
       if (owner !== undefined) refuse(`the plugin "${owner}" has the verb "${verb}"`)
       if (verb !== undefined) verbs.set(verb, plugin)
-      found.set(name, { plugin, name, operation, service: () => service(plugin) })
+      found.set(name, {
+        plugin,
+        name,
+        operation,
+        service: () => service(plugin),
+        stateFor: (authority) => stateFor(plugin, authority),
+      })
     }
   }
   for (const { name, plugin, operation } of found.values()) {

@@ -3,7 +3,7 @@
  * reader requests one. `return`, the signal and the close of the node end it at once, even while it waits for a record,
  * which an async generator alone does not support.
  */
-import { AbortError } from '../errors.ts'
+import { AbortError, ConcordError } from '../errors.ts'
 import type { Revision } from '../store/types.ts'
 import type { BufferedIterator } from '../base/buffered-iterator.ts'
 
@@ -71,6 +71,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
    * complete.
    */
   #unheard: unknown
+  /** The error that ended the stream, if its caller has lost its permissions: records that were read ahead must be dropped. */
+  refusal: ConcordError | undefined
 
   /**
    * @param open admits the call and starts it; called once, by the first `next` or by `opened`.
@@ -228,6 +230,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   end(error: unknown): void {
     if (this.#isOver) return
     this.#isOver = true
+    if (ConcordError.is(error) && (error.code === 'UNAUTHORIZED' || error.code === 'FORBIDDEN'))
+      this.refusal = error
     waiting.delete(this)
     this.#forgetSignal?.()
     this.#abort.abort(error ?? new Error('the stream has ended'))

@@ -3,13 +3,14 @@
  * (`operation-calls.ts`), the HTTP route (`operation-route.ts`) and the verb of the command line (`operation-verb.ts`).
  */
 import type { Access } from './hook-events.ts'
+import type { PluginSpace } from './context-types.ts'
 import type { JsonSchema } from './contract.ts'
 import type { CommandArgument, CommandCall } from './plugin-command.ts'
 import type { RouteExample, RouteResponse } from './routes.ts'
 import type { IndexDefinition, MemberRange } from '../machine/index.ts'
 import type { Effect } from '../store/operation.ts'
 import type { Store } from '../store/store.ts'
-import type { CallOptions, Consistency, Entry, Key, Revision } from '../store/types.ts'
+import type { CallOptions, Consistency, Entry, Key, Revision, WriteOptions } from '../store/types.ts'
 
 /**
  * One field of an operation's input: the part of JSON Schema from which a type, a flag of the command line and a
@@ -173,6 +174,26 @@ export interface OperationCall<Service = unknown> {
   readonly service: Service
   /** The store with the rights of the caller: with the token, deadline, signal and consistency of this call. */
   readonly store: Store
+  /**
+   * The plugin's own keys, like `ctx.space`, with the deadline and signal of this call. Writes carry the caller's actor and
+   * rights, like the commands of `propose`.
+   */
+  readonly space: PluginSpace
+  /**
+   * Proposes a command to the plugin's slice for the caller, and resolves with what `apply` returned. The command has the
+   * `actor`, `requestId`, deadline and signal of this call, unless `options` replace them. It is applied only if the caller
+   * still has the permissions in `access` at its place in the log; with `access: 'store'` a valid token is enough, and with
+   * `'public'` nothing is checked.
+   *
+   * @throws `UNAUTHORIZED`, `FORBIDDEN` - the caller has lost its permissions; the command was not applied.
+   *   `PLUGIN_INVALID` - the plugin has no slice. Also the errors of a write.
+   */
+  propose<Result = unknown>(command: unknown, options?: WriteOptions): Promise<Result>
+  /**
+   * Whether the caller may read this key, or all keys with this prefix, by this node's current state. For results and errors
+   * that depend on keys which were not read through `store` or `scan`.
+   */
+  mayRead(keys: { readonly key: Key } | { readonly prefix: string }): boolean
   /** The caller's token: for services that authorize by it, never for a log. */
   readonly token: string | undefined
   /** The caller, if a plugin identified it. */
@@ -181,7 +202,10 @@ export interface OperationCall<Service = unknown> {
   readonly requestId: string | undefined
   /** Revision of the store on this node when the method was called: a stream starts later, with its first `next`. */
   readonly calledAt: Revision
-  /** Aborts when the caller aborts or disconnects, at the deadline, and when the node closes. */
+  /**
+   * Aborts when the caller aborts or disconnects, at the deadline, and when the node closes. For a stream also when its
+   * caller has lost its permissions.
+   */
   readonly signal: AbortSignal
   /**
    * Scans a consistent view of the keys, in the order of their bytes, without blocking the event loop. `pick` gets each

@@ -2,7 +2,7 @@
  * Verbs that a plugin adds to the `concord` command. All but `run` and `runHere` is data, so that help and parsing need no node.
  */
 import type { Access } from './hook-events.ts'
-import type { NodeOfPlugins } from './context-types.ts'
+import type { Authorization, NodeOfPlugins } from './context-types.ts'
 import type { RoutePermission } from './routes.ts'
 import type { Store } from '../store/store.ts'
 
@@ -46,7 +46,7 @@ export interface CommandCall<Service = unknown> {
   /** The call came over the node's own socket, which only the user who runs the node can open, not over a network. */
   readonly isLocal: boolean
   /** For `public` verbs that need permissions for some of their actions. Throws the errors of `Context.authorize`. */
-  authorize(access: readonly Access[]): Promise<{ readonly actor: string | undefined }>
+  authorize(access: readonly Access[]): Promise<Authorization>
   /** By their names; those that were not given are undefined. */
   readonly arguments: Readonly<Record<string, string | readonly string[] | undefined>>
   /** By their long names, without the dashes. */
@@ -80,7 +80,8 @@ export interface PluginCommand<Service = unknown> {
   readonly confirm?: string | undefined
   /**
    * Returns what to print: a value that the store could hold; an array of records becomes a table. The
-   * records of an async iterable are printed as they arrive.
+   * records of an async iterable are printed as they arrive, for as long as the user has the `permission`; reports of
+   * `progress` continue to the end.
    */
   run(call: CommandCall<Service>): unknown
   /**

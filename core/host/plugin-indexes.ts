@@ -7,9 +7,11 @@ import type { PluginIndexes } from './slice.ts'
 /** @param log throws `NOT_READY` until the node runs. */
 export const pluginIndexes = (plugin: string, log: () => ReplicatedLog): PluginIndexes => ({
   list: () => indexesOf(log().machine, plugin),
-  count: ({ name, members }) => {
+  count: ({ name, members }, prefix) => {
     const index = indexOf(log().machine, plugin, name)
-    return index?.isBuilt === true ? index.count(termRanges(index.definition, members)) : undefined
+    return index?.isBuilt === true
+      ? index.count(termRanges(index.definition, members, { prefix }))
+      : undefined
   },
   countKeys: (prefix) => countKeys(log().machine.users, prefix),
   build: async (name) => {

@@ -79,9 +79,11 @@ export interface PluginIndexes {
   list(): readonly SliceIndex[]
   /**
    * About how many keys a look-up would find. Undefined if the index does not exist, or is not built on this node
-   * yet.
+   * yet. The number includes keys that a caller may not read: see `call.mayRead`.
+   *
+   * @param prefix where the look-up has a value for every path of the index, counts only keys that start with this.
    */
-  count(range: Pick<IndexRange, 'name' | 'members'>): number | undefined
+  count(range: Pick<IndexRange, 'name' | 'members'>, prefix?: string): number | undefined
   /** Number of the users' keys that start with this. */
   countKeys(prefix: string): number
   /**

@@ -2,6 +2,7 @@
  * A plugin's own replicated keys and commands, over the replicated log. Core stores the space next to the
  * users' keys, and applies its changes without plugin code; the first write creates it.
  */
+import type { Admitted } from '../store/admission.ts'
 import { type Call, type CallRules, OPTIONS, checkCall, checkTtl } from '../store/calls.ts'
 import { toEntry } from '../store/answers.ts'
 import { checkTxn } from '../store/conditions.ts'
@@ -10,6 +11,7 @@ import { ConcordError } from '../errors.ts'
 import { retireCommand } from '../base/retire-command.ts'
 import {
   type CommandResult,
+  type Header,
   type Keyspace,
   type Machine,
   type SliceDone,
@@ -31,6 +33,7 @@ import {
   scan,
 } from '../machine/index.ts'
 import type { Writer } from '../codec/bytes.ts'
+import type { StoreDefaults } from '../store/store.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type {
   DeleteResult,
@@ -50,12 +53,29 @@ import type { ScanOptions } from './slice.ts'
 /** Keys of one step of an asynchronous scan. */
 const SCAN_STEP = 256
 
+/** The caller for whom an operation writes to its plugin's space and slice. */
+export interface WriteAuthority {
+  /** The signal and the remaining time of the operation. */
+  defaults(): Pick<StoreDefaults, 'signal' | 'timeoutMs'>
+  /** Authorizes the caller by this node's current state; undefined for a public operation. Throws if it is refused. */
+  admit(): Admitted | Promise<Admitted> | undefined
+  /** Called when keys of the space have been written. */
+  changed(): void
+}
+
+export type CallerState = PluginSpace & Pick<PluginState, 'proposeSlice'>
+
+/** The fields of a command's header that name the caller and its rights. */
+type Origin = Pick<Header, 'actor' | 'guard'>
+
 export class PluginState implements PluginSpace {
   readonly #plugin: string
   readonly #log: () => ReplicatedLog
   readonly #rules: CallRules
   readonly #sliceVersion: number | undefined
   readonly #dataDir: string | undefined
+  /** Undefined: the writes are the plugin's own. */
+  #authority: WriteAuthority | undefined
   readonly local: PluginSpace['local']
 
   /**
@@ -80,6 +100,13 @@ export class PluginState implements PluginSpace {
       storeRevision: () => this.#running().machine.revision,
       scan: <T>(options?: ScanOptions) => this.#scanNow<T>(options ?? {}),
     }
+  }
+
+  /** The same state, whose commands carry the actor and the rights of a caller. */
+  onBehalfOf(authority: WriteAuthority): CallerState {
+    const state = new PluginState(this.#plugin, this.#log, this.#rules, this.#sliceVersion, this.#dataDir)
+    state.#authority = authority
+    return state
   }
 
   async get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
@@ -110,9 +137,10 @@ export class PluginState implements PluginSpace {
     const call = this.#check(options, OPTIONS.write)
     const txn = checkTxn(request, this.#log().machine.settings.batch)
     const space = await this.#space(call)
-    const { succeeded, revision } = await this.#propose<TxnDone>(call, (writer, machine) =>
-      encodeTxn(writer, headerOf(space, call), txn, machine.settings.valueBytes),
+    const { succeeded, revision } = await this.#propose<TxnDone>(call, (writer, origin, machine) =>
+      encodeTxn(writer, headerOf(space, call, origin), txn, machine.settings.valueBytes),
     )
+    if (succeeded) this.#authority?.changed()
     return { succeeded, revision }
   }
 
@@ -121,16 +149,22 @@ export class PluginState implements PluginSpace {
     checkKey(key)
     const ttlMs = checkTtl(call.options.ttl)
     const space = await this.#space(call)
-    return this.#propose<PutResult>(call, (writer, machine) =>
-      encodePut(writer, headerOf(space, call), key, value, ttlMs, machine.settings.valueBytes),
+    const done = await this.#propose<PutResult>(call, (writer, origin, machine) =>
+      encodePut(writer, headerOf(space, call, origin), key, value, ttlMs, machine.settings.valueBytes),
     )
+    this.#authority?.changed()
+    return done
   }
 
   async delete(key: Key, options?: WriteOptions): Promise<DeleteResult> {
     const call = this.#check(options, OPTIONS.write)
     checkKey(key)
     const space = await this.#space(call)
-    return this.#propose<DeleteResult>(call, (writer) => encodeDelete(writer, headerOf(space, call), key))
+    const done = await this.#propose<DeleteResult>(call, (writer, origin) =>
+      encodeDelete(writer, headerOf(space, call, origin), key),
+    )
+    if (done.deleted) this.#authority?.changed()
+    return done
   }
 
   async *scan<T = unknown>(
@@ -151,11 +185,13 @@ export class PluginState implements PluginSpace {
 
   /** Proposes a command to the plugin's slice, which becomes part of the state with its first command. */
   async proposeSlice(command: unknown, options?: WriteOptions): Promise<unknown> {
+    const version = this.#sliceVersion
+    if (version === undefined)
+      throw new ConcordError('PLUGIN_INVALID', `plugin "${this.#plugin}" has no slice`)
     const call = this.#check(options, OPTIONS.write)
-    const version = this.#sliceVersion as number
     const space = await this.#slice(version, call)
-    const done = await this.#propose<SliceDone>(call, (writer, machine) =>
-      encodeSlice(writer, headerOf(space, call), version, command, machine.settings.valueBytes),
+    const done = await this.#propose<SliceDone>(call, (writer, origin, machine) =>
+      encodeSlice(writer, headerOf(space, call, origin), version, command, machine.settings.valueBytes),
     ).catch((error: unknown) => {
       throw this.#asRetired(error)
     })
@@ -175,13 +211,15 @@ export class PluginState implements PluginSpace {
   }
 
   #check(options: object | undefined, allowed: ReadonlySet<string>): Call {
-    return checkCall(this.#rules, {}, options, allowed)
+    return checkCall(this.#rules, this.#authority?.defaults() ?? {}, options, allowed)
   }
 
   async #space(call: Call): Promise<number> {
     const known = this.#keyspace()
     if (known !== undefined) return known.id
-    const done = await this.#propose<SpaceDone>(call, (writer) => encodeSpace(writer, CORE, this.#plugin))
+    const done = await this.#propose<SpaceDone>(call, (writer, origin) =>
+      encodeSpace(writer, { space: USERS, ...origin }, this.#plugin),
+    )
     return done.space
   }
 
@@ -190,18 +228,28 @@ export class PluginState implements PluginSpace {
     const active = space === undefined ? undefined : this.#log().machine.active.get(space.id)
     if (space !== undefined && active !== undefined && active.version >= version) return space.id
     await this.#log().confirmSlice(this.#plugin, version, call)
-    const done = await this.#propose<SpaceDone>(call, (writer) =>
-      encodeSliceRegister(writer, CORE, this.#plugin, version),
+    const done = await this.#propose<SpaceDone>(call, (writer, origin) =>
+      encodeSliceRegister(writer, { space: USERS, ...origin }, this.#plugin, version),
     )
     return done.space
   }
 
-  #propose<R extends CommandResult>(
+  /** If rights have changed before the command is applied, it is authorized and proposed again, until the deadline. */
+  async #propose<R extends CommandResult>(
     call: Call,
-    encode: (writer: Writer, machine: Machine) => void,
+    encode: (writer: Writer, origin: Origin, machine: Machine) => void,
   ): Promise<R> {
     const log = this.#log()
-    return log.propose((writer) => encode(writer, log.machine), call)
+    for (;;) {
+      const entering = this.#authority?.admit()
+      const admitted = entering instanceof Promise ? await entering : entering
+      const origin = { actor: admitted?.request.actor, guard: admitted?.guard }
+      try {
+        return await log.propose<R>((writer) => encode(writer, origin, log.machine), call)
+      } catch (error) {
+        if (!ConcordError.is(error) || error.code !== 'RIGHTS_CHANGED') throw error
+      }
+    }
   }
 
   #keyspace(): Keyspace | undefined {
@@ -253,6 +301,8 @@ function visibleIn(space: Keyspace | undefined, key: Key, clusterTime: number): 
   return space === undefined || slot === -1 || dueAt(space, slot, clusterTime) ? -1 : slot
 }
 
-const CORE = { space: USERS } as const
-
-const headerOf = (space: number, call: Call) => ({ space, requestId: call.requestId })
+const headerOf = (space: number, { requestId }: Call, origin: Origin): Header => ({
+  space,
+  requestId,
+  ...origin,
+})

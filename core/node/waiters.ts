@@ -17,7 +17,7 @@ export interface Observer {
    * The command was refused when it was applied, and did nothing. May return the answer of another command in
    * its place; the observer then receives only the outcome of that one.
    */
-  instead?(refused: ErrorCode): Promise<unknown> | undefined
+  instead?(refused: ErrorCode, details: Refused['details']): Promise<unknown> | undefined
 }
 
 /** Reports to `observer` the outcome of a promise that is not the answer to a command. Returns the promise. */
@@ -102,7 +102,7 @@ export function refuse({ observer, resolve }: Waiter, error: Error): void {
 type Refused = Extract<CommandResult, { readonly refused: ErrorCode }>
 
 function refusedBy(waiter: Waiter, { refused, details }: Refused): void {
-  const instead = waiter.observer?.instead?.(refused)
+  const instead = waiter.observer?.instead?.(refused, details)
   if (instead === undefined) {
     refuse(waiter, refusedAs(refused, details))
     return

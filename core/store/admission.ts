@@ -42,6 +42,8 @@ export class Admission {
   readonly #machine: () => Machine
   /** Refusals that are based on the applied state: a more recent one may lead to another decision. */
   readonly #byState = new WeakSet<object>()
+  /** A plugin taps `authorize`. */
+  readonly authorizes: boolean
   /** No plugin taps `authorize` or `write`. Known once the hooks are sealed. */
   readonly hasNoWriteTaps: boolean
   /** The order of writes that are not ready yet. */
@@ -77,6 +79,7 @@ export class Admission {
     this.#machine = machine
     this.writeOrder = new WriteOrder(limitBytes)
     this.order = new GuardedOrder(limitBytes)
+    this.authorizes = hooks.authorize.isUsed()
     this.hasNoWriteTaps = !hooks.authorize.isUsed() && !hooks.write.isUsed()
     this.rewrites = hooks.write.isUsed()
     this.#traces = hooks.trace.isUsed()
@@ -151,7 +154,34 @@ export class Admission {
     const { request, guard } = admitted
     if (guard === undefined || this.#guardNow(request.decidedBy!)?.revision === guard.revision)
       return admitted
-    return this.#authorize({ ...request, decidedBy: undefined, visible: undefined })
+    return this.reauthorize(request)
+  }
+
+  /** Authorizes an admitted call again, as if it were new. Throws if it is refused now. */
+  reauthorize(request: CallRequest): Admitted {
+    return this.#authorize(requestOf(request.operation, request.access, request, true))
+  }
+
+  /** Authorizes the caller of a running call without any permission; undefined if even that is refused. */
+  identify(operation: string, call: Pick<Call, 'options' | 'caller'>): Admitted | undefined {
+    try {
+      return this.#authorize(requestOf(operation, [], call, true))
+    } catch {
+      return undefined
+    }
+  }
+
+  /** Whether the caller of a running call may read this key, or all keys with this prefix, by this node's state. */
+  mayRead(call: Pick<Call | CallRequest, 'options' | 'caller'>, keys: Omit<Access, 'permission'>): boolean {
+    if (!this.authorizes) return true
+    const operation = keys.key === undefined ? 'entries' : 'get'
+    const request = requestOf(operation, [{ permission: 'read', ...keys }], call, true)
+    try {
+      this.#hooks.authorize.call(request)
+      return request.visible === undefined
+    } catch {
+      return false
+    }
   }
 
   #authorize(request: CallRequest): Admitted {
@@ -259,12 +289,14 @@ interface Latest {
 const requestOf = (
   operation: string,
   access: readonly Access[],
-  { options, caller, isDryRun }: Pick<Call, 'options' | 'caller' | 'isDryRun'>,
+  { options, caller, isDryRun }: Pick<Call | CallRequest, 'options' | 'caller' | 'isDryRun'>,
+  isRecheck = false,
 ): CallRequest => ({
   operation,
   access,
   options,
   isDryRun,
+  isRecheck,
   caller,
   actor: undefined,
   credential: undefined,

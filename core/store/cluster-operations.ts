@@ -1,11 +1,12 @@
 /** `db.status` and `db.cluster`: the calls about the node and its cluster. Each is authorized first. */
 import { type Call, OPTIONS } from './calls.ts'
 import { describe } from '../base/describe.ts'
-import { type Admitted, type Admission, admittedNow } from './admission.ts'
+import { type Admitted, admittedNow } from './admission.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { USERS, encodeSliceRetire } from '../machine/index.ts'
 import type { Operated, Operation } from '../node/operator.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
+import { restrictedMember, restrictedStatus } from './hidden-keys.ts'
 import { storeOperation, type Paths, type StoreOperation } from './operation.ts'
 import { withGrace } from './promised.ts'
 
@@ -17,10 +18,10 @@ const admit = ({ log, admission }: Paths, name: string, call: Call): Admitted | 
 
 /** Has the leader carry out an operation, from any node. */
 async function operate(paths: Paths, name: string, change: Operation, call: Call): Promise<Operated> {
-  const { log, admission } = paths
+  const { log } = paths
   const entered = await admit(paths, name, call)
   return continueInBackground(log, call, 'the change of the cluster', () =>
-    operateAs(log, admission, entered, change, call),
+    withCurrentRights(paths, entered, call, ({ guard }) => log.operate(change, { ...call, guard })),
   )
 }
 
@@ -45,9 +46,10 @@ export const clusterOperations: readonly StoreOperation[] = [
     options: OPTIONS.call,
     effect: 'read',
     result: 'data',
-    run: ({ admission, status }, call) => {
-      admission.admit('status', READ, call)
-      return status()
+    run: ({ log, admission, status }, call) => {
+      const { visiblePrefixes } = admission.admit('status', READ, call).request
+      if (visiblePrefixes === undefined) return status({ mayReadAllKeys: true })
+      return restrictedStatus(status({ mayReadAllKeys: false }), log.machine.users, visiblePrefixes)
     },
   }),
   storeOperation({
@@ -68,8 +70,9 @@ export const clusterOperations: readonly StoreOperation[] = [
     effect: 'read',
     result: 'data',
     run: ({ log, admission }, call) => {
-      admission.admit('members', READ, call)
-      return log.within(log.memberStates(call), call)
+      const { visiblePrefixes } = admission.admit('members', READ, call).request
+      const members = log.within(log.memberStates(call), call)
+      return visiblePrefixes === undefined ? members : members.then((all) => all.map(restrictedMember))
     },
   }),
   storeOperation<string>({
@@ -120,10 +123,11 @@ export const clusterOperations: readonly StoreOperation[] = [
     result: 'data',
     run: (paths, call, plugin) => {
       checkPluginName(plugin)
-      const retire = ({ request, guard }: Admitted): unknown => {
-        const header = { space: USERS, actor: request.actor, guard }
-        return paths.log.propose((writer) => encodeSliceRetire(writer, header, plugin), call)
-      }
+      const retire = (admitted: Admitted): Promise<unknown> =>
+        withCurrentRights(paths, admitted, call, ({ request, guard }) => {
+          const header = { space: USERS, actor: request.actor, guard }
+          return paths.log.propose((writer) => encodeSliceRetire(writer, header, plugin), call)
+        })
       const entered = admit(paths, 'retire', call)
       return entered instanceof Promise ? entered.then(retire) : retire(entered)
     },
@@ -131,19 +135,18 @@ export const clusterOperations: readonly StoreOperation[] = [
 ]
 
 /**
- * The leader checks whether the call is still authorized. If the rights have changed, it is authorized again on the
- * current state.
+ * The leader, or the machine, checks whether the attempt is still authorized. If the rights have changed, the call is
+ * authorized again on the current state.
  */
-async function operateAs(
-  log: ReplicatedLog,
-  admission: Admission,
+async function withCurrentRights<R>(
+  { log, admission }: Paths,
   entered: Admitted,
-  operation: Operation,
   call: Call,
-): Promise<Operated> {
+  attempt: (admitted: Admitted) => Promise<R>,
+): Promise<R> {
   for (let admitted = entered; ; admitted = admission.recheck(admitted)) {
     try {
-      return await log.operate(operation, { ...call, guard: admitted.guard })
+      return await attempt(admitted)
     } catch (error) {
       const isOutdated =
         ConcordError.is(error) && error.code === 'RIGHTS_CHANGED' && error.outcome === 'not-applied'

@@ -2,11 +2,13 @@
  * A write that was admitted by rights that may change before it is applied. If they do, it is refused, authorized
  * again by the state that this node has applied by then, and proposed again, with the caller's original input.
  */
+import { lateRejection } from '../base/late-rejection.ts'
 import type { Writer } from '../codec/bytes.ts'
 import type { Call } from './calls.ts'
 import type { Admitted, Admission } from './admission.ts'
 import type { ErrorCode } from '../errors.ts'
 import type { CallRequest } from '../host/hook-events.ts'
+import { hiddenViolation } from './hidden-keys.ts'
 import { type CommandResult, type Guard, type Header, USERS } from '../machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { Observer } from '../node/waiters.ts'
@@ -16,6 +18,8 @@ export type EncodeUnder = (writer: Writer, header: Header) => void
 
 /** Converts the result of the machine to that of the caller. */
 export type MapResult<R> = (done: CommandResult, request: CallRequest) => R
+
+type Details = Readonly<Record<string, unknown>>
 
 export class GuardedWrite<R> implements Observer {
   readonly #log: ReplicatedLog
@@ -74,8 +78,12 @@ export class GuardedWrite<R> implements Observer {
   }
 
   /** Asynchronous: first the results of all commands that were applied together are delivered. */
-  instead(refused: ErrorCode): Promise<R> | undefined {
-    return refused === 'RIGHTS_CHANGED' ? Promise.resolve().then(() => this.#again()) : undefined
+  instead(refused: ErrorCode, details: Details): Promise<R> | undefined {
+    if (refused === 'RIGHTS_CHANGED') return Promise.resolve().then(() => this.#again())
+    const error = hiddenViolation(this.#admission, this.#admitted.request, refused, details)
+    if (error === undefined) return undefined
+    this.#end()
+    return Promise.resolve(lateRejection(error)) as Promise<R>
   }
 
   #again(): Promise<R> {
@@ -93,6 +101,26 @@ export class GuardedWrite<R> implements Observer {
     if (!this.#isUnderWay) return
     this.#isUnderWay = false
     this.#admission.order.end()
+  }
+}
+
+/** Observes a write that a plugin has authorized without a guard: its refusal must not name unreadable keys either. */
+export class UnguardedWrite implements Observer {
+  readonly #admission: Admission
+  readonly #request: CallRequest
+
+  constructor(admission: Admission, request: CallRequest) {
+    this.#admission = admission
+    this.#request = request
+  }
+
+  done(): void {}
+
+  failed(): void {}
+
+  instead(refused: ErrorCode, details: Details): Promise<unknown> | undefined {
+    const error = hiddenViolation(this.#admission, this.#request, refused, details)
+    return error && Promise.resolve(lateRejection(error))
   }
 }
 

@@ -33,6 +33,8 @@ export interface ScanParts {
   /** The plugin whose indexes may be used. */
   readonly plugin: string
   readonly clock: Clock
+  /** Called when the caller is admitted to the range. */
+  readonly onAdmitted?: (admitted: Admitted) => void
 }
 
 export class KeyScan<T> implements Scan<T> {
@@ -69,6 +71,7 @@ export class KeyScan<T> implements Scan<T> {
     const call = this.#check()
     const { admitted, clusterTime } = await this.#parts.reads.enterRange(this.#range.prefix ?? '', call)
     this.#admitted = admitted
+    this.#parts.onAdmitted?.(admitted)
     return { call, clusterTime }
   }
 

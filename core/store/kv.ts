@@ -6,6 +6,9 @@
  * extra promise. While the events of calls have listeners it costs one more object. A call that a tracer follows takes the
  * common path.
  */
+import type { AccessMonitor } from './access-monitor.ts'
+import { authorizedStream } from '../host/authorized-stream.ts'
+import type { Authorization } from '../host/context-types.ts'
 import { type BegunCall, type CallEvents, callRecord } from './call-events.ts'
 import { type CalledOn, ReportedCall, isOfCaller } from './reported-call.ts'
 import {
@@ -53,7 +56,6 @@ import type {
   PutOptions,
   PutResult,
   ReadOptions,
-  Status,
   Value,
 } from './types.ts'
 
@@ -63,6 +65,7 @@ const ENTRIES = { name: 'entries', effect: 'read' } as const
 export interface KvParts {
   readonly log: ReplicatedLog
   readonly admission: Admission
+  readonly monitor: AccessMonitor
   readonly rules: CallRules
   readonly events: CallEvents
   /** The operations of the plugins of this node. */
@@ -75,7 +78,7 @@ export interface KvParts {
    * The error for new calls if the node accepts no more from the users of this store; calls in progress are finished.
    */
   readonly refusal: () => Error | undefined
-  readonly status: () => Status
+  readonly status: Paths['status']
   /** Delays the results of calls that may write. */
   readonly hold?: HoldAnswer | undefined
   /** For a store that was created for an operation: called when something was written by it, or may have been. */
@@ -84,8 +87,8 @@ export interface KvParts {
   readonly within?: string | undefined
 }
 
-function pathsOf({ log, admission, iterators, keyLocks, status }: KvParts): Paths {
-  const reads = new ReadPath(log, admission, iterators)
+function pathsOf({ log, admission, monitor, iterators, keyLocks, status }: KvParts): Paths {
+  const reads = new ReadPath(log, admission, iterators, monitor)
   const writes = new WritePath(log, admission)
   const txns = new TxnPath(log, reads, writes, keyLocks)
   const valueConditions = new ValueConditionPath(log, admission, txns)
@@ -153,12 +156,13 @@ export class Kv extends StoreMethods {
     operation: string,
     access: readonly Access[],
     options?: CallOptions,
-  ): Promise<Admitted> {
+  ): Promise<Admitted & Pick<Authorization, 'whileAuthorized'>> {
     // Only refusals are reported here: an admitted operation reports itself.
     const record = callRecord({ name: operation, effect: 'cluster' }, this.#caller)
     try {
       const call = this.#check(options, OPTIONS.call, { record })
-      return await admittedNow(this.#log, this.#admission, operation, access, call)
+      const admitted = await admittedNow(this.#log, this.#admission, operation, access, call)
+      return { ...admitted, whileAuthorized: (source) => authorizedStream(source, admitted, this.#parts) }
     } catch (error) {
       if (this.#events.isWanted()) this.#events.begin(record).ended({ error })
       throw error
@@ -369,7 +373,8 @@ export class Kv extends StoreMethods {
       rules: this.#parts.rules,
       check: (options, allowed) => this.#check(options, allowed),
       admit: (operation, access, call) => admittedNow(this.#log, this.#admission, operation, access, call),
-      still: (admitted) => this.#admission.recheck(admitted),
+      admission: this.#admission,
+      monitor: this.#parts.monitor,
       lend: (within, defaults, onChange) => {
         const merged = { ...this.#defaults, ...checkDefaults(this.#parts.rules, defaults) }
         return new Kv({ ...this.#parts, onChange, within }, merged, this.#paths)
@@ -379,7 +384,7 @@ export class Kv extends StoreMethods {
       hold: this.#parts.hold,
       actorOf: (operation, options) => this.#actorOf(operation, options),
       revision: () => this.#log.machine.revision,
-      scan: (plugin, defaults, range, pick, clock) => {
+      scan: (parts, defaults, range, pick) => {
         const check = (): Call => {
           const { consistency } = range
           // Without its own consistency, that of this store applies.
@@ -387,7 +392,7 @@ export class Kv extends StoreMethods {
           const call = store.#check(undefined, OPTIONS.read)
           return range.linearizable === true ? linearizable(call) : call
         }
-        return new KeyScan({ ...this.#parts, reads: this.#paths.reads, plugin, clock }, check, range, pick)
+        return new KeyScan({ ...this.#parts, reads: this.#paths.reads, ...parts }, check, range, pick)
       },
     }
   }

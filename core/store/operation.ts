@@ -8,6 +8,7 @@ import type { Call } from './calls.ts'
 import type { ConditionalPath } from './conditional-path.ts'
 import type { Admission } from './admission.ts'
 import type { ValueConditionPath } from './value-condition-path.ts'
+import type { StatusReader } from '../host/context-types.ts'
 import type { ManyPath } from './many-path.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { ReadPath } from './read-path.ts'
@@ -29,7 +30,7 @@ export interface Paths {
   readonly valueConditions: ValueConditionPath
   readonly conditional: ConditionalPath
   readonly many: ManyPath
-  readonly status: () => Status
+  readonly status: (reader: StatusReader) => Status
 }
 
 /**

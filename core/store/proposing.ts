@@ -8,9 +8,16 @@ import { BufferRules } from './buffer-rules.ts'
 import type { Call } from './calls.ts'
 import { type BareCommand, type PendingCommand, compressed } from './compressing.ts'
 import type { Admitted, Admission } from './admission.ts'
-import { type EncodeUnder, GuardedWrite, type MapResult, PLAIN_HEADER, headerOf } from './guarded-write.ts'
+import {
+  type EncodeUnder,
+  GuardedWrite,
+  type MapResult,
+  PLAIN_HEADER,
+  UnguardedWrite,
+  headerOf,
+} from './guarded-write.ts'
 import type { PackingCompressor } from '../host/compressor.ts'
-import type { Write } from '../host/hook-events.ts'
+import type { CallRequest, Write } from '../host/hook-events.ts'
 import {
   type CommandResult,
   type Header,
@@ -40,6 +47,8 @@ interface Encoded<R> {
   readonly writes: readonly Write[] | Key
   readonly call: Call
   readonly map: ((done: CommandResult) => R) | undefined
+  /** Absent on the fast path, where no plugin authorizes calls. */
+  readonly request?: CallRequest
 }
 
 export class Proposing {
@@ -71,13 +80,14 @@ export class Proposing {
           const start = writer.length
           this.#begin(writer)
           encode(writer, header, writes, this.#valueBytes)
-          const encoded = { writer, start, header, writes, call, map: mapped }
+          const encoded = { writer, start, header, writes, call, map: mapped, request }
           if (writer.metBuffer && this.#isForBuffers(call))
             this.#replace(encoded, this.bare(writes, call, encode))
           else if (writer.length - start >= leastBytes) this.#compress(encoded, compressor!)
         },
         call,
         mapped,
+        this.#observerOf(request),
       )
     }
     const { order } = this.#admission
@@ -177,7 +187,14 @@ export class Proposing {
       (writer) => encodeUnder(writer, header, command),
       call,
       map && ((done) => map(done, request)),
+      this.#observerOf(request),
     )
+  }
+
+  #observerOf(request: CallRequest | undefined): Observer | undefined {
+    return request !== undefined && this.#admission.authorizes
+      ? new UnguardedWrite(this.#admission, request)
+      : undefined
   }
 
   /**
@@ -193,13 +210,14 @@ export class Proposing {
 
   /** Replaces the last command in the writer by another one. @throws `Postponed` - that is not ready yet. */
   #replace<R>(
-    { writer, start, header, writes, call, map }: Encoded<R>,
+    { writer, start, header, writes, call, map, request }: Encoded<R>,
     smaller: BareCommand | PendingCommand,
   ): void {
     const write = (to: Writer, { command, call: marked }: BareCommand): void =>
       encodeUnder(to, marked === call ? header : { ...header, fingerprint: marked.fingerprint }, command)
     if ('ready' in smaller) {
-      const go = (late: BareCommand): Promise<R> => this.#log.propose((to) => write(to, late), call, map)
+      const go = (late: BareCommand): Promise<R> =>
+        this.#log.propose((to) => write(to, late), call, map, this.#observerOf(request))
       throw new PostponedProposal(() => this.#whenReady(smaller, writes, call, go))
     }
     writer.truncate(start)

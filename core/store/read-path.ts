@@ -3,6 +3,7 @@
  * this node's machine, all in one tick. If a linearizable read finds a key due, the key is first expired by a
  * change with its own revision; `eventual` reads only hide it.
  */
+import type { AccessMonitor, MonitoredStream } from './access-monitor.ts'
 import { toEntry } from './answers.ts'
 import { type Call, refuse } from './calls.ts'
 import type { Admitted, Admission } from './admission.ts'
@@ -23,6 +24,7 @@ import {
 } from '../machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import { ConcordError } from '../errors.ts'
+import { withCursor } from './hidden-keys.ts'
 import { type ViewRevision, noteRevision } from './view-revision.ts'
 import { Pace, needsSteps, readInSteps } from './read-steps.ts'
 import type { Consistency, Entry, Key } from './types.ts'
@@ -40,8 +42,10 @@ export class ReadPath {
   readonly #log: ReplicatedLog
   readonly #admission: Admission
   readonly #iterators: Budget
+  readonly #monitor: AccessMonitor
 
-  constructor(log: ReplicatedLog, admission: Admission, iterators: Budget) {
+  constructor(log: ReplicatedLog, admission: Admission, iterators: Budget, monitor: AccessMonitor) {
+    this.#monitor = monitor
     this.#log = log
     this.#admission = admission
     this.#iterators = iterators
@@ -139,17 +143,23 @@ export class ReadPath {
     let still = this.#admission.recheck(admitted)
     const view = this.#openView(prefix, after, viewRevision)
     const pace = new Pace(this.#log, call)
+    const reader = new MonitoredView(view)
+    const monitoring = this.#monitor.start(reader, still)
+    let cursor = after
     try {
       let step: number = ENTRIES_STEP.first
       let sincePause = 0
       for (;;) {
+        reader.throwIfRefused()
         const records = view.next(step, ENTRIES_STEP.bytes)
         if (records === undefined) break
         for (const record of records) {
           // Before each: the reader may be slow, and its rights may be revoked meanwhile.
+          reader.throwIfRefused()
           still = this.#admission.recheck(still)
           view.used()
           if (still.request.visible?.(record.key) === false) continue
+          cursor = record.key
           if (record.expiresAt === 0 || record.expiresAt > clusterTime)
             yield this.entry(record, clusterTime, still.request)
           if (pace.isOver) await pace.pause()
@@ -160,7 +170,10 @@ export class ReadPath {
         await pace.pause()
         sincePause = 0
       }
+    } catch (error) {
+      throw withCursor(error, cursor)
     } finally {
+      monitoring.stop()
       view.close()
     }
     return undefined
@@ -188,6 +201,11 @@ export class ReadPath {
     const { clusterTime } = await this.#log.readPoint(call.consistency, call.minRevision, call)
     if (call.consistency !== 'eventual') await this.#expireAll(clusterTime, call)
     return { admitted, clusterTime }
+  }
+
+  /** Authorizes a read of these keys without reading them. Throws, or rejects with, the error that refuses it. */
+  authorize(operation: string, keys: readonly Key[], call: Call): Admitted | Promise<Admitted> {
+    return this.#admitted(operation, keys.map(readAccess), call)
   }
 
   /** A read of this node's own state is also authorized by that state. */
@@ -268,6 +286,25 @@ export class ReadPath {
       return slot !== -1 && dueAt(users, slot, clusterTime)
     })
     return [...new Set(due)].map((key) => ({ space: USERS, key }))
+  }
+}
+
+/** Releases the view of an iterator whose caller is refused, and keeps the error for its next read. */
+class MonitoredView implements MonitoredStream {
+  readonly #view: View
+  #refusal: unknown
+
+  constructor(view: View) {
+    this.#view = view
+  }
+
+  end(error: unknown): void {
+    this.#refusal = error
+    this.#view.close()
+  }
+
+  throwIfRefused(): void {
+    if (this.#refusal !== undefined) throw this.#refusal as Error
   }
 }
 

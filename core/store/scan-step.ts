@@ -1,12 +1,12 @@
 /** One step of a scan (key-scan.ts): a page of records, and when to yield to other work. */
 import type { Admitted, Admission } from './admission.ts'
 import { compareKeys } from '../codec/index.ts'
-import { ConcordError } from '../errors.ts'
 import type { KeyRange, ScannedRecord } from '../host/operation.ts'
 import type { RawRecord, RecordSink, View } from '../machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { KeyRuns } from './key-runs.ts'
 import { CurrentRecord } from './current-record.ts'
+import { withCursor } from './hidden-keys.ts'
 import type { Key } from './types.ts'
 
 /** Short enough that a step and the processing of its page together do not delay other calls noticeably. */
@@ -34,6 +34,7 @@ export class ScanStep<T> implements RecordSink {
   #admitted: Admitted | undefined
   #untilMs = 0
   #sinceClock = 0
+  /** The last processed key that the caller may see. */
   #last: Key | undefined
   hasRoom = true
   /** Nothing follows. */
@@ -68,7 +69,7 @@ export class ScanStep<T> implements RecordSink {
         else if (view.read(Math.min(READ_KEYS, this.#left), this) === undefined) this.isLast = true
       }
     } catch (error) {
-      throw this.#goOnAfter(error)
+      throw withCursor(error, this.#last)
     } finally {
       this.#record.end()
     }
@@ -102,8 +103,9 @@ export class ScanStep<T> implements RecordSink {
       this.#end()
       return
     }
-    this.#last = key
-    if (!record.isDueAt(this.#clusterTime) && this.#admitted?.request.visible?.(key) !== false) {
+    const isVisible = this.#admitted?.request.visible?.(key) !== false
+    if (isVisible) this.#last = key
+    if (isVisible && !record.isDueAt(this.#clusterTime)) {
       const picked = this.#pick(record)
       if (picked !== undefined) {
         this.#page.push(picked)
@@ -119,12 +121,5 @@ export class ScanStep<T> implements RecordSink {
   #end(): void {
     this.isLast = true
     this.hasRoom = false
-  }
-
-  /** Adds the cursor after the last processed key: the view knows only what it has read. */
-  #goOnAfter(error: unknown): unknown {
-    if (!ConcordError.is(error) || error.code !== 'SNAPSHOT_TOO_OLD') return error
-    const details = { ...error.details, cursor: this.#last }
-    return new ConcordError(error.code, error.message, { details })
   }
 }

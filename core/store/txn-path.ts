@@ -81,8 +81,13 @@ export class TxnPath {
     }
     const gets = all.filter(({ op }) => op === 'get')
     // Reads are part of the result, which is built in one step: if they are too large, the call is refused before it writes.
-    needsSteps(this.#log.machine.users, gets.map(keyOf))
-    const reads = [...txn.compares, ...gets]
+    try {
+      needsSteps(this.#log.machine.users, gets.map(keyOf))
+    } catch (error) {
+      return this.#refuseIfAuthorized(operation, gets.map(keyOf), call, error)
+    }
+    // The result of an increment reveals the value.
+    const reads = [...txn.compares, ...gets, ...writes.filter(({ op }) => op === 'increment')]
     const map = (done: CommandResult, request: CallRequest): TxnResult => {
       const result = toTxn(done as TxnDone, (record) => this.#reads.entryNow(record, request))
       if (call.record !== undefined) call.record.revision = revisionIn(result)
@@ -90,6 +95,17 @@ export class TxnPath {
     }
     const access = reads.map(({ key }) => readAccess(key))
     return this.#writes.write(operation, writes, call, encodeRewritten(txn), map, access)
+  }
+
+  /** The error states the size of the values, so a caller that may not read them is refused for that instead. */
+  async #refuseIfAuthorized(
+    operation: string,
+    keys: readonly Key[],
+    call: Call,
+    error: unknown,
+  ): Promise<never> {
+    await this.#reads.authorize(operation, keys, call)
+    throw error
   }
 
   async #read(operation: string, txn: CheckedTxn, call: Call): Promise<TxnResult> {

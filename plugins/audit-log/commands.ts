@@ -51,12 +51,13 @@ export const commands: readonly PluginCommand<AuditLog>[] = [
       dir,
     },
     text: entryLine,
-    run: (call) => {
+    run: async (call) => {
       refuseHere(call, 'dir')
       const { store, service } = call
       const wanted = filterOf(call)
       const newest = reversed(store.audit.query({ ...wanted, limit: limitOf(call) }))
-      return tail(service.dir, wanted, newest, call, () => call.authorize([{ permission: 'admin' }]))
+      const { whileAuthorized } = await call.authorize([{ permission: 'admin' }])
+      return whileAuthorized(tail(service.dir, wanted, newest, call))
     },
     runHere: tailFiles,
   },

@@ -15,16 +15,12 @@ interface FollowCall {
   readonly signal: AbortSignal
 }
 
-/**
- * @param newest the newest entries, oldest first.
- * @param check called before each new entry; may reject to end the stream.
- */
+/** @param newest the newest entries, oldest first. */
 export async function* tail(
   dir: string,
   filter: AuditFilter,
   newest: AsyncIterable<AuditEntry>,
   { options, signal }: FollowCall,
-  check?: () => Promise<unknown>,
 ): AsyncGenerator<AuditEntry> {
   // Determined first, so that entries that are written meanwhile are not lost.
   const end = await endOf(dir)
@@ -35,9 +31,7 @@ export async function* tail(
   }
   if (options['follow'] !== true) return
   for await (const entry of follow(dir, filter, end, signal)) {
-    if (entry.seq <= last) continue
-    await check?.()
-    yield entry
+    if (entry.seq > last) yield entry
   }
 }
 

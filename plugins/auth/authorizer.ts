@@ -2,7 +2,7 @@
 import { ConcordError, type Access, type Clock, type CallRequest, inShell } from '../../core/plugin.ts'
 import type { KnownTokens } from './known-tokens.ts'
 import type { AuthConfig } from './options.ts'
-import { allowing, readable, type Ruling } from './policy.ts'
+import { allowing, readable, readablePrefixes, type Ruling } from './policy.ts'
 import { EPOCH } from './records.ts'
 import { isToken } from './token.ts'
 import type { TokenUse } from './token-use.ts'
@@ -49,7 +49,8 @@ export class Authorizer {
     if (known === undefined) throw this.#unknownToken(request)
     request.actor = known.actor
     request.credential = known.id
-    this.#use.note(known.id)
+    // An idle stream must not cause writes.
+    if (request.isRecheck !== true) this.#use.note(known.id)
     const { access } = request
     for (let at = 0; at < access.length; at++) this.#allow(request, access[at]!, known.rulings)
   }
@@ -102,8 +103,14 @@ export class Authorizer {
   }
 
   #allow(request: CallRequest, access: Access, rulings: readonly Ruling[]): void {
-    if (allowing(rulings, access) !== undefined) return
-    const { prefix, permission } = access
+    const { key, prefix, permission } = access
+    if (allowing(rulings, access) !== undefined) {
+      if (key === undefined && OF_NODE.has(request.operation)) {
+        const prefixes = readablePrefixes(rulings, '')
+        if (!prefixes.includes('')) request.visiblePrefixes = prefixes
+      }
+      return
+    }
     if (request.operation === 'entries' && prefix !== undefined) {
       const visible = readable(rulings, prefix)
       if (visible !== undefined) {

@@ -2,7 +2,7 @@
  * Access control. Tokens are replicated as hashes. They are checked when a call arrives, on every interface, and
  * again when its result is decided. A node that has lost contact to the leader refuses all tokens.
  */
-import { type Context, definePlugin, type Permission } from '../../core/plugin.ts'
+import { type Context, definePlugin, type Permission, type PluginSpace } from '../../core/plugin.ts'
 import { commands } from './commands.ts'
 import { createConfigToken } from './config-token.ts'
 import { Authorizer } from './authorizer.ts'
@@ -160,9 +160,7 @@ export const auth = definePlugin({
     const retries = new Retries(ctx)
     const use = new TokenUse(ctx, retries)
     const known = new KnownTokens(ctx.space.local)
-    const reads = new TokenReads(ctx.space)
-    const tokens = new Tokens(ctx, known, reads)
-    const roles = new Roles(ctx.space, known, reads)
+    const tokens = new Tokens(ctx, ctx.space, known, new TokenReads(ctx.space))
     const authorizer = new Authorizer(known, config, ctx, use)
     ctx.hooks.authorize.tap((request) => authorizer.authorize(request), { stage: -1000 })
     if (config.embedded === 'trusted')
@@ -176,31 +174,38 @@ export const auth = definePlugin({
       if (config.bootstrapToken !== undefined) createConfigToken(config.bootstrapToken, tokens, retries)
     })
 
-    const service: AuthService = {
-      createToken: async (token, by) => tokens.create(checkNewToken(token), by),
-      listTokens: () => reads.list(),
-      revokeToken: async (id, more) => tokens.revoke(id, checkOptions(more, 'force')),
-      rotateToken: async (id, more) => tokens.rotate(id, checkOptions(more, 'overlap')),
-      grantRole: (id, role) => tokens.grantRole(id, role),
-      revokeRole: async (id, role, more) => tokens.revokeRole(id, role, checkOptions(more, 'force')),
-      setGrants: async (id, grants, more) => tokens.setGrants(id, grants, checkOptions(more, 'force')),
-      createRole: (name, grants) => roles.create(name, grants),
-      deleteRole: async (name, more) => roles.delete(name, checkOptions(more, 'force')),
-      listRoles: () => roles.list(),
-      bootstrap: () => tokens.bootstrap(),
-      idOf: (token) => known.find(token)?.id,
-      hadTokens: () => reads.hadAny(),
-      judgeRestore: async (saved) => endingTokens(saved, await reads.records(), known.role),
-      can: async (token, permission, key) => {
-        const rulings =
-          known.find(token)?.rulings ?? rulingsOf((await reads.mustFind(token)).record, known.role)
-        const ruling = allowing(rulings, { permission, key })
-        return { allowed: ruling !== undefined, by: ruling?.by ?? null, prefix: ruling?.grant.prefix ?? null }
-      },
-    }
-    return reportingService(service, ctx)
+    return reportingService((space) => serviceOn(ctx, space, known), ctx)
   },
 })
+
+/** The service, which reads and writes tokens and roles through `space`. */
+function serviceOn(ctx: Context, space: PluginSpace, known: KnownTokens): AuthService {
+  const reads = new TokenReads(space)
+  const tokens = new Tokens(ctx, space, known, reads)
+  const roles = new Roles(space, known, reads)
+  return {
+    createToken: async (token, by) => tokens.create(checkNewToken(token), by),
+    listTokens: () => reads.list(),
+    revokeToken: async (id, more) => tokens.revoke(id, checkOptions(more, 'force')),
+    rotateToken: async (id, more) => tokens.rotate(id, checkOptions(more, 'overlap')),
+    grantRole: (id, role) => tokens.grantRole(id, role),
+    revokeRole: async (id, role, more) => tokens.revokeRole(id, role, checkOptions(more, 'force')),
+    setGrants: async (id, grants, more) => tokens.setGrants(id, grants, checkOptions(more, 'force')),
+    createRole: (name, grants) => roles.create(name, grants),
+    deleteRole: async (name, more) => roles.delete(name, checkOptions(more, 'force')),
+    listRoles: () => roles.list(),
+    bootstrap: () => tokens.bootstrap(),
+    idOf: (token) => known.find(token)?.id,
+    hadTokens: () => reads.hadAny(),
+    judgeRestore: async (saved) => endingTokens(saved, await reads.records(), known.role),
+    can: async (token, permission, key) => {
+      const rulings =
+        known.find(token)?.rulings ?? rulingsOf((await reads.mustFind(token)).record, known.role)
+      const ruling = allowing(rulings, { permission, key })
+      return { allowed: ruling !== undefined, by: ruling?.by ?? null, prefix: ruling?.grant.prefix ?? null }
+    },
+  }
+}
 
 declare module '../../core/plugin.ts' {
   interface PluginRegistry {

@@ -75,11 +75,15 @@ function isAllowedBy(grant: Grant, permission: Permission, key?: string, prefix?
   return permission === 'read' || grant.prefix === ''
 }
 
-/** Selects the readable keys below a prefix, if only some are readable; undefined: none of them is. */
-export function readable(rulings: readonly Ruling[], prefix: string): ((key: string) => boolean) | undefined {
-  const within = rulings
+/** The prefixes of the grants to read that lie within a prefix. */
+export const readablePrefixes = (rulings: readonly Ruling[], prefix: string): readonly string[] =>
+  rulings
     .filter(({ grant }) => grant.permissions.includes('read') && grant.prefix.startsWith(prefix))
     .map(({ grant }) => grant.prefix)
+
+/** Selects the readable keys below a prefix, if only some are readable; undefined: none of them is. */
+export function readable(rulings: readonly Ruling[], prefix: string): ((key: string) => boolean) | undefined {
+  const within = readablePrefixes(rulings, prefix)
   return within.length === 0 ? undefined : (key) => within.some((start) => key.startsWith(start))
 }
 

@@ -1,16 +1,20 @@
 /**
  * The service for the application. It emits an event for each change, because these changes are not calls of the store.
- * Operations use the original service, because their calls already have events.
+ * Operations get a service of their own, because their calls already have events.
  */
-import type { Context } from '../../core/plugin.ts'
+import type { Context, OperationCall, PluginSpace } from '../../core/plugin.ts'
 import type { AuthService } from './index.ts'
 
-const originals = new WeakMap<AuthService, AuthService>()
+type ServiceOn = (space: PluginSpace) => AuthService
 
-/** The service for operations, which emits no events. */
-export const withoutEvents = (service: AuthService): AuthService => originals.get(service) ?? service
+const factories = new WeakMap<AuthService, ServiceOn>()
 
-export function reportingService(service: AuthService, { telemetry }: Context): AuthService {
+/** The service for one call of an operation: it emits no events, and its changes need the rights of the caller. */
+export const serviceFor = ({ service, space }: OperationCall<AuthService>): AuthService =>
+  factories.get(service)!(space)
+
+export function reportingService(serviceOn: ServiceOn, { space, telemetry }: Context): AuthService {
+  const service = serviceOn(space)
   const event = telemetry.event('auth.changed')
   const report = (operation: string, target: string, by?: string): void => {
     if (event.isWanted) event.emit({ operation, target, by })
@@ -55,6 +59,6 @@ export function reportingService(service: AuthService, { telemetry }: Context): 
       return done
     },
   } satisfies AuthService)
-  originals.set(reporting, service)
+  factories.set(reporting, serviceOn)
   return reporting
 }

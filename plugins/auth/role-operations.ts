@@ -16,7 +16,7 @@ import {
 } from './operation-parts.ts'
 import { grantsText } from './policy.ts'
 import { doneSchema, roleSchema, rolesSchema } from './schemas.ts'
-import { withoutEvents } from './reporting-service.ts'
+import { serviceFor } from './reporting-service.ts'
 
 const shownRole = ({ name, grants: given }: Role) => ({ name, grants: grantsText(given) })
 
@@ -63,8 +63,8 @@ export const roleOperations = {
         },
       ],
     },
-    run: ({ service }: Call, { name, grants: given }) =>
-      withoutEvents(service).createRole(name, given as readonly Grant[]),
+    run: (call: Call, { name, grants: given }) =>
+      serviceFor(call).createRole(name, given as readonly Grant[]),
   }),
 
   'roles.delete': operation({
@@ -81,7 +81,7 @@ export const roleOperations = {
       tag,
       responses: answers('Whether the role existed. Tokens with this role have lost its grants.', refused),
     },
-    run: ({ service }: Call, { role: name, ...more }) => withoutEvents(service).deleteRole(name, more),
+    run: (call: Call, { role: name, ...more }) => serviceFor(call).deleteRole(name, more),
   }),
 
   'roles.grant': operation({
@@ -97,7 +97,7 @@ export const roleOperations = {
       tag,
       responses: answers('The token has the role.'),
     },
-    run: ({ service }: Call, { role: name, id: of }) => withoutEvents(service).grantRole(of, name),
+    run: (call: Call, { role: name, id: of }) => serviceFor(call).grantRole(of, name),
   }),
 
   'roles.revoke': operation({
@@ -113,7 +113,6 @@ export const roleOperations = {
       tag,
       responses: answers('The token does not have the role.', refused),
     },
-    run: ({ service }: Call, { role: name, id: of, ...more }) =>
-      withoutEvents(service).revokeRole(of, name, more),
+    run: (call: Call, { role: name, id: of, ...more }) => serviceFor(call).revokeRole(of, name, more),
   }),
 }

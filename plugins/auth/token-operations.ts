@@ -16,7 +16,7 @@ import {
 import { grantsText } from './policy.ts'
 import { doneSchema, shownOnceSchema, tokensSchema } from './schemas.ts'
 import { noToken } from './token-reads.ts'
-import { withoutEvents } from './reporting-service.ts'
+import { serviceFor } from './reporting-service.ts'
 
 const roles = {
   type: 'array',
@@ -62,8 +62,8 @@ export const tokenOperations = {
         },
       ],
     },
-    run: ({ service, actor }: Call, { grants: given, ...rest }) =>
-      withoutEvents(service).createToken({ ...rest, grants: given as NewToken['grants'] }, actor),
+    run: (call: Call, { grants: given, ...rest }) =>
+      serviceFor(call).createToken({ ...rest, grants: given as NewToken['grants'] }, call.actor),
   }),
 
   'tokens.list': operation({
@@ -102,7 +102,7 @@ export const tokenOperations = {
       tag,
       responses: answers('Whether the token existed. No further call of it is applied.', refused),
     },
-    run: ({ service }: Call, { id: of, ...more }) => withoutEvents(service).revokeToken(of, more),
+    run: (call: Call, { id: of, ...more }) => serviceFor(call).revokeToken(of, more),
   }),
 
   'tokens.rotate': operation({
@@ -126,7 +126,7 @@ export const tokenOperations = {
       tag,
       responses: answers('The token, shown this once.'),
     },
-    run: ({ service }: Call, { id: of, ...more }) => withoutEvents(service).rotateToken(of, more),
+    run: (call: Call, { id: of, ...more }) => serviceFor(call).rotateToken(of, more),
   }),
 
   'tokens.grant': operation({
@@ -147,7 +147,7 @@ export const tokenOperations = {
       tag,
       responses: answers('The token has these grants, and those of its roles.', refused),
     },
-    run: ({ service }: Call, { id: of, grants: given, ...more }) =>
-      withoutEvents(service).setGrants(of, given as readonly Grant[], more),
+    run: (call: Call, { id: of, grants: given, ...more }) =>
+      serviceFor(call).setGrants(of, given as readonly Grant[], more),
   }),
 }

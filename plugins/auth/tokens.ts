@@ -17,9 +17,10 @@ export class Tokens {
   readonly #known: KnownTokens
   readonly #reads: TokenReads
 
-  constructor(ctx: Context, known: KnownTokens, reads: TokenReads) {
+  /** @param space the plugin's own, or that of an operation, whose writes need the rights of its caller. */
+  constructor(ctx: Context, space: PluginSpace, known: KnownTokens, reads: TokenReads) {
     this.#ctx = ctx
-    this.#space = ctx.space
+    this.#space = space
     this.#known = known
     this.#reads = reads
   }

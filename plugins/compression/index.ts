@@ -37,7 +37,8 @@ export const compression = definePlugin({
       const why = `compress: found ${JSON.stringify(compress)}, expected true or false`
       throw new ConcordError('INVALID_OPTION', why, { details: { option: 'compress' } })
     })
-    ctx.reports(() => ({ ...figures }))
+    // The figures reveal the sizes of values under all keys.
+    ctx.reports(({ mayReadAllKeys }) => (mayReadAllKeys ? { ...figures } : {}))
     return createService(config, threads)
   },
 })

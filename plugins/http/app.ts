@@ -4,7 +4,14 @@
  * table. Only internal errors of a request are logged.
  */
 import { isUint8Array } from 'node:util/types'
-import { accessFor, type Clock, type OfferedRoute, type Route, type Tracer } from '../../core/plugin.ts'
+import {
+  accessFor,
+  type Authorization,
+  type Clock,
+  type OfferedRoute,
+  type Route,
+  type Tracer,
+} from '../../core/plugin.ts'
 import type {
   FastifyInstance,
   FastifyReply,
@@ -53,7 +60,7 @@ export interface AppOwner extends CallOwner, RefusalOwner {
   readonly idOf: TokenIdOf | undefined
   readonly tracer: Tracer | undefined
   /** For routes that are neither public nor the store's: rejects if the token does not allow the call; resolves with who calls. */
-  authorize(route: Route, token: string | undefined): Promise<string | undefined>
+  authorize(route: Route, token: string | undefined): Promise<Authorization | undefined>
   /** Resolves if this node is the leader. Otherwise, for a valid token, rejects with the redirect to the leader. */
   sendToLeader(route: Route, token: string | undefined, path: string): Promise<void>
 }
@@ -146,14 +153,17 @@ function addRoute(
     const body = route.hasStream === true ? undefined : bodyOf(route, request)
     if (!isUint8Array(body)) validator.body(body)
     const isAuthorizedHere = accessFor(route.permission) !== undefined
-    const actor = isAuthorizedHere ? await owner.authorize(route, tokenOf(request.headers)) : undefined
+    const caller = isAuthorizedHere ? await owner.authorize(route, tokenOf(request.headers)) : undefined
     if (isForLeader({ query })) await owner.sendToLeader(route, tokenOf(request.headers), request.url)
-    const stream = route.hasStream === true ? uploadOf(request, reply, owner.clock) : undefined
-    const call = new Call(owner, request, reply.raw, { params, query }, body, actor, stream)
+    const upload = route.hasStream === true ? uploadOf(request, reply, owner.clock) : undefined
+    const stream = upload && whileAuthorized(caller, upload)
+    const call = new Call(owner, request, reply.raw, { params, query }, body, caller?.actor, stream)
     if (route.operation === undefined) owner.requestEvents.handled(request, call)
     const result = await route.handle(call)
     announceClose(request, reply, owner)
-    return sendResult(reply, result, openStream(request, reply), (parts) => {
+    const open: OpenStream = (raw) =>
+      openStream(request, reply)({ ...raw, body: whileAuthorized(caller, raw.body) })
+    return sendResult(reply, result, open, (parts) => {
       owner.requestEvents.stream(request, reply)
       return partsStream(parts, owner.clock)
     })
@@ -170,6 +180,10 @@ function addRoute(
     handler: (request, reply) => followed.run(request, () => answer(request, reply)),
   })
 }
+
+/** @param caller undefined if the route leaves the check to the store, which monitors its own streams. */
+const whileAuthorized = <T>(caller: Authorization | undefined, source: AsyncIterable<T>): AsyncIterable<T> =>
+  caller?.whileAuthorized(source) ?? source
 
 /** Parsed JSON, the bytes of a type that the route accepts, or nothing if the route has no body. */
 function bodyOf(route: Route, { headers, body }: FastifyRequest): unknown {

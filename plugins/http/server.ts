@@ -162,7 +162,7 @@ export class Server {
     const authorize = async ({ method, path, permission }: Route, token: string | undefined) => {
       const access = accessFor(permission)
       if (access === undefined) return undefined
-      return (await this.#ctx.authorize(`${method} ${path}`, access, token)).actor
+      return this.#ctx.authorize(`${method} ${path}`, access, token)
     }
     const leaderRedirect = new LeaderRedirect(store)
     const sendToLeader = async ({ method, path: name }: Route, token: string | undefined, path: string) => {

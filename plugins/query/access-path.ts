@@ -1,6 +1,7 @@
 /** Decides how a query finds its candidates: in key order, or through an index that has fewer of them. */
 import type { IndexRange, Key, OperationCall, PluginIndexes, Scan, ScannedRecord } from '../../core/plugin.ts'
 import { cheapest, inOrder } from './indexes/look-up.ts'
+import { Statistics } from './indexes/statistics.ts'
 import type { Sorting } from './order.ts'
 import type { SelectionInput, KeyBounds } from './selection.ts'
 
@@ -16,6 +17,8 @@ export interface Plan {
   /** Undefined: key order. */
   readonly sorting: Sorting | undefined
   readonly limit: number | undefined
+  /** True if the caller is told how many keys were read. */
+  readonly isExplained?: boolean | undefined
 }
 
 export interface AccessPath {
@@ -39,20 +42,27 @@ const MIN_CANDIDATES = 64
 /** Factor by which the number of candidates grows. */
 const GROWTH = 8
 
-type Reader = Pick<OperationCall, 'scan'>
+type Reader = Pick<OperationCall, 'scan' | 'mayRead'>
 
-export function accessPathOf(call: Reader, plan: Plan, indexes: PluginIndexes): AccessPath {
+export function accessPathOf(call: Reader, plan: Plan, all: PluginIndexes): AccessPath {
   const { bounds, where, sorting, limit = 0 } = plan
   const { prefix } = bounds
-  const wanted = { where, prefix, keys: indexes.countKeys(prefix) }
+  const indexes = new Statistics(all, call, prefix)
+  const wanted = { where, prefix, keys: indexes.keys }
   const found = cheapest(indexes, wanted)
   if (sorting !== undefined && limit > 0) {
     const max = Math.max(MIN_CANDIDATES, limit * FIRST_CANDIDATES)
     const isByKey = sorting.names === undefined
     const ordered = isByKey ? undefined : inOrder(indexes, sorting, wanted)
     const isMore = found !== undefined && indexes.count(found)! <= max
-    if (ordered !== undefined && !isMore) return firstCandidates(call, plan, ordered, max)
-    if (isByKey && found === undefined) return lastKeys(call, plan, max)
+    // How many of the first candidates are readable depends on the unreadable keys among them.
+    const mayReadPart = (within: string): boolean =>
+      plan.isExplained !== true || call.mayRead({ prefix: within })
+    if (ordered !== undefined && !isMore) {
+      const isPart = mayReadPart(ordered.definition!.prefix)
+      return isPart ? firstCandidates(call, plan, ordered, max) : pathThrough(call, plan, { index: ordered })
+    }
+    if (isByKey && found === undefined && mayReadPart(prefix)) return lastKeys(call, plan, max)
   }
   return pathThrough(call, plan, { index: found })
 }

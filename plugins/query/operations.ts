@@ -98,6 +98,7 @@ type PluginCall = OperationCall<QueryService>
 const searching = (call: PluginCall): Call => ({
   scan: (range, pick) => call.scan(range, pick),
   pause: () => call.pause(),
+  mayRead: (keys) => call.mayRead(keys),
   indexes: indexingOf(call.service).all,
 })
 

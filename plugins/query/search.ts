@@ -17,7 +17,7 @@ import { memberAt } from './path.ts'
 import { type SelectionInput, type KeyBounds, boundsOf, readSelection } from './selection.ts'
 import type { Observations } from './where.ts'
 
-export interface Call extends Pick<OperationCall, 'scan' | 'pause'> {
+export interface Call extends Pick<OperationCall, 'scan' | 'pause' | 'mayRead'> {
   readonly indexes: PluginIndexes
 }
 
@@ -100,16 +100,18 @@ export async function searchFor(
     after,
     limit,
     isForWrite = false,
+    isExplained,
     sorting,
   }: Pick<QueryInput, 'after' | 'limit'> & {
     readonly isForWrite?: boolean
+    readonly isExplained?: boolean
     readonly sorting?: Sorting | undefined
   } = {},
 ): Promise<Search> {
   const selected = await readSelection(input)
   const bounds = boundsBefore(selected, sorting)
   const first = sorting === undefined ? after : undefined
-  const plan = { bounds, where: input.where, after: first, isForWrite, sorting, limit }
+  const plan = { bounds, where: input.where, after: first, isForWrite, isExplained, sorting, limit }
   const follows = followsStart(sorting)
   return new Search(
     accessPathOf(call, plan, call.indexes),
@@ -185,7 +187,7 @@ export async function count(call: Call, input: SelectionInput): Promise<number> 
 
 export async function explain(call: Call, input: QueryInput): Promise<Explanation> {
   const sorting = readOrder(input.order, input.after)
-  const search = await searchFor(call, input, { ...input, sorting })
+  const search = await searchFor(call, input, { ...input, sorting, isExplained: true })
   let scan: Scan<unknown>
   if (sorting === undefined) await drain((scan = search.scan(input.limit, () => true)))
   else ({ scan } = await collectSorted(search, sorting, { ...input, values: false }))

@@ -4,6 +4,7 @@
  */
 import { Writer } from '../../core/codec/bytes.ts'
 import { encodeValue } from '../../core/codec/index.ts'
+import { OperationStream } from '../../core/host/operation-stream.ts'
 import { Encoded } from './frames.ts'
 
 export const PAGE_RECORDS = 256
@@ -30,6 +31,9 @@ export class ReadAhead {
    * after its last record.
    */
   async take(): Promise<{ readonly records: readonly (Encoded | null)[]; readonly isLast: boolean }> {
+    // A slow client must not fetch records long after it has lost its permissions.
+    if (this.#source instanceof OperationStream && this.#source.refusal !== undefined)
+      throw this.#source.refusal
     this.#read()
     while (this.#records.length === 0 && !this.#isDone) {
       await new Promise<void>((resolve) => {

@@ -8,6 +8,7 @@ import { inMicrotask } from '../../core/base/deferred.ts'
 import { describe } from '../../core/base/describe.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { CallEvents } from '../../core/store/call-events.ts'
+import { AccessMonitor } from '../../core/store/access-monitor.ts'
 import { Admission } from '../../core/store/admission.ts'
 import { holdingAnswers } from '../../core/store/held-answers.ts'
 import { KeyLocks } from '../../core/store/key-locks.ts'
@@ -24,7 +25,7 @@ import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
 import type { PluginHost } from '../../core/host/host.ts'
-import type { Plugin, PluginName, ServiceOf } from '../../core/plugin.ts'
+import type { Plugin, PluginName, ServiceOf, StatusReader } from '../../core/plugin.ts'
 import type { Clock, Failure, Timer } from '../../core/ports.ts'
 import type { LocalReads, Store } from '../../core/store/store.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
@@ -90,6 +91,7 @@ export class OpenNode extends Kv implements Concord {
   /** Neither is `auth` on, nor does the config turn it off. */
   readonly #lacksAuthConfig: boolean
   readonly #readers: OpenReaders
+  readonly #monitor: AccessMonitor
   readonly #events: CallEvents
   readonly #operations: OperationCalls
   readonly #driver: Driver
@@ -111,19 +113,19 @@ export class OpenNode extends Kv implements Concord {
     const events = new CallEvents(parts.telemetry, rules.nowMs)
     const operations = new OperationCalls(host.operations, events, parts.clock)
     const iterators = createBudget(config.limits.iteratorBytes)
+    const unguarded = lacksAuthConfig && config.cluster !== undefined ? () => this.#unguarded() : undefined
+    const admission = new Admission(host.hooks, () => driver.machine, config.limits.queueBytes)
     const shared = {
-      log:
-        lacksAuthConfig && config.cluster !== undefined
-          ? new TokenGuardedLog(driver, () => this.#unguarded())
-          : driver,
-      admission: new Admission(host.hooks, () => driver.machine, config.limits.queueBytes),
+      log: unguarded === undefined ? driver : new TokenGuardedLog(driver, unguarded),
+      admission,
+      monitor: new AccessMonitor(parts.clock, admission, unguarded),
       rules,
       events,
       operations,
       iterators,
       keyLocks: new KeyLocks(parts.clock),
       hold: holdingAnswers(host.holds),
-      status: () => this.#status(id),
+      status: (reader: StatusReader) => this.#status(id, reader),
     }
     super({ ...shared, refusal: () => this.#refusal() })
     // Plugins may still use the store to finish their work when calls of all others are refused.
@@ -139,6 +141,7 @@ export class OpenNode extends Kv implements Concord {
     })
     this.forClients = Object.assign(forClients, { runCommand: this.runCommand })
     this.#readers = new OpenReaders(parts.clock, iterators)
+    this.#monitor = shared.monitor
     this.#parts = parts
     this.#lacksAuthConfig = lacksAuthConfig
     this.#events = events
@@ -318,6 +321,7 @@ export class OpenNode extends Kv implements Concord {
   async #release(clean: boolean, report: (error: unknown) => void, answered: () => void): Promise<void> {
     await this.#driver.stop(this.#lastError).catch(report)
     this.#readers.close()
+    this.#monitor.close()
     answered()
     await this.#sessions?.close().catch(report)
     await this.#endpoint?.close().catch(report)
@@ -345,7 +349,7 @@ export class OpenNode extends Kv implements Concord {
     return this.#parts.config.plugins['auth'] === false && this.#hasTokens ? [UNAUTHENTICATED_CLIENTS] : []
   }
 
-  #status(id: string): Status {
+  #status(id: string, reader: StatusReader): Status {
     const { config, host } = this.#parts
     const { name, incarnation, clusterId } = this.#storage.identity
     const { machine } = this.#driver
@@ -369,7 +373,7 @@ export class OpenNode extends Kv implements Concord {
         ...[memoryQuotaWarning(log.memory) ?? []].flat(),
       ],
       plugins: host.names,
-      reports: Object.fromEntries([...host.reports].map(([plugin, report]) => [plugin, report()])),
+      reports: Object.fromEntries([...host.reports].map(([plugin, report]) => [plugin, report(reader)])),
       lastError: this.#failure ?? this.#storage.identity.failure ?? null,
       storage:
         storage === 'memory'

@@ -57,10 +57,15 @@ export function hostPortsOf(
     store: () => new LateStore((): Kv => running().forPlugins),
     applicationStore: new LateStore(running),
     space: stateOf,
+    stateFor: (plugin, authority) => stateOf(plugin).onBehalfOf(authority),
     authorize: async (operation, access, token) => {
       const options = hasTokens() ? { token: token ?? '' } : {}
-      const { request } = await running().forClients.authorizeCall(operation, access, options)
-      return request
+      const { request, whileAuthorized } = await running().forClients.authorizeCall(
+        operation,
+        access,
+        options,
+      )
+      return { actor: request.actor, whileAuthorized }
     },
     begin: (called, by) => {
       const { node } = opening

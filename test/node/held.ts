@@ -2,6 +2,7 @@
 import { OperationCalls } from '../../core/host/operation-calls.ts'
 import { CallEvents } from '../../core/store/call-events.ts'
 import { createTelemetry } from '../../core/telemetry.ts'
+import { AccessMonitor } from '../../core/store/access-monitor.ts'
 import { Admission } from '../../core/store/admission.ts'
 import { KeyLocks } from '../../core/store/key-locks.ts'
 import { createHooks } from '../../core/host/hooks.ts'
@@ -285,9 +286,11 @@ export function storeOn(driver: Driver, clock: TestClock): Kv {
   const hooks = createHooks({ nowMs: () => 0, failed: () => {}, slow: () => {} })
   hooks.seal()
   const events = new CallEvents(createTelemetry('n1'), () => clock.nowMs)
+  const admission = new Admission(hooks.hooks, () => driver.machine)
   return new Kv({
     log: driver,
-    admission: new Admission(hooks.hooks, () => driver.machine),
+    admission,
+    monitor: new AccessMonitor(clock, admission),
     rules: { nowMs: () => clock.nowMs, timeoutMs: 5000, consistency: 'leader', pluginOptions: new Map() },
     events,
     operations: new OperationCalls(new Map(), events, clock),

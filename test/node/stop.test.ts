@@ -38,6 +38,7 @@ async function nodeThat(close: NodeStorage['close']) {
     store: notUsed,
     applicationStore: {} as never,
     space: notUsed,
+    stateFor: notUsed,
     authorize: notUsed,
     begin: notUsed,
     endpoint: NO_ENDPOINT,

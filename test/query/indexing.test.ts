@@ -25,10 +25,11 @@ test('an index that replaces one under construction is waited for until it is in
     },
   }
   const indexing = new Indexing(ctx as never, [])
-  const first = indexing.create({ name: 'mail', path: 'mail' })
+  const by = { propose: ctx.slice.propose, mayRead: () => true } as never
+  const first = indexing.create(by, { name: 'mail', path: 'mail' })
   await building.promise
   all = [{ ...index, unique: true, isReady: false }]
-  const second = indexing.create({ name: 'mail', path: 'mail', unique: true })
+  const second = indexing.create(by, { name: 'mail', path: 'mail', unique: true })
   // Nothing of the first one is left to build.
   built.resolve(undefined)
   await Promise.all([first, second])

@@ -7,8 +7,8 @@ import {
   type Context,
   ConcordError,
   type ErrorCode,
+  type OperationCall,
   type Timer,
-  type WriteOptions,
 } from '../../../core/plugin.ts'
 import { type NewIndex, checkName, readDefinition, shownDefinition } from './definition.ts'
 import { type IndexAnswer, type IndexCommand, refusedKey } from './slice.ts'
@@ -18,7 +18,10 @@ const CHECK_MS = 5000
 /** Number of keys that one command adds to a unique index. */
 const STEP_KEYS = 1000
 
-type WaitOptions = Pick<WriteOptions, 'signal' | 'timeoutMs'>
+/** The caller of an operation, or the plugin itself for the indexes in the config. */
+interface Requester extends Pick<OperationCall, 'mayRead'> {
+  propose(command: IndexCommand): Promise<IndexAnswer>
+}
 
 export class Indexing {
   readonly #ctx: Context<IndexCommand, IndexAnswer>
@@ -32,7 +35,7 @@ export class Indexing {
    */
   readonly #missing = new Map<string, string>()
   /** Why an index in the config could not be created, by name. Another index may have its name. */
-  readonly #refused = new Map<string, { readonly definition: string; readonly why: string }>()
+  readonly #refused = new Map<string, { readonly definition: string; readonly error: ConcordError }>()
   #timer: Timer
   #isClosing = false
 
@@ -40,7 +43,9 @@ export class Indexing {
     this.#ctx = ctx
     checkDeclared(declared)
     this.#declared = new Set(declared)
-    ctx.reports(() => ({ missingIndexes: { ...Object.fromEntries(this.#missing), ...this.#unresolved() } }))
+    ctx.reports(({ mayReadAllKeys }) => ({
+      missingIndexes: { ...Object.fromEntries(this.#missing), ...this.#unresolved(mayReadAllKeys) },
+    }))
     // The start of the node does not wait for a leader that could create the indexes.
     ctx.onReady(() => void this.#check())
     ctx.onDrain(() => {
@@ -59,10 +64,10 @@ export class Indexing {
    * @throws `INVALID_ARGUMENT` - another index has this name. `NOT_UNIQUE` - two keys have the same value; the index
    *   was removed.
    */
-  async create(input: NewIndex, options: WaitOptions = {}): Promise<boolean> {
+  async create(by: Requester, input: NewIndex): Promise<boolean> {
     const name = checkName(input.name)
     const definition = readDefinition(input)
-    const answer = await this.#ctx.slice.propose({ do: 'create', name, definition }, options)
+    const answer = await by.propose({ do: 'create', name, definition })
     if (answer.state === 'other') {
       throw new ConcordError(
         'INVALID_ARGUMENT',
@@ -77,22 +82,22 @@ export class Indexing {
       )
     }
     await this.#build(name)
-    this.#checkExists(name)
+    this.#checkExists(by, name)
     return answer.state === 'created'
   }
 
-  async drop(name: string, options: WaitOptions = {}): Promise<boolean> {
-    return (await this.#ctx.slice.propose({ do: 'drop', name }, options)).state === 'dropped'
+  async drop(by: Requester, name: string): Promise<boolean> {
+    return (await by.propose({ do: 'drop', name })).state === 'dropped'
   }
 
-  async rebuild(name: string, options: WaitOptions = {}): Promise<boolean> {
-    const answer = await this.#ctx.slice.propose({ do: 'rebuild', name }, options)
+  async rebuild(by: Requester, name: string): Promise<boolean> {
+    const answer = await by.propose({ do: 'rebuild', name })
     if (answer.state !== 'rebuilt') return false
     await this.#build(name)
     return true
   }
 
-  #checkExists(name: string): void {
+  #checkExists(by: Requester, name: string): void {
     if (this.#find(name) !== undefined) return
     const keys = this.#ctx.space.local.get<readonly [string, string]>(refusedKey(name))
     if (keys === undefined) {
@@ -101,10 +106,12 @@ export class Indexing {
         `indexes.create: the index ${JSON.stringify(name)} was dropped while it was being built`,
       )
     }
+    if (!keys.every((key) => by.mayRead({ key })))
+      throw new ConcordError('NOT_UNIQUE', notUnique('two keys', name), { details: { index: name } })
     const [key, other] = keys
     throw new ConcordError(
       'NOT_UNIQUE',
-      `indexes.create: ${JSON.stringify(key)} and ${JSON.stringify(other)} have the same value, so the index ${JSON.stringify(name)} cannot be unique; it was not created`,
+      notUnique(`${JSON.stringify(key)} and ${JSON.stringify(other)}`, name),
       { details: { index: name, key, other } },
     )
   }
@@ -154,13 +161,16 @@ export class Indexing {
   /** Retried if there is no leader, or if a member does not support indexes yet. */
   async #declare(input: NewIndex): Promise<void> {
     try {
-      await this.create(input)
+      await this.create(
+        { propose: (command) => this.#ctx.slice.propose(command), mayRead: () => true },
+        input,
+      )
       this.#declared.delete(input)
     } catch (error) {
       if (!ConcordError.is(error) || !PERMANENT.has(error.code)) throw error
       this.#declared.delete(input)
       const definition = shownDefinition(readDefinition(input))
-      this.#refused.set(input.name, { definition, why: error.message })
+      this.#refused.set(input.name, { definition, error })
       this.#ctx.log.error(
         { index: input.name },
         `an index in the config could not be created: ${error.message}`,
@@ -169,12 +179,17 @@ export class Indexing {
   }
 
   /** The refused indexes that have not been created by other means since. */
-  #unresolved(): Readonly<Record<string, string>> {
+  #unresolved(mayNameKeys: boolean): Readonly<Record<string, string>> {
     const refused = [...this.#refused].filter(([name, { definition }]) => {
       const found = this.#find(name)
       return found === undefined || shownDefinition(found) !== definition
     })
-    return Object.fromEntries(refused.map(([name, { why }]) => [name, why]))
+    return Object.fromEntries(
+      refused.map(([name, { error }]) => [
+        name,
+        error.code === 'NOT_UNIQUE' && !mayNameKeys ? notUnique('two keys', name) : error.message,
+      ]),
+    )
   }
 
   #reportMissing(name: string, error: unknown): void {
@@ -205,5 +220,8 @@ function checkDeclared(declared: readonly NewIndex[]): void {
     names.add(index.name)
   }
 }
+
+const notUnique = (keys: string, name: string): string =>
+  `indexes.create: ${keys} have the same value, so the index ${JSON.stringify(name)} cannot be unique; it was not created`
 
 const PERMANENT: ReadonlySet<ErrorCode> = new Set(['INVALID_ARGUMENT', 'NOT_UNIQUE'])

@@ -1,8 +1,11 @@
 /** Selects the index for a query, and the ranges to read in it, from the conditions that every match must meet. */
-import type { IndexRange, MemberRange, PluginIndexes, SliceIndex } from '../../../core/plugin.ts'
+import type { IndexRange, MemberRange, SliceIndex } from '../../../core/plugin.ts'
 import type { Sorting } from '../order.ts'
 import { isSamePath, namesIn } from '../path.ts'
 import type { Comparison, Filter } from '../where.ts'
+import type { Statistics } from './statistics.ts'
+
+type Indexes = Pick<Statistics, 'list' | 'count'>
 
 /** What a query needs from an index. */
 export interface IndexNeeds {
@@ -23,10 +26,7 @@ interface Condition {
 const MAX_RANGES = 1000
 
 /** The index with the fewest candidates; undefined if reading all keys is cheaper. */
-export function cheapest(
-  indexes: PluginIndexes,
-  { where, prefix, keys }: IndexNeeds,
-): IndexRange | undefined {
+export function cheapest(indexes: Indexes, { where, prefix, keys }: IndexNeeds): IndexRange | undefined {
   const conditions = conditionsOf(where)
   if (conditions.length === 0) return undefined
   let best: IndexRange | undefined
@@ -48,7 +48,7 @@ export function cheapest(
  * next.
  */
 export function inOrder(
-  indexes: PluginIndexes,
+  indexes: Indexes,
   { names: by = [], isDescending, start }: Sorting,
   { where, prefix }: IndexNeeds,
 ): IndexRange | undefined {

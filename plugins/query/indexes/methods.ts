@@ -24,7 +24,7 @@ export interface IndexMethods {
    * wait for it.
    *
    * @throws `NOT_UNIQUE` - the index is unique, and two keys have the same value; `details` names them (`key`,
-   *   `other`). It was not created. `INVALID_ARGUMENT` - another index with this name exists, and stays; or a field is
+   *   `other`) if the caller may read both. It was not created. `INVALID_ARGUMENT` - another index with this name exists, and stays; or a field is
    *   invalid. `SLICE_MISSING` - a member of the cluster does not support indexes, or has query off.
    */
   create(index: NewIndex & CallOptions): Promise<{ readonly created: boolean }>

@@ -50,8 +50,8 @@ export const operations = {
       tag,
       examples: [{ summary: 'Users by e-mail', body: { name: 'email', prefix: 'user/', path: 'email' } }],
     },
-    run: async ({ service, signal }: Call, input) => ({
-      created: await indexingOf(service).create(input as NewIndex, { signal }),
+    run: async (call: Call, input) => ({
+      created: await indexingOf(call.service).create(call, input as NewIndex),
     }),
   }),
 
@@ -75,8 +75,8 @@ export const operations = {
         'Drop the index? Queries that use it then read all keys, and a unique index no longer prevents duplicates.',
     },
     route: { method: 'DELETE', path: '/indexes/:name', tag },
-    run: async ({ service, signal }: Call, input) => ({
-      dropped: await indexingOf(service).drop(input.name, { signal }),
+    run: async (call: Call, input) => ({
+      dropped: await indexingOf(call.service).drop(call, input.name),
     }),
   }),
 
@@ -87,8 +87,8 @@ export const operations = {
     effect: 'write',
     result: rebuiltSchema,
     route: { method: 'POST', path: '/indexes/:name/rebuild', tag },
-    run: async ({ service, signal }: Call, input) => ({
-      rebuilt: await indexingOf(service).rebuild(input.name, { signal }),
+    run: async (call: Call, input) => ({
+      rebuilt: await indexingOf(call.service).rebuild(call, input.name),
     }),
   }),
 }
