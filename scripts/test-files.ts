@@ -20,6 +20,7 @@ export const TOGETHER: readonly string[] = [
   'node',
   'prometheus',
   'raft',
+  'rights',
   'store',
 ]
 
@@ -44,6 +45,7 @@ export const SAME_EVERYWHERE: readonly string[] = [
   'prometheus',
   'query',
   'raft',
+  'rights',
   'sim',
   'sim-node',
   'watches',
