@@ -1,6 +1,7 @@
 /** The indexes of a plugin's slice on this node: lists them, estimates look-ups, and builds them. */
 import { ConcordError } from '../errors.ts'
-import { countKeys, indexOf, indexesOf, termRanges } from '../machine/index.ts'
+import { addUse, countKeys, indexOf, indexesOf, memoryUse, termRanges } from '../machine/index.ts'
+import { checkFits } from '../node/memory-quota.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { PluginIndexes } from './slice.ts'
 
@@ -14,6 +15,14 @@ export const pluginIndexes = (plugin: string, log: () => ReplicatedLog): PluginI
       : undefined
   },
   countKeys: (prefix) => countKeys(log().machine.users, prefix),
+  checkFits: (prefix) => {
+    const { users } = log().machine
+    const count = countKeys(users, prefix)
+    if (count === 0) return
+    const heapBytes = Math.round((users.order.heapBytes * count) / users.count)
+    const after = addUse(memoryUse(log().machine), { bytes: heapBytes, heapBytes })
+    checkFits('this index', log().status().memory, after, after)
+  },
   build: async (name) => {
     const running = log()
     // Looked up again after each step: the index may have been dropped or replaced.

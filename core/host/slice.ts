@@ -87,6 +87,12 @@ export interface PluginIndexes {
   /** Number of the users' keys that start with this. */
   countKeys(prefix: string): number
   /**
+   * To be called before an index over the keys with this prefix is created. Estimates it by the size of the keys alone.
+   *
+   * @throws `MEMORY_FULL` - it would exceed the memory quota of a member.
+   */
+  checkFits(prefix: string): void
+  /**
    * Builds the index on this node, in the background; resolves when it is complete. Each node builds its own, and only by
    * this call; until then `call.scan` reads all keys.
    */

@@ -24,10 +24,11 @@ export interface WholeState {
    */
   restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult>
   /**
-   * Checks whether this node accepts the state, by its first records; the rest of `state` is not read. Changes nothing, and
+   * Checks whether this node accepts the state, and whether the result fits into memory. Changes nothing, and
    * contacts no other member. `leftOut` is that of a restore, as far as this node knows.
    *
    * @throws `UNSUPPORTED` - a plugin here is too old for its data in `state`. `INVALID_ARGUMENT` - `revision` is out of bounds.
+   *   `MEMORY_FULL` - the result exceeds the quota of a member, or a member cannot hold the old and the new data at once.
    */
   check(state: AsyncIterable<Uint8Array>, options: CheckOptions): Promise<Pick<RestoreResult, 'leftOut'>>
 }

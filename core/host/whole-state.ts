@@ -13,6 +13,7 @@ import {
   RESTORE_VERSION,
   type RestoreDone,
   type RestorePlan,
+  STAGED_PREFIX,
   USERS,
   encodeRestore,
   snapshotSource,
@@ -22,6 +23,7 @@ import type { Deadline, Clock } from '../ports.ts'
 import type { Admitted } from '../store/admission.ts'
 import { revisionToContinue } from './continued-revision.ts'
 import { leftOutOf } from './left-out.ts'
+import { withinQuota } from './restore-size.ts'
 import { SavedSlices, refuseNewer } from './saved-slices.ts'
 import { RestoredSlices } from './restored-slices.ts'
 import { PART_OVERHEAD_BYTES, Stager } from './stager.ts'
@@ -107,14 +109,12 @@ export class StateOfCluster implements WholeState {
     state: AsyncIterable<Uint8Array>,
     options: CheckOptions,
   ): Promise<Pick<RestoreResult, 'leftOut'>> {
-    const { machine } = this.#ports.log()
+    const log = this.#ports.log()
+    const { machine } = log
+    const { spaces = {}, prefix = '' } = options
     revisionToContinue(options, machine, this.#ports.clusterId())
     const saved = new SavedSlices()
-    for await (const chunk of state) {
-      saved.see(chunk)
-      if (saved.isComplete) break
-    }
-    const { spaces = {}, prefix = '' } = options
+    for await (const chunk of withinQuota(state, log, { prefix, spaces })) saved.see(chunk)
     refuseNewer(saved, machine, spaces)
     return { leftOut: leftOutOf(saved, machine, { spaces, prefix }) }
   }
@@ -130,12 +130,12 @@ export class StateOfCluster implements WholeState {
       options.applyVersion ?? 0,
     )
     await this.#ofAll(signal, (deadline) => log.confirmApplyVersion(rules, deadline))
-    const staged = `restore/${nextId()}/`
+    const staged = `${STAGED_PREFIX}${nextId()}/`
     const partBytes = partBytesOf(log.machine)
     const stager = new Stager(space, staged, { clock, partBytes, timeoutMs: partTimeoutMs, signal })
     const slices = new RestoredSlices(log, spaces, (ask) => this.#ofAll(signal, ask), prefix)
     try {
-      for await (const chunk of slices.checked(state)) {
+      for await (const chunk of slices.checked(withinQuota(state, log, { prefix, spaces }))) {
         await stager.add(chunk)
         progress?.(stager.bytes)
       }

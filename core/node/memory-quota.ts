@@ -93,6 +93,11 @@ export class MemoryQuota {
     return this.#statusWith(this.#use)
   }
 
+  /** What the smallest member can hold besides the data. */
+  get spareBytes(): number {
+    return this.#smallest.capacityBytes - this.#use.bytes
+  }
+
   /** Whether commands of this size in total fit, whatever they are. Called for every command. */
   isFarFromQuota(queuedBytes: number): boolean {
     if (this.#owner.machine().appliedIndex !== this.#measuredAtIndex) this.#measure()

@@ -17,8 +17,11 @@ import type { NodeContext } from './node-context.ts'
 const CHUNK_BYTES = 64 * 1024
 /** What an entry costs beside its data: framing on disk, its record in memory. */
 const ENTRY_OVERHEAD_BYTES = 100
-/** With this many times the usual log since the last snapshot, new writes have to wait for the next one. */
-const FAR_BEHIND = 8
+/**
+ * The log since the last snapshot is kept in memory. With this many times its usual size, new writes have to wait for
+ * the next snapshot: the more the process can spare, the later.
+ */
+const FAR_BEHIND = { least: 2, most: 8 }
 /** With less log than this to drop, a snapshot frees no space on a full volume. */
 const WORTHWHILE_BYTES = 1024 * 1024
 /** Pause after a snapshot that found no space. */
@@ -87,8 +90,11 @@ export class Snapshots {
     this.#failure = { index, dueMs: this.#failure.index > this.#lastIndex ? dueMs : nextMs }
   }
 
-  get isFarBehind(): boolean {
-    return this.#sinceLast > this.#logBytes * FAR_BEHIND
+  /** @param spareBytes the memory that the data leaves free. */
+  isFarBehind(spareBytes: number): boolean {
+    if (this.#sinceLast <= this.#logBytes * FAR_BEHIND.least) return false
+    // Half of it, because dropped entries are freed late.
+    return this.#sinceLast > Math.min(this.#logBytes * FAR_BEHIND.most, spareBytes / 2)
   }
 
   /** Takes a snapshot if it is due. Called in every turn: it may be time to retry. */

@@ -116,7 +116,8 @@ export class Turns {
       refusal: () => this.refusal,
       refusalOfCommands: () => (this.#takesCommands ? undefined : this.#refusedAsStopped()),
       isFull: () => this.parts.room.lacksSpace,
-      isFarBehind: () => this.parts.snapshots.isFarBehind || this.#backlog.isLong,
+      isFarBehind: () =>
+        this.parts.snapshots.isFarBehind(this.parts.memory.spareBytes) || this.#backlog.isLong,
       isAwaited: () => !this.#isIdle,
       holds: (guard) => this.#holds(guard),
 

@@ -120,6 +120,16 @@ export const store = {
   keys: gauge('concord_keys', 'Number of user keys on this node, without those of plugins.'),
   revision: gauge('concord_revision', 'Revision of the last change applied on this node.'),
   memory: gauge('concord_store_memory_bytes', 'Memory used by the values and the table of keys.'),
+  memoryUsed: gauge(
+    'concord_memory_used_bytes',
+    'Estimated memory of keys, values and indexes (`data`), and the part of it on the heap (`heap`).',
+    'quota',
+  ),
+  memoryQuota: gauge(
+    'concord_memory_quota_bytes',
+    'The quota of the smallest member. Writes that would exceed it are refused.',
+    'quota',
+  ),
   expired: counter(
     'concord_ttl_expired_total',
     'Keys that this node, as the leader, removed because their TTL had ended.',

@@ -156,6 +156,11 @@ function writeStore(page: Page, { figures, events, watches, clients }: Sources):
   page.family(store.keys).add(keys)
   page.family(store.revision).add(revision)
   page.family(store.memory).add(memoryBytes)
+  const { usedBytes, heapUsedBytes, quotaBytes, heapQuotaBytes } = figures.memory
+  page.family(store.memoryUsed).add(usedBytes, 'quota="data"')
+  page.add(heapUsedBytes, 'quota="heap"')
+  page.family(store.memoryQuota).add(quotaBytes, 'quota="data"')
+  page.add(heapQuotaBytes, 'quota="heap"')
   page.family(store.expired).add(events.expiredKeys)
   page.family(store.oldest).add(figures.changes?.oldest ?? revision)
   page.family(store.watches).add(watches.watches)

@@ -48,6 +48,15 @@ export const isItGrowing: readonly Panel[] = [
   },
   { title: 'Keys', description: 'Number of user keys.', queries: { keys: fact('concord_keys') } },
   {
+    title: 'Memory quota',
+    description:
+      'The share of the quota of the smallest member that is used. At 100 %, writes that add data are refused.',
+    queries: {
+      '{{quota}}': `max by (quota) (${of('concord_memory_used_bytes')} / ${of('concord_memory_quota_bytes')})`,
+    },
+    unit: 'percentunit',
+  },
+  {
     title: 'Memory of the process',
     description: 'Memory of the whole application that contains the node.',
     queries: eachNode('process_resident_memory_bytes'),

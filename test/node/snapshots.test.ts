@@ -54,6 +54,18 @@ test('H76: writes are refused while a snapshot is far behind, and the log since 
   assert.equal(await put(held), 'done')
 })
 
+test('with little memory to spare, writes wait for a snapshot at twice the usual log instead of eight times', async () => {
+  const accepted = async (capacityBytes: number): Promise<number> => {
+    const memory = { quotaBytes: 2 ** 30, heapQuotaBytes: 2 ** 30, capacityBytes }
+    const held = await heldNode({ snapshotLogBytes: 4096, memory })
+    held.snapshots.held = 'write'
+    assert.equal(await putUntilRefused(held), 'OVERLOADED')
+    return held.driver.machine.revision
+  }
+  const [withMuch, withLittle] = [await accepted(2 ** 30), await accepted(1024)]
+  assert.ok(withMuch > 3 * withLittle && withMuch <= 4 * withLittle, `${withMuch} and ${withLittle} writes`)
+})
+
 test('H37: after snapshots that found no space, another is tried even without new writes', async () => {
   const held = await heldNode({ snapshotLogBytes: 4096 })
   const { clock, snapshots, failures } = held

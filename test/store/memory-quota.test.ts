@@ -1,8 +1,10 @@
 // The memory quota: what counts, what is refused at the quota and what still works, on one node and on members that differ.
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { pino } from 'pino'
+import { checkFits } from '../../core/node/memory-quota.ts'
 import { type Config, type ConcordError, type Store, connect } from '../../runtime/index.ts'
 import { memoryLimits, oldSpaceMiB } from '../../runtime/open/memory-limits.ts'
 import { testCluster } from '../../runtime/testing/index.ts'
@@ -139,9 +141,55 @@ test('a node with more data than its quota starts, and revokes tokens, takes bac
   await assert.rejects(client.put('new', 1), FULL)
   await db.tokens.revoke({ id: revoked.id })
   await db.backup.create()
+  await db.indexes.create({ name: 'name', prefix: 'key/', path: 'name' })
+  await assert.rejects(db.indexes.create({ name: 'other', prefix: 'key/', path: 'other' }), FULL)
   await db.indexes.drop({ name: 'name' })
   await client.deleteMany(Array.from({ length: 250 }, (_, n) => `key/${n}`))
   await client.put('new', 1)
+})
+
+test('a restore is refused before anything is staged if its result exceeds the quota, and not otherwise', async (t) => {
+  const dir = await temporary(t)
+  const plugins = { backup: true }
+  const before = await fileNode(t, dir, { plugins })
+  // Values that do not compress, so that the staged parts are as large as the data.
+  const items = Array.from({ length: 200 }, (_, n) => ({
+    key: `${n < 90 ? 'a' : 'b'}/${n}`,
+    value: randomBytes(10_000),
+  }))
+  await before.putMany(items)
+  const { name } = await before.backup.create()
+  await before.deleteMany(items.slice(90).map(({ key }) => key))
+  await before.close()
+
+  const db = await fileNode(t, dir, { ...QUOTA, plugins })
+  const { revision } = await db.status()
+  await assert.rejects(db.backup.restore({ name, dryRun: true }), FULL)
+  await assert.rejects(db.backup.restore({ name }), {
+    ...FULL,
+    message: /with this restore, the store would use/,
+  })
+  await assert.rejects(db.backup.restore({ name, prefix: 'b/' }), FULL)
+  assert.ok((await db.status()).revision < revision + 10, 'no parts were written')
+  assert.equal((await db.status()).keys, 90)
+})
+
+test('a restore is refused if the process cannot hold the old and the new data at once', () => {
+  const limits = { quotaBytes: 100 * MiB, heapQuotaBytes: 50 * MiB, capacityBytes: 150 * MiB }
+  const status = { ...limits, usedBytes: 0, heapUsedBytes: 0, limitedBy: 'n2' }
+  const check = (bytes: number, heapBytes: number) => () =>
+    checkFits(
+      'this restore',
+      status,
+      { bytes: 1, heapBytes: 1 },
+      { bytes: bytes * MiB, heapBytes: heapBytes * MiB },
+    )
+  check(150, 50)()
+  assert.throws(
+    check(151, 1),
+    /with this restore in progress, the store would use 151 MiB of the 150 MiB that n2/,
+  )
+  assert.throws(check(60, 51), /51 MiB of the 50 MiB of heap .*--max-old-space-size/)
 })
 
 /** Three members, of which n3 has `quota.bytes` when it starts, and the others four times as much. */

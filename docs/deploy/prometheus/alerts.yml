@@ -176,6 +176,21 @@ groups:
           summary: 'The store of {{ $labels.job }} uses {{ $value | humanize1024 }}B of memory on each node'
           runbook: docs/runbook.md#concordhighmemory
 
+      - alert: ConcordMemoryFillingUp
+        expr: max by (cluster, namespace, job) (concord_memory_used_bytes / concord_memory_quota_bytes) >= 0.8
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The store of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its memory quota'
+          runbook: docs/runbook.md#concordmemoryfillingup
+
+      - alert: ConcordMemoryFull
+        expr: max by (cluster, namespace, job) (concord_memory_used_bytes / concord_memory_quota_bytes) >= 0.99
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.job }} refuses writes that add data: its memory quota is reached'
+          runbook: docs/runbook.md#concordmemoryfull
+
       # A node without a data directory exports 0 for both.
       - alert: ConcordDiskFillingUp
         expr: |

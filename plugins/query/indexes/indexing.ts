@@ -62,11 +62,12 @@ export class Indexing {
    * Resolves when the index can be used on this node; true if this call has created it.
    *
    * @throws `INVALID_ARGUMENT` - another index has this name. `NOT_UNIQUE` - two keys have the same value; the index
-   *   was removed.
+   *   was removed. `MEMORY_FULL`.
    */
   async create(by: Requester, input: NewIndex): Promise<boolean> {
     const name = checkName(input.name)
     const definition = readDefinition(input)
+    if (!this.all.list().some((index) => index.name === name)) this.all.checkFits(definition.prefix)
     const answer = await by.propose({ do: 'create', name, definition })
     if (answer.state === 'other') {
       throw new ConcordError(

@@ -68,6 +68,39 @@ tests:
               summary: The store of app uses 2GiB of memory on each node
               runbook: docs/runbook.md#concordhighmemory
 
+  - name: the heap fills up first, on two members at once
+    interval: 1m
+    input_series:
+      - series: 'concord_memory_used_bytes{job="app",instance="a",quota="data"}'
+        values: '100x20'
+      - series: 'concord_memory_quota_bytes{job="app",instance="a",quota="data"}'
+        values: '1000x20'
+      - series: 'concord_memory_used_bytes{job="app",instance="a",quota="heap"}'
+        values: '79x4 85x4 100x10'
+      - series: 'concord_memory_quota_bytes{job="app",instance="a",quota="heap"}'
+        values: '100x20'
+      - series: 'concord_memory_used_bytes{job="app",instance="b",quota="heap"}'
+        values: '79x4 85x4 100x10'
+      - series: 'concord_memory_quota_bytes{job="app",instance="b",quota="heap"}'
+        values: '100x20'
+    alert_rule_test:
+      - { alertname: ConcordMemoryFillingUp, eval_time: 4m }
+      - alertname: ConcordMemoryFillingUp
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app }
+            exp_annotations:
+              summary: The store of app uses 85% of its memory quota
+              runbook: docs/runbook.md#concordmemoryfillingup
+      - { alertname: ConcordMemoryFull, eval_time: 9m }
+      - alertname: ConcordMemoryFull
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: app }
+            exp_annotations:
+              summary: 'app refuses writes that add data: its memory quota is reached'
+              runbook: docs/runbook.md#concordmemoryfull
+
   - name: one volume is at 5 %, one loses 1 % in 4 minutes, one is well, and one node has none
     interval: 1m
     input_series:

@@ -1,0 +1,111 @@
+/**
+ * Estimates the memory of the state that a restore leads to, while its records are read, and refuses one that does not
+ * fit. Once its command is in the log, every member has to carry it out, at every start until the next snapshot.
+ */
+import { MalformedError } from '../codec/bytes.ts'
+import {
+  type IndexDefinition,
+  type Machine,
+  type MemoryUse,
+  StateParser,
+  addUse,
+  countKeys,
+  memoryUse,
+  memoryUseOfRecord,
+  memoryUseOfSpace,
+  noUse,
+  pluginSpace,
+} from '../machine/index.ts'
+import { checkFits } from '../node/memory-quota.ts'
+import type { ReplicatedLog } from '../node/replicated-log.ts'
+import type { CheckOptions } from './whole-state-types.ts'
+
+type Scope = Pick<CheckOptions, 'prefix' | 'spaces'>
+
+const INDEX = 'index/'
+
+/**
+ * Passes the chunks of a state on.
+ *
+ * @throws `MEMORY_FULL` - as soon as the records so far do not fit.
+ */
+export async function* withinQuota(
+  state: AsyncIterable<Uint8Array>,
+  log: Pick<ReplicatedLog, 'machine' | 'status'>,
+  scope: Scope,
+): AsyncGenerator<Uint8Array> {
+  const { machine } = log
+  const { memory } = log.status()
+  const before = memoryUse(machine)
+  const after = addUse({ ...before }, replacedUse(machine, scope), -1)
+  const size = new RestoredSize(machine, scope, after)
+  for await (const chunk of state) {
+    size.add(chunk)
+    // The old state stays until its copy, which begins as large as it, has become the new state.
+    const peak = {
+      bytes: before.bytes + Math.max(before.bytes, after.bytes),
+      heapBytes: before.heapBytes + Math.max(before.heapBytes, after.heapBytes),
+    }
+    const grows = after.bytes > before.bytes || after.heapBytes > before.heapBytes
+    checkFits('this restore', memory, grows ? after : noUse(), peak)
+    yield chunk
+  }
+}
+
+/** For a prefix, the share of the users' data that its keys have of all keys. */
+function replacedUse(machine: Machine, { prefix, spaces = {} }: Scope): MemoryUse {
+  const { users, indexes } = machine
+  const share = prefix === undefined || users.count === 0 ? 0 : countKeys(users, prefix) / users.count
+  const ofIndexes = [...indexes.values()].reduce((sum, { list }) => sum + list.heapBytes, 0)
+  const ofUsers = addUse(memoryUseOfSpace(users), { bytes: ofIndexes, heapBytes: ofIndexes })
+  const use = { bytes: Math.round(share * ofUsers.bytes), heapBytes: Math.round(share * ofUsers.heapBytes) }
+  for (const name of Object.keys(spaces)) {
+    const space = pluginSpace(machine, name)
+    if (space !== undefined) addUse(use, memoryUseOfSpace(space))
+  }
+  return use
+}
+
+class RestoredSize {
+  readonly #use: MemoryUse
+  readonly #prefix: string | undefined
+  readonly #spaceIds: ReadonlySet<unknown>
+  /** The prefixes of the indexes here and in the state, by their ids. */
+  readonly #indexed: Map<string, string>
+  #parser: StateParser | undefined = new StateParser()
+
+  /** @param use to which the records are added. */
+  constructor({ indexes }: Machine, { prefix, spaces = {} }: Scope, use: MemoryUse) {
+    this.#use = use
+    this.#prefix = prefix
+    this.#spaceIds = new Set(Object.values(spaces))
+    this.#indexed = new Map([...indexes].map(([id, { definition }]) => [id, definition.prefix]))
+  }
+
+  add(chunk: Uint8Array): void {
+    try {
+      for (const record of this.#parser?.records(chunk) ?? []) {
+        const { space, key, bytes } = record
+        if (space === 'users') this.#addUserKey(key, bytes)
+        else if (this.#spaceIds.has(space)) addUse(this.#use, memoryUseOfRecord(key, bytes))
+        else if (space === 'facts' && key.startsWith(INDEX))
+          this.#indexed.set(key.slice(INDEX.length), (Object(record.value) as IndexDefinition).prefix)
+      }
+    } catch (error) {
+      if (!(error instanceof MalformedError)) throw error
+      // The bytes are not a state: the restore reports that.
+      this.#parser = undefined
+    }
+  }
+
+  #addUserKey(key: string, bytes: number): void {
+    if (this.#prefix === undefined || !key.startsWith(this.#prefix)) return
+    addUse(this.#use, memoryUseOfRecord(key, bytes))
+    for (const prefix of this.#indexed.values()) {
+      if (!key.startsWith(prefix)) continue
+      // An entry of an index contains the key.
+      const { heapBytes } = memoryUseOfRecord(key, 0)
+      addUse(this.#use, { bytes: heapBytes, heapBytes })
+    }
+  }
+}
