@@ -95,12 +95,28 @@ export interface NodeOfPlugins {
   /** `node.id` of the config. */
   readonly id: string
   /**
-   * Its data directory, absolute; undefined with `storage: 'memory'`, and in `testCluster`. A plugin may create a
+   * The real path of its data directory, which is locked before `setup` runs; undefined with `storage: 'memory'`, and in `testCluster`. A plugin may create a
    * directory with its name in it.
    */
   readonly dataDir: string | undefined
   /** True in `testCluster`: time is simulated, and work in other threads would make runs differ. */
   readonly isSimulated?: boolean | undefined
+}
+
+/** A directory that only one plugin of one node writes: see `Context.lockDirectory`. */
+export interface LockedDirectory {
+  /** Its real path. Use this one: a deployment may remove or change symbolic links. */
+  readonly path: string
+  /** `${dev}:${ino}` of the directory, as `fs.stat` reports them with `bigint: true`: for checks in other threads. */
+  readonly id: string
+  /**
+   * False once the directory was deleted, moved or replaced, or another process has locked it: write no more to `path`
+   * before you have released it and locked it again. Call it regularly: it also creates deleted lock files again. Rejects
+   * with the error of the file system.
+   */
+  readonly isHeld: () => Promise<boolean>
+  /** Releases the lock before the plugin closes. May be called again. */
+  readonly release: () => Promise<void>
 }
 
 /** The context of a plugin. Passed to `setup`, and valid until the plugin is closed. */
@@ -188,6 +204,16 @@ export interface Context<Command = never, Result = never> {
    * called after the event `call.finished`. If it fails, that is reported, and the caller gets the result anyway.
    */
   holdAnswers(fn: () => Promise<void> | undefined): void
+  /**
+   * Creates a directory if necessary, and locks it against other nodes and plugins until the `onClose` functions of this
+   * plugin have run, or the process ends. Call it before the first write to a directory that the plugin writes alone. The
+   * lock consists of the files `.concord.lock` and `.concord.pid`. In `testCluster` nothing is locked.
+   *
+   * @param dir an absolute path.
+   * @throws `DIRECTORY_LOCKED` - names the holder; `open` rejects with it if `setup` does. `STORAGE_FAILED` - the node has
+   *   lost its data directory. `INVALID_ARGUMENT`, `STOPPED`, or the error of the file system.
+   */
+  lockDirectory(dir: string): Promise<LockedDirectory>
   /** Only during `setup`: reports a setting that reduces safety, as text for the log and `status().unsafe`. */
   unsafe(text: string): void
   /**

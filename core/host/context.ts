@@ -14,6 +14,7 @@ import type {
   Context,
   EndpointPort,
   KnownOperation,
+  LockedDirectory,
   Log,
   NodeOfPlugins,
   Plugin,
@@ -35,6 +36,7 @@ import type { Route, Routes } from './routes.ts'
 import type { PluginIndexes } from './slice.ts'
 import type { Handler } from './steps.ts'
 import { LateListener } from './late-listener.ts'
+import type { LockedDirectories } from './locked-directories.ts'
 import { guarded, type ObserverGuard } from './taps.ts'
 import { reportedRoute } from './reported-route.ts'
 
@@ -61,6 +63,8 @@ export interface HostPorts {
   figures(): NodeFigures
   /** The node's change log. Throws `NOT_READY` before it runs; called only if a plugin has called `keepChanges`. */
   changes(): ChangeLog
+  /** See `Context.lockDirectory`; `log` is that of the plugin. */
+  lockDirectory(dir: string, log: Log): Promise<LockedDirectory>
   readonly endpoint: EndpointPort
   state(plugin: string): WholeState
   indexes(plugin: string): PluginIndexes
@@ -77,6 +81,7 @@ export interface Installed {
   readonly onReady: Handler[]
   readonly onDrain: Handler[]
   readonly onClose: Handler[]
+  readonly directories: LockedDirectories
   /** The plugin has called `keepChanges`. */
   keepsChanges: boolean
   /** Removes its telemetry listeners. */
@@ -146,6 +151,7 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     contactMs: () => ports.contactMs(),
     figures: () => ports.figures(),
     endpoint: ports.endpoint,
+    lockDirectory: (dir: string) => plugin.directories.lock(dir),
     unsafe: (text: string) => {
       if (host.phase() !== 'setup') throw late(name, 'unsafe', 'during setup')
       host.unsafe.push(`plugins.${name}: ${text}`)

@@ -11,6 +11,7 @@ import { operationCalledBy, runCommand } from './command-run.ts'
 import type { Access } from './hook-events.ts'
 import { createHooks, type HookSet, type Hooks } from './hooks.ts'
 import { widerRetention } from './kept-changes.ts'
+import { LockedDirectories } from './locked-directories.ts'
 import type { ChangeRetention } from '../changes/types.ts'
 import type { Authorization, KnownOperation, Log, StatusReader } from './context-types.ts'
 import type { Plugin } from './contract.ts'
@@ -195,6 +196,7 @@ export class PluginHost {
       onReady: [],
       onDrain: [],
       onClose: [],
+      directories: new LockedDirectories((dir) => this.#options.ports.lockDirectory(dir, plugin.log)),
       keepsChanges: false,
       unsubscribe: [],
       service: undefined,
@@ -262,6 +264,7 @@ export class PluginHost {
     for (const plugin of [...this.#installed.values()].reverse()) {
       plugin.abort.abort(new ConcordError('STOPPED', 'the node has closed'))
       await this.#steps.runAll(plugin.definition.name, 'close', plugin.onClose, failed)
+      await this.#steps.runAll(plugin.definition.name, 'close', [() => plugin.directories.close()], failed)
       for (const off of plugin.unsubscribe) off()
     }
     throwAll('close', failed)

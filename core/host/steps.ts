@@ -31,8 +31,8 @@ export class Steps {
     try {
       return await Promise.race([fn(), overdue.promise])
     } catch (error) {
-      // Errors of the host (a tap too late, a missing plugin) and of the options already name the cause.
-      if (ConcordError.is(error) && (error.code.startsWith('PLUGIN_') || error.code === 'CONFIG_INVALID')) {
+      // Errors of the host (a tap too late, a missing plugin) of the options and of a lock already name the cause.
+      if (ConcordError.is(error) && /^(?:PLUGIN_|CONFIG_INVALID$|DIRECTORY_LOCKED$)/.test(error.code)) {
         throw error
       }
       throw new ConcordError('PLUGIN_FAILED', `plugin "${plugin}": ${step} failed: ${messageOf(error)}`, {

@@ -32,6 +32,12 @@ const LAST_LENGTH = 75
 /** Version of the format. */
 export const VERSION = '1'
 
+/** The fields at the start of a line, which may be incomplete; undefined if it has no such start. */
+export function startOf(text: string): Pick<Link, 'seq' | 'prev'> | undefined {
+  const [, version, seq, prev] = FIRST.exec(text) ?? []
+  return version === VERSION ? { seq: Number(seq), prev: prev! } : undefined
+}
+
 /** Returns undefined if this is not a line of an audit log, and only `version` if its format is a different one. */
 export function linkOf(line: string): Link | { readonly version: number } | undefined {
   const first = FIRST.exec(line)

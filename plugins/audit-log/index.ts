@@ -8,6 +8,7 @@ import type { AuditMethods } from './methods.ts'
 import { operations } from './operations.ts'
 import { type AuditConfig, options } from './options.ts'
 import { directoryOf } from './directory.ts'
+import { DirectoryGuard } from './directory-guard.ts'
 import { exportRoute } from './export-route.ts'
 import { mayHaveTrace } from './recorder.ts'
 import { AuditLog } from './service.ts'
@@ -52,13 +53,16 @@ export const auditLog = definePlugin({
   after: ['auth', 'otel'],
   operations,
   commands,
-  setup(ctx: Context, config: AuditConfig): AuditLog {
+  async setup(ctx: Context, config: AuditConfig): Promise<AuditLog> {
     const hasDirectory = config.dir !== undefined || ctx.node.dataDir !== undefined
     const dir = hasDirectory ? directoryOf(config, ctx.node.dataDir) : makeTemporary()
+    ctx.onClose(() => removeTemporary(dir))
+    const guard = ctx.node.isSimulated === true ? undefined : new DirectoryGuard(ctx, dir)
+    await guard?.open(config.deadlineMs)
     const catchUp = ctx.telemetry.onLater('call.finished', (call) => {
       if (!mayHaveTrace(call) && !isPoll(call)) log.recorder.finished(call)
     })
-    const log = new AuditLog(ctx, config, dir, catchUp)
+    const log = new AuditLog(ctx, config, guard?.path ?? dir, guard, catchUp)
     ctx.telemetry.on('call.finished', (call) => {
       if (!mayHaveTrace(call)) return
       catchUp()
@@ -77,10 +81,7 @@ export const auditLog = definePlugin({
     ctx.routes.add(exportRoute())
     ctx.reports(() => log.report)
     ctx.onReady(() => log.begin())
-    ctx.onClose(async () => {
-      await log.close()
-      removeTemporary(dir)
-    })
+    ctx.onClose(() => log.close())
     return log
   },
 })

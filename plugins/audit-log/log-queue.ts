@@ -5,6 +5,7 @@
 import { type Clock, ConcordError, type Log, LogThrottle, type Timer } from '../../core/plugin.ts'
 import type { Batch } from './batch.ts'
 import { START } from './chain.ts'
+import type { DirectoryGuard } from './directory-guard.ts'
 import { RestartingWriter } from './restarting-writer.ts'
 import type { FromWriter, LogEnd, ToWriter, WriterStart } from './writer-messages.ts'
 
@@ -15,6 +16,8 @@ const BEHIND = 0.25
 
 export interface QueueOptions {
   readonly start: WriterStart
+  /** Undefined on a simulated node. */
+  readonly guard?: Pick<DirectoryGuard, 'renew' | 'state'> | undefined
   /** Maximum size of all unwritten entries. */
   readonly limitBytes: number
   /** Time within which the writer has to answer. */
@@ -57,6 +60,7 @@ export class LogQueue {
   #trouble: Trouble | undefined
   readonly #throttle: LogThrottle
   #isClosed = false
+  #isRetrying = false
   #callers = 0
   #waiting: { readonly id: number; readonly resolve: () => void }[] = []
   end: LogEnd = { head: START, file: undefined, bytes: 0 }
@@ -97,12 +101,29 @@ export class LogQueue {
   request(message: Exclude<Message, { kind: 'entries' }>): Promise<FromWriter> {
     return this.#awaited((resolve, reject) => {
       const timer = this.#options.clock.after(this.#options.deadlineMs, () => reject(this.refusal()))
-      this.#post(message, 0, (answer) => {
-        this.#options.clock.cancel(timer)
-        if (answer.error === undefined || answer.removed !== undefined) resolve(answer)
-        else reject(this.refusal())
-      })
+      const post = (): void =>
+        this.#post(message, 0, (answer) => {
+          this.#options.clock.cancel(timer)
+          if (answer.error === undefined || answer.removed !== undefined) resolve(answer)
+          else reject(this.refusal())
+        })
+      if (this.#trouble === undefined || this.#options.guard === undefined) post()
+      else void this.#retry().then(post)
     })
+  }
+
+  /** Lets the writer check its files. While the log cannot be written, it does so anyway. */
+  check(): void {
+    if (this.#trouble === undefined) this.#post({ kind: 'retry', lock: this.#options.guard?.state }, 0)
+  }
+
+  /** Locks the directory again if that is necessary, then lets the writer try again. */
+  async #retry(): Promise<void> {
+    const { guard } = this.#options
+    this.#isRetrying = true
+    const lock = guard && (await guard.renew())
+    this.#isRetrying = false
+    this.#post({ kind: 'retry', lock }, 0)
   }
 
   /** Resolves when everything sent so far is written, or cannot be written. */
@@ -134,15 +155,14 @@ export class LogQueue {
 
   /** Calls that end later have no entry, and do not wait for one. */
   async close(): Promise<void> {
-    const closing = this.request({ kind: 'close' })
-    this.#isClosed = true
     try {
-      await closing
+      await this.request({ kind: 'close' })
     } catch {
       this.#options.log.error({ bytes: this.bytes }, 'the last entries of the audit log could not be written')
       // A thread that has answered all messages ends by itself.
-      if (this.#pending.length > 0) this.#writer.abandon()
+      if (this.#pending.length > 0 || !this.#isClosed) this.#writer.abandon()
     }
+    this.#isClosed = true
     this.#options.clock.cancel(this.#timer)
     this.#pending = []
     this.#release()
@@ -151,6 +171,7 @@ export class LogQueue {
   #post(message: Message, bytes: number, onAnswer?: PendingMessage['onAnswer']): void {
     // The writer answers no message after `close`.
     if (this.#isClosed) return
+    this.#isClosed = message.kind === 'close'
     const id = ++this.#ids
     this.#bytes += bytes
     this.#pending.push({ id, bytes, sentMs: this.#options.clock.monotonicMs(), onAnswer })
@@ -187,9 +208,8 @@ export class LogQueue {
       ) {
         this.#fail(`the disk has not responded for ${deadlineMs} ms`)
       }
-      if (oldest === undefined && this.#trouble !== undefined && !this.#isClosed)
-        this.#post({ kind: 'retry' }, 0)
-      else if (oldest !== undefined) this.#watch()
+      if (oldest !== undefined) this.#watch()
+      else if (this.#trouble !== undefined && !this.#isClosed && !this.#isRetrying) void this.#retry()
     })
   }
 

@@ -2,22 +2,30 @@
  * Writes the log files, with synchronous calls, on a thread of its own. Entries that could not be written are kept, and
  * written before any newer ones. A partly written entry is removed, so that no other entry is appended to it.
  */
-import { readdirSync, unlinkSync, writeSync } from 'node:fs'
+import { readdirSync, statSync, unlinkSync, writeSync } from 'node:fs'
 import { type Entry, type Extra, OWN } from './batch.ts'
 import { type Head, START } from './chain.ts'
 import { Digest } from './digest.ts'
 import { EntryJson } from './entry-json.ts'
 import { type LogFile, dayOf, logFiles, oldestKept } from './files.ts'
+import { Inventory, ownFiles } from './inventory.ts'
 import { LineBuffer } from './line-buffer.ts'
 import { makeLogDirectory } from './make-directory.ts'
-import { OpenFile, type WriteSync } from './open-file.ts'
+import { OpenFile, type WriteSync, isMissing } from './open-file.ts'
 import { openPseudonyms } from './pseudonyms.ts'
 import { type Resumption, unwritten } from './resumption.ts'
-import { newestHead, tailOf } from './tail.ts'
+import { isContinuable, newestHead, tailOf } from './tail.ts'
 import { jsonOf } from './text.ts'
+
+/** Device and inode of the directory that the node has locked, or why it holds no lock. */
+export type LockState =
+  | { readonly id: string; readonly error?: undefined; readonly code?: undefined }
+  | { readonly id?: undefined; readonly error: string; readonly code: string | undefined }
 
 export interface WriterOptions {
   readonly dir: string
+  /** Undefined on a simulated node, which locks nothing: the writer then creates the directory itself. */
+  readonly lock?: LockState | undefined
   readonly node: string
   readonly rotateBytes: number
   readonly retentionDays: number
@@ -52,8 +60,10 @@ export class LogWriter {
   #open: OpenFile | undefined
   /** The newest file, even if opening its successor failed. */
   #last: LogFile | undefined
-  /** Whether the next entry starts a new file. */
-  #rotates = false
+  readonly #inventory = new Inventory()
+  #lock: LockState | undefined
+  /** Id of the directory in which the log was last continued. */
+  #directoryId: string | undefined
   /** Entries that are not written yet. Of the first list, those before index `#from` are. */
   readonly #waiting: (readonly Entry[])[] = []
   #from = 0
@@ -61,6 +71,7 @@ export class LogWriter {
   /** @param write called instead of `fs.writeSync`. */
   constructor(options: WriterOptions, write: WriteSync = writeSync) {
     this.#options = options
+    this.#lock = options.lock
     this.#writeSync = write
     this.#digest = new Digest(options.key)
   }
@@ -83,6 +94,19 @@ export class LogWriter {
     return this.#open?.isSynced !== false
   }
 
+  /** Returns the number of entries that were written, and were found missing since the last call. */
+  takeLost(): number {
+    return this.#inventory.takeLost()
+  }
+
+  /** Counts the entries of files that are gone. Throws if the current file is affected; `append` then starts a new one. */
+  check(lock: LockState | undefined = this.#lock): void {
+    this.#lock = lock
+    if (this.#json === undefined) return
+    this.#checkOpenFile()
+    this.#inventory.compare(this.#files())
+  }
+
   /**
    * Writes the waiting entries, and `entries`. Throws if the disk reports an error; the entries are kept then,
    * and the next call tries again.
@@ -92,12 +116,17 @@ export class LogWriter {
   append(entries: readonly Entry[] = [], pause?: () => void): void {
     if (entries.length > 0) this.#waiting.push(entries)
     this.#prepare()
+    if (this.#open?.isInDoubt === true) this.sync()
+    // Without a file, success would not show that the log can be written.
+    if (this.#open === undefined && this.#waiting.length === 0) this.#startFile(0)
     const lines = this.#lines
     lines.clear()
     let head = this.#head
     const flush = (): void => {
       if (lines.length === 0) return
-      this.#write(lines.bytes)
+      this.#checkOpenFile()
+      this.#open!.write(lines.bytes)
+      this.#inventory.add(this.#last!.name, this.#head.seq + 1, head.seq)
       this.#head = head
       lines.clear()
     }
@@ -123,6 +152,7 @@ export class LogWriter {
   }
 
   sync(): void {
+    if (this.#open?.isInDoubt === true) this.#checkOpenFile()
     this.#open?.sync()
   }
 
@@ -133,7 +163,7 @@ export class LogWriter {
   }
 
   /**
-   * Removes the files whose retention period has expired. First, an entry in the log records their names, and the
+   * Removes the files of this log whose retention period has expired. First, an entry in the log records their names, and the
    * sequence number and hash of their last entry, so that the remaining entries can still be verified. The files are
    * removed before that entry is written only if the disk has no room for it.
    */
@@ -141,14 +171,20 @@ export class LogWriter {
     this.#prepare()
     const oldest = oldestKept(nowMs, this.#options.retentionDays)
     const all = this.#files()
-    const old = all.filter(({ day, name }) => day < oldest && name !== this.#last?.name)
+    const expired = all.filter(({ day, name }) => day < oldest && name !== this.#last?.name)
+    const own = expired.length === 0 ? undefined : ownFiles(all, this.#head, this.#options.node)
+    const old = expired.filter(({ name }) => own?.has(name))
     if (old.length === 0) return { removed: [] }
     const gone = newestHead(old)
     const removed = old.map(({ name }) => name)
     const metadata = jsonOf({ files: removed, through_seq: gone.seq, through_hash: gone.hash })
     const entry = ownEntry('audit.removed', nowMs, { metadata })
     const remove = (): void => {
-      for (const { path } of old) unlinkSync(path)
+      this.#checkDirectory()
+      for (const { name, path } of old) {
+        unlinkSync(path)
+        this.#inventory.forget(name)
+      }
     }
     try {
       this.append([entry])
@@ -171,11 +207,17 @@ export class LogWriter {
 
   #files(): LogFile[] {
     const { dir } = this.#options
-    return logFiles(dir, readdirSync(dir))
+    try {
+      return logFiles(dir, readdirSync(dir))
+    } catch (error) {
+      if (isMissing(error)) return []
+      throw error
+    }
   }
 
   /** Opens the log at the end of its chain. A partial entry that a crash has left there is cut off. */
   #prepare(): void {
+    if (this.#lock?.error !== undefined) throw lockError(this.#lock)
     if (this.#json !== undefined) return
     const { nowMs, resumption } = this.#options
     let cut = 0
@@ -183,11 +225,14 @@ export class LogWriter {
     const files = this.#files()
     const newest = files.at(-1)
     if (newest !== undefined) {
-      const { wholeBytes, tornBytes } = tailOf(newest)
+      const tail = tailOf(newest)
       this.#head = newestHead(files)
-      this.#open = OpenFile.continue(newest, wholeBytes, this.#writeSync)
+      if (isContinuable(newest, tail)) {
+        this.#open = OpenFile.continue(newest, tail.wholeBytes, this.#writeSync)
+        cut = tail.tornBytes
+      }
       this.#last = newest
-      cut = tornBytes
+      this.#inventory.load(ownFiles(files, this.#head, this.#options.node))
     }
     this.#json = json
     // The start entry comes first: it shows where this run continues the log, and whether the log can be written.
@@ -199,13 +244,32 @@ export class LogWriter {
   /** Reads the key of the pseudonyms again, since it may have been destroyed. */
   #openDirectory(): EntryJson {
     const { dir, node, plainKeys } = this.#options
-    makeLogDirectory(dir)
+    if (this.#lock === undefined) makeLogDirectory(dir)
+    this.#checkDirectory()
     return new EntryJson(node, plainKeys ? undefined : openPseudonyms(dir))
+  }
+
+  /** Throws unless the path leads to the locked directory, and that contains no other log. */
+  #checkDirectory(): void {
+    const { dir } = this.#options
+    const lock = this.#lock
+    if (lock === undefined) return
+    if (lock.error !== undefined) throw lockError(lock)
+    const { dev, ino } = statSync(dir, { bigint: true })
+    if (`${dev}:${ino}` !== lock.id) throw new Error(`${dir} was replaced by another process`)
+    if (this.#json !== undefined && lock.id !== this.#directoryId) {
+      const { seq, hash } = newestHead(this.#files())
+      if (seq > 0 && hash !== this.#head.hash)
+        throw new Error(
+          `${dir} was replaced and contains another log; empty it, or restart the node to continue that log`,
+        )
+    }
+    this.#directoryId = lock.id
   }
 
   #needsNewFile(atMs: number, moreBytes: number): boolean {
     const open = this.#open
-    if (open === undefined || this.#rotates) return true
+    if (open === undefined) return true
     // If the clock was set back, writing does not return to an older file.
     return open.bytes + moreBytes >= this.#options.rotateBytes || atMs >= open.endsMs
   }
@@ -213,27 +277,33 @@ export class LogWriter {
   #startFile(atMs: number): void {
     const today = dayOf(atMs)
     const day = this.#last !== undefined && this.#last.day > today ? this.#last.day : today
+    // A failed fsync can only be repeated while the file is open.
+    this.sync()
     const before = this.#open
     this.#json = this.#openDirectory()
     this.#open = OpenFile.create(this.#options.dir, day, this.#last, this.#writeSync)
     this.#last = this.#open.file
-    this.#rotates = false
     // If this fails, the error is reported, and the log continues in the new file.
     before?.close()
   }
 
-  #write(bytes: Buffer): void {
-    const open = this.#open!
-    if (!open.isOwn) {
-      this.#rotates = true
-      const { path } = open.file
-      throw new Error(
-        `${path} was changed, moved or removed by another process; if that is another node, give each node its own directory`,
-      )
-    }
-    open.write(bytes)
+  /** Throws if another process has changed the current file, which is then not used any more. */
+  #checkOpenFile(): void {
+    const open = this.#open
+    if (open === undefined || open.isOwn) return
+    this.#open = undefined
+    try {
+      open.close()
+    } catch {} // the error below includes it
+    this.#inventory.recount(open.file)
+    this.#inventory.compare(this.#files())
+    throw new Error(
+      `${open.file.path} was changed, moved or removed by another process; if that is another node, give each node its own directory`,
+    )
   }
 }
+
+const lockError = ({ error, code }: LockState): Error => Object.assign(new Error(error), { code })
 
 /** An entry that the log writes about itself. */
 export function ownEntry(operation: string, atMs: number, extra: Extra): Entry {

@@ -1,5 +1,5 @@
 /**
- * Counts lost entries, most of which did not fit into the queue. They are logged once a minute at most, and reported by
+ * Counts lost entries, which did not fit into the queue, or whose file was removed. They are logged once a minute at most, and reported by
  * one entry in the audit log when there is room again.
  */
 import {
@@ -58,7 +58,10 @@ export class Losses {
 
   #logLoss(lost: number): void {
     if (lost === 0) return
-    this.#log.error({ lost, inAll: this.total }, 'audit log entries are lost: they could not be written')
+    this.#log.error(
+      { lost, inAll: this.total },
+      'audit log entries are lost: they could not be written, or their file is gone',
+    )
     this.#clock.cancel(this.#timer)
     // Not `add(0)`: the timer may fire just before the throttle's minute is over.
     this.#timer = this.#clock.after(REST_MS, () => this.#logLoss(this.#throttle.add(this.#throttle.reset())))

@@ -1,6 +1,9 @@
 /**
  * The current file of the log. It never contains part of a batch: if a write fails, the file is truncated to its
  * previous size.
+ *
+ * After a failed fsync the kernel marks the unwritten pages as clean, so a second fsync succeeds without writing them. The
+ * bytes since the last successful fsync are therefore written again before each further attempt.
  */
 import {
   closeSync,
@@ -9,13 +12,17 @@ import {
   fsyncSync,
   ftruncateSync,
   openSync,
+  readSync,
   statSync,
   unlinkSync,
-  type writeSync,
+  writeSync,
 } from 'node:fs'
+import * as zlib from 'node:zlib'
 import { type LogFile, endOf, fileOf } from './files.ts'
 
 export type WriteSync = typeof writeSync
+
+const PIECE_BYTES = 256 * 1024
 
 export class OpenFile {
   readonly file: LogFile
@@ -24,7 +31,10 @@ export class OpenFile {
   readonly #fd: number
   readonly #writeSync: WriteSync
   #bytes: number
-  #isDirty = false
+  /** Size of the file at the last successful fsync, and the CRC-32 of the bytes after that. */
+  #syncedBytes: number
+  #unsyncedCrc = 0
+  #isInDoubt = false
   /** Whether the file may end with part of a batch. */
   #isTorn = false
 
@@ -32,7 +42,7 @@ export class OpenFile {
     this.file = file
     this.endsMs = endOf(file.day)
     this.#fd = fd
-    this.#bytes = bytes
+    this.#bytes = this.#syncedBytes = bytes
     this.#writeSync = write
   }
 
@@ -40,7 +50,7 @@ export class OpenFile {
   static continue(file: LogFile, bytes: number, write: WriteSync): OpenFile {
     const fd = openSync(file.path, 'a')
     try {
-      if (fstatSync(fd).size > bytes) ftruncateSync(fd, bytes)
+      if (fstatSync(fd).size > bytes) truncate(file.path, fd, bytes)
     } catch (error) {
       closeSync(fd)
       throw error
@@ -72,15 +82,19 @@ export class OpenFile {
 
   /** Whether everything written has been synced to disk. */
   get isSynced(): boolean {
-    return !this.#isDirty
+    return this.#syncedBytes === this.#bytes
+  }
+
+  /** Whether the last fsync has failed. */
+  get isInDoubt(): boolean {
+    return this.#isInDoubt
   }
 
   /** Whether the file is still in its place, and no other process has changed its size. */
   get isOwn(): boolean {
+    if (inodeAt(this.file.path) !== fstatSync(this.#fd).ino) return false
     this.#removeTorn()
-    const stats = statSync(this.file.path, { throwIfNoEntry: false })
-    const { ino, size } = fstatSync(this.#fd)
-    return stats?.ino === ino && size === this.#bytes
+    return fstatSync(this.#fd).size === this.#bytes
   }
 
   write(bytes: Buffer): void {
@@ -94,20 +108,40 @@ export class OpenFile {
       throw error
     }
     this.#bytes += bytes.length
-    this.#isDirty = true
+    this.#unsyncedCrc = zlib.crc32(bytes, this.#unsyncedCrc)
   }
 
   /** If this fails, it is tried again before the next write. */
   #removeTorn(): void {
     if (!this.#isTorn) return
-    ftruncateSync(this.#fd, this.#bytes)
+    truncate(this.file.path, this.#fd, this.#bytes)
     this.#isTorn = false
   }
 
   sync(): void {
-    if (!this.#isDirty) return
+    if (this.isSynced) return
+    if (this.#isInDoubt) reopened(this.file.path, this.#fd, (fd) => this.#rewrite(fd))
+    this.#isInDoubt = true
     fdatasyncSync(this.#fd)
-    this.#isDirty = false
+    this.#isInDoubt = false
+    this.#syncedBytes = this.#bytes
+    this.#unsyncedCrc = 0
+  }
+
+  /** If the kernel has dropped the pages by now, the file is truncated to its durable part, and `isOwn` becomes false. */
+  #rewrite(fd: number): void {
+    const buffer = Buffer.allocUnsafe(PIECE_BYTES)
+    let crc = 0
+    for (let at = this.#syncedBytes; at < this.#bytes;) {
+      const read = readSync(fd, buffer, 0, Math.min(PIECE_BYTES, this.#bytes - at), at)
+      const written = writeSync(fd, buffer, 0, read, at)
+      if (written === 0) break
+      crc = zlib.crc32(buffer.subarray(0, written), crc)
+      at += written
+    }
+    if (crc === this.#unsyncedCrc) return
+    if (fstatSync(fd).size > this.#syncedBytes) ftruncateSync(fd, this.#syncedBytes)
+    throw new Error(`${this.file.path} has lost the entries whose fsync failed`)
   }
 
   close(): void {
@@ -117,6 +151,39 @@ export class OpenFile {
     } finally {
       closeSync(this.#fd)
     }
+  }
+}
+
+function inodeAt(path: string): number | undefined {
+  try {
+    return statSync(path).ino
+  } catch (error) {
+    if (isMissing(error)) return undefined
+    throw error
+  }
+}
+
+export const isMissing = (error: unknown): boolean =>
+  ['ENOENT', 'ENOTDIR'].includes((error as NodeJS.ErrnoException).code ?? '')
+
+/** Calls `use` with a second descriptor of the same file, which is not restricted to appending. */
+function reopened(path: string, appending: number, use: (fd: number) => void): void {
+  const fd = openSync(path, 'r+')
+  try {
+    if (fstatSync(fd).ino !== fstatSync(appending).ino) throw new Error(`${path} was replaced`)
+    use(fd)
+  } finally {
+    closeSync(fd)
+  }
+}
+
+function truncate(path: string, appending: number, bytes: number): void {
+  try {
+    ftruncateSync(appending, bytes)
+  } catch (error) {
+    // Windows does not truncate through a descriptor that was opened for appending.
+    if ((error as NodeJS.ErrnoException).code !== 'EPERM') throw error
+    reopened(path, appending, (fd) => ftruncateSync(fd, bytes))
   }
 }
 

@@ -23,7 +23,7 @@ interface WriterCallbacks {
 }
 
 export class RestartingWriter {
-  readonly #start: WriterStart
+  #start: WriterStart
   readonly #clock: Clock
   readonly #callbacks: WriterCallbacks
   readonly #open: typeof openWriter
@@ -69,6 +69,8 @@ export class RestartingWriter {
   }
 
   post(message: ToWriter): void {
+    if (message.kind === 'retry' && message.lock !== undefined)
+      this.#start = { ...this.#start, lock: message.lock }
     if (this.#isReady) {
       this.#send(message)
       return
@@ -107,10 +109,7 @@ export class RestartingWriter {
     if (this.#held.length > 0) this.#probe()
   }
 
-  /**
-   * Called only when there is something to write: a node that fails to start because another one is running must not
-   * touch the log.
-   */
+  /** Called only when there is something to write: a node that fails to start leaves no entry. */
   #probe(): void {
     this.#port!.post({ kind: 'retry', id: PROBE_ID })
   }
@@ -130,6 +129,7 @@ export class RestartingWriter {
       this.#resumption = undefined
       while (this.#unwritten.length > 0 && this.#unwritten[0]!.id <= answer.id) this.#unwritten.shift()
     }
+    if (answer.lost !== undefined && answer.lost > 0) this.#callbacks.onLost(answer.lost)
     this.#callbacks.onAnswer(answer)
     if (answer.id !== PROBE_ID) return
     this.#isReady = true

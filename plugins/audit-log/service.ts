@@ -5,6 +5,7 @@ import { Anchors } from './anchors.ts'
 import { OWN } from './batch.ts'
 import type { Head } from './chain.ts'
 import { Digest } from './digest.ts'
+import type { DirectoryGuard } from './directory-guard.ts'
 import { listFiles } from './files.ts'
 import { KeyRecord } from './key-record.ts'
 import { LogQueue } from './log-queue.ts'
@@ -32,6 +33,7 @@ export class AuditLog {
   readonly #config: AuditConfig
   readonly #catchUp: () => void
   readonly dir: string
+  readonly #guard: DirectoryGuard | undefined
   readonly #queue: LogQueue
   readonly #losses: Losses
   readonly recorder: Recorder
@@ -42,19 +44,30 @@ export class AuditLog {
   #isReady = false
   #cleanupTimer: unknown
 
-  /** @param catchUp see `RecorderOptions`. */
-  constructor(ctx: Context, config: AuditConfig, dir: string, catchUp: () => void) {
+  /**
+   * @param guard of `dir`; undefined on a simulated node.
+   * @param catchUp see `RecorderOptions`.
+   */
+  constructor(
+    ctx: Context,
+    config: AuditConfig,
+    dir: string,
+    guard: DirectoryGuard | undefined,
+    catchUp: () => void,
+  ) {
     const { clock, log, node } = ctx
     this.#ctx = ctx
     this.#config = config
     this.#catchUp = catchUp
     this.dir = dir
+    this.#guard = guard
     const sync = ({ answers: 'always', interval: SYNC_MS, never: 0 } as const)[config.sync]
     const { rotateBytes, retentionDays, plainKeys, key, queueBytes: limitBytes } = config
     // Minutes of simulated time may pass while the thread that writes the log starts.
     const deadlineMs = node.isSimulated === true ? NEVER_MS : config.deadlineMs
     const start = {
       dir,
+      lock: guard?.state,
       node: node.id,
       rotateBytes,
       retentionDays,
@@ -65,6 +78,7 @@ export class AuditLog {
     }
     this.#queue = new LogQueue({
       start,
+      guard,
       limitBytes,
       deadlineMs,
       clock,
@@ -76,7 +90,13 @@ export class AuditLog {
         if (this.#queue.trouble === undefined) this.recorder.recordLosses()
         void this.#members.report()
       },
-      onLost: (count) => this.#losses.add(count),
+      onLost: (count) => {
+        this.#losses.add(count)
+        // After the writer's answer, which may report that the log cannot be written.
+        clock.soon(() => {
+          if (this.#isReady && this.#queue.trouble === undefined) this.recorder.recordLosses()
+        })
+      },
     })
     const mark = new TroubleMark(ctx, (run) => {
       log.error(
@@ -142,11 +162,16 @@ export class AuditLog {
     void this.#members.report()
     void this.#anchors.begin()
     this.#cleanRegularly()
+    this.#guard?.watch(
+      () => this.#queue.end,
+      () => this.#queue.check(),
+    )
   }
 
   async close(): Promise<void> {
     this.#ctx.clock.cancel(this.#cleanupTimer)
     this.#isReady = false
+    this.#guard?.stop()
     this.#anchors.stop()
     this.#members.stop()
     this.refusedRequests.flush()

@@ -3,6 +3,11 @@ import { entriesIn } from './batch.ts'
 import { LogWriter, type Removed } from './log-writer.ts'
 import type { FromWriter, ToWriter, WriterStart } from './writer-messages.ts'
 
+function errorOf(thrown: unknown): FromWriter['error'] {
+  const { message, code } = thrown as NodeJS.ErrnoException
+  return { message, code }
+}
+
 export class WriterHandler {
   readonly #start: WriterStart
   readonly #writer: LogWriter
@@ -23,25 +28,36 @@ export class WriterHandler {
     let removed: Removed | undefined
     try {
       if (message.kind === 'cleanup') removed = this.#writer.cleanup(message.nowMs)
-      this.#process(message)
+      if (message.kind === 'close') this.#close(message)
+      else this.#process(message)
     } catch (thrown) {
-      const { message: text, code } = thrown as NodeJS.ErrnoException
-      error = { message: text, code }
+      error = errorOf(thrown)
     }
+    this.#report(message.id, error, removed)
+  }
+
+  #report(id: number, error: FromWriter['error'], removed?: Removed): void {
     const { head, file, bytes } = this.#writer
-    this.#answer({ id: message.id, error, head, file, bytes, removed })
+    this.#answer({ id, error, head, file, bytes, removed, lost: this.#writer.takeLost() })
   }
 
   #process(message: ToWriter): void {
     const writer = this.#writer
+    if (message.kind === 'retry') writer.check(message.lock)
     if (message.kind === 'entries')
       writer.append(entriesIn(message.batch), message.isBehind ? undefined : this.#pause)
     else writer.append()
     if (message.kind === 'rotate') writer.rotate(message.nowMs)
-    if (message.kind === 'close') {
-      clearTimeout(this.#syncing)
-      writer.close()
-    } else this.#sync()
+    if (message.kind !== 'close') this.#sync()
+  }
+
+  #close(message: ToWriter): void {
+    clearTimeout(this.#syncing)
+    try {
+      this.#process(message)
+    } finally {
+      this.#writer.close()
+    }
   }
 
   #sync(): void {
@@ -50,10 +66,11 @@ export class WriterHandler {
     else if (sync > 0 && !this.#writer.isSynced) {
       this.#syncing ??= setTimeout(() => {
         this.#syncing = undefined
-        // If this fails, writing the next entries fails as well, and reports the error.
         try {
           this.#writer.sync()
-        } catch {}
+        } catch (thrown) {
+          this.#report(0, errorOf(thrown))
+        }
       }, sync)
     }
   }

@@ -1,7 +1,7 @@
 /** The messages between the node and the writer thread. */
 import type { Batch } from './batch.ts'
 import type { Head } from './chain.ts'
-import type { Removed, WriterOptions } from './log-writer.ts'
+import type { LockState, Removed, WriterOptions } from './log-writer.ts'
 
 /** The data with which the thread is started. */
 export interface WriterStart extends WriterOptions {
@@ -20,8 +20,8 @@ export type ToWriter =
       /** Whether so many entries wait that the next ones may soon have to be dropped. */
       readonly isBehind: boolean
     }
-  /** Tries again to write the entries that could not be written. */
-  | { readonly kind: 'retry'; readonly id: number }
+  /** Checks the files, and tries again to write the entries that could not be written. `lock` replaces the earlier state. */
+  | { readonly kind: 'retry'; readonly id: number; readonly lock?: LockState | undefined }
   | { readonly kind: 'rotate'; readonly id: number; readonly nowMs: number }
   | { readonly kind: 'cleanup'; readonly id: number; readonly nowMs: number }
   | { readonly kind: 'close'; readonly id: number }
@@ -35,10 +35,12 @@ export interface LogEnd {
   readonly bytes: number
 }
 
-/** The answer to a message. Answers have the order of the messages. */
+/** The answer to a message, in the order of the messages; or, with the id 0, a failed fsync in the background. */
 export interface FromWriter extends LogEnd {
   readonly id: number
   /** Undefined if everything up to this message is written. */
   readonly error: { readonly message: string; readonly code: string | undefined } | undefined
   readonly removed: Removed | undefined
+  /** Number of written entries that were found missing since the last answer. */
+  readonly lost?: number
 }

@@ -367,6 +367,7 @@ export class OpenNode extends Kv implements Concord {
       stateHash: { hash: stateHash(machine), index: machine.appliedIndex },
       unsafe: [
         ...unsafeSettings(config),
+        ...(this.#storage.unsafe === undefined ? [] : [this.#storage.unsafe]),
         ...host.unsafe,
         ...this.#unauthenticatedClients(),
         ...currentProblems(this.#driver, this.#storage.log.isOutOfFiles === true),

@@ -18,6 +18,7 @@ import type { Kv } from '../../core/store/kv.ts'
 import type { Sessions } from '../client/sessions.ts'
 import type { OpenNode } from './embedded-node.ts'
 import type { NodeStorage } from './node-storage.ts'
+import { lockPluginDirectory } from './plugin-directories.ts'
 
 /** A node that is being opened. Components that do not exist yet are undefined. */
 export interface OpeningNode {
@@ -82,6 +83,13 @@ export function hostPortsOf(
       running()
       return present(opening.changeLog)
     },
+    lockDirectory: (dir, pluginLog) =>
+      lockPluginDirectory(dir, {
+        storage: present(opening.storage),
+        log: pluginLog,
+        isRunning: opening.node !== undefined,
+        isSimulated: description.isSimulated === true,
+      }),
     endpoint: endpointOf(opening),
     state: (plugin) =>
       new StateOfCluster(plugin, {

@@ -47,6 +47,7 @@ async function nodeThat(close: NodeStorage['close']) {
     changes: notUsed,
     state: notUsed,
     indexes: notUsed,
+    lockDirectory: notUsed,
     proposeSlice: notUsed,
   }
   const host = new PluginHost({ plugins: [], ports, log: nodeLog.log, telemetry })

@@ -96,6 +96,7 @@ export function hostFixture(node = 'n1'): HostFixture {
     stateFor: () => ({}) as never,
     authorize: () => Promise.resolve({ actor: undefined, whileAuthorized: (source) => source }),
     begin: () => undefined,
+    lockDirectory: () => Promise.reject(new ConcordError('NOT_READY', 'no disk here')),
     endpoint: NO_ENDPOINT,
     contactMs: () => 0,
     figures: () => {

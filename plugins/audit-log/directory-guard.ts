@@ -1,0 +1,101 @@
+/**
+ * Holds the lock of the log's directory, and notices changes in it while no entry is written. The writer writes only to a
+ * directory that is locked: two writers would break the chain.
+ */
+import { readdir, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { ConcordError, type Context, type LockedDirectory, type Timer } from '../../core/plugin.ts'
+import type { LockState } from './log-writer.ts'
+import { isMissing } from './open-file.ts'
+import type { LogEnd } from './writer-messages.ts'
+
+const CHECK_MS = 1000
+
+export class DirectoryGuard {
+  readonly #ctx: Context
+  #lock: LockedDirectory | undefined
+  #renewing: Promise<LockState> | undefined
+  #timer: Timer | undefined
+  /** The names in the directory at the last check. */
+  #names = ''
+  /** The real path, if the directory could be locked at the start. */
+  path: string
+  state: LockState = { error: 'the disk has not responded', code: undefined }
+
+  constructor(ctx: Context, dir: string) {
+    this.#ctx = ctx
+    this.path = dir
+  }
+
+  /**
+   * Tries to lock the directory for at most `deadlineMs`. The node also starts if the directory cannot be used now.
+   *
+   * @throws `DIRECTORY_LOCKED` - another node writes its log there.
+   */
+  async open(deadlineMs: number): Promise<void> {
+    const { clock } = this.#ctx
+    const overdue = Promise.withResolvers<void>()
+    const timer = clock.after(deadlineMs, overdue.resolve)
+    await Promise.race([this.renew(), overdue.promise])
+    clock.cancel(timer)
+    this.path = this.#lock?.path ?? this.path
+    if (this.state.code !== 'DIRECTORY_LOCKED') return
+    const message = `the audit log needs a directory of its own (plugins.audit-log.dir): ${this.state.error}`
+    throw new ConcordError('DIRECTORY_LOCKED', message, { retryable: false, details: { dir: this.path } })
+  }
+
+  /** Creates and locks the directory again, unless its lock is held. Never rejects. */
+  async renew(): Promise<LockState> {
+    // An attempt in progress may have begun before the cause of the failure was removed.
+    if (this.#renewing !== undefined) await this.#renewing
+    return (this.#renewing ??= this.#renew().finally(() => (this.#renewing = undefined)))
+  }
+
+  async #renew(): Promise<LockState> {
+    try {
+      if (this.#lock === undefined || !(await this.#lock.isHeld())) {
+        await this.#lock?.release()
+        this.#lock = await this.#ctx.lockDirectory(this.path)
+      }
+      this.state = { id: this.#lock.id }
+    } catch (error) {
+      const { message, code } = error as NodeJS.ErrnoException
+      this.state = { error: message, code }
+    }
+    return this.state
+  }
+
+  /** Until the plugin closes, calls `changed` within a second when the writer has to check its files. */
+  watch(end: () => LogEnd, changed: () => void): void {
+    const { clock, signal } = this.#ctx
+    if (signal.aborted) return
+    const check = async (): Promise<void> => {
+      // Other errors, such as EMFILE, prove no change.
+      const hasChanged = await this.#hasChanged(end()).catch(isMissing)
+      if (hasChanged && !signal.aborted) changed()
+      this.watch(end, changed)
+    }
+    this.#timer = clock.after(CHECK_MS, () => void check())
+  }
+
+  stop(): void {
+    this.#ctx.clock.cancel(this.#timer)
+  }
+
+  async #hasChanged({ file, bytes }: LogEnd): Promise<boolean> {
+    const lock = this.#lock
+    if (lock === undefined || this.state.id === undefined) return false
+    if (!(await lock.isHeld())) {
+      if (lock === this.#lock && this.#renewing === undefined)
+        this.state = {
+          error: `${this.path} was deleted, moved, or locked by another process`,
+          code: undefined,
+        }
+      return true
+    }
+    const before = this.#names
+    this.#names = (await readdir(this.path)).join('/')
+    if (this.#names !== before) return true
+    return file !== undefined && (await stat(join(this.path, file))).size < bytes
+  }
+}
