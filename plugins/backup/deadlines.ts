@@ -57,6 +57,8 @@ export class Deadlines {
   ): AsyncGenerator<Uint8Array, void, undefined> {
     const { clock } = this.#lifetime
     const late = `reading ${name} stalled: less than 1 MiB arrived within ${limitMs} ms`
+    // A stream that is never iterated, because the node has closed, would end the process with its error.
+    if (source instanceof Readable) source.on('error', () => undefined)
     const chunks = source[Symbol.asyncIterator]()
     let [waitedMs, bytes, isPending] = [0, 0, false]
     try {

@@ -1,5 +1,6 @@
 // A storage of the application: its errors name it, and what it returns is checked.
 import assert from 'node:assert/strict'
+import { createReadStream } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
@@ -148,6 +149,14 @@ suite('an own storage for backups', () => {
     await until('all calls have begun', () => clock.pending === calls.length)
     clock.advance(900_000)
     await Promise.all(failed)
+  })
+
+  test('whose stream fails after the node has closed does not end the process', async (t) => {
+    const stream = createReadStream(join(await temporary(t), 'missing'))
+    const lifetime = { clock: new ManualClock(), signal: AbortSignal.abort(new Error('closed')) }
+    const place = withDeadlines({ ...memoryPlace(), read: () => stream }, lifetime)
+    await assert.rejects(buffer(place.read('missing')), /closed/)
+    await until('the stream is closed', () => stream.closed)
   })
 
   test('must list names, sizes and times', async (t) => {
