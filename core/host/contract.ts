@@ -4,6 +4,7 @@
  */
 import type { Context } from './context-types.ts'
 import type { Operation } from './operation.ts'
+import type { CheckResult, ChecksCall } from './plugin-checks.ts'
 import type { PluginCommand } from './plugin-command.ts'
 import type { Slice } from './slice.ts'
 
@@ -117,4 +118,9 @@ export interface PluginDefinition<N extends string, Written extends object, Full
     | undefined
   /** Verbs of the `concord` command, under the plugin's name. */
   readonly commands?: readonly PluginCommand<NoInfer<Awaited<S>>>[] | undefined
+  /**
+   * Checks for `concord doctor`, which must leave nothing changed. They run on the node, for callers with the permission
+   * `admin`, or in the process of the command line if no node runs. An error that they throw is shown as a failed check.
+   */
+  checks?(call: ChecksCall<NoInfer<Full>, NoInfer<Awaited<S>>>): Promise<readonly CheckResult[]>
 }

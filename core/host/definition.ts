@@ -4,6 +4,7 @@
  */
 import type { Context } from './context-types.ts'
 import type { JsonSchema, Plugin } from './contract.ts'
+import type { CheckResult, ChecksCall } from './plugin-checks.ts'
 import type { CommandOption, PluginCommand } from './plugin-command.ts'
 import type { Slice } from './slice.ts'
 import { checkFields, isPlainObject, refuse } from './definition-checks.ts'
@@ -25,6 +26,7 @@ export interface AnyDefinition {
   readonly callOptions?: readonly string[] | undefined
   readonly operations?: Readonly<Record<string, Operation>> | undefined
   readonly commands?: readonly PluginCommand[] | undefined
+  readonly checks?: ((call: ChecksCall) => Promise<readonly CheckResult[]>) | undefined
 }
 
 const FIELDS = [
@@ -39,6 +41,7 @@ const FIELDS = [
   'setup',
   'operations',
   'commands',
+  'checks',
 ]
 const COMMAND_FIELDS = [
   'name',
@@ -70,7 +73,7 @@ const SEMVER =
 /** The definition, checked, copied and frozen. Throws `PLUGIN_INVALID` naming the field. */
 export function checkDefinition<N extends string, O, S>(definition: object): Plugin<N, O, S> {
   if (!isPlainObject(definition)) refuse('?', 'the definition', definition, 'a plain object')
-  const { name, version, apiVersion, setup } = definition
+  const { name, version, apiVersion, setup, checks } = definition
   if (typeof name !== 'string' || !NAME.test(name) || name.length > NAME_LENGTH) {
     const expected = `lower case letters, digits and single dashes, a letter first, at most ${NAME_LENGTH}`
     refuse(typeof name === 'string' ? name : '?', 'name', name, expected)
@@ -82,6 +85,7 @@ export function checkDefinition<N extends string, O, S>(definition: object): Plu
   if (apiVersion !== 1)
     refuse(name, 'apiVersion', apiVersion, '1, the only one that this version of Concord supports')
   if (typeof setup !== 'function') refuse(name, 'setup', setup, 'a function')
+  if (checks !== undefined && typeof checks !== 'function') refuse(name, 'checks', checks, 'a function')
   checkOptions(name, definition['options'])
   checkNames(name, 'requires', definition['requires'])
   checkNames(name, 'after', definition['after'])

@@ -1,6 +1,6 @@
 /**
  * `concord doctor`: checks what a node depends on, and reports for each check what was found, what was expected
- * and what to do. Changes nothing, except that it writes and removes a small file to measure the disk.
+ * and what to do. Changes nothing, except that it writes and removes small files to try the disk and the services of plugins.
  */
 import type { ResolvedConfig } from '../config/index.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
@@ -8,8 +8,10 @@ import { readCertificates } from '../transport/certificates.ts'
 import { portProblem } from '../transport/probe.ts'
 import { systemPorts } from '../open/system-ports.ts'
 import type { MemberStatus, Status } from '../../core/store/types.ts'
+import type { CheckResult } from '../../core/plugin.ts'
 import type { Cli } from './cli.ts'
 import { fsyncTimes, volumeOf } from './doctor-machine.ts'
+import { WITH_TOKEN, checkPlugins } from './doctor-plugins.ts'
 import { CliError, COMMAND } from './failure.ts'
 import { configOfNode, dataDirectory, withNode } from './connection.ts'
 import type { Column } from './text.ts'
@@ -20,12 +22,7 @@ const CERTIFICATE_DAYS = 30
 const SKEW_MS = 1000
 const SPARE_SEGMENTS = 4
 
-interface Check {
-  readonly check: string
-  /** Only `failed` makes the command fail. */
-  readonly result: 'ok' | 'warning' | 'failed'
-  readonly found: string
-  readonly expected: string
+interface Check extends Omit<CheckResult, 'next'> {
   /** What to do; null when nothing is to be done. */
   readonly next: string | null
 }
@@ -74,6 +71,9 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     ...(config.storage === 'memory' || dir === undefined
       ? []
       : await checkDisk(cli, dir, config.storage.segmentBytes, config)),
+    ...(await checkPlugins(cli, config, running !== undefined && !isAbsent(running))).map(
+      ({ check, result, found, expected, next }) => checkResult(check, result, found, expected, next),
+    ),
   ]
 }
 
@@ -137,8 +137,6 @@ async function nodeStatus(cli: Cli): Promise<Running | ConcordError> {
     throw error
   }
 }
-
-const WITH_TOKEN = 'run the same command with --token-file FILE, or set CONCORD_TOKEN'
 
 /** No node is running. One that refuses the caller is running, and holds its ports. */
 const isAbsent = (running: Running | ConcordError): boolean =>

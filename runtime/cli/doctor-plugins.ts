@@ -1,0 +1,71 @@
+/** Runs the checks that plugins add to `concord doctor`. */
+import { within } from '../../core/base/deadline.ts'
+import { ConcordError, messageOf } from '../../core/errors.ts'
+import type { AnyDefinition } from '../../core/host/definition.ts'
+import { type CheckResult, checksVerb } from '../../core/host/plugin-checks.ts'
+import type { ResolvedConfig } from '../config/index.ts'
+import { systemPorts } from '../open/system-ports.ts'
+import type { Cli } from './cli.ts'
+import { withNode } from './connection.ts'
+
+const TIMEOUT_MS = 20_000
+
+export const WITH_TOKEN = 'run the same command with --token-file FILE, or set CONCORD_TOKEN'
+
+/** @param isRunning the checks then run on the node, whose user and environment may differ from those of the command. */
+export async function checkPlugins(
+  cli: Cli,
+  config: ResolvedConfig,
+  isRunning: boolean,
+): Promise<CheckResult[]> {
+  const plugins = Object.values(config.definitions).filter(({ checks }) => checks !== undefined)
+  const found = await Promise.all(plugins.map((plugin) => checkPlugin(cli, config, plugin, isRunning)))
+  return found.flat()
+}
+
+async function checkPlugin(
+  cli: Cli,
+  config: ResolvedConfig,
+  plugin: AnyDefinition,
+  isRunning: boolean,
+): Promise<CheckResult[]> {
+  const { name } = plugin
+  const { clock } = systemPorts
+  const { timeoutMs = TIMEOUT_MS } = cli
+  const ended = new AbortController()
+  const { signal } = ended
+  const here = async (): Promise<readonly CheckResult[]> => {
+    const node = { id: config.node.id, dataDir: config.storage === 'memory' ? undefined : config.storage.dir }
+    return plugin.checks!({
+      service: undefined,
+      options: config.plugins[name] as object,
+      node,
+      clock,
+      signal,
+    })
+  }
+  const onNode = async (): Promise<readonly CheckResult[]> => {
+    try {
+      const call = { arguments: {}, options: {}, signal }
+      return (await withNode(cli, (node) => node.runCommand(checksVerb(name), call))) as CheckResult[]
+    } catch (error) {
+      // The node runs an earlier version, or was started before the config had the plugin.
+      if (ConcordError.is(error) && error.code === 'PLUGIN_NOT_ENABLED') return here()
+      throw error
+    }
+  }
+  try {
+    const deadline = { deadlineMs: clock.monotonicMs() + timeoutMs }
+    const late = (): Error => new Error(`no result within ${timeoutMs} ms`)
+    const results = await within(clock, deadline, isRunning ? onNode() : here(), late)
+    return results.map((result) => Object.assign({}, result, { check: `${name} ${result.check}` }))
+  } catch (error) {
+    const about = { check: name, found: messageOf(error) }
+    if (ConcordError.is(error) && (error.code === 'FORBIDDEN' || error.code === 'UNAUTHORIZED'))
+      return [{ ...about, result: 'warning', expected: 'the permission admin', next: WITH_TOKEN }]
+    const next = `check the options in plugins.${name}, and the services that they name`
+    return [{ ...about, result: 'failed', expected: 'the checks of the plugin finish', next }]
+  } finally {
+    ended.abort()
+  }
+}
