@@ -286,6 +286,8 @@ export interface TelemetryEvents {
     readonly result: 'ok' | 'error'
     readonly endedAtMs: number
   }
+  /** For plugins that make backups by a schedule: at their start, when the next one is due, in ms since 1970. */
+  'backup.scheduled': { readonly target: string; readonly dueAtMs: number }
   /** For plugins that make backups: one was read completely and checked. `target`: as in `backup.finished`. */
   'backup.verified': { readonly target: string; readonly isValid: boolean }
   /** For plugins that keep an audit log: the number of entries that could not be written and are lost. */

@@ -15,6 +15,7 @@ export function memberStateOf(value: unknown): MemberState {
     ROLES.includes(found.role) &&
     typeof found.ready === 'boolean' &&
     typeof found.version === 'string' &&
+    Number.isSafeInteger(found.maxApplyVersion ?? 0) &&
     typeof stateHash?.hash === 'string' &&
     Number.isSafeInteger(stateHash.index) &&
     Number.isFinite(found.wallMs) &&

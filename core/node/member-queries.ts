@@ -3,6 +3,7 @@
  * a setting or a slice, and the status of each.
  */
 import { stateHash } from '../machine/index.ts'
+import { APPLY_VERSION } from '../machine/settings.ts'
 import type { MemberState, MemberStatus, MemoryLimits } from '../store/types.ts'
 import { VERSION } from '../base/version.ts'
 import { SettingsAgreement, type AgreementOwner } from './agreement.ts'
@@ -55,6 +56,7 @@ export class MemberQueries {
       ...log,
       revision,
       version: VERSION,
+      maxApplyVersion: APPLY_VERSION,
       stateHash: hash,
       wallMs,
       urls,

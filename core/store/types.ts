@@ -288,6 +288,8 @@ export interface MemberState {
   readonly revision: Revision
   /** Its version of Concord. */
   readonly version: string
+  /** The newest rules for the log that it supports; absent for members that support at most version 4. */
+  readonly maxApplyVersion?: number | undefined
   /** Equal on every node at the same index. */
   readonly stateHash: { readonly hash: string; readonly index: number }
   /** Its wall clock when it responded, in ms since 1970: shows how far the clocks of the members differ. */

@@ -2,6 +2,7 @@
 import { type Clock, ConcordError } from '../../core/plugin.ts'
 import { usersKeys } from './contents.ts'
 import { LINE_BYTES_MAX, problemOf, trailerOf } from './header.ts'
+import type { Keyring } from './keyring.ts'
 import type { BackupInfo, BackupReport } from './methods.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 import { openedHeader, readBackup } from './read-file.ts'
@@ -19,13 +20,6 @@ export const NAME_PREFIX = 'concord_backup_'
 export const nameOf = (createdMs: number): string =>
   `${NAME_PREFIX}${new Date(createdMs).toISOString().replaceAll(/[-:]/g, '')}${SUFFIX}`
 
-declare module './methods.ts' {
-  interface BackupInfo {
-    /** Id of the cluster that created the backup; null if the header cannot be read, or has none. */
-    readonly cluster: string | null
-  }
-}
-
 export interface Listed {
   readonly file: KeptFile
   readonly info: BackupInfo
@@ -37,17 +31,16 @@ const idOf = ({ modifiedMs, sizeBytes, name }: KeptFile): string => `${modifiedM
 /** The backups in a place. Each file is read once, since a backup never changes: a bucket may have hundreds. */
 export class Catalogue {
   readonly #place: BackupPlace
-  readonly #secrets: readonly string[]
+  readonly #keyring: Keyring
   readonly #clock: Clock
   /** Backups whose first and last lines show no problem, by `idOf` their file. */
   #known: ReadonlyMap<string, BackupInfo> = new Map()
   /** The last verification of each file, by `idOf`; `atMs` is a wall time. */
   readonly #verdicts = new Map<string, { readonly problem: string | null; readonly atMs: number }>()
 
-  /** @param secrets candidates for the keys of encrypted backups. */
-  constructor(place: BackupPlace, secrets: readonly string[], clock: Clock) {
+  constructor(place: BackupPlace, keyring: Keyring, clock: Clock) {
     this.#place = place
-    this.#secrets = secrets
+    this.#keyring = keyring
     this.#clock = clock
   }
 
@@ -73,7 +66,7 @@ export class Catalogue {
     let keys = 0
     let problem: string | null = null
     try {
-      const { header, state } = await readBackup(this.#place.read(name), this.#secrets)
+      const { header, state } = await readBackup(this.#place.read(name), this.#keyring)
       for await (const _ of usersKeys(header, state)) {
         signal?.throwIfAborted()
         if (++keys % 1024 === 0) await new Promise<void>((resolve) => void this.#clock.after(0, resolve))
@@ -94,7 +87,7 @@ export class Catalogue {
 
   async #find(file: KeptFile): Promise<Listed> {
     const known = file.unreadable === undefined ? this.#known.get(idOf(file)) : undefined
-    return { file, info: known ?? (await infoOf(this.#place, file, this.#secrets)) }
+    return { file, info: known ?? (await infoOf(this.#place, file, this.#keyring)) }
   }
 
   #withVerdict({ file, info }: Listed): Listed {
@@ -124,14 +117,14 @@ export async function mustFind(place: BackupPlace, name: string): Promise<KeptFi
   throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'name', found: name } })
 }
 
-async function infoOf(place: BackupPlace, file: KeptFile, secrets: readonly string[]): Promise<BackupInfo> {
+async function infoOf(place: BackupPlace, file: KeptFile, keyring: Keyring): Promise<BackupInfo> {
   const { name, sizeBytes, modifiedMs, unreadable } = file
   const unknown = { revision: null, keys: null, node: null, cluster: null, version: null, isEncrypted: false }
   const about = { name, sizeBytes, createdAt: new Date(modifiedMs).toISOString() }
   if (unreadable !== undefined) return { ...about, ...unknown, problem: unreadable }
   try {
     const start = await bytesOf(place, name, 0, Math.min(LINE_BYTES_MAX, sizeBytes))
-    const { header } = openedHeader(start.subarray(0, start.indexOf('\n') + 1), secrets)
+    const { header } = await openedHeader(start.subarray(0, start.indexOf('\n') + 1), keyring)
     const { revision, keys, node, cluster = null, version, createdMs, encryption } = header
     const end = await bytesOf(place, name, Math.max(0, sizeBytes - TRAILER_BYTES), sizeBytes)
     const last = end.subarray(Math.max(0, end.lastIndexOf('{'))).toString('latin1')

@@ -53,7 +53,11 @@ const textOf = ({
     ...(problem === null ? [] : [`  ✗ ${problem}`]),
   ].join('\n')
 
-function restoreText(report: RestoreReport): string {
+/** The warnings come last, where they are seen. */
+const restoreText = (report: RestoreReport): string =>
+  [changesText(report), ...(report.warnings ?? []).map((warning) => `⚠ ${warning}`)].join('\n')
+
+function changesText(report: RestoreReport): string {
   const { name, dryRun, restored, removed, expired, added = 0, changed = 0, endedTokens = [] } = report
   const late = expired === 0 ? [] : [`  Expired since, and left out: ${expired}`]
   const tokens = endedTokens.map(({ id, name: named }) => `    ${id} (${named})`)

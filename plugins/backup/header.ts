@@ -4,23 +4,45 @@
  */
 import { ConcordError } from '../../core/plugin.ts'
 
-/** The newest supported format. 2: values may contain a `Buffer`, which earlier versions cannot read. */
-const FORMAT = 2
+/** Values may contain a `Buffer`, which readers of format 1 cannot decode. */
+const FORMAT_OF_BUFFERS = 2
+/** The key is stretched; `stateFormat` says whether the state has format 1 or 2. */
+const FORMAT_OF_SCRYPT = 3
 /** The `applyVersion` of the cluster from which on values may contain a `Buffer`. */
 const RULES_OF_FORMAT_2 = 4
 
-/** The oldest format that can represent the state, so that earlier versions can read the backup if possible. */
-export const formatFor = (applyVersion: number): number => (applyVersion < RULES_OF_FORMAT_2 ? 1 : FORMAT)
+/** The oldest format that can represent the backup, so that earlier versions can read it if possible. */
+export function formatFor(
+  applyVersion: number,
+  encryption: Encryption | undefined,
+): Pick<Header, 'concordBackup' | 'stateFormat'> {
+  const stateFormat = applyVersion < RULES_OF_FORMAT_2 ? 1 : FORMAT_OF_BUFFERS
+  return encryption?.scryptSalt === undefined
+    ? { concordBackup: stateFormat }
+    : { concordBackup: FORMAT_OF_SCRYPT, stateFormat }
+}
+
 /** The minimum `applyVersion` of a cluster for a restore of this backup. */
-export const rulesFor = ({ concordBackup }: Header): number | undefined =>
-  concordBackup < FORMAT ? undefined : RULES_OF_FORMAT_2
+export const rulesFor = ({ concordBackup, stateFormat = concordBackup }: Header): number | undefined =>
+  stateFormat < FORMAT_OF_BUFFERS ? undefined : RULES_OF_FORMAT_2
 /** Maximum length of either line, with its newline. */
 export const LINE_BYTES_MAX = 64 * 1024
+
+export interface Encryption {
+  /** Identifies the key. */
+  readonly keyId: string
+  /** Of this file alone, in hex. */
+  readonly salt: string
+  /** The salt with which the configured key is stretched, in hex; absent if it is used as it is. */
+  readonly scryptSalt?: string | undefined
+}
 
 /** The first line, without `mac`. */
 export interface Header {
   /** The version of the format. */
   readonly concordBackup: number
+  /** In format 3: the format that the backup would have if its key were not stretched. */
+  readonly stateFormat?: number | undefined
   /** The name of the node that created the backup. */
   readonly node: string
   readonly version: string
@@ -40,8 +62,8 @@ export interface Header {
   readonly keys: number
   /** The ids of the plugins' spaces in the records, by plugin name. */
   readonly spaces: Readonly<Record<string, number>>
-  /** Identifies the encryption key; absent if the backup is not encrypted. */
-  readonly encryption?: { readonly keyId: string; readonly salt: string } | undefined
+  /** Absent if the backup is not encrypted. */
+  readonly encryption?: Encryption | undefined
 }
 
 /** The last line. */
@@ -57,8 +79,8 @@ export const lineOf = (value: object): Buffer => Buffer.from(`${JSON.stringify(v
 export function headerOf(line: string): Header {
   const found: Partial<Header> | undefined = parsed(line)
   if (found?.concordBackup === undefined) throw damaged('its first line is not the header of a backup')
-  if (found.concordBackup !== 1 && found.concordBackup !== FORMAT) {
-    const text = `this is a backup of format ${found.concordBackup}, and this version reads formats 1 and ${FORMAT}`
+  if (![1, FORMAT_OF_BUFFERS, FORMAT_OF_SCRYPT].includes(found.concordBackup)) {
+    const text = `this is a backup of format ${found.concordBackup}, and this version reads formats 1 to ${FORMAT_OF_SCRYPT}`
     throw new ConcordError('UNSUPPORTED', text)
   }
   const { node, version, cluster = '', createdMs, revision, clusterTime, wallTime, keys, spaces } = found
@@ -70,7 +92,8 @@ export function headerOf(line: string): Header {
     keys,
     ...Object.values(Object(spaces) as object),
   ]
-  const texts = [node, version, cluster]
+  const { keyId, salt, scryptSalt = '' } = Object(found.encryption) as Partial<Encryption>
+  const texts = [node, version, cluster, ...(found.encryption === undefined ? [] : [keyId, salt, scryptSalt])]
   const isSound = texts.every((text) => typeof text === 'string') && numbers.every(Number.isFinite)
   if (!isSound) throw damaged('its first line is incomplete')
   return found as Header

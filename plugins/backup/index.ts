@@ -3,6 +3,7 @@
  * request or by a schedule. A restore works in this cluster or in an empty one.
  */
 import { type Context, definePlugin, untraced } from '../../core/plugin.ts'
+import { checks } from './checks.ts'
 import { commands } from './commands.ts'
 import { withKey } from './key-file.ts'
 import type { BackupMethods } from './methods.ts'
@@ -25,6 +26,7 @@ export const backup = definePlugin({
   after: ['audit-log', 'auth'],
   operations,
   commands,
+  checks,
   async setup(ctx: Context, given: BackupConfig): Promise<Backups> {
     const config = await withKey(given, ctx.log)
     const backups = new Backups(ctx, config, await placeOf(ctx, config))
@@ -37,6 +39,7 @@ export const backup = definePlugin({
     })
     ctx.onReady(() => {
       void schedule?.begin()
+      if (schedule?.nextMs !== undefined) backups.outcomes.scheduled(schedule.nextMs)
       // If the storage place cannot be reached now, the first backup reports it.
       void untraced(() => backups.begin()).catch((error: unknown) => {
         if (!ctx.signal.aborted) ctx.log.warn({ err: error }, 'cannot list the backups')

@@ -14,11 +14,13 @@ export interface BackupInfo {
   readonly keys: number | null
   /** Name of the node that created the backup. */
   readonly node: string | null
+  /** Id of that node's cluster, as `clusterId` in `db.status()`; null if the header cannot be read, or has none. */
+  readonly cluster: string | null
   /** Version of Concord on that node. */
   readonly version: string | null
   /** True if a restore needs the encryption key. */
   readonly isEncrypted: boolean
-  /** Why the backup cannot be used; null if its header and trailer show no problem. `verify` reads the whole file. */
+  /** Why the backup cannot be used; null if neither its header and trailer nor a verification on this node show a problem. */
   readonly problem: string | null
 }
 
@@ -74,6 +76,8 @@ export interface RestoreReport {
    * dry run knows only the reasons on this node.
    */
   readonly leftOut?: readonly { readonly plugin: string; readonly message: string }[] | undefined
+  /** Reasons to doubt the backup, such as that it is not encrypted although a key is configured; absent if there is none. */
+  readonly warnings?: readonly string[] | undefined
   /** Revision of all restored keys; null in a dry run. */
   readonly revision: number | null
 }
@@ -103,9 +107,14 @@ export interface BackupMethods {
     readonly bytes: Uint8Array
     readonly isLast?: boolean | undefined
   }): Promise<{ readonly name: string }>
-  /** Deletes old backups, by the given rules or those of the config. The newest backup is always kept. */
+  /**
+   * Deletes old backups that this cluster has created, by the given rules or those of the config. Only backups that pass
+   * verification count for the rules, and the newest of them is always kept. With `cluster`, the id of another cluster
+   * as in the result of `list`, it deletes old backups of that one instead.
+   */
   cleanup(options?: {
     readonly keepCount?: number | undefined
     readonly keepDays?: number | undefined
+    readonly cluster?: string | undefined
   }): Promise<{ readonly removed: readonly string[] }>
 }

@@ -21,6 +21,12 @@ export class Outcomes {
     if (this.#made === 0) this.#report('ok', createdMs)
   }
 
+  /** Reports when the first scheduled backup is due, so that monitoring notices if none ever succeeds. */
+  scheduled(dueAtMs: number): void {
+    const event = this.#telemetry.event('backup.scheduled')
+    if (event.isWanted) event.emit({ target: this.#target, dueAtMs })
+  }
+
   made(atMs: number): void {
     this.#made++
     this.hasFailed = false

@@ -27,7 +27,10 @@ export async function placeOf(
 }
 
 /** The directory for the backups; undefined if the config selects another kind of place, or the node has none. */
-function directoryOf({ dataDir }: Context['node'], { dir, s3, place }: BackupConfig): string | undefined {
+export function directoryOf(
+  { dataDir }: Context['node'],
+  { dir, s3, place }: BackupConfig,
+): string | undefined {
   if (s3 !== undefined || place !== undefined) return undefined
   return dir ?? (dataDir === undefined ? undefined : join(dataDir, 'backups'))
 }

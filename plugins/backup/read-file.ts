@@ -3,7 +3,8 @@ import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import { type Header, LINE_BYTES_MAX, damaged, headerOf, trailerOf } from './header.ts'
-import { type Seal, sealFor } from './sealing.ts'
+import type { Keyring } from './keyring.ts'
+import type { Seal } from './sealing.ts'
 import { BLOCK_BYTES, LENGTH_BYTES } from './write-file.ts'
 
 /** Compression and encryption can enlarge a block by at most this much. */
@@ -23,17 +24,13 @@ export interface BackupFile {
 }
 
 /**
- * @param secrets candidates for the key of an encrypted backup.
- * @throws `CORRUPTED`, `UNSUPPORTED`, and `INVALID_ARGUMENT` if none of `secrets` is the key of the backup.
+ * @throws `CORRUPTED`, `UNSUPPORTED`, and `INVALID_ARGUMENT` if `keyring` lacks the key of the backup.
  */
-export async function readBackup(
-  file: AsyncIterable<Uint8Array>,
-  secrets: readonly string[],
-): Promise<BackupFile> {
+export async function readBackup(file: AsyncIterable<Uint8Array>, keyring: Keyring): Promise<BackupFile> {
   const bytes = new ByteSource(file)
   try {
     const line = await bytes.line()
-    const { header, seal } = openedHeader(line, secrets)
+    const { header, seal } = await openedHeader(line, keyring)
     return { header, state: stateIn(bytes, seal) }
   } catch (error) {
     await bytes.close()
@@ -42,12 +39,12 @@ export async function readBackup(
 }
 
 /** Throws the same errors as `readBackup`. */
-export function openedHeader(
+export async function openedHeader(
   line: Buffer,
-  secrets: readonly string[],
-): { readonly header: Header; readonly seal: Seal | undefined } {
+  keyring: Keyring,
+): Promise<{ readonly header: Header; readonly seal: Seal | undefined }> {
   const { mac, ...header } = headerOf(line.toString()) as Header & { readonly mac?: string }
-  const seal = sealFor(header, secrets)
+  const seal = header.encryption && (await keyring.sealFor(header.encryption))
   if (seal !== undefined && mac !== seal.macOf(header)) throw damaged('its first line was changed')
   seal?.bind(line)
   return { header, seal }

@@ -7,6 +7,7 @@ import { stat } from 'node:fs/promises'
 import { ConcordError, type Context, type StateRecord, type Store } from '../../core/plugin.ts'
 import { type Difference, differenceOf, usersKeys } from './contents.ts'
 import { type Header, rulesFor } from './header.ts'
+import type { Keyring } from './keyring.ts'
 import type { RestoreReport, RestoreRequest } from './methods.ts'
 import { type BackupFile, readBackup } from './read-file.ts'
 import type { Caller } from './caller.ts'
@@ -33,13 +34,12 @@ export function checkRequest({ prefix = '', withAuth = false }: RestoreRequest):
 
 export class Restorer {
   readonly #ctx: Context
-  readonly #secrets: readonly string[]
+  readonly #keyring: Keyring
   readonly #auth
 
-  /** @param secrets candidates for the encryption key of the file. */
-  constructor(ctx: Context, secrets: readonly string[]) {
+  constructor(ctx: Context, keyring: Keyring) {
     this.#ctx = ctx
-    this.#secrets = secrets
+    this.#keyring = keyring
     this.#auth = ctx.plugin('auth', { optional: true })
   }
 
@@ -93,7 +93,7 @@ export class Restorer {
     const { size } = await stat(file)
     const content = createReadStream(file)
     try {
-      return await use(await readBackup(content, this.#secrets), () => content.bytesRead / size)
+      return await use(await readBackup(content, this.#keyring), () => content.bytesRead / size)
     } finally {
       content.destroy()
     }

@@ -3,25 +3,22 @@
  * only. Each block is bound to its number and to the header of the file, so that no block can be moved, left out or
  * used in another file.
  */
-import { createCipheriv, createDecipheriv, createHash, createHmac, hkdfSync, randomBytes } from 'node:crypto'
-import { ConcordError } from '../../core/plugin.ts'
+import { createCipheriv, createDecipheriv, createHash, createHmac, hkdfSync } from 'node:crypto'
 import { type Header, damaged } from './header.ts'
 
 const TAG_BYTES = 16
 const NONCE_BYTES = 12
 
 /** Identifies a secret without revealing it. */
-export const keyIdOf = (secret: string): string =>
+export const keyIdOf = (secret: string | Buffer): string =>
   createHmac('sha256', secret).update('concord backup key id').digest('hex').slice(0, 16)
-
-export const newSalt = (): string => randomBytes(16).toString('hex')
 
 export class Seal {
   readonly #key: Buffer
   /** The header, which is authenticated with each block. */
   #bound = Buffer.alloc(0)
 
-  constructor(secret: string, salt: string) {
+  constructor(secret: string | Buffer, salt: string) {
     this.#key = Buffer.from(hkdfSync('sha256', secret, Buffer.from(salt, 'hex'), 'concord backup', 32))
   }
 
@@ -63,16 +60,4 @@ function nonceOf(at: number): Buffer {
   const nonce = Buffer.alloc(NONCE_BYTES)
   nonce.writeUInt32BE(at, NONCE_BYTES - 4)
   return nonce
-}
-
-/**
- * Returns the cipher for a file with this header; undefined if it is not encrypted. Throws `INVALID_ARGUMENT`, which
- * identifies the missing key.
- */
-export function sealFor({ encryption }: Header, secrets: readonly string[]): Seal | undefined {
-  if (encryption === undefined) return undefined
-  const secret = secrets.find((one) => keyIdOf(one) === encryption.keyId)
-  if (secret !== undefined) return new Seal(secret, encryption.salt)
-  const text = `the backup is encrypted with the key ${encryption.keyId}, which is neither plugins.backup.key nor in plugins.backup.oldKeys`
-  throw new ConcordError('INVALID_ARGUMENT', text, { details: { keyId: encryption.keyId } })
 }

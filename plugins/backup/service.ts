@@ -1,17 +1,19 @@
 /** The backups of one cluster in one storage place; the operations of `db.backup` call it. */
+import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { ConcordError, type Context, type Store, VERSION } from '../../core/plugin.ts'
 import { type CalledBy, type Caller, isCancelled, REPORTED, reported } from './caller.ts'
 import { Catalogue, mustFind, nameOf } from './catalogue.ts'
 import { formatFor, type Header } from './header.ts'
+import { Keyring } from './keyring.ts'
 import type { BackupInfo, BackupReport, RestoreReport, RestoreRequest } from './methods.ts'
 import type { BackupConfig } from './options.ts'
 import { Outcomes } from './outcomes.ts'
 import { PartUploads } from './parts.ts'
 import type { BackupPlace } from './place.ts'
+import { readBackup } from './read-file.ts'
 import { checkRequest, Restorer } from './restorer.ts'
 import { type Retention, isManagedBy, selectOld } from './retention.ts'
-import { keyIdOf, newSalt } from './sealing.ts'
 import { Spool } from './spool.ts'
 import { type Received, receive } from './transfers.ts'
 import { inTurn } from './turn.ts'
@@ -21,6 +23,9 @@ import { WriteJournal } from './write-journal.ts'
 /** Plugins whose keys are not part of a backup: anchors of the nodes' audit logs, and the notes of this plugin. */
 const LEFT_OUT = ['audit-log', 'backup']
 
+/** Members that support this `applyVersion` can read backups with a stretched key. */
+const READS_STRETCHED = 5
+
 interface CleanupRequest extends Retention {
   /** Id of the cluster whose backups are deleted. Default: this one. */
   readonly cluster?: string | undefined
@@ -29,8 +34,9 @@ interface CleanupRequest extends Retention {
 export class Backups {
   readonly #ctx: Context
   readonly #config: BackupConfig
-  readonly #spool: Spool
+  readonly spool: Spool
   readonly place: BackupPlace
+  readonly #keyring: Keyring
   readonly #journal: WriteJournal
   readonly #catalogue: Catalogue
   readonly #restorer: Restorer
@@ -41,23 +47,19 @@ export class Backups {
   constructor(ctx: Context, config: BackupConfig, place: BackupPlace) {
     this.#ctx = ctx
     this.#config = config
-    this.#spool = new Spool(ctx.node.dataDir)
+    this.spool = new Spool(ctx.node.dataDir)
     this.place = place
+    this.#keyring = new Keyring(config)
     this.#journal = new WriteJournal(ctx, place)
-    this.#catalogue = new Catalogue(place, this.#secrets, ctx.clock)
-    this.#restorer = new Restorer(ctx, this.#secrets)
+    this.#catalogue = new Catalogue(place, this.#keyring, ctx.clock)
+    this.#restorer = new Restorer(ctx, this.#keyring)
     this.parts = new PartUploads(ctx, (name, content) => this.receive(name, content, ctx.signal, REPORTED))
     this.outcomes = new Outcomes(ctx, place.name)
   }
 
-  get #secrets(): readonly string[] {
-    const { key, oldKeys } = this.#config
-    return key === undefined ? oldKeys : [key, ...oldKeys]
-  }
-
   /** Deletes leftover files, and records the last successful backup, so that its age is known after a restart. */
   async begin(): Promise<void> {
-    await this.#spool.removeLeftovers()
+    await this.spool.removeLeftovers()
     const nowMs = this.#ctx.clock.wallMs()
     const all = await this.list()
     if (all.length === 0) return
@@ -105,12 +107,13 @@ export class Backups {
 
   async #make({ signal, progress }: Caller): Promise<BackupInfo> {
     const { state, clock, node } = this.#ctx
-    const { key: secret, level } = this.#config
+    const { level } = this.#config
+    const { seal, encryption } = (await this.#keyring.newSeal(await this.#stretchFor())) ?? {}
     const createdMs = clock.wallMs()
     const reading = await state.read({ leaveOut: LEFT_OUT, signal })
     const { cluster, revision, clusterTime, wallTime, keys, spaces } = reading
     const header: Header = {
-      concordBackup: formatFor(reading.applyVersion),
+      ...formatFor(reading.applyVersion, encryption),
       node: node.id,
       version: VERSION,
       cluster,
@@ -120,12 +123,12 @@ export class Backups {
       wallTime,
       keys,
       spaces,
-      ...(secret !== undefined && { encryption: { keyId: keyIdOf(secret), salt: newSalt() } }),
+      encryption,
     }
     const name = nameOf(createdMs)
     const report = progress && ((bytes: number) => progress(bytes, reading.share))
-    const file = backupFile(header, reading, { level, secret, progress: report })
-    const sizeBytes = await this.#spool.with(file, signal, async (path) => {
+    const file = backupFile(header, reading, { level, seal, progress: report })
+    const sizeBytes = await this.spool.with(file, signal, async (path) => {
       await this.#journal.write(name, path, signal)
       return (await stat(path)).size
     })
@@ -138,9 +141,25 @@ export class Backups {
       node: node.id,
       cluster: cluster ?? null,
       version: header.version,
-      isEncrypted: secret !== undefined,
+      isEncrypted: seal !== undefined,
       problem: null,
     }
+  }
+
+  /**
+   * The id of the cluster if the key is to be stretched. It is not while a member could not read the result. A member that
+   * does not respond has no say: during an upgrade it is the one being replaced, and an outage must not weaken backups.
+   */
+  async #stretchFor(): Promise<string | undefined> {
+    if (!this.#keyring.hasPassphrase) return undefined
+    const { store, log } = this.#ctx
+    const older = (await store.cluster.status()).filter(
+      ({ state }) => state !== null && (state.maxApplyVersion ?? 0) < READS_STRETCHED,
+    )
+    if (older.length === 0) return (await store.status()).clusterId
+    const members = older.map(({ name }) => name)
+    log.warn({ members }, 'the passphrase for backups is not stretched until these members are upgraded')
+    return undefined
   }
 
   async verify(name: string): Promise<BackupReport> {
@@ -155,10 +174,23 @@ export class Backups {
     return reported(this.#ctx, 'restore', caller, { name }, async () => {
       checkRequest(request)
       await mustFind(this.place, name)
-      return this.#spool.with(this.place.read(name), caller.signal, (file) =>
-        this.#restorer.restore(file, request, store, caller),
-      )
+      return this.spool.with(this.place.read(name), caller.signal, async (file) => {
+        const warnings = await this.#warningsFor(name, file)
+        const report = await this.#restorer.restore(file, request, store, caller)
+        return warnings.length === 0 ? report : { ...report, warnings }
+      })
     })
+  }
+
+  /** Only encryption authenticates a backup: any writer to the place can forge one without it. */
+  async #warningsFor(name: string, file: string): Promise<string[]> {
+    if (this.#config.key === undefined) return []
+    const content = createReadStream(file)
+    const { header } = await readBackup(content, this.#keyring).finally(() => content.destroy())
+    if (header.encryption !== undefined) return []
+    const warning = `${name} is not encrypted, although a key is configured: nothing proves who wrote it`
+    this.#ctx.log.warn(warning)
+    return [warning]
   }
 
   /** The unchanged bytes of the file. */
@@ -179,7 +211,7 @@ export class Backups {
     signal: AbortSignal,
     by: CalledBy = {},
   ): Promise<Received> {
-    const to = { place: this.place, journal: this.#journal, spool: this.#spool, secrets: this.#secrets }
+    const to = { place: this.place, journal: this.#journal, spool: this.spool, keyring: this.#keyring }
     return reported(this.#ctx, 'upload', by, { name }, () => receive(to, name, content, signal))
   }
 

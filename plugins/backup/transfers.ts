@@ -4,6 +4,7 @@ import { statfs } from 'node:fs/promises'
 import { ConcordError } from '../../core/plugin.ts'
 import { SUFFIX } from './catalogue.ts'
 import { usersKeys } from './contents.ts'
+import type { Keyring } from './keyring.ts'
 import type { BackupPlace } from './place.ts'
 import { readBackup } from './read-file.ts'
 import type { Spool } from './spool.ts'
@@ -23,7 +24,7 @@ interface Destination {
   readonly place: BackupPlace
   readonly journal: WriteJournal
   readonly spool: Spool
-  readonly secrets: readonly string[]
+  readonly keyring: Keyring
 }
 
 /** Whether a new backup can have this name. */
@@ -43,7 +44,7 @@ export function checkNewName(name: string): void {
  * @throws `CORRUPTED`, `INVALID_ARGUMENT`, `STORAGE_FULL`
  */
 export async function receive(
-  { place, journal, spool, secrets }: Destination,
+  { place, journal, spool, keyring }: Destination,
   name: string,
   content: AsyncIterable<Uint8Array>,
   signal: AbortSignal,
@@ -55,7 +56,7 @@ export async function receive(
       details: { field: 'name' },
     })
   return spool.with(withinRoom(content, spool.dir), signal, async (file) => {
-    const { header, state } = await readBackup(createReadStream(file), secrets)
+    const { header, state } = await readBackup(createReadStream(file), keyring)
     for await (const _ of usersKeys(header, state)) signal.throwIfAborted()
     await journal.write(name, file, signal)
     return { name, keys: header.keys }

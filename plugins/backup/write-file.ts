@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import { type Header, lineOf } from './header.ts'
-import { Seal } from './sealing.ts'
+import type { Seal } from './sealing.ts'
 
 /** Size of a block before compression. */
 export const BLOCK_BYTES = 256 * 1024
@@ -18,8 +18,8 @@ const compress = promisify(zlib.zstdCompress)
 export interface WriteOptions {
   /** Compression level of zstd. */
   readonly level: number
-  /** Encryption key; the header must then have the encryption fields. */
-  readonly secret: string | undefined
+  /** The cipher; the header must then have the encryption fields. */
+  readonly seal: Seal | undefined
   /** Called with the number of bytes of the state that were processed. */
   readonly progress?: ((bytes: number) => void) | undefined
 }
@@ -27,14 +27,13 @@ export interface WriteOptions {
 export async function* backupFile(
   header: Header,
   state: AsyncIterable<Uint8Array>,
-  { level, secret, progress }: WriteOptions,
+  { level, seal, progress }: WriteOptions,
 ): AsyncGenerator<Buffer, void, undefined> {
   const hash = createHash('sha256')
   const hashed = (bytes: Buffer): Buffer => {
     hash.update(bytes)
     return bytes
   }
-  const seal = secret === undefined ? undefined : new Seal(secret, header.encryption!.salt)
   const first = lineOf(seal === undefined ? header : { ...header, mac: seal.macOf(header) })
   seal?.bind(first)
   yield hashed(first)

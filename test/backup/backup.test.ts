@@ -14,6 +14,10 @@ import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { atEnd, temporary } from '../store/node.ts'
 import { until } from '../support/until.ts'
 
+/** Not passphrases, whose stretching takes time. */
+const KEY = '0123456789abcdef'.repeat(4)
+const OTHER_KEY = 'fedcba9876543210'.repeat(4)
+
 async function opened(t: TestContext, dir: string, backup: object = {}, more: Config = {}): Promise<Concord> {
   const db = await open({
     storage: { dir, fsync: 'never' },
@@ -131,8 +135,7 @@ suite('a backup', () => {
   test('H80: one that is damaged, truncated or encrypted with another key is refused before anything changes', async (t) => {
     const dir = await temporary(t)
     const places = join(dir, 'backups')
-    const key = 'a secret of some length'
-    const db = await opened(t, join(dir, 'one'), { dir: places, key })
+    const db = await opened(t, join(dir, 'one'), { dir: places, key: KEY })
     for (let i = 0; i < 2000; i++) void db.put(`k/${i}`, `value ${Math.sin(i)}`)
     await db.put('last', 1)
     const { name, isEncrypted } = await db.backup.create()
@@ -156,14 +159,14 @@ suite('a backup', () => {
     }
     assert.equal(await db.get('last'), 2)
     await writeFile(file, bytes)
-    const other = await opened(t, join(dir, 'two'), { dir: places, key: 'another secret of some length' })
+    const other = await opened(t, join(dir, 'two'), { dir: places, key: OTHER_KEY })
     const [listed] = await other.backup.list()
     assert.match(listed!.problem!, /encrypted with the key [0-9a-f]{16}/)
     await assert.rejects(other.backup.restore({ name }), { code: 'INVALID_ARGUMENT', message: /oldKeys/ })
     const third = await opened(t, join(dir, 'three'), {
       dir: places,
-      key: 'another secret of some length',
-      oldKeys: [key],
+      key: OTHER_KEY,
+      oldKeys: [KEY],
     })
     await third.backup.restore({ name })
     assert.equal(await third.get('last'), 1)
@@ -172,17 +175,16 @@ suite('a backup', () => {
   test('is encrypted with a key from a file', async (t) => {
     const dir = await temporary(t)
     const keyFile = join(dir, 'key')
-    await writeFile(keyFile, 'a secret of some length\n', { mode: 0o600 })
+    await writeFile(keyFile, `${KEY}\n`, { mode: 0o600 })
     const places = { dir: join(dir, 'backups'), keyFile }
     const db = await opened(t, join(dir, 'one'), places)
     await db.put('a', 1)
     const { name } = await db.backup.create()
-    const key = 'a secret of some length'
-    const other = await opened(t, join(dir, 'two'), { dir: join(dir, 'backups'), key })
+    const other = await opened(t, join(dir, 'two'), { dir: join(dir, 'backups'), key: KEY })
     await other.backup.restore({ name })
     assert.equal(await other.get('a'), 1)
     // The same key, saved by another editor.
-    await writeFile(keyFile, '\ufeffa secret of some length\r\n', 'utf16le')
+    await writeFile(keyFile, `\ufeff${KEY}\r\n`, 'utf16le')
     const saved = await opened(t, join(dir, 'saved'), { dir: join(dir, 'backups'), keyFile })
     assert.deepEqual(
       (await saved.plugin('backup').list()).map(({ problem }) => problem),
@@ -198,11 +200,7 @@ suite('a backup', () => {
   test('can be read with the same key in a file with other whitespace around it, also one of an earlier version', async (t) => {
     const dir = await temporary(t)
     const places = join(dir, 'backups')
-    const files = [
-      'a secret of some length',
-      ' a secret of some length\r\n\r\n',
-      '\n a secret of some length \n',
-    ]
+    const files = [KEY, ` ${KEY}\r\n\r\n`, `\n ${KEY} \n`]
     const nodes = await Promise.all(
       files.map(async (text, at) => {
         await writeFile(join(dir, `${at}.key`), text, { mode: 0o600 })
@@ -224,7 +222,7 @@ suite('a backup', () => {
     async (t) => {
       const dir = await temporary(t)
       const keyFile = join(dir, 'key')
-      await writeFile(keyFile, 'a secret of some length\n')
+      await writeFile(keyFile, `${KEY}\n`)
       for (const [mode, isWarned] of [
         [0o400, false],
         [0o440, false],

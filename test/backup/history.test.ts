@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
 import { usersKeys } from '../../plugins/backup/contents.ts'
+import { Keyring } from '../../plugins/backup/keyring.ts'
 import { readBackup } from '../../plugins/backup/read-file.ts'
 import { Stream } from '../../runtime/testing/prng.ts'
 import { type TestCluster, type TestNode, testCluster } from '../../runtime/testing/index.ts'
@@ -20,7 +21,7 @@ interface Seen {
 }
 
 async function contentsOf(file: AsyncIterable<Uint8Array>): Promise<Seen> {
-  const { header, state } = await readBackup(file, [])
+  const { header, state } = await readBackup(file, new Keyring({ oldKeys: [] }))
   const keys: Record<string, unknown> = {}
   for await (const { key, value } of usersKeys(header, state)) keys[key] = value
   return { revision: header.revision, keys }

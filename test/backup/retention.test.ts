@@ -138,11 +138,11 @@ suite('a cleanup', () => {
     place.files.set('before-migration.backup', place.files.get(own[0]!)!)
     assert.deepEqual(await ours.backup.cleanup({ keepCount: 1 }), { removed: [own[0]] })
     const { clusterId: cluster } = await theirs.status()
-    await assert.rejects(ours.plugin('backup').cleanup({ cluster: 'typo' }), {
+    await assert.rejects(ours.backup.cleanup({ cluster: 'typo' }), {
       code: 'INVALID_ARGUMENT',
       message: new RegExp(`cluster: found "typo", expected .*${cluster}`),
     })
-    assert.deepEqual(await ours.plugin('backup').cleanup({ keepCount: 1, cluster }), { removed: [others[0]] })
+    assert.deepEqual(await ours.backup.cleanup({ keepCount: 1, cluster }), { removed: [others[0]] })
     assert.deepEqual([...place.files.keys()], [own[1], others[1], 'before-migration.backup'])
   })
 })

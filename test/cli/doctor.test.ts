@@ -59,6 +59,29 @@ cliTest('with a healthy node no check fails, and no file is left behind', async 
 })
 
 cliTest(
+  'without a node, the destination of backups is tried, and a check that hangs fails',
+  async (t, inDirectory) => {
+    const cwd = await temporary(t)
+    await mkdir(join(cwd, 'kept'))
+    const config = `
+    const checks = () => new Promise(() => {})
+    const stuck = { name: 'stuck', version: '1.0.0', apiVersion: 1, setup() {}, checks }
+    export default { use: [stuck], plugins: { stuck: true, backup: { dir: 'concord.config.mjs/kept' } } }`
+    await writeFile(join(cwd, 'concord.config.mjs'), config)
+    await writeFile(join(cwd, 'good.mjs'), "export default { plugins: { backup: { dir: 'kept' } } }")
+    const run = inDirectory(cwd)
+    const good = await diagnosis(run, 0, ['--config', 'good.mjs', '--timeout', '60s'])
+    assert.equal(good['backup destination']!.result, 'ok')
+    assert.deepEqual(readdirSync(join(cwd, 'kept')), [])
+    const found = await diagnosis(run, 9)
+    assert.match(found['stuck']!.found, /no result within 2000 ms/)
+    assert.ok(
+      Object.values(found).some(({ check, result }) => check.startsWith('backup') && result === 'failed'),
+    )
+  },
+)
+
+cliTest(
   'without a node, with a port in use and a certificate of another authority: each check says what to do, exit code 9',
   async (t, inDirectory) => {
     const cwd = await temporary(t)

@@ -1,0 +1,111 @@
+// How the key of a backup is derived, and what a restore says about a backup without one.
+import assert from 'node:assert/strict'
+import { createHmac, randomBytes, scryptSync } from 'node:crypto'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { type TestContext, suite, test } from 'node:test'
+
+import { pino } from 'pino'
+import { MemberQueries } from '../../core/node/member-queries.ts'
+import type { Header } from '../../plugins/backup/header.ts'
+import { type Concord, connect, open } from '../../runtime/index.ts'
+import { testCluster } from '../../runtime/testing/index.ts'
+import { commands } from '../cli/command.ts'
+import { atEnd, temporary } from '../store/node.ts'
+import { memoryPlace } from './memory-place.ts'
+import { ownTemporary } from './own-temporary.ts'
+
+ownTemporary()
+
+const PASSPHRASE = 'correct horse battery staple'
+const randomKey = (): string => randomBytes(32).toString('hex')
+
+const headerIn = (file: Buffer): Header => JSON.parse(String(file.subarray(0, file.indexOf('\n')))) as Header
+
+async function opened(t: TestContext, data: string, backup: object, lines: string[] = []): Promise<Concord> {
+  const logger = pino({ level: 'warn' }, { write: (line: string) => void lines.push(line) })
+  const storage = { dir: data, fsync: 'never' } as const
+  const db = await open({ storage, log: { logger }, timeoutMs: 60_000, plugins: { backup } })
+  atEnd(t, () => db.close())
+  return db
+}
+
+suite('the key of a backup', () => {
+  test('is stretched with a salt of the cluster if it is a passphrase', async (t) => {
+    const home = await temporary(t)
+    const dir = join(home, 'backups')
+    const one = await opened(t, join(home, 'one'), { dir, key: PASSPHRASE })
+    const two = await opened(t, join(home, 'two'), { dir, key: PASSPHRASE })
+    await one.put('bytes', Buffer.of(1))
+    const made = [await one.backup.create(), await one.backup.create(), await two.backup.create()]
+    const headers = await Promise.all(made.map(async ({ name }) => headerIn(await readFile(join(dir, name)))))
+    const [first, second, other] = headers.map(({ encryption }) => encryption!)
+    const stretched = scryptSync(PASSPHRASE, Buffer.from(first!.scryptSalt!, 'hex'), 32, {
+      ...{ N: 32_768, r: 8, p: 3, maxmem: 2 ** 26 },
+    })
+    const keyId = createHmac('sha256', stretched).update('concord backup key id').digest('hex').slice(0, 16)
+    assert.deepEqual([headers[0]!.concordBackup, first!.keyId], [3, keyId])
+    assert.equal(second!.scryptSalt, first!.scryptSalt)
+    assert.notEqual(second!.salt, first!.salt)
+    assert.notEqual(other!.keyId, first!.keyId)
+    const { name } = made[0]!
+    const rotated = await opened(t, join(home, 'rotated'), { dir, key: randomKey(), oldKeys: [PASSPHRASE] })
+    assert.equal((await rotated.backup.restore({ name })).warnings, undefined)
+    assert.deepEqual(await rotated.get('bytes'), Buffer.of(1))
+  })
+
+  test('is used as it is if it is random, so that earlier versions can read the backup', async (t) => {
+    for (const key of [randomKey(), randomBytes(32).toString('base64')]) {
+      const home = await temporary(t)
+      const { name } = await (await opened(t, home, { key })).backup.create()
+      const { concordBackup, encryption } = headerIn(await readFile(join(home, 'backups', name)))
+      assert.ok(concordBackup < 3)
+      assert.deepEqual(Object.keys(encryption!), ['keyId', 'salt'])
+    }
+  })
+
+  test('is not stretched while a member of an earlier version responds', async (t) => {
+    const place = memoryPlace()
+    const plugins = { backup: { place: () => place, key: PASSPHRASE } }
+    const cluster = await testCluster({ nodes: 3, config: { plugins } })
+    t.after(() => cluster.close())
+    const { db } = cluster.node('n1')
+    const isStretched = async (): Promise<boolean> =>
+      headerIn(place.files.get((await db.backup.create()).name)!).encryption!.scryptSalt !== undefined
+    // oxlint-disable-next-line typescript/unbound-method
+    const state = Object.getOwnPropertyDescriptor(MemberQueries.prototype, 'state')!.get!
+    const earlier = t.mock.getter(MemberQueries.prototype, 'state', function (this: MemberQueries) {
+      const { maxApplyVersion: _, ...rest } = state.call(this) as MemberQueries['state']
+      return rest
+    })
+    assert.equal(await isStretched(), false)
+    earlier.mock.restore()
+    const { leader } = await db.status()
+    cluster.crash(leader!.startsWith('n2') ? 'n3' : 'n2')
+    assert.equal(await isStretched(), true)
+    assert.deepEqual(
+      (await db.backup.list()).map(({ problem }) => problem),
+      [null, null],
+    )
+  })
+
+  test('makes a restore of an unencrypted backup warn: in the result, the log and the command line', async (t) => {
+    const home = await temporary(t)
+    const [dir, data] = [join(home, 'backups'), join(home, 'data')]
+    await mkdir(dir)
+    const plain = await opened(t, join(home, 'plain'), { dir })
+    const { name } = await plain.backup.create()
+    assert.equal((await plain.backup.restore({ name })).warnings, undefined)
+    const lines: string[] = []
+    const db = await opened(t, data, { dir, key: randomKey() }, lines)
+    const client = await connect(data, { timeoutMs: 60_000 })
+    atEnd(t, () => client.close())
+    const warning = /is not encrypted, although a key is configured/
+    assert.match((await db.backup.restore({ name, dryRun: true })).warnings!.join(), warning)
+    assert.match((await client.backup.restore({ name })).warnings!.join(), warning)
+    assert.match(lines.join(''), warning)
+    await writeFile(join(home, 'concord.config.mjs'), 'export default { plugins: { backup: true } }')
+    const { stdout } = await commands(t, home)(['backup', 'restore', name, '--yes', '-o', 'table'])
+    assert.match(stdout, warning)
+  })
+})
