@@ -26,7 +26,7 @@ const NO_SLAB = Buffer.allocUnsafeSlow(0)
 
 /** Bytes that do not have the expected format. The message says where, and what was expected there. */
 export class MalformedError extends Error {
-  override readonly name = 'MalformedError'
+  override readonly name: string = 'MalformedError'
   /** Offset in the bytes being read. */
   readonly offset: number
 
@@ -35,6 +35,31 @@ export class MalformedError extends Error {
     this.offset = offset
   }
 }
+
+/**
+ * Bytes with a version, kind or tag above those that this build knows. If their checksum is correct, a newer version has
+ * written them, and they are not damaged.
+ */
+export class NewerFormatError extends MalformedError {
+  override readonly name: string = 'NewerFormatError'
+  readonly problem: string
+
+  constructor(problem: string, offset: number) {
+    super(problem, offset)
+    this.problem = problem
+  }
+}
+
+/** Ends the messages about such bytes. */
+export const NEEDS_NEWER_VERSION = 'The data is not damaged; a newer version of Concord can read it'
+
+/** The error for a number that identifies a format or a kind, and is none of those up to `newest`. */
+export const unknownFormat = (
+  problem: string,
+  offset: number,
+  found: number,
+  newest: number,
+): MalformedError => new (found > newest ? NewerFormatError : MalformedError)(problem, offset)
 
 /** The message that is being built exceeds its limit. */
 export class OutgrownError extends Error {

@@ -4,7 +4,7 @@
  * Disk and network use the same bytes. Each record begins with its own format number, so that a node that finds a
  * newer one stops before it applies anything. See docs/internals/disk-format.md.
  */
-import { MalformedError, type Reader, type Writer } from './bytes.ts'
+import { MalformedError, NewerFormatError, type Reader, type Writer, unknownFormat } from './bytes.ts'
 import type {
   Entry,
   EntryKind,
@@ -23,7 +23,8 @@ const NO_BYTES = new Uint8Array(0)
 function readFormat(reader: Reader, what: string): void {
   const at = reader.offset
   const found = reader.u8()
-  if (found !== FORMAT) throw new MalformedError(`${what} format ${FORMAT} expected, found ${found}`, at)
+  if (found !== FORMAT)
+    throw unknownFormat(`${what} format ${FORMAT} expected, found ${found}`, at, found, FORMAT)
 }
 
 export function writeEntry(writer: Writer, entry: Entry): void {
@@ -46,7 +47,7 @@ export function readEntry(reader: Reader): Entry {
   readFormat(reader, 'entry')
   const kindAt = reader.offset
   const kind = ENTRY_KINDS[reader.u8()]
-  if (kind === undefined) throw new MalformedError('entry kind 0 to 2 expected', kindAt)
+  if (kind === undefined) throw new NewerFormatError('entry kind 0 to 2 expected', kindAt)
   const index = reader.varint()
   const term = reader.varint()
   const clusterTime = reader.f64le()

@@ -8,7 +8,7 @@
  */
 import { isUtf8 } from 'node:buffer'
 
-import { MalformedError, Reader, Writer, latin1Of } from './bytes.ts'
+import { MalformedError, Reader, Writer, latin1Of, unknownFormat } from './bytes.ts'
 import {
   BROTLI,
   MAX_VALUE_BYTES,
@@ -86,7 +86,8 @@ export interface Head {
 export function readHead(reader: Reader): Head {
   const from = reader.offset
   const head = reader.u8()
-  if (head < SCALAR || head > BROTLI) throw new MalformedError(`unknown version or form ${head}`, from)
+  if (head < SCALAR || head > BROTLI)
+    throw unknownFormat(`unknown version or form ${head}`, from, head, BROTLI)
   if (head === SCALAR) return { head, bytes: 0, rawBytes: 0 }
   const rawBytes = head === PACKED ? 0 : reader.varint()
   if (head !== PACKED && (rawBytes === 0 || rawBytes > MAX_VALUE_BYTES)) {
@@ -97,7 +98,7 @@ export function readHead(reader: Reader): Head {
   reader.offset = body
   const tag = bytes === 0 ? -1 : reader.buffer[body]!
   if (head === PACKED && (tag < TAG_DATE || tag > TAG_BUFFER)) {
-    throw new MalformedError(`the tag of a container expected, found ${tag}`, body)
+    throw unexpectedTag('container', tag, body)
   }
   return { head, bytes, rawBytes }
 }
@@ -156,10 +157,18 @@ export function readStored(reader: Reader): Stored {
 export function readTopScalar(reader: Reader): Scalar {
   const tag = reader.u8()
   const value = readScalar(reader, tag)
-  if (value === undefined)
-    throw new MalformedError(`the tag of a scalar expected, found ${tag}`, reader.offset - 1)
+  if (value === undefined) throw unexpectedTag('scalar', tag, reader.offset - 1)
   return value
 }
+
+/** The tags between `TAG_BUFFER` and `TAG_SHORT` are reserved for later types. */
+const unexpectedTag = (expected: string, tag: number, offset: number): MalformedError =>
+  unknownFormat(
+    `the tag of a ${expected} expected, found ${tag}`,
+    offset,
+    tag < TAG_SHORT ? tag : 0,
+    TAG_BUFFER,
+  )
 
 /** The value of an envelope that `readEncoded` has checked, in the form that leaves the machine. */
 export const storedOf = ({ buffer, from, to }: Encoded): Stored => storedAt(buffer, from, to)

@@ -18,6 +18,7 @@ export class SavedSlices {
     return this.#parser === undefined
   }
 
+  /** @throws `UNSUPPORTED` - the state has a newer format. */
   see(chunk: Uint8Array): void {
     if (this.#parser === undefined) return
     try {
@@ -28,7 +29,8 @@ export class SavedSlices {
         if (key.startsWith(SLICE)) this.versions.set(key.slice(SLICE.length), Number(value))
         if (key.startsWith(INDEX)) this.indexes.set(key.slice(INDEX.length), Object(value) as IndexDefinition)
       }
-    } catch {
+    } catch (error) {
+      if (ConcordError.is(error) && error.code === 'UNSUPPORTED') throw error
       // The bytes are not a state: the restore reports that.
       this.#parser = undefined
     }

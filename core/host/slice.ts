@@ -55,7 +55,7 @@ export interface SliceIndex extends IndexDefinition {
 export interface SliceIndexes {
   /** All of the slice. */
   list(): readonly SliceIndex[]
-  /** Creates an index, or replaces the one of that name. `name`: any text. */
+  /** Creates an index, or replaces the one of that name. `name`: any well-formed text. Throws `INVALID_ARGUMENT`. */
   create(name: string, definition: IndexDefinition): void
   /** Returns whether it existed. */
   drop(name: string): boolean
@@ -133,7 +133,8 @@ export interface ApplyMeta {
  *
  * `apply` runs on every node, for every command, in log order, and again after a restart. It must be
  * pure and synchronous: no clock, no randomness, no I/O, no state of its own. It refuses a command by
- * its result; if it throws, it throws on every node, and every node stops.
+ * its result. If it throws, its writes are undone, and the call rejects with `PLUGIN_FAILED`; the failure is
+ * logged, and counted in `Status.sliceFailures`.
  */
 export interface Slice<Command, Result> {
   /**
@@ -142,8 +143,8 @@ export interface Slice<Command, Result> {
    */
   readonly version: number
   /**
-   * Returns the result of the call that proposed the command: a value that the store can hold, or undefined. The node stops with
-   * `PLUGIN_FAILED` when it throws, or returns a promise or anything else. `space` can be used until it returns.
+   * Returns the result of the call that proposed the command: a value that the store can hold, or undefined. A promise or any
+   * other result is a failure, like an error that it throws. `space` can be used until it returns.
    */
   apply(space: SliceSpace & { readonly indexes: SliceIndexes }, command: Command, meta: ApplyMeta): Result
   /** Only changes of users' keys that start with this are passed to `change`; others cost nothing. Default: all. */
@@ -152,6 +153,7 @@ export interface Slice<Command, Result> {
    * Called for every change of the users' keys before it is applied, in order and for all kinds of writes: for derived state,
    * and for rules. Returns the reason why the whole command is refused (the caller gets it as `RULE_BROKEN`), or undefined.
    * What it writes to `space` is part of the command, and is discarded if the command is refused. Must be as pure as `apply`.
+   * If it throws, the command is refused with `PLUGIN_FAILED`; a key that expires is removed nevertheless.
    *
    * If it was added or changed in a later `version`, it must check `meta.version`: while that is lower, members with the older
    * code decide without it.

@@ -3,12 +3,13 @@
  * version of a newer node causes an `UnknownCommand` (H45). Either way the node stops: an entry is decoded completely
  * before any of it is applied.
  */
-import { MalformedError, Reader } from '../codec/bytes.ts'
+import { MalformedError, NewerFormatError, Reader } from '../codec/bytes.ts'
 import type { Stored } from '../codec/index.ts'
 import { readEncoded, readStored } from '../codec/index.ts'
 import type { Command, CommandHeader, Compare, DecodedOp, Guard, HashTable } from './command.ts'
-import { COMMAND_VERSION, FLAG, KIND, KIND_AT, OP } from './command.ts'
+import { COMMAND_VERSION, FLAG, FLAGS_AT, KIND, KIND_AT, OP } from './command.ts'
 import { fold, hashText } from './hash.ts'
+import { checkSettings } from './settings.ts'
 import { UnknownCommand } from './unsupported.ts'
 
 const MAX_KEY_BYTES = 1024
@@ -73,6 +74,25 @@ export function commandsIn<Kind extends Command['kind']>(
 /** Decodes one command. */
 export function decodeCommand(bytes: Uint8Array): Command {
   return read(new Reader(bytes))
+}
+
+/**
+ * Checks that this node knows the commands of an entry and supports their settings. Much faster than decoding them: a
+ * newer version raises `applyVersion` before it uses anything else that is new. Throws like `decodeCommands`, and
+ * `UnsupportedByThisNode` for a setting.
+ */
+export function checkSupported(data: Uint8Array): void {
+  const reader = new Reader(data)
+  while (reader.remaining > 0) {
+    const bytes = reader.varint()
+    const from = reader.skip(bytes)
+    const kind = data[from + KIND_AT]!
+    const isOrdinary = kind <= KIND.restore && kind !== KIND.settings
+    if (isOrdinary && data[from] === COMMAND_VERSION && (data[from + FLAGS_AT]! & ~ALL_FLAGS) === 0) continue
+    const command = read(new Reader(data, from, from + bytes))
+    const lack = command.kind === 'settings' ? checkSettings(command.values) : undefined
+    if (lack !== undefined) throw lack
+  }
 }
 
 function read(reader: Reader, last?: LastHeader): Command {
@@ -232,7 +252,7 @@ function readOp(reader: Reader): DecodedOp {
   const kind = reader.u8()
   const flags = reader.u8()
   if ((flags & ~FLAG.ttl) !== 0)
-    throw new MalformedError(`the flags of an operation expected, found ${flags}`, from)
+    throw new NewerFormatError(`the flags of an operation expected, found ${flags}`, from)
   const ttlMs = readTtl(reader, flags, kind === OP.touch)
   const key = readKey(reader)
   switch (kind) {

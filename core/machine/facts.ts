@@ -14,10 +14,12 @@ import { FIRST_PLUGIN_SPACE } from './machine.ts'
 import { DEFAULT_SETTINGS, type Settings, changeSettings } from './settings.ts'
 import { observeChanges } from './slice-observer.ts'
 import { requireSlice } from './slice.ts'
+import { UnsupportedByThisNode } from './unsupported.ts'
 
 const SETTING = 'setting/'
 const SPACE = 'space/'
 const SLICE = 'slice/'
+const KINDS = [SETTING, SPACE, SLICE, 'index/']
 
 /** Throws `UnsupportedByThisNode` when this node does not support one of them; then nothing has changed. */
 export function setSettings(
@@ -61,6 +63,22 @@ export function retireSlice(machine: Machine, name: string): void {
 }
 
 /**
+ * Restores the settings. Comes first in a load: other facts of a newer version may look damaged to this one. Throws
+ * `UnsupportedByThisNode` for a setting or a kind of fact that this node does not know.
+ */
+export function restoreSettings(machine: Machine): void {
+  const values: [name: string, value: Stored][] = []
+  for (const { key, value } of scan(machine.facts, { prefix: SETTING }))
+    values.push([key.slice(SETTING.length), value])
+  machine.settings = changeSettings(DEFAULT_SETTINGS, Object.fromEntries(values))
+  for (const { key } of scan(machine.facts)) {
+    if (KINDS.some((kind) => key.startsWith(kind))) continue
+    const lack = { name: 'fact', found: JSON.stringify(key), supported: KINDS.join(', ') }
+    throw new UnsupportedByThisNode({ kind: 'snapshot', ...lack })
+  }
+}
+
+/**
  * Creates the spaces that the facts name, so that their keys can be loaded. Throws `MalformedError` for facts that
  * this file would not have written.
  */
@@ -77,16 +95,12 @@ export function restoreSpaces(machine: Machine): void {
   }
 }
 
-/** Restores settings, slices and indexes. Throws `UnsupportedByThisNode` for those that this node does not support. */
+/** Restores slices and indexes. Throws `UnsupportedByThisNode` for a slice that this node lacks. */
 export function restoreFacts(machine: Machine): void {
-  const values: [name: string, value: Stored][] = []
   for (const { key, value } of scan(machine.facts)) {
-    if (key.startsWith(SETTING)) values.push([key.slice(SETTING.length), value])
-    else if (key.startsWith(SLICE)) restoreSlice(machine, key, value)
+    if (key.startsWith(SLICE)) restoreSlice(machine, key, value)
     else if (key.startsWith(INDEX)) restoreIndex(machine, key, value)
-    else if (!key.startsWith(SPACE)) throw malformed(key)
   }
-  machine.settings = changeSettings(DEFAULT_SETTINGS, Object.fromEntries(values))
   observeChanges(machine)
 }
 

@@ -21,7 +21,7 @@ export {
 } from './encode.ts'
 export { encodeInto, encodeUnder } from './command-bytes.ts'
 export { bareCommand, largeValuesIn, withValues } from './command-values.ts'
-export { callOf, decodeCommand, decodeCommands, restoreIn } from './decode.ts'
+export { callOf, checkSupported, decodeCommand, decodeCommands, restoreIn } from './decode.ts'
 export { kindsIn, tracesIn, tracesInAll } from './entry-contents.ts'
 export {
   type Keyspace,

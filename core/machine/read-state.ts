@@ -1,7 +1,9 @@
 /** Reads the records of a snapshot, for programs that do not load it as a machine. */
+import { NewerFormatError, type Reader } from '../codec/bytes.ts'
 import { openEncoded } from '../codec/index.ts'
+import { ConcordError } from '../errors.ts'
 import { FACTS } from './machine.ts'
-import { RECORDS } from './snapshot-format.ts'
+import { END, FORMAT, HEAD, MAGIC, RECORDS } from './snapshot-format.ts'
 import { FrameReader, readRecord } from './snapshot-frames.ts'
 
 /** A key of a user or a plugin, or one of core's own facts. */
@@ -18,7 +20,7 @@ export interface StateRecord {
   readonly value: unknown
 }
 
-/** Parses the records of a state that arrives in pieces, in order. Throws `MalformedError`. */
+/** Parses the records of a state that arrives in pieces, in order. Throws `MalformedError`, and `UNSUPPORTED` for a newer format. */
 export class StateParser {
   readonly #frames = new FrameReader()
 
@@ -29,8 +31,18 @@ export class StateParser {
 
   /** The records that `chunk` completes. Read all of them before passing the next chunk. */
   *records(chunk: Uint8Array): Generator<StateRecord, void, undefined> {
+    try {
+      yield* this.#records(chunk)
+    } catch (cause) {
+      if (!(cause instanceof NewerFormatError)) throw cause
+      const text = `the state was written by a newer version of Concord, which can read it: ${cause.problem}`
+      throw new ConcordError('UNSUPPORTED', text, { cause })
+    }
+  }
+
+  *#records(chunk: Uint8Array): Generator<StateRecord, void, undefined> {
     for (const frame of this.#frames.read(chunk)) {
-      if (frame.u8() !== RECORDS) continue
+      if (kindOf(frame) !== RECORDS) continue
       const id = frame.varint()
       const space = id === 0 ? 'users' : id === FACTS ? 'facts' : id
       while (frame.remaining > 0) {
@@ -47,4 +59,12 @@ export class StateParser {
       }
     }
   }
+}
+
+function kindOf(frame: Reader): number {
+  const kind = frame.u8()
+  if (kind > END) throw new NewerFormatError(`a frame of kind ${kind}`, frame.offset)
+  const format = kind === HEAD && frame.u32le() === MAGIC ? frame.varint() : FORMAT
+  if (format > FORMAT) throw new NewerFormatError(`format ${FORMAT} expected, found ${format}`, frame.offset)
+  return kind
 }

@@ -3,10 +3,10 @@
  * bytes of values are copied once, into the arena.
  */
 import { MalformedError, type Reader } from '../codec/bytes.ts'
-import { restoreFacts, restoreSpaces } from './facts.ts'
+import { restoreFacts, restoreSettings, restoreSpaces } from './facts.ts'
 import { restore } from './keyspace.ts'
 import type { Machine } from './machine.ts'
-import { FACTS, createMachine, stateHash } from './machine.ts'
+import { FACTS, FIRST_PLUGIN_SPACE, REQUESTS, createMachine, stateHash } from './machine.ts'
 import { isBefore } from './order.ts'
 import type { Slice } from './slice.ts'
 import { END, FORMAT, HEAD, MAGIC, RECORDS } from './snapshot-format.ts'
@@ -18,7 +18,7 @@ import { UnsupportedByThisNode } from './unsupported.ts'
  * 256 KiB keep a step below a few milliseconds.
  *
  * Throws `MalformedError` for bytes that are not a snapshot, `UnsupportedByThisNode` for one that this node cannot
- * use: a newer format, a setting or slice that it does not support.
+ * use: a newer format, a fact, setting or slice that it does not support.
  */
 export class SnapshotLoader {
   readonly #machine: Machine
@@ -52,6 +52,7 @@ export class SnapshotLoader {
     else if ((this.#stage === 'facts' || this.#stage === 'records') && kind === RECORDS)
       this.#loadRecords(reader)
     else if ((this.#stage === 'facts' || this.#stage === 'records') && kind === END) this.#loadEnd(reader)
+    else if (kind > END) throw unsupported('frame', `kind ${kind}`, `kinds up to ${END}`)
     else throw new MalformedError(`an unexpected frame of kind ${kind}`, reader.offset)
     reader.finish()
   }
@@ -59,10 +60,7 @@ export class SnapshotLoader {
   #loadHead(reader: Reader): void {
     if (reader.u32le() !== MAGIC) throw new MalformedError('a snapshot of a machine expected', reader.offset)
     const format = reader.varint()
-    if (format !== FORMAT) {
-      const lack = { name: 'format', found: `version ${format}`, supported: `version ${FORMAT}` }
-      throw new UnsupportedByThisNode({ kind: 'snapshot', ...lack })
-    }
+    if (format !== FORMAT) throw unsupported('format', `version ${format}`, `version ${FORMAT}`)
     const machine = this.#machine
     machine.revision = readCount(reader)
     machine.clusterTime = readTime(reader)
@@ -76,6 +74,8 @@ export class SnapshotLoader {
     const id = reader.varint()
     if (id !== this.#space) this.#enter(id, reader)
     const space = this.#machine.spaces.get(id)
+    if (space === undefined && id < FIRST_PLUGIN_SPACE)
+      throw unsupported('space', `space ${id} of the core`, `spaces up to ${REQUESTS}`)
     if (space === undefined)
       throw new MalformedError(`keys of a space ${id} that no fact names`, reader.offset)
     while (reader.remaining > 0) {
@@ -98,6 +98,7 @@ export class SnapshotLoader {
   }
 
   #endFacts(): void {
+    restoreSettings(this.#machine)
     restoreSpaces(this.#machine)
     restoreFacts(this.#machine)
     this.#stage = 'records'
@@ -123,6 +124,9 @@ export class SnapshotLoader {
 export function snapshotLoader(slices: readonly Slice[] = []): SnapshotLoader {
   return new SnapshotLoader(slices)
 }
+
+const unsupported = (name: string, found: string, supported: string): UnsupportedByThisNode =>
+  new UnsupportedByThisNode({ kind: 'snapshot', name, found, supported })
 
 function readCount(reader: Reader): number {
   const count = reader.f64le()

@@ -3,11 +3,12 @@
  * commits and applies it again. In steps, so that a large state does not block the event loop.
  */
 import type { NodeChangeLog } from '../changes/change-log.ts'
-import { RecordedHistory, createMachine, snapshotLoader } from '../machine/index.ts'
+import { ConcordError } from '../errors.ts'
+import { RecordedHistory, checkSupported, createMachine, snapshotLoader } from '../machine/index.ts'
 import type { Machine, Slice } from '../machine/index.ts'
 import type { Clock, Failure, LogStore, RecoveredLog, SnapshotReader, SnapshotStore } from '../ports.ts'
 import { recoverRaft, status } from '../raft/index.ts'
-import type { Raft, RaftConfig, SnapshotMeta, Term } from '../raft/index.ts'
+import type { Entry, Raft, RaftConfig, SnapshotMeta, Term } from '../raft/index.ts'
 import { unusableStateError } from './unusable.ts'
 
 /** Longest work between two pauses for other tasks. */
@@ -48,7 +49,7 @@ export interface Recovery {
 /**
  * @param founding the state at index 0, when there is no snapshot yet.
  * @throws `CORRUPTED` naming file and offset; `STORAGE_FAILED`; `SLICE_MISSING` when the state was made
- *   with a plugin that this node does not have.
+ *   with a plugin that this node does not have; `UNSUPPORTED` when a newer version has written it.
  */
 export async function recover(
   config: RaftConfig,
@@ -62,7 +63,11 @@ export async function recover(
   const snapshot = reader?.meta ?? founding
   const durationMs = ports.clock.monotonicMs() - startedMs
   const loaded = reader && { index: snapshot.index, sizeBytes: reader.sizeBytes, durationMs }
-  const { hardState, entries, cut, cleanStop } = await ports.log.recover(snapshot.index, snapshot.term)
+  const { hardState, entries, cut, cleanStop } = await ports.log.recover(
+    snapshot.index,
+    snapshot.term,
+    (found) => inSteps(checkEntries(found, snapshot.index), ports.clock),
+  )
   await ports.changeLog?.recover({ machine, snapshot, entries })
   const tailInDoubt = await ports.tailInDoubt?.(entries.at(-1)?.term ?? snapshot.term)
   const time = { monotonicMs: ports.clock.monotonicMs(), wallMs: ports.clock.wallMs() }
@@ -78,6 +83,20 @@ export async function recover(
     if (ports.acceptLoss === true) sliceHistory.acceptLoss()
   }
   return { raft, machine, recoveredIndex, sliceHistory, cut, loaded }
+}
+
+/** Refuses the log of a newer version before this node adds to it. Damage is reported when its entry is applied. */
+function* checkEntries(entries: readonly Entry[], snapshotIndex: number): Generator<void, void> {
+  for (const { index, kind, data } of entries) {
+    if (index <= snapshotIndex || kind !== 'commands') continue
+    try {
+      checkSupported(data)
+    } catch (cause) {
+      const error = unusableStateError(cause, `entry ${index}`)
+      if (ConcordError.is(error) && error.code === 'UNSUPPORTED') throw error
+    }
+    yield
+  }
 }
 
 /** Returns a function to call between two steps: it pauses when they have taken long enough. */

@@ -2,7 +2,7 @@
  * Explains to users why a node cannot continue with its log or snapshot: a plugin that is missing or too old
  * here, damaged bytes, or a bug.
  */
-import { MalformedError } from '../codec/bytes.ts'
+import { MalformedError, NEEDS_NEWER_VERSION, NewerFormatError } from '../codec/bytes.ts'
 import { ConcordError, messageOf } from '../errors.ts'
 import { UnsupportedByThisNode } from '../machine/index.ts'
 import { retireCommand } from '../base/retire-command.ts'
@@ -21,12 +21,16 @@ export function unusableStateError(error: unknown, where: string, dataDir?: stri
   if (error instanceof UnsupportedByThisNode) {
     const details = { ...error.lack }
     if (error.lack.kind !== 'slice')
-      return new ConcordError('UNSUPPORTED', message, { cause: error, details })
+      return new ConcordError('UNSUPPORTED', `${message}. ${NEEDS_NEWER_VERSION}`, { cause: error, details })
     return new ConcordError('SLICE_MISSING', `${message}. ${adviceFor(error.lack.name, dataDir)}`, {
       cause: error,
       details,
     })
   }
+  if (error instanceof NewerFormatError)
+    return new ConcordError('UNSUPPORTED', `${where}: ${error.problem}. ${NEEDS_NEWER_VERSION}`, {
+      cause: error,
+    })
   if (error instanceof MalformedError) return new ConcordError('CORRUPTED', message, { cause: error })
   return new ConcordError('INTERNAL', message, { cause: error })
 }

@@ -54,8 +54,14 @@ export interface LogStore {
   /**
    * Reads the whole log, once, before any other call, and durably removes an incomplete end. A log that ends before
    * the snapshot, or has another term at its index, is older than the installed snapshot, and is dropped.
+   *
+   * @param check gets the entries of a log on disk before any file changes; if it rejects, so does the recovery.
    */
-  recover(snapshotIndex: Index, snapshotTerm?: Term): Promise<RecoveredLog>
+  recover(
+    snapshotIndex: Index,
+    snapshotTerm?: Term,
+    check?: (entries: readonly Entry[]) => Promise<void>,
+  ): Promise<RecoveredLog>
   /** Resolves when the batch is as durable as the mode and `mustSync` require. */
   append(batch: LogBatch): Promise<void>
   /**

@@ -1,5 +1,12 @@
 /** Reads the records in a backup, and computes what a restore would change. */
-import { type Entry, type StateRecord, StateParser, compareKeys, deepEqualValues } from '../../core/plugin.ts'
+import {
+  ConcordError,
+  type Entry,
+  type StateRecord,
+  StateParser,
+  compareKeys,
+  deepEqualValues,
+} from '../../core/plugin.ts'
 import type { Header } from './header.ts'
 import { damaged } from './header.ts'
 
@@ -35,7 +42,7 @@ function* recordsIn(parser: StateParser, chunk: Uint8Array): Generator<StateReco
   try {
     yield* parser.records(chunk)
   } catch (error) {
-    throw damaged((error as Error).message)
+    throw ConcordError.is(error) && error.code === 'UNSUPPORTED' ? error : damaged((error as Error).message)
   }
 }
 

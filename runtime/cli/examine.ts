@@ -48,6 +48,16 @@ export async function examine(
       undefined,
     )
   }
+  const examined = await readAndLoad(dir, slices)
+  // In the data of a newer version, anything else that this one takes for damage may be intact.
+  const unsupported = examined.problems.filter(({ code }) => code === 'UNSUPPORTED')
+  return unsupported.length === 0 ? examined : { ...examined, problems: unsupported, readable: [] }
+}
+
+async function readAndLoad(
+  dir: string,
+  slices: (() => Promise<readonly Slice[]>) | undefined,
+): Promise<Examined> {
   const contents = await readDirectory(dir)
   const { content, snapshots, log } = contents
   const quarantine = content?.identity.quarantine

@@ -133,6 +133,7 @@ function describe(report: Report): string {
     ])
   }
   for (const { code, message } of problems) pairs.push(['problem', `${code}: ${message}`])
-  pairs.push(['verdict', ok ? 'sound' : 'damaged'])
+  const isNewer = problems[0]?.code === 'UNSUPPORTED'
+  pairs.push(['verdict', ok ? 'sound' : isNewer ? 'written by a newer version' : 'damaged'])
   return facts(pairs)
 }

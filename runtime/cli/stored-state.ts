@@ -4,7 +4,7 @@
  * voter they are, and in a larger cluster a node cannot tell from its own files whether the last ones are.
  */
 import { idOf } from '../../core/base/address.ts'
-import { MalformedError } from '../../core/codec/bytes.ts'
+import { MalformedError, NewerFormatError } from '../../core/codec/bytes.ts'
 import { ConcordError } from '../../core/errors.ts'
 import {
   type Machine,
@@ -88,7 +88,7 @@ export async function loadState(
     }
   }
   const history = new RecordedHistory(identity === undefined ? '' : idOf(identity))
-  const hasAppliedAll = log.isMarked && identity?.founding?.members.length === 1
+  const hasAppliedAll = log.cleanStop && identity?.founding?.members.length === 1
   if (slices.length > 0) Array.from(history.read(entries, hasAppliedAll, identity?.failure?.message))
   return applyAll(machine, entries, problems, history)
 }
@@ -162,9 +162,7 @@ function needOf(error: unknown, at: string): Need | null {
 function problemOf(error: unknown, where: string): ConcordError {
   const why = unusableStateError(error, where)
   if (!ConcordError.is(why)) return new ConcordError('INTERNAL', why.message, { cause: why })
-  if (why.code !== 'UNSUPPORTED') return why
-  const { code, message, details, cause } = why
-  return new ConcordError(code, `${message}; a newer version of Concord can read it`, { details, cause })
+  return why
 }
 
 // ------------------------------------------------------------------------------------------ the entries
@@ -179,7 +177,7 @@ async function undecodable(entries: readonly Entry[], log: ReadLog): Promise<Con
     } catch (error) {
       const file = await fileOf(index, log)
       const { code, message } =
-        error instanceof MalformedError
+        error instanceof MalformedError && !(error instanceof NewerFormatError)
           ? {
               code: 'CORRUPTED' as const,
               message: `${file}: entry ${index} cannot be decoded: ${error.message}`,

@@ -195,7 +195,8 @@ async function bounded<T>(bytes: number, read: () => Promise<T>): Promise<T | un
   try {
     return await read()
   } catch (error) {
-    const refusal = ConcordError.is(error) && ['CORRUPTED', 'IDENTITY_MISMATCH'].includes(error.code)
+    const refusal =
+      ConcordError.is(error) && ['CORRUPTED', 'UNSUPPORTED', 'IDENTITY_MISMATCH'].includes(error.code)
     if (!refusal) throw error
     assert.equal(typeof error.details?.['file'], 'string')
     return undefined

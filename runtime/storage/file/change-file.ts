@@ -2,11 +2,15 @@
  * A file of the change log: a header that identifies the owner, then blocks, each preceded by a head with its checksum.
  * Format: docs/internals/disk-format.md.
  */
+import { join } from 'node:path'
+
 import { Reader } from '../../../core/codec/bytes.ts'
 import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ChangeBlock } from '../../../core/ports.ts'
-import type { DiskFile } from './disk.ts'
+import type { Disk, DiskFile } from './disk.ts'
+import { newerFormat } from './errors.ts'
 import { type FileOwner, FIXED_HEADER_BYTES, encodeFileHeader, isIntact } from './file-header.ts'
+import { changesDir, parseChangeFileName } from './layout.ts'
 
 const MAGIC = Buffer.from('CNCDCHG\n', 'latin1')
 const VERSION = 1
@@ -16,20 +20,43 @@ export const HEAD_BYTES = 56
 export const encodeHeader = (owner: FileOwner): Buffer => encodeFileHeader(MAGIC, VERSION, owner)
 
 /**
- * The owner of the file and the offset of its first block; undefined if the header is incomplete or of another
- * version.
+ * The owner of the file and the offset of its first block; undefined if the header is incomplete or damaged.
+ *
+ * @throws `UNSUPPORTED` - the file has a newer format.
  */
 export async function readHeader(
   file: DiskFile,
+  path: string,
 ): Promise<(FileOwner & { readonly bytes: number }) | undefined> {
   const fixed = await readAt(file, 0, FIXED_HEADER_BYTES)
-  if (fixed === undefined || !fixed.subarray(0, 8).equals(MAGIC) || fixed.readUInt32LE(8) !== VERSION)
-    return undefined
+  if (fixed === undefined || !fixed.subarray(0, 8).equals(MAGIC)) return undefined
   const bytes = FIXED_HEADER_BYTES + Math.min(MAX_OWNER_BYTES, fixed.readUInt32LE(12))
   const header = await readAt(file, 0, bytes)
   if (header === undefined || !isIntact(header)) return undefined
+  const version = header.readUInt32LE(8)
+  if (version > VERSION) throw newerFormat(path, `change log format ${VERSION} expected, found ${version}`)
+  if (version !== VERSION) return undefined
   const reader = new Reader(header, FIXED_HEADER_BYTES)
   return { clusterId: reader.utf8(), incarnation: reader.utf8(), bytes }
+}
+
+/**
+ * Reads the header of the newest file of the change log, which a newer version would have written last.
+ *
+ * @param dir the data directory.
+ * @throws `UNSUPPORTED`
+ */
+export async function checkChangeFormat(disk: Disk, dir: string): Promise<void> {
+  const names = (await disk.list(changesDir(dir))) ?? []
+  const newest = names.findLast((name) => parseChangeFileName(name) !== undefined)
+  if (newest === undefined) return
+  const path = join(changesDir(dir), newest)
+  const file = await disk.open(path, 'read')
+  try {
+    await readHeader(file, path)
+  } finally {
+    await file.close()
+  }
 }
 
 /** The head that precedes the bytes of a block. */

@@ -112,7 +112,7 @@ export class FileChanges implements ChangeStore {
     const { disk, owner } = this.#options
     const handle = await disk.open(path, 'update')
     try {
-      const header = await readHeader(handle)
+      const header = await readHeader(handle, path)
       const { clusterId, incarnation } = owner()
       if (header === undefined || header.clusterId !== clusterId || header.incarnation !== incarnation) {
         await disk.unlink(path)

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 
 import type { ConcordError } from '../../../core/errors.ts'
 import type { Index, SnapshotMeta } from '../../../core/raft/index.ts'
+import { checkChangeFormat } from './change-file.ts'
 import { type Disk, nodeDisk } from './disk.ts'
 import { cannotOpen, corrupted } from './errors.ts'
 import { readIdentity } from './identity-files.ts'
@@ -74,6 +75,7 @@ export async function readDirectory(dir: string, disk: Disk = nodeDisk): Promise
   const log = content && (await attempt(() => logOf(disk, dir, content, newest)))
   const readable =
     content === undefined || log !== undefined ? [] : await readSegmentsSeparately(disk, dir, attempt)
+  await attempt(() => checkChangeFormat(disk, dir))
   const halfWritten = (await attempt(() => temporaries(disk, dir))) ?? []
   return { content, snapshots, log, readable, halfWritten, problems }
 }

@@ -2,7 +2,7 @@
 import { lstat, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 
-import { MalformedError } from '../../../core/codec/bytes.ts'
+import { MalformedError, NEEDS_NEWER_VERSION, NewerFormatError } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { isForbidden, describeOwner } from '../../../core/base/permission.ts'
 import { errorCode, isDiskFull } from './disk.ts'
@@ -28,6 +28,12 @@ export function corrupted(damage: Damage): ConcordError {
     details: { ...damage },
   })
 }
+
+/** The error for intact data in a format of a newer version. */
+export const newerFormat = (file: string, problem: string): ConcordError =>
+  new ConcordError('UNSUPPORTED', `${file}: ${problem}. ${NEEDS_NEWER_VERSION}`, {
+    details: { file, problem },
+  })
 
 /**
  * Converts an unexpected disk error: the message has the file, the system's message, and what to do. A `ConcordError` is
@@ -141,11 +147,12 @@ async function findDanglingLink(path: string): Promise<string | undefined> {
   return undefined
 }
 
-/** Decodes bytes whose checksum is correct; if they are malformed, that is reported as damage, too. */
+/** Decodes bytes whose checksum is correct; if they are malformed, and not just newer, that is damage, too. */
 export function decodeOrRefuse<T>(file: string, offset: number, decode: () => T): T {
   try {
     return decode()
   } catch (error) {
+    if (error instanceof NewerFormatError) throw newerFormat(file, error.problem)
     if (error instanceof MalformedError) throw corrupted({ file, offset, problem: error.message })
     throw error
   }

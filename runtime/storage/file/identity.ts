@@ -8,7 +8,7 @@ import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ConcordError } from '../../../core/errors.ts'
 import type { Failure, Founding, NodeDescriptor, MemberRecord } from '../../../core/ports.ts'
 import { isSameBoot } from './boot.ts'
-import { corrupted } from './errors.ts'
+import { corrupted, newerFormat } from './errors.ts'
 import type { FsyncMode } from './log-store.ts'
 
 const FORMAT = 1
@@ -82,7 +82,7 @@ export const checksumIn = (bytes: Buffer): string =>
 
 const checksum = (body: string): string => crc32(body).toString(16).padStart(8, '0')
 
-/** Throws `CORRUPTED`. */
+/** Throws `CORRUPTED`, and `UNSUPPORTED` for a newer format. */
 export function decodeIdentity(bytes: Buffer, path: string): IdentityFile {
   const refuse = (offset: number, problem: string): ConcordError => corrupted({ file: path, offset, problem })
   const text = bytes.toString('utf8')
@@ -98,7 +98,10 @@ export function decodeIdentity(bytes: Buffer, path: string): IdentityFile {
   const { format, ...content } = (isObject(value) ? value : {}) as unknown as IdentityFile & {
     format?: unknown
   }
-  if (format !== FORMAT) throw refuse(split, `identity format ${FORMAT} expected, found ${String(format)}`)
+  if (format !== FORMAT) {
+    const problem = `identity format ${FORMAT} expected, found ${String(format)}`
+    throw typeof format === 'number' && format > FORMAT ? newerFormat(path, problem) : refuse(split, problem)
+  }
   const wrong = wrongField(content)
   if (wrong !== undefined) throw refuse(split, `${wrong} is missing or invalid`)
   return content

@@ -103,13 +103,18 @@ export class FileLog implements LogStore {
 
   // ------------------------------------------------------------------------------------------- recovery
 
-  async recover(snapshotIndex: Index, snapshotTerm?: Term): Promise<RecoveredLog> {
+  async recover(
+    snapshotIndex: Index,
+    snapshotTerm?: Term,
+    check?: Parameters<LogStore['recover']>[2],
+  ): Promise<RecoveredLog> {
     assert(this.#current === undefined, 'a log is recovered once, before any other call')
     return this.#guarded('recover', async () => {
       const { disk, owner, hasLog, closedBy, unreadableSnapshots } = this.#options
       const expected = { ...owner(), snapshotIndex, hasLog, closedBy }
       const log = await readLogForRecovery(disk, this.#dir, expected, unreadableSnapshots())
       const { image } = log
+      if (!isBehind(image, snapshotIndex, snapshotTerm)) await check?.(image.entries)
       this.#hardState = image.hardState
       this.#next = image.next
       const cut = await this.#resume(log)

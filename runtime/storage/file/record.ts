@@ -7,7 +7,7 @@
  * docs/internals/disk-format.md.
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
-import { MalformedError, Reader, type Writer } from '../../../core/codec/bytes.ts'
+import { MalformedError, NewerFormatError, Reader, type Writer } from '../../../core/codec/bytes.ts'
 import { readEntry, readHardState, writeEntry, writeHardState } from '../../../core/codec/entry.ts'
 import type { LogBatch } from '../../../core/ports.ts'
 import type { Entry, HardState, Index } from '../../../core/raft/types.ts'
@@ -209,7 +209,9 @@ export class BatchReader {
     const payload = buffer.subarray(from, at + recordBytes(header.payloadBytes))
     if (crc32(payload, this.#salt) !== header.payloadCrc) return false
     if (!isKnownRecord(header)) {
-      throw new MalformedError(`unknown record kind ${header.kind}, version ${header.version}`, 0)
+      const isNewer = header.kind > LAST_KIND || header.version > RECORD_VERSION
+      const problem = `unknown record kind ${header.kind}, version ${header.version}`
+      throw new (isNewer ? NewerFormatError : MalformedError)(problem, 0)
     }
     const reader = new Reader(buffer, from, from + header.payloadBytes)
     if (header.kind === RECORD.commit) {

@@ -6,7 +6,7 @@
  */
 import { crc32 } from '../../../core/codec/crc32.ts'
 import { assert } from '../../../core/base/assert.ts'
-import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
+import { MalformedError, Reader, Writer, unknownFormat } from '../../../core/codec/bytes.ts'
 import type { Index } from '../../../core/raft/types.ts'
 
 export const SEGMENT_HEADER_BYTES = 512
@@ -67,7 +67,12 @@ export function decodeSegmentHeader(bytes: Buffer): SegmentHeader {
   const version = reader.u32le()
   if (reader.u32le() !== headerCrc(bytes)) throw new MalformedError("the header's checksum is wrong", CRC_AT)
   if (version !== VERSION) {
-    throw new MalformedError(`segment format ${VERSION} expected, found ${version}`, MAGIC.length)
+    throw unknownFormat(
+      `segment format ${VERSION} expected, found ${version}`,
+      MAGIC.length,
+      version,
+      VERSION,
+    )
   }
   const salt = reader.u32le()
   const sequence = reader.varint()

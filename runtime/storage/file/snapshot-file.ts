@@ -9,7 +9,7 @@ import { Reader } from '../../../core/codec/bytes.ts'
 import { readSnapshotMeta, writeSnapshotMeta } from '../../../core/codec/entry.ts'
 import type { SnapshotMeta } from '../../../core/raft/types.ts'
 import type { Disk, DiskFile } from './disk.ts'
-import { corrupted, decodeOrRefuse } from './errors.ts'
+import { corrupted, decodeOrRefuse, newerFormat } from './errors.ts'
 import { type FileOwner, FIXED_HEADER_BYTES, checksumIn, encodeFileHeader, isIntact } from './file-header.ts'
 
 /** Payload bytes in each block except the last. */
@@ -58,7 +58,7 @@ export function encodeFooter({ payloadBytes, chain }: { payloadBytes: number; ch
   return footer
 }
 
-/** Opens a file, and reads its header and footer. Rejects with `CORRUPTED` (file and offset) or a disk error. */
+/** Opens a file, and reads its header and footer. Rejects with `CORRUPTED` (file and offset), `UNSUPPORTED` or a disk error. */
 export async function openSnapshotFile(disk: Disk, path: string): Promise<SnapshotFile> {
   const file = await disk.open(path, 'read')
   try {
@@ -112,7 +112,8 @@ async function readHeader(file: DiskFile, path: string, size: number): Promise<B
   if (!isWhole) throw corrupted({ file: path, offset: 16, problem: "the header's checksum is wrong" })
   const version = header.readUInt32LE(8)
   if (version === VERSION) return header
-  throw corrupted({ file: path, offset: 8, problem: `snapshot format ${VERSION} expected, found ${version}` })
+  const problem = `snapshot format ${VERSION} expected, found ${version}`
+  throw version > VERSION ? newerFormat(path, problem) : corrupted({ file: path, offset: 8, problem })
 }
 
 async function readFooter(

@@ -21,6 +21,7 @@ import {
   refuseForeignDirectory,
   sweepDirectory,
 } from './directory.ts'
+import { checkChangeFormat } from './change-file.ts'
 import { FileChanges } from './change-store.ts'
 import { type Disk, isDiskFull, nodeDisk, statFile } from './disk.ts'
 import { cannotOpen, storageFailed } from './errors.ts'
@@ -127,6 +128,7 @@ export async function openFileStorage(options: FileStorageOptions): Promise<File
     await refuseForeignDirectory(host.disk, dir)
     lock = await host.lock(dir)
     const content = await identify(host.disk, dir, options.name, options)
+    await checkChangeFormat(host.disk, dir)
     await sweepDirectory(host.disk, dir)
     const storage = new OpenStorage({ ...options, dir }, host, lock, content)
     await storage.open()
