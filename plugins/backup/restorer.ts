@@ -65,7 +65,6 @@ export class Restorer {
     const done = await this.#opened(file, ({ header, state }, share) =>
       this.#ctx.state.restore(state, {
         ...originOf(header, request),
-        prefix,
         clusterTime: header.clusterTime,
         applyVersion: rulesFor(header),
         elapsedMs: this.#elapsedMs(header, request),
@@ -132,6 +131,7 @@ export class Restorer {
 const originOf = (header: Header, request: RestoreRequest) => ({
   cluster: header.cluster,
   revision: header.revision,
+  prefix: request.prefix ?? '',
   spaces: spacesOf(header, request),
 })
 

@@ -171,6 +171,7 @@ test('a restore is refused before anything is staged if its result exceeds the q
   })
   await assert.rejects(db.backup.restore({ name, prefix: 'b/' }), FULL)
   assert.ok((await db.status()).revision < revision + 10, 'no parts were written')
+  await db.backup.restore({ name, prefix: 'a/' })
   assert.equal((await db.status()).keys, 90)
 })
 
