@@ -6,7 +6,7 @@
  * a slice that was retired, and those in which a slice has failed and which its next release may accept.
  */
 import { ConcordError } from '../errors.ts'
-import { snapshotSource } from '../machine/index.ts'
+import { memoryUse, snapshotSource } from '../machine/index.ts'
 import type { Clock, SnapshotStore } from '../ports.ts'
 import { snapshotMeta, status } from '../raft/index.ts'
 import type { SnapshotMeta } from '../raft/index.ts'
@@ -24,6 +24,9 @@ const ENTRY_OVERHEAD_BYTES = 100
 const FAR_BEHIND = { least: 2, most: 8 }
 /** With less log than this to drop, a snapshot frees no space on a full volume. */
 const WORTHWHILE_BYTES = 1024 * 1024
+/** A snapshot is due when the data has shrunk by this factor, and by at least `SHRUNK_BYTES`. */
+const SHRUNK_FACTOR = 4
+const SHRUNK_BYTES = 16 * 1024 * 1024
 /** Pause after a snapshot that found no space. */
 const RETRY_MS = 5000
 /** Time from the failure of a slice to its snapshot: the voters compare their states first. */
@@ -51,6 +54,8 @@ export class Snapshots {
   #sinceLast = 0
   /** Size of the last snapshot that this run has taken. */
   #lastBytes = 0
+  /** The largest size of the data since the last snapshot began. */
+  #peakBytes = 0
   #notBeforeMs = -Infinity
   #running: Promise<SnapshotDone> | undefined
   #stopping = false
@@ -81,6 +86,7 @@ export class Snapshots {
   /** A leader's snapshot has replaced everything that was counted. */
   installed(index: number): void {
     this.#sinceLast = 0
+    this.#peakBytes = 0
     this.#lastIndex = index
   }
 
@@ -107,7 +113,15 @@ export class Snapshots {
 
   get #isDue(): boolean {
     if (this.#sinceLast >= this.#dueBytes || this.#owner.machine().retiredIndex > this.#lastIndex) return true
+    if (this.#hasShrunk()) return true
     return this.#failure.index > this.#lastIndex && this.#clock.monotonicMs() >= this.#failure.dueMs
+  }
+
+  /** Deletions add little to the log, so the snapshot and the log with the deleted data could stay on disk for ever. */
+  #hasShrunk(): boolean {
+    const { bytes } = memoryUse(this.#owner.machine())
+    this.#peakBytes = Math.max(this.#peakBytes, bytes)
+    return this.#peakBytes >= Math.max(bytes * SHRUNK_FACTOR, bytes + SHRUNK_BYTES)
   }
 
   /**
@@ -146,6 +160,8 @@ export class Snapshots {
 
   #start(): Promise<SnapshotDone> {
     const covered = this.#sinceLast
+    const peakBytes = this.#peakBytes
+    this.#peakBytes = memoryUse(this.#owner.machine()).bytes
     this.#running = this.#write().then(
       (done) => {
         this.#running = undefined
@@ -158,6 +174,7 @@ export class Snapshots {
       (error: Error) => {
         this.#running = undefined
         this.#notBeforeMs = this.#clock.monotonicMs() + RETRY_MS
+        this.#peakBytes = Math.max(this.#peakBytes, peakBytes)
         if (!isPassing(error)) this.#owner.failed(error)
         throw error
       },
