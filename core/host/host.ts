@@ -23,6 +23,7 @@ import type { Registered } from './operation-calls.ts'
 import { knownOperations, operationsOf, routesOf } from './operation-registry.ts'
 import { commandsOf } from './operation-verb.ts'
 import { sortPlugins, unknownPlugin } from './order.ts'
+import { checksCommands } from './plugin-checks.ts'
 import { Routes, accessFor } from './routes.ts'
 import { Steps, throwAll } from './steps.ts'
 import type { ObserverGuard } from './taps.ts'
@@ -161,8 +162,9 @@ export class PluginHost {
 
   /** Runs a verb of the command line. `name` is one of `pluginCommands`; arguments have been parsed. */
   async runCommand(name: string, call: CommandInput): Promise<unknown> {
-    for (const { definition, service } of this.#installed.values()) {
-      const command = commandsOf(definition).find((candidate) => candidate.name === name)
+    for (const { definition, options, service } of this.#installed.values()) {
+      const all = [...commandsOf(definition), ...checksCommands(definition, options, this.#options.ports)]
+      const command = all.find((candidate) => candidate.name === name)
       if (command === undefined) continue
       const { permission = 'admin' } = command
       const authorize = (wanted: readonly Access[]) => this.#options.ports.authorize(name, wanted, call.token)

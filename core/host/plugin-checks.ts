@@ -1,6 +1,7 @@
 /** Checks that plugins add to `concord doctor`. They reach a running node as a verb that the help does not list. */
 import type { Clock } from '../ports.ts'
 import type { NodeOfPlugins } from './context-types.ts'
+import type { PluginCommand } from './plugin-command.ts'
 
 /** The outcome of one check: a row in the output of `concord doctor`. */
 export interface CheckResult {
@@ -32,3 +33,14 @@ export interface ChecksCall<Options = object, Service = unknown> {
 
 /** Has a character that no declared verb can have. */
 export const checksVerb = (plugin: string): string => `${plugin}:checks`
+
+/** The verb that runs the checks of a plugin on its node; none if the plugin has no checks. */
+export function checksCommands(
+  { name, checks }: { readonly name: string; readonly checks?: ((call: ChecksCall) => unknown) | undefined },
+  options: object,
+  { node, clock }: Pick<ChecksCall, 'node' | 'clock'>,
+): PluginCommand[] {
+  if (checks === undefined) return []
+  const run: PluginCommand['run'] = ({ service, signal }) => checks({ service, options, node, clock, signal })
+  return [{ name: checksVerb(name), summary: 'run the checks of the plugin', run }]
+}

@@ -7,6 +7,8 @@ import { createServer } from 'node:net'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { until } from '../support/until.ts'
+import { open } from '../../runtime/index.ts'
+import { memoryPlace } from '../backup/memory-place.ts'
 import { createAuthority } from '../transport/certificates.ts'
 import { addresses } from '../cluster/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../store/node.ts'
@@ -78,6 +80,36 @@ cliTest(
     assert.ok(
       Object.values(found).some(({ check, result }) => check.startsWith('backup') && result === 'failed'),
     )
+  },
+)
+
+cliTest(
+  'a running node tries its own destination of backups, for an administrator',
+  async (t, inDirectory) => {
+    const cwd = await temporary(t)
+    await writeFile(join(cwd, 'concord.config.mjs'), 'export default { plugins: { backup: true } }')
+    const place = memoryPlace()
+    const plugins = { auth: { embedded: 'trusted' }, backup: { place: () => place } } as const
+    const db = await open({
+      storage: { dir: join(cwd, 'data') },
+      log: { level: 'silent' },
+      timeoutMs: 60_000,
+      plugins,
+    })
+    atEnd(t, () => db.close())
+    for (const role of ['admin', 'viewer'])
+      await writeFile(join(cwd, role), (await db.tokens.create({ name: role, roles: [role] })).token, {
+        mode: 0o600,
+      })
+    const as = (role: string, code: number) =>
+      diagnosis(inDirectory(cwd), code, ['--token-file', role, '--timeout', '60s'])
+    assert.equal((await as('admin', 0))['backup destination']!.found, 'memory')
+    assert.equal(place.files.size, 0)
+    assert.equal((await as('viewer', 0))['backup']!.expected, 'the permission admin')
+    place.remove = () => Promise.reject(new Error('access denied'))
+    assert.match((await as('admin', 0))['backup destination']!.found, /^retention will fail.*access denied/)
+    place.before = () => Promise.reject(new Error('no such bucket'))
+    assert.equal((await as('admin', 9))['backup destination']!.found, 'memory: no such bucket')
   },
 )
 
