@@ -184,6 +184,11 @@ export const safety = {
     'When the last successful backup to this target was completed, in Unix time.',
     'target',
   ),
+  backupFirstDue: gauge(
+    'concord_backup_first_due_timestamp_seconds',
+    'When the first scheduled backup since the start of this node was or is due, in Unix time.',
+    'target',
+  ),
   backupFailures: counter('concord_backup_failures_total', 'Backups that failed on this node.'),
   backupVerified: gauge(
     'concord_backup_verified',

@@ -186,6 +186,8 @@ function writeNode(page: Page, { eventLoop, events, plugins, about }: Sources): 
 function writeSafety(page: Page, { safety: found }: Sources): void {
   page.family(safety.backupTime)
   for (const [target, atMs] of found.backups) page.add(atMs / 1000, labelled(['target'], [target]))
+  page.family(safety.backupFirstDue)
+  for (const [target, atMs] of found.firstDue) page.add(atMs / 1000, labelled(['target'], [target]))
   page.family(safety.backupFailures).add(found.backupFailures)
   page.family(safety.backupVerified)
   for (const [target, isValid] of found.verified) page.add(flag(isValid), labelled(['target'], [target]))

@@ -7,6 +7,8 @@ const MAX_TARGETS = 20
 export class Safety {
   /** When the last successful backup to each target was completed, in ms since 1970. */
   readonly backups = new Map<string, number>()
+  /** When the first scheduled backup to each target was or is due since the node started, in ms since 1970. */
+  readonly firstDue = new Map<string, number>()
   backupFailures = 0
   /** Whether the backup of each target that was verified last is intact. */
   readonly verified = new Map<string, boolean>()
@@ -23,6 +25,9 @@ export class Safety {
         // A time in the future comes from a wall clock that was wrong.
         this.backups.set(target, known > clock.wallMs() ? endedAtMs : Math.max(endedAtMs, known))
       }
+    })
+    telemetry.on('backup.scheduled', ({ target, dueAtMs }) => {
+      if (this.firstDue.size < MAX_TARGETS) this.firstDue.set(target, dueAtMs)
     })
     telemetry.on('backup.verified', ({ target, isValid }) => {
       if (this.verified.has(target) || this.verified.size < MAX_TARGETS) this.verified.set(target, isValid)

@@ -42,9 +42,17 @@ test('the last successful backup of each target, failed backups and lost audit e
   assert.equal(valueOf(metrics, 'concord_plugin_failures_total', { plugin: 'saver' }), 0)
 })
 
-test('a verified backup is exported as intact or damaged', async (t) => {
+test('the first scheduled backup is exported, and a verified one as intact or damaged', async (t) => {
   const dir = await temporary(t)
-  const { db, scrape } = await scraped(t, {}, { storage: { dir }, plugins: { backup: true } })
+  const { db, scrape } = await scraped(
+    t,
+    {},
+    { storage: { dir }, plugins: { backup: { schedule: '0 0 1 1 *' } } },
+  )
+  const due = valueOf(await scrape(), 'concord_backup_first_due_timestamp_seconds', {
+    target: join(dir, 'backups'),
+  })
+  assert.match(new Date(due * 1000).toISOString(), /-01-01T00:00:00/)
   const { name } = await db.backup.create()
   const verified = async (): Promise<number> => {
     await db.backup.verify({ name })

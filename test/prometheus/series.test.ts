@@ -11,6 +11,7 @@ import { keyOf, read, seriesIn, valueOf } from './page.ts'
 /** These need a backup plugin, or certificates. */
 const LATER = new Set([
   'concord_backup_last_success_timestamp_seconds',
+  'concord_backup_first_due_timestamp_seconds',
   'concord_backup_verified',
   'concord_tls_not_after_timestamp_seconds',
 ])

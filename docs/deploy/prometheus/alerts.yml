@@ -240,6 +240,19 @@ groups:
           summary: 'The last good backup of {{ $labels.job }} to {{ $labels.target }} is {{ $value | humanizeDuration }} old'
           runbook: docs/runbook.md#concordbackupstale
 
+      # Without a success there is no series that could become stale. A restart moves the due time, so earlier ones count.
+      - alert: ConcordBackupNeverSucceeded
+        expr: |
+          time() - min by (cluster, namespace, job, target) (
+            min_over_time(concord_backup_first_due_timestamp_seconds[7d])
+          ) > 3600
+          and on (cluster, namespace, job, target) concord_backup_first_due_timestamp_seconds
+          unless on (cluster, namespace, job, target) max_over_time(concord_backup_last_success_timestamp_seconds[7d])
+        labels: { severity: critical }
+        annotations:
+          summary: 'Backups of {{ $labels.job }} to {{ $labels.target }} are scheduled, but none has succeeded'
+          runbook: docs/runbook.md#concordbackupneversucceeded
+
       - alert: ConcordBackupFailed
         expr: increase(concord_backup_failures_total[1h]) > 0
         labels: { severity: warning }

@@ -40,6 +40,26 @@ tests:
               summary: The last good backup of app to s3 is 1d 2h 1m 0s old
               runbook: docs/runbook.md#concordbackupstale
 
+  - name: a scheduled backup is overdue across a restart, until another node makes one; a dropped schedule does not count
+    interval: 1m
+    input_series:
+      - series: 'concord_backup_first_due_timestamp_seconds{job="app",instance="a",target="s3"}'
+        values: '600x29 87000x60'
+      - series: 'concord_backup_last_success_timestamp_seconds{job="app",instance="b",target="s3"}'
+        values: '_x80 4800x10'
+      - series: 'concord_backup_first_due_timestamp_seconds{job="app",instance="a",target="dropped"}'
+        values: '600x20 stale'
+    alert_rule_test:
+      - { alertname: ConcordBackupNeverSucceeded, eval_time: 70m }
+      - alertname: ConcordBackupNeverSucceeded
+        eval_time: 71m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: app, target: s3 }
+            exp_annotations:
+              summary: Backups of app to s3 are scheduled, but none has succeeded
+              runbook: docs/runbook.md#concordbackupneversucceeded
+      - { alertname: ConcordBackupNeverSucceeded, eval_time: 81m }
+
   - name: one backup has failed
     interval: 1m
     input_series:
