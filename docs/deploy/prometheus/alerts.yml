@@ -246,8 +246,10 @@ groups:
           time() - min by (cluster, namespace, job, target) (
             min_over_time(concord_backup_first_due_timestamp_seconds[7d])
           ) > 3600
-          and on (cluster, namespace, job, target) concord_backup_first_due_timestamp_seconds
-          unless on (cluster, namespace, job, target) max_over_time(concord_backup_last_success_timestamp_seconds[7d])
+          and max by (cluster, namespace, job, target) (
+            max_over_time(concord_backup_last_success_timestamp_seconds[7d])
+            or 0 * concord_backup_first_due_timestamp_seconds
+          ) == 0
         labels: { severity: critical }
         annotations:
           summary: 'Backups of {{ $labels.job }} to {{ $labels.target }} are scheduled, but none has succeeded'
