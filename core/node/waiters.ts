@@ -114,13 +114,14 @@ function refusedBy(waiter: Waiter, { refused, details }: Refused): void {
 
 /**
  * Reading a value of the result may throw, for example in a plugin. The command has taken effect
- * nevertheless.
+ * nevertheless, unless one of its operations has failed: then it wrote nothing, and the error says so.
  */
 function mapped(waiter: Waiter, result: CommandResult): void {
   try {
     waiter.resolve(waiter.map?.(result))
   } catch (error) {
-    refuse(waiter, afterwards(error, waiter.guarded))
+    const hasFailed = 'failed' in result && result.failed !== undefined
+    refuse(waiter, hasFailed ? (error as Error) : afterwards(error, waiter.guarded))
   }
 }
 

@@ -25,6 +25,11 @@ async function operate(paths: Paths, name: string, change: Operation, call: Call
   )
 }
 
+/** For calls that never wait, and so would not notice their signal. */
+function throwIfAborted({ signal }: Call): void {
+  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+}
+
 const named = (found: unknown): string | undefined => (typeof found === 'string' ? found : undefined)
 
 const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOperation =>
@@ -47,6 +52,7 @@ export const clusterOperations: readonly StoreOperation[] = [
     effect: 'read',
     result: 'data',
     run: ({ log, admission, status }, call) => {
+      throwIfAborted(call)
       const { visiblePrefixes } = admission.admit('status', READ, call).request
       if (visiblePrefixes === undefined) return status({ mayReadAllKeys: true })
       return restrictedStatus(status({ mayReadAllKeys: false }), log.machine.users, visiblePrefixes)
@@ -59,6 +65,7 @@ export const clusterOperations: readonly StoreOperation[] = [
     effect: 'read',
     result: 'data',
     run: ({ log, admission }, call) => {
+      throwIfAborted(call)
       admission.admit('members', READ, call)
       return [...log.status().members]
     },

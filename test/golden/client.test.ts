@@ -216,6 +216,11 @@ test('a node responds to an earlier client as the earlier node did', async (t) =
     if (OF_THE_NODE.has(call)) {
       assert.equal(found[0]?.kind, expected[0]?.kind, call)
       assertShape(found[0]?.head, expected[0]?.head, call)
+    } else if (call === 'txn that counts what is no number') {
+      // The earlier node gave the outcome `unknown`, although such a transaction writes nothing.
+      const { code, details } = expected[0]!.head as ConcordError
+      const error = found[0]!.head as ConcordError
+      assert.deepEqual([error.code, error.details, error.outcome], [code, details, 'not-applied'])
     } else if (pageIn(expected[0]?.head) !== undefined) {
       assert.deepStrictEqual(withoutTimes(recordsIn(found)), withoutTimes(recordsIn(expected)), call)
       assert.equal(isOpen, false, `${call}: the last page is the last`)
