@@ -5,6 +5,14 @@ import type { BufferedIterator } from '../base/buffered-iterator.ts'
 import type { Change } from '../host/hook-events.ts'
 import type { Revision } from '../store/types.ts'
 
+/** A change in the change log. */
+export interface LoggedChange extends Change {
+  /** Like `valueBytes`, but before compression: about the memory that reading `value` takes. */
+  readonly uncompressedValueBytes: number
+  /** The same for `previous`. */
+  readonly uncompressedPreviousBytes: number
+}
+
 /** All changes of one revision. Never split, whatever their number. */
 export interface ChangeBatch {
   /** Revision of the store after these changes. */
@@ -14,7 +22,7 @@ export interface ChangeBatch {
   /** The leader's wall clock when the entry was appended, in ms since 1970 UTC. */
   readonly wallTime: number
   /** Frozen, at least one, in the order in which they were made. */
-  readonly changes: readonly Change[]
+  readonly changes: readonly LoggedChange[]
 }
 
 /** How much of the change log a plugin needs. */

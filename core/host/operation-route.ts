@@ -166,7 +166,7 @@ const lines = (stream: OperationStream): AsyncIterable<string> =>
     try {
       for await (const record of records) yield lineOf(withoutUndefined(record))
     } catch (error) {
-      yield lineOf({ error: endReason(error) })
+      yield lineOf({ error: withoutUndefined(endReason(error)) })
     }
   })
 
@@ -177,10 +177,14 @@ const VALUES: ReadonlySet<string> = new Set(['value', 'previous'])
 
 function endReason(error: unknown): object {
   // Aborted by the closing node, not by the reader.
-  const { code = 'INTERNAL', message } = (
+  const {
+    code = 'INTERNAL',
+    message,
+    details,
+  } = (
     error instanceof AbortError && ConcordError.is(error.cause) ? error.cause : error
   ) as Partial<ConcordError>
-  return { code, message }
+  return { code, message, details }
 }
 
 /** Removes undefined members, which mean nothing in a result. In stored values they are kept. */

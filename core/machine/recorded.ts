@@ -3,7 +3,7 @@
  * stay encoded until a reader accesses them.
  */
 import { MalformedError, Reader } from '../codec/bytes.ts'
-import { openEncoded, readEncoded } from '../codec/index.ts'
+import { Encoded, openEncoded, openedBytes, readEncoded } from '../codec/index.ts'
 import { CALLER_FLAG, CHANGE_FLAG, RECORD } from './recorder.ts'
 
 /** All changes of one revision, in the order in which they were made. */
@@ -100,7 +100,18 @@ export class RecordedChange {
   get previousBytes(): number {
     return this.#previous.to - this.#previous.from
   }
+
+  get uncompressedValueBytes(): number {
+    return uncompressedBytes(this.#buffer, this.#value)
+  }
+
+  get uncompressedPreviousBytes(): number {
+    return uncompressedBytes(this.#buffer, this.#previous)
+  }
 }
+
+const uncompressedBytes = (buffer: Buffer, { from, to }: ByteRange): number =>
+  from < 0 ? 0 : openedBytes(new Encoded(buffer, from, to))
 
 const open = (buffer: Buffer, { from, to }: ByteRange): unknown =>
   from < 0 ? undefined : openEncoded(buffer, from, to)

@@ -16,6 +16,8 @@ const READ_KEYS = 256
 /** The clock is read after this many records, or this many bytes of values. */
 const CLOCK_RECORDS = 4
 const CLOCK_BYTES = 16 * 1024
+/** The clock is also read after a key of this length, on which a regular expression may take milliseconds. */
+const CLOCK_KEY_LENGTH = 256
 /** At most this many records in a page, however fast they are found. */
 const PAGE_RECORDS = 4096
 /** Bound of the values that are decoded for one page. */
@@ -113,7 +115,8 @@ export class ScanStep<T> implements RecordSink {
       }
     }
     if (this.#page.length >= PAGE_RECORDS) this.hasRoom = false
-    if (++this.#sinceClock < CLOCK_RECORDS && record.openedBytes < CLOCK_BYTES) return
+    const isSmall = record.openedBytes < CLOCK_BYTES && key.length < CLOCK_KEY_LENGTH
+    if (++this.#sinceClock < CLOCK_RECORDS && isSmall) return
     this.#sinceClock = 0
     if (record.takeOpenedBytes() >= PAGE_BYTES || this.#log.nowMs() >= this.#untilMs) this.hasRoom = false
   }

@@ -6,14 +6,19 @@ export function compacted(after: Revision, oldest: Revision): ConcordError {
   return new ConcordError('COMPACTED', text, { details: { after, oldest } })
 }
 
+/** The size of a batch, and the limit that it exceeds. */
+export type BatchSize =
+  | { readonly bytes: number; readonly maxBatchBytes: number }
+  | { readonly bytes: number; readonly maxUncompressedBytes: number }
+
 /** @param after revision of the last batch before the one that is too large. */
-export function tooLarge(
-  after: Revision,
-  revision: Revision,
-  { bytes, maxBatchBytes }: { readonly bytes: number; readonly maxBatchBytes: number },
-): ConcordError {
-  const text = `revision ${revision} changed ${bytes} bytes at once, more than maxBatchBytes (${maxBatchBytes}), so any selected key may have changed. Watch with snapshot: true to continue with the current keys, or read them and continue after ${revision}`
-  return new ConcordError('COMPACTED', text, { details: { after, oldest: revision, bytes, maxBatchBytes } })
+export function tooLarge(after: Revision, revision: Revision, size: BatchSize): ConcordError {
+  const limit =
+    'maxBatchBytes' in size
+      ? `maxBatchBytes (${size.maxBatchBytes})`
+      : `a batch may have before compression (${size.maxUncompressedBytes})`
+  const text = `revision ${revision} changed ${size.bytes} bytes at once, more than ${limit}, so any selected key may have changed. Watch with snapshot: true to continue with the current keys, or read them and continue after ${revision}`
+  return new ConcordError('COMPACTED', text, { details: { after, oldest: revision, ...size } })
 }
 
 export function tooMany(caller: string, count: number): ConcordError {

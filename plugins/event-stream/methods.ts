@@ -66,7 +66,8 @@ export interface WatchOptions extends CallOptions {
   /**
    * Batches whose selected changes are larger than this, in bytes, are not delivered: any selected key may have
    * changed in them. With `snapshot: true` a snapshot of the current keys follows instead; otherwise the watch ends
-   * with `COMPACTED`. 1024 to 64 MiB; default 32 MiB.
+   * with `COMPACTED`. 1024 to 64 MiB; default 32 MiB. Compressed values count as they are stored, and may have
+   * 256 MiB together before compression.
    */
   readonly maxBatchBytes?: number | undefined
   /** Consistency of the snapshot. */

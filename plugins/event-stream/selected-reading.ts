@@ -1,5 +1,6 @@
 /** Reads the change log for one watch: batches with only the selected changes, matched in slices of time. */
 import type { BufferedIterator, ChangeBatch, ChangeReading, Clock, Revision } from '../../core/plugin.ts'
+import type { BatchSize } from './errors.ts'
 import type { WatchBatch, WatchedChange } from './methods.ts'
 import type { Selected } from './selection.ts'
 import { TimeSlice } from './time-slice.ts'
@@ -8,6 +9,12 @@ import { watchedChangeOf } from './watched-change.ts'
 /** Without a regular expression, the clock is read after this many changes. */
 const CHANGES_PER_CHECK = 256
 
+/**
+ * Bound of the selected values of a batch before compression. `maxBatchBytes` counts them as they are stored, where
+ * gigabytes may take a few kilobytes.
+ */
+const MAX_UNCOMPRESSED_BYTES = 256 * 1024 * 1024
+
 type Result = IteratorResult<WatchBatch, undefined>
 
 export interface SelectedReadingOptions {
@@ -15,8 +22,8 @@ export interface SelectedReadingOptions {
   readonly previous: boolean
   readonly maxBatchBytes: number
   readonly clock: Clock
-  /** Creates the error for a batch whose selected values have more than `maxBatchBytes`. */
-  readonly tooLarge: (revision: Revision, bytes: number) => Error
+  /** Creates the error for a batch whose selected values are too large. */
+  readonly tooLarge: (revision: Revision, size: BatchSize) => Error
 }
 
 export class SelectedReading implements BufferedIterator<WatchBatch> {
@@ -25,11 +32,12 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   readonly #slice: TimeSlice
   readonly #changesPerCheck: number
   #untilCheck: number
-  /** The batch in which the time ran out. `#at`, `#found` and `#bytes` hold the progress in it. */
+  /** The batch in which the time ran out. The following fields hold the progress in it. */
   #unfinished: ChangeBatch | undefined
   #at = 0
   #found: WatchedChange[] = []
   #bytes = 0
+  #uncompressedBytes = 0
 
   constructor(reading: ChangeReading, options: SelectedReadingOptions) {
     this.#reading = reading
@@ -94,7 +102,10 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
       const match = selected.match(change)
       if (match === undefined) continue
       this.#bytes += change.valueBytes + (previous ? change.previousBytes : 0)
-      if (this.#bytes <= maxBatchBytes) this.#found.push(watchedChangeOf(change, previous, match.selections))
+      this.#uncompressedBytes +=
+        change.uncompressedValueBytes + (previous ? change.uncompressedPreviousBytes : 0)
+      if (this.#bytes > maxBatchBytes || this.#uncompressedBytes > MAX_UNCOMPRESSED_BYTES) continue
+      this.#found.push(watchedChangeOf(change, previous, match.selections))
     }
     return true
   }
@@ -102,11 +113,16 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   /** Undefined if no change of the batch is selected. */
   #finish({ revision, clusterTime, wallTime }: ChangeBatch): WatchBatch | undefined {
     const changes = this.#found
+    const { maxBatchBytes, tooLarge } = this.#options
     const bytes = this.#bytes
+    const uncompressedBytes = this.#uncompressedBytes
     this.#at = 0
     this.#bytes = 0
+    this.#uncompressedBytes = 0
     if (changes.length > 0) this.#found = []
-    if (bytes > this.#options.maxBatchBytes) throw this.#options.tooLarge(revision, bytes)
+    if (bytes > maxBatchBytes) throw tooLarge(revision, { bytes, maxBatchBytes })
+    if (uncompressedBytes > MAX_UNCOMPRESSED_BYTES)
+      throw tooLarge(revision, { bytes: uncompressedBytes, maxUncompressedBytes: MAX_UNCOMPRESSED_BYTES })
     return changes.length === 0 ? undefined : { revision, clusterTime, wallTime, changes }
   }
 }

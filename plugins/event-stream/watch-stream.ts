@@ -129,7 +129,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       previous,
       maxBatchBytes,
       clock: watching.clock,
-      tooLarge: (revision, bytes) => tooLarge(this.#delivered, revision, { bytes, maxBatchBytes }),
+      tooLarge: (revision, size) => tooLarge(this.#delivered, revision, size),
     })
     this.#reader = new TimedReader(this.#reading, watching.clock)
   }

@@ -49,7 +49,7 @@ const FORMS: Readonly<
   [EVENTS]: { begin: () => `${retryAfter()}\n`, end: lastEventOf },
   'application/x-ndjson': {
     begin: () => '',
-    end: ({ code, message }) => `${JSON.stringify({ error: { code, message } })}\n`,
+    end: ({ code, message, details }) => `${JSON.stringify({ error: { code, message, details } })}\n`,
   },
 }
 

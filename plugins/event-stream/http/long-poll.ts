@@ -11,6 +11,8 @@ import type { WatchBatch } from '../methods.ts'
  */
 const MAX_BATCHES = 256
 const MAX_CHANGES = 1024
+/** No further batch is added to a response with this much JSON, in characters. */
+const MAX_LENGTH = 4 * 1024 * 1024
 /** Time to wait for further changes after the first, in milliseconds; later ones are left for the next call. */
 const MORE_MS = 20
 /** Maximum age of the position in a response, in milliseconds. */
@@ -35,10 +37,11 @@ export async function poll(
   const batches: WatchBatch[] = []
   let { revision } = first
   let changes = 0
+  let length = 0
   const untilMs = clock.monotonicMs() + waitMs
   let hasBegun = false
   try {
-    while (batches.length < MAX_BATCHES && changes < MAX_CHANGES) {
+    while (batches.length < MAX_BATCHES && changes < MAX_CHANGES && length < MAX_LENGTH) {
       const leftMs = untilMs - clock.monotonicMs()
       const batch = await within(
         clock,
@@ -50,6 +53,7 @@ export async function poll(
       if (batch === undefined || batch.snapshot !== undefined) break
       ;({ revision } = batch)
       changes += batch.changes.length
+      length += JSON.stringify(toJson(batch)).length
       if (batch.changes.length > 0) batches.push(batch)
       else if (batches.length > 0 || clock.monotonicMs() >= untilMs) break
     }
