@@ -11,6 +11,7 @@ import {
   MAX_DEPTH,
   MAX_TIME_MS,
   PACKED,
+  RECORD_DEPTH,
   SCALAR,
   TAG_ARRAY,
   TAG_BUFFER,
@@ -28,6 +29,16 @@ import { Packed, readHead, readTopScalar, type Stored, textAt, TEXT_LIMIT_BYTES 
 /** The value in one complete envelope. Throws `MalformedError` for anything else. */
 export function decodeValue(bytes: Uint8Array): unknown {
   return openEnvelope(new Reader(bytes))
+}
+
+/** The container that `encodeRecord` wrote. Throws `MalformedError` for anything else. */
+export function decodeRecord(bytes: Uint8Array): unknown {
+  const reader = new Reader(bytes)
+  const { head, bytes: length } = readHead(reader)
+  if (head !== PACKED || length !== reader.remaining) throw new MalformedError('a record expected', 0)
+  const record = readAny(reader, -RECORD_DEPTH)
+  reader.finish()
+  return record
 }
 
 /** A copy of the value for the caller. Throws `MalformedError` when the stored bytes are invalid. */

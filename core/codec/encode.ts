@@ -13,6 +13,7 @@ import {
   MAX_DEPTH,
   MAX_VALUE_BYTES,
   PACKED,
+  RECORD_DEPTH,
   SCALAR,
   TAG_ARRAY,
   TAG_BUFFER,
@@ -39,7 +40,7 @@ export function encodeValue(writer: Writer, value: unknown, maxBytes = MAX_VALUE
   const start = writer.length
   const limit = start + 1 + Math.min(maxBytes, MAX_VALUE_BYTES)
   if (typeof value === 'string') {
-    if (start + 1 + value.length > limit) throw tooLarge(maxBytes)
+    if (start + 1 + value.length > limit) throw tooLarge(limit - start - 1)
     writer.u8(SCALAR)
     writeString(writer, value)
   } else if (typeof value === 'object' && value !== null) {
@@ -48,7 +49,7 @@ export function encodeValue(writer: Writer, value: unknown, maxBytes = MAX_VALUE
       writeStored(writer, value)
       return
     }
-    encodeContainer(writer, value, limit, maxBytes)
+    encodeContainer(writer, value, limit)
     return
   } else if (value === undefined || typeof value === 'function' || typeof value === 'symbol') {
     const advice = value === undefined ? '; use null, or delete the key' : ''
@@ -59,22 +60,30 @@ export function encodeValue(writer: Writer, value: unknown, maxBytes = MAX_VALUE
   }
   if (writer.length > limit) {
     writer.truncate(start)
-    throw tooLarge(maxBytes)
+    throw tooLarge(limit - start - 1)
   }
 }
 
-function encodeContainer(writer: Writer, value: object, limit: number, maxBytes: number): void {
+/**
+ * Writes a container that holds values of the store, such as a batch of changes, for another process: it may be larger
+ * and deeper than any value, and is never stored. Throws like `encodeValue`.
+ */
+export function encodeRecord(writer: Writer, record: object, maxBytes: number): void {
+  encodeContainer(writer, record, writer.length + 1 + maxBytes, 1 - RECORD_DEPTH)
+}
+
+function encodeContainer(writer: Writer, value: object, limit: number, depth = 1): void {
   assert(!writer.busy, 'a getter of a value being encoded uses the same writer')
   const start = writer.length
   writer.busy = true
   try {
     writer.u8(PACKED)
-    writeContainer(writer, value, 1, limit)
+    writeContainer(writer, value, depth, limit)
     checkSize(writer, limit)
     writer.insertVarint(start + 1, writer.length - start - 1)
   } catch (error) {
     writer.truncate(start)
-    if (error instanceof TooLarge) throw tooLarge(maxBytes)
+    if (error instanceof TooLarge) throw tooLarge(limit - start - 1)
     if (error instanceof Refusal) throw refuse(error)
     throw error
   } finally {
@@ -275,8 +284,7 @@ function invalid(path: string, problem: string, cause?: unknown): ConcordError {
   return new ConcordError('INVALID_VALUE', `${path}: ${problem}`, { cause, details: { path } })
 }
 
-function tooLarge(maxBytes: number): ConcordError {
-  const limit = Math.min(maxBytes, MAX_VALUE_BYTES)
+function tooLarge(limit: number): ConcordError {
   return new ConcordError('VALUE_TOO_LARGE', `the value takes more than ${limit} bytes encoded`, {
     details: { maxBytes: limit },
   })

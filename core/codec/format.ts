@@ -45,6 +45,8 @@ export const SMALL_LIMIT = 0x80
 
 /** Levels of nested containers: an array of scalars has depth 1. */
 export const MAX_DEPTH = 64
+/** Levels of containers that a record may have around the values in it. */
+export const RECORD_DEPTH = 64
 /** Maximum size of one value, encoded and before compression. The limit of a store is a setting at or below this. */
 export const MAX_VALUE_BYTES = 16 * 1024 * 1024
 /** The largest time that a `Date` can have, in milliseconds before or after 1970. */

@@ -4,22 +4,22 @@
  * when nothing is in flight on it any more: neither calls, nor iterators that are read page by page.
  */
 import type { Socket } from 'node:net'
-import { MalformedError, Writer } from '../../core/codec/bytes.ts'
+import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import { lateRejection } from '../../core/base/late-rejection.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import { VERSION } from '../../core/base/version.ts'
-import {
-  FrameReader,
-  HELLO_BYTES,
-  KIND,
-  type Message,
-  PROTOCOL,
-  readMessage,
-  writeMessage,
-} from './frames.ts'
+import { FrameReader, HELLO_BYTES, KIND, type Message, PROTOCOL, pageBytes, readMessage } from './frames.ts'
 import { type ClientRequest, type Link, type Reply, late, lostConnection, withTimeLeft } from './request.ts'
-import { type ClientHello, ITERATOR_IDLE_MS, type NodeHello, errorOf, iteratorIn } from './messages.ts'
+import {
+  type ClientHello,
+  ITERATOR_IDLE_MS,
+  type NodeHello,
+  carriesRecords,
+  errorOf,
+  iteratorIn,
+} from './messages.ts'
+import { MessageEncoder } from './encoder.ts'
 import { Keepalive } from './keepalive.ts'
 
 /** After an abort, time for the node to report whether the write takes effect. */
@@ -57,7 +57,7 @@ export class Connection implements Link {
   readonly #onSuspect: () => void
   readonly #keepalive: Keepalive | undefined
   readonly #reader = new FrameReader(HELLO_BYTES)
-  readonly #writer = new Writer(4096)
+  readonly #encoder = new MessageEncoder()
   readonly #pending = new Map<number, Pending>()
   readonly #handshake = Promise.withResolvers<void>()
   #nextId = 1
@@ -108,7 +108,7 @@ export class Connection implements Link {
   }
 
   async handshake(): Promise<void> {
-    const head: ClientHello = { protocols: [PROTOCOL], version: VERSION, buffers: true }
+    const head: ClientHello = { protocols: [PROTOCOL], version: VERSION, buffers: true, records: true }
     this.#send({ kind: KIND.hello, id: 0, head, values: [] }, HELLO_BYTES)
     await this.#handshake.promise
   }
@@ -125,7 +125,10 @@ export class Connection implements Link {
         return reject(new ConcordError('OVERLOADED', 'too many requests wait for the connection; slow down'))
       }
       const id = this.#nextId++
-      this.#send({ kind: KIND.request, id, head: withTimeLeft(request.head, leftMs), values: request.values })
+      const values = carriesRecords(request.head.method)
+        ? request.values.map(this.#encoder.record)
+        : request.values
+      this.#send({ kind: KIND.request, id, head: withTimeLeft(request.head, leftMs), values })
       const pending: Pending = {
         request,
         sentAtMs,
@@ -213,12 +216,8 @@ export class Connection implements Link {
   }
 
   #send(message: Message, maxBytes = this.hello.frameBytes): void {
-    // A getter of a value may make a call of its own.
-    const writer = this.#writer.busy ? new Writer(256) : this.#writer
-    // Before the hello there is none, and no value.
-    writer.keepsBuffers = (this.hello as NodeHello | undefined)?.buffers === true
-    writeMessage(writer, message, maxBytes)
-    if (this.#error === undefined) this.#socket.write(writer.take())
+    const frame = this.#encoder.frame(message, maxBytes)
+    if (this.#error === undefined) this.#socket.write(frame)
   }
 
   #take(chunk: Buffer): void {
@@ -236,7 +235,9 @@ export class Connection implements Link {
   #receive({ kind, id, head, values }: Message): void {
     if (kind === KIND.hello) {
       this.hello = head as NodeHello
-      this.#reader.maxBytes = this.hello.frameBytes
+      const { buffers, frameBytes, recordBytes } = this.hello
+      this.#encoder.formats = { keepsBuffers: buffers === true, recordBytes }
+      this.#reader.maxBytes = pageBytes(frameBytes, recordBytes)
       this.#handshake.resolve()
     } else if (kind === KIND.answer) {
       this.#settle(id, head)?.resolve({ head, values, from: this })

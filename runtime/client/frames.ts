@@ -6,11 +6,17 @@
  *
  * The head is a record of this protocol. The values are those of users, each in an envelope of its own, so
  * that they may be as large and as deep as in a call on a node in this process. In the head, a number refers
- * to a value by its position. Anything that does not fit this is a `MalformedError`, and ends the connection.
+ * to a value by its position.
+ *
+ * The input and the results of a plugin's operation contain values, so they may exceed the limits of one. Where both
+ * hellos allow it, they are sent as records: the byte `RECORD`, then an envelope without these limits.
+ *
+ * Anything that does not fit this is a `MalformedError`, and ends the connection.
  */
+import { ChunkBuffer } from '../../core/base/chunk-buffer.ts'
 import { MalformedError, Reader, type Writer } from '../../core/codec/bytes.ts'
 import { PACKED } from '../../core/codec/format.ts'
-import { decodeValue, encodeValue } from '../../core/codec/index.ts'
+import { decodeRecord, decodeValue, encodeRecord, encodeValue } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 
 /**
@@ -22,6 +28,13 @@ export const HELLO_BYTES = 64 * 1024
 /** A frame with one value holds a little more than that value. */
 const HEAD_ROOM_BYTES = 1024 * 1024
 const LENGTH_BYTES = 4
+/**
+ * The largest record of a stream. Several times the largest batch of a watch, with its keys: a record that cannot be
+ * sent would end the stream again at every resume.
+ */
+export const RECORD_BYTES = 1024 * 1024 * 1024
+/** No envelope begins with this byte. */
+const RECORD = 0x01
 
 export const KIND = { hello: 1, request: 2, cancel: 3, answer: 4, failure: 5 } as const
 const KINDS: ReadonlySet<number> = new Set(Object.values(KIND))
@@ -46,6 +59,22 @@ export class Encoded {
 /** The largest frame that a node accepts and sends: as much as may wait for its log, or one value. */
 export function frameBytes(limits: { readonly queueBytes: number; readonly valueBytes: number }): number {
   return Math.max(limits.queueBytes, limits.valueBytes) + HEAD_ROOM_BYTES
+}
+
+/** The largest frame with records of a stream. */
+export const pageBytes = (frame: number, record: number | undefined): number =>
+  record === undefined ? frame : Math.max(frame, record + HEAD_ROOM_BYTES)
+
+/** Appends a record; leaves the writer unchanged when it throws `INVALID_VALUE` or `VALUE_TOO_LARGE`. */
+export function writeRecord(writer: Writer, record: object, maxBytes: number): void {
+  const start = writer.length
+  try {
+    writer.u8(RECORD)
+    encodeRecord(writer, record, maxBytes)
+  } catch (error) {
+    writer.truncate(start)
+    throw error
+  }
 }
 
 /**
@@ -100,6 +129,7 @@ export function readMessage(frame: Uint8Array): Message {
 /** Compressed values are refused: a few bytes must not turn into a lot of memory. */
 function readEnvelope(reader: Reader): unknown {
   const bytes = reader.bytes(reader.varint())
+  if (bytes[0] === RECORD) return decodeRecord(bytes.subarray(1))
   if (bytes.length > 0 && bytes[0]! > PACKED) throw new MalformedError('a compressed value', reader.offset)
   return decodeValue(bytes)
 }
@@ -108,8 +138,7 @@ function readEnvelope(reader: Reader): unknown {
 export class FrameReader {
   /** Raised once the other side is known. */
   maxBytes: number
-  #chunks: Buffer[] = []
-  #held = 0
+  readonly #held = new ChunkBuffer()
 
   constructor(maxBytes: number) {
     this.maxBytes = maxBytes
@@ -117,37 +146,21 @@ export class FrameReader {
 
   /** Bytes of frames that are incomplete, or have not been read. */
   get heldBytes(): number {
-    return this.#held
+    return this.#held.length
   }
 
   push(chunk: Buffer): void {
-    this.#chunks.push(chunk)
-    this.#held += chunk.length
+    this.#held.push(chunk)
   }
 
   /** The next complete frame. Throws `MalformedError` when it is longer than allowed. */
   next(): Uint8Array | undefined {
-    if (this.#held < LENGTH_BYTES) return undefined
-    if (this.#chunks[0]!.length < LENGTH_BYTES) this.#join()
-    const bytes = this.#chunks[0]!.readUInt32LE(0)
+    if (this.#held.length < LENGTH_BYTES) return undefined
+    const bytes = this.#held.peek(LENGTH_BYTES).readUInt32LE(0)
     if (bytes > this.maxBytes) {
       throw new MalformedError(`a frame of at most ${this.maxBytes} bytes expected, found ${bytes}`, 0)
     }
     const end = LENGTH_BYTES + bytes
-    if (this.#held < end) return undefined
-    if (this.#chunks[0]!.length < end) this.#join()
-    const [first] = this.#chunks as [Buffer]
-    if (first.length === end) this.#chunks.shift()
-    else this.#chunks[0] = first.subarray(end)
-    this.#held -= end
-    return first.subarray(LENGTH_BYTES, end)
-  }
-
-  /**
-   * Called at most once for a frame's length and once for the whole frame: large frames arrive in many
-   * pieces.
-   */
-  #join(): void {
-    this.#chunks = [Buffer.concat(this.#chunks)]
+    return this.#held.length < end ? undefined : this.#held.take(end).subarray(LENGTH_BYTES)
   }
 }

@@ -4,12 +4,10 @@
  * with their connection. Entries of one moment keep old versions, so their iterator is closed when it is not
  * read for a while. A stream keeps a page at most, and its reader may take any time.
  */
-import { Writer } from '../../core/codec/bytes.ts'
-import { encodeValue } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import type { Entries, Entry } from '../../core/store/types.ts'
-import { Encoded } from './frames.ts'
+import type { MessageEncoder } from './encoder.ts'
 import { type Answer, ITERATOR_IDLE_MS, type Page, setAside } from './messages.ts'
 import { PAGE_BYTES, PAGE_RECORDS, ReadAhead } from './read-ahead.ts'
 
@@ -30,14 +28,14 @@ interface Open {
 }
 
 export class Iterators {
-  /** Whether the client can tell a `Buffer` from another `Uint8Array`. */
-  keepsBuffers = false
+  readonly #encoder: MessageEncoder
   readonly #open = new Map<number, Open>()
   readonly #clock: Clock
   readonly #idleMs: number
   #nextId = 1
 
-  constructor(clock: Clock, idleMs = ITERATOR_IDLE_MS) {
+  constructor(encoder: MessageEncoder, clock: Clock, idleMs = ITERATOR_IDLE_MS) {
+    this.#encoder = encoder
     this.#clock = clock
     this.#idleMs = idleMs
   }
@@ -55,7 +53,7 @@ export class Iterators {
     const iterator = iterable[Symbol.asyncIterator]()
     const opened: Open = {
       iterator,
-      ahead: isEntries ? undefined : new ReadAhead(iterator, this.keepsBuffers),
+      ahead: isEntries ? undefined : new ReadAhead(iterator, this.#encoder),
       abort,
       idle: undefined,
       isReading: false,
@@ -83,7 +81,7 @@ export class Iterators {
     const values: unknown[] = []
     const records: unknown[] = []
     try {
-      const isLast = await fill(open, records, values, this.keepsBuffers)
+      const isLast = await fill(open, records, values, this.#encoder)
       if (isLast) this.close(id)
       const { revision } = open.iterator as Partial<Entries>
       const page: Page = {
@@ -131,7 +129,7 @@ async function fill(
   open: Open,
   records: unknown[],
   values: unknown[],
-  keepsBuffers: boolean,
+  encoder: MessageEncoder,
 ): Promise<boolean> {
   if (open.ahead !== undefined) {
     const { records: taken, isLast } = await open.ahead.take()
@@ -139,17 +137,15 @@ async function fill(
     return isLast
   }
   if (open.error !== undefined) throw open.error
-  const writer = new Writer(1024)
-  writer.keepsBuffers = keepsBuffers
   let bytes = 0
   try {
     while (records.length < PAGE_RECORDS && bytes < PAGE_BYTES) {
       const { done, value } = await open.iterator.next()
       if (done === true) return true
       const entry = value as Entry
-      encodeValue(writer, entry.value)
-      bytes += writer.length
-      records.push({ ...entry, value: setAside(values, new Encoded(writer.take())) })
+      const encoded = encoder.value(entry.value)
+      bytes += encoded.bytes.length
+      records.push({ ...entry, value: setAside(values, encoded) })
     }
   } catch (error) {
     if (records.length === 0) throw error

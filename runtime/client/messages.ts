@@ -16,6 +16,8 @@ export interface ClientHello {
   readonly version: string
   /** It can tell a `Buffer` from another `Uint8Array`. Absent: it is of a version that cannot. */
   readonly buffers?: boolean | undefined
+  /** It decodes records (frames.ts), in pages up to the node's `recordBytes`. Absent: it is of a version that does not. */
+  readonly records?: boolean | undefined
 }
 
 /** The node's answer to a client's hello. */
@@ -25,6 +27,10 @@ export interface NodeHello {
   /** Absent until it belongs to a cluster. */
   readonly clusterId?: string | undefined
   readonly frameBytes: number
+  /** The largest record of a stream. Absent on nodes of versions that neither send nor decode records (frames.ts). */
+  readonly recordBytes?: number | undefined
+  /** The largest value, when the client connected. Absent on nodes of earlier versions. */
+  readonly valueBytes?: number | undefined
   /** Most keys in one call. */
   readonly batch: number
   /** From the node's config: deadline and consistency of calls that do not set them. */
@@ -111,11 +117,13 @@ export interface Page {
   readonly revision?: Revision | undefined
 }
 
+/** Whether the values in a request with this method, and in its answer, are the input and the result of a plugin. */
+export const carriesRecords = (method: string): boolean => method === 'operation' || method === 'command'
+
 /** The iterator that an answer to this method leaves open. */
 export function iteratorIn(method: string, head: unknown): number | undefined {
   if (method === 'entries' || method === 'next') return (head as Page | undefined)?.iterator
-  if (method === 'command' || method === 'operation')
-    return (head as { readonly page?: Page } | undefined)?.page?.iterator
+  if (carriesRecords(method)) return (head as { readonly page?: Page } | undefined)?.page?.iterator
   return undefined
 }
 

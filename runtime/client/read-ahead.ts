@@ -2,17 +2,16 @@
  * Reads a stream on the node ahead of its client, by a page at most. So a round trip carries all records that
  * are available, and while the client does not fetch them, nothing more is read from the source.
  */
-import { Writer } from '../../core/codec/bytes.ts'
-import { encodeValue } from '../../core/codec/index.ts'
 import { OperationStream } from '../../core/host/operation-stream.ts'
-import { Encoded } from './frames.ts'
+import type { MessageEncoder } from './encoder.ts'
+import type { Encoded } from './frames.ts'
 
 export const PAGE_RECORDS = 256
 export const PAGE_BYTES = 256 * 1024
 
 export class ReadAhead {
   readonly #source: AsyncIterator<unknown>
-  readonly #writer = new Writer(1024)
+  readonly #encoder: MessageEncoder
   /** `null` for a record that is undefined. */
   #records: (Encoded | null)[] = []
   #bytes = 0
@@ -21,9 +20,9 @@ export class ReadAhead {
   #error: unknown
   #wake: (() => void) | undefined
 
-  constructor(source: AsyncIterator<unknown>, keepsBuffers = false) {
+  constructor(source: AsyncIterator<unknown>, encoder: MessageEncoder) {
     this.#source = source
-    this.#writer.keepsBuffers = keepsBuffers
+    this.#encoder = encoder
   }
 
   /**
@@ -84,9 +83,9 @@ export class ReadAhead {
   }
 
   #encoded(value: unknown): Encoded {
-    encodeValue(this.#writer, value)
-    this.#bytes += this.#writer.length
-    return new Encoded(this.#writer.take())
+    const encoded = this.#encoder.record(value)
+    this.#bytes += encoded.bytes.length
+    return encoded
   }
 }
 

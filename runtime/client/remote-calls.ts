@@ -43,13 +43,10 @@ export class RemoteCalls {
   /** Checks the options as a node does, so that an invalid call is not sent. */
   check(options: object | undefined, allowed: ReadonlySet<string>): Call {
     const call = checkCall(this.rules, this.defaults, options, allowed)
-    // Only the defaults that this call accepts: writes have no option `consistency`.
-    const { token, consistency } = this.defaults
-    const sent = { ...(token === undefined ? {} : { token }), ...options }
-    if (consistency !== undefined && allowed.has('consistency')) {
-      return { ...call, options: { consistency, ...sent } }
-    }
-    return { ...call, options: sent }
+    // A default may not apply to this call: writes have no option `consistency`.
+    return 'consistency' in call.options && !allowed.has('consistency')
+      ? withoutOption(call, 'consistency')
+      : call
   }
 
   async send(sending: Sending): Promise<Reply> {

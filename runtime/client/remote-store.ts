@@ -4,9 +4,8 @@
  * here as on a node, so that invalid ones are not sent.
  */
 import { isRegExp } from 'node:util/types'
-import { nameKeyIn } from '../../core/base/key-in-error.ts'
 import { fromCaller } from '../../core/base/late-rejection.ts'
-import { refusedKey } from './refused-key.ts'
+import { withRefusedKey } from './refused-key.ts'
 import { checkKey } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { BESIDE_INPUT, splitGiven, withTimeOf } from '../../core/host/operation-calls.ts'
@@ -49,6 +48,7 @@ export class RemoteStore extends StoreMethods implements Remote {
   /** Cluster of the node; undefined until it belongs to one. */
   readonly clusterId: string | undefined
   readonly #calls: RemoteCalls
+  readonly #hello: NodeHello
   readonly #operations: NodeHello['operations']
   override readonly with: (defaults: StoreDefaults) => RemoteStore
 
@@ -57,6 +57,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     const { timeoutMs, consistency, callOptions, offPlugins: off, batch, clusterId, operations } = hello
     this.batch = batch
     this.clusterId = clusterId
+    this.#hello = hello
     this.#operations = operations
     addMethodsOfOffPlugins(off)
     for (const [name, offered] of Object.entries(operations ?? {})) addPluginMethod(name, offered)
@@ -86,7 +87,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     try {
       return await this.#sent(operation, given)
     } catch (error) {
-      throw fromCaller(nameKeyIn(error, refusedKey(operation, given[0])))
+      throw fromCaller(withRefusedKey(error, operation, given, this.#hello))
     }
   }
 
@@ -182,8 +183,7 @@ export class RemoteStore extends StoreMethods implements Remote {
       if (isRegExp(value)) throw staysHere(name, field, 'a RegExp')
     }
     const checked = this.#calls.check(options, isGuarded ? BESIDE_INPUT : OPTIONS.defaults)
-    const hasOwnTime = this.#calls.defaults.timeoutMs === undefined
-    const call = hasOwnTime ? withTimeOf(offered, checked, this.#calls.rules) : checked
+    const call = withTimeOf(offered, checked, this.#calls.rules)
     const fields = { name, effect }
     return {
       sending: { method: 'operation', fields, values: [input], call, isWrite: effect !== 'read' },

@@ -4,19 +4,12 @@
  * end at once, and so do all of them when it disconnects. Invalid data ends its connection, and nothing else.
  */
 import type { Socket } from 'node:net'
-import { MalformedError, Writer } from '../../core/codec/bytes.ts'
+import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
-import {
-  FrameReader,
-  HELLO_BYTES,
-  KIND,
-  type Message,
-  PROTOCOL,
-  readMessage,
-  writeMessage,
-} from './frames.ts'
+import { FrameReader, HELLO_BYTES, KIND, type Message, PROTOCOL, pageBytes, readMessage } from './frames.ts'
 import { ClientLocks } from './client-locks.ts'
 import { encodedAnswer } from './encoded-answer.ts'
+import { MessageEncoder } from './encoder.ts'
 import { Iterators } from './iterators.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import type { Tracer } from '../../core/tracing.ts'
@@ -29,6 +22,7 @@ import {
   type NodeHello,
   type RequestHead,
   type TraceFields,
+  carriesRecords,
   failureOf,
 } from './messages.ts'
 
@@ -84,7 +78,7 @@ export class Session {
   readonly #socket: Socket
   readonly #options: SessionOptions
   readonly #reader = new FrameReader(HELLO_BYTES)
-  readonly #writer = new Writer(4096)
+  readonly #encoder = new MessageEncoder()
   readonly #iterators: Iterators
   readonly #locks: ClientLocks
   readonly #inFlight = new Map<number, InFlight>()
@@ -101,7 +95,7 @@ export class Session {
   constructor(socket: Socket, options: SessionOptions) {
     this.#socket = socket
     this.#options = options
-    this.#iterators = new Iterators(options.clock, options.iteratorIdleMs)
+    this.#iterators = new Iterators(this.#encoder, options.clock, options.iteratorIdleMs)
     this.#locks = new ClientLocks(options.node.keyLocks, options.clock)
     socket.unref()
     socket.setTimeout(SILENCE_MS)
@@ -215,7 +209,7 @@ export class Session {
   }
 
   #receiveHello(message: Message): void {
-    const { protocols, version, buffers } = (message.head ?? {}) as Partial<ClientHello>
+    const { protocols, version, buffers, records } = (message.head ?? {}) as Partial<ClientHello>
     if (message.kind !== KIND.hello || !Array.isArray(protocols))
       throw new MalformedError('a hello expected', 0)
     if (!protocols.includes(PROTOCOL)) {
@@ -230,7 +224,8 @@ export class Session {
       return this.#end(text)
     }
     this.#isKnown = true
-    this.#iterators.keepsBuffers = buffers === true
+    const recordBytes = records === true ? this.#options.hello.recordBytes : undefined
+    this.#encoder.formats = { keepsBuffers: buffers === true, recordBytes }
     this.#reader.maxBytes = this.#options.hello.frameBytes
     this.#send({ kind: KIND.hello, id: 0, head: this.#options.hello, values: [] })
   }
@@ -265,7 +260,8 @@ export class Session {
     const [iterators, locks] = [this.#iterators, this.#locks]
     const run = (): Promise<Answer> =>
       method.run({ node, isLocal, head, values, options, iterators, locks, abort })
-    return encodedAnswer(await inTrace(this.#options.tracer, head, run), this.#options.clock)
+    const answer = await inTrace(this.#options.tracer, head, run)
+    return answer.values.length < 2 ? answer : encodedAnswer(answer, this.#encoder.value, this.#options.clock)
   }
 
   #reportSizes(receivedBytes: number, sentBytes: number): void {
@@ -274,8 +270,12 @@ export class Session {
   }
 
   #answer(id: number, request: RequestHead, { head, values }: Answer): number {
+    const { method } = request
+    const { frameBytes } = this.#options.hello
+    const maxBytes = method === 'next' ? pageBytes(frameBytes, this.#encoder.formats.recordBytes) : frameBytes
     try {
-      return this.#send({ kind: KIND.answer, id, head, values })
+      const sent = carriesRecords(method) ? values.map(this.#encoder.record) : values
+      return this.#send({ kind: KIND.answer, id, head, values: sent }, maxBytes)
     } catch (error) {
       // The call has taken effect; only its answer cannot be sent.
       if (!ConcordError.is(error)) throw error
@@ -310,13 +310,9 @@ export class Session {
   }
 
   /** Returns the size of the message; 0 when the client has disconnected. */
-  #send(message: Message): number {
+  #send(message: Message, maxBytes = this.#options.hello.frameBytes): number {
     if (this.#isOver) return 0
-    // A getter of a value may run in the middle of a message.
-    const writer = this.#writer.busy ? new Writer(256) : this.#writer
-    writer.keepsBuffers = this.#iterators.keepsBuffers
-    writeMessage(writer, message, this.#options.hello.frameBytes)
-    const bytes = writer.take()
+    const bytes = this.#encoder.frame(message, maxBytes)
     this.#socket.write(bytes)
     return bytes.length
   }

@@ -1,5 +1,5 @@
 /** The sessions of a node's clients, and the data that a client gets when it connects. */
-import { frameBytes } from '../client/frames.ts'
+import { RECORD_BYTES, frameBytes } from '../client/frames.ts'
 import { Sessions } from '../client/sessions.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { VERSION } from '../../core/base/version.ts'
@@ -35,7 +35,11 @@ export function sessionsOf(parts: SessionsParts): Sessions {
         return clusterId()
       },
       frameBytes: frameBytes(limits),
-      // The replicated setting when the client connects, not that of this node's config.
+      recordBytes: RECORD_BYTES,
+      // The replicated settings when the client connects, not those of this node's config.
+      get valueBytes() {
+        return machine().settings.valueBytes
+      },
       get batch() {
         return machine().settings.batch
       },

@@ -6,6 +6,7 @@
  *
  * Each side's stream begins with `MAGIC`. Writing copies no large piece of data: a frame is a list of pieces.
  */
+import { ChunkBuffer } from '../../core/base/chunk-buffer.ts'
 import { crc32 } from '../../core/codec/crc32.ts'
 import { MalformedError, Writer } from '../../core/codec/bytes.ts'
 
@@ -19,8 +20,6 @@ export const HANDSHAKE_BYTES = 4096
 const HEADER_BYTES = 9
 /** Data of at least this length is not copied; copying shorter data costs less than keeping it separate. */
 const APART_BYTES = 16 * 1024
-/** A peer that sends byte by byte must not use a hundred times as much memory. */
-const CHUNKS_MAX = 1024
 
 export const KIND = {
   hello: 1,
@@ -100,8 +99,7 @@ export class FrameReader {
   /** Of a frame without its header; raised once the other side is known. */
   maxPayloadBytes = HANDSHAKE_BYTES
   readonly #checksums: boolean
-  #chunks: Buffer[] = []
-  #held = 0
+  readonly #held = new ChunkBuffer()
   #hasMagic = false
 
   constructor(checksums: boolean) {
@@ -109,16 +107,14 @@ export class FrameReader {
   }
 
   push(chunk: Buffer): void {
-    this.#chunks.push(chunk)
-    this.#held += chunk.length
-    if (this.#chunks.length >= CHUNKS_MAX) this.#chunks = [Buffer.concat(this.#chunks)]
+    this.#held.push(chunk)
   }
 
   /** The next complete frame, kind and payload. Throws `MalformedError`. */
   next(): { readonly kind: number; readonly payload: Buffer } | undefined {
     if (!this.#hasMagic && !this.#readMagic()) return undefined
-    if (this.#held < HEADER_BYTES) return undefined
-    const head = this.#first(HEADER_BYTES)
+    if (this.#held.length < HEADER_BYTES) return undefined
+    const head = this.#held.peek(HEADER_BYTES)
     const length = head.readUInt32LE(0)
     if (length > this.maxPayloadBytes) {
       throw new MalformedError(
@@ -127,8 +123,8 @@ export class FrameReader {
       )
     }
     const end = HEADER_BYTES + length
-    if (this.#held < end) return undefined
-    const frame = this.#take(end)
+    if (this.#held.length < end) return undefined
+    const frame = this.#held.take(end)
     const expected = this.#checksums ? crc32(frame.subarray(8), length) : 0
     if (frame.readUInt32LE(4) !== expected) throw new MalformedError('a frame with another checksum', 4)
     return { kind: frame[8]!, payload: frame.subarray(HEADER_BYTES) }
@@ -139,27 +135,13 @@ export class FrameReader {
    * be recognized.
    */
   #readMagic(): boolean {
-    if (this.#held === 0) return false
-    const found = this.#first(Math.min(this.#held, MAGIC.length)).subarray(0, MAGIC.length)
+    if (this.#held.length === 0) return false
+    const found = this.#held.peek(Math.min(this.#held.length, MAGIC.length)).subarray(0, MAGIC.length)
     if (!found.equals(MAGIC.subarray(0, found.length))) throw new MalformedError(unknownProtocol(found), 0)
     if (found.length < MAGIC.length) return false
-    this.#take(MAGIC.length)
+    this.#held.take(MAGIC.length)
     this.#hasMagic = true
     return true
-  }
-
-  /** The first bytes in one piece: at least `bytes` of them, which must be there. */
-  #first(bytes: number): Buffer {
-    if (this.#chunks[0]!.length < bytes) this.#chunks = [Buffer.concat(this.#chunks)]
-    return this.#chunks[0]!
-  }
-
-  #take(bytes: number): Buffer {
-    const first = this.#first(bytes)
-    if (first.length === bytes) this.#chunks.shift()
-    else this.#chunks[0] = first.subarray(bytes)
-    this.#held -= bytes
-    return first.subarray(0, bytes)
   }
 }
 

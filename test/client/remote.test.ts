@@ -1,5 +1,5 @@
-// The store over a socket: the same results as in the process of the node, and the correct outcome when there
-// is no response.
+// The store over a socket: the correct outcome when there is no response. test/contract has what must hold on every
+// surface.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -7,7 +7,6 @@ import { chmod, stat } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
-import fc from 'fast-check'
 import { writeEndpointFile } from '../../runtime/client/socket-path.ts'
 import { KIND } from '../../runtime/client/frames.ts'
 import type { RequestHead } from '../../runtime/client/messages.ts'
@@ -27,120 +26,7 @@ const concordError = (error: unknown): ConcordError => {
   throw error
 }
 
-describe('the same results as in the process', () => {
-  test('every type of value is read back unchanged', async (t) => {
-    const { client } = await listening(t)
-    const db = await client()
-    const scalar = fc.oneof(
-      fc.constantFrom(null, true, -0, NaN, Infinity, -Infinity, '\ud800', '', '__proto__'),
-      fc.double(),
-      fc.bigInt(),
-      fc.string({ unit: 'binary' }),
-      fc.date({ noInvalidDate: false }),
-      fc.uint8Array(),
-    )
-    const { value } = fc.letrec((tie) => ({
-      value: fc.oneof(
-        { maxDepth: 4 },
-        scalar,
-        fc.array(tie('value'), { maxLength: 4 }),
-        fc.dictionary(fc.string(), fc.oneof(tie('value'), fc.constant(undefined)), {
-          maxKeys: 4,
-          noNullPrototype: true,
-        }),
-        fc.array(fc.tuple(tie('value'), tie('value')), { maxLength: 3 }).map((pairs) => new Map(pairs)),
-        fc.array(tie('value'), { maxLength: 3 }).map((items) => new Set(items)),
-      ),
-    }))
-    await fc.assert(
-      fc.asyncProperty(value, async (given) => {
-        await db.put('k', given)
-        assert.deepStrictEqual(await db.get('k'), given)
-        assert.deepStrictEqual((await db.getEntry('k'))?.value, given)
-        assert.equal((await db.putIf('k', 1, { expected: given as {} })).ok, true)
-      }),
-      { numRuns: 40 },
-    )
-  })
-
-  test('a value of the maximum size and depth', async (t) => {
-    const { client } = await listening(t, { config: { limits: { valueBytes: 2 * 1024 * 1024 } } })
-    const db = await client()
-    let deep: unknown = 'bottom'
-    for (let depth = 0; depth < 64; depth++) deep = [deep]
-    await db.putMany([
-      { key: 'deep', value: deep as {} },
-      { key: 'large', value: 'x'.repeat(2 * 1024 * 1024 - 100) },
-    ])
-    const [first, second] = await db.getMany(['deep', 'large'])
-    assert.deepEqual(first, deep)
-    assert.equal((second as string).length, 2 * 1024 * 1024 - 100)
-  })
-
-  test('every method', async (t) => {
-    const { client } = await listening(t)
-    const db = await client()
-    assert.deepEqual(await db.put('a', 1, { ttl: 60 }), { revision: 1 })
-    assert.equal(await db.get('a'), 1)
-    assert.equal(await db.get('none'), undefined)
-    assert.equal(await db.getEntry('none'), undefined)
-    assert.equal(typeof (await db.ttl('a')), 'number')
-    assert.equal(await db.ttl('none'), undefined)
-    assert.deepEqual(await db.touch('a', 120), { touched: true, revision: 2 })
-    assert.deepEqual(await db.increment('a', { by: 2 }), { ok: true, value: 3, revision: 3 })
-    await db.put('text', 'no number')
-    assert.deepEqual(await db.increment('text'), { ok: false, reason: 'not-a-number', current: 'no number' })
-    assert.deepEqual(await db.putIf('a', 4, { ifRevision: 3 }), { ok: true, revision: 5 })
-    const refused = await db.putIf('a', 5, { ifAbsent: true })
-    assert.equal(!refused.ok && refused.current?.value, 4)
-    assert.deepEqual(await db.deleteIf('a', { ifRevision: 5 }), { ok: true, revision: 6 })
-    assert.deepEqual(await db.delete('a'), { deleted: false, revision: 6 })
-    assert.equal(
-      (
-        await db.putMany([
-          { key: 'm1', value: 1 },
-          { key: 'm2', value: 2, ttl: 5 },
-        ])
-      ).length,
-      2,
-    )
-    assert.deepEqual(await db.getMany(['m1', 'none', 'm2']), [1, undefined, 2])
-    assert.deepEqual(
-      (await db.touchMany([{ key: 'm1', ttl: 9 }])).map(({ touched }) => touched),
-      [true],
-    )
-    assert.deepEqual(
-      (await db.deleteMany(['m1', 'm1'])).map(({ deleted }) => deleted),
-      [true, false],
-    )
-    const txn = await db
-      .txn({
-        compare: [{ key: 'none', revision: 0 }],
-        success: [
-          { op: 'put', key: 't', value: new Date(0) },
-          { op: 'get', key: 't' },
-          { op: 'increment', key: 'text' },
-        ],
-      })
-      .catch((error: unknown) => concordError(error).code)
-    assert.equal(txn, 'INVALID_VALUE')
-    const done = await db.txn({
-      compare: [{ key: 'none', revision: 1 }],
-      success: [],
-      failure: [
-        { op: 'get', key: 'm2' },
-        { op: 'get', key: 'none' },
-      ],
-    })
-    assert.equal(done.succeeded, false)
-    const entries = done.results.map((result) => ('entry' in result ? result.entry?.value : 'no entry'))
-    assert.deepEqual(entries, [2, undefined])
-    assert.equal((await db.status()).role, 'leader')
-    assert.equal((await db.cluster.members()).length, 1)
-    assert.equal(typeof (await db.cluster.snapshot()).index, 'number')
-    assert.deepEqual((await db.cluster.retire('nothing')).retired, false)
-  })
-
+describe('calls that the contract suite does not cover', () => {
   test('calls on the cluster end at their deadline and with their signal, like all calls', async (t) => {
     const clock = stopSystemClock(t)
     const { node, client } = await listening(t)
@@ -187,31 +73,6 @@ describe('the same results as in the process', () => {
     const said: unknown[] = []
     for await (const record of (await run('quiet many')) as AsyncIterable<unknown>) said.push(record)
     assert.deepEqual(said, [undefined, 1, undefined, null])
-  })
-
-  test('invalid calls are refused like in the process', async (t) => {
-    const { client, node } = await listening(t)
-    const db = await client()
-    const wrong: ((store: typeof db) => Promise<unknown>)[] = [
-      (store) => store.put('', 1),
-      (store) => store.put('k', () => 1),
-      (store) => store.put('k', 1, { ttl: -1 }),
-      (store) => store.put('k', 1, { wrong: true } as never),
-      (store) => store.get('k', { consistency: 'none' as never }),
-      (store) => store.get('k', { timeoutMs: 0 }),
-      (store) => store.touch('k', 0),
-      (store) => store.putIf('k', 1, {} as never),
-      (store) => store.increment('k', { by: 'x' as never }),
-      (store) => store.getMany('k' as never),
-      (store) => store.putMany([{ key: 'k' } as never]),
-      (store) => store.getMany(Array.from({ length: 501 }, () => 'k')),
-      (store) => store.txn({ compare: [], success: [{ op: 'jump' }] } as never),
-      (store) => store.putIf('k', 1, { condition: 'x' as never }),
-    ]
-    for (const call of wrong) {
-      const [there, here] = await Promise.all([rejection(call(db)), rejection(call(node as never))])
-      assert.deepEqual([there.code, there.message], [here.code, here.message], String(call))
-    }
   })
 })
 

@@ -180,7 +180,7 @@ test('a hundred watches on one connection do not reduce its calls, and one too m
   )
 })
 
-test('changes that are too large for a message end the loop after those before them, with revision and size', async (t) => {
+test('at a node without records, changes that exceed a message end the loop, with revision and size', async (t) => {
   const { node, client } = await listening(t, {
     config: { plugins: { 'event-stream': true } },
     operations: { watch: WATCH },

@@ -1,0 +1,59 @@
+/** Encodes everything that one side of a connection sends, in the formats that the other side has announced. */
+import { Writer } from '../../core/codec/bytes.ts'
+import { encodeValue } from '../../core/codec/index.ts'
+import { Encoded, type Message, writeMessage, writeRecord } from './frames.ts'
+
+/** What the other side can decode, by its hello. */
+export interface Formats {
+  /** It can tell a `Buffer` from another `Uint8Array`. */
+  readonly keepsBuffers: boolean
+  /** Largest record that it accepts, in bytes; undefined: it accepts records only within the limits of a value. */
+  readonly recordBytes: number | undefined
+}
+
+export class MessageEncoder {
+  /** Until the hello has arrived, what every version can decode. */
+  formats: Formats = { keepsBuffers: false, recordBytes: undefined }
+  readonly #writer = new Writer(4096)
+
+  /** A value of the store. @throws `INVALID_VALUE`, `VALUE_TOO_LARGE` */
+  readonly value = (value: unknown): Encoded => {
+    if (value instanceof Encoded) return value
+    const writer = this.#freeWriter()
+    encodeValue(writer, value)
+    return new Encoded(writer.take())
+  }
+
+  /**
+   * The input or a result of a plugin's operation, which may contain values of the store.
+   *
+   * @throws `INVALID_VALUE`, `VALUE_TOO_LARGE`
+   */
+  readonly record = (record: unknown): Encoded => {
+    const { recordBytes } = this.formats
+    if (
+      recordBytes === undefined ||
+      typeof record !== 'object' ||
+      record === null ||
+      record instanceof Encoded
+    )
+      return this.value(record)
+    const writer = this.#freeWriter()
+    writeRecord(writer, record, recordBytes)
+    return new Encoded(writer.take())
+  }
+
+  /** One frame. @throws like `writeMessage`. */
+  frame(message: Message, maxBytes: number): Uint8Array {
+    const writer = this.#freeWriter()
+    writeMessage(writer, message, maxBytes)
+    return writer.take()
+  }
+
+  #freeWriter(): Writer {
+    // A getter of a value may make a call of its own in the middle of a message.
+    const writer = this.#writer.busy ? new Writer(256) : this.#writer
+    writer.keepsBuffers = this.formats.keepsBuffers
+    return writer
+  }
+}

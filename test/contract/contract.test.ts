@@ -1,0 +1,16 @@
+// The contract of the store, on every surface of surfaces.ts. limits.slow.test.ts has the largest limits.
+
+import { errorTests } from './errors.ts'
+import { methodTests } from './methods.ts'
+import { optionTests } from './options.ts'
+import { selectionTests } from './selections.ts'
+import { onEverySurface } from './surfaces.ts'
+import { valueTests } from './values.ts'
+
+onEverySurface({}, (subject, surface) => {
+  if (surface.api === 'full') methodTests(subject)
+  valueTests(subject, surface)
+  optionTests(subject, surface)
+  selectionTests(subject)
+  errorTests(subject, surface)
+})

@@ -1,0 +1,286 @@
+/** Every error that a caller can provoke has the same code, outcome and details on every surface. */
+import assert from 'node:assert/strict'
+import { before, describe, test } from 'node:test'
+import { ConcordError, type ErrorCode, type Store } from '../../runtime/index.ts'
+import { changesOf, listOf } from './reads.ts'
+import type { Subject, Surface } from './surfaces.ts'
+import { textOfBytes } from './values.ts'
+
+interface Prepared {
+  /** A token that may only read keys below `other/`. */
+  narrow: string
+  /** The revision of a batch with 2,009 bytes. */
+  large: number
+}
+
+type Failure = readonly [
+  name: string,
+  call: (db: Store, prepared: Prepared) => Promise<unknown>,
+  code: ErrorCode,
+  details: object | undefined | ((prepared: Prepared) => object),
+]
+
+const BY_AUTH = { plugin: 'auth', hook: 'authorize' }
+const key = 'errors/k'
+const tooMany = Array.from({ length: 501 }, (_, n) => `errors/${n}`)
+const tooLarge = textOfBytes(2 ** 20 + 1)
+const tooDeep = Array.from({ length: 65 }).reduce<{}>((inner) => [inner], 1)
+const second = (value: {}): { key: string; value: {} }[] => [
+  { key: 'errors/first', value: 1 },
+  { key, value },
+]
+const puts = (value: {}) => ({
+  compare: [],
+  success: second(value).map((item) => ({ op: 'put', ...item }) as const),
+})
+
+/** Plain HTTP has these, too. It refuses most malformed input by its schemas instead, with `INVALID_REQUEST`. */
+const JSON_FAILURES: readonly Failure[] = [
+  ['a long key', (db) => db.put('ü'.repeat(513), 1), 'INVALID_KEY', undefined],
+  ['a deep value', (db) => db.put(key, tooDeep), 'INVALID_VALUE', { path: `value${'[0]'.repeat(64)}`, key }],
+  ['a large value', (db) => db.put(key, tooLarge), 'VALUE_TOO_LARGE', { maxBytes: 2 ** 20, key }],
+  [
+    'a large value in putMany',
+    (db) => db.putMany(second(tooLarge)),
+    'VALUE_TOO_LARGE',
+    { maxBytes: 2 ** 20, key },
+  ],
+  ['a large value in txn', (db) => db.txn(puts(tooLarge)), 'VALUE_TOO_LARGE', { maxBytes: 2 ** 20, key }],
+  ['too many keys', (db) => db.getMany(tooMany), 'BATCH_TOO_LARGE', { found: 501, limit: 500 }],
+  [
+    'too many puts',
+    (db) => db.putMany(tooMany.map((one) => ({ key: one, value: 1 }))),
+    'BATCH_TOO_LARGE',
+    { found: 501, limit: 500 },
+  ],
+  ['an unknown token', (db) => db.get(key, { token: 'wrong' }), 'UNAUTHORIZED', BY_AUTH],
+  [
+    'a narrow token',
+    (db, { narrow }) => db.put(key, 1, { token: narrow }),
+    'FORBIDDEN',
+    { permission: 'write', key, ...BY_AUTH },
+  ],
+  [
+    'a watch with a narrow token',
+    (db, { narrow }) => db.watch({ glob: 'errors/*', token: narrow }).next(),
+    'FORBIDDEN',
+    { permission: 'read', prefix: 'errors/', ...BY_AUTH },
+  ],
+  [
+    'a reused requestId',
+    (db) => db.put(key, 2, { requestId: 'used' }),
+    'REQUEST_ID_REUSED',
+    { requestId: 'used' },
+  ],
+  [
+    'a duplicate in a unique index',
+    (db) => db.put('errors/user/2', { id: 1 }),
+    'NOT_UNIQUE',
+    { index: 'id', key: 'errors/user/2', other: 'errors/user/1' },
+  ],
+  [
+    'a glob as the pattern of deleteWhere',
+    (db) => db.deleteWhere({ pattern: 'e*' }),
+    'INVALID_ARGUMENT',
+    {
+      field: 'pattern',
+      expected:
+        'a regular expression, but this looks like a glob: use `glob` for a glob, `regex` for a regular expression, or all: true',
+    },
+  ],
+  [
+    'a long regex in a query',
+    (db) => db.query({ regex: 'k'.repeat(501) }).next(),
+    'INVALID_ARGUMENT',
+    { field: 'regex', expected: 'at most 500 characters' },
+  ],
+  [
+    'a long regex in a watch',
+    (db) => db.watch({ regex: 'k'.repeat(501) }).next(),
+    'INVALID_ARGUMENT',
+    { field: 'regex', expected: 'at most 500 characters' },
+  ],
+  [
+    'a future revision',
+    (db) => db.watch({ after: 2 ** 40 }).next(),
+    'REVISION_UNKNOWN',
+    ({ large }) => ({ field: 'after', newest: large }),
+  ],
+  [
+    'a batch above maxBatchBytes',
+    (db, { large }) => changesOf(db, { after: large - 1, maxBatchBytes: 1024 }, 1),
+    'COMPACTED',
+    ({ large }) => ({ after: large - 1, oldest: large, bytes: 2009, maxBatchBytes: 1024 }),
+  ],
+]
+
+const FAILURES: readonly Failure[] = [
+  ['an empty key', (db) => db.put('', 1), 'INVALID_KEY', undefined],
+  ['a key that is a function', (db) => db.get((() => 1) as never), 'INVALID_KEY', undefined],
+  ['an invalid key in a list', (db) => db.getMany([key, '']), 'INVALID_KEY', { index: 1 }],
+  [
+    'a function as a value',
+    (db) => db.put(key, { a: [() => 1] }),
+    'INVALID_VALUE',
+    { path: 'value.a[0]', key },
+  ],
+  ['undefined as a value', (db) => db.put(key, undefined as never), 'INVALID_VALUE', { path: 'value', key }],
+  [
+    'an invalid value in putMany',
+    (db) => db.putMany(second({ a: Symbol() })),
+    'INVALID_VALUE',
+    { path: 'value.a', key },
+  ],
+  [
+    'an invalid value in txn',
+    (db) => db.txn(puts({ a: Symbol() })),
+    'INVALID_VALUE',
+    { path: 'value.a', key },
+  ],
+  [
+    'an invalid value in a txn function',
+    (db) => db.txn((tx) => tx.put(key, { a: Symbol() })),
+    'INVALID_VALUE',
+    { path: 'value.a', key },
+  ],
+  [
+    'a large value in a txn function',
+    (db) => db.txn((tx) => tx.put(key, tooLarge)),
+    'VALUE_TOO_LARGE',
+    { maxBytes: 2 ** 20, key },
+  ],
+  [
+    'an invalid value in putIf',
+    (db) => db.putIf(key, { a: Symbol() }, { ifRevision: 1 }),
+    'INVALID_VALUE',
+    { path: 'value.a', key },
+  ],
+  [
+    'a value above the limit of any store',
+    (db) => db.put(key, 'x'.repeat(2 ** 24 + 1)),
+    'VALUE_TOO_LARGE',
+    { maxBytes: 2 ** 20, key },
+  ],
+  [
+    'an increment of an object in txn',
+    (db) => db.txn({ compare: [], success: [{ op: 'increment', key: 'errors/user/1' }] }),
+    'INVALID_VALUE',
+    { index: 0, reason: 'not-a-number' },
+  ],
+  ['a negative ttl', (db) => db.put(key, 1, { ttl: -1 }), 'INVALID_TTL', { option: 'ttl', key }],
+  ['a touch without ttl', (db) => db.touch(key, 0), 'INVALID_TTL', { option: 'ttl', key }],
+  [
+    'an invalid ttl in putMany',
+    (db) => db.putMany([{ key, value: 1, ttl: -1 }]),
+    'INVALID_TTL',
+    { option: 'ttl', index: 0 },
+  ],
+  [
+    'an unknown option',
+    (db) => db.put(key, 1, { wrong: true } as never),
+    'INVALID_OPTION',
+    { option: 'wrong', key },
+  ],
+  [
+    'an invalid consistency',
+    (db) => db.get(key, { consistency: 'none' as never }),
+    'INVALID_OPTION',
+    { option: 'consistency', key },
+  ],
+  [
+    'an invalid timeout',
+    (db) => db.get(key, { timeoutMs: 0 }),
+    'INVALID_OPTION',
+    { option: 'timeoutMs', key },
+  ],
+  [
+    'an invalid option of a plugin',
+    (db) => db.with({ compress: 1 } as object).put(key, 1),
+    'INVALID_OPTION',
+    { option: 'compress', plugin: 'compression', hook: 'compress', key },
+  ],
+  ['putIf without a condition', (db) => db.putIf(key, 1, {} as never), 'INVALID_OPTION', { key }],
+  [
+    'a condition that is text',
+    (db) => db.putIf(key, 1, { condition: 'x' as never }),
+    'INVALID_OPTION',
+    { option: 'condition', key },
+  ],
+  [
+    'an increment by text',
+    (db) => db.increment(key, { by: 'x' as never }),
+    'INVALID_OPTION',
+    { option: 'by', key },
+  ],
+  [
+    'a prefix that is a number',
+    (db) => listOf(db.entries({ prefix: 1 as never })),
+    'INVALID_OPTION',
+    { option: 'prefix' },
+  ],
+  ['keys that are text', (db) => db.getMany(key as never), 'INVALID_ARGUMENT', undefined],
+  ['an item without a value', (db) => db.putMany([{ key } as never]), 'INVALID_ARGUMENT', { index: 0 }],
+  [
+    'an unknown operation in txn',
+    (db) => db.txn({ compare: [], success: [{ op: 'jump', key }] } as never),
+    'INVALID_ARGUMENT',
+    { field: 'success', index: 0 },
+  ],
+  [
+    'an unknown field of a query',
+    (db) => db.count({ wrong: 1 } as never),
+    'INVALID_ARGUMENT',
+    { field: 'wrong' },
+  ],
+  [
+    'an undefined field of a query',
+    (db) => db.deleteWhere({ glob: undefined } as never),
+    'INVALID_ARGUMENT',
+    { field: 'glob' },
+  ],
+  [
+    'a call of a plugin that is off',
+    (db) => db.backup.list(),
+    'PLUGIN_NOT_ENABLED',
+    { plugin: 'backup', operation: 'backup.list' },
+  ],
+]
+
+async function errorOf(call: Promise<unknown>): Promise<ConcordError> {
+  const error = await call.then(
+    () => assert.fail('expected a rejection'),
+    (found: unknown) => found,
+  )
+  if (!ConcordError.is(error)) throw error
+  return error
+}
+
+export function errorTests(subject: Subject, { api }: Surface): void {
+  describe('errors', () => {
+    const prepared = {} as Prepared
+    before(async () => {
+      const { direct } = subject
+      const grants = [{ prefix: 'other/', permissions: ['read'] }] as const
+      prepared.narrow = (await direct.tokens.create({ name: 'narrow', grants })).token
+      await direct.indexes.create({ name: 'id', prefix: 'errors/user/', path: 'id', unique: true })
+      await direct.put('errors/user/1', { id: 1 })
+      await direct.put(key, 1, { requestId: 'used' })
+      prepared.large = (await direct.put('errors/large', 'x'.repeat(2005), { compress: false })).revision
+    })
+
+    for (const [name, call, code, details] of api === 'full'
+      ? [...JSON_FAILURES, ...FAILURES]
+      : JSON_FAILURES) {
+      test(`${name}: ${code}`, async () => {
+        const error = await errorOf(call(subject.db, prepared))
+        assert.deepEqual(
+          [error.code, error.outcome, error.retryable, error.details],
+          [code, 'not-applied', false, typeof details === 'function' ? details(prepared) : details],
+        )
+        // Plain HTTP names the parts of its own requests.
+        if (api === 'full')
+          assert.equal(error.message, (await errorOf(call(subject.direct, prepared))).message)
+      })
+    }
+  })
+}

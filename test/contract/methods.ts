@@ -1,0 +1,59 @@
+/** The result of every method of the store. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Subject } from './surfaces.ts'
+
+export function methodTests(subject: Subject): void {
+  test('every method has its documented result', async () => {
+    const { db } = subject
+    const { revision: base } = await db.put('methods', 0)
+    assert.deepEqual(await db.put('a', 1, { ttl: 60 }), { revision: base + 1 })
+    assert.equal(await db.get('a'), 1)
+    assert.equal(await db.get('none'), undefined)
+    assert.equal(await db.getEntry('none'), undefined)
+    assert.equal(typeof (await db.ttl('a')), 'number')
+    assert.equal(await db.ttl('none'), undefined)
+    assert.deepEqual(await db.touch('a', 120), { touched: true, revision: base + 2 })
+    assert.deepEqual(await db.increment('a', { by: 2 }), { ok: true, value: 3, revision: base + 3 })
+    await db.put('text', 'no number')
+    assert.deepEqual(await db.increment('text'), { ok: false, reason: 'not-a-number', current: 'no number' })
+    assert.deepEqual(await db.putIf('a', 4, { ifRevision: base + 3 }), { ok: true, revision: base + 5 })
+    const refused = await db.putIf('a', 5, { ifAbsent: true })
+    assert.equal(!refused.ok && refused.current?.value, 4)
+    assert.deepEqual(await db.deleteIf('a', { ifRevision: base + 5 }), { ok: true, revision: base + 6 })
+    assert.deepEqual(await db.delete('a'), { deleted: false, revision: base + 6 })
+    assert.equal(
+      (
+        await db.putMany([
+          { key: 'm1', value: 1 },
+          { key: 'm2', value: 2, ttl: 5 },
+        ])
+      ).length,
+      2,
+    )
+    assert.deepEqual(await db.getMany(['m1', 'none', 'm2']), [1, undefined, 2])
+    assert.deepEqual(
+      (await db.touchMany([{ key: 'm1', ttl: 9 }])).map(({ touched }) => touched),
+      [true],
+    )
+    assert.deepEqual(
+      (await db.deleteMany(['m1', 'm1'])).map(({ deleted }) => deleted),
+      [true, false],
+    )
+    const done = await db.txn({
+      compare: [{ key: 'none', revision: 1 }],
+      success: [],
+      failure: [
+        { op: 'get', key: 'm2' },
+        { op: 'get', key: 'none' },
+      ],
+    })
+    assert.equal(done.succeeded, false)
+    const entries = done.results.map((result) => ('entry' in result ? result.entry?.value : 'no entry'))
+    assert.deepEqual(entries, [2, undefined])
+    assert.equal((await db.status()).role, 'leader')
+    assert.equal((await db.cluster.members()).length, 1)
+    assert.equal(typeof (await db.cluster.snapshot()).index, 'number')
+    assert.deepEqual((await db.cluster.retire('nothing')).retired, false)
+  })
+}

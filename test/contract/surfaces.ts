@@ -1,0 +1,129 @@
+/**
+ * The surfaces on which the contract of the store must hold. A further kind of store is one more entry in `SURFACES`.
+ */
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, describe } from 'node:test'
+import { definePlugin } from '../../core/plugin.ts'
+import { type Concord, type Config, type Store, connect, open } from '../../runtime/index.ts'
+import { plainHttpStore } from './plain-http.ts'
+
+export interface Surface {
+  readonly name: string
+  /** `json`: only the calls of plain-http.ts, and bytes are always a `Uint8Array`. */
+  readonly api: 'full' | 'json'
+  /** Starts a store with this config. `end` registers what has to be closed afterwards. */
+  start(config: Config, dir: string, end: (close: () => Promise<unknown>) => void): Promise<Started>
+}
+
+export interface Started {
+  /** The store under test. Its calls have the token of an admin. */
+  readonly db: Store
+  /** A store on the same data, for preparing a test: large values need not pass through the surface twice. */
+  readonly direct: Store
+}
+
+/** A surface of a node in this process. */
+const ofNode =
+  (reach: (node: Concord, at: { dir: string; token: string }) => Store | Promise<Store>): Surface['start'] =>
+  async (config, dir, end) => {
+    const node = await open({ ...config, storage: { dir, fsync: 'never' } })
+    end(() => node.close())
+    const { token } = await node.plugin('auth').bootstrap()
+    const db = await reach(node, { dir, token })
+    if ('close' in db) end(() => (db as Concord).close())
+    return { db, direct: node.with({ token }) }
+  }
+
+/** Starting the HTTP server takes longer than most of the tests. */
+const withoutHttp =
+  (start: Surface['start']): Surface['start'] =>
+  (config, ...rest) =>
+    start({ ...config, plugins: { ...config.plugins, http: false } }, ...rest)
+
+const urlOf = (node: Concord): string => node.plugin('http').url!
+const timeoutMs = 60_000
+
+const SURFACES: readonly Surface[] = [
+  { name: 'open()', api: 'full', start: withoutHttp(ofNode((node, { token }) => node.with({ token }))) },
+  {
+    name: 'connect() by socket',
+    api: 'full',
+    start: withoutHttp(ofNode((_, { dir, token }) => connect(dir, { token, timeoutMs }))),
+  },
+  {
+    name: 'connect() by HTTP',
+    api: 'full',
+    start: ofNode((node, { token }) => connect(urlOf(node), { token, timeoutMs })),
+  },
+  {
+    name: 'plain HTTP',
+    api: 'json',
+    start: ofNode((node, { token }) => plainHttpStore(urlOf(node), { token })),
+  },
+]
+
+/** What the node has seen, whatever the surface. */
+export interface Observed {
+  /** The options with which calls were authorized. */
+  readonly options: Readonly<Record<string, unknown>>[]
+  /** The stored size of the last value of each key. */
+  readonly storedBytes: Map<string, number>
+}
+
+export interface Subject extends Started, Observed {}
+
+/** Declares the call option `label`, as a third party's plugin would. */
+const observer = ({ options, storedBytes }: Observed) =>
+  definePlugin({
+    name: 'observer',
+    version: '1.0.0',
+    apiVersion: 1,
+    callOptions: ['label'],
+    setup({ hooks }) {
+      hooks.authorize.tap((request) => void options.push({ ...request.options }))
+      hooks.applied.tap(({ changes }) => {
+        for (const { key, valueBytes } of changes) storedBytes.set(key, valueBytes)
+      })
+    },
+  })
+
+/**
+ * Declares tests once for each surface. The tests of a surface share one store, so each uses keys of its own.
+ *
+ * @param declare gets the subject as an object that is filled before the first test runs.
+ */
+export function onEverySurface(config: Config, declare: (subject: Subject, surface: Surface) => void): void {
+  for (const surface of SURFACES) {
+    describe(surface.name, () => {
+      const observed: Observed = { options: [], storedBytes: new Map() }
+      const subject = { ...observed } as Subject
+      const endings: (() => Promise<unknown>)[] = []
+      before(async () => {
+        const dir = await mkdtemp(join(tmpdir(), 'concord-test-'))
+        endings.push(() => rm(dir, { recursive: true, force: true }))
+        const plugins = {
+          auth: true,
+          compression: true,
+          query: true,
+          'event-stream': true,
+          http: { port: 0 },
+        }
+        const whole = {
+          log: { level: 'silent' },
+          // A call that loses its own timeout outlasts the test.
+          timeoutMs: 3_600_000,
+          use: [observer(observed)],
+          ...config,
+          plugins: { ...plugins, observer: true, ...config.plugins },
+        } as Config
+        Object.assign(subject, await surface.start(whole, dir, (close) => endings.push(close)))
+      })
+      after(async () => {
+        for (const end of endings.reverse()) await end()
+      })
+      declare(subject, surface)
+    })
+  }
+}
