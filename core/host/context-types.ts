@@ -99,6 +99,11 @@ export interface NodeOfPlugins {
    * directory with its name in it.
    */
   readonly dataDir: string | undefined
+  /**
+   * Call this before you create or delete files in `dataDir`. Rejects with `STORAGE_FAILED`, and stops the node, if the
+   * directory was deleted, moved or replaced: the path may then lead to that of another node. Absent on the command line.
+   */
+  readonly verifyDataDir?: (() => Promise<void>) | undefined
   /** True in `testCluster`: time is simulated, and work in other threads would make runs differ. */
   readonly isSimulated?: boolean | undefined
 }

@@ -9,7 +9,12 @@ import type { BackupPlace, KeptFile } from './place.ts'
 /** Not just `.part`, which browsers append to a download. */
 const PART = '.concord.part'
 
-export function directoryPlace(dir: string): BackupPlace {
+/** @param verify precedes each change: `dir` may lie in a data directory that has been replaced. */
+export function directoryPlace(dir: string, verify?: () => Promise<void>): BackupPlace {
+  const remove = async (name: string): Promise<void> => {
+    await verify?.()
+    await rm(join(dir, name), { force: true })
+  }
   return {
     name: dir,
     async list() {
@@ -24,6 +29,7 @@ export function directoryPlace(dir: string): BackupPlace {
       createReadStream(join(dir, name), range && { start: range.from, end: range.to - 1 }),
     async write(name, file, signal) {
       try {
+        await verify?.()
         await makeDirectory(dir, fs)
         await writeNew(dir, name, file, signal)
         await syncDirectory(dir)
@@ -31,8 +37,8 @@ export function directoryPlace(dir: string): BackupPlace {
         throw cannot(dir, error as NodeJS.ErrnoException)
       }
     },
-    remove: (name) => rm(join(dir, name), { force: true }),
-    removeUnfinished: (name) => rm(join(dir, `${name}${PART}`), { force: true }),
+    remove,
+    removeUnfinished: (name) => remove(`${name}${PART}`),
   }
 }
 

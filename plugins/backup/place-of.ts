@@ -22,7 +22,7 @@ export async function placeOf(
   if (s3 !== undefined) return s3Place(s3, ctx)
   if (place !== undefined) return withDeadlines(await ownPlace(place), ctx)
   const path = directoryOf(ctx.node, config)
-  if (path !== undefined) return withDeadlines(directoryPlace(path), ctx)
+  if (path !== undefined) return withDeadlines(directoryPlace(path, ctx.node.verifyDataDir), ctx)
   throw invalidOption('', 'expected dir, s3 or place, since the node has no directory of its own; found none')
 }
 

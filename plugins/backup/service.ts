@@ -47,7 +47,7 @@ export class Backups {
   constructor(ctx: Context, config: BackupConfig, place: BackupPlace) {
     this.#ctx = ctx
     this.#config = config
-    this.spool = new Spool(ctx.node.dataDir)
+    this.spool = new Spool(ctx.node.dataDir, ctx.node.verifyDataDir)
     this.place = place
     this.#keyring = new Keyring(config)
     this.#journal = new WriteJournal(ctx, place)

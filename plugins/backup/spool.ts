@@ -17,11 +17,16 @@ const FILE = 'content'
 
 export class Spool {
   readonly dir: string
+  readonly #verify: (() => Promise<void>) | undefined
   /** New files wait for it: it would take them for leftovers. */
   #removing: Promise<void> = Promise.resolve()
 
-  /** @param dataDir undefined: use the system's directory for temporary files. */
-  constructor(dataDir: string | undefined) {
+  /**
+   * @param dataDir undefined: use the system's directory for temporary files.
+   * @param verify see `NodeOfPlugins.verifyDataDir`.
+   */
+  constructor(dataDir: string | undefined, verify?: () => Promise<void>) {
+    this.#verify = verify
     this.dir = dataDir === undefined ? tmpdir() : join(dataDir, 'backup')
   }
 
@@ -51,6 +56,7 @@ export class Spool {
     use: (file: string) => Promise<T>,
   ): Promise<T> {
     await this.#removing
+    await this.#verify?.()
     await makeDirectory(this.dir, fs)
     const dir = await mkdtemp(join(this.dir, PREFIX))
     try {

@@ -164,6 +164,7 @@ class NodeBuilder {
           get dataDir() {
             return dataDir()
           },
+          verifyDataDir: async () => this.storage?.verify?.(),
           isSimulated: system.isDiskSimulated === true,
         },
         system.entropy,

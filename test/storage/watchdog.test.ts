@@ -213,6 +213,18 @@ suite('a running node', { ...POSIX, concurrency: true }, () => {
     assert.equal(await client.get('a'), 'new')
   })
 
+  test('writes no backup into a directory that has replaced its own', async (t) => {
+    const root = await temporary(t)
+    const dir = join(root, 'data')
+    const db = await fileNode(t, root, { plugins: { backup: true } })
+    await db.backup.create()
+    fs.renameSync(dir, `${dir}.old`)
+    fs.mkdirSync(dir)
+    await rejection(db.backup.create())
+    await db.close()
+    assert.deepEqual(namesIn(dir), [])
+  })
+
   for (const name of ['short', 'long'.repeat(30)]) {
     test(`creates its socket again, at a path of ${name.length} characters, and keeps its clients`, async (t) => {
       const root = join(await temporary(t), name)
