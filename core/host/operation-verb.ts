@@ -42,6 +42,15 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
   )
   const isPlaced = (field: string): boolean => placed.some((argument) => argument.name === kebab(field))
   const { show } = verb
+  const run = (call: CommandCall): unknown => {
+    addPluginMethod(name, { plugin, isStream: stream })
+    const given = { ...inputOf(fields, call), ...verb.input?.(call) }
+    const result = callPlugin(call.store, name, { ...given, signal: call.signal })
+    if (show === undefined) return result
+    return stream
+      ? shown(result as AsyncIterable<unknown>, (record) => show(record, given as never))
+      : (result as Promise<unknown>).then((done) => show(done as never, given as never))
+  }
   return {
     name: verbName(name, operation)!,
     summary,
@@ -57,15 +66,10 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
       ),
       ...(operation.requestId === true && { 'request-id': REQUEST_ID }),
     },
-    run: (call) => {
-      addPluginMethod(name, { plugin, isStream: stream })
-      const given = { ...inputOf(fields, call), ...verb.input?.(call) }
-      const result = callPlugin(call.store, name, { ...given, signal: call.signal })
-      if (show === undefined) return result
-      return stream
-        ? shown(result as AsyncIterable<unknown>, (record) => show(record, given as never))
-        : (result as Promise<unknown>).then((done) => show(done as never, given as never))
-    },
+    run,
+    // A node of another version ignores flags that its own verb lacks, but refuses unknown fields of an input. A lost
+    // `--glob` would make `delete-where` delete more.
+    ...(operation.strict !== undefined && { runAtClient: (call) => run(call as unknown as CommandCall) }),
   }
 }
 

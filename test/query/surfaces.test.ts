@@ -2,9 +2,12 @@
 // the same order, the same refusals.
 
 import assert from 'node:assert/strict'
-import { fromJson, toJson } from '../../core/plugin.ts'
+import { ConcordError, fromJson, toJson } from '../../core/plugin.ts'
+import { KIND } from '../../runtime/client/frames.ts'
+import { failureOf } from '../../runtime/client/messages.ts'
 import { type Store, connect } from '../../runtime/index.ts'
 import { type CliTest, runAll } from '../cli/command.ts'
+import { fakeNode } from '../client/endpoint.ts'
 import { atEnd, fileNode, temporary } from '../store/node.ts'
 
 const cliTests: CliTest[] = []
@@ -171,6 +174,23 @@ cliTest('a client refuses input that cannot leave its process', async (t) => {
   await assert.rejects(remote.deleteWhere({ where: { path: 'a', eq: undefined } }), {
     code: 'INVALID_ARGUMENT',
   })
+})
+
+cliTest('a node that does not know --glob refuses the deletion', async (t, inDirectory) => {
+  const operations = { deleteWhere: { plugin: 'query', effect: 'write', isStream: false, isGuarded: false } }
+  // Like a node of a version without `glob`: its verbs ignore unknown flags, its operations refuse unknown fields.
+  const dir = await fakeNode(
+    t,
+    ({ id, values }, _, say) => {
+      const head = failureOf(new ConcordError('INVALID_ARGUMENT', 'deleteWhere: found "glob"'))
+      if ('glob' in Object(values[0])) say({ kind: KIND.failure, id, head })
+      else say({ kind: KIND.answer, id, head: { result: 0 }, values: [{ deleted: 2 }] })
+    },
+    undefined,
+    { operations },
+  )
+  const ran = await inDirectory(dir)(['delete-where', 'tmp/', '--glob', '*z', '--yes', '--data', dir])
+  assert.match(ran.stderr, /^INVALID_ARGUMENT: deleteWhere: found "glob"/)
 })
 
 runAll('queries on every surface', cliTests)
