@@ -11,7 +11,8 @@ export class CallRights {
   readonly #monitoring: Monitoring | undefined
   /** Undefined if the operation declares no permissions of its own. */
   #admitted: Admitted | undefined
-  #hasScanned = false
+  /** The authorization of the first scan, if the operation declares no permissions. */
+  #firstScan: Admitted | undefined
   #hasRecords = false
   #isIdentified = false
 
@@ -42,9 +43,10 @@ export class CallRights {
 
   /** Before the result of a read is returned: like `recheck`, and after a long call also for an expired token. */
   checkResult(durationMs: number): void {
-    if (this.#admitted === undefined) return
-    if (durationMs < RECHECK_MS) this.recheck()
-    else this.#store.admission.reauthorize(this.#admitted.request)
+    const admitted = this.#admitted ?? this.#firstScan
+    if (admitted === undefined) return
+    if (durationMs < RECHECK_MS) this.#store.admission.recheck(admitted)
+    else this.#store.admission.reauthorize(admitted.request)
   }
 
   /** See `WriteAuthority.admit`. */
@@ -54,10 +56,11 @@ export class CallRights {
     return operation.access === 'public' ? undefined : this.#store.admit(name, [], this.#call)
   }
 
-  /** A stream that declares no permissions depends on those of its first scan, with which a new call would begin. */
+  /** A call that declares no permissions depends on those of its first scan, with which a new call would begin. */
   readonly onScan = (admitted: Admitted): void => {
-    if (this.#admitted === undefined && !this.#hasScanned) this.#monitoring?.add(admitted)
-    this.#hasScanned = true
+    if (this.#admitted !== undefined || this.#firstScan !== undefined) return
+    this.#firstScan = admitted
+    this.#monitoring?.add(admitted)
   }
 
   /** A stream with `access: 'store'` ends with the token of its caller, whichever keys it has read. */

@@ -290,7 +290,7 @@ export interface MemberState {
   readonly version: string
   /** The newest rules for the log that it supports; absent for members that support at most version 4. */
   readonly maxApplyVersion?: number | undefined
-  /** Equal on every node at the same index. */
+  /** Equal on every node at the same index. `hash` is empty for a caller that may not read all keys. */
   readonly stateHash: { readonly hash: string; readonly index: number }
   /** Its wall clock when it responded, in ms since 1970: shows how far the clocks of the members differ. */
   readonly wallMs: number
@@ -362,7 +362,7 @@ export interface Status {
   readonly clusterTime: number
   /** Revision of its state: the last change that it has applied. */
   readonly revision: Revision
-  /** Number of the users' keys, without those of plugins; an expired one counts until it is removed. */
+  /** Number of the users' keys that the caller may read; an expired one counts until it is removed. */
   readonly keys: number
   /** The memory that the data takes, and its quota. */
   readonly memory: MemoryStatus
@@ -370,7 +370,7 @@ export interface Status {
   readonly settings: Readonly<Record<string, number>>
   /** The members of the cluster, according to this node's log. */
   readonly members: readonly Member[]
-  /** Equal on every node at the same index. */
+  /** Equal on every node at the same index. `hash` is empty for a caller that may not read all keys. */
   readonly stateHash: { readonly hash: string; readonly index: number }
   /** Descriptions of settings that reduce safety, and of a full volume or memory; empty if there are none. */
   readonly unsafe: readonly string[]

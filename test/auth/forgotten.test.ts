@@ -72,6 +72,26 @@ test('a member that starts without auth accepts no calls before it knows whether
   }
 })
 
+test('a member without auth ends its open streams when the cluster gets its first token', async (t) => {
+  let plugins: Plugins = { auth: true }
+  const config = {
+    get plugins() {
+      return plugins
+    },
+  }
+  const cluster = await testCluster({ config })
+  t.after(() => cluster.close())
+  await cluster.stop('n3')
+  plugins = { 'event-stream': true }
+  const { db } = await cluster.start('n3')
+  await db.putMany(['a', 'b'].map((key) => ({ key, value: 1 })))
+  const streams = [db.watch({ heartbeatMs: 100 }), db.entries()]
+  for (const stream of streams) await stream.next()
+  await cluster.node('n1').db.plugin('auth').bootstrap()
+  await cluster.advance(1000)
+  for (const stream of streams) await assert.rejects(stream.next(), { code: 'UNSUPPORTED' })
+})
+
 test('a node without auth accepts calls as usual if no token was ever created', async (t) => {
   const db = await fileNode(t, await temporary(t), { plugins: { auth: false } })
   await db.put('k', 1)

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { definePlugin, operation, type OperationCall, type Store } from '../../core/plugin.ts'
+import { pluginConformance } from '../../runtime/testing/index.ts'
 import { LOSSES, simulated } from './fixture.ts'
 import { outcomeOf } from './operations.ts'
 
@@ -40,6 +41,15 @@ const tally = definePlugin({
     tallyTxn: operation({
       ...common,
       run: after(({ space }) => space.txn({ success: [{ op: 'put', key: 'note', value: 1 }] })),
+    }),
+    tallyScan: operation({
+      ...common,
+      access: 'store',
+      effect: 'read',
+      run: async (call) => {
+        await call.scan({}, () => undefined).opened()
+        return after(() => 'secret')(call)
+      },
     }),
     tallyRead: operation({ ...common, effect: 'read', run: after(() => 'secret') }),
   },
@@ -101,6 +111,10 @@ describe('an operation of a plugin', () => {
     assert.equal(((await counted) as { count: number }).count, 2)
   })
 
+  test('gives its commands to pluginConformance', async () => {
+    await pluginConformance(tally, { exercise: async (_, db) => void (await run(db, 'tallyCount')) })
+  })
+
   for (const loss of LOSSES) {
     test(`neither writes nor answers once its token is ${loss.name}`, async (t) => {
       const cluster = await simulated(t, { nodes: 1, config })
@@ -110,7 +124,7 @@ describe('an operation of a plugin', () => {
       const { token, lose } = await loss.issue(db, 1)
       const open = Promise.withResolvers<void>()
       gate = open.promise
-      const names = ['tallyCount', 'tallyPut', 'tallyDelete', 'tallyTxn', 'tallyRead']
+      const names = ['tallyCount', 'tallyPut', 'tallyDelete', 'tallyTxn', 'tallyRead', 'tallyScan']
       const outcomes = Promise.all(names.map((name) => outcomeOf(run(db, name, { token }))))
       await cluster.advance(100)
       await lose()

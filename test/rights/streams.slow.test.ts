@@ -2,6 +2,9 @@
 // the time limit, on the simulated clock.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { type IncomingMessage, request } from 'node:http'
+import { text as textOf } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { answer, ConcordError, definePlugin, operation, type Store } from '../../core/plugin.ts'
 import { callPlugin } from '../../core/store/store-methods.ts'
@@ -15,6 +18,7 @@ import { calls, outcomeOf, recordsOf } from './operations.ts'
 const RECORDS = 1200
 
 let openSources = 0
+let uploads = 0
 
 /** Has one record, and then none for ever. */
 function idleSource(): AsyncIterable<string> {
@@ -67,6 +71,16 @@ const idle = definePlugin({
       method: 'GET',
       handle: () => answer({ raw: { type: 'application/x-ndjson', body: idleSource() } }),
     })
+    ctx.routes.add({
+      ...route,
+      method: 'PUT',
+      responses: { 200: { description: 'The body has ended.' } },
+      hasStream: true,
+      handle: async ({ stream }) => {
+        uploads++
+        await recordsOf(stream!)
+      },
+    })
     ctx.hooks.authorize.tap(({ options }) => {
       if (blocked.has(options.token)) throw new ConcordError('FORBIDDEN', 'blocked by a plugin')
     })
@@ -116,6 +130,14 @@ test('open streams', async (t) => {
     const watches = (): number => db.plugin('event-stream').stats().byPrefix[`poll/${token.slice(-8)}`] ?? 0
     const poll = get(`watch?prefix=poll/${token.slice(-8)}&wait=60s`)
     await until('the long poll waits', watches)
+    const begun = uploads
+    const upload = request(`${url}/api/v1/idle`, {
+      method: 'PUT',
+      headers: { authorization: `Bearer ${token}` },
+    })
+    const uploaded = once(upload, 'response').then(([response]) => textOf(response as IncomingMessage))
+    upload.write('a part')
+    await until('the upload has begun', () => uploads > begun)
     const download = await get(`backups/${fixture.backup}`)
     assert.equal(download.status, 200)
     return [
@@ -123,6 +145,7 @@ test('open streams', async (t) => {
       await lines('watch?prefix=app/', 'text/event-stream'),
       await lines('idle'),
       await lines('idle-admin'),
+      ['upload', () => uploaded.then(codeIn).finally(() => upload.destroy())],
       ['long poll', async () => codeIn(await (await poll).text())],
       // A file has no place for an error: the connection is closed before its end.
       [

@@ -4,7 +4,7 @@
  */
 import { messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
-import type { Context, Route } from '../../../core/plugin.ts'
+import type { Context, Operation, OperationCall, Route } from '../../../core/plugin.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
 import type { Findings } from './findings.ts'
 
@@ -27,6 +27,9 @@ export function observe(definition: AnyDefinition, findings: Findings) {
   const slowHooks = new Set<string>()
   const watched: AnyDefinition = {
     ...definition,
+    ...(definition.operations !== undefined && {
+      operations: observedOperations(definition.operations, (command) => nodes[0]!.commands.push(command)),
+    }),
     setup: (ctx, options) => {
       const observed: Observed = { routes: [], commands: [], timers: new Set(), running: new Map() }
       nodes.push(observed)
@@ -35,6 +38,26 @@ export function observe(definition: AnyDefinition, findings: Findings) {
     },
   }
   return { watched, nodes }
+}
+
+/** The operations, which report each command that they pass to `call.propose`. */
+function observedOperations(
+  operations: Readonly<Record<string, Operation>>,
+  proposed: (command: unknown) => void,
+): Record<string, Operation> {
+  const observed = (call: OperationCall<never>): OperationCall<never> => ({
+    ...call,
+    propose: (command, options) => {
+      proposed(command)
+      return call.propose(command, options)
+    },
+  })
+  return Object.fromEntries(
+    Object.entries(operations).map(([name, operation]): [string, Operation] => [
+      name,
+      { ...operation, run: (call, input) => operation.run(observed(call), input) },
+    ]),
+  )
 }
 
 /** @param slowHooks hooks of the plugin that were slow once, on any node. */
