@@ -16,6 +16,12 @@ import { ManualClock, command, metaAt, seededEntropy, takeSnapshot } from './fix
 
 const POSIX = { skip: process.platform === 'win32' }
 
+async function clientOf(t: TestContext, dir: string) {
+  const client = await connect(dir, { timeoutMs: 60_000 })
+  atEnd(t, () => client.close())
+  return client
+}
+
 const namesIn = (dir: string): string[] => fs.readdirSync(dir, { recursive: true, encoding: 'utf8' }).sort()
 const pathsOf = (dir: string, pattern: RegExp): string[] =>
   namesIn(dir).flatMap((name) => (pattern.test(name) ? [join(dir, name)] : []))
@@ -209,7 +215,7 @@ suite('a running node', { ...POSIX, concurrency: true }, () => {
     assert.match(error!.message, /data was (?:replaced|deleted or moved) while the node was running/)
     assert.equal((await rejection(old.put('a', 'old'))).code, 'STOPPED')
     assert.deepEqual(own(), before)
-    await using client = await connect(dir, { timeoutMs: 60_000 })
+    const client = await clientOf(t, dir)
     assert.equal(await client.get('a'), 'new')
   })
 
@@ -230,11 +236,11 @@ suite('a running node', { ...POSIX, concurrency: true }, () => {
       const root = join(await temporary(t), name)
       const dir = join(root, 'data')
       const db = await fileNode(t, root)
-      await using before = await connect(dir, { timeoutMs: 60_000 })
+      const before = await clientOf(t, dir)
       const { path } = JSON.parse(fs.readFileSync(join(dir, 'endpoint'), 'utf8')) as { path: string }
       for (const file of [path, join(dir, 'endpoint'), join(dir, 'endpoint.json')]) fs.rmSync(file)
       await until('the endpoint is back', () => fs.existsSync(join(dir, 'endpoint')))
-      await using after = await connect(dir, { timeoutMs: 60_000 })
+      const after = await clientOf(t, dir)
       await before.put('a', 1)
       assert.equal(await after.get('a'), 1)
       await db.close()
@@ -248,7 +254,7 @@ suite('a running node', { ...POSIX, concurrency: true }, () => {
     fs.symlinkSync('../shared', join(root, 'release', 'data'))
     const db = await fileNode(t, join(root, 'release'))
     fs.rmSync(join(root, 'release'), { recursive: true })
-    await using client = await connect(join(root, 'shared'), { timeoutMs: 60_000 })
+    const client = await clientOf(t, join(root, 'shared'))
     await client.put('a', 1)
     await db.cluster.snapshot()
     assert.deepEqual([fs.readdirSync(root), pathsOf(root, /\.snap$/).length], [['shared'], 1])
