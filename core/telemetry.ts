@@ -310,8 +310,8 @@ export interface TelemetryEvents {
     readonly by: string | undefined
   }
   /**
-   * A hook or listener of a plugin threw, or one of its lifecycle steps failed. Emitted each time; the log reports it
-   * once.
+   * A hook, listener or slice of a plugin threw, or one of its lifecycle steps failed. Emitted each time; the log reports
+   * the first. For a slice, `hook` is `slice.apply`, `slice.change` or `slice.expire`.
    */
   'plugin.failed': { readonly plugin: string; readonly hook: string; readonly message: string }
   /** A hook of a plugin took long. Emitted each time; the log reports it once. */

@@ -67,15 +67,20 @@ export class RecordedHistory implements SliceHistory {
    * @param lastFailure the message with which the node last failed. A start that fails removes the mark of the clean stop.
    */
   *read(entries: readonly Entry[], hasAppliedAll: boolean, lastFailure = ''): Generator<void, void> {
-    const last = entries.findLast(({ kind }) => kind === 'commands')
-    const stoppedAt = lastFailure.endsWith(SUCCEEDED_BEFORE)
-      ? /^entry (\d+)/.exec(lastFailure)?.[1]
-      : undefined
+    const failedAt = Number(/^entry (\d+)/.exec(lastFailure)?.[1])
+    const stoppedAt = lastFailure.endsWith(SUCCEEDED_BEFORE) ? failedAt : undefined
+    // A start that fails while it replays a long log may already have appended commands in a new term.
+    const hasFailedInLog = stoppedAt === undefined && failedAt >= (entries[0]?.index ?? 0)
+    const lastTimes = new Map<number, number>()
+    for (const { kind, term, clusterTime } of entries)
+      if (kind === 'commands') lastTimes.set(term, clusterTime)
+    const lastTerm = [...lastTimes.keys()].at(-1)
     for (const entry of entries) {
       if (entry.kind !== 'commands') continue
-      if (hasAppliedAll || entry.index === Number(stoppedAt)) this.#appliedThrough = entry.index
-      if (last!.term > entry.term || last!.clusterTime - entry.clusterTime > APPLIED_AFTER_MS)
-        this.#followedThrough = entry.index
+      const { index, term, clusterTime } = entry
+      if (hasAppliedAll || index === stoppedAt) this.#appliedThrough = index
+      if (lastTimes.get(term)! - clusterTime > APPLIED_AFTER_MS || (term !== lastTerm && !hasFailedInLog))
+        this.#followedThrough = index
       for (const record of recordsIn(entry)) this.#add(record)
       yield
     }

@@ -3,7 +3,7 @@ import { type Call, OPTIONS } from './calls.ts'
 import { describe } from '../base/describe.ts'
 import { type Admitted, admittedNow } from './admission.ts'
 import { AbortError, ConcordError } from '../errors.ts'
-import { USERS, encodeSliceRetire } from '../machine/index.ts'
+import { type RetireDone, USERS, encodeSliceRetire } from '../machine/index.ts'
 import type { Operated, Operation } from '../node/operator.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import { restrictedMember, restrictedStatus } from './hidden-keys.ts'
@@ -130,11 +130,14 @@ export const clusterOperations: readonly StoreOperation[] = [
     result: 'data',
     run: (paths, call, plugin) => {
       checkPluginName(plugin)
-      const retire = (admitted: Admitted): Promise<unknown> =>
-        withCurrentRights(paths, admitted, call, ({ request, guard }) => {
+      const retire = async (admitted: Admitted): Promise<unknown> => {
+        const done = await withCurrentRights(paths, admitted, call, ({ request, guard }) => {
           const header = { space: USERS, actor: request.actor, guard }
-          return paths.log.propose((writer) => encodeSliceRetire(writer, header, plugin), call)
+          return paths.log.propose<RetireDone>((writer) => encodeSliceRetire(writer, header, plugin), call)
         })
+        const pending = await paths.log.confirmRetirement(call)
+        return pending.length === 0 ? done : { ...done, pending }
+      }
       const entered = admit(paths, 'retire', call)
       return entered instanceof Promise ? entered.then(retire) : retire(entered)
     },

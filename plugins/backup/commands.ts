@@ -55,7 +55,11 @@ const textOf = ({
 
 /** The warnings come last, where they are seen. */
 const restoreText = (report: RestoreReport): string =>
-  [changesText(report), ...(report.warnings ?? []).map((warning) => `⚠ ${warning}`)].join('\n')
+  [
+    changesText(report),
+    ...(report.leftOut ?? []).map(({ plugin, message }) => `⚠ Left out, of plugin ${plugin}: ${message}`),
+    ...(report.warnings ?? []).map((warning) => `⚠ ${warning}`),
+  ].join('\n')
 
 function changesText(report: RestoreReport): string {
   const { name, dryRun, restored, removed, expired, added = 0, changed = 0, endedTokens = [] } = report

@@ -161,9 +161,9 @@ suite('a replay', () => {
   const record = (fields: SliceRecord) => (writer: Parameters<typeof encodeSliceRecord>[0]) =>
     encodeSliceRecord(writer, fields)
 
-  function replayed(log: Log, slice: Slice, self = 'n1', hasAppliedAll = false): Machine {
+  function replayed(log: Log, slice: Slice, self = 'n1', hasAppliedAll = false, lastFailure = ''): Machine {
     const history = new RecordedHistory(self)
-    ended(history.read(log.entries, hasAppliedAll))
+    ended(history.read(log.entries, hasAppliedAll, lastFailure))
     const machine = createMachine([slice])
     for (const entry of log.entries) apply(machine, entry, false, undefined, undefined, history)
     return machine
@@ -216,6 +216,8 @@ suite('a replay', () => {
       (log) => log.commitData(new Uint8Array(), 'noop'),
     )
     assert.deepEqual(contents(replayed(stuck, broken)), { a: 1 })
+    put(stuck)
+    assert.deepEqual(contents(replayed(stuck, broken, 'n1', false, 'entry 2: plugin "rule": …')), { a: 1 })
   })
 })
 

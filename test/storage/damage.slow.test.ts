@@ -210,7 +210,7 @@ test('a directory whose log is gone is refused, and so is one without an identit
 test('H44: a segment of another incarnation, and an identity of another name, are refused', async () => {
   const { disk } = await smallLog(false)
   const other = new CrashDisk()
-  await recoverOn(other, { seed: 99 })
+  await (await recoverOn(other, { seed: 99 })).storage.close(false)
   other.replace(SEGMENT(1), disk.contents(SEGMENT(1)))
   await assert.rejects(recoverOn(other, { seed: 98 }), { code: 'IDENTITY_MISMATCH' })
   await assert.rejects(recoverOn(disk, { name: 'n2' }), {
@@ -236,5 +236,5 @@ test('H45: a record of an unknown kind is refused, not skipped', async () => {
   record.writeUInt32LE(crc32(record.subarray(4, 24), salt), 0)
   record.copy(bytes, start)
   disk.replace(SEGMENT(2), bytes)
-  await assert.rejects(recoverOn(disk), { code: 'CORRUPTED', message: /record kind 77/ })
+  await assert.rejects(recoverOn(disk), { code: 'UNSUPPORTED', message: /record kind 77/ })
 })
