@@ -67,10 +67,14 @@ export class BlockWriter {
     this.#waitingBytes = 0
   }
 
-  /** Resolves when all blocks added before the call are on stable storage, or were lost. */
+  /** Resolves when all blocks added before the call are on stable storage, or were lost. Throws `STOPPED`. */
   async flush(): Promise<void> {
     const last = this.#waiting.at(-1)
-    while (last !== undefined && this.#waiting.includes(last) && this.#failure === undefined) await this.#step
+    while (last !== undefined && this.#waiting.includes(last) && this.#failure === undefined) {
+      // No further step begins: awaiting the last one again and again would block the event loop for ever.
+      if (this.#stopped) throw new ConcordError('STOPPED', 'the node stopped before its changes were written')
+      await this.#step
+    }
     if (this.#failure !== undefined) throw this.#failure
     while (!(await isDone(this.#store.sync()))) {
       if (!(await this.#owner.makeRoom())) return this.#owner.lost()

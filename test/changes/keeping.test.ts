@@ -200,3 +200,13 @@ describe('the change log on a disk', () => {
     assert.equal(batches[250]!.changes[0]!.value, `251 ${'x'.repeat(7)}`)
   })
 })
+
+test('a flush that waits for blocks ends when the log stops', async () => {
+  const entries = entriesOf(3, 20)
+  const kept = await keptOn(new CrashDisk(), entries)
+  for (const entry of entries) {
+    kept.apply([entry])
+    kept.log.close()
+  }
+  await Promise.all([assert.rejects(kept.log.flush(), { code: 'STOPPED' }), kept.log.stop()])
+})
