@@ -22,7 +22,7 @@ export function plainHttpStore(url: string, defaults: Fields): Store {
     for (const [name, value] of Object.entries(fields)) {
       if (value === undefined) continue
       if (name in PARAMETERS || name === 'key' || method === 'GET')
-        query.set(PARAMETERS[name] ?? name, String(value as string | number | boolean))
+        query.set(PARAMETERS[name] ?? name, typeof value === 'string' ? value : JSON.stringify(value))
       else body[name] = toJson(value)
     }
     const response = await fetch(`${url}/api/v1/${path}?${query.toString()}`, {
