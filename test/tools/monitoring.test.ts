@@ -73,7 +73,7 @@ async function withoutData(
 const titlesOf = (queries: readonly Query[]): string[] => queries.map(({ title }) => title)
 
 /** Returns 1 or 0 where the expression of an alert would return nothing. */
-const asBooleans = (expression: string): string => expression.replaceAll(/ (==|<|>) (?=-?\d)/g, ' $1 bool ')
+const asBooleans = (expression: string): string => expression.replaceAll(/ (==|<|>=?) (?=-?\d)/g, ' $1 bool ')
 
 test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
   const nodes = await monitoredCluster(t)
