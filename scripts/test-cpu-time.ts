@@ -3,6 +3,16 @@
 
 import { appendFileSync, readFileSync } from 'node:fs'
 
+export interface Usage {
+  readonly cpuSeconds: number
+  readonly seconds: number
+}
+
+/** A line of the file. */
+export interface FileUsage extends Usage {
+  readonly file: string
+}
+
 /** The unit of times in /proc, which is the same on every Linux. */
 const TICKS_PER_SECOND = 100
 
@@ -18,15 +28,26 @@ function childSeconds(): number {
   return (Number(user) + Number(system)) / TICKS_PER_SECOND
 }
 
-const output = process.env['CPU_TIMES_FILE']
-const file = process.argv[1]
 // NODE_TEST_CONTEXT is not set in the runner's own process.
-if (output !== undefined && process.env['NODE_TEST_CONTEXT'] !== undefined) {
+const output = process.env['NODE_TEST_CONTEXT'] === undefined ? undefined : process.env['CPU_TIMES_FILE']
+let recorded: Usage = { cpuSeconds: 0, seconds: 0 }
+
+/** Attributes to `file` what this process has used since the last call. */
+export function recordUsage(file: string): void {
+  if (output === undefined) return
+  const { user, system } = process.cpuUsage()
+  const total: Usage = { cpuSeconds: (user + system) / 1e6 + childSeconds(), seconds: process.uptime() }
+  const line: FileUsage = {
+    file,
+    cpuSeconds: total.cpuSeconds - recorded.cpuSeconds,
+    seconds: total.seconds - recorded.seconds,
+  }
+  appendFileSync(output, `${JSON.stringify(line)}\n`)
+  recorded = total
+}
+
+if (output !== undefined) {
   // Threads and forked processes load this module too, and are already counted here.
   delete process.env['CPU_TIMES_FILE']
-  process.on('exit', () => {
-    const { user, system } = process.cpuUsage()
-    const cpuSeconds = (user + system) / 1e6 + childSeconds()
-    appendFileSync(output, `${JSON.stringify({ file, cpuSeconds, seconds: process.uptime() })}\n`)
-  })
+  process.on('exit', () => recordUsage(process.argv[1]!))
 }

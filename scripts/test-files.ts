@@ -7,21 +7,40 @@ import { globSync } from 'node:fs'
 import { sep } from 'node:path'
 
 /**
- * Folders whose files run in one process: they leave nothing behind in it, and loading the sources takes most of
- * their time.
+ * Folders whose files run in one process: they leave nothing behind in it, and loading and compiling the sources
+ * again for each would take much of their time. Slow files never share a process.
  */
 export const TOGETHER: readonly string[] = [
+  'audit',
   'auth',
+  'backup',
+  'changes',
+  'cli',
+  'client',
   'codec',
   'compression',
+  'config',
+  'docs',
   'event-stream',
   'http',
   'machine',
   'node',
+  'plugins',
   'prometheus',
+  'query',
   'raft',
   'rights',
+  'storage',
   'store',
+  'testing',
+  'transport',
+]
+
+/** Files of those folders that change or inspect their whole process. */
+const ALONE: readonly string[] = [
+  'test/audit/cluster.test.ts',
+  'test/audit/thread.test.ts',
+  'test/query/without-re2js.test.ts',
 ]
 
 /**
@@ -51,6 +70,22 @@ export const SAME_EVERYWHERE: readonly string[] = [
   'watches',
 ]
 
+/** Whether a file runs with `--platform`, where its folder says the opposite. */
+const ON_PLATFORM: Readonly<Record<string, boolean>> = {
+  // Worker threads, the exit of a process that has one, and the event loop's histogram.
+  'test/audit/thread.test.ts': true,
+  'test/audit/trouble.slow.test.ts': true,
+  'test/prometheus/event-loop.test.ts': true,
+  // The compiler, and models of disks and networks.
+  'test/config/types.slow.test.ts': false,
+  'test/storage/crash.slow.test.ts': false,
+  'test/storage/damage.slow.test.ts': false,
+  'test/testing/rightly-behind.slow.test.ts': false,
+}
+
+/** All files that are named above. */
+export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM)]
+
 const OWN_SCRIPT: readonly string[] = ['tools', 'packaging']
 
 /** The test files that one process runs: a single file, or those of a folder of `TOGETHER`. */
@@ -60,25 +95,19 @@ export interface TestProcess {
   readonly files: readonly string[]
 }
 
-export interface Selection {
-  /** The slow files instead of the others. Each runs in a process of its own. */
-  readonly slow?: boolean
-  /** Leaves out the folders of `SAME_EVERYWHERE`. */
-  readonly platform?: boolean
-}
+/** `quick`: `npm test`. `slow`: the other files. `platform`: those of both that may differ on another Node.js. */
+export type Selection = 'quick' | 'slow' | 'platform'
 
 /** The processes of a run, for the project in `root`. */
-export function testProcesses(
-  root: string,
-  { slow = false, platform = false }: Selection = {},
-): TestProcess[] {
+export function testProcesses(root: string, selection: Selection): TestProcess[] {
   const processes = new Map<string, string[]>()
   for (const found of globSync('test/**/*.test.ts', { cwd: root }).sort()) {
     const file = found.replaceAll(sep, '/')
     const folder = file.split('/')[1]!
-    if (OWN_SCRIPT.includes(folder) || (platform && SAME_EVERYWHERE.includes(folder))) continue
-    if (file.endsWith('.slow.test.ts') !== slow) continue
-    const name = !slow && TOGETHER.includes(folder) ? `test/${folder}/` : file
+    const slow = file.endsWith('.slow.test.ts')
+    const runsIn = { quick: !slow, slow, platform: ON_PLATFORM[file] ?? !SAME_EVERYWHERE.includes(folder) }
+    if (OWN_SCRIPT.includes(folder) || !runsIn[selection]) continue
+    const name = TOGETHER.includes(folder) && !slow && !ALONE.includes(file) ? `test/${folder}/` : file
     processes.set(name, [...(processes.get(name) ?? []), file])
   }
   return [...processes].map(([name, files]) => ({ name, files }))

@@ -1,8 +1,9 @@
 // What the command says about itself: its help, docs/cli.md, and its advice after errors.
 
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync } from 'node:fs'
+import { globSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
+import { fileURLToPath } from 'node:url'
 import type { Command } from 'commander'
 import { again as againOf } from '../../runtime/cli/cli.ts'
 import { sentenceOf } from '../../runtime/cli/failure.ts'
@@ -125,9 +126,11 @@ test('every command that a message names exists', () => {
     'backup (?:create|list|verify|restore|upload|download)',
   ]
   const bare = new RegExp(`[\`'"(]concord (?:${[...first, ...ofPlugins].join('|')})\\b`)
-  const files = readdirSync(new URL('../../', import.meta.url), { recursive: true, encoding: 'utf8' })
+  const files = globSync('{core,runtime,plugins}/**/*.ts', {
+    cwd: fileURLToPath(new URL('../../', import.meta.url)),
+  })
   let found = 0
-  for (const path of files.filter((name) => /^(?:core|runtime|plugins)\/.*\.ts$/.test(name))) {
+  for (const path of files) {
     // Descriptions of options name a verb, and advise nothing.
     if (path.endsWith('config/schema.ts')) continue
     const code = source(path).replaceAll(/^\s*(?:\/?\*|\/\/).*$/gm, '')

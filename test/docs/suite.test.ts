@@ -6,12 +6,12 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { TOGETHER, testProcesses } from '../../scripts/test-files.ts'
+import { NAMED_FILES, type Selection, TOGETHER, testProcesses } from '../../scripts/test-files.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
-const runIn = (cwd: string, slow: boolean): string[] =>
-  testProcesses(cwd, { slow })
+const runIn = (cwd: string, selection: Selection): string[] =>
+  testProcesses(cwd, selection)
     .flatMap(({ files }) => files)
     .sort()
 
@@ -20,7 +20,12 @@ test('every test file that needs only Node.js and npm is run once', () => {
     (file) => !/^test\/(?:tools|packaging)\//.test(file),
   )
   assert.ok(there.length > 100)
-  assert.deepEqual([...runIn(root, false), ...runIn(root, true)].sort(), there.sort())
+  assert.deepEqual([...runIn(root, 'quick'), ...runIn(root, 'slow')].sort(), there.sort())
+  assert.deepEqual(
+    NAMED_FILES.filter((file) => !there.includes(file)),
+    [],
+    'exceptions for files that do not exist',
+  )
 })
 
 test('no test has syntax that the oldest supported Node.js lacks', () => {
@@ -35,7 +40,7 @@ test('no test has syntax that the oldest supported Node.js lacks', () => {
 test('nested files are run in every folder, and slow files only in their own run', (t) => {
   const cwd = mkdtempSync(join(tmpdir(), 'concord-files-'))
   t.after(() => rmSync(cwd, { recursive: true, force: true }))
-  const files = [...TOGETHER, 'cli'].flatMap((folder) => [
+  const files = [...TOGETHER, 'cluster'].flatMap((folder) => [
     `test/${folder}/a.test.ts`,
     `test/${folder}/deep/deeper/b.test.ts`,
   ])
@@ -44,6 +49,6 @@ test('nested files are run in every folder, and slow files only in their own run
     mkdirSync(dirname(join(cwd, file)), { recursive: true })
     writeFileSync(join(cwd, file), '')
   }
-  assert.deepEqual(runIn(cwd, false), files.sort())
-  assert.deepEqual(runIn(cwd, true), slow.sort())
+  assert.deepEqual(runIn(cwd, 'quick'), files.sort())
+  assert.deepEqual(runIn(cwd, 'slow'), slow.sort())
 })

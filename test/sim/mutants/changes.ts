@@ -4,8 +4,8 @@
 import type { Edit, Mutant } from './mutant.ts'
 
 const inLog = (find: string, put: string): Edit => ({ file: 'core/changes/change-log.ts', find, put })
-const inWatch = (find: string, put: string): Edit => {
-  return { file: 'plugins/event-stream/watch-stream.ts', find, put }
+const inSelection = (find: string, put: string): Edit => {
+  return { file: 'plugins/event-stream/selected-reading.ts', find, put }
 }
 
 const needs = 'node'
@@ -16,10 +16,10 @@ export const changeMutants: readonly Mutant[] = [
     name: 'omits one change of the revision at which a watch continues',
     needs,
     edits: [
-      inWatch('  #interrupted = 0\n', '  #interrupted = 0\n  #isNew = true\n'),
-      inWatch(
-        '    for (const change of changes) {\n',
-        '    const some = this.#isNew && changes.length > 1 ? changes.slice(1) : changes\n    this.#isNew = false\n    for (const change of some) {\n',
+      inSelection('  #at = 0\n', '  #at = 0\n  #isNew = true\n'),
+      inSelection(
+        '      if (match === undefined) continue\n',
+        '      const isOmitted = this.#isNew && changes.length > 1\n      this.#isNew = false\n      if (isOmitted || match === undefined) continue\n',
       ),
     ],
   },
