@@ -203,7 +203,7 @@ const NEXT: Readonly<Record<string, string | ((again: string) => string)>> = {
   PLUGIN_NOT_ENABLED: pluginsOf,
   PLUGIN_UNKNOWN: pluginsOf,
   STOPPED: (again) => (isElsewhere(again) ? stateOf(again) : `${COMMAND} start${again}`),
-  MEMORY_FULL: '`concord status` shows the use and the quota',
+  MEMORY_FULL: (again) => `${COMMAND} status${again} shows the use and the quota`,
   STORAGE_FULL: 'free space on the volume, then run the same command again',
   UNAUTHORIZED: '--token-file FILE, or the variable CONCORD_TOKEN',
 }
