@@ -7,6 +7,7 @@ import { Keyring } from '../../plugins/backup/keyring.ts'
 import { readBackup } from '../../plugins/backup/read-file.ts'
 import { Stream } from '../../runtime/testing/prng.ts'
 import { type TestCluster, type TestNode, testCluster } from '../../runtime/testing/index.ts'
+import { seeds } from '../support/seeds.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
 
@@ -75,7 +76,7 @@ async function writeOn(cluster: TestCluster, name: string, chance: Stream, work:
 }
 
 suite('backups under writes and kills', () => {
-  for (const seed of [1, 2, 3]) {
+  for (const seed of seeds(3)) {
     test(`each contains the state at one revision between its start and its end: seed ${seed}`, async (t) => {
       const place = memoryPlace()
       const plugins = { backup: { place: () => place }, 'event-stream': true } as const

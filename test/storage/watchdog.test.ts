@@ -62,7 +62,9 @@ async function watched(t: TestContext) {
   storage.watch([counter], (name, error) => error === undefined && seen.repaired.add(name))
   const runUntil = <T>(what: string, condition: () => T) =>
     until(what, () => clock.advance(1000).then(condition))
-  await runUntil('the files were checked', () => seen.checks > 0)
+  // Exactly one check: a further one could still be running when the test changes the files.
+  await clock.advance(1000)
+  await until('the files were checked', () => seen.checks > 0)
   return { root, dir, storage, append, seen, runUntil }
 }
 

@@ -1,0 +1,2 @@
+// The same tests with all their seeds.
+import './history.test.ts'
