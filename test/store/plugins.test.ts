@@ -5,6 +5,8 @@ import { test } from 'node:test'
 import type { ConcordError, Config, Store } from '../../runtime/index.ts'
 import { definePlugin } from '../../core/plugin.ts'
 import { unlookable } from '../plugins/host-fixture.ts'
+import { stopSystemClock } from '../support/clock.ts'
+import { until } from '../support/until.ts'
 import { fileNode, memoryNode, rejection, temporary } from './node.ts'
 
 /** Counts in its slice, and keeps a note in its space. */
@@ -179,6 +181,7 @@ test('writes that a tap holds are applied to each key in the order of the calls,
       })
     },
   })
+  const clock = stopSystemClock(t)
   const db = await memoryNode(t, { use: [slow], plugins: { slow: true } } as never)
   const first = db.put('k', 'first')
   const second = db.put('k', 'second')
@@ -189,6 +192,7 @@ test('writes that a tap holds are applied to each key in the order of the calls,
   ])
   const last = db.put('other', 4)
   gates.get('second')?.()
+  await clock.advance(1000)
   assert.equal((await gaveUp).code, 'TIMEOUT')
   gates.get('never')?.()
   await db.put('elsewhere', 1)
@@ -241,6 +245,7 @@ test('the bytes of writes that a slow tap holds are bounded, also when their cal
       ctx.hooks.write.tap(() => (isSlow ? new Promise<void>((resolve) => gates.push(resolve)) : undefined))
     },
   })
+  const clock = stopSystemClock(t)
   const db = await memoryNode(t, {
     use: [slow],
     plugins: { slow: true },
@@ -248,8 +253,10 @@ test('the bytes of writes that a slow tap holds are bounded, also when their cal
   } as never)
   const value = 'x'.repeat(300 * 1024)
   const held = [db.put('k1', value), db.put('k2', value)]
-  const gaveUp = await rejection(db.put('k3', value, { timeoutMs: 20 }))
-  assert.equal(gaveUp.code, 'TIMEOUT')
+  const gaveUp = rejection(db.put('k3', value, { timeoutMs: 20 }))
+  await until('the tap holds all three writes', () => gates.length === 3)
+  await clock.advance(1000)
+  assert.equal((await gaveUp).code, 'TIMEOUT')
   const refused = (await rejection(db.put('k4', value))) as ConcordError
   assert.deepEqual([refused.code, refused.outcome, refused.retryable], ['OVERLOADED', 'not-applied', true])
   assert.match(refused.message, /too many writes wait for a plugin/)
