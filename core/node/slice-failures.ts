@@ -6,6 +6,7 @@
  * restart, the node stops instead of dropping an acknowledged write.
  */
 import type { Writer } from '../codec/bytes.ts'
+import { ConcordError } from '../errors.ts'
 import {
   type RecordedHistory,
   type SliceFailure,
@@ -96,7 +97,8 @@ export class SliceFailures {
   #write(record: SliceRecord): void {
     this.#ports
       .log((writer) => encodeSliceRecord(writer, record), RECORD_MS)
-      .catch(() => {
+      .catch((error: unknown) => {
+        if (ConcordError.is(error) && error.code === 'BATCH_TOO_LARGE') return
         if (record.failures.length > 0) this.#unwritten = [...this.#unwritten, record].slice(-MAX_UNWRITTEN)
       })
   }
