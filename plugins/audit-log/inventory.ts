@@ -5,7 +5,7 @@
 import { lstatSync } from 'node:fs'
 import { type Head, startOf } from './chain.ts'
 import type { LogFile } from './files.ts'
-import { firstBytesOf, tailOf } from './tail.ts'
+import { firstBytesOf, lastBytesOf, tailOf } from './tail.ts'
 
 /** The entries of a file. */
 interface Span {
@@ -36,9 +36,24 @@ function spanOf(file: LogFile): Span | undefined {
   }
 }
 
+/** Enough for thousands of entries. */
+const FORK_BYTES = 1024 * 1024
+
+/**
+ * Whether an entry near the end of the file follows the entry with this hash. Earlier versions locked no directory: a second
+ * start of the node appended its entries, and the running node continued from its own last one in a new file.
+ */
+function forksAt(file: LogFile, hash: string): boolean {
+  try {
+    return hash !== '' && lastBytesOf(file, FORK_BYTES).includes(`"prev":"${hash}"`)
+  } catch {
+    return false
+  }
+}
+
 /**
  * The files of the log that ends at `head`, by name. A file belongs to it if the chain leads to its last entry. Where files
- * are missing in between, it must have earlier entries of the same node.
+ * are missing in between, it must have earlier entries of the same node; or it is of that node, and forks from the chain.
  *
  * @param files oldest first.
  */
@@ -49,7 +64,10 @@ export function ownFiles(files: readonly LogFile[], head: Head, node: string): M
   for (const file of files.toReversed()) {
     const span = spanOf(file)
     if (span === undefined) continue
-    if (span.last.hash !== next.prev && !(nodes.has(span.node) && span.last.seq < next.firstSeq)) continue
+    const isOwn =
+      span.last.hash === next.prev ||
+      (nodes.has(span.node) && (span.last.seq < next.firstSeq || forksAt(file, next.prev)))
+    if (!isOwn) continue
     own.set(file.name, span)
     nodes.add(span.node)
     next = span

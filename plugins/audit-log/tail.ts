@@ -53,6 +53,17 @@ export function firstBytesOf({ path }: Pick<LogFile, 'path'>): string {
   }
 }
 
+export function lastBytesOf({ path }: Pick<LogFile, 'path'>, count: number): Buffer {
+  const fd = openSync(path, 'r')
+  try {
+    const { size } = fstatSync(fd)
+    const bytes = Buffer.alloc(Math.min(count, size))
+    return bytes.subarray(0, readSync(fd, bytes, 0, bytes.length, size - bytes.length))
+  } finally {
+    closeSync(fd)
+  }
+}
+
 /**
  * Whether the writer may truncate and continue the file: it has entries, or at most the beginning of its first one, or the
  * zeros that a power failure leaves. Any other file belongs to another program.

@@ -178,6 +178,32 @@ suite('the writer', () => {
     writer.close()
   })
 
+  test('removes the files in which a second start of the node, without a lock, has forked the chain', async (t) => {
+    const dir = await temporary(t)
+    const writer = writerFor(dir, { retentionDays: 1 })
+    const startAgain = (nowMs: number): void => {
+      const second = writerFor(dir, { nowMs })
+      second.append()
+      second.close()
+    }
+    writer.append(puts(['a']))
+    startAgain(NOON)
+    assert.throws(() => writer.append(puts(['b'])), /was changed/)
+    writer.append()
+    // On a later day it begins a file of its own.
+    startAgain(NOON + DAY_MS)
+    writer.append(puts(['c'], NOON + DAY_MS))
+    writer.append(puts(['d'], NOON + 5 * DAY_MS))
+    assert.deepEqual(writer.cleanup(NOON + 5 * DAY_MS).removed, [
+      FIRST,
+      'audit_2026-01-31_2.jsonl',
+      'audit_2026-02-01.jsonl',
+      'audit_2026-02-01_2.jsonl',
+    ])
+    writer.close()
+    assert.equal((await verify(dir, [])).result, 'intact')
+  })
+
   test('counts the entries of removed and truncated files once', async (t) => {
     const dir = await temporary(t)
     const earlier = writerFor(dir)
