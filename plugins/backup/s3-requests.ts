@@ -11,6 +11,8 @@ import { addContentMd5 } from './s3-md5.ts'
 const TIMEOUT_MS = 30_000
 /** S3 may need several minutes to assemble the parts of an upload, so that request gets a multiple of the time. */
 const COMPLETE_FACTOR = 20
+/** Number of parts that are uploaded at the same time. They share the uplink, so each gets the time of all. */
+const PARALLEL_PARTS = 4
 
 interface Sdk {
   readonly s3: typeof OfS3
@@ -80,7 +82,9 @@ export class S3Requests {
   send<Output>(command: Command, signal?: AbortSignal): Promise<Output> {
     const { Body } = command.input as { readonly Body?: unknown }
     const isComplete = command instanceof this.s3.CompleteMultipartUploadCommand
-    const factor = isComplete ? COMPLETE_FACTOR : 1 + (isUint8Array(Body) ? Math.floor(Body.length / MIB) : 0)
+    const sharing = command instanceof this.s3.UploadPartCommand ? PARALLEL_PARTS : 1
+    const mebibytes = isUint8Array(Body) ? Math.floor(Body.length / MIB) : 0
+    const factor = isComplete ? COMPLETE_FACTOR : 1 + sharing * mebibytes
     const send = (abortSignal: AbortSignal): Promise<unknown> =>
       this.#client.send(command as OfS3.GetObjectCommand, { abortSignal }).catch((error: S3Error) => {
         throw this.#translated(error)
@@ -117,9 +121,11 @@ export class S3Requests {
     const cancel = (): void => fail(signal.reason)
     signal.addEventListener('abort', cancel)
     try {
-      const done = new this.#Upload({ client, params, partSize }).done().catch((error: S3Error) => {
-        throw this.#translated(error)
-      })
+      const done = new this.#Upload({ client, params, partSize, queueSize: PARALLEL_PARTS })
+        .done()
+        .catch((error: S3Error) => {
+          throw this.#translated(error)
+        })
       await Promise.race([failed.promise, done])
     } finally {
       signal.removeEventListener('abort', cancel)

@@ -288,7 +288,8 @@ suite('backups in a bucket', () => {
       [() => place.removeUnfinished!('a.backup', signal), /^GET/, 30_000],
       [() => place.write('a.backup', small, signal), /^PUT/, 30_000],
       [write, /^POST uploads/, 30_000],
-      [write, /^PUT partNumber=1/, 180_000],
+      // Four parts of 5 MiB share the uplink.
+      [write, /^PUT partNumber=1/, 630_000],
       [write, /^POST uploadId/, 600_000, ' '],
     ]
     for (const [call, stalled, limitMs, body] of stalls) {
