@@ -2,6 +2,7 @@
  * `concord backup download | upload`: transfer between local files of the user and the node, on whatever machine it
  * runs.
  */
+import { randomUUID } from 'node:crypto'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
@@ -25,7 +26,7 @@ const pause = (ms?: number): Promise<void> => setTimeout(ms)
 async function download({ store, arguments: given }: ClientCommandCall, report: Progress): Promise<Moved> {
   const name = given['name'] as string
   const path = given['file'] as string
-  const part = `${path}.${process.pid}.part`
+  const part = `${path}.${randomUUID()}.part`
   await mustBeNew(path)
   const file = await opened(part, 'wx')
   let sizeBytes = 0
