@@ -43,7 +43,21 @@ export function onSnapshotTaken(raft: RaftState, meta: SnapshotMeta, dropThrough
   if (meta.index <= raft.log.snapshot.index) return
   assert(meta.index <= raft.appliedIndex, `a snapshot at ${meta.index}, ahead of what is applied`)
   adoptSnapshot(raft.log, meta)
-  compactLog(raft, dropThrough)
+  compactLog(raft, Math.min(dropThrough, oldestTransfer(raft)))
+}
+
+/**
+ * Index of the oldest snapshot that a responding follower is receiving; Infinity if there is none. The follower needs the
+ * entries after it: if they were dropped during each transfer, it would never catch up.
+ */
+function oldestTransfer({ config, role, time }: RaftState): Index {
+  if (role.kind !== 'leader') return Infinity
+  let oldest = Infinity
+  for (const { progress, heardAtMs } of role.peers.values()) {
+    if (progress.kind === 'snapshot' && heardAtMs >= time.monotonicMs - config.electionTimeoutMs)
+      oldest = Math.min(oldest, progress.meta.index)
+  }
+  return oldest
 }
 
 function compactLog(raft: RaftState, dropThrough: Index = 0): void {
