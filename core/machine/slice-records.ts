@@ -47,6 +47,7 @@ export class RecordedHistory implements SliceHistory {
   readonly #self: string
   readonly #own = new Set<string>()
   readonly #ofAnyMember = new Set<string>()
+  /** In order, with gaps between them. A log has a record for each second, and most continue the one before. */
   readonly #ranges: (readonly [from: number, through: number])[] = []
   #firstRecorded = Infinity
   /** All entries up to this index were applied, and the records have all their failures. */
@@ -111,11 +112,23 @@ export class RecordedHistory implements SliceHistory {
   #add({ hashes: [head, ...failures] }: HashTable): void {
     if (head === undefined) return
     const [from = Infinity, through = 0] = head[1].split(' ').map(Number)
-    this.#ranges.push([from, through])
+    this.#addRange(from, through)
     if (from < this.#firstRecorded) this.#firstRecorded = from
     for (const pair of failures) {
       this.#ofAnyMember.add(pair.join('\n'))
       if (head[0] === this.#self) this.#own.add(pair.join('\n'))
+    }
+  }
+
+  /** Merges the range with those that it overlaps or continues. */
+  #addRange(from: number, through: number): void {
+    const ranges = this.#ranges
+    const start = ranges.findLastIndex(([, last]) => last < from - 1) + 1
+    const end = ranges.findLastIndex(([first]) => first <= through + 1) + 1
+    if (start >= end) ranges.splice(start, 0, [from, through])
+    else {
+      const merged = [Math.min(from, ranges[start]![0]), Math.max(through, ranges[end - 1]![1])] as const
+      ranges.splice(start, end - start, merged)
     }
   }
 }

@@ -180,6 +180,27 @@ suite('a replay', () => {
     assert.equal(contents(replayed(log, counter('rule', false), 'n2'))['b'], 2n)
   })
 
+  test('knows which entries the records cover, in whatever order they overlap', () => {
+    for (let seed = 1; seed <= 50; seed++) {
+      const chance = random(seed)
+      const log = new Log()
+      const covered = Array.from({ length: 60 }, () => false)
+      for (let n = 0; n < 12; n++) {
+        const from = 1 + chance(50)
+        const through = from + chance(6)
+        log.commit(record({ member: `n${chance(3)}`, from, through, failures: [] }))
+        covered.fill(true, from, through + 1)
+      }
+      const history = new RecordedHistory('n1')
+      ended(history.read(log.entries, false))
+      assert.deepEqual(
+        covered.map((_, index) => history.covers(index)),
+        covered,
+        `seed ${seed}`,
+      )
+    }
+  })
+
   test('stops at a failure in an entry that is known to have succeeded', () => {
     const stops = { code: 'PLUGIN_FAILED', message: /BigInt. This entry was applied without an error before/ }
     const written = (...later: ((log: Log) => unknown)[]): Log => {
