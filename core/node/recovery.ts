@@ -78,7 +78,9 @@ export async function recover(
   const recoveredIndex = entries.at(-1)?.index ?? snapshot.index
   const sliceHistory = slices.length === 0 ? undefined : new RecordedHistory(config.id)
   if (sliceHistory !== undefined) {
-    const hasAppliedAll = cleanStop && status(raft).membership.voters.length === 1
+    // Only the sole voter commits all that it appends. Another member may stop before it learns of a commit.
+    const { voters, outgoing } = status(raft).membership
+    const hasAppliedAll = cleanStop && [...voters, ...outgoing].every((id) => id === config.id)
     await inSteps(sliceHistory.read(entries, hasAppliedAll, ports.lastFailure?.message), ports.clock)
     if (ports.acceptLoss === true) sliceHistory.acceptLoss()
   }

@@ -61,6 +61,8 @@ export class Snapshots {
   #stopping = false
   /** Index of the last snapshot that this run has taken or installed. */
   #lastIndex = 0
+  /** Index of the snapshot that was begun last. */
+  #begunIndex = 0
   /** The last entry in which a slice has failed, and when a snapshot is due for it. */
   #failure = { index: 0, dueMs: -Infinity }
   /** The state is in doubt: no snapshot is taken. */
@@ -93,7 +95,9 @@ export class Snapshots {
   sliceFailed(index: number): void {
     const { dueMs } = this.#failure
     const nextMs = Math.max(this.#clock.monotonicMs() + AFTER_FAILURE_MS, dueMs + BETWEEN_FAILURES_MS)
-    this.#failure = { index, dueMs: this.#failure.index > this.#lastIndex ? dueMs : nextMs }
+    // A snapshot that is being written does not contain this entry, so its time does not apply.
+    const isPlanned = this.#failure.index > Math.max(this.#lastIndex, this.#begunIndex)
+    this.#failure = { index, dueMs: isPlanned ? dueMs : nextMs }
   }
 
   /** @param spareBytes the memory that the data leaves free. */
@@ -161,6 +165,7 @@ export class Snapshots {
   #start(): Promise<SnapshotDone> {
     const covered = this.#sinceLast
     const peakBytes = this.#peakBytes
+    this.#begunIndex = this.#owner.machine().appliedIndex
     this.#peakBytes = memoryUse(this.#owner.machine()).bytes
     this.#running = this.#write().then(
       (done) => {

@@ -32,9 +32,9 @@ const REFUSED = {
   details: { plugin: 'rule', step: 'change', key: 'big' },
 }
 
-async function begun(t: TestContext, nodes: number, plugin: typeof FIXED) {
+async function begun(t: TestContext, nodes: number, plugin: typeof FIXED, config = {}) {
   const use = [plugin]
-  const cluster = await testCluster({ nodes, config: { use, plugins: { rule: true } } as Config })
+  const cluster = await testCluster({ nodes, config: { ...config, use, plugins: { rule: true } } as Config })
   t.after(() => cluster.close())
   await cluster.node('n1').db.plugin(plugin).begin()
   const start = async (name: string, code: typeof FIXED, act = {}) => {
@@ -111,6 +111,42 @@ suite('a slice that throws', () => {
     assert.equal(await (await start('n1', BROKEN, { acceptLoss: true })).get('big'), undefined)
     await cluster.stop('n1')
     assert.equal(await (await start('n1', BROKEN)).get('big'), undefined)
+  })
+
+  test('also while a snapshot is written causes one snapshot a minute', async (t) => {
+    const { cluster } = await begun(t, 1, BROKEN)
+    const { db } = cluster.node('n1')
+    await assert.rejects(db.put('big', 1n), REFUSED)
+    await cluster.advance(4950)
+    const failed = async (): Promise<number> => {
+      await assert.rejects(db.put('big', 1n), REFUSED)
+      return (await db.status()).snapshotIndex
+    }
+    const before = await failed()
+    let taken = before
+    for (let n = 0; taken === before; n++) {
+      assert.ok(n < 1000, 'no snapshot was taken')
+      taken = await failed()
+    }
+    for (let n = 0; n < 30; n++) assert.equal(await failed(), taken)
+    await cluster.advance(61_000)
+    assert.ok((await db.status()).snapshotIndex > taken)
+  })
+
+  test('in an entry that a learner had not applied when it stopped does not prevent its start', async (t) => {
+    const { cluster, start } = await begun(t, 1, BROKEN, { cluster: { voters: 1 } })
+    const learner = await start('n2', BROKEN)
+    const { db } = cluster.node('n1')
+    await cluster.advance(2000)
+    const { lastIndex } = await learner.status()
+    const refused = assert.rejects(db.put('big', 1n), REFUSED)
+    while ((await learner.status()).lastIndex === lastIndex) await cluster.advance(0.05)
+    cluster.partition(['n1'], ['n2'])
+    await refused
+    assert.equal((await learner.status()).lastIndex, lastIndex + 1)
+    await cluster.stop('n2')
+    cluster.heal()
+    assert.equal(await (await start('n2', BROKEN)).get('big'), undefined)
   })
 
   for (const role of ['leader', 'follower']) {
