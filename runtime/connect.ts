@@ -11,7 +11,7 @@ import { describe } from '../core/base/describe.ts'
 import { inShell } from '../core/base/in-shell.ts'
 import { EndpointClient } from './client/client.ts'
 import { type Dialer, dialPath } from './client/dial.ts'
-import { endpointFilePath, readEndpointFile } from './client/socket-path.ts'
+import { endpointFilePath, foreignOrigin, readEndpointFile } from './client/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
 import type { BuiltinPlugins } from '../core/plugin.ts'
@@ -143,6 +143,10 @@ async function dataDirectory(dir: string, builtins: BuiltinPlugins): Promise<str
 async function dial(dir: string): Promise<Socket> {
   const endpoint = await readEndpointFile(dir)
   if (endpoint === undefined) throw await noNodeAt(dir)
+  const origin = await foreignOrigin(dir, endpoint)
+  if (origin !== undefined) {
+    throw cannotConnect(dir, `no node runs on ${dir}, which was copied or moved from ${origin}`)
+  }
   try {
     return await dialPath(endpoint.path)
   } catch (cause) {

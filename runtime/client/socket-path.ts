@@ -30,6 +30,8 @@ export interface EndpointFile {
   readonly format: typeof FORMAT
   /** Of the socket, or the name of the pipe. */
   readonly path: string
+  /** The node's data directory. Missing in `endpoint.json`, and so in the file of an earlier version. */
+  readonly dir?: string
   readonly pid: number
   readonly version: string
   /** The config that the node was started from, and its mode, if it was. */
@@ -82,14 +84,14 @@ async function makePrivate(dir: string): Promise<boolean> {
 
 export async function writeEndpointFile(
   dir: string,
-  endpoint: Omit<EndpointFile, 'format' | 'pid' | 'version'>,
+  endpoint: Omit<EndpointFile, 'format' | 'dir' | 'pid' | 'version'>,
 ): Promise<void> {
   const { path } = endpoint
   const lasting = { format: FORMAT, path, pid: NO_PID, version: VERSION, config: null, mode: null } as const
   if (!isDeepStrictEqual(await read(endpointFilePath(dir)), lasting)) {
     await write(endpointFilePath(dir), lasting)
   }
-  await write(currentPath(dir), { format: FORMAT, ...endpoint, pid: process.pid, version: VERSION })
+  await write(currentPath(dir), { format: FORMAT, ...endpoint, dir, pid: process.pid, version: VERSION })
 }
 
 async function write(path: string, content: EndpointFile): Promise<void> {
@@ -113,6 +115,23 @@ async function read(path: string): Promise<EndpointFile | undefined> {
     return endpoint?.format === FORMAT && typeof endpoint.path === 'string'
       ? (endpoint as EndpointFile)
       : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/**
+ * The directory that `endpoint` was written for, if that exists and is not `dir`: the file was then copied or moved into `dir`,
+ * and leads to a node with other data.
+ */
+export async function foreignOrigin(dir: string, endpoint: EndpointFile): Promise<string | undefined> {
+  const parent = dirname(endpoint.path)
+  const isInside = basename(endpoint.path) === SOCKET && !basename(parent).startsWith(TEMPORARY)
+  const origin = endpoint.dir ?? (isInside ? parent : dir)
+  if (origin === dir) return undefined
+  try {
+    const [here, there] = await Promise.all([stat(dir, { bigint: true }), stat(origin, { bigint: true })])
+    return here.dev === there.dev && here.ino === there.ino ? undefined : origin
   } catch {
     return undefined
   }
