@@ -265,6 +265,8 @@ function nextStep(error: unknown, where: Where): string | undefined {
   if (!ConcordError.is(error)) return undefined
   const { code, outcome, retryable, details } = error
   const { verb, again = '' } = where
+  // The message about lost files says what to do; another directory would hide the loss behind an empty store.
+  if (code === 'STORAGE_FAILED' && details?.['action'] === 'check' && OF_NODE.has(verb)) return undefined
   if (OF_NODE.has(verb)) return lacksName(error) ? WITH_NAME : nextOfNode(code, where)
   if (verb === 'dev' && code === 'DIRECTORY_LOCKED') return '--dir PATH, for another cluster beside it'
   if (outcome === 'unknown' && code !== 'INTERNAL' && isWriting(verb)) {

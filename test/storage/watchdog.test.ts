@@ -6,6 +6,7 @@ import fs from 'node:fs'
 import { join } from 'node:path'
 import { suite, test, type TestContext } from 'node:test'
 
+import { sentenceOf } from '../../runtime/cli/failure.ts'
 import { connect } from '../../runtime/index.ts'
 import { buildOutputWarning } from '../../runtime/storage/file/build-output.ts'
 import { lockFile } from '../../runtime/storage/file/kernel-lock.ts'
@@ -215,6 +216,7 @@ suite('a running node', { ...POSIX, concurrency: true }, () => {
     const { reason, error } = await until('the old node has stopped', () => old.closed)
     assert.equal(reason, 'failed')
     assert.match(error!.message, /data was (?:replaced|deleted or moved) while the node was running/)
+    assert.doesNotMatch(sentenceOf(error, { verb: 'start' }), /Try:/)
     assert.equal((await rejection(old.put('a', 'old'))).code, 'STOPPED')
     assert.deepEqual(own(), before)
     const client = await clientOf(t, dir)
@@ -247,6 +249,18 @@ suite('a running node', { ...POSIX, concurrency: true }, () => {
       assert.equal(await after.get('a'), 1)
       await db.close()
       assert.equal(fs.existsSync(path), false)
+    })
+
+    test(`is reached through a link but not through a copy, at a path of ${name.length} characters`, async (t) => {
+      const root = join(await temporary(t), name)
+      await fileNode(t, root)
+      copy(join(root, 'data'), join(root, 'copy'))
+      await assert.rejects(clientOf(t, join(root, 'copy')), {
+        code: 'CANNOT_CONNECT',
+        message: /no node runs on .*copy, which was copied or moved from .*data\./,
+      })
+      fs.symlinkSync('data', join(root, 'link'))
+      assert.equal(await (await clientOf(t, join(root, 'link'))).get('a'), undefined)
     })
   }
 
