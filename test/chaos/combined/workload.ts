@@ -239,7 +239,9 @@ export class Workload {
       for (const { type, key, version } of changes) {
         if (!key.startsWith(prefix)) this.#plan.violation(`the watch of ${prefix} delivered ${key}`)
         if (type === 'put') copy.set(key, version)
-        else if (!copy.delete(key)) this.#plan.violation(`the watch of ${prefix} missed the put of ${key}`)
+        // A snapshot leaves out the keys that are due.
+        else if (!copy.delete(key) && type !== 'expire')
+          this.#plan.violation(`the watch of ${prefix} missed the put of ${key}`)
       }
       this.#count('changes', changes.length)
     }
