@@ -39,6 +39,12 @@ export interface KnownOperation {
 /** A pino logger. */
 export type Log = Logger
 
+/** The options of a command for a slice. */
+export interface ProposeOptions extends WriteOptions {
+  /** The command stores no more than it deletes, so it is accepted at the memory quota, too. Default false. */
+  readonly freesMemory?: boolean | undefined
+}
+
 /** The plugin's own replicated keys, separate from those of the users. */
 export interface PluginSpace {
   /** Like `store.get`, but calls no hooks. */
@@ -168,7 +174,7 @@ export interface Context<Command = never, Result = never> {
      * it on disk and this node has applied it. Rejects with the errors of a write. The command is the plugin's own, and has
      * no actor: an operation proposes for its caller with `call.propose`.
      */
-    propose(command: Command, options?: WriteOptions): Promise<Result>
+    propose(command: Command, options?: ProposeOptions): Promise<Result>
   }
   /**
    * Checks whether a token permits an action other than a store call.

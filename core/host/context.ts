@@ -19,11 +19,11 @@ import type {
   NodeOfPlugins,
   Plugin,
   PluginSpace,
+  ProposeOptions,
   PluginTelemetry,
   StatusReader,
   Store,
   WholeState,
-  WriteOptions,
 } from '../plugin.ts'
 import type { NodeFigures } from '../node/figures.ts'
 import type { Clock } from '../ports.ts'
@@ -68,7 +68,7 @@ export interface HostPorts {
   readonly endpoint: EndpointPort
   state(plugin: string): WholeState
   indexes(plugin: string): PluginIndexes
-  proposeSlice(plugin: string, command: unknown, options: WriteOptions | undefined): Promise<unknown>
+  proposeSlice(plugin: string, command: unknown, options: ProposeOptions | undefined): Promise<unknown>
 }
 
 /** A plugin on this node. */
@@ -139,7 +139,7 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     state: ports.state(name),
     slice: Object.freeze({
       indexes: ports.indexes(name),
-      propose: (command: unknown, options?: WriteOptions) => {
+      propose: (command: unknown, options?: ProposeOptions) => {
         if (definition.slice !== undefined) return ports.proposeSlice(name, command, options)
         return Promise.reject(new ConcordError('PLUGIN_INVALID', `plugin "${name}" has no slice`))
       },

@@ -3,14 +3,14 @@
  * (`operation-calls.ts`), the HTTP route (`operation-route.ts`) and the verb of the command line (`operation-verb.ts`).
  */
 import type { Access } from './hook-events.ts'
-import type { PluginSpace } from './context-types.ts'
+import type { PluginSpace, ProposeOptions } from './context-types.ts'
 import type { JsonSchema } from './contract.ts'
 import type { CommandArgument, CommandCall } from './plugin-command.ts'
 import type { RouteExample, RouteResponse } from './routes.ts'
 import type { IndexDefinition, MemberRange } from '../machine/index.ts'
 import type { Effect } from '../store/operation.ts'
 import type { Store } from '../store/store.ts'
-import type { CallOptions, Consistency, Entry, Key, Revision, WriteOptions } from '../store/types.ts'
+import type { CallOptions, Consistency, Entry, Key, Revision } from '../store/types.ts'
 
 /**
  * One field of an operation's input: the part of JSON Schema from which a type, a flag of the command line and a
@@ -188,7 +188,7 @@ export interface OperationCall<Service = unknown> {
    * @throws `UNAUTHORIZED`, `FORBIDDEN` - the caller has lost its permissions; the command was not applied.
    *   `PLUGIN_INVALID` - the plugin has no slice. Also the errors of a write.
    */
-  propose<Result = unknown>(command: unknown, options?: WriteOptions): Promise<Result>
+  propose<Result = unknown>(command: unknown, options?: ProposeOptions): Promise<Result>
   /**
    * Whether the caller may read this key, or all keys with this prefix, by this node's current state. For results and errors
    * that depend on keys which were not read through `store` or `scan`.

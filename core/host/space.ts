@@ -47,8 +47,10 @@ import type {
   Value,
   WriteOptions,
 } from '../store/types.ts'
-import type { PluginSpace } from './context-types.ts'
+import type { PluginSpace, ProposeOptions } from './context-types.ts'
 import type { ScanOptions } from './slice.ts'
+
+const PROPOSE_OPTIONS: ReadonlySet<string> = new Set([...OPTIONS.write, 'freesMemory'])
 
 /** Keys of one step of an asynchronous scan. */
 const SCAN_STEP = 256
@@ -184,11 +186,11 @@ export class PluginState implements PluginSpace {
   }
 
   /** Proposes a command to the plugin's slice, which becomes part of the state with its first command. */
-  async proposeSlice(command: unknown, options?: WriteOptions): Promise<unknown> {
+  async proposeSlice(command: unknown, options?: ProposeOptions): Promise<unknown> {
     const version = this.#sliceVersion
     if (version === undefined)
       throw new ConcordError('PLUGIN_INVALID', `plugin "${this.#plugin}" has no slice`)
-    const call = this.#check(options, OPTIONS.write)
+    const call = { ...this.#check(options, PROPOSE_OPTIONS), freesMemory: options?.freesMemory === true }
     const space = await this.#slice(version, call)
     const done = await this.#propose<SliceDone>(call, (writer, origin, machine) =>
       encodeSlice(writer, headerOf(space, call, origin), version, command, machine.settings.valueBytes),

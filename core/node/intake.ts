@@ -68,7 +68,11 @@ export class CommandIntake {
       this.#owner.plan()
       return refused(this.#noRoom(), observer)
     }
-    if (mayUseReserve || this.#memory.isFarFromQuota(this.#proposals.queuedBytes))
+    if (
+      mayUseReserve ||
+      this.#memory.isFarFromQuota(this.#proposals.queuedBytes) ||
+      deadline.freesMemory === true
+    )
       return this.#wait(start, deadline, map, observer)
     return this.#waitWithinQuota(start, deadline, map, observer)
   }

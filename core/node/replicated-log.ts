@@ -15,6 +15,8 @@ import type { Observer } from './waiters.ts'
 export interface CallDeadline extends Deadline {
   /** If set, a retry is safe, even when the outcome is unknown. */
   readonly requestId?: string | undefined
+  /** Its command is accepted at the memory quota. */
+  readonly freesMemory?: boolean | undefined
 }
 
 /** A call, and the state that authorized it: the node that carries it out checks whether that still holds. */

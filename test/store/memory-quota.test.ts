@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { pino } from 'pino'
 import { checkFits } from '../../core/node/memory-quota.ts'
+import { definePlugin } from '../../core/plugin.ts'
 import { type Config, type ConcordError, type Store, connect } from '../../runtime/index.ts'
 import { memoryLimits, oldSpaceMiB } from '../../runtime/open/memory-limits.ts'
 import { testCluster } from '../../runtime/testing/index.ts'
@@ -146,6 +147,30 @@ test('a node with more data than its quota starts, and revokes tokens, takes bac
   await db.indexes.drop({ name: 'name' })
   await client.deleteMany(Array.from({ length: 250 }, (_, n) => `key/${n}`))
   await client.put('new', 1)
+})
+
+test('a slice that has filled the quota can still delete by commands that say so', async (t) => {
+  const queue = definePlugin({
+    name: 'queue',
+    version: '1.0.0',
+    apiVersion: 1,
+    slice: {
+      version: 1,
+      apply(space, { key, value }: { key: string; value?: string; reason?: string }) {
+        if (value === undefined) space.delete(key)
+        else space.put(key, value)
+      },
+    },
+    setup: (ctx) => ctx.slice,
+  })
+  const db = await memoryNode(t, { ...QUOTA, use: [queue], plugins: { queue: true } as never })
+  const slice = db.plugin(queue)
+  await slice.propose({ key: 'first', value: 'v'.repeat(MiB - 1000) })
+  await assert.rejects(slice.propose({ key: 'second', value: VALUE }), FULL)
+  const key = 'first'
+  await assert.rejects(slice.propose({ key, reason: VALUE }), FULL)
+  await slice.propose({ key, reason: VALUE }, { freesMemory: true })
+  await slice.propose({ key: 'second', value: VALUE })
 })
 
 test('a restore is refused before anything is staged if its result exceeds the quota, and not otherwise', async (t) => {
