@@ -21,6 +21,11 @@ import { type TestProcess, testProcesses } from './test-files.ts'
 const OWN_OPTIONS = ['--slow', '--platform', '--all-times']
 /** Ends a test that hangs. Node.js 22 applies it to each process, later versions to each test. */
 const TIMEOUT_MS = 240_000
+/**
+ * Whether each file of a shared process is a suite of its own. That takes `require` of ES modules, which fails an
+ * internal assertion in Node.js 22.18; there the hooks at the top level of a file apply to the whole folder.
+ */
+const HAS_SUITES = Number.parseInt(process.versions.node, 10) >= 24
 const TABLE_ROWS = 12
 const PRELOADED = ['use-built-validators.ts', 'test-thread-cache.ts', 'test-cpu-time.ts']
 
@@ -38,8 +43,14 @@ const selection = (['slow', 'platform'] as const).find((one) => given.includes(`
 function entryOf({ name, files }: TestProcess): string {
   if (name === files[0]) return name
   const path = join(own, `${basename(name)}.test.mjs`)
-  const loader = JSON.stringify(new URL('test-together.ts', import.meta.url))
-  writeFileSync(path, `import { runTogether } from ${loader}\nawait runTogether(${JSON.stringify(files)})\n`)
+  const urlOf = (file: string): string => JSON.stringify(new URL(`../${file}`, import.meta.url))
+  const lines = HAS_SUITES
+    ? [
+        `import { runTogether } from ${urlOf('scripts/test-together.ts')}`,
+        `await runTogether(${JSON.stringify(files)})`,
+      ]
+    : files.map((file) => `import ${urlOf(file)}`)
+  writeFileSync(path, lines.join('\n'))
   return path
 }
 
