@@ -76,6 +76,10 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   'test/audit/thread.test.ts': true,
   'test/audit/trouble.slow.test.ts': true,
   'test/prometheus/event-loop.test.ts': true,
+  // Concord's own limits and rules, on paths that the quick files of the folder also take.
+  'test/contract/limits.slow.test.ts': false,
+  'test/http/leader-redirect.slow.test.ts': false,
+  'test/store/large-reads.slow.test.ts': false,
   // The compiler, and models of disks and networks.
   'test/config/types.slow.test.ts': false,
   'test/storage/crash.slow.test.ts': false,
