@@ -8,7 +8,7 @@
  */
 import './base/supported-node.cts'
 import { checkDefinition } from './host/definition.ts'
-import type { CallRequest } from './host/hook-events.ts'
+import type { CallRequest } from './api/hook-events.ts'
 import type { NoOptions, JsonSchema, OptionsSchema, Plugin, PluginDefinition } from './host/contract.ts'
 
 export { VERSION } from './base/version.ts'
@@ -17,18 +17,18 @@ export { untraced } from './base/untraced.ts'
 export type { ErrorCode, ErrorOptions, Outcome } from './errors.ts'
 export type * from './host/contract.ts'
 export type * from './host/context-types.ts'
-export type * from './host/whole-state-types.ts'
+export type * from './host/state/whole-state-types.ts'
 export type * from './base/buffered-iterator.ts'
-export type * from './host/plugin-command.ts'
-export type { CheckResult, ChecksCall } from './host/plugin-checks.ts'
+export type * from './host/operations/plugin-command.ts'
+export type { CheckResult, ChecksCall } from './host/operations/plugin-checks.ts'
 export type * from './changes/types.ts'
-export { operation } from './host/operation.ts'
-export { operationRoute } from './host/operation-route.ts'
-export type * from './host/operation.ts'
-export type * from './host/slice.ts'
+export { operation } from './host/operations/operation.ts'
+export { operationRoute } from './host/operations/operation-route.ts'
+export type * from './host/operations/operation.ts'
+export type * from './host/state/slice.ts'
 export type { MemberRange, RestoreDone, StateRecord } from './machine/index.ts'
 export { StateParser } from './machine/index.ts'
-export { API_BASE, CONNECT_PATH, CONNECT_PROTOCOL, accessFor, answer, isAnswer } from './host/routes.ts'
+export { API_BASE, CONNECT_PATH, CONNECT_PROTOCOL, accessFor, answer, isAnswer } from './host/operations/routes.ts'
 export type {
   AnswerParts,
   OfferedRoute,
@@ -39,11 +39,11 @@ export type {
   RouteHeader,
   RoutePermission,
   RouteResponse,
-} from './host/routes.ts'
+} from './host/operations/routes.ts'
 export { fromJson, readJson, toJson } from './codec/tagged-json.ts'
 export { compareKeys, deepEqualValues, encodeBody, openCompressed } from './codec/index.ts'
 export type { Compression } from './codec/index.ts'
-export type { CompressTap, CompressedBytes, MaybeCompressed, ValueCompressor } from './host/compressor.ts'
+export type { CompressTap, CompressedBytes, MaybeCompressed, ValueCompressor } from './hooks/compressor.ts'
 export { derivedStream } from './base/derived-stream.ts'
 export { LogThrottle } from './base/log-throttle.ts'
 export { makeDirectory } from './base/make-directory.ts'
@@ -66,7 +66,7 @@ export type {
   TapOptions,
   TraceTap,
   WriteTap,
-} from './host/hooks.ts'
+} from './hooks/hooks.ts'
 export type {
   Access,
   AppliedBatch,
@@ -78,8 +78,8 @@ export type {
   TracedCall,
   Write,
   WriteRequest,
-} from './host/hook-events.ts'
-export type { MemberFigures, NodeFigures } from './node/figures.ts'
+} from './api/hook-events.ts'
+export type { MemberFigures, NodeFigures } from './node/status/figures.ts'
 export type { Clock, Timer } from './ports.ts'
 export type {
   PluginTelemetry,
@@ -90,9 +90,9 @@ export type {
   TelemetryName,
 } from './telemetry.ts'
 export type { CallerTrace, FollowedCall, FollowedRequest, RequestStart, Tracer } from './tracing.ts'
-export { notingRevision } from './store/view-revision.ts'
-export type { Cluster, LocalReads, Store, StoreDefaults } from './store/store.ts'
-export type * from './store/types.ts'
+export { notingRevision } from './store/scan/view-revision.ts'
+export type { Cluster, LocalReads, Store, StoreDefaults } from './api/store.ts'
+export type * from './api/types.ts'
 
 /** The earlier name of `CallRequest`. */
 export type DoorRequest = CallRequest

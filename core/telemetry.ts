@@ -7,9 +7,9 @@
  */
 import { channel, type Channel } from 'node:diagnostics_channel'
 import type { ErrorCode, Outcome } from './errors.ts'
-import type { Caller } from './host/hook-events.ts'
+import type { Caller } from './api/hook-events.ts'
 import type { Effect } from './store/operation.ts'
-import type { Consistency, Key, Revision } from './store/types.ts'
+import type { Consistency, Key, Revision } from './api/types.ts'
 import type { Tracer } from './tracing.ts'
 
 /** How an operation ended. `code` is set exactly when `result` is `error`. */

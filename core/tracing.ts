@@ -3,7 +3,7 @@
  * the node asks when a call or an HTTP request begins. Without a tracer, and for calls that are not traced, there is
  * no further cost.
  */
-import type { Caller } from './host/hook-events.ts'
+import type { Caller } from './api/hook-events.ts'
 import type { TelemetryEvents } from './telemetry.ts'
 
 /** Registered by `ctx.telemetry.trace`. Errors that its functions throw are not caught: they must not throw. */

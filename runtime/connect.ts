@@ -6,12 +6,12 @@ import { X509Certificate } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { dirname, join, resolve } from 'node:path'
-import { type CallRules, checkCall, refuse } from '../core/store/calls.ts'
+import { type CallRules, checkCall, refuse } from '../core/store/call-options.ts'
 import { describe } from '../core/base/describe.ts'
 import { inShell } from '../core/base/in-shell.ts'
 import { EndpointClient } from './client/client.ts'
 import { type Dialer, dialPath } from './client/dial.ts'
-import { endpointFilePath, foreignOrigin, readEndpointFile } from './client/socket-path.ts'
+import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
 import type { BuiltinPlugins } from '../core/plugin.ts'
@@ -127,7 +127,7 @@ function holdsCertificate(pem: string): boolean {
 async function dataDirectory(dir: string, builtins: BuiltinPlugins): Promise<string> {
   await refuseForbidden(dir)
   if ((await exists(join(dir, 'identity.json'))) || !(await exists(dir))) return dir
-  const { locateConfig } = await import('./config/locate.ts')
+  const { locateConfig } = await import('./config/load/locate.ts')
   const file = await locateConfig(dir)
   if (file === undefined || dirname(file) !== dir) return dir
   const { loadConfig } = await import('./config/index.ts')

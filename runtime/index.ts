@@ -62,8 +62,8 @@ export { type Config, defineConfig } from './config/index.ts'
 export { AbortError, ConcordError, ERROR_CODES } from '../core/errors.ts'
 export type { ErrorCode, Outcome } from '../core/errors.ts'
 export type { Plugin, PluginName, ServiceOf } from '../core/plugin.ts'
-export type { Cluster, LocalReads, Store, StoreDefaults } from '../core/store/store.ts'
-export type * from '../core/store/types.ts'
+export type { Cluster, LocalReads, Store, StoreDefaults } from '../core/api/store.ts'
+export type * from '../core/api/types.ts'
 export type {
   AuditEntry,
   AuditFilter,

@@ -58,8 +58,8 @@ try {
       if (text.includes(HELPER)) writeFileSync(file, withoutHelper(text))
     }
     // Replaces the module that would load ajv and compile core's schemas in every process.
-    writeFileSync(join(fresh, 'runtime/config/core-validators.js'), compiledValidators())
-    rmSync(join(fresh, 'runtime/config/core-validators.js.map'))
+    writeFileSync(join(fresh, 'runtime/config/validate/core-validators.js'), compiledValidators())
+    rmSync(join(fresh, 'runtime/config/validate/core-validators.js.map'))
     const seen = declarationsSeen()
     for (const name of globSync('**/*.d.ts', { cwd: fresh })) if (!seen.has(name)) rmSync(join(fresh, name))
     writeCommonJs(seen)

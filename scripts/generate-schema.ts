@@ -5,7 +5,7 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { compile } from 'json-schema-to-typescript'
-import { variableWord } from '../runtime/config/environment.ts'
+import { variableWord } from '../runtime/config/load/environment.ts'
 import {
   dereference,
   isOptional,

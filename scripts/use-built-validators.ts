@@ -3,7 +3,7 @@
 
 import { registerHooks } from 'node:module'
 
-const built = new URL('../dist/runtime/config/core-validators.js', import.meta.url).href
+const built = new URL('../dist/runtime/config/validate/core-validators.js', import.meta.url).href
 
 registerHooks({
   resolve: (specifier, context, next) =>

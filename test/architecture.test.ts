@@ -149,7 +149,7 @@ const floors: readonly Floor[] = [
       (file === 'runtime/client/dial-http.ts' && (target === 'node:http' || target === 'node:https')) ||
       (target === 'node:net' &&
         (under('runtime/client', 'runtime/dev')(file) ||
-          oneOf('runtime/connect.ts', 'runtime/storage/file/legacy-lock.ts')(file))),
+          oneOf('runtime/connect.ts', 'runtime/storage/file/lock/socket-lock.ts')(file))),
   },
 ]
 
@@ -160,11 +160,11 @@ const timers = [/(?<!\.)\b(?:setTimeout|setInterval|setImmediate)\b/, /\bprocess
 const microtasks = [/(?<!\.)\bqueueMicrotask\b/]
 /** Run by the command line, in a process of their own; and the audit log's writer, in a thread of its own. */
 const alone = oneOf(
-  'plugins/audit-log/command-options.ts',
-  'plugins/audit-log/file-commands.ts',
-  'plugins/audit-log/follow.ts',
-  'plugins/audit-log/writer-handler.ts',
-  'plugins/backup/file-commands.ts',
+  'plugins/audit-log/cli/command-options.ts',
+  'plugins/audit-log/cli/file-commands.ts',
+  'plugins/audit-log/reader/follow.ts',
+  'plugins/audit-log/writer/writer-handler.ts',
+  'plugins/backup/cli/file-commands.ts',
 )
 
 const bans: readonly Ban[] = [
@@ -449,8 +449,8 @@ describe('architecture', () => {
       ['core/host/a.ts', `import type { A } from '../../plugins/auth/index.ts'`, /core\/ imports neither/],
       ['core/node/a.ts', `import { readFile } from 'node:fs/promises'`, /only through core\/ports\.ts/],
       ['core/node/a.ts', `import { nanoid } from 'nanoid'`, /only through core\/ports\.ts/],
-      ['core/store/store.ts', `const t = performance.now()`, /says `performance\.now`/],
-      ['core/host/hooks.ts', `setImmediate(() => {})`, /says `setImmediate`/],
+      ['core/api/store.ts', `const t = performance.now()`, /says `performance\.now`/],
+      ['core/hooks/hooks.ts', `setImmediate(() => {})`, /says `setImmediate`/],
       ['runtime/client/a.ts', `setTimeout(f, 1)`, /only runtime\/open\/system-ports\.ts reads/],
       ['runtime/open/open.ts', `const t = performance.now()`, /only runtime\/open\/system-ports\.ts reads/],
       ['runtime/storage/a.ts', `import { x } from '../transport/tcp.ts'`, /import neither each other/],

@@ -1,11 +1,11 @@
 /**
  * The arguments of the hooks: calls, batches of changes, and the node's own events. Types only;
- * the hooks themselves are in hooks.ts.
+ * the hooks themselves are in hooks/hooks.ts.
  *
  * Everything is read-only but `actor` and `credential`, which the plugin that authenticates callers fills in.
  * TTLs are in milliseconds here, while the public API has seconds.
  */
-import type { CallOptions, Closed, Key, Revision } from '../store/types.ts'
+import type { CallOptions, Closed, Key, Revision } from './types.ts'
 
 /** A permission: `read`, `write` and `delete` apply to keys, `admin` to the cluster. */
 export type Permission = 'read' | 'write' | 'delete' | 'admin'

@@ -1,6 +1,6 @@
 /**
  * The store's API for applications: on a node in this process (`open`), on the node of another
- * process (`connect`), or with other defaults (`db.with`). `kv.ts` implements it on the replicated
+ * process (`connect`), or with other defaults (`db.with`). `store/kv.ts` implements it on the replicated
  * log, `runtime/client/remote-store.ts` over a connection.
  *
  * Methods that return promises never throw synchronously; `with`, `plugin` and `local`, which return none, throw.

@@ -2,8 +2,8 @@
  * The change log as plugins read it: the committed changes of the users' keys, by revision.
  */
 import type { BufferedIterator } from '../base/buffered-iterator.ts'
-import type { Change } from '../host/hook-events.ts'
-import type { Revision } from '../store/types.ts'
+import type { Change } from '../api/hook-events.ts'
+import type { Revision } from '../api/types.ts'
 
 /** A change in the change log. */
 export interface LoggedChange extends Change {

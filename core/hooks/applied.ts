@@ -4,7 +4,7 @@
  * view (H67).
  */
 import { openStored, storedBytes } from '../codec/index.ts'
-import type { AppliedBatch, Change } from './hook-events.ts'
+import type { AppliedBatch, Change } from '../api/hook-events.ts'
 import { type Change as StoredChange, USERS } from '../machine/index.ts'
 import type { Entry } from '../raft/types.ts'
 

@@ -5,7 +5,7 @@
 import { describe } from '../base/describe.ts'
 import { isThenable } from '../base/thenable.ts'
 import { type Compression, type Packed, isCompression, packCompressed } from '../codec/index.ts'
-import type { CallOptions } from '../store/types.ts'
+import type { CallOptions } from '../api/types.ts'
 import { type Tap, type ObserverGuard, refusal } from './taps.ts'
 
 /** A compressed value. */

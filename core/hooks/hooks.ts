@@ -6,7 +6,7 @@
  * then by the order of the plugins, then by the order of tapping. `read` taps run in the reverse
  * order, so that what `write` wrapped last is unwrapped first.
  *
- * An intercepting tap that throws refuses the call. An observing tap that throws affects only its own plugin (host/taps.ts).
+ * An intercepting tap that throws refuses the call. An observing tap that throws affects only its own plugin (taps.ts).
  */
 import { AsyncSeriesWaterfallHook, SyncBailHook, SyncHook, SyncWaterfallHook } from 'tapable'
 import { ConcordError } from '../errors.ts'
@@ -19,7 +19,7 @@ import type {
   TracedCall,
   Write,
   WriteRequest,
-} from './hook-events.ts'
+} from '../api/hook-events.ts'
 import {
   type AnyFunction,
   type Tap,
@@ -32,7 +32,7 @@ import {
 } from './taps.ts'
 import { didYouMean } from '../base/suggest.ts'
 import { type CompressTap, type PackingCompressor, compressing } from './compressor.ts'
-import type { CallOptions } from '../store/types.ts'
+import type { CallOptions } from '../api/types.ts'
 
 /** The place of a tap among the others. */
 export interface TapOptions {

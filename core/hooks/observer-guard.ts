@@ -2,7 +2,7 @@
 import { messageOf } from '../errors.ts'
 import type { Clock } from '../ports.ts'
 import type { Telemetry } from '../telemetry.ts'
-import type { Log } from './context-types.ts'
+import type { Log } from '../host/context-types.ts'
 import type { ObserverGuard } from './taps.ts'
 
 /** Counts every failure and delay of observing taps, and logs the first of each kind per plugin. */

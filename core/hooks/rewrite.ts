@@ -3,8 +3,8 @@
  * may have other values and TTLs. Only known fields are read, each once, so that later changes to the plugin's objects
  * have no effect.
  */
-import type { Write, WriteRequest } from './hook-events.ts'
-import { MAX_TTL_SECONDS } from '../store/calls.ts'
+import type { Write, WriteRequest } from '../api/hook-events.ts'
+import { MAX_TTL_SECONDS } from '../store/call-options.ts'
 
 /** Undefined if the result is not a valid rewrite. May throw errors of the plugin's getters. */
 export function rewrite(request: WriteRequest, returned: unknown): WriteRequest | undefined {

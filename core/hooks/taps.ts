@@ -6,7 +6,7 @@ import { AbortError, ConcordError, messageOf } from '../errors.ts'
 import { describe } from '../base/describe.ts'
 import { isThenable } from '../base/thenable.ts'
 import type { TimedListener } from '../telemetry.ts'
-import type { CallRequest, ReadRequest, TracedCall, WriteRequest } from './hook-events.ts'
+import type { CallRequest, ReadRequest, TracedCall, WriteRequest } from '../api/hook-events.ts'
 import { rewrite } from './rewrite.ts'
 
 export type AnyFunction = (...args: never[]) => unknown

@@ -3,9 +3,9 @@ import type { Socket } from 'node:net'
 import type { Logger } from 'pino'
 import type { ChangeLog, ChangeRetention } from '../changes/types.ts'
 import type { ConcordError } from '../errors.ts'
-import type { NodeFigures } from '../node/figures.ts'
+import type { NodeFigures } from '../node/status/figures.ts'
 import type { Clock } from '../ports.ts'
-import type { Store } from '../store/store.ts'
+import type { Store } from '../api/store.ts'
 import type {
   DeleteResult,
   Entry,
@@ -17,14 +17,14 @@ import type {
   TxnRequest,
   Value,
   WriteOptions,
-} from '../store/types.ts'
+} from '../api/types.ts'
 import type { PluginTelemetry } from '../telemetry.ts'
 import type { Plugin, PluginName, ServiceOf } from './contract.ts'
-import type { Access, NodeEvents } from './hook-events.ts'
-import type { PluginHooks } from './hooks.ts'
-import type { OfferedRoute, Route } from './routes.ts'
-import type { PluginIndexes, ScanOptions } from './slice.ts'
-import type { WholeState } from './whole-state-types.ts'
+import type { Access, NodeEvents } from '../api/hook-events.ts'
+import type { PluginHooks } from '../hooks/hooks.ts'
+import type { OfferedRoute, Route } from './operations/routes.ts'
+import type { PluginIndexes, ScanOptions } from './state/slice.ts'
+import type { WholeState } from './state/whole-state-types.ts'
 
 /** A possible value of `operation` in the events of calls. */
 export interface KnownOperation {

@@ -3,10 +3,10 @@
  * plugin's name, so that errors, log lines and taps can state it.
  */
 import { ConcordError } from '../errors.ts'
-import type { Access, Caller } from './hook-events.ts'
-import type { PluginTaps } from './hooks.ts'
+import type { Access, Caller } from '../api/hook-events.ts'
+import type { PluginTaps } from '../hooks/hooks.ts'
 import { changesFor, checkRetention } from './kept-changes.ts'
-import type { CallerState, WriteAuthority } from './space.ts'
+import type { CallerState, WriteAuthority } from './state/space.ts'
 import type {
   Authorization,
   ChangeLog,
@@ -25,20 +25,20 @@ import type {
   Store,
   WholeState,
 } from '../plugin.ts'
-import type { NodeFigures } from '../node/figures.ts'
+import type { NodeFigures } from '../node/status/figures.ts'
 import type { Clock } from '../ports.ts'
-import type { Hold } from '../store/held-answers.ts'
+import type { Hold } from '../store/write/held-answers.ts'
 import type { Telemetry } from '../telemetry.ts'
 import type { BegunCall } from '../store/call-events.ts'
-import { type CalledVerb, type ServiceCall, runAsOperation } from './command-run.ts'
+import { type CalledVerb, type ServiceCall, runAsOperation } from './operations/command-run.ts'
 import type { AnyDefinition } from './definition.ts'
-import type { Route, Routes } from './routes.ts'
-import type { PluginIndexes } from './slice.ts'
+import type { Route, Routes } from './operations/routes.ts'
+import type { PluginIndexes } from './state/slice.ts'
 import type { Handler } from './steps.ts'
-import { LateListener } from './late-listener.ts'
+import { LateListener } from './batched-listener.ts'
 import type { LockedDirectories } from './locked-directories.ts'
-import { guarded, type ObserverGuard } from './taps.ts'
-import { reportedRoute } from './reported-route.ts'
+import { guarded, type ObserverGuard } from '../hooks/taps.ts'
+import { reportedRoute } from './operations/reported-route.ts'
 
 /** What the node provides to its plugins. The store and the space of a plugin reject until the node runs. */
 export interface HostPorts {

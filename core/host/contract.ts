@@ -3,10 +3,10 @@
  * `setup` gets is in context-types.ts. `core/plugin.ts` exports all of it to plugins.
  */
 import type { Context } from './context-types.ts'
-import type { Operation } from './operation.ts'
-import type { CheckResult, ChecksCall } from './plugin-checks.ts'
-import type { PluginCommand } from './plugin-command.ts'
-import type { Slice } from './slice.ts'
+import type { Operation } from './operations/operation.ts'
+import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
+import type { PluginCommand } from './operations/plugin-command.ts'
+import type { Slice } from './state/slice.ts'
 
 /**
  * The types of plugins, by name. A plugin adds its own type for `defineConfig`, `db.plugin` and `ctx.plugin`:

@@ -4,14 +4,14 @@
  */
 import type { Context } from './context-types.ts'
 import type { JsonSchema, Plugin } from './contract.ts'
-import type { CheckResult, ChecksCall } from './plugin-checks.ts'
-import type { CommandOption, PluginCommand } from './plugin-command.ts'
-import type { Slice } from './slice.ts'
+import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
+import type { CommandOption, PluginCommand } from './operations/plugin-command.ts'
+import type { Slice } from './state/slice.ts'
 import { checkFields, isPlainObject, refuse } from './definition-checks.ts'
-import type { Operation } from './operation.ts'
-import { checkOperations } from './operation-definition.ts'
-import { PERMISSIONS } from './routes.ts'
-import { CORE_VERBS } from './verbs.ts'
+import type { Operation } from './operations/operation.ts'
+import { checkOperations } from './operations/operation-definition.ts'
+import { PERMISSIONS } from './operations/routes.ts'
+import { CORE_VERBS } from './operations/verbs.ts'
 
 /** A definition without its type arguments. */
 export interface AnyDefinition {

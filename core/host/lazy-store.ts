@@ -1,10 +1,10 @@
 /** A store that exists before the node runs, for plugins, which are set up earlier. */
 import { type PluginMethod, StoreMethods, storeOperations } from '../store/store-methods.ts'
 import type { StoreOperation } from '../store/operation.ts'
-import type { Store, StoreDefaults } from '../store/store.ts'
-import type { Entries, EntriesOptions, Entry } from '../store/types.ts'
-import { type ViewRevision, ViewEntries } from '../store/view-revision.ts'
-import { OperationStream } from './operation-stream.ts'
+import type { Store, StoreDefaults } from '../api/store.ts'
+import type { Entries, EntriesOptions, Entry } from '../api/types.ts'
+import { type ViewRevision, ViewEntries } from '../store/scan/view-revision.ts'
+import { OperationStream } from './operations/operation-stream.ts'
 import type { Kv } from '../store/kv.ts'
 
 /** Each call uses the store that exists when it is made; `find` throws while there is none. */

@@ -1,7 +1,7 @@
 /** One of core's own facts: a key in a space of their own. facts.ts lists the facts. */
 import { type Encoded, encodedOf } from '../codec/index.ts'
 import type { Stored } from '../codec/index.ts'
-import { find, insert, remove, replace } from './keyspace.ts'
+import { find, insert, remove, replace } from './keyspace/keyspace.ts'
 import type { Machine } from './machine.ts'
 
 export const setFact = (machine: Machine, key: string, value: Stored, revision: number): void =>

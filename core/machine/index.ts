@@ -1,6 +1,6 @@
 /** The interface of the machine for the running node, the store and the test kit. */
 export { apply, type Applied, guardHolds } from './apply.ts'
-export type { Command, Compare, Guard, HashTable, Header, Op } from './command.ts'
+export type { Command, Compare, Guard, HashTable, Header, Op } from './commands/command.ts'
 export {
   appendCommand,
   encodeBatch,
@@ -18,11 +18,11 @@ export {
   encodeTouch,
   encodeTxn,
   sharedHeader,
-} from './encode.ts'
-export { encodeInto, encodeUnder } from './command-bytes.ts'
-export { bareCommand, largeValuesIn, withValues } from './command-values.ts'
-export { callOf, checkSupported, decodeCommand, decodeCommands, restoreIn } from './decode.ts'
-export { kindsIn, tracesIn, tracesInAll } from './entry-contents.ts'
+} from './commands/encode.ts'
+export { encodeInto, encodeUnder } from './commands/command-bytes.ts'
+export { bareCommand, largeValuesIn, withValues } from './commands/command-values.ts'
+export { callOf, checkSupported, decodeCommand, decodeCommands, restoreIn } from './commands/decode.ts'
+export { kindsIn, tracesIn, tracesInAll } from './commands/entry-contents.ts'
 export {
   type Keyspace,
   aboutAt,
@@ -39,7 +39,7 @@ export {
   revisionAt,
   scan,
   valueAt,
-} from './keyspace.ts'
+} from './keyspace/keyspace.ts'
 export {
   FACTS,
   type Machine,
@@ -72,22 +72,22 @@ export {
   type Restored,
   restoring,
   restoringIn,
-} from './restore.ts'
-export { MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './restore-plan.ts'
-export type * from './result.ts'
+} from './snapshot/restore.ts'
+export { MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './snapshot/restore-plan.ts'
+export type * from './commands/result.ts'
 export { BUFFER_VERSION, DEFAULT_SETTINGS, SETTING_BOUNDS, type Settings, checkSettings } from './settings.ts'
-export type { Slice, SliceMeta } from './slice.ts'
-export type { SliceFailure, SliceHistory } from './slice-failure.ts'
-export { RecordedHistory, type SliceRecord, encodeSliceRecord } from './slice-records.ts'
-export type { SliceSpace } from './slice-space.ts'
-export { StateParser, type StateRecord } from './read-state.ts'
-export { snapshotLoader } from './snapshot-loader.ts'
-export { snapshotSource } from './snapshot-source.ts'
+export type { Slice, SliceMeta } from './slices/slice.ts'
+export type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
+export { RecordedHistory, type SliceRecord, encodeSliceRecord } from './slices/slice-records.ts'
+export type { SliceSpace } from './slices/slice-space.ts'
+export { StateParser, type StateRecord } from './snapshot/state-parser.ts'
+export { snapshotLoader } from './snapshot/loader.ts'
+export { snapshotSource } from './snapshot/source.ts'
 export { UnknownCommand, UnsupportedByThisNode } from './unsupported.ts'
-export { type Budget, type Reader, createBudget, dropReader } from './read-snapshot.ts'
-export { duplicateKeys, indexOf, indexesOf } from './indexes.ts'
-export { startOfLast } from './last-keys.ts'
-export { type MemberRange, termRanges } from './lookup.ts'
-export type { FoundEntries, IndexDefinition, MemberIndex } from './member-index.ts'
-export type { RawRecord } from './values.ts'
-export { type RecordSink, type View, type ViewOptions, openView, recordOf } from './view.ts'
+export { type Budget, type Reader, createBudget, dropReader } from './keyspace/cow-view.ts'
+export { duplicateKeys, indexOf, indexesOf } from './indexes/indexes.ts'
+export { startOfLast } from './keyspace/last-keys.ts'
+export { type MemberRange, termRanges } from './indexes/lookup.ts'
+export type { FoundEntries, IndexDefinition, MemberIndex } from './indexes/field-index.ts'
+export type { RawRecord } from './keyspace/values.ts'
+export { type RecordSink, type View, type ViewOptions, openView, recordOf } from './keyspace/view.ts'

@@ -3,8 +3,8 @@
  * entry until a listener reads it.
  */
 import { type Encoded, type Stored, storedOf } from '../codec/index.ts'
-import type { CommandHeader } from './command.ts'
-import type { Change, RecordView } from './result.ts'
+import type { CommandHeader } from './commands/command.ts'
+import type { Change, RecordView } from './commands/result.ts'
 
 /** The entry and the command that made a change. */
 export interface ChangedBy {

@@ -6,15 +6,15 @@
  * request table. So views, the hash and the snapshot handle only one kind of state. `settings`, `spaceIds` and
  * `active` are a copy of the facts that is fast to read; `facts.ts` maintains it.
  */
-import { memoryOf as memoryOfColumns } from './columns.ts'
-import { foldFloat, hashText } from './hash.ts'
-import type { Index } from './indexes.ts'
-import type { Keyspace } from './keyspace.ts'
-import { createKeyspace, dueSlots, nextDueIn, recordAt } from './keyspace.ts'
+import { memoryOf as memoryOfColumns } from './keyspace/columns.ts'
+import { foldFloat, hashText } from './keyspace/hash.ts'
+import type { Index } from './indexes/indexes.ts'
+import type { Keyspace } from './keyspace/keyspace.ts'
+import { createKeyspace, dueSlots, nextDueIn, recordAt } from './keyspace/keyspace.ts'
 import type { Rules } from './rules.ts'
 import type { Settings } from './settings.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
-import type { Slice } from './slice.ts'
+import type { Slice } from './slices/slice.ts'
 
 /** The users' keys. */
 export const USERS = 0

@@ -2,11 +2,11 @@
  * Estimates the memory of the state, and what a command would add to it. The estimates depend only on the data, not on
  * the garbage collector: they are the same on every member, and fall as soon as keys are deleted.
  */
-import { MAX_CELL_BYTES } from './arena.ts'
-import type { Command, DecodedOp } from './command.ts'
-import { type Keyspace, bytesAt, find } from './keyspace.ts'
+import { MAX_CELL_BYTES } from './keyspace/arena.ts'
+import type { Command, DecodedOp } from './commands/command.ts'
+import { type Keyspace, bytesAt, find } from './keyspace/keyspace.ts'
 import { type Machine, spaceOf } from './machine.ts'
-import { heapBytesOf } from './order.ts'
+import { heapBytesOf } from './keyspace/order.ts'
 
 export interface MemoryUse {
   /** Keys, values, indexes, and the tables that hold them. */

@@ -9,12 +9,12 @@
 import { assert, assertNever } from '../base/assert.ts'
 import type { Stored } from '../codec/index.ts'
 import { encodedOf, storedBytes, storedOf } from '../codec/index.ts'
-import type { Command, Compare, DecodedOp } from './command.ts'
-import type { Keyspace } from './keyspace.ts'
-import { bytesAt, expiresAt, find, findRecord, valueAt } from './keyspace.ts'
+import type { Command, Compare, DecodedOp } from './commands/command.ts'
+import type { Keyspace } from './keyspace/keyspace.ts'
+import { bytesAt, expiresAt, find, findRecord, valueAt } from './keyspace/keyspace.ts'
 import type { Machine } from './machine.ts'
 import { USERS, isTooLarge, spaceOf } from './machine.ts'
-import { GROUP, preloadWrites } from './preload.ts'
+import { GROUP, preloadWrites } from './keyspace/preload.ts'
 import type {
   BatchDone,
   FailedOp,
@@ -23,7 +23,7 @@ import type {
   OpResult,
   Refused,
   TxnDone,
-} from './result.ts'
+} from './commands/result.ts'
 import { refusalOf } from './rules.ts'
 import type { Run } from './write.ts'
 import {

@@ -8,11 +8,11 @@
 import type { Writer } from '../codec/bytes.ts'
 import type { Encoded } from '../codec/index.ts'
 import type { Entry } from '../raft/types.ts'
-import type { CommandHeader } from './command.ts'
-import type { Keyspace } from './keyspace.ts'
-import { expiresAt, revisionAt } from './keyspace.ts'
-import { createRevisionAt, keyAt, versionAt } from './columns.ts'
-import { writeAt } from './values.ts'
+import type { CommandHeader } from './commands/command.ts'
+import type { Keyspace } from './keyspace/keyspace.ts'
+import { expiresAt, revisionAt } from './keyspace/keyspace.ts'
+import { createRevisionAt, keyAt, versionAt } from './keyspace/columns.ts'
+import { writeAt } from './keyspace/values.ts'
 
 /** The lower three bits of a record's first byte. Part of the format on disk. */
 export const RECORD = { put: 0, touch: 1, delete: 2, expire: 3, entry: 4, data: 5, caller: 6 } as const

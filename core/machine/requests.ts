@@ -8,11 +8,11 @@
  */
 import { MalformedError, Reader, Writer } from '../codec/bytes.ts'
 import { encodedOf } from '../codec/index.ts'
-import type { CommandHeader } from './command.ts'
-import { dueAt, find, firstDue, insert, remove, valueAt } from './keyspace.ts'
+import type { CommandHeader } from './commands/command.ts'
+import { dueAt, find, firstDue, insert, remove, valueAt } from './keyspace/keyspace.ts'
 import type { Machine } from './machine.ts'
-import { readResult, writeResult } from './result-bytes.ts'
-import type { CommandResult } from './result.ts'
+import { readResult, writeResult } from './commands/result-bytes.ts'
+import type { CommandResult } from './commands/result.ts'
 
 /** How many expired ids are removed at each entry, and at each new id: twice as many as can be added. */
 const PER_ENTRY = 16

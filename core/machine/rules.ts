@@ -3,13 +3,13 @@
  * command are computed before any of them is applied, so that a refusal leaves nothing changed.
  */
 import { Encoded, type Stored, encodedOf, storedOf } from '../codec/index.ts'
-import type { DecodedOp } from './command.ts'
-import type { Keyspace } from './keyspace.ts'
-import { dueAt, encodedAt, find, keyAt } from './keyspace.ts'
+import type { DecodedOp } from './commands/command.ts'
+import type { Keyspace } from './keyspace/keyspace.ts'
+import { dueAt, encodedAt, find, keyAt } from './keyspace/keyspace.ts'
 import { type Machine, USERS } from './machine.ts'
-import type { Refused } from './result.ts'
-import type { UniqueTerms } from './unique-terms.ts'
-import { uniqueTermsOf } from './terms.ts'
+import type { Refused } from './commands/result.ts'
+import type { UniqueTerms } from './indexes/unique-index.ts'
+import { uniqueTermsOf } from './indexes/index-keys.ts'
 import type { Run } from './write.ts'
 import { expireKey, nextRevision } from './write.ts'
 

@@ -4,10 +4,10 @@
  */
 import { Encoded } from '../codec/index.ts'
 import type { Entry } from '../raft/types.ts'
-import { keyAt } from './columns.ts'
-import type { CommandHeader } from './command.ts'
+import { keyAt } from './keyspace/columns.ts'
+import type { CommandHeader } from './commands/command.ts'
 import { KeyChange } from './key-change.ts'
-import type { Keyspace } from './keyspace.ts'
+import type { Keyspace } from './keyspace/keyspace.ts'
 import {
   aboutAt,
   dueAt,
@@ -20,11 +20,11 @@ import {
   remove,
   replace,
   revisionAt,
-} from './keyspace.ts'
+} from './keyspace/keyspace.ts'
 import { USERS, type Machine } from './machine.ts'
 import type { Recorder } from './recorder.ts'
-import type { Change, RecordView, Refused, RestoreDone } from './result.ts'
-import type { SliceFailure, SliceHistory } from './slice-failure.ts'
+import type { Change, RecordView, Refused, RestoreDone } from './commands/result.ts'
+import type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
 
 /** One entry being applied. */
 export interface Run {

@@ -7,13 +7,13 @@ import { apply, kindsIn, restoringIn, tracesIn } from '../machine/index.ts'
 import type { Machine, Recorder, Restored, SliceFailure, SliceHistory } from '../machine/index.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
-import type { Divergence } from './divergence.ts'
+import type { Divergence } from './cluster/divergence.ts'
 import type { DriverEvents, DriverPorts, DriverStart } from './driver-ports.ts'
-import type { Installs } from './installs.ts'
+import type { Installs } from './snapshots/installs.ts'
 import type { Proposals } from './proposals.ts'
-import type { SliceFailures } from './slice-failures.ts'
-import type { Snapshots } from './snapshots.ts'
-import { unusableStateError } from './unusable.ts'
+import type { SliceFailures } from './cluster/slice-failures.ts'
+import type { Snapshots } from './snapshots/snapshots.ts'
+import { unusableStateError } from './state-errors.ts'
 
 const NO_BYTES = new Uint8Array(0)
 

@@ -1,6 +1,6 @@
 /**
  * Checks whether the log can grow. In every turn, so that a follower without traffic notices too; reported
- * once when space runs out, and once when there is some again. intake.ts and snapshots.ts decide what a full
+ * once when space runs out, and once when there is some again. intake.ts and snapshots/snapshots.ts decide what a full
  * volume means for commands and for snapshots.
  */
 import type { LogRoom, LogStore } from '../ports.ts'

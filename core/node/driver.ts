@@ -1,6 +1,6 @@
 /**
  * The interface of a running node: for the store, for peers, and for the code that starts and stops the node.
- * Each call is passed on to the part that does it; turns.ts drives them.
+ * Each call is passed on to the part that does it; loop.ts drives them.
  */
 import type { Writer } from '../codec/bytes.ts'
 import type { CommandResult, Machine } from '../machine/index.ts'
@@ -8,23 +8,23 @@ import { keepAliveDuring, within } from '../base/deadline.ts'
 import type { Clock, LogStore } from '../ports.ts'
 import { contactMs, status } from '../raft/index.ts'
 import type { EntryId, Message, NodeId, Raft } from '../raft/index.ts'
-import type { Consistency, MemberStatus } from '../store/types.ts'
-import type { Applying } from './applying.ts'
-import type { ClusterChanges } from './cluster-changes.ts'
-import type { MemberQueries } from './member-queries.ts'
+import type { Consistency, MemberStatus } from '../api/types.ts'
+import type { Applying } from './apply.ts'
+import type { ClusterChanges } from './cluster/cluster-changes.ts'
+import type { MemberQueries } from './cluster/member-queries.ts'
 import type { DriverEvents, DriverLimits, DriverPorts, DriverStart } from './driver-ports.ts'
 import type { DueKey } from './expiry.ts'
-import { type NodeFigures, figuresOf } from './figures.ts'
+import { type NodeFigures, figuresOf } from './status/figures.ts'
 import type { CommandIntake } from './intake.ts'
-import { type ConsensusView, consensusViewOf } from './log-status.ts'
-import type { Network } from './network.ts'
-import type { Operated, Operation } from './operator.ts'
-import type { Reading } from './reading.ts'
+import { type ConsensusView, consensusViewOf } from './status/log-status.ts'
+import type { Network } from './peers/network.ts'
+import type { Operated, Operation } from './cluster/admin.ts'
+import type { Reading } from './read.ts'
 import type { ReadPoint } from './reads.ts'
 import type { AuthorizedCall, LogStatus, CallDeadline, ReplicatedLog } from './replicated-log.ts'
-import { pendingMembers } from './retirement.ts'
-import { type ServingNode, serve } from './serving.ts'
-import { Turns, wasRemoved } from './turns.ts'
+import { pendingMembers } from './cluster/retirement.ts'
+import { type ServingNode, serve } from './peers/rpc-handlers.ts'
+import { Turns, wasRemoved } from './loop.ts'
 import type { Observer } from './waiters.ts'
 
 export class Driver implements ReplicatedLog, ServingNode {

@@ -21,11 +21,11 @@ import {
   spaceOf,
 } from '../machine/index.ts'
 import type { NodeId } from '../raft/index.ts'
-import type { MemoryLimits, MemoryStatus } from '../store/types.ts'
-import type { Network } from './network.ts'
+import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
+import type { Network } from './peers/network.ts'
 import type { NodeContext } from './node-context.ts'
-import { decodeState } from './peer-answers.ts'
-import { encodeCall } from './peer-calls.ts'
+import { decodeState } from './peers/peer-answers.ts'
+import { encodeCall } from './peers/peer-calls.ts'
 
 /** `full` begins before 100 %, because the last bytes stay free when every write is larger than they are. */
 export type MemoryLevel = 'ok' | 'high' | 'full'

@@ -1,15 +1,15 @@
 /**
- * The interface of turns.ts for the other parts of a node: what they may request, and what they report. Each part
+ * The interface of loop.ts for the other parts of a node: what they may request, and what they report. Each part
  * declares by its own type which members it uses. All members are functions: they return the state at the
  * time of the call.
  */
 import type { ConcordError } from '../errors.ts'
 import type { Guard, Machine } from '../machine/index.ts'
 import type { EntryId, Input, Membership, NodeId, Raft, Term, Time } from '../raft/index.ts'
-import type { SettingValues } from './member-data.ts'
-import type { Comparison } from './divergence.ts'
+import type { SettingValues } from './cluster/member-data.ts'
+import type { Comparison } from './cluster/divergence.ts'
 import type { LogStatus, CallDeadline, ReplicatedLog } from './replicated-log.ts'
-import type { SnapshotDone } from './snapshots.ts'
+import type { SnapshotDone } from './snapshots/snapshots.ts'
 
 export interface NodeContext {
   // ------------------------------------------------------------------------- the two values, and the time

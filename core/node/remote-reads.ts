@@ -4,9 +4,9 @@
  * leader of that time, until the reader's own deadline.
  */
 import type { NodeId } from '../raft/index.ts'
-import type { Network } from './network.ts'
-import { decodePoint } from './peer-answers.ts'
-import { encodeCall } from './peer-calls.ts'
+import type { Network } from './peers/network.ts'
+import { decodePoint } from './peers/peer-answers.ts'
+import { encodeCall } from './peers/peer-calls.ts'
 import type { Reads } from './reads.ts'
 
 /** After this time without an answer, the request goes again to the leader or its successor. */

@@ -5,9 +5,9 @@
 import type { Writer } from '../codec/bytes.ts'
 import type { CommandResult, Guard, Machine } from '../machine/index.ts'
 import type { Deadline } from '../ports.ts'
-import type { Consistency, Member, MemberStatus, Status } from '../store/types.ts'
+import type { Consistency, Member, MemberStatus, Status } from '../api/types.ts'
 import type { DueKey } from './expiry.ts'
-import type { Operated, Operation } from './operator.ts'
+import type { Operated, Operation } from './cluster/admin.ts'
 import type { ReadPoint } from './reads.ts'
 import type { Observer } from './waiters.ts'
 

@@ -2,8 +2,8 @@
  * The interface of the Raft core: everything that a driver needs, and none of the fields of its state. Start
  * reading at README.md.
  */
-import { proposeMembership as proposeMembershipIn } from './change.ts'
-import type { MembershipProposal } from './change.ts'
+import { proposeMembership as proposeMembershipIn } from './membership-change.ts'
+import type { MembershipProposal } from './membership-change.ts'
 import { clusterTimeNow as clusterTimeIn } from './clock.ts'
 import { contactAtMs } from './contact.ts'
 import type { Input } from './input.ts'
@@ -63,7 +63,7 @@ export type { CurrentMembership } from './next-membership.ts'
 export type { Room } from './raft.ts'
 export type { Removal } from './removal.ts'
 export type { TransferEnd } from './handover.ts'
-export type { MembershipProposal } from './change.ts'
+export type { MembershipProposal } from './membership-change.ts'
 export type { Status } from './status.ts'
 export type { CheckedState } from './invariants.ts'
 

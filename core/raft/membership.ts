@@ -6,7 +6,7 @@
  *
  *     C_old --> enterJoint --> C_old,new committed --> leaveJoint --> C_new
  *
- * change.ts proposes changes, and decides when the leader completes them.
+ * membership-change.ts proposes changes, and decides when the leader completes them.
  */
 import type { Electorate } from './quorum.ts'
 import type { Index, MemberInfo, Membership, NodeId } from './types.ts'

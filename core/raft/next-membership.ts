@@ -1,6 +1,6 @@
 /**
  * Computes the next membership: turns a request of an operator or of the policy into the change that
- * `proposeMembership` takes. Nothing is checked here; the leader does that (change.ts, promotion.ts).
+ * `proposeMembership` takes. Nothing is checked here; the leader does that (membership-change.ts, promotion.ts).
  */
 import { isJoint } from './membership.ts'
 import type { MembershipChange } from './membership.ts'

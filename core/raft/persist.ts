@@ -5,7 +5,7 @@
 import { assert } from '../base/assert.ts'
 import { isWallMarkWrong } from './clock.ts'
 import { countOwnVote } from './election.ts'
-import { sendOwedResult } from './following.ts'
+import { sendOwedResult } from './follower.ts'
 import { endTransfer } from './handover.ts'
 import { canStage, markDurable, stage, unstage } from './log.ts'
 import { isHardStateDurable, releaseHeld } from './outbox.ts'

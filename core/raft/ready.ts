@@ -5,11 +5,11 @@
  * messages in `send` may leave at once, in that order. Messages that depend on the disk are held back until
  * `persisted`.
  */
-import { completeMembershipChange } from './change.ts'
+import { completeMembershipChange } from './membership-change.ts'
 import { updateWallMark } from './clock.ts'
 import { slice } from './log.ts'
 import type { Envelope } from './message.ts'
-import { dropEntriesWithoutRoom } from './following.ts'
+import { dropEntriesWithoutRoom } from './follower.ts'
 import { mustPersist, takePersist } from './persist.ts'
 import { emptyOut } from './raft.ts'
 import type { RaftState } from './raft.ts'

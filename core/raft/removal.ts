@@ -13,7 +13,7 @@
  *
  * The cluster no longer needs the removed node: a majority of the new voters have the membership on disk,
  * each of them can be elected by these alone, and no node without it can. The departing leader is different:
- * it steps down by itself (H57, change.ts).
+ * it steps down by itself (H57, membership-change.ts).
  */
 import { assert } from '../base/assert.ts'
 import { committedMembership, termAt } from './log.ts'

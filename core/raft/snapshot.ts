@@ -10,7 +10,7 @@
 import { assert } from '../base/assert.ts'
 import { clusterTimeNow } from './clock.ts'
 import { checkCommitted } from './committed-conflict.ts'
-import { followLeader, sendOwedResult } from './following.ts'
+import { followLeader, sendOwedResult } from './follower.ts'
 import { adoptSnapshot, bytesBetween, compact, membershipAt, restart, termAt } from './log.ts'
 import type { InstallSnapshot, InstallSnapshotResult } from './message.ts'
 import { send } from './outbox.ts'

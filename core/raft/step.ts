@@ -12,7 +12,7 @@ import {
   onRequestVote,
   onRequestVoteResult,
 } from './election.ts'
-import { onAppendEntries } from './following.ts'
+import { onAppendEntries } from './follower.ts'
 import type { Input } from './input.ts'
 import { bytesBetween, lastIndex } from './log.ts'
 import { ROOM_MAX_BYTES } from './message.ts'

@@ -2,7 +2,7 @@
  * Handles a tick (3.4, 6.2): a leader sends heartbeats, and checks whether it still has a quorum; any other
  * node checks whether it still has a leader.
  */
-import { releaseRemoved } from './change.ts'
+import { releaseRemoved } from './membership-change.ts'
 import { isAlone, onElectionTimeout } from './election.ts'
 import { endPending } from './handover.ts'
 import type { RaftState } from './raft.ts'

@@ -3,7 +3,7 @@
  * change of the state, so one timer authorizes all streams again at an interval. It runs only while a stream is open.
  */
 import { ConcordError } from '../errors.ts'
-import type { CallRequest } from '../host/hook-events.ts'
+import type { CallRequest } from '../api/hook-events.ts'
 import type { Clock, Timer } from '../ports.ts'
 import type { Admission, Admitted } from './admission.ts'
 

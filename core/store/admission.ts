@@ -2,14 +2,14 @@
  * Admits calls: runs the taps of plugins that authorize calls, and that rewrite the values of writes and reads.
  * `isOpenIn` and `isOpenOut` say that there are no taps, and the fast paths skip it.
  */
-import { WriteOrder } from './write-order.ts'
+import { WriteOrder } from './write/write-order.ts'
 import { Writer } from '../codec/bytes.ts'
-import type { Call } from './calls.ts'
+import type { Call } from './call-options.ts'
 import { openStored } from '../codec/index.ts'
-import type { PackingCompressor } from '../host/compressor.ts'
-import { type Hooks, callWrite } from '../host/hooks.ts'
-import { GuardedOrder } from './guarded-order.ts'
-import type { Access, CallRequest, Write } from '../host/hook-events.ts'
+import type { PackingCompressor } from '../hooks/compressor.ts'
+import { type Hooks, callWrite } from '../hooks/hooks.ts'
+import { GuardedOrder } from './write/guarded-order.ts'
+import type { Access, CallRequest, Write } from '../api/hook-events.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import {
   type Guard,
@@ -23,7 +23,7 @@ import {
   revisionAt,
   sharedHeader,
 } from '../machine/index.ts'
-import type { Key } from './types.ts'
+import type { Key } from '../api/types.ts'
 
 /** The default of `limitBytes`, equal to that of `limits.queueBytes`. */
 const HELD_BYTES = 64 * 1024 * 1024

@@ -4,7 +4,7 @@
  * call costs four checks.
  */
 import { AbortError, ConcordError, type ErrorCode, type Outcome } from '../errors.ts'
-import type { Caller } from '../host/hook-events.ts'
+import type { Caller } from '../api/hook-events.ts'
 import type { ApiEvent, Effect } from './operation.ts'
 import type { CoreEvent, Telemetry, TelemetryEvents } from '../telemetry.ts'
 import type { FollowedCall } from '../tracing.ts'

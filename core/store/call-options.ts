@@ -7,8 +7,8 @@ import type { CallRecord } from './call-events.ts'
 import { checkKey } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
 import { describe } from '../base/describe.ts'
-import type { Caller } from '../host/hook-events.ts'
-import type { StoreDefaults } from './store.ts'
+import type { Caller } from '../api/hook-events.ts'
+import type { StoreDefaults } from '../api/store.ts'
 import type { PluginMethod } from './store-methods.ts'
 import { numberHint, secondsIn } from '../base/duration.ts'
 import { didYouMeanOption, optionElsewhere } from '../base/option-names.ts'
@@ -21,7 +21,7 @@ import type {
   PutOptions,
   ReadOptions,
   TouchItem,
-} from './types.ts'
+} from '../api/types.ts'
 
 /** A hundred years: a longer TTL is certainly a mistake of units. */
 export const MAX_TTL_SECONDS = 3_155_760_000

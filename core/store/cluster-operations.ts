@@ -1,10 +1,10 @@
 /** `db.status` and `db.cluster`: the calls about the node and its cluster. Each is authorized first. */
-import { type Call, OPTIONS } from './calls.ts'
+import { type Call, OPTIONS } from './call-options.ts'
 import { describe } from '../base/describe.ts'
 import { type Admitted, admittedNow } from './admission.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { type RetireDone, USERS, encodeSliceRetire } from '../machine/index.ts'
-import type { Operated, Operation } from '../node/operator.ts'
+import type { Operated, Operation } from '../node/cluster/admin.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import { restrictedMember, restrictedStatus } from './hidden-keys.ts'
 import { storeOperation, type Paths, type StoreOperation } from './operation.ts'

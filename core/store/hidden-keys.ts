@@ -1,9 +1,9 @@
 /** Removes from errors and from the status what they would reveal about keys that the caller may not read. */
 import { ConcordError, type ErrorCode } from '../errors.ts'
-import type { CallRequest } from '../host/hook-events.ts'
+import type { CallRequest } from '../api/hook-events.ts'
 import { type Keyspace, countKeys } from '../machine/index.ts'
 import type { Admission } from './admission.ts'
-import type { Key, MemberStatus, Status } from './types.ts'
+import type { Key, MemberStatus, Status } from '../api/types.ts'
 
 /** The error for a unique violation whose other key the caller may not read; undefined for every other refusal. */
 export function hiddenViolation(

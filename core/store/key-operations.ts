@@ -1,5 +1,5 @@
 /** The store's calls on keys. */
-import { secondsLeft, toIncrement } from './answers.ts'
+import { secondsLeft, toIncrement } from './results.ts'
 import {
   type Call,
   OPTIONS,
@@ -8,11 +8,11 @@ import {
   checkTouchItem,
   checkTouchTtl,
   checkTtl,
-} from './calls.ts'
+} from './call-options.ts'
 import { checkKey } from '../codec/index.ts'
-import { checkBy, checkCondition, checkTxn } from './conditions.ts'
+import { checkBy, checkCondition, checkTxn } from './txn/conditions.ts'
 import { storeOperation, type StoreOperation } from './operation.ts'
-import { readAccess } from './read-path.ts'
+import { readAccess } from './read.ts'
 import type {
   Consistency,
   Key,
@@ -22,8 +22,8 @@ import type {
   Transaction,
   TxnOperation,
   TxnRequest,
-} from './types.ts'
-import { encodeOne } from './write-path.ts'
+} from '../api/types.ts'
+import { encodeOne } from './write/write.ts'
 
 const key = 'data'
 const ofKey = (name: Key): object => ({ key: name })

@@ -7,7 +7,7 @@
  * common path.
  */
 import type { AccessMonitor } from './access-monitor.ts'
-import { authorizedStream } from '../host/authorized-stream.ts'
+import { authorizedStream } from '../host/operations/authorized-stream.ts'
 import type { Authorization } from '../host/context-types.ts'
 import { type BegunCall, type CallEvents, callRecord } from './call-events.ts'
 import { type CalledOn, ReportedCall, isOfCaller } from './reported-call.ts'
@@ -19,31 +19,31 @@ import {
   checkCall,
   checkDefaults,
   checkTtl,
-} from './calls.ts'
+} from './call-options.ts'
 import { nameKeyIn } from '../base/key-in-error.ts'
 import { checkKey } from '../codec/index.ts'
 import type { ConcordError } from '../errors.ts'
-import { ConditionalPath } from './conditional-path.ts'
+import { ConditionalPath } from './txn/conditional.ts'
 import { type Admitted, type Admission, admittedNow } from './admission.ts'
-import type { CalledVerb } from '../host/command-run.ts'
-import type { Access, Caller } from '../host/hook-events.ts'
-import type { CalledStore, OperationCalls } from '../host/operation-calls.ts'
-import type { HoldAnswer } from './held-answers.ts'
-import { ValueConditionPath } from './value-condition-path.ts'
+import type { CalledVerb } from '../host/operations/command-run.ts'
+import type { Access, Caller } from '../api/hook-events.ts'
+import type { CalledStore, OperationCalls } from '../host/operations/operation-calls.ts'
+import type { HoldAnswer } from './write/held-answers.ts'
+import { ValueConditionPath } from './txn/value-condition.ts'
 import { get, getEntry, put } from './key-operations.ts'
-import { KeyScan } from './key-scan.ts'
-import type { KeyLocks } from './key-locks.ts'
+import { KeyScan } from './scan/key-scan.ts'
+import type { KeyLocks } from './txn/key-locks.ts'
 import { localReads } from './local-reads.ts'
 import { type Budget, openAt } from '../machine/index.ts'
-import { ManyPath } from './many-path.ts'
+import { ManyPath } from './write/many.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
-import { type ViewRevision, ViewEntries, noteRevision } from './view-revision.ts'
+import { type ViewRevision, ViewEntries, noteRevision } from './scan/view-revision.ts'
 import type { Paths, StoreOperation } from './operation.ts'
-import { ReadPath, readAccess } from './read-path.ts'
-import { TxnPath, linearizable } from './txn-path.ts'
-import { WritePath, encodeOne } from './write-path.ts'
+import { ReadPath, readAccess } from './read.ts'
+import { TxnPath, linearizable } from './txn/txn.ts'
+import { WritePath, encodeOne } from './write/write.ts'
 import { type PluginMethod, StoreMethods } from './store-methods.ts'
-import type { LocalReads, StoreDefaults } from './store.ts'
+import type { LocalReads, StoreDefaults } from '../api/store.ts'
 import type { CoreEvent } from '../telemetry.ts'
 import type { FollowedCall } from '../tracing.ts'
 import type {
@@ -57,7 +57,7 @@ import type {
   PutResult,
   ReadOptions,
   Value,
-} from './types.ts'
+} from '../api/types.ts'
 
 const ABSENT = Promise.resolve(undefined)
 const ENTRIES = { name: 'entries', effect: 'read' } as const

@@ -2,14 +2,14 @@
  * `db.local`: synchronous reads of this node's applied state. Without taps of plugins, reading a flag in a render
  * loop costs one look-up in a map: no promise, entry or call object is created.
  */
-import type { Call } from './calls.ts'
+import type { Call } from './call-options.ts'
 import { checkKey } from '../codec/index.ts'
 import type { Admission } from './admission.ts'
 import { expiresAt, find, openAt } from '../machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { ReadPath } from './read-path.ts'
-import type { LocalReads } from './store.ts'
-import type { Entry, Key } from './types.ts'
+import type { ReadPath } from './read.ts'
+import type { LocalReads } from '../api/store.ts'
+import type { Entry, Key } from '../api/types.ts'
 
 /**
  * @param call creates a call without options, or throws the error that refuses it.

@@ -4,18 +4,18 @@
  * key-operations.ts, those on the cluster in cluster-operations.ts.
  */
 import type { CallRecord, Called } from './call-events.ts'
-import type { Call } from './calls.ts'
-import type { ConditionalPath } from './conditional-path.ts'
+import type { Call } from './call-options.ts'
+import type { ConditionalPath } from './txn/conditional.ts'
 import type { Admission } from './admission.ts'
-import type { ValueConditionPath } from './value-condition-path.ts'
+import type { ValueConditionPath } from './txn/value-condition.ts'
 import type { StatusReader } from '../host/context-types.ts'
-import type { ManyPath } from './many-path.ts'
+import type { ManyPath } from './write/many.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { ReadPath } from './read-path.ts'
+import type { ReadPath } from './read.ts'
 import type { TelemetryEvents } from '../telemetry.ts'
-import type { TxnPath } from './txn-path.ts'
-import type { Consistency, Key, Status } from './types.ts'
-import type { WritePath } from './write-path.ts'
+import type { TxnPath } from './txn/txn.ts'
+import type { Consistency, Key, Status } from '../api/types.ts'
+import type { WritePath } from './write/write.ts'
 
 /** Whether a call may change something: determines the outcome after a lost response, and whether it may be retried. */
 export type Effect = 'read' | 'write' | 'cluster'

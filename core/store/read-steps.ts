@@ -15,8 +15,8 @@ import {
   recordOf,
 } from '../machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { Call } from './calls.ts'
-import type { Key } from './types.ts'
+import type { Call } from './call-options.ts'
+import type { Key } from '../api/types.ts'
 
 /** The most bytes of values, encoded but not compressed, that one call returns. */
 export const MAX_ANSWER_BYTES = 64 * 1024 * 1024

@@ -4,10 +4,10 @@
  * change with its own revision; `eventual` reads only hide it.
  */
 import type { AccessMonitor, MonitoredStream } from './access-monitor.ts'
-import { toEntry } from './answers.ts'
-import { type Call, refuse } from './calls.ts'
+import { toEntry } from './results.ts'
+import { type Call, refuse } from './call-options.ts'
 import type { Admitted, Admission } from './admission.ts'
-import type { Access, CallRequest } from '../host/hook-events.ts'
+import type { Access, CallRequest } from '../api/hook-events.ts'
 import { checkKey, openStored } from '../codec/index.ts'
 import {
   type Budget,
@@ -25,9 +25,9 @@ import {
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import { ConcordError } from '../errors.ts'
 import { withCursor } from './hidden-keys.ts'
-import { type ViewRevision, noteRevision } from './view-revision.ts'
+import { type ViewRevision, noteRevision } from './scan/view-revision.ts'
 import { Pace, needsSteps, readInSteps } from './read-steps.ts'
-import type { Consistency, Entry, Key } from './types.ts'
+import type { Consistency, Entry, Key } from '../api/types.ts'
 
 /**
  * Number of entries that are copied from a view at once: few at first, for readers that need no more, then twice as many

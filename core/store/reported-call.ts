@@ -2,14 +2,14 @@
  * Reports a call of the store while its events have listeners: collects the data during the call, and emits the events at its
  * end. A single object, because one is created for every call.
  */
-import type { Caller } from '../host/hook-events.ts'
+import type { Caller } from '../api/hook-events.ts'
 import { type Observer, observe } from '../node/waiters.ts'
 import type { CoreEvent } from '../telemetry.ts'
 import type { FollowedCall } from '../tracing.ts'
 import { type CallEvents, type CallRecord, callRecord, codeOf, revisionIn } from './call-events.ts'
-import type { CopiedOptions } from './calls.ts'
+import type { CopiedOptions } from './call-options.ts'
 import type { StoreOperation } from './operation.ts'
-import type { Consistency } from './types.ts'
+import type { Consistency } from '../api/types.ts'
 
 /** The store on which the call was made. */
 export interface CalledOn {

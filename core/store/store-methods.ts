@@ -5,12 +5,12 @@
  * The methods of plugins are on the same prototype, whichever store has the plugin: a class for each node would make every
  * call of the store slower. While a plugin is off, the errors of its methods say how to turn it on in the config.
  */
-import type { OffPlugins } from './calls.ts'
+import type { OffPlugins } from './call-options.ts'
 import { clusterOperations } from './cluster-operations.ts'
 import { ConcordError } from '../errors.ts'
 import { keyOperations, runTxn, txn } from './key-operations.ts'
 import type { StoreOperation } from './operation.ts'
-import type { Cluster, Store } from './store.ts'
+import type { Cluster, Store } from '../api/store.ts'
 
 /**
  * The plugin of an operation, and whether it returns a stream: all that a store knows about operations that it lacks.

@@ -3,7 +3,7 @@
  * memory are lost, and the files do not show it. The next run therefore logs since when entries may be missing.
  */
 import type { Context } from '../../core/plugin.ts'
-import type { Trouble } from './log-queue.ts'
+import type { Trouble } from './writer/log-queue.ts'
 
 const PREFIX = 'unwritten/'
 

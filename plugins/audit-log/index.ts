@@ -3,13 +3,13 @@
  * which a call was made writes its entry, to a log that reveals tampering.
  */
 import { type Context, type CallRequest, type TelemetryEvents, definePlugin } from '../../core/plugin.ts'
-import { commands } from './commands.ts'
+import { commands } from './cli/commands.ts'
 import type { AuditMethods } from './methods.ts'
 import { operations } from './operations.ts'
 import { type AuditConfig, options } from './options.ts'
 import { directoryOf } from './directory.ts'
-import { DirectoryGuard } from './directory-guard.ts'
-import { exportRoute } from './export-route.ts'
+import { DirectoryGuard } from './writer/directory-guard.ts'
+import { exportRoute } from './reader/export-route.ts'
 import { mayHaveTrace } from './recorder.ts'
 import { AuditLog } from './service.ts'
 import { makeTemporary, removeTemporary } from './temporary.ts'
@@ -22,7 +22,7 @@ export type {
   AuditStats,
   ManualEntry,
 } from './methods.ts'
-export type { Problem } from './chain-check.ts'
+export type { Problem } from './chain/chain-check.ts'
 
 /** Operations that make changes but do not access keys. */
 const CHANGES =

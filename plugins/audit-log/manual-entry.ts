@@ -1,6 +1,6 @@
 /** Manual entries, written by the application. Since any caller may write them, their size is limited. */
 import { ConcordError, toJson } from '../../core/plugin.ts'
-import { type Extra, type Kind, OWN } from './batch.ts'
+import { type Extra, type Kind, OWN } from './writer/batch.ts'
 import type { ManualEntry } from './methods.ts'
 import { jsonOf } from './text.ts'
 

@@ -3,7 +3,7 @@
  * one member would be noticed only when its log is needed.
  */
 import type { Context, Timer } from '../../core/plugin.ts'
-import type { Trouble } from './log-queue.ts'
+import type { Trouble } from './writer/log-queue.ts'
 
 const PREFIX = 'node/'
 /** Time after which a failed report is repeated, in milliseconds. */

@@ -3,8 +3,8 @@
  * permission `admin`.
  */
 import { type Field, type OperationCall, operation } from '../../core/plugin.ts'
-import { headIn } from './head-text.ts'
-import { selectionOf } from './selection.ts'
+import { headIn } from './chain/head-text.ts'
+import { selectionOf } from './reader/selection.ts'
 import type { AuditLog } from './service.ts'
 
 type Call = OperationCall<AuditLog>
@@ -88,7 +88,7 @@ export const operations = {
     effect: 'read',
     stream: true,
     verb: false,
-    route: false, // see export-route.ts
+    route: false, // see reader/export-route.ts
     run: async ({ service }: Call, { format, ...wanted }) => {
       selectionOf(wanted, undefined)
       return service.export(wanted, format)

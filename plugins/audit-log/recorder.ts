@@ -3,9 +3,9 @@
  * to the writer in batches. Entries that do not fit are dropped and counted.
  */
 import type { Clock, TelemetryEvents, Timer } from '../../core/plugin.ts'
-import { BatchBuilder, type Extra, type Keys, type Kind, OWN, type Trace, shortened } from './batch.ts'
-import type { LogQueue } from './log-queue.ts'
-import type { Losses } from './losses.ts'
+import { BatchBuilder, type Extra, type Keys, type Kind, OWN, type Trace, shortened } from './writer/batch.ts'
+import type { LogQueue } from './writer/log-queue.ts'
+import type { Losses } from './writer/losses.ts'
 
 export type Finished = TelemetryEvents['call.finished']
 

@@ -4,7 +4,7 @@
  * share one.
  */
 import type { Clock, TelemetryEvents, Timer } from '../../core/plugin.ts'
-import { OWN } from './batch.ts'
+import { OWN } from './writer/batch.ts'
 import type { Recorder } from './recorder.ts'
 
 const SECOND_MS = 1000

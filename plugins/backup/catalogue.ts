@@ -1,11 +1,11 @@
 /** Lists the backups in a storage place, from their first and last lines, and verifies them. */
 import { type Clock, ConcordError } from '../../core/plugin.ts'
-import { usersKeys } from './contents.ts'
-import { LINE_BYTES_MAX, problemOf, trailerOf } from './header.ts'
-import type { Keyring } from './keyring.ts'
+import { usersKeys } from './format/contents.ts'
+import { LINE_BYTES_MAX, problemOf, trailerOf } from './format/header.ts'
+import type { Keyring } from './format/keyring.ts'
 import type { BackupInfo, BackupReport } from './methods.ts'
-import type { BackupPlace, KeptFile } from './place.ts'
-import { openedHeader, readBackup } from './read-file.ts'
+import type { BackupPlace, KeptFile } from './targets/place.ts'
+import { openedHeader, readBackup } from './format/read-file.ts'
 
 export const SUFFIX = '.backup'
 const TRAILER_BYTES = 256

@@ -3,19 +3,19 @@
  * request or by a schedule. A restore works in this cluster or in an empty one.
  */
 import { type Context, definePlugin, untraced } from '../../core/plugin.ts'
-import { checks } from './checks.ts'
-import { commands } from './commands.ts'
-import { withKey } from './key-file.ts'
+import { checks } from './cli/checks.ts'
+import { commands } from './cli/commands.ts'
+import { withKey } from './format/key-file.ts'
 import type { BackupMethods } from './methods.ts'
 import { operations } from './operations.ts'
 import { type BackupConfig, options } from './options.ts'
-import { placeOf } from './place-of.ts'
+import { placeOf } from './targets/place-of.ts'
 import { routesOf } from './routes.ts'
 import { Schedule } from './schedule.ts'
 import { Backups } from './service.ts'
 
 export type { BackupInfo, BackupMethods, BackupReport, RestoreReport, RestoreRequest } from './methods.ts'
-export type { BackupPlace, KeptFile } from './place.ts'
+export type { BackupPlace, KeptFile } from './targets/place.ts'
 
 /** The plugin. `plugins.backup` turns it on by its name; applications need not import it. */
 export const backup = definePlugin({

@@ -1,6 +1,6 @@
 /** Options in the config under `plugins.backup`. */
 import { ConcordError, optionsSchema } from '../../core/plugin.ts'
-import type { BackupPlace } from './place.ts'
+import type { BackupPlace } from './targets/place.ts'
 
 export interface S3Options {
   readonly bucket: string

@@ -2,7 +2,7 @@
 import { ConcordError } from '../../core/plugin.ts'
 import { type Catalogue, type Listed, nameOf } from './catalogue.ts'
 import type { BackupReport } from './methods.ts'
-import type { KeptFile } from './place.ts'
+import type { KeptFile } from './targets/place.ts'
 
 /** A valid backup, as far as its header and trailer show. */
 export interface Aged {

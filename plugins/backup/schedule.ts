@@ -7,7 +7,7 @@ import { Cron } from 'croner'
 import { ConcordError, type Context, untraced } from '../../core/plugin.ts'
 import { type BackupConfig, invalidOption } from './options.ts'
 import type { Backups } from './service.ts'
-import { inTurn } from './turn.ts'
+import { inTurn } from './lock.ts'
 
 /** The last scheduled time that has been handled, in ms since 1970 UTC. */
 const DONE = 'done'

@@ -3,12 +3,12 @@ import { createReadStream } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { ConcordError } from '../../core/plugin.ts'
 import { SUFFIX } from './catalogue.ts'
-import { usersKeys } from './contents.ts'
-import type { Keyring } from './keyring.ts'
-import type { BackupPlace } from './place.ts'
-import { readBackup } from './read-file.ts'
+import { usersKeys } from './format/contents.ts'
+import type { Keyring } from './format/keyring.ts'
+import type { BackupPlace } from './targets/place.ts'
+import { readBackup } from './format/read-file.ts'
 import type { Spool } from './spool.ts'
-import type { WriteJournal } from './write-journal.ts'
+import type { WriteJournal } from './targets/write-journal.ts'
 
 /** Names that contain no path, and no characters with a special meaning in a shell or a bucket. */
 const NAME = /^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,200}\.backup$/

@@ -10,7 +10,7 @@ import type { WatchMethod } from './methods.ts'
 import { OpenWatches } from './open-watches.ts'
 import { type EventStreamConfig, options } from './options.ts'
 import { type EventStream, serviceOf } from './service.ts'
-import { SnapshotTurns } from './snapshot-turns.ts'
+import { SnapshotTurns } from './snapshot-limiter.ts'
 import { watch } from './watch.ts'
 
 export type {

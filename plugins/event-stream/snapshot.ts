@@ -2,7 +2,7 @@
 import type { Consistency, Context, Entry, OperationCall, Revision } from '../../core/plugin.ts'
 import type { WatchBatch, WatchedChange } from './methods.ts'
 import type { Selected } from './selection.ts'
-import type { SnapshotTurns } from './snapshot-turns.ts'
+import type { SnapshotTurns } from './snapshot-limiter.ts'
 
 export interface SnapshotParts {
   readonly changes: Context['changes']

@@ -2,7 +2,7 @@
 import type { Clock, Context } from '../../core/plugin.ts'
 import type { LeaderContact } from './leader-contact.ts'
 import type { OpenWatches } from './open-watches.ts'
-import type { SnapshotTurns } from './snapshot-turns.ts'
+import type { SnapshotTurns } from './snapshot-limiter.ts'
 
 export interface Watching {
   readonly changes: Context['changes']

@@ -1,5 +1,5 @@
 /**
- * The HTTP API, for all clients outside this process. Routes are data (core/host/routes.ts): those of the store are
+ * The HTTP API, for all clients outside this process. Routes are data (core/host/operations/routes.ts): those of the store are
  * in this folder, other plugins offer their own, and all are served, validated and documented in the same way.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -7,7 +7,7 @@ import type { Duplex } from 'node:stream'
 import { definePlugin } from '../../core/plugin.ts'
 import { options } from './options.ts'
 import { loadPeers } from './optional-packages.ts'
-import { Server } from './server.ts'
+import { Server } from './server/server.ts'
 
 /** The service behind `db.plugin('http')`. */
 export interface HttpService {

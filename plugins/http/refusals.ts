@@ -5,14 +5,14 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { AbortError, ConcordError, type Log } from '../../core/plugin.ts'
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import type { ConnectionLimit } from './connection-limit.ts'
-import { EVENTS, hasReceivedEnd, lastEventOf } from './event-source.ts'
+import type { ConnectionLimit } from './server/connection-limit.ts'
+import { EVENTS, hasReceivedEnd, lastEventOf } from './routes/event-source.ts'
 import type { HttpConfig } from './options.ts'
 import { type Problem, problemOf } from './problem.ts'
-import { sendProblem } from './reply.ts'
+import { sendProblem } from './routes/reply.ts'
 import type { RequestEvents } from './request-events.ts'
-import { acceptedOf, authenticationHint } from './route-call.ts'
-import { isStopped } from './stopped-servers.ts'
+import { acceptedOf, authenticationHint } from './routes/route-call.ts'
+import { isStopped } from './server/stopped-servers.ts'
 
 export interface RefusalOwner {
   readonly log: Log

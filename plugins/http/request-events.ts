@@ -7,8 +7,8 @@ import type {
   TelemetryEvents,
 } from '../../core/plugin.ts'
 import type { FastifyReply, FastifyRequest, onResponseHookHandler } from 'fastify'
-import type { TokenIdOf } from './client-key.ts'
-import { type Call, tokenOf } from './route-call.ts'
+import type { TokenIdOf } from './server/client-key.ts'
+import { type Call, tokenOf } from './routes/route-call.ts'
 
 const REQUEST_CODES: Readonly<Record<RequestCode, true>> = {
   INVALID_REQUEST: true,

@@ -40,14 +40,14 @@ function addNode(program: Command, run: Run): void {
     .command('start')
     .description('Run a node in the foreground; Ctrl-C stops it.')
     .option('--accept-loss', 'vote even if a power loss may have cut off the end of the log; once')
-    .action(run(async () => (await import('./start.ts')).start))
+    .action(run(async () => (await import('./commands/start.ts')).start))
   program
     .command('dev')
     .description('Run a test cluster on this machine, with keys that make its nodes fail.')
     .option('--nodes <n>', 'how many, 1 to 9 (default 3)')
     .option('--dir <path>', 'data directory (default .concord-dev)')
     .option('--fresh', 'delete the existing data first')
-    .action(run(async () => (await import('./dev.ts')).dev))
+    .action(run(async () => (await import('./commands/dev.ts')).dev))
   program
     .command('init')
     .description('Write a concord.config.ts to start from.')
@@ -58,52 +58,52 @@ function addNode(program: Command, run: Run): void {
         'systemd',
       ]),
     )
-    .action(run(async () => (await import('./init.ts')).init))
+    .action(run(async () => (await import('./commands/init.ts')).init))
   program
     .command('status')
     .description('Show the state of the node.')
     .option('--cluster', 'show the state of every member of the cluster')
-    .action(run(async () => (await import('./status.ts')).status))
+    .action(run(async () => (await import('./commands/status.ts')).status))
   program
     .command('health')
     .description('Whether the cluster serves, as an exit code: 0, 5 no node, 7 no leader or no majority.')
     .option('--live', 'check only whether the node responds')
-    .action(run(async () => (await import('./health.ts')).health))
+    .action(run(async () => (await import('./commands/health.ts')).health))
   program
     .command('snapshot')
     .description('Take a snapshot of the node now, and compact its log.')
-    .action(run(async () => (await import('./cluster.ts')).snapshot))
+    .action(run(async () => (await import('./commands/cluster.ts')).snapshot))
   program
     .command('doctor')
     .description('Check config, certificates, members, clocks and disk; exit code 9 when a check fails.')
-    .action(run(async () => (await import('./doctor.ts')).doctor))
+    .action(run(async () => (await import('./commands/doctor.ts')).doctor))
   program
     .command('bench [KIND]')
     .description('Run a short load against the node: put, get or mixed (default), with its own keys.')
     .option('--duration <duration>', 'how long (default 10s)')
     .option('--clients <n>', 'how many callers at once, 1 to 256 (default 16)')
     .option('--value-size <bytes>', 'how large a value is (default 256)')
-    .action(run(async () => (await import('./bench.ts')).bench))
+    .action(run(async () => (await import('./commands/bench.ts')).bench))
   program
     .command('fsck [DIR]')
     .description('Check the files of a stopped node, and the state that they contain.')
     .option('--no-load', 'read the files only, and do not build the state from them')
-    .action(run(async () => (await import('./fsck.ts')).fsck))
+    .action(run(async () => (await import('./offline/fsck.ts')).fsck))
   program
     .command('recover [DIR]')
     .description('Turn one member into a new cluster after a permanent loss of the quorum; asks first.')
     .option('--unasked', 'continue even if another member cannot be asked whether it is alive')
-    .action(run(async () => (await import('./recover.ts')).recover))
+    .action(run(async () => (await import('./offline/recover.ts')).recover))
   program
     .command('version')
     .description('Print the versions of the package and of Node.js; -o json for all details.')
-    .action(run(async () => (await import('./version.ts')).version))
+    .action(run(async () => (await import('./commands/version.ts')).version))
 }
 
 const requestId = (): Option => new Option('--request-id <id>', 'a retry under the same id applies once')
 
 function addKeys(program: Command, run: Run): void {
-  const data = () => import('./keys.ts')
+  const data = () => import('./commands/keys.ts')
   program.commandsGroup('Keys:')
   program
     .command('get <KEY>')
@@ -151,8 +151,8 @@ function addKeys(program: Command, run: Run): void {
     .option('-f, --file <file>', 'the file to read; default stdin')
     .addOption(requestId())
     .addHelpText('after', TXN)
-    .action(run(async () => (await import('./txn.ts')).txn))
-  const transfer = () => import('./export-import.ts')
+    .action(run(async () => (await import('./commands/txn.ts')).txn))
+  const transfer = () => import('./commands/export-import.ts')
   program
     .command('export [PREFIX]')
     .description('Print keys, values and times to live as lines of JSON, from one consistent view.')
@@ -167,7 +167,7 @@ function addKeys(program: Command, run: Run): void {
 }
 
 function addConfig(program: Command, run: Run): void {
-  const load = () => import('./config.ts')
+  const load = () => import('./commands/config.ts')
   program.commandsGroup('Config and plugins:')
   const config = program
     .command('config')
@@ -193,7 +193,7 @@ function addConfig(program: Command, run: Run): void {
 }
 
 function addCluster(program: Command, run: Run): void {
-  const load = () => import('./cluster.ts')
+  const load = () => import('./commands/cluster.ts')
   program
     .command('members')
     .helpGroup('The cluster:')
@@ -238,7 +238,7 @@ function addCluster(program: Command, run: Run): void {
 }
 
 function addPlugins(program: Command, run: Run): void {
-  const load = () => import('./plugin.ts')
+  const load = () => import('./commands/plugin.ts')
   const plugin = program
     .command('plugin')
     .usage('list|new NAME|retire NAME')
@@ -259,7 +259,7 @@ function addPlugins(program: Command, run: Run): void {
 }
 
 function addTls(program: Command, run: Run): void {
-  const load = () => import('./tls.ts')
+  const load = () => import('./commands/tls.ts')
   const tls = program
     .command('tls')
     .usage('init|issue NAME')

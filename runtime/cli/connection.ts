@@ -4,10 +4,10 @@
  */
 import { readFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
-import { locateConfig } from '../config/locate.ts'
+import { locateConfig } from '../config/load/locate.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { type ConnectOptions, connectTo, connectToDirectory } from '../connect.ts'
-import { readEndpointFile } from '../client/socket-path.ts'
+import { readEndpointFile } from '../protocol/socket-path.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { LocalCommandCall } from '../../core/plugin.ts'
 import type { RemoteStore } from '../client/remote-store.ts'

@@ -9,7 +9,7 @@ import { again, Cli, endWithReader, type GlobalFlags } from './cli.ts'
 import { CliError, COMMAND, EXIT, exitCodeOf, isUnexpected, sentenceOf, type Where } from './failure.ts'
 import { verbFor } from './other-names.ts'
 import type { PluginVerb } from './plugin-verbs.ts'
-import type { Parsed } from './watch.ts'
+import type { Parsed } from './watch/watch.ts'
 import { type Program, createProgram } from './program.ts'
 import { hasColor, red } from './text.ts'
 

@@ -7,12 +7,12 @@ import type { CommandArgument, CommandOption, PluginCommand } from '../../core/p
 import { ConcordError } from '../../core/errors.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import { pluginCommands } from '../../core/host/host.ts'
-import { verbName } from '../../core/host/operation-verb.ts'
+import { verbName } from '../../core/host/operations/operation-verb.ts'
 import { builtins } from '../../plugins/index.ts'
 import { type Cli, seconds } from './cli.ts'
 import { loadConfig, localNode, withNode } from './connection.ts'
 import { type Column, inCell, readable } from './text.ts'
-import { type Parsed, addWatchFlags, runWatch } from './watch.ts'
+import { type Parsed, addWatchFlags, runWatch } from './watch/watch.ts'
 
 /**
  * Verbs of the plugins that the config enables, or, for a remote node, of all built-in ones. Rejects when the config

@@ -54,7 +54,7 @@ const READ_ALL: ReadonlySet<string> = new Set(['start', 'dev', 'config', 'doctor
 
 async function hintAtVariables(cli: Cli): Promise<void> {
   if (!Object.keys(process.env).some((name) => name.startsWith('CONCORD_'))) return
-  const { misspeltVariables } = await import('../config/misspelt-variables.ts')
+  const { misspeltVariables } = await import('../config/validate/misspelt-variables.ts')
   for (const warning of misspeltVariables(process.env)) cli.hint(warning)
 }
 

@@ -5,8 +5,8 @@
  * nothing is sent, because the request that opens the stream determines where it begins.
  */
 import { inMicrotask } from '../../core/base/deferred.ts'
-import type { Revision } from '../../core/store/types.ts'
-import type { Page } from './messages.ts'
+import type { Revision } from '../../core/api/types.ts'
+import type { Page } from '../protocol/messages.ts'
 import type { RemoteCalls, Sending } from './remote-calls.ts'
 import { closeIterator } from './remote-pages.ts'
 

@@ -8,8 +8,8 @@ import { within } from '../../core/base/deadline.ts'
 import type { Deadline, Clock, Entropy } from '../../core/ports.ts'
 import type { Link, Links } from './request.ts'
 import { Connection, cannotConnect } from './connection.ts'
-import { KeyLocks } from '../../core/store/key-locks.ts'
-import type { NodeHello, RequestHead } from './messages.ts'
+import { KeyLocks } from '../../core/store/txn/key-locks.ts'
+import type { NodeHello, RequestHead } from '../protocol/messages.ts'
 import type { Dialer } from './dial.ts'
 
 /** Timeout for the node's hello, when the call itself has no deadline. */

@@ -4,7 +4,7 @@ import { Writer } from '../../core/codec/bytes.ts'
 import { encodeValue } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
-import type { NodeHello } from './messages.ts'
+import type { NodeHello } from '../protocol/messages.ts'
 
 interface Item {
   readonly key?: unknown

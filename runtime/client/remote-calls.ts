@@ -2,15 +2,15 @@
  * From a checked call to a request: the call's options are sent, except its deadline and its signal, which the client
  * keeps. Transactions are encoded and decoded here for all their callers.
  */
-import { type Call, type CallRules, checkCall } from '../../core/store/calls.ts'
+import { type Call, type CallRules, checkCall } from '../../core/store/call-options.ts'
 import { txn } from '../../core/store/key-operations.ts'
-import type { StoreDefaults } from '../../core/store/store.ts'
-import type { TxnRequest, TxnResult } from '../../core/store/types.ts'
-import { decodeResult, encodeParams } from './call-codec.ts'
+import type { StoreDefaults } from '../../core/api/store.ts'
+import type { TxnRequest, TxnResult } from '../../core/api/types.ts'
+import { decodeResult, encodeParams } from '../protocol/call-codec.ts'
 import type { EndpointClient } from './client.ts'
 import type { Reply } from './request.ts'
 import { sendWithFailover } from './failover.ts'
-import type { ClientTransaction, ReadsFor, RequestHead } from './messages.ts'
+import type { ClientTransaction, ReadsFor, RequestHead } from '../protocol/messages.ts'
 import { traceFields } from './tracing.ts'
 
 export interface Sending {

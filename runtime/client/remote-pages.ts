@@ -4,12 +4,12 @@
  * connection on which it was opened; when that is lost, the error tells the caller where to continue.
  */
 import { ConcordError } from '../../core/errors.ts'
-import type { Call } from '../../core/store/calls.ts'
-import type { ViewRevision } from '../../core/store/view-revision.ts'
-import type { Entry, Key } from '../../core/store/types.ts'
+import type { Call } from '../../core/store/call-options.ts'
+import type { ViewRevision } from '../../core/store/scan/view-revision.ts'
+import type { Entry, Key } from '../../core/api/types.ts'
 import type { RemoteCalls } from './remote-calls.ts'
 import type { Link, Reply } from './request.ts'
-import { type Page, entryIn, valueIfAny } from './messages.ts'
+import { type Page, entryIn, valueIfAny } from '../protocol/messages.ts'
 
 export async function* remoteEntries(
   calls: RemoteCalls,

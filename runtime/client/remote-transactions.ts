@@ -4,15 +4,15 @@
  */
 import { checkKey } from '../../core/codec/index.ts'
 import { within } from '../../core/base/deadline.ts'
-import type { Call } from '../../core/store/calls.ts'
-import { checkCondition, checkTxn } from '../../core/store/conditions.ts'
+import type { Call } from '../../core/store/call-options.ts'
+import { checkCondition, checkTxn } from '../../core/store/txn/conditions.ts'
 import {
   type OptimisticStore,
   withLock,
   runTransaction,
   satisfying,
   writeIfPermitted,
-} from '../../core/store/optimistic.ts'
+} from '../../core/store/txn/optimistic.ts'
 import type {
   ConditionalResult,
   PutResult,
@@ -20,10 +20,10 @@ import type {
   TxnOperation,
   TxnRequest,
   TxnResult,
-} from '../../core/store/types.ts'
+} from '../../core/api/types.ts'
 import { withGrace } from '../../core/store/promised.ts'
 import { type PartOf, type RemoteCalls, withoutOption } from './remote-calls.ts'
-import { type ClientTransaction, operationOut, setAside, withEntryIn } from './messages.ts'
+import { type ClientTransaction, operationOut, setAside, withEntryIn } from '../protocol/messages.ts'
 
 export function runRemoteTransaction<R>(
   calls: RemoteCalls,

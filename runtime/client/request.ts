@@ -4,7 +4,7 @@
  */
 import { ConcordError, type ErrorCode } from '../../core/errors.ts'
 import type { Deadline, Clock } from '../../core/ports.ts'
-import type { Answer, RequestHead } from './messages.ts'
+import type { Answer, RequestHead } from '../protocol/messages.ts'
 
 /** The node is given less time than the caller has, so that its answer, the exact one, comes first. */
 const HEAD_START = 0.8

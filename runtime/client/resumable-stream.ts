@@ -6,10 +6,10 @@
  */
 import { ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
-import type { Call } from '../../core/store/calls.ts'
+import type { Call } from '../../core/store/call-options.ts'
 import type { RemoteCalls, Sending } from './remote-calls.ts'
 import { remoteRecords } from './remote-pages.ts'
-import type { Page } from './messages.ts'
+import type { Page } from '../protocol/messages.ts'
 import type { Link, Reply } from './request.ts'
 import type { ResumableRecord, StreamPosition } from './stream-position.ts'
 

@@ -2,7 +2,7 @@
  * The position of the reader of a resumable stream, and the input that opens the stream to continue there: no
  * record is missing, and none comes twice. No sockets here.
  */
-import type { Revision } from '../../core/store/types.ts'
+import type { Revision } from '../../core/api/types.ts'
 
 /** After how long without a record the node sends a heartbeat, unless the caller says otherwise. */
 export const HEARTBEAT_MS = 5000

@@ -6,7 +6,7 @@
 import { VERSION } from '../../core/base/version.ts'
 import { codeOf } from '../../core/store/call-events.ts'
 import { type TraceContext, traceRegistry } from '../../core/base/untraced.ts'
-import type { TraceFields } from './messages.ts'
+import type { TraceFields } from '../protocol/messages.ts'
 
 interface SpanContext {
   readonly traceId: string

@@ -5,8 +5,8 @@
  * Plugins' defaults are filled in by their validator, because a plugin's schema may be anything.
  */
 import { isAbsolute, resolve } from 'node:path'
-import { copyPlain, isPlainObject, setOwn, type Tree } from './layers.ts'
-import { oddPath } from './odd-paths.ts'
+import { copyPlain, isPlainObject, setOwn, type Tree } from './load/layers.ts'
+import { oddPath } from './validate/odd-paths.ts'
 import { dereference, isOptional, objectBranch, type Schema } from './options.ts'
 
 /** A copy in the order of the schema, with defaults filled in. `values` must have passed validation. */

@@ -3,9 +3,9 @@
  * describes it, and it is never printed.
  */
 import type { Logger } from 'pino'
-import { isPlainObject, sourceOf, valueAt, type Layer, type Tree } from './layers.ts'
+import { isPlainObject, sourceOf, valueAt, type Layer, type Tree } from './load/layers.ts'
 import { listed } from './options.ts'
-import { describe, placeOf, type Problem } from './problems.ts'
+import { describe, placeOf, type Problem } from './validate/problems.ts'
 
 const KEYS = ['log', 'logger']
 const METHODS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'child'] as const

@@ -2,7 +2,7 @@
  * Removes the secrets from a config that is printed: values that a schema marks `x-secret` and, as a safety net, text
  * under a name that looks like a secret, and passwords in URLs.
  */
-import { isPlainObject, setOwn, type Tree } from './layers.ts'
+import { isPlainObject, setOwn, type Tree } from './load/layers.ts'
 
 export const HIDDEN = '[secret]'
 

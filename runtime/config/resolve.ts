@@ -6,7 +6,7 @@ import type { Logger } from 'pino'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import { didYouMean } from '../../core/base/suggest.ts'
-import { checkTogether, problemsOfPromises, unreplacedSecrets, warningsOf } from './checks.ts'
+import { checkTogether, problemsOfPromises, unreplacedSecrets, warningsOf } from './validate/checks.ts'
 import { resolvePaths, withDefaults } from './defaults.ts'
 import {
   environmentLayers,
@@ -14,7 +14,7 @@ import {
   unknownVariables,
   variableWord,
   type Environment,
-} from './environment.ts'
+} from './load/environment.ts'
 import {
   isPlainObject,
   mergeLayers,
@@ -23,17 +23,17 @@ import {
   type ConfigLayer,
   type Layer,
   type Tree,
-} from './layers.ts'
+} from './load/layers.ts'
 import { optionsOf, type Option, type Schema } from './options.ts'
 import { loggerIn, withoutLogger } from './logger.ts'
-import { ownCopy, pluginsIn, split, type Parts, type Switched } from './split-config.ts'
-import { knownPlugins, loadPlugins, type KnownPlugins } from './plugins.ts'
-import { distinct, invalid, placeOf, type Problem } from './problems.ts'
+import { ownCopy, pluginsIn, split, type Parts, type Switched } from './load/split-config.ts'
+import { knownPlugins, loadPlugins, type KnownPlugins } from './load/plugins.ts'
+import { distinct, invalid, placeOf, type Problem } from './validate/problems.ts'
 import { configSchema } from './schema.ts'
-import type { OffPlugins } from '../../core/store/calls.ts'
+import type { OffPlugins } from '../../core/store/call-options.ts'
 import type { PluginMethod } from '../../core/store/store-methods.ts'
 import type { CoreConfig } from './types.ts'
-import { checkVariables, validateCore, validatePartial, validatePlugin } from './validate.ts'
+import { checkVariables, validateCore, validatePartial, validatePlugin } from './validate/validate.ts'
 
 export interface ResolvedConfig extends CoreConfig {
   /** Options by name of every plugin that is on, validated and with defaults; false for one that is off. */

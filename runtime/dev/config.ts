@@ -4,10 +4,10 @@
  * active mode.
  */
 import { dirname, join } from 'node:path'
-import type { Environment } from '../config/environment.ts'
+import type { Environment } from '../config/load/environment.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import { isPlainObject, type Tree } from '../config/layers.ts'
-import { readConfig } from '../config/read-file.ts'
+import { isPlainObject, type Tree } from '../config/load/layers.ts'
+import { readConfig } from '../config/load/read-file.ts'
 import { resolveRaw } from '../config/resolve.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { DevNode } from './messages.ts'

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { ConcordError } from '../../core/errors.ts'
 import { nodeDisk } from '../storage/file/disk.ts'
 import { DATA_LOCK } from '../storage/file/layout.ts'
-import { lockDirectory, type DirectoryLock } from '../storage/file/lock.ts'
+import { lockDirectory, type DirectoryLock } from '../storage/file/lock/lock.ts'
 
 const FACTS = 'dev.json'
 /**

@@ -2,7 +2,7 @@
 import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import { resourceLimits } from 'node:worker_threads'
-import type { MemoryLimits } from '../../core/store/types.ts'
+import type { MemoryLimits } from '../../core/api/types.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 
 const MiB = 1024 * 1024

@@ -1,13 +1,13 @@
 /**
  * Passes the driver's events on: to the node's log, to telemetry, to the hooks of plugins and to the listeners of `db.on`.
  */
-import { appliedBatch } from '../../core/host/applied.ts'
-import type { Hooks } from '../../core/host/hooks.ts'
+import { appliedBatch } from '../../core/hooks/applied.ts'
+import type { Hooks } from '../../core/hooks/hooks.ts'
 import { differingMembers } from './configured-members.ts'
 import type { Driver } from '../../core/node/driver.ts'
 import type { DriverEvents } from '../../core/node/driver-ports.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
-import type { Peering } from '../../core/node/peering.ts'
+import type { Peering } from '../../core/node/peers/peering.ts'
 import type { OpenNode } from './embedded-node.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { Clock } from '../../core/ports.ts'

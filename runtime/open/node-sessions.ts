@@ -1,10 +1,10 @@
 /** The sessions of a node's clients, and the data that a client gets when it connects. */
-import { RECORD_BYTES, frameBytes } from '../client/frames.ts'
-import { Sessions } from '../client/sessions.ts'
+import { RECORD_BYTES, frameBytes } from '../protocol/frames.ts'
+import { Sessions } from '../server/sessions.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { VERSION } from '../../core/base/version.ts'
 import type { Log } from '../../core/host/context-types.ts'
-import { toleratedFields } from '../../core/host/operation-input.ts'
+import { toleratedFields } from '../../core/host/operations/operation-input.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import type { Machine } from '../../core/machine/index.ts'
 import type { Clock } from '../../core/ports.ts'

@@ -6,7 +6,7 @@ import { ConcordError } from '../../core/errors.ts'
 import type { LockedDirectory, Log } from '../../core/host/context-types.ts'
 import { buildOutputWarning } from '../storage/file/build-output.ts'
 import { PLUGIN_LOCK } from '../storage/file/layout.ts'
-import { type SystemLock, lockDirectory } from '../storage/file/lock.ts'
+import { type SystemLock, lockDirectory } from '../storage/file/lock/lock.ts'
 import type { NodeStorage } from './node-storage.ts'
 
 export interface DirectoryOwner {

@@ -3,15 +3,15 @@
  * knows whether there are any only after it has caught up with a leader once. Until then every call waits for that, and is
  * checked again (docs/decisions/0009). `eventual` reads do not wait: they depend only on the state that is applied here.
  */
-import { Writer } from '../codec/bytes.ts'
-import { type CommandResult, type Machine, encodeInto } from '../machine/index.ts'
-import type { DueKey } from '../node/expiry.ts'
-import type { Operated, Operation } from '../node/operator.ts'
-import type { ReadPoint } from '../node/reads.ts'
-import type { AuthorizedCall, LogStatus, CallDeadline, ReplicatedLog } from '../node/replicated-log.ts'
-import { PostponedProposal } from '../node/postponed.ts'
-import { type Observer, observe } from '../node/waiters.ts'
-import type { Consistency, MemberStatus } from './types.ts'
+import { Writer } from '../../core/codec/bytes.ts'
+import { type CommandResult, type Machine, encodeInto } from '../../core/machine/index.ts'
+import type { DueKey } from '../../core/node/expiry.ts'
+import type { Operated, Operation } from '../../core/node/cluster/admin.ts'
+import type { ReadPoint } from '../../core/node/reads.ts'
+import type { AuthorizedCall, LogStatus, CallDeadline, ReplicatedLog } from '../../core/node/replicated-log.ts'
+import { PostponedProposal } from '../../core/node/postponed.ts'
+import { type Observer, observe } from '../../core/node/waiters.ts'
+import type { Consistency, MemberStatus } from '../../core/api/types.ts'
 
 export class TokenGuardedLog implements ReplicatedLog {
   readonly #log: ReplicatedLog

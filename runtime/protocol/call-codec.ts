@@ -6,7 +6,7 @@
 import { describe } from '../../core/base/describe.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { ResultKind, ParamKind, StoreOperation } from '../../core/store/operation.ts'
-import type { Entry, PutItem, TxnOperation, TxnResult } from '../../core/store/types.ts'
+import type { Entry, PutItem, TxnOperation, TxnResult } from '../../core/api/types.ts'
 import {
   type Answer,
   entryIn,

@@ -4,12 +4,12 @@
  * request names the transaction it belongs to, and the client reports when that has ended. A client that
  * does not, because it is of an earlier version, holds no locks and waits for none.
  */
-import { conflict } from '../../core/store/optimistic.ts'
-import type { KeyLocks, LockOwner } from '../../core/store/key-locks.ts'
+import { conflict } from '../../core/store/txn/optimistic.ts'
+import type { KeyLocks, LockOwner } from '../../core/store/txn/key-locks.ts'
 import { within } from '../../core/base/deadline.ts'
 import type { Clock } from '../../core/ports.ts'
-import type { Key, TxnResult } from '../../core/store/types.ts'
-import type { ClientTransaction } from './messages.ts'
+import type { Key, TxnResult } from '../../core/api/types.ts'
+import type { ClientTransaction } from '../protocol/messages.ts'
 
 /** Most transactions of one client that hold locks; further ones continue without. */
 const MAX_TRANSACTIONS = 1024

@@ -3,8 +3,8 @@
  * encodes for too long loses its leadership.
  */
 import type { Clock } from '../../core/ports.ts'
-import type { Encoded } from './frames.ts'
-import type { Answer } from './messages.ts'
+import type { Encoded } from '../protocol/frames.ts'
+import type { Answer } from '../protocol/messages.ts'
 
 const STEP_MS = 2
 

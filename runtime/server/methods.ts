@@ -4,17 +4,17 @@
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { PluginHost } from '../../core/host/host.ts'
-import { OperationStream } from '../../core/host/operation-stream.ts'
+import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { CommandCall } from '../../core/plugin.ts'
 import { valueConditionOperations, conditionReads } from '../../core/store/key-operations.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import type { Kv } from '../../core/store/kv.ts'
 import { callPlugin, storeOperations } from '../../core/store/store-methods.ts'
-import type { TxnOperation, TxnRequest, TxnResult } from '../../core/store/types.ts'
+import type { TxnOperation, TxnRequest, TxnResult } from '../../core/api/types.ts'
 import type { ClientLocks } from './client-locks.ts'
 import type { Iterators } from './iterators.ts'
-import { type Answer, type Page, type RequestHead, setAsideIfAny, valueAt } from './messages.ts'
-import { decodeParams, record, encodeResult } from './call-codec.ts'
+import { type Answer, type Page, type RequestHead, setAsideIfAny, valueAt } from '../protocol/messages.ts'
+import { decodeParams, record, encodeResult } from '../protocol/call-codec.ts'
 
 /** The part of a node that the endpoint needs. */
 export type EndpointNode = Kv & { readonly runCommand: PluginHost['runCommand'] }

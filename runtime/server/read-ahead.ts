@@ -2,9 +2,9 @@
  * Reads a stream on the node ahead of its client, by a page at most. So a round trip carries all records that
  * are available, and while the client does not fetch them, nothing more is read from the source.
  */
-import { OperationStream } from '../../core/host/operation-stream.ts'
-import type { MessageEncoder } from './encoder.ts'
-import type { Encoded } from './frames.ts'
+import { OperationStream } from '../../core/host/operations/operation-stream.ts'
+import type { MessageEncoder } from '../client/encoder.ts'
+import type { Encoded } from '../protocol/frames.ts'
 
 export const PAGE_RECORDS = 256
 export const PAGE_BYTES = 256 * 1024

@@ -6,10 +6,10 @@
 import type { Socket } from 'node:net'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
-import { FrameReader, HELLO_BYTES, KIND, type Message, PROTOCOL, pageBytes, readMessage } from './frames.ts'
+import { FrameReader, HELLO_BYTES, KIND, type Message, PROTOCOL, pageBytes, readMessage } from '../protocol/frames.ts'
 import { ClientLocks } from './client-locks.ts'
 import { encodedAnswer } from './encoded-answer.ts'
-import { MessageEncoder } from './encoder.ts'
+import { MessageEncoder } from '../client/encoder.ts'
 import { Iterators } from './iterators.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import type { Tracer } from '../../core/tracing.ts'
@@ -24,7 +24,7 @@ import {
   type TraceFields,
   carriesRecords,
   failureOf,
-} from './messages.ts'
+} from '../protocol/messages.ts'
 
 const MAX_IN_FLIGHT = 256
 /**

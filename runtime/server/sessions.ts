@@ -9,12 +9,12 @@ import type { Log } from '../../core/host/context-types.ts'
 import type { Clock } from '../../core/ports.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
-import { HELLO_BYTES, KIND, PROTOCOL, writeMessage } from './frames.ts'
+import { HELLO_BYTES, KIND, PROTOCOL, writeMessage } from '../protocol/frames.ts'
 import type { EndpointNode } from './methods.ts'
-import { KEEP_ALIVE_MS } from './keepalive.ts'
+import { KEEP_ALIVE_MS } from '../client/keepalive.ts'
 import { Session } from './session.ts'
 import { RequestLimit } from './request-limit.ts'
-import { type NodeHello, failureOf } from './messages.ts'
+import { type NodeHello, failureOf } from '../protocol/messages.ts'
 
 /** Time for requests in flight when the node stops. */
 const FINISH_MS = 1000

@@ -13,7 +13,7 @@ import {
   removeSocketDirectory,
   socketPaths,
   writeEndpointFile,
-} from './socket-path.ts'
+} from '../protocol/socket-path.ts'
 import type { Sessions } from './sessions.ts'
 
 export interface EndpointOptions {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Batch, entriesIn } from '../../plugins/audit-log/batch.ts'
+import { type Batch, entriesIn } from '../../plugins/audit-log/writer/batch.ts'
 import { type Finished, Recorder, type RecorderOptions } from '../../plugins/audit-log/recorder.ts'
 import { NOON } from './written.ts'
 

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Kind } from '../../plugins/audit-log/batch.ts'
+import type { Kind } from '../../plugins/audit-log/writer/batch.ts'
 import { RefusedRequests } from '../../plugins/audit-log/refused-requests.ts'
 import { apiOf } from '../http/api.ts'
 import { ManualClock } from '../plugins/host-fixture.ts'

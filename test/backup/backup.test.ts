@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { type TestContext, suite, test } from 'node:test'
 
 import { pino } from 'pino'
-import { directoryPlace } from '../../plugins/backup/directory-place.ts'
+import { directoryPlace } from '../../plugins/backup/targets/directory-place.ts'
 import { builtins } from '../../plugins/index.ts'
 import { resolveConfig } from '../../runtime/config/index.ts'
 import { type Concord, type Config, open } from '../../runtime/index.ts'

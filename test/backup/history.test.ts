@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
-import { usersKeys } from '../../plugins/backup/contents.ts'
-import { Keyring } from '../../plugins/backup/keyring.ts'
-import { readBackup } from '../../plugins/backup/read-file.ts'
+import { usersKeys } from '../../plugins/backup/format/contents.ts'
+import { Keyring } from '../../plugins/backup/format/keyring.ts'
+import { readBackup } from '../../plugins/backup/format/read-file.ts'
 import { Stream } from '../../runtime/testing/prng.ts'
 import { type TestCluster, type TestNode, testCluster } from '../../runtime/testing/index.ts'
 import { seeds } from '../support/seeds.ts'

@@ -10,7 +10,7 @@ import { type TestContext, suite, test } from 'node:test'
 
 import S3rver from 's3rver'
 import type { S3Options } from '../../plugins/backup/options.ts'
-import { s3Place } from '../../plugins/backup/s3-place.ts'
+import { s3Place } from '../../plugins/backup/targets/s3-place.ts'
 import { type Concord, open } from '../../runtime/index.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { ManualClock } from '../plugins/host-fixture.ts'

@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { examine } from '../../runtime/cli/examine.ts'
-import { recoverDirectory } from '../../runtime/cli/recover-directory.ts'
+import { examine } from '../../runtime/cli/offline/examine.ts'
+import { recoverDirectory } from '../../runtime/cli/offline/recover-directory.ts'
 import { fileNode, rejection, temporary } from '../store/node.ts'
 import { keeper, plainOf, readTo } from './node.ts'
 

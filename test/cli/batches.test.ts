@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Batch, Batches } from '../../runtime/cli/batches.ts'
+import { type Batch, Batches } from '../../runtime/cli/watch/batches.ts'
 import { rejection } from '../store/node.ts'
 
 const changed = (...revisions: readonly number[]): Batch[] =>

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { mkdir, readFile, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { resumeRecovery } from '../../runtime/cli/recover-directory.ts'
+import { resumeRecovery } from '../../runtime/cli/offline/recover-directory.ts'
 import { temporary } from '../store/node.ts'
 import { commands } from './command.ts'
 

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { Writer } from '../../core/codec/bytes.ts'
 import { type Config, type Remote, connect, open } from '../../runtime/index.ts'
-import { type Endpoint, openEndpoint } from '../../runtime/client/socket-server.ts'
+import { type Endpoint, openEndpoint } from '../../runtime/server/socket-server.ts'
 import {
   FrameReader,
   KIND,
@@ -12,10 +12,10 @@ import {
   PROTOCOL,
   readMessage,
   writeMessage,
-} from '../../runtime/client/frames.ts'
-import type { NodeHello } from '../../runtime/client/messages.ts'
-import { Sessions } from '../../runtime/client/sessions.ts'
-import { writeEndpointFile } from '../../runtime/client/socket-path.ts'
+} from '../../runtime/protocol/frames.ts'
+import type { NodeHello } from '../../runtime/protocol/messages.ts'
+import { Sessions } from '../../runtime/server/sessions.ts'
+import { writeEndpointFile } from '../../runtime/protocol/socket-path.ts'
 import { createTelemetry } from '../../core/telemetry.ts'
 import type { OpenNode } from '../../runtime/open/embedded-node.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'

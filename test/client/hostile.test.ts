@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, describe, test } from 'node:test'
 import fc from 'fast-check'
-import { KIND, type Message, PROTOCOL } from '../../runtime/client/frames.ts'
+import { KIND, type Message, PROTOCOL } from '../../runtime/protocol/frames.ts'
 import { definePlugin } from '../../core/plugin.ts'
 import { type Config, ConcordError, connect } from '../../runtime/index.ts'
 import { rejection } from '../store/node.ts'

@@ -5,8 +5,8 @@ import { registerHooks } from 'node:module'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { Ajv2020 } from 'ajv/dist/2020.js'
-import type * as Validators from '../../runtime/config/core-validators.ts'
-import { DIALECT, KEYWORDS, NO_OPTIONS } from '../../runtime/config/dialect.ts'
+import type * as Validators from '../../runtime/config/validate/core-validators.ts'
+import { DIALECT, KEYWORDS, NO_OPTIONS } from '../../runtime/config/validate/dialect.ts'
 import { CLI_VARIABLES, loadConfig, resolveConfig } from '../../runtime/config/index.ts'
 import { configSchema } from '../../runtime/config/schema.ts'
 import { builtinSchemas, generate } from '../../scripts/generate-schema.ts'
@@ -38,7 +38,7 @@ test('the schema of core and those of all built-in plugins are valid by the stan
 })
 
 test('the validators in dist/ give the same results as ajv', async () => {
-  const built = new URL('dist/runtime/config/core-validators.js', root)
+  const built = new URL('dist/runtime/config/validate/core-validators.js', root)
   assert.doesNotMatch(readFileSync(built, 'utf8'), /\bimport .*ajv|\brequire\(/)
   const { compiledCore, compiledNone } = (await import(built.href)) as typeof Validators
   const ajv = new Ajv2020(DIALECT)

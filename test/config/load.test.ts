@@ -5,7 +5,7 @@ import { chmodSync, mkdirSync, symlinkSync, utimesSync, writeFileSync } from 'no
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { loadConfig } from '../../runtime/config/index.ts'
-import { CONFIG_FILES } from '../../runtime/config/locate.ts'
+import { CONFIG_FILES } from '../../runtime/config/load/locate.ts'
 import { failure, project, put } from './project.ts'
 
 const env = {}

@@ -6,7 +6,7 @@ import { type AddressInfo, type Socket, createServer as createListener } from 'n
 import { describe, test, type TestContext } from 'node:test'
 import { type Concord, ConcordError, connect, type Remote } from '../../runtime/index.ts'
 import type { RemoteStore } from '../../runtime/client/remote-store.ts'
-import { Upgrades } from '../../plugins/http/upgrade.ts'
+import { Upgrades } from '../../plugins/http/server/upgrade.ts'
 import { TestClock } from '../node/held.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
 import { until } from '../support/until.ts'

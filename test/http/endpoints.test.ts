@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { OWNERS } from '../../plugins/http/not-found.ts'
+import { OWNERS } from '../../plugins/http/server/not-found.ts'
 import { temporary } from '../store/node.ts'
 import { api } from './api.ts'
 

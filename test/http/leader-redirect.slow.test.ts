@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
 import type { Concord, Store } from '../../runtime/index.ts'
-import { reachableAt } from '../../plugins/http/leader-redirect.ts'
+import { reachableAt } from '../../plugins/http/routes/leader-redirect.ts'
 import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
 import { until } from '../support/until.ts'
 import { type Api, apiOf } from './api.ts'

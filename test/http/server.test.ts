@@ -20,7 +20,7 @@ import { open } from '../../runtime/index.ts'
 import { memoryNode, temporary } from '../store/node.ts'
 import { until } from '../support/until.ts'
 import { type Certificate, createAuthority } from '../transport/certificates.ts'
-import { networkOf } from '../../plugins/http/client-key.ts'
+import { networkOf } from '../../plugins/http/server/client-key.ts'
 import { api, apiOf, routeOf } from './api.ts'
 
 describe('the handler', () => {

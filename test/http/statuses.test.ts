@@ -9,7 +9,7 @@ import type { ServerResponse } from 'node:http'
 import { test } from 'node:test'
 import { ConcordError } from '../../core/plugin.ts'
 import { HTTP_STATUS, problemOf, STATUS } from '../../plugins/http/problem.ts'
-import { PendingResponses } from '../../plugins/http/pending-responses.ts'
+import { PendingResponses } from '../../plugins/http/server/pending-responses.ts'
 
 const page = readFileSync(new URL('../../docs/http.md', import.meta.url), 'utf8')
 

@@ -14,7 +14,7 @@ import {
   startAt,
   store,
   storeOver,
-} from '../../core/machine/arena.ts'
+} from '../../core/machine/keyspace/arena.ts'
 import { createBudget, openView, recordAt, scan, stateHash, valueAt } from '../../core/machine/index.ts'
 import {
   bytesAt,
@@ -24,7 +24,7 @@ import {
   openAt,
   remove,
   replace,
-} from '../../core/machine/keyspace.ts'
+} from '../../core/machine/keyspace/keyspace.ts'
 import { Log, type Random, c, load, random, snapshotBytes } from './harness.ts'
 
 /** The unused space that a few sizes in use may have: one slab each. */

@@ -13,7 +13,7 @@ import {
   type Header,
   sharedHeader,
 } from '../../core/machine/index.ts'
-import type { Command } from '../../core/machine/command.ts'
+import type { Command } from '../../core/machine/commands/command.ts'
 import { pick, random, type Random } from './harness.ts'
 
 const anyHeader = (chance: Random): Header => ({

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { MalformedError, Writer } from '../../core/codec/bytes.ts'
-import { appliedBatch } from '../../core/host/applied.ts'
+import { appliedBatch } from '../../core/hooks/applied.ts'
 import {
   type RecordedBatch,
   RecordedReader,

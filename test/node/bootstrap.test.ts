@@ -4,13 +4,13 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ClusterBootstrap, type BootstrapPlan } from '../../core/node/bootstrap.ts'
+import { ClusterBootstrap, type BootstrapPlan } from '../../core/node/cluster/bootstrap.ts'
 import {
   decodeJoinRequest,
   encodeAnswer,
   encodeError,
   encodeJoinRequest,
-} from '../../core/node/join-messages.ts'
+} from '../../core/node/peers/join-messages.ts'
 import type { Founding, IdentityStore } from '../../core/ports.ts'
 import { seeds } from '../support/seeds.ts'
 import { TestClock } from './held.ts'

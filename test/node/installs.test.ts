@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConcordError } from '../../core/errors.ts'
-import { Installs } from '../../core/node/installs.ts'
+import { Installs } from '../../core/node/snapshots/installs.ts'
 import { createMachine, snapshotSource } from '../../core/machine/index.ts'
 import type { Input, SnapshotMeta } from '../../core/raft/index.ts'
 import { HeldSnapshots, TestClock } from './held.ts'

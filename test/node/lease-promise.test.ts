@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { forgetPromise, rememberPromise } from '../../core/node/lease-promise.ts'
+import { forgetPromise, rememberPromise } from '../../core/node/cluster/lease-promise.ts'
 import { MemoryIdentity } from '../../runtime/storage/memory.ts'
 import { ManualClock } from '../plugins/host-fixture.ts'
 

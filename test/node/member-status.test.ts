@@ -1,7 +1,7 @@
 /** The members that a node reports while the voters change. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { logStatus } from '../../core/node/log-status.ts'
+import { logStatus } from '../../core/node/status/log-status.ts'
 import { enterJoint, leaveJoint } from '../../core/raft/membership.ts'
 import type { Membership } from '../../core/raft/index.ts'
 

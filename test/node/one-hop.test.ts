@@ -8,11 +8,11 @@ import {
   encodeAnswer,
   encodeError,
   encodeJoinRequest,
-} from '../../core/node/join-messages.ts'
-import { decodeObjection } from '../../core/node/peer-answers.ts'
-import { encodeCall, type PeerCall } from '../../core/node/peer-calls.ts'
-import { Peering, type PeeringNode } from '../../core/node/peering.ts'
-import { serve, type ServingNode } from '../../core/node/serving.ts'
+} from '../../core/node/peers/join-messages.ts'
+import { decodeObjection } from '../../core/node/peers/peer-answers.ts'
+import { encodeCall, type PeerCall } from '../../core/node/peers/peer-calls.ts'
+import { Peering, type PeeringNode } from '../../core/node/peers/peering.ts'
+import { serve, type ServingNode } from '../../core/node/peers/rpc-handlers.ts'
 import type { Caller, Founding, Transport } from '../../core/ports.ts'
 import { MemoryIdentity } from '../../runtime/storage/memory.ts'
 

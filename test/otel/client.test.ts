@@ -13,7 +13,7 @@ import {
   TracerProvider,
 } from '@opentelemetry/sdk-trace'
 import { type CommandCall, type Context, definePlugin } from '../../core/plugin.ts'
-import { readEndpointFile } from '../../runtime/client/socket-path.ts'
+import { readEndpointFile } from '../../runtime/protocol/socket-path.ts'
 import { type Config, type Remote, connect } from '../../runtime/index.ts'
 import { RawClient, clientOf } from '../client/endpoint.ts'
 import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 import { after, before, describe, test } from 'node:test'
 import { openResolved } from '../../runtime/open/open.ts'
 import { loadConfig, resolveConfig } from '../../runtime/config/index.ts'
-import { usedPlugin } from '../../runtime/config/plugin-source.ts'
+import { usedPlugin } from '../../runtime/config/load/plugin-source.ts'
 import { builtins } from '../../plugins/index.ts'
 import { acmePackage, project, type Project } from './project.ts'
 

@@ -10,7 +10,7 @@ import { type HostOptions, PluginHost } from '../../core/host/host.ts'
 import { type AnyDefinition, checkDefinition } from '../../core/host/definition.ts'
 import type { Context, Log, PluginIndexes, PluginSpace, Store, WholeState } from '../../core/plugin.ts'
 import type { Clock } from '../../core/ports.ts'
-import type { CallRequest, ReadRequest, WriteRequest } from '../../core/host/hook-events.ts'
+import type { CallRequest, ReadRequest, WriteRequest } from '../../core/api/hook-events.ts'
 
 const NO_ENDPOINT = {
   refusal: undefined,

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { describe, test } from 'node:test'
-import { LateListener } from '../../core/host/late-listener.ts'
-import { guarded } from '../../core/host/taps.ts'
+import { LateListener } from '../../core/host/batched-listener.ts'
+import { guarded } from '../../core/hooks/taps.ts'
 import { createTelemetry } from '../../core/telemetry.ts'
 
 describe('telemetry', () => {

@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { ConcordError, fromJson, toJson } from '../../core/plugin.ts'
-import { KIND } from '../../runtime/client/frames.ts'
-import { failureOf } from '../../runtime/client/messages.ts'
+import { KIND } from '../../runtime/protocol/frames.ts'
+import { failureOf } from '../../runtime/protocol/messages.ts'
 import { type Store, connect } from '../../runtime/index.ts'
 import { type CliTest, runAll } from '../cli/command.ts'
 import { fakeNode } from '../client/endpoint.ts'

@@ -3,7 +3,7 @@
 
 import type { Entropy } from '../../core/ports.ts'
 import type { Entry, HardState, Membership, SnapshotMeta } from '../../core/raft/types.ts'
-import type { DirectoryLock } from '../../runtime/storage/file/lock.ts'
+import type { DirectoryLock } from '../../runtime/storage/file/lock/lock.ts'
 import {
   type FileStorage,
   type FileStorageOptions,

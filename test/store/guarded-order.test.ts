@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { GuardedOrder } from '../../core/store/guarded-order.ts'
+import { GuardedOrder } from '../../core/store/write/guarded-order.ts'
 import { rejection } from './node.ts'
 
 const old = { space: 1, key: 'epoch', revision: 5 }

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { WriteOrder } from '../../core/store/write-order.ts'
+import { WriteOrder } from '../../core/store/write/write-order.ts'
 import { rejection } from './node.ts'
 
 const ever = <T>(work: Promise<T>): Promise<T> => work

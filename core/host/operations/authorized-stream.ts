@@ -1,6 +1,6 @@
 /** Ties a stream that no operation produces, such as that of a route or a verb, to the permissions of its caller. */
-import type { AccessMonitor } from '../store/access-monitor.ts'
-import type { Admission, Admitted } from '../store/admission.ts'
+import type { AccessMonitor } from '../../store/access-monitor.ts'
+import type { Admission, Admitted } from '../../store/admission.ts'
 import { OperationStream } from './operation-stream.ts'
 
 /** See `Authorization.whileAuthorized`. */

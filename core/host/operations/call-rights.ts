@@ -1,7 +1,7 @@
 /** Checks the permissions of an operation's caller again while the operation runs. */
-import { RECHECK_MS, type Monitoring } from '../store/access-monitor.ts'
-import type { Admitted } from '../store/admission.ts'
-import type { Call } from '../store/calls.ts'
+import { RECHECK_MS, type Monitoring } from '../../store/access-monitor.ts'
+import type { Admitted } from '../../store/admission.ts'
+import type { Call } from '../../store/call-options.ts'
 import type { CalledStore, Registered } from './operation-calls.ts'
 
 export class CallRights {

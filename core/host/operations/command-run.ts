@@ -1,9 +1,9 @@
 /** Runs plugin commands and service methods, and reports each as a call of the operation with that name. */
-import { AbortError, ConcordError, messageOf } from '../errors.ts'
-import type { BegunCall, Called } from '../store/call-events.ts'
-import { revisionIn } from '../store/call-events.ts'
-import type { Authorization } from './context-types.ts'
-import type { AnyDefinition } from './definition.ts'
+import { AbortError, ConcordError, messageOf } from '../../errors.ts'
+import type { BegunCall, Called } from '../../store/call-events.ts'
+import { revisionIn } from '../../store/call-events.ts'
+import type { Authorization } from '../context-types.ts'
+import type { AnyDefinition } from '../definition.ts'
 import type { CommandCall, PluginCommand } from './plugin-command.ts'
 
 /** What call events report about a verb. */

@@ -2,7 +2,7 @@
  * The open streams of a node, which ends them when it closes. A reader may drop a stream without `return()`: the list does
  * not keep the stream and its resources from being garbage-collected.
  */
-import type { Caller } from './hook-events.ts'
+import type { Caller } from '../../api/hook-events.ts'
 import type { OperationStream, StreamEnd } from './operation-stream.ts'
 
 /** One stream on the list. */

@@ -3,33 +3,33 @@
  * call's deadline and signal, and reports the start and end through the hooks. HTTP, the command line and clients all
  * call the store's method, which calls this.
  */
-import { within } from '../base/deadline.ts'
-import { describe } from '../base/describe.ts'
-import { AbortError, ConcordError, messageOf } from '../errors.ts'
+import { within } from '../../base/deadline.ts'
+import { describe } from '../../base/describe.ts'
+import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import { CallRights } from './call-rights.ts'
-import type { Access, Caller } from './hook-events.ts'
+import type { Access, Caller } from '../../api/hook-events.ts'
 import type { KeyRange, Operation, OperationCall, Scan, ScannedRecord } from './operation.ts'
 import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
 import { type Opened, OperationStream } from './operation-stream.ts'
-import type { Clock } from '../ports.ts'
+import type { Clock } from '../../ports.ts'
 import {
   type BegunCall,
   type CallEvents,
   type CallRecord,
   callRecord,
   revisionIn,
-} from '../store/call-events.ts'
-import { type Call, type CallRules, OPTIONS } from '../store/calls.ts'
-import type { AccessMonitor, Monitoring } from '../store/access-monitor.ts'
-import type { Admission, Admitted } from '../store/admission.ts'
-import type { ScanParts } from '../store/key-scan.ts'
-import type { CallerState, WriteAuthority } from './space.ts'
-import type { FollowedCall } from '../tracing.ts'
-import { type PluginMethod, pluginIsOff } from '../store/store-methods.ts'
-import type { Store, StoreDefaults } from '../store/store.ts'
-import type { HoldAnswer } from '../store/held-answers.ts'
-import type { Revision, WriteOptions } from '../store/types.ts'
+} from '../../store/call-events.ts'
+import { type Call, type CallRules, OPTIONS } from '../../store/call-options.ts'
+import type { AccessMonitor, Monitoring } from '../../store/access-monitor.ts'
+import type { Admission, Admitted } from '../../store/admission.ts'
+import type { ScanParts } from '../../store/scan/key-scan.ts'
+import type { CallerState, WriteAuthority } from '../state/space.ts'
+import type { FollowedCall } from '../../tracing.ts'
+import { type PluginMethod, pluginIsOff } from '../../store/store-methods.ts'
+import type { Store, StoreDefaults } from '../../api/store.ts'
+import type { HoldAnswer } from '../../store/write/held-answers.ts'
+import type { Revision, WriteOptions } from '../../api/types.ts'
 
 /** An operation of a plugin that is on. */
 export interface Registered {

@@ -1,7 +1,7 @@
 /** Validates the operations of a plugin's definition. */
-import { checkFields, isPlainObject, refuse } from './definition-checks.ts'
-import type { OperationNames } from './contract.ts'
-import type { AnyDefinition } from './definition.ts'
+import { checkFields, isPlainObject, refuse } from '../definition-checks.ts'
+import type { OperationNames } from '../contract.ts'
+import type { AnyDefinition } from '../definition.ts'
 import { checkInput } from './operation-input.ts'
 import { type Field, type Fields, isRequired, kebab } from './operation.ts'
 import { PERMISSIONS } from './routes.ts'

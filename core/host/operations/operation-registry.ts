@@ -1,13 +1,13 @@
 /** Collects the operations of all plugins of a node. Names must be unique, and must not be members of the store. */
-import { ConcordError } from '../errors.ts'
-import type { KnownOperation } from './context-types.ts'
-import type { AnyDefinition } from './definition.ts'
+import { ConcordError } from '../../errors.ts'
+import type { KnownOperation } from '../context-types.ts'
+import type { AnyDefinition } from '../definition.ts'
 import { BESIDE_INPUT, type Registered } from './operation-calls.ts'
 import { routeOf } from './operation-route.ts'
 import { verbName } from './operation-verb.ts'
-import type { CallerState, WriteAuthority } from './space.ts'
+import type { CallerState, WriteAuthority } from '../state/space.ts'
 import type { Route } from './routes.ts'
-import { addPluginMethod, ownNames, storeOperations } from '../store/store-methods.ts'
+import { addPluginMethod, ownNames, storeOperations } from '../../store/store-methods.ts'
 
 /**
  * @param callOptions options of the store's calls that plugins declare: they are passed together with an input, too.

@@ -2,17 +2,17 @@
  * Derives the HTTP route of an operation from its declaration: the input is the query if the operation reads and has only
  * scalar fields, else a JSON body; a stream is sent as lines of JSON.
  */
-import { derivedStream } from '../base/derived-stream.ts'
-import { fromJson, toJson } from '../codec/tagged-json.ts'
-import type { JsonSchema } from './contract.ts'
-import type { Access } from './hook-events.ts'
-import { AbortError, ConcordError } from '../errors.ts'
+import { derivedStream } from '../../base/derived-stream.ts'
+import { fromJson, toJson } from '../../codec/tagged-json.ts'
+import type { JsonSchema } from '../contract.ts'
+import type { Access } from '../../api/hook-events.ts'
+import { AbortError, ConcordError } from '../../errors.ts'
 import type { Registered } from './operation-calls.ts'
 import { capitalized, schemaOf, toleratedFields } from './operation-input.ts'
 import { type Field, type Fields, type Operation, isRequired, kebab } from './operation.ts'
 import type { OperationStream } from './operation-stream.ts'
 import { type Route, type RouteCall, type RoutePermission, answer } from './routes.ts'
-import { callPlugin } from '../store/store-methods.ts'
+import { callPlugin } from '../../store/store-methods.ts'
 
 const LINES = 'application/x-ndjson'
 

@@ -3,9 +3,9 @@
  * reader requests one. `return`, the signal and the close of the node end it at once, even while it waits for a record,
  * which an async generator alone does not support.
  */
-import { AbortError, ConcordError } from '../errors.ts'
-import type { Revision } from '../store/types.ts'
-import type { BufferedIterator } from '../base/buffered-iterator.ts'
+import { AbortError, ConcordError } from '../../errors.ts'
+import type { Revision } from '../../api/types.ts'
+import type { BufferedIterator } from '../../base/buffered-iterator.ts'
 
 /** The source of the records, once the call is admitted. */
 export interface Opened {

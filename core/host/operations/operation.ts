@@ -2,15 +2,15 @@
  * Operations: what a plugin adds to the store, declared once. From a declaration the host derives the method of the store
  * (`operation-calls.ts`), the HTTP route (`operation-route.ts`) and the verb of the command line (`operation-verb.ts`).
  */
-import type { Access } from './hook-events.ts'
-import type { PluginSpace, ProposeOptions } from './context-types.ts'
-import type { JsonSchema } from './contract.ts'
+import type { Access } from '../../api/hook-events.ts'
+import type { PluginSpace, ProposeOptions } from '../context-types.ts'
+import type { JsonSchema } from '../contract.ts'
 import type { CommandArgument, CommandCall } from './plugin-command.ts'
 import type { RouteExample, RouteResponse } from './routes.ts'
-import type { IndexDefinition, MemberRange } from '../machine/index.ts'
-import type { Effect } from '../store/operation.ts'
-import type { Store } from '../store/store.ts'
-import type { CallOptions, Consistency, Entry, Key, Revision } from '../store/types.ts'
+import type { IndexDefinition, MemberRange } from '../../machine/index.ts'
+import type { Effect } from '../../store/operation.ts'
+import type { Store } from '../../api/store.ts'
+import type { CallOptions, Consistency, Entry, Key, Revision } from '../../api/types.ts'
 
 /**
  * One field of an operation's input: the part of JSON Schema from which a type, a flag of the command line and a

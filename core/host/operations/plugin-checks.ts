@@ -1,6 +1,6 @@
 /** Checks that plugins add to `concord doctor`. They reach a running node as a verb that the help does not list. */
-import type { Clock } from '../ports.ts'
-import type { NodeOfPlugins } from './context-types.ts'
+import type { Clock } from '../../ports.ts'
+import type { NodeOfPlugins } from '../context-types.ts'
 import type { PluginCommand } from './plugin-command.ts'
 
 /** The outcome of one check: a row in the output of `concord doctor`. */

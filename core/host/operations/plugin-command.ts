@@ -1,10 +1,10 @@
 /**
  * Verbs that a plugin adds to the `concord` command. All but `run` and `runHere` is data, so that help and parsing need no node.
  */
-import type { Access } from './hook-events.ts'
-import type { Authorization, NodeOfPlugins } from './context-types.ts'
+import type { Access } from '../../api/hook-events.ts'
+import type { Authorization, NodeOfPlugins } from '../context-types.ts'
 import type { RoutePermission } from './routes.ts'
-import type { Store } from '../store/store.ts'
+import type { Store } from '../../api/store.ts'
 
 /** A positional argument of a verb. */
 export interface CommandArgument {

@@ -3,10 +3,10 @@
  * validates every call by their schemas and describes them in its OpenAPI document. While it is off they are not served,
  * so a plugin with routes need not check whether it is on.
  */
-import { ConcordError } from '../errors.ts'
-import type { Access, Permission } from './hook-events.ts'
-import type { Store } from '../store/store.ts'
-import type { JsonSchema } from './contract.ts'
+import { ConcordError } from '../../errors.ts'
+import type { Access, Permission } from '../../api/hook-events.ts'
+import type { Store } from '../../api/store.ts'
+import type { JsonSchema } from '../contract.ts'
 
 /** The path below which all routes are, except those at the root. */
 export const API_BASE = '/api/v1'

@@ -2,8 +2,8 @@
  * Finds the revision at which to continue after a restore, so that fencing tokens of the source cluster stay lower
  * than new ones.
  */
-import { ConcordError } from '../errors.ts'
-import { MAX_REVISION, type Machine } from '../machine/index.ts'
+import { ConcordError } from '../../errors.ts'
+import { MAX_REVISION, type Machine } from '../../machine/index.ts'
 import type { CheckOptions } from './whole-state-types.ts'
 
 /** More revisions than the source cluster can have added since the state was read. */

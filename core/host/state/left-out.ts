@@ -1,6 +1,6 @@
 /** Which data of plugins in a saved state a restore brings back, and which it leaves out. */
-import { deepEqualValues } from '../codec/index.ts'
-import type { IndexDefinition, Machine } from '../machine/index.ts'
+import { deepEqualValues } from '../../codec/index.ts'
+import type { IndexDefinition, Machine } from '../../machine/index.ts'
 import type { SavedSlices } from './saved-slices.ts'
 import type { LeftOut } from './whole-state-types.ts'
 

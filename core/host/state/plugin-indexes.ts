@@ -1,8 +1,8 @@
 /** The indexes of a plugin's slice on this node: lists them, estimates look-ups, and builds them. */
-import { ConcordError } from '../errors.ts'
-import { addUse, countKeys, indexOf, indexesOf, memoryUse, termRanges } from '../machine/index.ts'
-import { checkFits } from '../node/memory-quota.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
+import { ConcordError } from '../../errors.ts'
+import { addUse, countKeys, indexOf, indexesOf, memoryUse, termRanges } from '../../machine/index.ts'
+import { checkFits } from '../../node/memory-quota.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { PluginIndexes } from './slice.ts'
 
 /** @param log throws `NOT_READY` until the node runs. */

@@ -2,7 +2,7 @@
  * Estimates the memory of the state that a restore leads to, while its records are read, and refuses one that does not
  * fit. Once its command is in the log, every member has to carry it out, at every start until the next snapshot.
  */
-import { MalformedError } from '../codec/bytes.ts'
+import { MalformedError } from '../../codec/bytes.ts'
 import {
   type IndexDefinition,
   type Machine,
@@ -15,9 +15,9 @@ import {
   memoryUseOfSpace,
   noUse,
   pluginSpace,
-} from '../machine/index.ts'
-import { checkFits } from '../node/memory-quota.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
+} from '../../machine/index.ts'
+import { checkFits } from '../../node/memory-quota.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { CheckOptions } from './whole-state-types.ts'
 
 type Scope = Pick<CheckOptions, 'prefix' | 'spaces'>

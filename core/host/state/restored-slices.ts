@@ -2,10 +2,10 @@
  * Checks the slices whose data a restore contains: every member has to support their versions before anything
  * changes. Also finds out which of that data cannot be restored.
  */
-import { ConcordError } from '../errors.ts'
-import { RESTORED_OBSERVERS_VERSION, USERS, encodeSliceRegister } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { Deadline } from '../ports.ts'
+import { ConcordError } from '../../errors.ts'
+import { RESTORED_OBSERVERS_VERSION, USERS, encodeSliceRegister } from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Deadline } from '../../ports.ts'
 import { leftOutOf, observersIn } from './left-out.ts'
 import { SavedSlices, refuseNewer } from './saved-slices.ts'
 import type { LeftOut } from './whole-state-types.ts'

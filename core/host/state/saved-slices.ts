@@ -1,6 +1,6 @@
 /** Finds out which slices and indexes a state stream contains, from its first records. */
-import { ConcordError } from '../errors.ts'
-import { type IndexDefinition, type Machine, StateParser } from '../machine/index.ts'
+import { ConcordError } from '../../errors.ts'
+import { type IndexDefinition, type Machine, StateParser } from '../../machine/index.ts'
 
 const SLICE = 'slice/'
 const INDEX = 'index/'

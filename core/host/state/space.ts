@@ -2,13 +2,13 @@
  * A plugin's own replicated keys and commands, over the replicated log. Core stores the space next to the
  * users' keys, and applies its changes without plugin code; the first write creates it.
  */
-import type { Admitted } from '../store/admission.ts'
-import { type Call, type CallRules, OPTIONS, checkCall, checkTtl } from '../store/calls.ts'
-import { toEntry } from '../store/answers.ts'
-import { checkTxn } from '../store/conditions.ts'
-import { checkKey, openStored } from '../codec/index.ts'
-import { ConcordError } from '../errors.ts'
-import { retireCommand } from '../base/retire-command.ts'
+import type { Admitted } from '../../store/admission.ts'
+import { type Call, type CallRules, OPTIONS, checkCall, checkTtl } from '../../store/call-options.ts'
+import { toEntry } from '../../store/results.ts'
+import { checkTxn } from '../../store/txn/conditions.ts'
+import { checkKey, openStored } from '../../codec/index.ts'
+import { ConcordError } from '../../errors.ts'
+import { retireCommand } from '../../base/retire-command.ts'
 import {
   type CommandResult,
   type Header,
@@ -31,10 +31,10 @@ import {
   recordAt,
   revisionAt,
   scan,
-} from '../machine/index.ts'
-import type { Writer } from '../codec/bytes.ts'
-import type { StoreDefaults } from '../store/store.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
+} from '../../machine/index.ts'
+import type { Writer } from '../../codec/bytes.ts'
+import type { StoreDefaults } from '../../api/store.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type {
   DeleteResult,
   Entry,
@@ -46,8 +46,8 @@ import type {
   TxnRequest,
   Value,
   WriteOptions,
-} from '../store/types.ts'
-import type { PluginSpace, ProposeOptions } from './context-types.ts'
+} from '../../api/types.ts'
+import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { ScanOptions } from './slice.ts'
 
 const PROPOSE_OPTIONS: ReadonlySet<string> = new Set([...OPTIONS.write, 'freesMemory'])

@@ -1,10 +1,10 @@
 /** Transfers bytes to all members before a restore, as temporary values of a plugin's replicated space. */
 import * as zlib from 'node:zlib'
-import { retry, isTransient } from '../base/retry.ts'
-import { Writer } from '../codec/bytes.ts'
-import { type Packed, encodeValue, packCompressed, valueBody } from '../codec/index.ts'
-import type { Deadline, Clock } from '../ports.ts'
-import type { PluginSpace } from './context-types.ts'
+import { retry, isTransient } from '../../base/retry.ts'
+import { Writer } from '../../codec/bytes.ts'
+import { type Packed, encodeValue, packCompressed, valueBody } from '../../codec/index.ts'
+import type { Deadline, Clock } from '../../ports.ts'
+import type { PluginSpace } from '../context-types.ts'
 
 /** For the tag and the length of a part. */
 export const PART_OVERHEAD_BYTES = 16

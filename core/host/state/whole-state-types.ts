@@ -1,6 +1,6 @@
 /** `ctx.state`, as types: reads the whole replicated state as bytes, and restores it. */
-import type { RestoreDone } from '../machine/index.ts'
-import type { Revision } from '../store/types.ts'
+import type { RestoreDone } from '../../machine/index.ts'
+import type { Revision } from '../../api/types.ts'
 
 /** The keys of users and plugins, together. */
 export interface WholeState {

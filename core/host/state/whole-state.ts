@@ -1,10 +1,10 @@
 /**
  * Reads the whole replicated state as bytes, and restores it, for backups. The bytes are the frames of a snapshot. A restore
  * writes them in parts to the plugin's own space, through the log like any write; then one command replaces the keys by them
- * (core/machine/restore.ts).
+ * (core/machine/snapshot/restore.ts).
  */
-import { retry, isTransient } from '../base/retry.ts'
-import { AbortError, ConcordError } from '../errors.ts'
+import { retry, isTransient } from '../../base/retry.ts'
+import { AbortError, ConcordError } from '../../errors.ts'
 import {
   CONTINUED_REVISIONS_VERSION,
   FACTS,
@@ -17,17 +17,17 @@ import {
   USERS,
   encodeRestore,
   snapshotSource,
-} from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { Deadline, Clock } from '../ports.ts'
-import type { Admitted } from '../store/admission.ts'
+} from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Deadline, Clock } from '../../ports.ts'
+import type { Admitted } from '../../store/admission.ts'
 import { revisionToContinue } from './continued-revision.ts'
 import { leftOutOf } from './left-out.ts'
 import { withinQuota } from './restore-size.ts'
 import { SavedSlices, refuseNewer } from './saved-slices.ts'
 import { RestoredSlices } from './restored-slices.ts'
 import { PART_OVERHEAD_BYTES, Stager } from './stager.ts'
-import type { PluginSpace } from './context-types.ts'
+import type { PluginSpace } from '../context-types.ts'
 import type {
   CheckOptions,
   ReadStateOptions,

@@ -3,11 +3,11 @@
  * memory than the limit. Also puts a command under another header, when the permissions that admitted it have
  * changed.
  */
-import { OutgrownError, Reader, type Writer } from '../codec/bytes.ts'
-import { assert } from '../base/assert.ts'
+import { OutgrownError, Reader, type Writer } from '../../codec/bytes.ts'
+import { assert } from '../../base/assert.ts'
 import { FLAG, type Header } from './command.ts'
 import { writeHeader } from './encode.ts'
-import { ConcordError } from '../errors.ts'
+import { ConcordError } from '../../errors.ts'
 
 /**
  * The largest command: the largest value that can be configured (16 MiB), with its key and the header of the

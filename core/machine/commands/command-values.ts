@@ -2,8 +2,8 @@
  * The values inside an encoded command: finds them, and replaces some with smaller encodings. No length precedes the
  * envelope of a value, so another envelope can replace it. Keys are not read.
  */
-import { Reader, Writer } from '../codec/bytes.ts'
-import { type Encoded, type Packed, isCompressible, readEncoded, writeStored } from '../codec/index.ts'
+import { Reader, Writer } from '../../codec/bytes.ts'
+import { type Encoded, type Packed, isCompressible, readEncoded, writeStored } from '../../codec/index.ts'
 import { FLAG, KIND, OP } from './command.ts'
 
 /**

@@ -5,7 +5,7 @@
  * a sequence of commands, each preceded by its length (`appendCommand`). Conditions are revisions, never functions: no
  * user code and no clock runs in `apply`.
  */
-import type { Encoded, Stored } from '../codec/index.ts'
+import type { Encoded, Stored } from '../../codec/index.ts'
 
 export const COMMAND_VERSION = 1
 

@@ -3,14 +3,14 @@
  * version of a newer node causes an `UnknownCommand` (H45). Either way the node stops: an entry is decoded completely
  * before any of it is applied.
  */
-import { MalformedError, NewerFormatError, Reader } from '../codec/bytes.ts'
-import type { Stored } from '../codec/index.ts'
-import { readEncoded, readStored } from '../codec/index.ts'
+import { MalformedError, NewerFormatError, Reader } from '../../codec/bytes.ts'
+import type { Stored } from '../../codec/index.ts'
+import { readEncoded, readStored } from '../../codec/index.ts'
 import type { Command, CommandHeader, Compare, DecodedOp, Guard, HashTable } from './command.ts'
 import { COMMAND_VERSION, FLAG, FLAGS_AT, KIND, KIND_AT, OP } from './command.ts'
-import { fold, hashText } from './hash.ts'
-import { checkSettings } from './settings.ts'
-import { UnknownCommand } from './unsupported.ts'
+import { fold, hashText } from '../keyspace/hash.ts'
+import { checkSettings } from '../settings.ts'
+import { UnknownCommand } from '../unsupported.ts'
 
 const MAX_KEY_BYTES = 1024
 const ALL_FLAGS = FLAG.actor | FLAG.requestId | FLAG.trace | FLAG.guard | FLAG.fingerprint | FLAG.ttl

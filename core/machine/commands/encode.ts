@@ -2,9 +2,9 @@
  * Encodes commands (command.ts). Each encoder appends one command to the writer, directly from the caller's arguments; when
  * it throws, the writer is unchanged.
  */
-import { nameKeyIn } from '../base/key-in-error.ts'
-import { Writer } from '../codec/bytes.ts'
-import { encodeValue } from '../codec/index.ts'
+import { nameKeyIn } from '../../base/key-in-error.ts'
+import { Writer } from '../../codec/bytes.ts'
+import { encodeValue } from '../../codec/index.ts'
 import {
   COMMAND_VERSION,
   type Compare,
@@ -16,7 +16,7 @@ import {
   OP,
   type Op,
 } from './command.ts'
-import type { RestorePlan } from './restore-plan.ts'
+import type { RestorePlan } from '../snapshot/restore-plan.ts'
 
 /** Numbers, and bigints of up to about 8,000 bits. */
 const MAX_BY_BYTES = 1024

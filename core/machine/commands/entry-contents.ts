@@ -2,7 +2,7 @@
  * What the events of a log entry report about its commands. Reads only as much of each command as that needs, and finds
  * everything in one pass: the events ask when the entry is on disk, when it is committed and when it is applied.
  */
-import { Reader } from '../codec/bytes.ts'
+import { Reader } from '../../codec/bytes.ts'
 import { FLAG, FLAGS_AT, KIND, KIND_AT } from './command.ts'
 
 const NAMES = new Map<number, string>(Object.entries(KIND).map(([name, kind]) => [kind, name]))

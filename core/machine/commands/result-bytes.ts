@@ -2,10 +2,10 @@
  * Encodes and decodes results for the request table, which answers retried commands. Only results of commands that
  * took effect are stored, so refusals and failures have no encoding.
  */
-import { assert } from '../base/assert.ts'
-import { MalformedError, type Reader, type Writer } from '../codec/bytes.ts'
-import type { Stored } from '../codec/index.ts'
-import { encodeValue, decodeValue, readStored, writeStored } from '../codec/index.ts'
+import { assert } from '../../base/assert.ts'
+import { MalformedError, type Reader, type Writer } from '../../codec/bytes.ts'
+import type { Stored } from '../../codec/index.ts'
+import { encodeValue, decodeValue, readStored, writeStored } from '../../codec/index.ts'
 import type { BatchDone, CommandResult, OpResult, RecordView, TxnDone } from './result.ts'
 
 const TAG = {

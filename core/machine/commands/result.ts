@@ -5,8 +5,8 @@
  * Results are the objects that the API resolves with, so that they need not be copied. Values inside are still
  * `Stored`, and are decoded before users get them.
  */
-import type { Stored } from '../codec/index.ts'
-import type { ErrorCode } from '../errors.ts'
+import type { Stored } from '../../codec/index.ts'
+import type { ErrorCode } from '../../errors.ts'
 
 /** The state of a key at one moment. */
 export interface RecordView {

@@ -3,9 +3,9 @@
  * the log nor a snapshot contains it, and each node updates its own independently: a write only notes that the key
  * has changed. The list is updated in steps, before it is read or when many keys have changed.
  */
-import { type Encoded, compareKeys } from '../codec/index.ts'
-import type { Derived, Keyspace } from './keyspace.ts'
-import { encodedAt, find, keyAt, keysInOrder } from './keyspace.ts'
+import { type Encoded, compareKeys } from '../../codec/index.ts'
+import type { Derived, Keyspace } from '../keyspace/keyspace.ts'
+import { encodedAt, find, keyAt, keysInOrder } from '../keyspace/keyspace.ts'
 import {
   countBetween,
   type TextRange,
@@ -17,8 +17,8 @@ import {
   keysBefore,
   keysFrom,
   merge,
-} from './order.ts'
-import { type TermSource, haveSameTerms, keyStart, termsOf } from './terms.ts'
+} from '../keyspace/order.ts'
+import { type TermSource, haveSameTerms, keyStart, termsOf } from './index-keys.ts'
 
 /** When more keys than this have changed, writes update the list themselves. */
 const MAX_CHANGED = 16_384

@@ -6,9 +6,9 @@
  * Text and bytes longer than `MAX_UNITS` are truncated: for them an index finds more than was requested, never less.
  * Containers of one type share a term. -0 is 0.
  */
-import { latin1Of } from '../codec/bytes.ts'
-import { type Encoded, findMember, haveSameMember, isBytes, openMember } from '../codec/index.ts'
-import { type TextRange, beginningWith, endOfPrefix } from './order.ts'
+import { latin1Of } from '../../codec/bytes.ts'
+import { type Encoded, findMember, haveSameMember, isBytes, openMember } from '../../codec/index.ts'
+import { type TextRange, beginningWith, endOfPrefix } from '../keyspace/order.ts'
 
 const MARK = {
   missing: 'a',

@@ -5,18 +5,18 @@
  * An index is in force when its fact contains no build progress. Until then it refuses no write and answers no query,
  * because the build may still find two keys with the same terms.
  */
-import { describe } from '../base/describe.ts'
-import { MalformedError } from '../codec/bytes.ts'
-import { type Stored, compareKeys, openStored, storedOf } from '../codec/index.ts'
-import { ConcordError } from '../errors.ts'
-import { removeFact, setEncodedFact } from './fact.ts'
-import { dueAt, find, keyAt, keysInOrder, scan } from './keyspace.ts'
-import type { Machine } from './machine.ts'
-import { type IndexDefinition, MemberIndex } from './member-index.ts'
-import { setRules } from './rules.ts'
-import { encode } from './slice-space.ts'
-import type { Undo } from './undo.ts'
-import { UniqueTerms } from './unique-terms.ts'
+import { describe } from '../../base/describe.ts'
+import { MalformedError } from '../../codec/bytes.ts'
+import { type Stored, compareKeys, openStored, storedOf } from '../../codec/index.ts'
+import { ConcordError } from '../../errors.ts'
+import { removeFact, setEncodedFact } from '../fact.ts'
+import { dueAt, find, keyAt, keysInOrder, scan } from '../keyspace/keyspace.ts'
+import type { Machine } from '../machine.ts'
+import { type IndexDefinition, MemberIndex } from './field-index.ts'
+import { setRules } from '../rules.ts'
+import { encode } from '../slices/slice-space.ts'
+import type { Undo } from '../slices/undo.ts'
+import { UniqueTerms } from './unique-index.ts'
 
 export const INDEX = 'index/'
 

@@ -1,8 +1,8 @@
 /** Translates conditions on members of values to ranges of an index. */
-import { compareKeys } from '../codec/index.ts'
-import type { IndexDefinition } from './member-index.ts'
-import { type TextRange, beginningWith } from './order.ts'
-import { between, termOf } from './terms.ts'
+import { compareKeys } from '../../codec/index.ts'
+import type { IndexDefinition } from './field-index.ts'
+import { type TextRange, beginningWith } from '../keyspace/order.ts'
+import { between, termOf } from './index-keys.ts'
 
 /**
  * Conditions on the members that an index covers. It may find more, because it distinguishes long text only by its

@@ -2,13 +2,13 @@
  * The keys of a unique index by their terms: a table from the hash of a term to the slot of its key. `apply` decides
  * by it, so unlike the sorted list it is always up to date. It is also derived only from the keys.
  */
-import { compareKeys, hashKey } from '../codec/index.ts'
-import type { Encoded } from '../codec/index.ts'
-import type { Derived, Keyspace } from './keyspace.ts'
-import { dueAt, encodedAt, keyAt } from './keyspace.ts'
-import type { IndexDefinition } from './member-index.ts'
-import { addSlot, createTable, dropSlot, findUnder } from './table.ts'
-import { haveSameTerms, uniqueTermsOf } from './terms.ts'
+import { compareKeys, hashKey } from '../../codec/index.ts'
+import type { Encoded } from '../../codec/index.ts'
+import type { Derived, Keyspace } from '../keyspace/keyspace.ts'
+import { dueAt, encodedAt, keyAt } from '../keyspace/keyspace.ts'
+import type { IndexDefinition } from './field-index.ts'
+import { addSlot, createTable, dropSlot, findUnder } from '../keyspace/table.ts'
+import { haveSameTerms, uniqueTermsOf } from './index-keys.ts'
 
 const SEED = 0x756e6971 // "uniq"
 

@@ -8,7 +8,7 @@
  * slot of its row, and the owner of the rows is notified of the new place. No view of a slab leaves the machine. The
  * page in docs/decisions/ has the reasons and the measurements.
  */
-import { assert } from '../base/assert.ts'
+import { assert } from '../../base/assert.ts'
 
 /** In front of the bytes of a cell: the slot (4 bytes) and the number of bytes (2), which is 0 in a free cell. */
 const HEADER_BYTES = 6

@@ -7,8 +7,8 @@
  * readers share. When it is exceeded, the oldest snapshot is dropped with everything that it holds, and its reader gets
  * an error when it continues: abandoned readers are dropped before active ones.
  */
-import { addToHeap, removeFirst } from '../base/heap.ts'
-import { codeUnitAt } from '../codec/index.ts'
+import { addToHeap, removeFirst } from '../../base/heap.ts'
+import { codeUnitAt } from '../../codec/index.ts'
 import type { Columns } from './columns.ts'
 import { keyAt, revisionAt } from './columns.ts'
 import type { Order } from './order.ts'

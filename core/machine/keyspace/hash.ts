@@ -7,7 +7,7 @@
  * the columns when the record is added or removed. They include the revision, so that no two states of a key cancel
  * out.
  */
-import { hashKey } from '../codec/index.ts'
+import { hashKey } from '../../codec/index.ts'
 
 const TWO_32 = 2 ** 32
 /** Hash of a key in its space: finds the slot, and is part of the record's content. */

@@ -3,14 +3,14 @@
  * open snapshots, and a hash of everything. Every change of the replicated state goes through `insert`, `replace`,
  * `extend` and `remove`, which keep all of these consistent.
  */
-import { type Encoded, openedBytes, type Stored } from '../codec/index.ts'
+import { type Encoded, openedBytes, type Stored } from '../../codec/index.ts'
 import type { Columns } from './columns.ts'
 import * as columns from './columns.ts'
 import type { Deadlines } from './deadlines.ts'
 import { collectSlots, createDeadlines, earliest, schedule } from './deadlines.ts'
 import { keyHash, laneA, laneB } from './hash.ts'
-import type { ReadSnapshot } from './read-snapshot.ts'
-import { keepBeforeChange, keepBeforeRemoval } from './read-snapshot.ts'
+import type { ReadSnapshot } from './cow-view.ts'
+import { keepBeforeChange, keepBeforeRemoval } from './cow-view.ts'
 import type { Order } from './order.ts'
 import {
   appendKey,
@@ -23,7 +23,7 @@ import {
   keysFrom,
   merge,
 } from './order.ts'
-import type { RecordView } from './result.ts'
+import type { RecordView } from '../commands/result.ts'
 import type { Table } from './table.ts'
 import { addSlot, createTable, dropSlot, findSlot } from './table.ts'
 import * as values from './values.ts'

@@ -4,7 +4,7 @@
  * and are then sorted and merged together. The sizes of `pending` and of the chunks are limited, so the duration of a
  * merge does not depend on the number of keys.
  */
-import { compareKeys } from '../codec/index.ts'
+import { compareKeys } from '../../codec/index.ts'
 
 const PENDING_KEYS = 2048
 const CHUNK_KEYS = 512

@@ -5,8 +5,8 @@
  * apart, and each is found through the one before. Here each step is done for many records, one directly after the
  * other, so that the processor waits for all of them together. No result depends on it.
  */
-import { codeUnitAt } from '../codec/index.ts'
-import type { Command, DecodedOp } from './command.ts'
+import { codeUnitAt } from '../../codec/index.ts'
+import type { Command, DecodedOp } from '../commands/command.ts'
 import { loadRow } from './columns.ts'
 import { keyHash } from './hash.ts'
 import type { Keyspace } from './keyspace.ts'

@@ -4,8 +4,8 @@
  *
  * Reads return copies. A written value is hashed at its final location.
  */
-import type { Writer } from '../codec/bytes.ts'
-import type { Stored } from '../codec/index.ts'
+import type { Writer } from '../../codec/bytes.ts'
+import type { Stored } from '../../codec/index.ts'
 import {
   Encoded,
   Packed,
@@ -15,7 +15,7 @@ import {
   openEncoded,
   pack,
   storedAt,
-} from '../codec/index.ts'
+} from '../../codec/index.ts'
 import { MAX_CELL_BYTES, lengthAt, release, slabAt, startAt, store, storeOver } from './arena.ts'
 import type { Columns } from './columns.ts'
 import {
@@ -32,7 +32,7 @@ import {
   setLarge,
   versionAt,
 } from './columns.ts'
-import type { RecordView } from './result.ts'
+import type { RecordView } from '../commands/result.ts'
 
 const MIN_SHARED_BYTES = 256 * 1024
 const MIN_USED_SHARE = 0.75

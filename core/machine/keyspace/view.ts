@@ -1,17 +1,17 @@
 /**
  * Views: all keys of a space as they were at one moment, in key order, a few at a time, while the state changes.
- * Iterators and snapshots read them; `read-snapshot.ts` keeps the old versions.
+ * Iterators and snapshots read them; `cow-view.ts` keeps the old versions.
  *
  * An open view costs writers a little: close a view that is not read to its end.
  */
-import { unpacked } from '../codec/index.ts'
-import { ConcordError } from '../errors.ts'
+import { unpacked } from '../../codec/index.ts'
+import { ConcordError } from '../../errors.ts'
 import { createRevisionAt } from './columns.ts'
 import type { Keyspace } from './keyspace.ts'
 import { bytesAt, createKeyspace, find, keysInOrder, recordAt } from './keyspace.ts'
-import type { Machine } from './machine.ts'
-import { USERS } from './machine.ts'
-import type { Budget, ReadSnapshot, Reader } from './read-snapshot.ts'
+import type { Machine } from '../machine.ts'
+import { USERS } from '../machine.ts'
+import type { Budget, ReadSnapshot, Reader } from './cow-view.ts'
 import {
   closeReadSnapshot,
   createBudget,
@@ -21,10 +21,10 @@ import {
   dropReader,
   openReadSnapshot,
   takeKept,
-} from './read-snapshot.ts'
+} from './cow-view.ts'
 import { isBefore } from './order.ts'
 import { GROUP, preloadKeys } from './preload.ts'
-import type { RecordView } from './result.ts'
+import type { RecordView } from '../commands/result.ts'
 import type { RawRecord } from './values.ts'
 
 /** Receives the records of a view, one after another. */

@@ -6,10 +6,10 @@
  * was refused, and one with a new bug must not refuse a write that was acknowledged. A `SliceHistory` says what
  * happened the first time.
  */
-import { MalformedError } from '../codec/bytes.ts'
-import { ConcordError, messageOf } from '../errors.ts'
-import type { Refused } from './result.ts'
-import type { Run } from './write.ts'
+import { MalformedError } from '../../codec/bytes.ts'
+import { ConcordError, messageOf } from '../../errors.ts'
+import type { Refused } from '../commands/result.ts'
+import type { Run } from '../write.ts'
 
 /** The `position` of the calls that a restore makes: it runs before all commands of its entry. */
 export const RESTORE_POSITION = -1

@@ -2,18 +2,18 @@
  * A slice that observes the changes of the users' keys. What it writes is set aside until all rules have accepted the
  * command, and then becomes part of it.
  */
-import { isThenable } from '../base/thenable.ts'
-import { type Encoded, checkKey, openEncoded } from '../codec/index.ts'
-import { find } from './keyspace.ts'
-import type { Keyspace } from './keyspace.ts'
-import type { ActiveSlice, Machine } from './machine.ts'
-import type { Refused } from './result.ts'
-import { type PredictedChange, type Observer, setRules } from './rules.ts'
+import { isThenable } from '../../base/thenable.ts'
+import { type Encoded, checkKey, openEncoded } from '../../codec/index.ts'
+import { find } from '../keyspace/keyspace.ts'
+import type { Keyspace } from '../keyspace/keyspace.ts'
+import type { ActiveSlice, Machine } from '../machine.ts'
+import type { Refused } from '../commands/result.ts'
+import { type PredictedChange, type Observer, setRules } from '../rules.ts'
 import { type DerivedSpace, type SeenChange, type Slice, type SliceMeta, requireSlice } from './slice.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
 import { encode, usersKeys, valueIn } from './slice-space.ts'
-import type { Run } from './write.ts'
-import { deleteKey, nextRevision, putKey } from './write.ts'
+import type { Run } from '../write.ts'
+import { deleteKey, nextRevision, putKey } from '../write.ts'
 
 /** Called after the slices in force have changed. */
 export function observeChanges(machine: Machine): void {

@@ -6,13 +6,13 @@
  * and ignore, so writing one needs no agreement of the members. Its first pair is the member and `FROM THROUGH`; each
  * further one is `INDEX POSITION STEP PLUGIN` and the key of an expiry.
  */
-import { MalformedError, type Writer } from '../codec/bytes.ts'
-import type { Entry } from '../raft/types.ts'
-import type { HashTable } from './command.ts'
-import { commandsIn } from './decode.ts'
-import { encodeHashes } from './encode.ts'
+import { MalformedError, type Writer } from '../../codec/bytes.ts'
+import type { Entry } from '../../raft/types.ts'
+import type { HashTable } from '../commands/command.ts'
+import { commandsIn } from '../commands/decode.ts'
+import { encodeHashes } from '../commands/encode.ts'
 import { SUCCEEDED_BEFORE, type SliceCall, type SliceHistory } from './slice-failure.ts'
-import { UnsupportedByThisNode } from './unsupported.ts'
+import { UnsupportedByThisNode } from '../unsupported.ts'
 
 export interface SliceRecord {
   readonly member: string

@@ -1,13 +1,13 @@
 /** A slice's own keys as its code sees them: synchronously, for one command, with all changes at one revision. */
-import { Writer } from '../codec/bytes.ts'
-import { Encoded, checkKey, encodeValue, openStored } from '../codec/index.ts'
-import type { Keyspace, ScanOptions } from './keyspace.ts'
-import { dueAt, find, openAt, scan } from './keyspace.ts'
-import type { Machine } from './machine.ts'
+import { Writer } from '../../codec/bytes.ts'
+import { Encoded, checkKey, encodeValue, openStored } from '../../codec/index.ts'
+import type { Keyspace, ScanOptions } from '../keyspace/keyspace.ts'
+import { dueAt, find, openAt, scan } from '../keyspace/keyspace.ts'
+import type { Machine } from '../machine.ts'
 import { type SliceRun, checkRunning } from './slice-failure.ts'
 import type { Undo } from './undo.ts'
-import type { Run } from './write.ts'
-import { deleteKey, expireKey, nextRevision, putKey } from './write.ts'
+import type { Run } from '../write.ts'
+import { deleteKey, expireKey, nextRevision, putKey } from '../write.ts'
 
 /** The slice's own keys. Values are copies: changing one has no effect until it is `put`. */
 export interface SliceSpace {

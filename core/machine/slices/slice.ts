@@ -5,11 +5,11 @@
  * A command in which the slice throws is undone and refused (slice-failure.ts). So is one from which it returns before
  * it has finished: its later effects would be outside of the log, and different on every node.
  */
-import { isThenable } from '../base/thenable.ts'
-import { Writer } from '../codec/bytes.ts'
-import { encodeValue, openStored } from '../codec/index.ts'
-import { messageOf } from '../errors.ts'
-import type { Command } from './command.ts'
+import { isThenable } from '../../base/thenable.ts'
+import { Writer } from '../../codec/bytes.ts'
+import { encodeValue, openStored } from '../../codec/index.ts'
+import { messageOf } from '../../errors.ts'
+import type { Command } from '../commands/command.ts'
 import {
   type BuildStep,
   buildIndex,
@@ -19,17 +19,17 @@ import {
   indexesOf,
   rebuildIndex,
   saveIndexFor,
-} from './indexes.ts'
-import type { Keyspace } from './keyspace.ts'
-import type { ActiveSlice, Machine } from './machine.ts'
-import type { IndexDefinition } from './member-index.ts'
-import type { Refused, SliceDone } from './result.ts'
+} from '../indexes/indexes.ts'
+import type { Keyspace } from '../keyspace/keyspace.ts'
+import type { ActiveSlice, Machine } from '../machine.ts'
+import type { IndexDefinition } from '../indexes/field-index.ts'
+import type { Refused, SliceDone } from '../commands/result.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
 import { type SliceSpace, sliceSpace } from './slice-space.ts'
 import { Undo } from './undo.ts'
-import { UnsupportedByThisNode } from './unsupported.ts'
-import type { Run } from './write.ts'
-import { nextRevision } from './write.ts'
+import { UnsupportedByThisNode } from '../unsupported.ts'
+import type { Run } from '../write.ts'
+import { nextRevision } from '../write.ts'
 
 /** Everything that a command may know of its environment; the same on every node. */
 export interface SliceMeta {

@@ -2,10 +2,10 @@
  * Undoes the changes of a slice's command that has failed. The slice writes directly to the state, so that it reads
  * and scans its own writes; each record is saved before its first change.
  */
-import { Encoded } from '../codec/index.ts'
-import { type Keyspace, aboutAt, encodedAt, find, reinsert, remove } from './keyspace.ts'
-import type { RecordView } from './result.ts'
-import type { Run } from './write.ts'
+import { Encoded } from '../../codec/index.ts'
+import { type Keyspace, aboutAt, encodedAt, find, reinsert, remove } from '../keyspace/keyspace.ts'
+import type { RecordView } from '../commands/result.ts'
+import type { Run } from '../write.ts'
 
 export class Undo {
   readonly #run: Run

@@ -1,5 +1,5 @@
 /**
- * The frames of a snapshot of the machine; `snapshot-source.ts` writes them, `snapshot-loader.ts` reads them. It
+ * The frames of a snapshot of the machine; `source.ts` writes them, `loader.ts` reads them. It
  * contains all state, because all state consists of records in spaces (H40).
  *
  * Each frame is preceded by its length. One head (format version, the counters of the machine) is followed by the

@@ -1,7 +1,7 @@
 /** Parses the frames and records of a snapshot, from pieces of any size. */
-import { MalformedError, Reader } from '../codec/bytes.ts'
-import { type Encoded, readEncoded } from '../codec/index.ts'
-import { LENGTH_BYTES, MAX_FRAME_BYTES } from './snapshot-format.ts'
+import { MalformedError, Reader } from '../../codec/bytes.ts'
+import { type Encoded, readEncoded } from '../../codec/index.ts'
+import { LENGTH_BYTES, MAX_FRAME_BYTES } from './format.ts'
 
 const PART_BYTES = 128 * 1024
 /** A larger buffer, which a large frame needed, is not kept. */

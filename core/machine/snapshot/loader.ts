@@ -2,16 +2,16 @@
  * Loads a machine from a snapshot. Frames are read in place; only a frame that is split between pieces is copied. The
  * bytes of values are copied once, into the arena.
  */
-import { MalformedError, type Reader } from '../codec/bytes.ts'
-import { restoreFacts, restoreSettings, restoreSpaces } from './facts.ts'
-import { restore } from './keyspace.ts'
-import type { Machine } from './machine.ts'
-import { FACTS, FIRST_PLUGIN_SPACE, REQUESTS, createMachine, stateHash } from './machine.ts'
-import { isBefore } from './order.ts'
-import type { Slice } from './slice.ts'
-import { END, FORMAT, HEAD, MAGIC, RECORDS } from './snapshot-format.ts'
-import { FrameReader, readRecord, readTime } from './snapshot-frames.ts'
-import { UnsupportedByThisNode } from './unsupported.ts'
+import { MalformedError, type Reader } from '../../codec/bytes.ts'
+import { restoreFacts, restoreSettings, restoreSpaces } from '../facts.ts'
+import { restore } from '../keyspace/keyspace.ts'
+import type { Machine } from '../machine.ts'
+import { FACTS, FIRST_PLUGIN_SPACE, REQUESTS, createMachine, stateHash } from '../machine.ts'
+import { isBefore } from '../keyspace/order.ts'
+import type { Slice } from '../slices/slice.ts'
+import { END, FORMAT, HEAD, MAGIC, RECORDS } from './format.ts'
+import { FrameReader, readRecord, readTime } from './frames.ts'
+import { UnsupportedByThisNode } from '../unsupported.ts'
 
 /**
  * Builds a machine from the bytes of a snapshot, in pieces of any size. `push` takes about 1 us per record: pieces of

@@ -2,13 +2,13 @@
  * Creates the indexes that a backup has and the cluster lacks. Those of slices that are not in force here are
  * skipped: no caller could query them.
  */
-import type { Reader } from '../codec/bytes.ts'
-import { openEncoded } from '../codec/index.ts'
-import { INDEX, createIndex, indexIn } from './indexes.ts'
-import type { Machine } from './machine.ts'
-import type { IndexDefinition } from './member-index.ts'
+import type { Reader } from '../../codec/bytes.ts'
+import { openEncoded } from '../../codec/index.ts'
+import { INDEX, createIndex, indexIn } from '../indexes/indexes.ts'
+import type { Machine } from '../machine.ts'
+import type { IndexDefinition } from '../indexes/field-index.ts'
 import type { RestorePlan } from './restore-plan.ts'
-import { readRecord } from './snapshot-frames.ts'
+import { readRecord } from './frames.ts'
 
 interface SavedIndex {
   readonly owner: string

@@ -3,8 +3,8 @@
  * space, and copies the encoded values from the arena to frames. Large values are returned in pieces, without
  * copying.
  */
-import { Writer } from '../codec/bytes.ts'
-import { writeStored } from '../codec/index.ts'
+import { Writer } from '../../codec/bytes.ts'
+import { writeStored } from '../../codec/index.ts'
 import {
   LARGE,
   cellAt,
@@ -14,15 +14,15 @@ import {
   largeAt,
   revisionAt,
   versionAt,
-} from './columns.ts'
-import type { Keyspace } from './keyspace.ts'
-import type { Machine } from './machine.ts'
-import { FACTS, stateHash } from './machine.ts'
-import { END, FORMAT, FRAME_BYTES, HEAD, LENGTH_BYTES, MAGIC, RECORDS } from './snapshot-format.ts'
-import type { RawRecord } from './values.ts'
-import { writeAt } from './values.ts'
-import type { RecordSink, View } from './view.ts'
-import { openAll } from './view.ts'
+} from '../keyspace/columns.ts'
+import type { Keyspace } from '../keyspace/keyspace.ts'
+import type { Machine } from '../machine.ts'
+import { FACTS, stateHash } from '../machine.ts'
+import { END, FORMAT, FRAME_BYTES, HEAD, LENGTH_BYTES, MAGIC, RECORDS } from './format.ts'
+import type { RawRecord } from '../keyspace/values.ts'
+import { writeAt } from '../keyspace/values.ts'
+import type { RecordSink, View } from '../keyspace/view.ts'
+import { openAll } from '../keyspace/view.ts'
 
 /** How many keys are requested from a view at a time, and how often in one step: many keys may be newer than the view. */
 const READ_KEYS = 64

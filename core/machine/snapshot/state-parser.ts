@@ -1,10 +1,10 @@
 /** Reads the records of a snapshot, for programs that do not load it as a machine. */
-import { NewerFormatError, type Reader } from '../codec/bytes.ts'
-import { openEncoded } from '../codec/index.ts'
-import { ConcordError } from '../errors.ts'
-import { FACTS } from './machine.ts'
-import { END, FORMAT, HEAD, MAGIC, RECORDS } from './snapshot-format.ts'
-import { FrameReader, readRecord } from './snapshot-frames.ts'
+import { NewerFormatError, type Reader } from '../../codec/bytes.ts'
+import { openEncoded } from '../../codec/index.ts'
+import { ConcordError } from '../../errors.ts'
+import { FACTS } from '../machine.ts'
+import { END, FORMAT, HEAD, MAGIC, RECORDS } from './format.ts'
+import { FrameReader, readRecord } from './frames.ts'
 
 /** A key of a user or a plugin, or one of core's own facts. */
 export interface StateRecord {

@@ -2,11 +2,11 @@
  * An operator's commands to the cluster. A member is given by its name, or by its whole id where two
  * incarnations have the same name. The leader carries them out.
  */
-import { ConcordError } from '../errors.ts'
-import { demote, promote, remove } from '../raft/index.ts'
-import type { Membership, NodeId } from '../raft/index.ts'
+import { ConcordError } from '../../errors.ts'
+import { demote, promote, remove } from '../../raft/index.ts'
+import type { Membership, NodeId } from '../../raft/index.ts'
 import type { ChangeRequest } from './cluster-changes.ts'
-import type { AuthorizedCall } from './replicated-log.ts'
+import type { AuthorizedCall } from '../replicated-log.ts'
 
 export type Operation =
   /** Adds the empty node at an address. It need not know where the cluster is. */

@@ -7,14 +7,14 @@
  * A node that does not support a value in the log stops when it applies that entry, and does not start again
  * (`UNSUPPORTED`).
  */
-import { ConcordError } from '../errors.ts'
-import { checkSettings, encodeSettings, USERS } from '../machine/index.ts'
-import type { Settings } from '../machine/index.ts'
+import { ConcordError } from '../../errors.ts'
+import { checkSettings, encodeSettings, USERS } from '../../machine/index.ts'
+import type { Settings } from '../../machine/index.ts'
 import type { SettingValues } from './member-data.ts'
-import type { Network } from './network.ts'
-import { objections } from './objections.ts'
-import type { CallDeadline } from './replicated-log.ts'
-import type { NodeContext } from './node-context.ts'
+import type { Network } from '../peers/network.ts'
+import { objections } from './support-check.ts'
+import type { CallDeadline } from '../replicated-log.ts'
+import type { NodeContext } from '../node-context.ts'
 
 /** Between two attempts. */
 const ROUND_MS = 2000

@@ -8,8 +8,8 @@
  * when all have, the cluster exists. A node that misses the announcement learns of it from the others. A
  * coordinator that sees a name sort before its own gives up its attempt.
  */
-import { ConcordError } from '../errors.ts'
-import type { Clock, Entropy, Founding, IdentityStore, NodeDescriptor } from '../ports.ts'
+import { ConcordError } from '../../errors.ts'
+import type { Clock, Entropy, Founding, IdentityStore, NodeDescriptor } from '../../ports.ts'
 import {
   decodeJoin,
   decodeNodeInfo,
@@ -17,8 +17,8 @@ import {
   encodeJoinRequest,
   type JoinRequest,
   type NodeInfo,
-} from './join-messages.ts'
-import type { CallDeadline } from './replicated-log.ts'
+} from '../peers/join-messages.ts'
+import type { CallDeadline } from '../replicated-log.ts'
 
 /** Between two rounds of requests. */
 const ROUND_MS = 250

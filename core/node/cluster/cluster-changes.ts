@@ -3,7 +3,7 @@
  * The leader carries them out; other nodes send it theirs. A change is proposed until the membership is as
  * requested, and the caller is answered when that is committed.
  */
-import { ConcordError, type Outcome } from '../errors.ts'
+import { ConcordError, type Outcome } from '../../errors.ts'
 import {
   successorWithFasterDisk,
   successorWithRoom,
@@ -11,15 +11,15 @@ import {
   membershipDue,
   membershipNow,
   proposeMembership,
-} from '../raft/index.ts'
-import type { Membership, MembershipChange, NodeId, CurrentMembership, TransferEnd } from '../raft/index.ts'
-import { type Leader, type Operated, type Operation, execute } from './operator.ts'
-import type { Network } from './network.ts'
-import { decodeOperated } from './peer-answers.ts'
-import { encodeCall } from './peer-calls.ts'
-import type { Guard } from '../machine/index.ts'
-import type { AuthorizedCall } from './replicated-log.ts'
-import type { NodeContext } from './node-context.ts'
+} from '../../raft/index.ts'
+import type { Membership, MembershipChange, NodeId, CurrentMembership, TransferEnd } from '../../raft/index.ts'
+import { type Leader, type Operated, type Operation, execute } from './admin.ts'
+import type { Network } from '../peers/network.ts'
+import { decodeOperated } from '../peers/peer-answers.ts'
+import { encodeCall } from '../peers/peer-calls.ts'
+import type { Guard } from '../../machine/index.ts'
+import type { AuthorizedCall } from '../replicated-log.ts'
+import type { NodeContext } from '../node-context.ts'
 
 type ClusterChangesOwner = Pick<
   NodeContext,

@@ -8,14 +8,14 @@
  *
  * A lost report costs one comparison: the next index follows.
  */
-import { ConcordError } from '../errors.ts'
-import { encodeHashes, stateHash } from '../machine/index.ts'
-import type { HashTable } from '../machine/index.ts'
-import { CommittedConflict } from '../raft/index.ts'
-import type { Index, NodeId } from '../raft/index.ts'
-import type { Network } from './network.ts'
-import { encodeCall } from './peer-calls.ts'
-import type { NodeContext } from './node-context.ts'
+import { ConcordError } from '../../errors.ts'
+import { encodeHashes, stateHash } from '../../machine/index.ts'
+import type { HashTable } from '../../machine/index.ts'
+import { CommittedConflict } from '../../raft/index.ts'
+import type { Index, NodeId } from '../../raft/index.ts'
+import type { Network } from '../peers/network.ts'
+import { encodeCall } from '../peers/peer-calls.ts'
+import type { NodeContext } from '../node-context.ts'
 
 /** Entries between two comparisons. */
 export const COMPARE_EVERY = 128

@@ -3,11 +3,11 @@
  * second while there is something new, and when a member has joined or left. Any node sends it to a member
  * that has started. What is lost is sent again.
  */
-import type { Clock, Timer } from '../ports.ts'
-import type { EntryId, NodeId } from '../raft/index.ts'
-import { encodeHistory } from './history-message.ts'
+import type { Clock, Timer } from '../../ports.ts'
+import type { EntryId, NodeId } from '../../raft/index.ts'
+import { encodeHistory } from '../peers/history-message.ts'
 import type { MemberHistory } from './member-history.ts'
-import type { CallDeadline } from './replicated-log.ts'
+import type { CallDeadline } from '../replicated-log.ts'
 
 const EVERY_MS = 500
 const TIMEOUT_MS = 2000

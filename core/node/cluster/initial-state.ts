@@ -1,8 +1,8 @@
 /** The state at index 0 of a log: the membership that the cluster was founded with. */
-import { idOf } from '../base/address.ts'
-import { ConcordError } from '../errors.ts'
-import type { Clock, Entropy, Founding, IdentityStore, NodeDescriptor } from '../ports.ts'
-import type { Membership, SnapshotMeta } from '../raft/index.ts'
+import { idOf } from '../../base/address.ts'
+import { ConcordError } from '../../errors.ts'
+import type { Clock, Entropy, Founding, IdentityStore, NodeDescriptor } from '../../ports.ts'
+import type { Membership, SnapshotMeta } from '../../raft/index.ts'
 
 /** The state before the first entry; it has no members while the node belongs to no cluster. */
 export function beginning(founding: Founding | null): SnapshotMeta {

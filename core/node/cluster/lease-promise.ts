@@ -3,7 +3,7 @@
  * says after a restart. The directory records the longest promised lease before the promise is made, and
  * drops it when it has certainly expired.
  */
-import type { Clock, IdentityStore } from '../ports.ts'
+import type { Clock, IdentityStore } from '../../ports.ts'
 
 /** The longest lease that this node may have promised before, or may from now on; durable when it resolves. */
 export async function rememberPromise(identity: IdentityStore, leaseMs: number): Promise<number> {

@@ -2,22 +2,22 @@
  * Admits nodes with an empty directory to the cluster: as learners, under a name that no other node uses. How
  * a node finds a cluster to join is in bootstrap.ts.
  */
-import { ConcordError } from '../errors.ts'
-import type { Founding, NodeDescriptor } from '../ports.ts'
-import { addLearner } from '../raft/index.ts'
-import type { Membership, NodeId } from '../raft/index.ts'
-import { idOf } from '../base/address.ts'
+import { ConcordError } from '../../errors.ts'
+import type { Founding, NodeDescriptor } from '../../ports.ts'
+import { addLearner } from '../../raft/index.ts'
+import type { Membership, NodeId } from '../../raft/index.ts'
+import { idOf } from '../../base/address.ts'
 import {
   decodeJoin,
   decodeNodeInfo,
   decodeConfirmation,
   encodeJoinRequest,
   type JoinRequest,
-} from './join-messages.ts'
+} from '../peers/join-messages.ts'
 import type { ChangeRequest } from './cluster-changes.ts'
-import type { Network } from './network.ts'
-import type { PeeringNode, PeeringParts } from './peering.ts'
-import type { CallDeadline } from './replicated-log.ts'
+import type { Network } from '../peers/network.ts'
+import type { PeeringNode, PeeringParts } from '../peers/peering.ts'
+import type { CallDeadline } from '../replicated-log.ts'
 
 /** How long a joining node waits for the leader. */
 const JOIN_MS = 5000

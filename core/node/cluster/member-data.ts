@@ -1,6 +1,6 @@
 /** Checks data from other members: they may run another version. */
-import { MalformedError } from '../codec/bytes.ts'
-import type { MemberState } from '../store/types.ts'
+import { MalformedError } from '../../codec/bytes.ts'
+import type { MemberState } from '../../api/types.ts'
 
 const NUMBERS = ['term', 'commitIndex', 'appliedIndex', 'lastIndex', 'snapshotIndex', 'revision'] as const
 const MEMORY_LIMITS = ['quotaBytes', 'heapQuotaBytes', 'capacityBytes'] as const

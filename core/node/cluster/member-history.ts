@@ -4,8 +4,8 @@
  * and which of its runs was started from the data of which earlier one. Both stay true for good. The leader
  * learns them, and sends them to the others (history-sync.ts).
  */
-import type { Hello, MemberRecord } from '../ports.ts'
-import type { EntryId, NodeId } from '../raft/index.ts'
+import type { Hello, MemberRecord } from '../../ports.ts'
+import type { EntryId, NodeId } from '../../raft/index.ts'
 
 type Run = Pick<Hello, 'runId' | 'previousRunId'>
 

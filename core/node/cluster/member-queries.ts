@@ -2,19 +2,19 @@
  * Asks the members for what the log alone does not show: whether all have the same state, whether all support
  * a setting or a slice, and the status of each.
  */
-import { stateHash } from '../machine/index.ts'
-import { APPLY_VERSION } from '../machine/settings.ts'
-import type { MemberState, MemberStatus, MemoryLimits } from '../store/types.ts'
-import { VERSION } from '../base/version.ts'
+import { stateHash } from '../../machine/index.ts'
+import { APPLY_VERSION } from '../../machine/settings.ts'
+import type { MemberState, MemberStatus, MemoryLimits } from '../../api/types.ts'
+import { VERSION } from '../../base/version.ts'
 import { SettingsAgreement, type AgreementOwner } from './agreement.ts'
 import { Divergence, type DivergenceOwner } from './divergence.ts'
-import type { DriverStart } from './driver-ports.ts'
+import type { DriverStart } from '../driver-ports.ts'
 import { memberStates } from './member-states.ts'
-import type { Network } from './network.ts'
-import { type Objection, objections, objectionToSlice, refuseSlice } from './objections.ts'
-import type { CallDeadline } from './replicated-log.ts'
+import type { Network } from '../peers/network.ts'
+import { type Objection, objections, objectionToSlice, refuseSlice } from './support-check.ts'
+import type { CallDeadline } from '../replicated-log.ts'
 import { objectionToRetirement } from './retirement.ts'
-import type { NodeContext } from './node-context.ts'
+import type { NodeContext } from '../node-context.ts'
 
 type MemberQueriesOwner = DivergenceOwner & AgreementOwner & Pick<NodeContext, 'wallMs' | 'status' | 'ledBy'>
 

@@ -2,12 +2,12 @@
  * The status of all members, requested from each directly, all at the same time: for operators and monitoring. A
  * member that does not answer is listed all the same.
  */
-import type { NodeId } from '../raft/index.ts'
-import type { Member, MemberState, MemberStatus } from '../store/types.ts'
-import type { Network } from './network.ts'
-import { decodeState } from './peer-answers.ts'
-import { encodeCall } from './peer-calls.ts'
-import type { CallDeadline } from './replicated-log.ts'
+import type { NodeId } from '../../raft/index.ts'
+import type { Member, MemberState, MemberStatus } from '../../api/types.ts'
+import type { Network } from '../peers/network.ts'
+import { decodeState } from '../peers/peer-answers.ts'
+import { encodeCall } from '../peers/peer-calls.ts'
+import type { CallDeadline } from '../replicated-log.ts'
 
 /** A member that does not answer within this time is reported as not reached. */
 const ANSWER_MS = 1000

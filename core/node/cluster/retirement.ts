@@ -1,13 +1,13 @@
 /**
  * After a slice is retired, the log still has its commands, which a node can only apply with the plugin. So every
- * member takes a snapshot when it applies the retirement (snapshots.ts), and the caller waits for these here.
+ * member takes a snapshot when it applies the retirement (snapshots/snapshots.ts), and the caller waits for these here.
  */
-import { retry } from '../base/retry.ts'
-import type { Machine } from '../machine/index.ts'
-import type { Clock } from '../ports.ts'
-import type { Index } from '../raft/index.ts'
-import type { Objection } from './objections.ts'
-import type { CallDeadline } from './replicated-log.ts'
+import { retry } from '../../base/retry.ts'
+import type { Machine } from '../../machine/index.ts'
+import type { Clock } from '../../ports.ts'
+import type { Index } from '../../raft/index.ts'
+import type { Objection } from './support-check.ts'
+import type { CallDeadline } from '../replicated-log.ts'
 
 /** The share of the call's remaining time that is spent waiting: the result must reach the caller before its deadline. */
 const WAITING_SHARE = 0.8

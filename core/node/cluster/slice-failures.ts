@@ -1,20 +1,20 @@
 /**
  * Reports and counts the failures of slices on this node, and writes records of them to the log
- * (core/machine/slice-records.ts). A record of a failure also makes the voters compare their states (divergence.ts).
+ * (core/machine/slices/slice-records.ts). A record of a failure also makes the voters compare their states (divergence.ts).
  *
  * The leader also records entries in which no slice has failed: if the code of a plugin fails in one of them after a
  * restart, the node stops instead of dropping an acknowledged write.
  */
-import type { Writer } from '../codec/bytes.ts'
-import { ConcordError } from '../errors.ts'
+import type { Writer } from '../../codec/bytes.ts'
+import { ConcordError } from '../../errors.ts'
 import {
   type RecordedHistory,
   type SliceFailure,
   type SliceRecord,
   encodeSliceRecord,
-} from '../machine/index.ts'
-import type { Index } from '../raft/index.ts'
-import type { NodeContext } from './node-context.ts'
+} from '../../machine/index.ts'
+import type { Index } from '../../raft/index.ts'
+import type { NodeContext } from '../node-context.ts'
 
 /** Delay of a record without failures, and of the next attempt to write a record. */
 const RECORD_MS = 1000

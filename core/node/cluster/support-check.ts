@@ -2,13 +2,13 @@
  * Asks every member whether it supports a value or a slice before that enters the log, and collects the
  * objections.
  */
-import { ConcordError } from '../errors.ts'
-import type { Machine } from '../machine/index.ts'
-import type { Network } from './network.ts'
-import { decodeObjection } from './peer-answers.ts'
-import { type PeerCall, encodeCall } from './peer-calls.ts'
-import type { CallDeadline } from './replicated-log.ts'
-import type { NodeContext } from './node-context.ts'
+import { ConcordError } from '../../errors.ts'
+import type { Machine } from '../../machine/index.ts'
+import type { Network } from '../peers/network.ts'
+import { decodeObjection } from '../peers/peer-answers.ts'
+import { type PeerCall, encodeCall } from '../peers/peer-calls.ts'
+import type { CallDeadline } from '../replicated-log.ts'
+import type { NodeContext } from '../node-context.ts'
 
 /** A member that has not answered within this time counts as an objection. */
 const ANSWER_MS = 1000

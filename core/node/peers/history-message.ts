@@ -1,10 +1,10 @@
 /**
- * The message with which a member sends its history of the members (member-history.ts) to another. Earlier versions refuse
+ * The message with which a member sends its history of the members (cluster/member-history.ts) to another. Earlier versions refuse
  * it, and nothing depends on the answer.
  */
-import { MalformedError } from '../codec/bytes.ts'
-import type { MemberRecord } from '../ports.ts'
-import { MAX_RUNS } from './member-history.ts'
+import { MalformedError } from '../../codec/bytes.ts'
+import type { MemberRecord } from '../../ports.ts'
+import { MAX_RUNS } from '../cluster/member-history.ts'
 import { decodeMessage, encodeMessage } from './value-message.ts'
 
 const MAX_RECORDS = 128

@@ -1,10 +1,10 @@
 /**
  * The messages with which nodes found a cluster or join one, before they share its log. Every field is checked: the
- * other side may run another version, or belong to another cluster. The protocols are in bootstrap.ts and
- * member-admission.ts.
+ * other side may run another version, or belong to another cluster. The protocols are in cluster/bootstrap.ts and
+ * cluster/member-admission.ts.
  */
-import { MalformedError } from '../codec/bytes.ts'
-import type { Founding, NodeDescriptor } from '../ports.ts'
+import { MalformedError } from '../../codec/bytes.ts'
+import type { Founding, NodeDescriptor } from '../../ports.ts'
 import { errorOf, refusalOf } from './refusal.ts'
 import { decodeMessage, encodeMessage } from './value-message.ts'
 

@@ -2,8 +2,8 @@
  * The addresses of members: those in the log, unless a member was found elsewhere (peer-finder.ts). Tells the
  * transport to dial them there.
  */
-import type { PeerAddress, PeerStats } from '../ports.ts'
-import type { Membership, NodeId } from '../raft/index.ts'
+import type { PeerAddress, PeerStats } from '../../ports.ts'
+import type { Membership, NodeId } from '../../raft/index.ts'
 
 type Members = Membership['members']
 

@@ -1,14 +1,14 @@
 /** Answers to the calls between members (peer-calls.ts), as bytes: a result, or a refusal. */
-import { Reader, Writer } from '../codec/bytes.ts'
-import { decodeValue, encodeValue } from '../codec/index.ts'
-import type { ConcordError } from '../errors.ts'
-import type { ChangeBlock } from '../ports.ts'
-import type { EntryId } from '../raft/index.ts'
-import type { MemberState } from '../store/types.ts'
-import { memberStateOf } from './member-data.ts'
-import type { Operated } from './operator.ts'
+import { Reader, Writer } from '../../codec/bytes.ts'
+import { decodeValue, encodeValue } from '../../codec/index.ts'
+import type { ConcordError } from '../../errors.ts'
+import type { ChangeBlock } from '../../ports.ts'
+import type { EntryId } from '../../raft/index.ts'
+import type { MemberState } from '../../api/types.ts'
+import { memberStateOf } from '../cluster/member-data.ts'
+import type { Operated } from '../cluster/admin.ts'
 import { CALL_BYTES, MAX_OPERATION_BYTES } from './peer-calls.ts'
-import type { ReadPoint } from './reads.ts'
+import type { ReadPoint } from '../reads.ts'
 import { errorOf, refusalOf } from './refusal.ts'
 
 /** A piece of a block of the change log, and what the whole block is. */

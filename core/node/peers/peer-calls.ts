@@ -5,12 +5,12 @@
  * The outcome in an error says what the called node did. If a call gets no answer, the transport reports
  * that, and whether the call may have arrived.
  */
-import { MalformedError, Reader, Writer } from '../codec/bytes.ts'
-import { decodeValue, encodeValue } from '../codec/index.ts'
-import type { Guard } from '../machine/index.ts'
-import type { Index, NodeId } from '../raft/index.ts'
-import { type Operation, operationOf } from './operator.ts'
-import { type SettingValues, settingValuesOf } from './member-data.ts'
+import { MalformedError, Reader, Writer } from '../../codec/bytes.ts'
+import { decodeValue, encodeValue } from '../../codec/index.ts'
+import type { Guard } from '../../machine/index.ts'
+import type { Index, NodeId } from '../../raft/index.ts'
+import { type Operation, operationOf } from '../cluster/admin.ts'
+import { type SettingValues, settingValuesOf } from '../cluster/member-data.ts'
 
 export type PeerCall =
   /** Append these entries of commands. Answer: `EntryId` of the first; the others follow it, in its term. */

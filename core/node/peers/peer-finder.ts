@@ -4,11 +4,11 @@
  * config and from discovery. It connects to a member at the address in that member's response, until the log has
  * this address too (peer-addresses.ts). While all members are connected, no questions are sent.
  */
-import type { Clock, Timer } from '../ports.ts'
-import type { NodeId } from '../raft/index.ts'
-import { idOf } from '../base/address.ts'
+import type { Clock, Timer } from '../../ports.ts'
+import type { NodeId } from '../../raft/index.ts'
+import { idOf } from '../../base/address.ts'
 import { decodeNodeInfo, encodeJoinRequest } from './join-messages.ts'
-import type { CallDeadline } from './replicated-log.ts'
+import type { CallDeadline } from '../replicated-log.ts'
 import type { PeerAddresses } from './peer-addresses.ts'
 
 /** Between two searches: without a leader, and with one. */

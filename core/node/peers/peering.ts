@@ -1,9 +1,9 @@
 /**
  * The node's side towards its peers: which nodes may connect and in which role, what they may ask, and which
- * members this node keeps connected to. How it gets into a cluster is in bootstrap.ts; calls between members
- * are in serving.ts.
+ * members this node keeps connected to. How it gets into a cluster is in cluster/bootstrap.ts; calls between members
+ * are in rpc-handlers.ts.
  */
-import { ConcordError } from '../errors.ts'
+import { ConcordError } from '../../errors.ts'
 import type {
   Acknowledged,
   Caller,
@@ -16,11 +16,11 @@ import type {
   TransportHandlers,
   TransportNotice,
   AdmissionResult,
-} from '../ports.ts'
-import { readdress } from '../raft/index.ts'
-import type { EntryId, Index, Membership, Message, NodeId } from '../raft/index.ts'
-import { idOf } from '../base/address.ts'
-import type { ClusterBootstrap } from './bootstrap.ts'
+} from '../../ports.ts'
+import { readdress } from '../../raft/index.ts'
+import type { EntryId, Index, Membership, Message, NodeId } from '../../raft/index.ts'
+import { idOf } from '../../base/address.ts'
+import type { ClusterBootstrap } from '../cluster/bootstrap.ts'
 import { decodeHistory } from './history-message.ts'
 import {
   decodeJoinRequest,
@@ -31,12 +31,12 @@ import {
   type NodeInfo,
 } from './join-messages.ts'
 import { encodeObjection, encodeRefusal } from './peer-answers.ts'
-import { lacks, MemberHistory } from './member-history.ts'
-import type { ConsensusView } from './log-status.ts'
+import { lacks, MemberHistory } from '../cluster/member-history.ts'
+import type { ConsensusView } from '../status/log-status.ts'
 import type { Network } from './network.ts'
-import type { ClusterChanges, ChangeRequest } from './cluster-changes.ts'
-import { MemberAdmission } from './member-admission.ts'
-import type { CallDeadline } from './replicated-log.ts'
+import type { ClusterChanges, ChangeRequest } from '../cluster/cluster-changes.ts'
+import { MemberAdmission } from '../cluster/member-admission.ts'
+import type { CallDeadline } from '../replicated-log.ts'
 import { PeerAddresses } from './peer-addresses.ts'
 import { isOfKind } from './value-message.ts'
 

@@ -1,5 +1,5 @@
 /** Errors in answers to other nodes. */
-import { ConcordError, ERROR_CODES, type ErrorCode, type Outcome } from '../errors.ts'
+import { ConcordError, ERROR_CODES, type ErrorCode, type Outcome } from '../../errors.ts'
 
 interface Refusal {
   readonly code: string

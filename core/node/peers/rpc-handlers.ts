@@ -2,9 +2,9 @@
  * Answers the calls of peers. Most of them need the leader; any other node refuses them, and the calling node
  * looks for the leader itself (one hop, so that no call goes in circles).
  */
-import type { NodeChangeLog } from '../changes/change-log.ts'
-import { ConcordError } from '../errors.ts'
-import type { EntryId } from '../raft/index.ts'
+import type { NodeChangeLog } from '../../changes/change-log.ts'
+import { ConcordError } from '../../errors.ts'
+import type { EntryId } from '../../raft/index.ts'
 import {
   encodeChanges,
   encodeObjection,
@@ -15,13 +15,13 @@ import {
   encodeState,
 } from './peer-answers.ts'
 import { decodeCall, type PeerCall } from './peer-calls.ts'
-import type { Operated, Operation } from './operator.ts'
-import type { DueKey } from './expiry.ts'
-import type { ReadPoint } from './reads.ts'
-import type { AuthorizedCall, CallDeadline } from './replicated-log.ts'
-import type { SettingsAgreement } from './agreement.ts'
-import type { MemberQueries } from './member-queries.ts'
-import type { Divergence } from './divergence.ts'
+import type { Operated, Operation } from '../cluster/admin.ts'
+import type { DueKey } from '../expiry.ts'
+import type { ReadPoint } from '../reads.ts'
+import type { AuthorizedCall, CallDeadline } from '../replicated-log.ts'
+import type { SettingsAgreement } from '../cluster/agreement.ts'
+import type { MemberQueries } from '../cluster/member-queries.ts'
+import type { Divergence } from '../cluster/divergence.ts'
 
 /** The asking node does not send its own deadline: its callers time out by themselves. */
 const TIMEOUT_MS = 10_000

@@ -2,8 +2,8 @@
  * Messages between nodes that contain a single encoded value. The first byte distinguishes their kinds from each other, and
  * from the calls between members (peer-calls.ts), which begin with 1.
  */
-import { MalformedError, Writer } from '../codec/bytes.ts'
-import { decodeValue, encodeValue } from '../codec/index.ts'
+import { MalformedError, Writer } from '../../codec/bytes.ts'
+import { decodeValue, encodeValue } from '../../codec/index.ts'
 
 const FIRST_BYTE = { join: 2, history: 3 } as const
 const MAX_BYTES = 256 * 1024

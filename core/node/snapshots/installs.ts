@@ -3,14 +3,14 @@
  * writes what a leader has sent. An incoming snapshot is loaded into a machine while it is written, so that
  * one that cannot be used never counts as received.
  */
-import { MalformedError } from '../codec/bytes.ts'
-import { ConcordError } from '../errors.ts'
-import { snapshotLoader } from '../machine/index.ts'
-import type { Machine, Slice } from '../machine/index.ts'
-import type { Clock, SnapshotReader, SnapshotStore, SnapshotWriter } from '../ports.ts'
-import type { SnapshotMeta, SnapshotRead, SnapshotWrite } from '../raft/index.ts'
-import { unusableStateError } from './unusable.ts'
-import type { NodeContext } from './node-context.ts'
+import { MalformedError } from '../../codec/bytes.ts'
+import { ConcordError } from '../../errors.ts'
+import { snapshotLoader } from '../../machine/index.ts'
+import type { Machine, Slice } from '../../machine/index.ts'
+import type { Clock, SnapshotReader, SnapshotStore, SnapshotWriter } from '../../ports.ts'
+import type { SnapshotMeta, SnapshotRead, SnapshotWrite } from '../../raft/index.ts'
+import { unusableStateError } from '../state-errors.ts'
+import type { NodeContext } from '../node-context.ts'
 
 /** A snapshot that no peer has read for this long is closed. */
 const IDLE_MS = 30_000

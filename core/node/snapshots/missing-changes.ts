@@ -3,15 +3,15 @@
  * block by block from the latest backwards, until they connect to the changes that it has, or no member has
  * more.
  */
-import type { NodeChangeLog } from '../changes/change-log.ts'
-import type { ChangeGap } from '../changes/kept-blocks.ts'
-import { ConcordError } from '../errors.ts'
-import type { ChangeBlock } from '../ports.ts'
-import type { NodeId } from '../raft/index.ts'
-import type { Network } from './network.ts'
-import { decodeChanges } from './peer-answers.ts'
-import { encodeCall } from './peer-calls.ts'
-import type { NodeContext } from './node-context.ts'
+import type { NodeChangeLog } from '../../changes/change-log.ts'
+import type { ChangeGap } from '../../changes/kept-blocks.ts'
+import { ConcordError } from '../../errors.ts'
+import type { ChangeBlock } from '../../ports.ts'
+import type { NodeId } from '../../raft/index.ts'
+import type { Network } from '../peers/network.ts'
+import { decodeChanges } from '../peers/peer-answers.ts'
+import { encodeCall } from '../peers/peer-calls.ts'
+import type { NodeContext } from '../node-context.ts'
 
 /** For one answer. */
 const TIMEOUT_MS = 5000

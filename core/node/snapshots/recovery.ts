@@ -2,14 +2,14 @@
  * Loads the data on disk: the newest snapshot becomes the machine, and the log after it goes to Raft, which
  * commits and applies it again. In steps, so that a large state does not block the event loop.
  */
-import type { NodeChangeLog } from '../changes/change-log.ts'
-import { ConcordError } from '../errors.ts'
-import { RecordedHistory, checkSupported, createMachine, snapshotLoader } from '../machine/index.ts'
-import type { Machine, Slice } from '../machine/index.ts'
-import type { Clock, Failure, LogStore, RecoveredLog, SnapshotReader, SnapshotStore } from '../ports.ts'
-import { recoverRaft, status } from '../raft/index.ts'
-import type { Entry, Raft, RaftConfig, SnapshotMeta, Term } from '../raft/index.ts'
-import { unusableStateError } from './unusable.ts'
+import type { NodeChangeLog } from '../../changes/change-log.ts'
+import { ConcordError } from '../../errors.ts'
+import { RecordedHistory, checkSupported, createMachine, snapshotLoader } from '../../machine/index.ts'
+import type { Machine, Slice } from '../../machine/index.ts'
+import type { Clock, Failure, LogStore, RecoveredLog, SnapshotReader, SnapshotStore } from '../../ports.ts'
+import { recoverRaft, status } from '../../raft/index.ts'
+import type { Entry, Raft, RaftConfig, SnapshotMeta, Term } from '../../raft/index.ts'
+import { unusableStateError } from '../state-errors.ts'
 
 /** Longest work between two pauses for other tasks. */
 const STEP_MS = 5

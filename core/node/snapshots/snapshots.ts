@@ -5,13 +5,13 @@
  * A snapshot is also taken to remove entries that only the present code of a plugin applies correctly: the commands of
  * a slice that was retired, and those in which a slice has failed and which its next release may accept.
  */
-import { ConcordError } from '../errors.ts'
-import { memoryUse, snapshotSource } from '../machine/index.ts'
-import type { Clock, SnapshotStore } from '../ports.ts'
-import { snapshotMeta, status } from '../raft/index.ts'
-import type { SnapshotMeta } from '../raft/index.ts'
-import type { DriverPorts } from './driver-ports.ts'
-import type { NodeContext } from './node-context.ts'
+import { ConcordError } from '../../errors.ts'
+import { memoryUse, snapshotSource } from '../../machine/index.ts'
+import type { Clock, SnapshotStore } from '../../ports.ts'
+import { snapshotMeta, status } from '../../raft/index.ts'
+import type { SnapshotMeta } from '../../raft/index.ts'
+import type { DriverPorts } from '../driver-ports.ts'
+import type { NodeContext } from '../node-context.ts'
 
 /** One step's worth of encoding: about half a millisecond for small records. */
 const CHUNK_BYTES = 64 * 1024

@@ -2,9 +2,9 @@
  * Measures how long the entries that this node appends as leader take to be committed. Only while the event
  * has listeners: without them an entry costs two checks.
  */
-import { tracesIn } from '../machine/index.ts'
-import type { Entry, EntryId } from '../raft/index.ts'
-import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
+import { tracesIn } from '../../machine/index.ts'
+import type { Entry, EntryId } from '../../raft/index.ts'
+import type { TelemetryEvent, TelemetryEvents } from '../../telemetry.ts'
 
 /** Most entries that are measured at once; further ones are not. */
 const MOST = 4096

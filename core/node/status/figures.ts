@@ -2,12 +2,12 @@
  * The figures of a node, for metrics. They are read on request, from what the node keeps anyway: only a few
  * totals are counted for them, without a request to any other member.
  */
-import { memoryOf } from '../machine/index.ts'
-import type { Machine } from '../machine/index.ts'
-import type { LogStore, PeerStats } from '../ports.ts'
-import { status } from '../raft/index.ts'
-import type { NodeId, Raft } from '../raft/index.ts'
-import type { LogStatus } from './replicated-log.ts'
+import { memoryOf } from '../../machine/index.ts'
+import type { Machine } from '../../machine/index.ts'
+import type { LogStore, PeerStats } from '../../ports.ts'
+import { status } from '../../raft/index.ts'
+import type { NodeId, Raft } from '../../raft/index.ts'
+import type { LogStatus } from '../replicated-log.ts'
 
 /**
  * A member as this node sees it now. Figures that only a leader has are null on other nodes; for this node

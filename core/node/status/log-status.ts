@@ -1,9 +1,9 @@
 /** The state of a node's log that is visible from outside: for users, and to check peers by. */
-import { committedOn, durableEnd, isMembershipSettled, membershipNow, status } from '../raft/index.ts'
-import type { Acknowledged } from '../ports.ts'
-import type { EntryId, Membership, NodeId, Raft, Status } from '../raft/index.ts'
-import type { Member } from '../store/types.ts'
-import type { LogStatus } from './replicated-log.ts'
+import { committedOn, durableEnd, isMembershipSettled, membershipNow, status } from '../../raft/index.ts'
+import type { Acknowledged } from '../../ports.ts'
+import type { EntryId, Membership, NodeId, Raft, Status } from '../../raft/index.ts'
+import type { Member } from '../../api/types.ts'
+import type { LogStatus } from '../replicated-log.ts'
 
 /** What peers are checked by. */
 export interface ConsensusView {

@@ -2,8 +2,8 @@
  * Measures how long each follower takes to get the entries that this node appends as leader. Only while the
  * event has listeners: without them an entry and an answer of a follower cost one check each.
  */
-import type { EntryId, Message, NodeId } from '../raft/index.ts'
-import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
+import type { EntryId, Message, NodeId } from '../../raft/index.ts'
+import type { TelemetryEvent, TelemetryEvents } from '../../telemetry.ts'
 
 /** The newest entries; a follower that is farther behind is not timed. */
 const MOST = 1024

@@ -1,8 +1,8 @@
 /** The record that a scan has reached (key-scan.ts), read in place: only a value that is accessed is decoded and copied. */
-import type { Admitted, Admission } from './admission.ts'
-import { secondsLeft } from './answers.ts'
-import { openStored, unpacked } from '../codec/index.ts'
-import type { ScannedRecord } from '../host/operation.ts'
+import type { Admitted, Admission } from '../admission.ts'
+import { secondsLeft } from '../results.ts'
+import { openStored, unpacked } from '../../codec/index.ts'
+import type { ScannedRecord } from '../../host/operations/operation.ts'
 import {
   type Keyspace,
   type RawRecord,
@@ -13,8 +13,8 @@ import {
   keyAt,
   openAt,
   recordAt,
-} from '../machine/index.ts'
-import type { Entry, Key, Revision } from './types.ts'
+} from '../../machine/index.ts'
+import type { Entry, Key, Revision } from '../../api/types.ts'
 
 /** The record that `pick` gets: one object for all of them, valid until `pick` returns. */
 export class CurrentRecord implements ScannedRecord {

@@ -2,9 +2,9 @@
  * Releases the old versions that a scan keeps when its reader does not continue, such as a query that was started manually
  * and abandoned. While no old versions are kept, because nothing has changed, a reader may take any time.
  */
-import type { View } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { Clock, Timer } from '../ports.ts'
+import type { View } from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Clock, Timer } from '../../ports.ts'
 
 export const IDLE_MS = 60_000
 

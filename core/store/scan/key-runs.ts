@@ -2,10 +2,10 @@
  * The keys that an index has found, in ascending order and without duplicates. They are extracted from the index entries and
  * sorted in runs of a few milliseconds each; the runs are merged while the keys are read.
  */
-import { addToHeap, removeFirst, replaceFirst } from '../base/heap.ts'
-import { compareKeys } from '../codec/index.ts'
-import type { MemberIndex } from '../machine/index.ts'
-import type { Key } from './types.ts'
+import { addToHeap, removeFirst, replaceFirst } from '../../base/heap.ts'
+import { compareKeys } from '../../codec/index.ts'
+import type { MemberIndex } from '../../machine/index.ts'
+import type { Key } from '../../api/types.ts'
 
 const RUN_KEYS = 4096
 

@@ -2,12 +2,12 @@
  * Scans a consistent view of the keys for operations that read many and return few, in steps of a few milliseconds that
  * yield to other work (scan-step.ts).
  */
-import type { Call } from './calls.ts'
-import type { Admitted, Admission } from './admission.ts'
-import { AbortError } from '../errors.ts'
+import type { Call } from '../call-options.ts'
+import type { Admitted, Admission } from '../admission.ts'
+import { AbortError } from '../../errors.ts'
 import { IdleRelease } from './idle-release.ts'
-import type { Clock } from '../ports.ts'
-import type { KeyRange, Scan, ScannedRecord } from '../host/operation.ts'
+import type { Clock } from '../../ports.ts'
+import type { KeyRange, Scan, ScannedRecord } from '../../host/operations/operation.ts'
 import {
   type Budget,
   type FoundEntries,
@@ -18,12 +18,12 @@ import {
   openView,
   startOfLast,
   termRanges,
-} from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
+} from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { KeyRuns } from './key-runs.ts'
-import type { ReadPath } from './read-path.ts'
+import type { ReadPath } from '../read.ts'
 import { ScanStep } from './scan-step.ts'
-import type { Key, Revision } from './types.ts'
+import type { Key, Revision } from '../../api/types.ts'
 
 export interface ScanParts {
   readonly log: ReplicatedLog

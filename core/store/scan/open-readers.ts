@@ -2,8 +2,8 @@
  * Releases states that only readers keep in memory. When a restore, or a snapshot from the leader, replaces the state, all of
  * the old one is kept for its open readers: idle readers lose it after a while, and all of them do when the node has closed.
  */
-import { type Budget, type Reader, dropReader } from '../machine/index.ts'
-import type { Clock, Timer } from '../ports.ts'
+import { type Budget, type Reader, dropReader } from '../../machine/index.ts'
+import type { Clock, Timer } from '../../ports.ts'
 import { IDLE_MS } from './idle-release.ts'
 
 export class OpenReaders {

@@ -1,13 +1,13 @@
 /** One step of a scan (key-scan.ts): a page of records, and when to yield to other work. */
-import type { Admitted, Admission } from './admission.ts'
-import { compareKeys } from '../codec/index.ts'
-import type { KeyRange, ScannedRecord } from '../host/operation.ts'
-import type { RawRecord, RecordSink, View } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
+import type { Admitted, Admission } from '../admission.ts'
+import { compareKeys } from '../../codec/index.ts'
+import type { KeyRange, ScannedRecord } from '../../host/operations/operation.ts'
+import type { RawRecord, RecordSink, View } from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { KeyRuns } from './key-runs.ts'
 import { CurrentRecord } from './current-record.ts'
-import { withCursor } from './hidden-keys.ts'
-import type { Key } from './types.ts'
+import { withCursor } from '../hidden-keys.ts'
+import type { Key } from '../../api/types.ts'
 
 /** Short enough that a step and the processing of its page together do not delay other calls noticeably. */
 const STEP_MS = 2

@@ -1,5 +1,5 @@
 /** Entries of one consistent view: an iterator that knows the revision of the view. */
-import type { Entries, Entry, Revision } from './types.ts'
+import type { Entries, Entry, Revision } from '../../api/types.ts'
 
 /** Gets the revision of a read, once it has started. */
 export interface ViewRevision {

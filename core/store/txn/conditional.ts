@@ -1,16 +1,16 @@
 /**
  * Executes conditional writes. A condition on the revision, or on absence, is part of the command, and the machine
- * checks it; `expected` and `condition` are checked here first: see value-condition-path.ts.
+ * checks it; `expected` and `condition` are checked here first: see value-condition.ts.
  */
-import { toConditional } from './answers.ts'
-import type { Call } from './calls.ts'
+import { toConditional } from '../results.ts'
+import type { Call } from '../call-options.ts'
 import type { CheckedCondition } from './conditions.ts'
-import type { CallRequest, Write } from '../host/hook-events.ts'
-import type { ValueConditionPath } from './value-condition-path.ts'
-import type { CommandResult, TxnDone } from '../machine/index.ts'
-import { type ReadPath, readAccess } from './read-path.ts'
-import type { ConditionalResult } from './types.ts'
-import { type WritePath, encodeCompared } from './write-path.ts'
+import type { CallRequest, Write } from '../../api/hook-events.ts'
+import type { ValueConditionPath } from './value-condition.ts'
+import type { CommandResult, TxnDone } from '../../machine/index.ts'
+import { type ReadPath, readAccess } from '../read.ts'
+import type { ConditionalResult } from '../../api/types.ts'
+import { type WritePath, encodeCompared } from '../write/write.ts'
 
 export class ConditionalPath {
   readonly #reads: ReadPath

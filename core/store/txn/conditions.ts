@@ -1,12 +1,12 @@
 /**
  * Validates conditional calls and transactions: exactly one condition, and well-formed operations. Pure; used by the embedded and the remote store alike.
  */
-import { checkFields, checkTouchTtl, checkTtl, isRevision, refuse } from './calls.ts'
-import { describe } from '../base/describe.ts'
-import { checkKey } from '../codec/index.ts'
-import { ConcordError } from '../errors.ts'
-import type { Op } from '../machine/index.ts'
-import type { Key, TxnOperation, TxnRequest } from './types.ts'
+import { checkFields, checkTouchTtl, checkTtl, isRevision, refuse } from '../call-options.ts'
+import { describe } from '../../base/describe.ts'
+import { checkKey } from '../../codec/index.ts'
+import { ConcordError } from '../../errors.ts'
+import type { Op } from '../../machine/index.ts'
+import type { Key, TxnOperation, TxnRequest } from '../../api/types.ts'
 
 /** One condition of a conditional call. */
 export type CheckedCondition =

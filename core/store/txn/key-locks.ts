@@ -10,10 +10,10 @@
  * in the queue would always commit before them. So after one from another node has failed on the key, the lock is granted
  * again only after the time that this one needs to run again.
  */
-import { ConcordError } from '../errors.ts'
-import type { Clock, Timer } from '../ports.ts'
-import { Readers } from './readers.ts'
-import type { Key } from './types.ts'
+import { ConcordError } from '../../errors.ts'
+import type { Clock, Timer } from '../../ports.ts'
+import { Readers } from './read-only-txns.ts'
+import type { Key } from '../../api/types.ts'
 
 /**
  * How long a transaction's own code may run between two calls of the store while others wait. It may itself be waiting for

@@ -8,14 +8,14 @@
  *
  * Works with any store, embedded or remote: it only reads and commits data.
  */
-import { nameKeyIn } from '../base/key-in-error.ts'
-import { checkKey, deepEqualValues } from '../codec/index.ts'
-import { AbortError, ConcordError, type ErrorCode } from '../errors.ts'
-import { add } from '../machine/index.ts'
-import { checkFields } from './calls.ts'
+import { nameKeyIn } from '../../base/key-in-error.ts'
+import { checkKey, deepEqualValues } from '../../codec/index.ts'
+import { AbortError, ConcordError, type ErrorCode } from '../../errors.ts'
+import { add } from '../../machine/index.ts'
+import { checkFields } from '../call-options.ts'
 import type { KeyLocks, LockOwner } from './key-locks.ts'
-import { copyOf } from './copied-values.ts'
-import type { Run } from './readers.ts'
+import { copyOf } from '../write/copied-values.ts'
+import type { Run } from './read-only-txns.ts'
 import type {
   ConditionalResult,
   Entry,
@@ -26,7 +26,7 @@ import type {
   TxnRequest,
   TxnResult,
   Value,
-} from './types.ts'
+} from '../../api/types.ts'
 
 /** What this needs of a store; the implementation knows the call's deadline, signal and token. */
 export interface OptimisticStore {

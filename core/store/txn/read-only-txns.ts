@@ -2,7 +2,7 @@
  * Learns which transaction functions only read, and so need no locks. A function is identified by its source text, since each
  * call creates another closure, and counts as a writer after its first write. A wrong guess costs one more run.
  */
-import type { Transaction } from './types.ts'
+import type { Transaction } from '../../api/types.ts'
 
 /** The function of a transaction. */
 export type Run<R = unknown> = (tx: Transaction) => R | Promise<R>

@@ -2,22 +2,22 @@
  * Executes transactions: one command that compares revisions and writes, or, when there is nothing to write,
  * one linearizable read without an entry in the log. Transaction functions commit here too.
  */
-import { toTxn } from './answers.ts'
-import { revisionIn } from './call-events.ts'
-import type { Call } from './calls.ts'
+import { toTxn } from '../results.ts'
+import { revisionIn } from '../call-events.ts'
+import type { Call } from '../call-options.ts'
 import { type CheckedTxn, checkTxn, isReadOnly } from './conditions.ts'
-import type { CallRequest, Write } from '../host/hook-events.ts'
-import type { CommandResult, TxnDone } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
+import type { CallRequest, Write } from '../../api/hook-events.ts'
+import type { CommandResult, TxnDone } from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { KeyLocks } from './key-locks.ts'
-import type { Effect } from './operation.ts'
-import { type ViewRevision, notingRevision } from './view-revision.ts'
+import type { Effect } from '../operation.ts'
+import { type ViewRevision, notingRevision } from '../scan/view-revision.ts'
 import { type OptimisticStore, runTransaction } from './optimistic.ts'
-import { withGrace } from './promised.ts'
-import { type ReadPath, readAccess } from './read-path.ts'
-import { needsSteps } from './read-steps.ts'
-import type { Key, Transaction, TxnRequest, TxnResult } from './types.ts'
-import { type WritePath, encodeRewritten } from './write-path.ts'
+import { withGrace } from '../promised.ts'
+import { type ReadPath, readAccess } from '../read.ts'
+import { needsSteps } from '../read-steps.ts'
+import type { Key, Transaction, TxnRequest, TxnResult } from '../../api/types.ts'
+import { type WritePath, encodeRewritten } from '../write/write.ts'
 
 export class TxnPath {
   readonly #log: ReplicatedLog

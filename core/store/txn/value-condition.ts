@@ -6,21 +6,21 @@
  * the replicated table of requests is read first (6.3). The fingerprint of the id covers the caller's arguments, since the
  * command itself differs between attempts by the revision that was checked.
  */
-import type { Call } from './calls.ts'
+import type { Call } from '../call-options.ts'
 import type { CheckedCondition } from './conditions.ts'
-import type { Admission } from './admission.ts'
-import { ConcordError, refusedAs } from '../errors.ts'
-import { describe } from '../base/describe.ts'
-import { fingerprintOf } from './fingerprint.ts'
-import type { Write } from '../host/hook-events.ts'
-import { type TxnDone, USERS, findRequest } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
+import type { Admission } from '../admission.ts'
+import { ConcordError, refusedAs } from '../../errors.ts'
+import { describe } from '../../base/describe.ts'
+import { fingerprintOf } from '../write/fingerprint.ts'
+import type { Write } from '../../api/hook-events.ts'
+import { type TxnDone, USERS, findRequest } from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { type Precondition, expecting, satisfying, writeIfPermitted } from './optimistic.ts'
-import { copyOf } from './copied-values.ts'
-import { readAccess } from './read-path.ts'
-import type { TxnPath } from './txn-path.ts'
-import { writeAccess } from './write-path.ts'
-import type { ConditionalResult, PutResult, Revision, TxnOperation, TxnResult, Value } from './types.ts'
+import { copyOf } from '../write/copied-values.ts'
+import { readAccess } from '../read.ts'
+import type { TxnPath } from './txn.ts'
+import { writeAccess } from '../write/write.ts'
+import type { ConditionalResult, PutResult, Revision, TxnOperation, TxnResult, Value } from '../../api/types.ts'
 
 type ValueCondition = Exclude<CheckedCondition, { readonly kind: 'revision' }>
 

@@ -2,8 +2,8 @@
  * Decides whether a `Buffer` in a value is stored as a `Buffer`, which members of earlier versions cannot read. The first
  * write with one queries all members; while a member lacks support, a `Buffer` is stored as any `Uint8Array`.
  */
-import { BUFFER_VERSION } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
+import { BUFFER_VERSION } from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
 
 /** The first writes wait for the members' responses no longer than this. */
 const ASK_MS = 1000

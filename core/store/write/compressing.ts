@@ -1,10 +1,10 @@
 /**
  * Has a plugin compress the large values of an encoded command, synchronously or asynchronously.
  */
-import type { Call } from './calls.ts'
-import { type Packed, valueBody } from '../codec/index.ts'
-import type { PackingCompressor } from '../host/compressor.ts'
-import { bareCommand, callOf, largeValuesIn, withValues } from '../machine/index.ts'
+import type { Call } from '../call-options.ts'
+import { type Packed, valueBody } from '../../codec/index.ts'
+import type { PackingCompressor } from '../../hooks/compressor.ts'
+import { bareCommand, callOf, largeValuesIn, withValues } from '../../machine/index.ts'
 
 /** A command without its header, and the call whose header it gets. */
 export interface BareCommand {

@@ -1,8 +1,8 @@
 /** Copies the caller's values as the store would return them, so that later changes to the originals have no effect. */
-import { nameKeyIn } from '../base/key-in-error.ts'
-import { Writer } from '../codec/bytes.ts'
-import { decodeValue, encodeValue } from '../codec/index.ts'
-import type { Write } from '../host/hook-events.ts'
+import { nameKeyIn } from '../../base/key-in-error.ts'
+import { Writer } from '../../codec/bytes.ts'
+import { decodeValue, encodeValue } from '../../codec/index.ts'
+import type { Write } from '../../api/hook-events.ts'
 
 export function copyOf(value: unknown): unknown {
   return decodeValue(encoded(value))

@@ -4,10 +4,10 @@
  * must not overtake it meanwhile: a write that was admitted by newer rights waits until all writes that were
  * admitted by older ones have completed.
  */
-import { inMicrotask } from '../base/deferred.ts'
-import { ConcordError } from '../errors.ts'
-import type { Guard } from '../machine/index.ts'
-import { asPromise } from './promised.ts'
+import { inMicrotask } from '../../base/deferred.ts'
+import { ConcordError } from '../../errors.ts'
+import type { Guard } from '../../machine/index.ts'
+import { asPromise } from '../promised.ts'
 
 /** Memory of a waiting write, besides its command. */
 const WAITING_BYTES = 512

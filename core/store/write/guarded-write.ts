@@ -2,16 +2,16 @@
  * A write that was admitted by rights that may change before it is applied. If they do, it is refused, authorized
  * again by the state that this node has applied by then, and proposed again, with the caller's original input.
  */
-import { lateRejection } from '../base/late-rejection.ts'
-import type { Writer } from '../codec/bytes.ts'
-import type { Call } from './calls.ts'
-import type { Admitted, Admission } from './admission.ts'
-import type { ErrorCode } from '../errors.ts'
-import type { CallRequest } from '../host/hook-events.ts'
-import { hiddenViolation } from './hidden-keys.ts'
-import { type CommandResult, type Guard, type Header, USERS } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { Observer } from '../node/waiters.ts'
+import { lateRejection } from '../../base/late-rejection.ts'
+import type { Writer } from '../../codec/bytes.ts'
+import type { Call } from '../call-options.ts'
+import type { Admitted, Admission } from '../admission.ts'
+import type { ErrorCode } from '../../errors.ts'
+import type { CallRequest } from '../../api/hook-events.ts'
+import { hiddenViolation } from '../hidden-keys.ts'
+import { type CommandResult, type Guard, type Header, USERS } from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Observer } from '../../node/waiters.ts'
 
 /** Encodes the command; may be called several times. */
 export type EncodeUnder = (writer: Writer, header: Header) => void

@@ -2,16 +2,16 @@
  * Executes calls on many keys: the list is validated item by item, then it is one command, or one consistent
  * read, however many items it has. Results have the order of the request, duplicates included.
  */
-import { toMany } from './answers.ts'
-import { type Call, checkList, checkPutItem, checkTouchItem, checkTtl } from './calls.ts'
-import { checkKey } from '../codec/index.ts'
-import type { Admission } from './admission.ts'
-import type { Write } from '../host/hook-events.ts'
-import { encodeBatch } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { ReadPath } from './read-path.ts'
-import type { DeleteResult, Key, PutItem, PutResult, TouchItem, TouchResult } from './types.ts'
-import type { WritePath } from './write-path.ts'
+import { toMany } from '../results.ts'
+import { type Call, checkList, checkPutItem, checkTouchItem, checkTtl } from '../call-options.ts'
+import { checkKey } from '../../codec/index.ts'
+import type { Admission } from '../admission.ts'
+import type { Write } from '../../api/hook-events.ts'
+import { encodeBatch } from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { ReadPath } from '../read.ts'
+import type { DeleteResult, Key, PutItem, PutResult, TouchItem, TouchResult } from '../../api/types.ts'
+import type { WritePath } from './write.ts'
 
 export class ManyPath {
   readonly #log: ReplicatedLog

@@ -3,11 +3,11 @@
  * its result for the caller. Two kinds take a longer path: writes admitted by rights that may change before they
  * are applied, and large values that a plugin compresses.
  */
-import type { Writer } from '../codec/bytes.ts'
+import type { Writer } from '../../codec/bytes.ts'
 import { BufferRules } from './buffer-rules.ts'
-import type { Call } from './calls.ts'
+import type { Call } from '../call-options.ts'
 import { type BareCommand, type PendingCommand, compressed } from './compressing.ts'
-import type { Admitted, Admission } from './admission.ts'
+import type { Admitted, Admission } from '../admission.ts'
 import {
   type EncodeUnder,
   GuardedWrite,
@@ -16,8 +16,8 @@ import {
   UnguardedWrite,
   headerOf,
 } from './guarded-write.ts'
-import type { PackingCompressor } from '../host/compressor.ts'
-import type { CallRequest, Write } from '../host/hook-events.ts'
+import type { PackingCompressor } from '../../hooks/compressor.ts'
+import type { CallRequest, Write } from '../../api/hook-events.ts'
 import {
   type CommandResult,
   type Header,
@@ -25,13 +25,13 @@ import {
   encodeInto,
   encodePut,
   encodeUnder,
-} from '../machine/index.ts'
-import { PostponedProposal } from '../node/postponed.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { Observer } from '../node/waiters.ts'
+} from '../../machine/index.ts'
+import { PostponedProposal } from '../../node/postponed.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Observer } from '../../node/waiters.ts'
 import { copyWrites } from './copied-values.ts'
-import { asPromise, withGrace } from './promised.ts'
-import type { Key } from './types.ts'
+import { asPromise, withGrace } from '../promised.ts'
+import type { Key } from '../../api/types.ts'
 
 /** Memory of a call that waits for admission, besides its keys and values. */
 export const HELD_CALL_BYTES = 512

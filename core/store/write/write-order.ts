@@ -4,9 +4,9 @@
  * after them; writes to other keys may overtake them. Each token has its own order, so that a client with
  * invalid tokens delays no other client.
  */
-import { ConcordError } from '../errors.ts'
-import { asPromise } from './promised.ts'
-import type { Key } from './types.ts'
+import { ConcordError } from '../../errors.ts'
+import { asPromise } from '../promised.ts'
+import type { Key } from '../../api/types.ts'
 
 /** A write, as far as its order depends on it. */
 export interface PendingWrite {

@@ -2,20 +2,20 @@
  * Prepares writes: authorizes them, has plugins rewrite them, and keeps them behind earlier writes to the same keys that are
  * not ready yet. proposing.ts then proposes them.
  */
-import type { Call } from './calls.ts'
+import type { Call } from '../call-options.ts'
 import type { BareCommand } from './compressing.ts'
-import type { CheckedTxn } from './conditions.ts'
-import type { Admitted, Admission } from './admission.ts'
+import type { CheckedTxn } from '../txn/conditions.ts'
+import type { Admitted, Admission } from '../admission.ts'
 import { fingerprintOf } from './fingerprint.ts'
-import type { Access, Write } from '../host/hook-events.ts'
-import { encodeDelete, encodeIncrement, encodePut, encodeTouch, encodeTxn } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import { type Observer, observe } from '../node/waiters.ts'
+import type { Access, Write } from '../../api/hook-events.ts'
+import { encodeDelete, encodeIncrement, encodePut, encodeTouch, encodeTxn } from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import { type Observer, observe } from '../../node/waiters.ts'
 import { copyWrites } from './copied-values.ts'
-import { withGrace } from './promised.ts'
+import { withGrace } from '../promised.ts'
 import type { MapResult } from './guarded-write.ts'
 import { type Encode, HELD_CALL_BYTES, Proposing } from './proposing.ts'
-import type { Key } from './types.ts'
+import type { Key } from '../../api/types.ts'
 
 /** Memory of each write of a call that waits for admission, besides its key and value. */
 const HELD_WRITE_BYTES = 64

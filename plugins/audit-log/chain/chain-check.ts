@@ -4,10 +4,10 @@
  */
 import { type Head, START, linkOf } from './chain.ts'
 import { Digest } from './digest.ts'
-import type { LogFile } from './files.ts'
+import type { LogFile } from '../files.ts'
 import type { KeyUse } from './key-record.ts'
-import type { AuditReport } from './methods.ts'
-import { entryIn } from './selection.ts'
+import type { AuditReport } from '../methods.ts'
+import { entryIn } from '../reader/selection.ts'
 
 /** One problem found in the log. */
 export interface Problem {

@@ -1,5 +1,5 @@
 /** The head of a chain as text, `SEQ:HASH`, for the command line and the HTTP API. */
-import { ConcordError } from '../../core/plugin.ts'
+import { ConcordError } from '../../../core/plugin.ts'
 import type { Head } from './chain.ts'
 
 /** @throws `INVALID_ARGUMENT` - the text has another form. */

@@ -1,8 +1,8 @@
 /** Verifies the chain across all files, one line at a time. */
 import { ChainCheck, type Known } from './chain-check.ts'
-import { listFiles } from './files.ts'
-import type { AuditReport } from './methods.ts'
-import { linesOf } from './read-lines.ts'
+import { listFiles } from '../files.ts'
+import type { AuditReport } from '../methods.ts'
+import { linesOf } from '../reader/read-lines.ts'
 
 /** @param keys the keys that may have signed entries. */
 export async function verify(dir: string, keys: readonly string[], known: Known = {}): Promise<AuditReport> {

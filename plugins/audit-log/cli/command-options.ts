@@ -1,7 +1,7 @@
 /** Checks the options of `concord audit …`. */
-import { type CommandCall, ConcordError } from '../../core/plugin.ts'
-import type { AuditFilter } from './methods.ts'
-import { checkPeriod } from './selection.ts'
+import { type CommandCall, ConcordError } from '../../../core/plugin.ts'
+import type { AuditFilter } from '../methods.ts'
+import { checkPeriod } from '../reader/selection.ts'
 
 export type GivenOptions = Pick<CommandCall, 'options'>
 

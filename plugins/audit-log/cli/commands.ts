@@ -2,14 +2,14 @@
  * `concord audit search | tail | export | verify`. On the machine of the node, these commands read the log files
  * directly, whether or not the node is running. From elsewhere, they call the node.
  */
-import type { CommandOption, PluginCommand } from '../../core/plugin.ts'
+import type { CommandOption, PluginCommand } from '../../../core/plugin.ts'
 import { filterOf, formatOf, limitOf, refuseHere } from './command-options.ts'
 import { entryLine } from './entry-line.ts'
 import { exportFiles, reversed, searchFiles, tailFiles, verifyFiles } from './file-commands.ts'
-import { tail } from './follow.ts'
-import type { AuditReport } from './methods.ts'
-import { filter } from './operations.ts'
-import type { AuditLog } from './service.ts'
+import { tail } from '../reader/follow.ts'
+import type { AuditReport } from '../methods.ts'
+import { filter } from '../operations.ts'
+import type { AuditLog } from '../service.ts'
 
 /** Exit codes of `verify`. */
 const EXIT = { intact: 0, incomplete: 8, altered: 9 } as const

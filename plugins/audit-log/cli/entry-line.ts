@@ -1,6 +1,6 @@
 /** Formats an entry as one line for a terminal: time, result, what was done, by whom, and where. */
-import type { AuditEntry } from './methods.ts'
-import { onOneLine } from './text.ts'
+import type { AuditEntry } from '../methods.ts'
+import { onOneLine } from '../text.ts'
 
 /** Column widths in characters, which fit most operation names and error codes. */
 const OPERATION_WIDTH = 12

@@ -1,16 +1,16 @@
 /** `concord audit …` on the machine of the node: reads the files directly, whether or not the node is running. */
 import { access, constants, readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { decodeText, type LocalCommandCall, UndecodableText } from '../../core/plugin.ts'
+import { decodeText, type LocalCommandCall, UndecodableText } from '../../../core/plugin.ts'
 import { filterOf, formatOf, type GivenOptions, invalid, limitOf } from './command-options.ts'
-import { directoryOf } from './directory.ts'
-import { listFiles } from './files.ts'
-import { tail } from './follow.ts'
-import { headIn } from './head-text.ts'
-import type { AuditEntry, AuditReport } from './methods.ts'
-import type { AuditConfig } from './options.ts'
-import { exported, newestFirst } from './read-log.ts'
-import { verify } from './verify.ts'
+import { directoryOf } from '../directory.ts'
+import { listFiles } from '../files.ts'
+import { tail } from '../reader/follow.ts'
+import { headIn } from '../chain/head-text.ts'
+import type { AuditEntry, AuditReport } from '../methods.ts'
+import type { AuditConfig } from '../options.ts'
+import { exported, newestFirst } from '../reader/read-log.ts'
+import { verify } from '../chain/verify.ts'
 
 /**
  * Time before an incomplete log is checked again, in milliseconds: a running node may still be writing the last entry.

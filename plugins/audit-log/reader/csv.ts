@@ -2,8 +2,8 @@
  * Entries as CSV (RFC 4180), for spreadsheets. Texts that a spreadsheet would evaluate as a formula, or convert to a
  * number or a date, are prefixed with an apostrophe; numbers remain numbers.
  */
-import type { AuditEntry } from './methods.ts'
-import { onOneLine } from './text.ts'
+import type { AuditEntry } from '../methods.ts'
+import { onOneLine } from '../text.ts'
 
 const COLUMNS = [
   'timestamp',

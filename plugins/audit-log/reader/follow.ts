@@ -1,9 +1,9 @@
 /** Yields the newest entries, and then new ones as they are written, for `concord audit tail --follow`. */
 import { stat } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type LogFile, fileAfter, listFiles } from './files.ts'
-import type { AuditEntry, AuditFilter } from './methods.ts'
-import { findPseudonyms } from './pseudonyms.ts'
+import { type LogFile, fileAfter, listFiles } from '../files.ts'
+import type { AuditEntry, AuditFilter } from '../methods.ts'
+import { findPseudonyms } from '../pseudonyms.ts'
 import { linesOf } from './read-lines.ts'
 import { selectionOf } from './selection.ts'
 

@@ -1,13 +1,13 @@
 /** Reads entries from the files, newest or oldest first, in chunks. */
 import { join } from 'node:path'
-import { type Head, linkOf } from './chain.ts'
+import { type Head, linkOf } from '../chain/chain.ts'
 import { CSV_HEADER, csvOf } from './csv.ts'
-import { listFiles } from './files.ts'
-import type { AuditEntry, AuditFilter } from './methods.ts'
-import { findPseudonyms } from './pseudonyms.ts'
+import { listFiles } from '../files.ts'
+import type { AuditEntry, AuditFilter } from '../methods.ts'
+import { findPseudonyms } from '../pseudonyms.ts'
 import { linesFromEnd, linesOf } from './read-lines.ts'
 import { selectionOf } from './selection.ts'
-import type { LogEnd } from './writer-messages.ts'
+import type { LogEnd } from '../writer/writer-messages.ts'
 
 /** An entry, and its line as written. */
 export interface Found {

@@ -1,9 +1,9 @@
 /** Applies the filters of `query` and `export`. */
-import { ConcordError, dateIn } from '../../core/plugin.ts'
-import { type LogFile, dayOf } from './files.ts'
-import type { AuditEntry, AuditFilter } from './methods.ts'
-import { PSEUDONYM_KEY, type Pseudonyms } from './pseudonyms.ts'
-import { jsonOf } from './text.ts'
+import { ConcordError, dateIn } from '../../../core/plugin.ts'
+import { type LogFile, dayOf } from '../files.ts'
+import type { AuditEntry, AuditFilter } from '../methods.ts'
+import { PSEUDONYM_KEY, type Pseudonyms } from '../pseudonyms.ts'
+import { jsonOf } from '../text.ts'
 
 const DAY_MS = 86_400_000
 

@@ -4,7 +4,7 @@
  */
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ConcordError, type Context, type LockedDirectory, type Timer } from '../../core/plugin.ts'
+import { ConcordError, type Context, type LockedDirectory, type Timer } from '../../../core/plugin.ts'
 import type { LockState } from './log-writer.ts'
 import { isMissing } from './open-file.ts'
 import type { LogEnd } from './writer-messages.ts'

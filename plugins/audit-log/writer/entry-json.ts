@@ -4,8 +4,8 @@
  */
 import { randomUUID } from 'node:crypto'
 import type { Entry, Extra, Keys, Kind } from './batch.ts'
-import type { Pseudonyms } from './pseudonyms.ts'
-import { jsonOf } from './text.ts'
+import type { Pseudonyms } from '../pseudonyms.ts'
+import { jsonOf } from '../text.ts'
 
 /** Number of hexadecimal digits in the last group of a UUID. */
 const ID_DIGITS = 12

@@ -3,8 +3,8 @@
  * their entries count as lost if another process removes them.
  */
 import { lstatSync } from 'node:fs'
-import { type Head, startOf } from './chain.ts'
-import type { LogFile } from './files.ts'
+import { type Head, startOf } from '../chain/chain.ts'
+import type { LogFile } from '../files.ts'
 import { firstBytesOf, lastBytesOf, tailOf } from './tail.ts'
 
 /** The entries of a file. */

@@ -1,6 +1,6 @@
 /** Collects lines for one write as bytes, which takes less time than joining them as text and encoding the result. */
-import { type Head, VERSION } from './chain.ts'
-import type { Digest } from './digest.ts'
+import { type Head, VERSION } from '../chain/chain.ts'
+import type { Digest } from '../chain/digest.ts'
 
 /** Size at which the collected lines should be written, in bytes. */
 const FULL_BYTES = 256 * 1024

@@ -4,18 +4,18 @@
  */
 import { readdirSync, statSync, unlinkSync, writeSync } from 'node:fs'
 import { type Entry, type Extra, OWN } from './batch.ts'
-import { type Head, START } from './chain.ts'
-import { Digest } from './digest.ts'
+import { type Head, START } from '../chain/chain.ts'
+import { Digest } from '../chain/digest.ts'
 import { EntryJson } from './entry-json.ts'
-import { type LogFile, dayOf, logFiles, oldestKept } from './files.ts'
+import { type LogFile, dayOf, logFiles, oldestKept } from '../files.ts'
 import { Inventory, ownFiles } from './inventory.ts'
 import { LineBuffer } from './line-buffer.ts'
 import { makeLogDirectory } from './make-directory.ts'
 import { OpenFile, type WriteSync, isMissing } from './open-file.ts'
-import { openPseudonyms } from './pseudonyms.ts'
+import { openPseudonyms } from '../pseudonyms.ts'
 import { type Resumption, unwritten } from './resumption.ts'
 import { isContinuable, newestHead, tailOf } from './tail.ts'
-import { jsonOf } from './text.ts'
+import { jsonOf } from '../text.ts'
 
 /** Device and inode of the directory that the node has locked, or why it holds no lock. */
 export type LockState =

@@ -10,7 +10,7 @@ import {
   type TelemetryEvent,
   type TelemetryEvents,
   type Timer,
-} from '../../core/plugin.ts'
+} from '../../../core/plugin.ts'
 
 /** Losses after a log line are logged this much later, in milliseconds, unless another line has included them. */
 const REST_MS = 60_000

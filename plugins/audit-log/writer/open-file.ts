@@ -18,7 +18,7 @@ import {
   writeSync,
 } from 'node:fs'
 import * as zlib from 'node:zlib'
-import { type LogFile, endOf, fileOf } from './files.ts'
+import { type LogFile, endOf, fileOf } from '../files.ts'
 
 export type WriteSync = typeof writeSync
 

@@ -3,8 +3,8 @@
  * failure. The new thread receives the messages that its predecessor had not written. Entries are dropped and counted
  * if two threads in a row ended before writing them.
  */
-import type { Clock, Timer } from '../../core/plugin.ts'
-import { START } from './chain.ts'
+import type { Clock, Timer } from '../../../core/plugin.ts'
+import { START } from '../chain/chain.ts'
 import type { Resumption } from './resumption.ts'
 import type { FromWriter, ToWriter, WriterStart } from './writer-messages.ts'
 import { type WriterPort, openWriter } from './writer-port.ts'

@@ -2,7 +2,7 @@
  * The state of a writer whose thread has ended, so that the next one can write the entries that are missing in the log.
  */
 import { type Batch, type Entry, entriesIn } from './batch.ts'
-import type { Head } from './chain.ts'
+import type { Head } from '../chain/chain.ts'
 
 export interface Resumption {
   /**

@@ -1,7 +1,7 @@
 /** Reads the end of a log for its writer: the newest line, and a partial line that a crash has left after it. */
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
-import { type Head, START, VERSION, linkOf } from './chain.ts'
-import type { LogFile } from './files.ts'
+import { type Head, START, VERSION, linkOf } from '../chain/chain.ts'
+import type { LogFile } from '../files.ts'
 
 /** Minimum size of a read, in bytes. */
 const STEP_BYTES = 4096

@@ -1,6 +1,6 @@
 /** The messages between the node and the writer thread. */
 import type { Batch } from './batch.ts'
-import type { Head } from './chain.ts'
+import type { Head } from '../chain/chain.ts'
 import type { LockState, Removed, WriterOptions } from './log-writer.ts'
 
 /** The data with which the thread is started. */

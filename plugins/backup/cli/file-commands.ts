@@ -6,12 +6,12 @@ import { randomUUID } from 'node:crypto'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { type ClientCommandCall, ConcordError, type PluginCommand } from '../../core/plugin.ts'
-import type { Progress } from './caller.ts'
-import { SUFFIX } from './catalogue.ts'
+import { type ClientCommandCall, ConcordError, type PluginCommand } from '../../../core/plugin.ts'
+import type { Progress } from '../caller.ts'
+import { SUFFIX } from '../catalogue.ts'
 import { progress, sizeText, withProgress } from './progress.ts'
-import type { Backups } from './service.ts'
-import { isName } from './transfers.ts'
+import type { Backups } from '../service.ts'
+import { isName } from '../transfers.ts'
 
 const PART_BYTES = 256 * 1024
 

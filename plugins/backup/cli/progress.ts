@@ -1,6 +1,6 @@
 /** Reports the progress of long operations on backups to the command line. */
-import type { Progress } from './caller.ts'
-import type { Backups } from './service.ts'
+import type { Progress } from '../caller.ts'
+import type { Backups } from '../service.ts'
 
 /** Minimum time between two reports. */
 const PROGRESS_MS = 100

@@ -6,7 +6,7 @@ import {
   StateParser,
   compareKeys,
   deepEqualValues,
-} from '../../core/plugin.ts'
+} from '../../../core/plugin.ts'
 import type { Header } from './header.ts'
 import { damaged } from './header.ts'
 

@@ -1,7 +1,7 @@
 /** Reads the encryption key from a separate file, which is how orchestrators provide secrets. */
 import { readFile, stat } from 'node:fs/promises'
-import { type Context, decodeText, UndecodableText } from '../../core/plugin.ts'
-import { type BackupConfig, invalidOption } from './options.ts'
+import { type Context, decodeText, UndecodableText } from '../../../core/plugin.ts'
+import { type BackupConfig, invalidOption } from '../options.ts'
 
 const LEAST = 16
 /** Not the group: Kubernetes makes the files of Secrets readable by the group of the pod. */

@@ -1,9 +1,9 @@
 /** The configured encryption keys. A passphrase is stretched with scrypt, so that each guess at it is expensive. */
 import { createHash, randomBytes, scrypt } from 'node:crypto'
-import { ConcordError } from '../../core/plugin.ts'
+import { ConcordError } from '../../../core/plugin.ts'
 import type { Encryption } from './header.ts'
-import type { BackupConfig } from './options.ts'
-import { Seal, keyIdOf } from './sealing.ts'
+import type { BackupConfig } from '../options.ts'
+import { Seal, keyIdOf } from './encryption.ts'
 
 /** Fixed by the format, so that no file can demand more work. Takes 32 MiB. */
 const SCRYPT = { N: 2 ** 15, r: 8, p: 3, maxmem: 64 * 1024 * 1024 } as const

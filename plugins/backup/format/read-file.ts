@@ -4,7 +4,7 @@ import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import { type Header, LINE_BYTES_MAX, damaged, headerOf, trailerOf } from './header.ts'
 import type { Keyring } from './keyring.ts'
-import type { Seal } from './sealing.ts'
+import type { Seal } from './encryption.ts'
 import { BLOCK_BYTES, LENGTH_BYTES } from './write-file.ts'
 
 /** Compression and encryption can enlarge a block by at most this much. */

@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import { type Header, lineOf } from './header.ts'
-import type { Seal } from './sealing.ts'
+import type { Seal } from './encryption.ts'
 
 /** Size of a block before compression. */
 export const BLOCK_BYTES = 256 * 1024

@@ -3,7 +3,7 @@ import { createReadStream } from 'node:fs'
 import fs, { open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { ConcordError, makeDirectory } from '../../core/plugin.ts'
+import { ConcordError, makeDirectory } from '../../../core/plugin.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 
 /** Not just `.part`, which browsers append to a download. */

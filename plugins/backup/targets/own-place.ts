@@ -1,6 +1,6 @@
 /** The application's own storage for backups: checks what it returns, and names it in its errors. */
-import { ConcordError } from '../../core/plugin.ts'
-import { invalidOption } from './options.ts'
+import { ConcordError } from '../../../core/plugin.ts'
+import { invalidOption } from '../options.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 
 const METHODS = ['list', 'read', 'write', 'remove'] as const

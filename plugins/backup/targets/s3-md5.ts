@@ -5,7 +5,7 @@
 import { isUint8Array } from 'node:util/types'
 import { createHash } from 'node:crypto'
 import type { S3Client } from '@aws-sdk/client-s3'
-import type { Clock } from '../../core/plugin.ts'
+import type { Clock } from '../../../core/plugin.ts'
 
 /** Number of bytes hashed in one turn of the event loop. */
 const STEP_BYTES = 1024 * 1024

@@ -3,13 +3,13 @@ import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import type * as OfS3 from '@aws-sdk/client-s3'
-import { ConcordError } from '../../core/plugin.ts'
-import { NAME_PREFIX } from './catalogue.ts'
+import { ConcordError } from '../../../core/plugin.ts'
+import { NAME_PREFIX } from '../catalogue.ts'
 import type { Lifetime } from './deadlines.ts'
-import type { S3Options } from './options.ts'
+import type { S3Options } from '../options.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 import { S3Requests, statusOf } from './s3-requests.ts'
-import { isName } from './transfers.ts'
+import { isName } from '../transfers.ts'
 
 /**
  * Size of a part, which stays in memory until it is uploaded. It is the minimum of all services; most accept 10,000

@@ -1,9 +1,9 @@
 /** Generates the OpenAPI 3.1 document from the routes and from the schemas that validate their requests. */
-import type { JsonSchema, OfferedRoute, Route, RouteResponse } from '../../core/plugin.ts'
-import { EVENTS } from './event-source.ts'
-import { pageSchema } from './list-route.ts'
-import { urlOf } from './not-found.ts'
-import { object } from './schemas.ts'
+import type { JsonSchema, OfferedRoute, Route, RouteResponse } from '../../../core/plugin.ts'
+import { EVENTS } from '../routes/event-source.ts'
+import { pageSchema } from '../routes/list-route.ts'
+import { urlOf } from '../server/not-found.ts'
+import { object } from '../routes/schemas.ts'
 
 type Json = Record<string, unknown>
 

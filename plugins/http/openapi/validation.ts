@@ -10,9 +10,9 @@ import {
   numberHint,
   type OfferedRoute,
   type Route,
-} from '../../core/plugin.ts'
+} from '../../../core/plugin.ts'
 import { FORMATS } from './formats.ts'
-import { HttpError } from './problem.ts'
+import { HttpError } from '../problem.ts'
 
 /** Keywords of OpenAPI that describe a value, and exclude none. */
 const DESCRIBING = ['example', 'externalDocs', 'xml']

@@ -1,6 +1,6 @@
 /** Routes for many keys in one call: a write is one atomic change of the store, a read is a consistent snapshot. */
-import { answer, type Entry, fromJson, type Route, type RouteCall, type Value } from '../../core/plugin.ts'
-import { HttpError } from './problem.ts'
+import { answer, type Entry, fromJson, type Route, type RouteCall, type Value } from '../../../core/plugin.ts'
+import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'
 import {
   anyJson,

@@ -3,8 +3,8 @@
  * only if it is absent, and a GET with `If-None-Match` gets 304 while the key is unchanged. A value as text or as bytes
  * has an ETag of its own, by which caches tell it from the JSON; for a write, all of them stand for the revision.
  */
-import { type ConditionalResult, type Entry, type RouteCall, toJson } from '../../core/plugin.ts'
-import { HttpError } from './problem.ts'
+import { type ConditionalResult, type Entry, type RouteCall, toJson } from '../../../core/plugin.ts'
+import { HttpError } from '../problem.ts'
 
 /** The condition of a write; undefined if it has none. */
 export type WriteCondition =

@@ -6,10 +6,10 @@ import {
   notingRevision,
   type Revision,
   type RouteCall,
-} from '../../core/plugin.ts'
+} from '../../../core/plugin.ts'
 import { writeCondition, etagOf, isUnchanged, revisionOrThrow } from './etags.ts'
-import { DOTS } from './not-found.ts'
-import { HttpError } from './problem.ts'
+import { DOTS } from '../server/not-found.ts'
+import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'
 import { readPutBody, jsonObject, rawBody } from './value-body.ts'
 

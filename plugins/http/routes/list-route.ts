@@ -2,9 +2,9 @@
  * `GET /kv`: lists the keys in the order of their bytes, page by page. Each page is a consistent snapshot at the
  * revision that it names; keys may change between two pages. The cursor is the last key, encoded.
  */
-import { answer, API_BASE, type Entry, type Route, type RouteCall } from '../../core/plugin.ts'
+import { answer, API_BASE, type Entry, type Route, type RouteCall } from '../../../core/plugin.ts'
 import { get } from './kv-handlers.ts'
-import { HttpError } from './problem.ts'
+import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'
 import { anyJson, atRevision, key, object, reading, revision } from './schemas.ts'
 import { jsonObject } from './value-body.ts'

@@ -3,7 +3,7 @@
  * does its other work: a leader that writes JSON for too long loses its leadership.
  */
 import { Readable } from 'node:stream'
-import type { Clock } from '../../core/plugin.ts'
+import type { Clock } from '../../../core/plugin.ts'
 
 /** Parts are made for this long without a pause. */
 const STEP_MS = 2

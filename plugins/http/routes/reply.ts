@@ -1,8 +1,8 @@
 /** Converts the result or the error of a route's function to the bytes of a response. */
 import { isUint8Array } from 'node:util/types'
-import { isAnswer, toJson, type RouteAnswer } from '../../core/plugin.ts'
+import { isAnswer, toJson, type RouteAnswer } from '../../../core/plugin.ts'
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import { envelopeOf, problemJson, PROBLEM_JSON, type Problem } from './problem.ts'
+import { envelopeOf, problemJson, PROBLEM_JSON, type Problem } from '../problem.ts'
 
 export const JSON_TYPE = 'application/json; charset=utf-8'
 

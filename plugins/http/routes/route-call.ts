@@ -1,10 +1,10 @@
 /** The call object for a route's function. Expensive parts are created on first use. */
 import { isUint8Array } from 'node:util/types'
-import type { RouteCall, Store, StoreDefaults } from '../../core/plugin.ts'
+import type { RouteCall, Store, StoreDefaults } from '../../../core/plugin.ts'
 import type { FastifyRequest } from 'fastify'
 import type { ServerResponse } from 'node:http'
-import type { StoppedServers } from './stopped-servers.ts'
-import type { ValidatedParams } from './validation.ts'
+import type { StoppedServers } from '../server/stopped-servers.ts'
+import type { ValidatedParams } from '../openapi/validation.ts'
 
 export interface CallOwner {
   readonly store: Store

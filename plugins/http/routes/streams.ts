@@ -5,10 +5,10 @@
 import type { ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
-import { type Clock, derivedStream } from '../../core/plugin.ts'
-import { HttpError } from './problem.ts'
+import { type Clock, derivedStream } from '../../../core/plugin.ts'
+import { HttpError } from '../problem.ts'
 import { closeSource } from './reply.ts'
-import { isStopped } from './stopped-servers.ts'
+import { isStopped } from '../server/stopped-servers.ts'
 
 /** TCP keep-alive for idle connections: detects clients that have vanished. */
 const KEEP_ALIVE_MS = 30_000

@@ -1,8 +1,8 @@
 /** Values in bodies: JSON with the tagged forms, or plain text or bytes as the value itself. */
 import { isUint8Array } from 'node:util/types'
-import { decodeText, fromJson, type RouteCall, UndecodableText, type Value } from '../../core/plugin.ts'
+import { decodeText, fromJson, type RouteCall, UndecodableText, type Value } from '../../../core/plugin.ts'
 import { mediaType } from './route-call.ts'
-import { HttpError } from './problem.ts'
+import { HttpError } from '../problem.ts'
 
 const BYTES = 'application/octet-stream'
 const TEXT = 'text/plain'

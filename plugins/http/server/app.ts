@@ -11,7 +11,7 @@ import {
   type OfferedRoute,
   type Route,
   type Tracer,
-} from '../../core/plugin.ts'
+} from '../../../core/plugin.ts'
 import type {
   FastifyInstance,
   FastifyReply,
@@ -19,21 +19,21 @@ import type {
   FastifyServerOptions,
   onRequestHookHandler,
 } from 'fastify'
-import { parseBody } from './json-body.ts'
-import { Call, type CallOwner, mediaType, tokenOf } from './route-call.ts'
+import { parseBody } from '../json-body.ts'
+import { Call, type CallOwner, mediaType, tokenOf } from '../routes/route-call.ts'
 import { clientKeyBy, type TokenIdOf } from './client-key.ts'
-import { EVENTS, hasReceivedEnd, withErrorEvents } from './event-source.ts'
-import { FollowedRequests } from './followed-requests.ts'
-import { isForLeader } from './leader-redirect.ts'
-import { listAt } from './list-route.ts'
+import { EVENTS, hasReceivedEnd, withErrorEvents } from '../routes/event-source.ts'
+import { FollowedRequests } from '../followed-requests.ts'
+import { isForLeader } from '../routes/leader-redirect.ts'
+import { listAt } from '../routes/list-route.ts'
 import type { Listeners } from './listeners.ts'
 import { answerInTurn } from './pipelining.ts'
 import { limitRequests, watchRequests } from './request-checks.ts'
-import { checkSchemas, validatorFor } from './validation.ts'
+import { checkSchemas, validatorFor } from '../openapi/validation.ts'
 import { notFoundIn, urlOf } from './not-found.ts'
 import { addExtras } from './optional-extras.ts'
-import type { Peers } from './optional-packages.ts'
-import { HttpError, type Problem } from './problem.ts'
+import type { Peers } from '../optional-packages.ts'
+import { HttpError, type Problem } from '../problem.ts'
 import {
   announceClose,
   explained,
@@ -42,10 +42,10 @@ import {
   refuse,
   type RefusalOwner,
   type RouteMark,
-} from './refusals.ts'
-import { type OpenStream, sendResult } from './reply.ts'
-import { Streams } from './streams.ts'
-import { partsStream } from './parts-stream.ts'
+} from '../refusals.ts'
+import { type OpenStream, sendResult } from '../routes/reply.ts'
+import { Streams } from '../routes/streams.ts'
+import { partsStream } from '../routes/parts-stream.ts'
 import type { PendingResponses } from './pending-responses.ts'
 import { takeStreams, uploadOf } from './uploads.ts'
 

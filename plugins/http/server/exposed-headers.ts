@@ -2,7 +2,7 @@
  * The response headers that a page of another origin may read: those that the routes declare, and those that any response
  * may have.
  */
-import type { OfferedRoute } from '../../core/plugin.ts'
+import type { OfferedRoute } from '../../../core/plugin.ts'
 
 const OF_ERRORS = ['allow', 'location', 'retry-after', 'www-authenticate']
 /** Of `@fastify/rate-limit`. */

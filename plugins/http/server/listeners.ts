@@ -8,9 +8,9 @@ import { createServer, type RequestListener, type Server as HttpServer, type Ser
 import { createServer as createTlsServer, type Server as HttpsServer } from 'node:https'
 import { type AddressInfo, Server as Listener, type ListenOptions, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import type { Log } from '../../core/plugin.ts'
+import type { Log } from '../../../core/plugin.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
-import type { HttpConfig } from './options.ts'
+import type { HttpConfig } from '../options.ts'
 import { readTls, type TlsOptions } from './tls.ts'
 import { isForConnections } from './upgrade.ts'
 

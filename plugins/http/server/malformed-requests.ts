@@ -3,10 +3,10 @@
  * is written directly to the connection, in the usual error envelope, and closes it.
  */
 import type { Socket } from 'node:net'
-import type { Clock } from '../../core/plugin.ts'
+import type { Clock } from '../../../core/plugin.ts'
 import { isLingering, linger } from './lingering-close.ts'
-import { envelopeOf, HttpError, problemOf } from './problem.ts'
-import { JSON_TYPE } from './reply.ts'
+import { envelopeOf, HttpError, problemOf } from '../problem.ts'
+import { JSON_TYPE } from '../routes/reply.ts'
 
 const REASON: Readonly<Record<number, string>> = {
   400: 'Bad Request',

@@ -2,8 +2,8 @@
  * Responds to requests without a route: 405 with the allowed methods, or 404. For the most common mistake, a key with
  * an unencoded slash, the message shows the correct form.
  */
-import { API_BASE, ConcordError, type OfferedRoute, type Route } from '../../core/plugin.ts'
-import { HttpError } from './problem.ts'
+import { API_BASE, ConcordError, type OfferedRoute, type Route } from '../../../core/plugin.ts'
+import { HttpError } from '../problem.ts'
 
 /** @returns a function that creates the error for a method and a URL, as in the request line, that match no route. */
 export function notFoundIn(

@@ -1,10 +1,10 @@
 /** What the config turns on, each by a package of its own: access for pages of other origins, and a limit on requests. */
 import type { FastifyInstance } from 'fastify'
-import type { OfferedRoute } from '../../core/plugin.ts'
+import type { OfferedRoute } from '../../../core/plugin.ts'
 import type { AppOwner } from './app.ts'
 import type { ClientKey } from './client-key.ts'
 import { exposedHeaders } from './exposed-headers.ts'
-import { HttpError } from './problem.ts'
+import { HttpError } from '../problem.ts'
 
 export async function addExtras(
   app: FastifyInstance,

@@ -1,9 +1,9 @@
 /** Checks of every request before its route runs: whether it can be served at all, and whether the node has room for it. */
 import type { FastifyInstance, FastifyRequest, onRequestHookHandler } from 'fastify'
-import { ConcordError } from '../../core/plugin.ts'
+import { ConcordError } from '../../../core/plugin.ts'
 import type { AppOwner } from './app.ts'
 import { isLingering, lingerAfter } from './lingering-close.ts'
-import { HttpError } from './problem.ts'
+import { HttpError } from '../problem.ts'
 
 /** Checks that come before everything else, also for requests without a route. */
 export function watchRequests(app: FastifyInstance, { pendingResponses, clock }: AppOwner): void {

@@ -1,8 +1,8 @@
 /** Reads the certificate and the key of the server, at the start and whenever the files change. */
 import { readFileSync, statSync } from 'node:fs'
 import { createSecureContext } from 'node:tls'
-import { ConcordError, pemText } from '../../core/plugin.ts'
-import type { HttpConfig } from './options.ts'
+import { ConcordError, pemText } from '../../../core/plugin.ts'
+import type { HttpConfig } from '../options.ts'
 
 type TlsFiles = NonNullable<HttpConfig['tls']>
 

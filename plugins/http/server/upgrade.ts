@@ -15,12 +15,12 @@ import {
   type Log,
   type Route,
   type Timer,
-} from '../../core/plugin.ts'
+} from '../../../core/plugin.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
 import { declineUpgrade } from './declined-upgrade.ts'
-import { tokenOf } from './route-call.ts'
-import { HttpError, type Problem, problemJson, problemOf, PROBLEM_JSON } from './problem.ts'
-import { object, timeoutMs } from './schemas.ts'
+import { tokenOf } from '../routes/route-call.ts'
+import { HttpError, type Problem, problemJson, problemOf, PROBLEM_JSON } from '../problem.ts'
+import { object, timeoutMs } from '../routes/schemas.ts'
 
 /** An idle connection counts towards the limit, too, so its token is checked again after this time. */
 const AUTHORIZED_AGAIN_MS = 60_000

@@ -3,13 +3,13 @@
  * The keys have their own prefix and are deleted at the end; if the run is interrupted, they expire.
  */
 import { isUint8Array } from 'node:util/types'
-import type { RemoteStore } from '../client/remote-store.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { systemPorts } from '../open/system-ports.ts'
-import { type Cli, seconds, whole } from './cli.ts'
-import { CliError, COMMAND } from './failure.ts'
-import { withNode } from './connection.ts'
-import { facts } from './text.ts'
+import type { RemoteStore } from '../../client/remote-store.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { systemPorts } from '../../open/system-ports.ts'
+import { type Cli, seconds, whole } from '../cli.ts'
+import { CliError, COMMAND } from '../failure.ts'
+import { withNode } from '../connection.ts'
+import { facts } from '../text.ts'
 
 const KEYS = 1000
 /** Keys of an interrupted run expire this long after its planned end. */

@@ -1,8 +1,8 @@
 /** The cluster verbs: members, voters, snapshot, leader. */
-import type { Member } from '../../core/store/types.ts'
-import type { Cli } from './cli.ts'
-import { withNode } from './connection.ts'
-import type { Column } from './text.ts'
+import type { Member } from '../../../core/api/types.ts'
+import type { Cli } from '../cli.ts'
+import { withNode } from '../connection.ts'
+import type { Column } from '../text.ts'
 
 const COLUMNS: readonly Column<Member>[] = [
   { title: 'NAME', cell: ({ name }) => name },

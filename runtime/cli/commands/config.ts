@@ -2,13 +2,13 @@
 import { readFile } from 'node:fs/promises'
 import { findPackageJSON } from 'node:module'
 import { dirname, join } from 'node:path'
-import { type ResolvedConfig, explain, optionPaths, printable } from '../config/index.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { readCertificates } from '../transport/certificates.ts'
-import type { Cli } from './cli.ts'
-import { CliError, COMMAND, EXIT } from './failure.ts'
-import { loadConfig } from './connection.ts'
-import { facts, inCell } from './text.ts'
+import { type ResolvedConfig, explain, optionPaths, printable } from '../../config/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { readCertificates } from '../../transport/certificates.ts'
+import type { Cli } from '../cli.ts'
+import { CliError, COMMAND, EXIT } from '../failure.ts'
+import { loadConfig } from '../connection.ts'
+import { facts, inCell } from '../text.ts'
 
 /** Checks the active mode and every mode that has a section. */
 export async function validate(cli: Cli): Promise<void> {

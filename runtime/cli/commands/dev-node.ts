@@ -4,14 +4,14 @@
  * the terminal.
  */
 import { readSync } from 'node:fs'
-import { builtins } from '../../plugins/index.ts'
-import { openResolved } from '../open/open.ts'
-import { withOperatorLog } from '../config/index.ts'
-import { configOf } from '../dev/config.ts'
-import { type DevNode, type Facts, type FromNode, PAUSE_FD, type ToNode } from '../dev/messages.ts'
-import { openTcp, type OpenTransport } from '../open/node-peers.ts'
-import type { OpenNode } from '../open/embedded-node.ts'
-import { nodeExitCodeOf, sentenceOf } from './failure.ts'
+import { builtins } from '../../../plugins/index.ts'
+import { openResolved } from '../../open/open.ts'
+import { withOperatorLog } from '../../config/index.ts'
+import { configOf } from '../../dev/config.ts'
+import { type DevNode, type Facts, type FromNode, PAUSE_FD, type ToNode } from '../../dev/messages.ts'
+import { openTcp, type OpenTransport } from '../../open/node-peers.ts'
+import type { OpenNode } from '../../open/embedded-node.ts'
+import { nodeExitCodeOf, sentenceOf } from '../failure.ts'
 
 const FACTS_MS = 200
 

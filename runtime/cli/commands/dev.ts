@@ -4,17 +4,17 @@
  */
 import { fileURLToPath } from 'node:url'
 import { relative, resolve } from 'node:path'
-import { locateConfig } from '../config/locate.ts'
-import { DevCluster } from '../dev/cluster.ts'
-import { type DevDirectory, takeDirectory } from '../dev/directory.ts'
-import { Screen } from '../dev/screen.ts'
-import { asRecord, inWords, KEYS, tableOf } from '../dev/views.ts'
-import { VERSION } from '../../core/base/version.ts'
-import { systemPorts } from '../open/system-ports.ts'
-import type { Cli } from './cli.ts'
-import { CliError, COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from './failure.ts'
-import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from './npm.ts'
-import { facts } from './text.ts'
+import { locateConfig } from '../../config/load/locate.ts'
+import { DevCluster } from '../../dev/cluster.ts'
+import { type DevDirectory, takeDirectory } from '../../dev/directory.ts'
+import { Screen } from '../../dev/screen.ts'
+import { asRecord, inWords, KEYS, tableOf } from '../../dev/views.ts'
+import { VERSION } from '../../../core/base/version.ts'
+import { systemPorts } from '../../open/system-ports.ts'
+import type { Cli } from '../cli.ts'
+import { CliError, COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.ts'
+import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
+import { facts } from '../text.ts'
 
 interface Options {
   readonly nodes?: string | undefined

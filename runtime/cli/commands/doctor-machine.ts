@@ -1,7 +1,7 @@
 /** What `concord doctor` measures on the machine: free disk space, and how long an fsync takes. */
 import { open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../../open/system-ports.ts'
 
 const FSYNCS = 20
 const BYTES = 4096

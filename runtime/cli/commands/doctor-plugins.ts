@@ -1,12 +1,12 @@
 /** Runs the checks that plugins add to `concord doctor`. */
-import { within } from '../../core/base/deadline.ts'
-import { ConcordError, messageOf } from '../../core/errors.ts'
-import type { AnyDefinition } from '../../core/host/definition.ts'
-import { type CheckResult, checksVerb } from '../../core/host/plugin-checks.ts'
-import type { ResolvedConfig } from '../config/index.ts'
-import { systemPorts } from '../open/system-ports.ts'
-import type { Cli } from './cli.ts'
-import { withNode } from './connection.ts'
+import { within } from '../../../core/base/deadline.ts'
+import { ConcordError, messageOf } from '../../../core/errors.ts'
+import type { AnyDefinition } from '../../../core/host/definition.ts'
+import { type CheckResult, checksVerb } from '../../../core/host/operations/plugin-checks.ts'
+import type { ResolvedConfig } from '../../config/index.ts'
+import { systemPorts } from '../../open/system-ports.ts'
+import type { Cli } from '../cli.ts'
+import { withNode } from '../connection.ts'
 
 const TIMEOUT_MS = 20_000
 

@@ -2,19 +2,19 @@
  * `concord doctor`: checks what a node depends on, and reports for each check what was found, what was expected
  * and what to do. Changes nothing, except that it writes and removes small files to try the disk and the services of plugins.
  */
-import type { ResolvedConfig } from '../config/index.ts'
-import { ConcordError, messageOf } from '../../core/errors.ts'
-import { readCertificates } from '../transport/certificates.ts'
-import { portProblem } from '../transport/probe.ts'
-import { systemPorts } from '../open/system-ports.ts'
-import type { MemberStatus, Status } from '../../core/store/types.ts'
-import type { CheckResult } from '../../core/plugin.ts'
-import type { Cli } from './cli.ts'
+import type { ResolvedConfig } from '../../config/index.ts'
+import { ConcordError, messageOf } from '../../../core/errors.ts'
+import { readCertificates } from '../../transport/certificates.ts'
+import { portProblem } from '../../transport/probe.ts'
+import { systemPorts } from '../../open/system-ports.ts'
+import type { MemberStatus, Status } from '../../../core/api/types.ts'
+import type { CheckResult } from '../../../core/plugin.ts'
+import type { Cli } from '../cli.ts'
 import { fsyncTimes, volumeOf } from './doctor-machine.ts'
 import { WITH_TOKEN, checkPlugins } from './doctor-plugins.ts'
-import { CliError, COMMAND } from './failure.ts'
-import { configOfNode, dataDirectory, withNode } from './connection.ts'
-import type { Column } from './text.ts'
+import { CliError, COMMAND } from '../failure.ts'
+import { configOfNode, dataDirectory, withNode } from '../connection.ts'
+import type { Column } from '../text.ts'
 
 const DAY_MS = 86_400_000
 const CERTIFICATE_DAYS = 30

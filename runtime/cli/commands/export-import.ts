@@ -5,17 +5,17 @@
  */
 import { createReadStream } from 'node:fs'
 import { once } from 'node:events'
-import type { RemoteStore } from '../client/remote-store.ts'
-import { ConcordError, type ErrorCode } from '../../core/errors.ts'
-import { numberHint } from '../../core/base/duration.ts'
-import { didYouMeanOption } from '../../core/base/option-names.ts'
-import { decodeLines, UndecodableText } from '../../core/base/text.ts'
-import type { PutItem, TxnRequest, Value } from '../../core/store/types.ts'
-import type { Cli } from './cli.ts'
-import { CliError, EXIT } from './failure.ts'
-import { fromJson, readJson, toJson } from '../../core/codec/tagged-json.ts'
-import { withNode } from './connection.ts'
-import { inCell } from './text.ts'
+import type { RemoteStore } from '../../client/remote-store.ts'
+import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import { numberHint } from '../../../core/base/duration.ts'
+import { didYouMeanOption } from '../../../core/base/option-names.ts'
+import { decodeLines, UndecodableText } from '../../../core/base/text.ts'
+import type { PutItem, TxnRequest, Value } from '../../../core/api/types.ts'
+import type { Cli } from '../cli.ts'
+import { CliError, EXIT } from '../failure.ts'
+import { fromJson, readJson, toJson } from '../../../core/codec/tagged-json.ts'
+import { withNode } from '../connection.ts'
+import { inCell } from '../text.ts'
 
 /** Bound of the lines of one batch; far below the limit of one call. */
 const BATCH_CHARACTERS = 1024 * 1024

@@ -1,8 +1,8 @@
 /** The value argument of `put`: inline, from a file or from stdin; as JSON, text or bytes. */
-import { UndecodableText, decodeText } from '../../core/base/text.ts'
-import { parseJson } from '../../core/codec/tagged-json.ts'
-import type { Cli } from './cli.ts'
-import { jsonIn, readInput, textIn } from './input.ts'
+import { UndecodableText, decodeText } from '../../../core/base/text.ts'
+import { parseJson } from '../../../core/codec/tagged-json.ts'
+import type { Cli } from '../cli.ts'
+import { jsonIn, readInput, textIn } from '../input.ts'
 
 /** `-` is stdin, `@file` a file, anything else is the value itself. */
 export async function givenValue(cli: Cli, given: string, type: string | undefined): Promise<unknown> {

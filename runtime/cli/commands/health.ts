@@ -2,13 +2,13 @@
  * `concord health`: whether the node is alive and the cluster serves, as an exit code for a supervisor. A linearizable
  * read tests the latter: it needs a leader and a majority that respond now.
  */
-import type { RemoteStore } from '../client/remote-store.ts'
-import { ConcordError, type ErrorCode } from '../../core/errors.ts'
-import type { Status } from '../../core/store/types.ts'
-import type { Cli } from './cli.ts'
-import { CliError, COMMAND, EXIT, exitCodeOf } from './failure.ts'
-import { withNode } from './connection.ts'
-import { facts } from './text.ts'
+import type { RemoteStore } from '../../client/remote-store.ts'
+import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import type { Status } from '../../../core/api/types.ts'
+import type { Cli } from '../cli.ts'
+import { CliError, COMMAND, EXIT, exitCodeOf } from '../failure.ts'
+import { withNode } from '../connection.ts'
+import { facts } from '../text.ts'
 
 interface Health {
   /** The node answers. */

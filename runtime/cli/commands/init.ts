@@ -1,10 +1,10 @@
 /** `concord init`: a config to start from. Never overwrites a file. */
 import { readFile, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { locateConfig } from '../config/locate.ts'
-import type { Cli } from './cli.ts'
-import { CliError } from './failure.ts'
-import { installCommand } from './install-command.ts'
+import { locateConfig } from '../../config/load/locate.ts'
+import type { Cli } from '../cli.ts'
+import { CliError } from '../failure.ts'
+import { installCommand } from '../install-command.ts'
 import { type Template, writeTemplate } from './templates.ts'
 
 const CONFIG = `// All options with their values: \`npx concord-kv config print\`. One of them: \`npx concord-kv config explain storage.fsync\`.

@@ -1,13 +1,13 @@
 /** The verbs on keys: get, put, del, touch, ttl, list. */
 import { isUint8Array } from 'node:util/types'
-import type { RemoteStore } from '../client/remote-store.ts'
-import type { ConditionalResult, Entry, Revision } from '../../core/store/types.ts'
-import { type Cli, seconds, whole } from './cli.ts'
-import { CliError, COMMAND } from './failure.ts'
-import { toJson } from '../../core/codec/tagged-json.ts'
+import type { RemoteStore } from '../../client/remote-store.ts'
+import type { ConditionalResult, Entry, Revision } from '../../../core/api/types.ts'
+import { type Cli, seconds, whole } from '../cli.ts'
+import { CliError, COMMAND } from '../failure.ts'
+import { toJson } from '../../../core/codec/tagged-json.ts'
 import { givenValue } from './given-value.ts'
-import { withNode } from './connection.ts'
-import { type Column, duration, facts, inCell, readable } from './text.ts'
+import { withNode } from '../connection.ts'
+import { type Column, duration, facts, inCell, readable } from '../text.ts'
 
 // ---------------------------------------------------------------------------------------------- reading
 

@@ -1,6 +1,6 @@
 /** Warns when a node may need more memory than its container or its machine has. */
-import type { ResolvedConfig } from '../config/index.ts'
-import type { ProcessMemory } from '../open/memory-limits.ts'
+import type { ResolvedConfig } from '../../config/index.ts'
+import type { ProcessMemory } from '../../open/memory-limits.ts'
 
 const megabytes = (bytes: number): string => `${Math.round(bytes / 1024 / 1024)} MiB`
 

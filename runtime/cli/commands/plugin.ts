@@ -1,14 +1,14 @@
 /** `concord plugin`: lists the plugins of the config, writes a new one, retires one. */
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
-import type { Cli } from './cli.ts'
-import { ConcordError } from '../../core/errors.ts'
-import type { Store } from '../../core/store/store.ts'
-import { CliError, COMMAND } from './failure.ts'
-import { loadConfig, withNode } from './connection.ts'
-import { installCommand } from './install-command.ts'
+import type { Cli } from '../cli.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { Store } from '../../../core/api/store.ts'
+import { CliError, COMMAND } from '../failure.ts'
+import { loadConfig, withNode } from '../connection.ts'
+import { installCommand } from '../install-command.ts'
 import { scaffold } from './scaffold.ts'
-import type { Column } from './text.ts'
+import type { Column } from '../text.ts'
 
 interface Listed {
   readonly name: string

@@ -1,5 +1,5 @@
 /** The files of a new plugin: an example that uses each part of the plugin API, with a passing test. */
-import { VERSION } from '../../core/base/version.ts'
+import { VERSION } from '../../../core/base/version.ts'
 
 /** By their paths in the package. */
 export function scaffold(name: string): Readonly<Record<string, string>> {

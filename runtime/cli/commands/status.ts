@@ -1,9 +1,9 @@
 /** `concord status`: the state of the node; with `--cluster`, the state of every member. */
-import type { MemberStatus, Status } from '../../core/store/types.ts'
-import { describeMemory } from '../../core/node/memory-quota.ts'
-import type { Cli } from './cli.ts'
-import { withNode } from './connection.ts'
-import { type Column, facts, inCell } from './text.ts'
+import type { MemberStatus, Status } from '../../../core/api/types.ts'
+import { describeMemory } from '../../../core/node/memory-quota.ts'
+import type { Cli } from '../cli.ts'
+import { withNode } from '../connection.ts'
+import { type Column, facts, inCell } from '../text.ts'
 
 const COLUMNS: readonly Column<MemberStatus>[] = [
   { title: 'NAME', cell: ({ name }) => name },

@@ -1,7 +1,7 @@
 /** Notifies systemd that a service with `Type=notify` is ready. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import { messageOf } from '../../core/errors.ts'
+import { messageOf } from '../../../core/errors.ts'
 
 const run = promisify(execFile)
 const TIMEOUT_MS = 10_000

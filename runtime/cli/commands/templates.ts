@@ -3,8 +3,8 @@ import { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir } from 'node:fs/promises'
 import { findPackageJSON } from 'node:module'
 import { dirname, join } from 'node:path'
-import type { Cli } from './cli.ts'
-import { CliError } from './failure.ts'
+import type { Cli } from '../cli.ts'
+import { CliError } from '../failure.ts'
 
 const IMAGE = ['Dockerfile', 'concord.config.yaml']
 

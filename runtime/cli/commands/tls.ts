@@ -6,11 +6,11 @@
 import { X509Certificate, randomUUID } from 'node:crypto'
 import fs, { readFile, rename, stat, writeFile } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
-import { inShell } from '../../core/base/in-shell.ts'
-import { makeDirectory } from '../../core/base/make-directory.ts'
-import { systemPorts } from '../open/system-ports.ts'
-import { type Cli, whole } from './cli.ts'
-import { CliError, COMMAND } from './failure.ts'
+import { inShell } from '../../../core/base/in-shell.ts'
+import { makeDirectory } from '../../../core/base/make-directory.ts'
+import { systemPorts } from '../../open/system-ports.ts'
+import { type Cli, whole } from '../cli.ts'
+import { CliError, COMMAND } from '../failure.ts'
 import { createAuthority, isAddress, issue as sign, type Issued, type Validity } from './x509.ts'
 
 interface Flags {

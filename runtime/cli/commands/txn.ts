@@ -1,10 +1,10 @@
 /** `concord txn`: runs a transaction that is given as JSON, in a file or on stdin. */
-import type { TxnRequest, TxnResult } from '../../core/store/types.ts'
-import type { Cli } from './cli.ts'
-import { CliError, COMMAND } from './failure.ts'
-import { jsonIn, readInput, textIn } from './input.ts'
-import { withNode } from './connection.ts'
-import { inCell } from './text.ts'
+import type { TxnRequest, TxnResult } from '../../../core/api/types.ts'
+import type { Cli } from '../cli.ts'
+import { CliError, COMMAND } from '../failure.ts'
+import { jsonIn, readInput, textIn } from '../input.ts'
+import { withNode } from '../connection.ts'
+import { inCell } from '../text.ts'
 
 export interface TxnFlags {
   readonly file?: string | undefined

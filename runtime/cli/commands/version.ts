@@ -1,8 +1,8 @@
 /** `concord version`: versions of the package and of its runtime; with all details as JSON, for bug reports. */
-import { PROTOCOL } from '../client/frames.ts'
-import { VERSION } from '../../core/base/version.ts'
-import type { Cli } from './cli.ts'
-import { facts } from './text.ts'
+import { PROTOCOL } from '../../protocol/frames.ts'
+import { VERSION } from '../../../core/base/version.ts'
+import type { Cli } from '../cli.ts'
+import { facts } from '../text.ts'
 
 /** Version of the interface for scripts: the output and the exit codes in docs/cli.md. */
 const SCHEMA = 'concord.cli/v1'

@@ -1,11 +1,11 @@
 /** What the commands on the data directory of a stopped node have in common. */
 import { stat } from 'node:fs/promises'
-import { ConcordError } from '../../core/errors.ts'
-import { cannotOpen } from '../storage/file/errors.ts'
-import { lockDirectory } from '../storage/file/lock.ts'
-import type { Cli } from './cli.ts'
-import { dataDirectory } from './connection.ts'
-import { CliError, COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from './failure.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { cannotOpen } from '../../storage/file/errors.ts'
+import { lockDirectory } from '../../storage/file/lock/lock.ts'
+import type { Cli } from '../cli.ts'
+import { dataDirectory } from '../connection.ts'
+import { CliError, COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.ts'
 
 /**
  * Runs `work` while no node can start on the directory. Returns its exit code, or reports the error and returns that of the

@@ -3,15 +3,15 @@
  * then, in memory, the state that they contain. Reports every problem, where a node stops at the first.
  */
 import { basename, relative } from 'node:path'
-import { ConcordError, type ErrorCode } from '../../core/errors.ts'
-import type { Slice } from '../../core/machine/index.ts'
-import type { ReadLog } from '../storage/file/recovery.ts'
-import type { Cli } from './cli.ts'
+import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import type { Slice } from '../../../core/machine/index.ts'
+import type { ReadLog } from '../../storage/file/log/recovery.ts'
+import type { Cli } from '../cli.ts'
 import { onDirectory } from './directory-command.ts'
 import { examine, isInDoubt, slicesAt } from './examine.ts'
-import { EXIT, NODE_EXIT, nodeExitCodeOf } from './failure.ts'
+import { EXIT, NODE_EXIT, nodeExitCodeOf } from '../failure.ts'
 import type { Need, State } from './stored-state.ts'
-import { facts } from './text.ts'
+import { facts } from '../text.ts'
 
 interface Report {
   readonly dir: string

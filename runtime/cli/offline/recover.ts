@@ -3,15 +3,15 @@
  * offline, on its data directory. Data that only the lost members had is gone, and if an old member continues there
  * are two clusters: so the command checks whether the others are alive, asks for confirmation, and says what to do next.
  */
-import { ConcordError } from '../../core/errors.ts'
-import type { SnapshotMeta } from '../../core/raft/index.ts'
-import type { Cli } from './cli.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { SnapshotMeta } from '../../../core/raft/index.ts'
+import type { Cli } from '../cli.ts'
 import { onDirectory } from './directory-command.ts'
 import { type Examined, examine, isInDoubt, slicesAt } from './examine.ts'
-import { CliError, COMMAND, EXIT } from './failure.ts'
+import { CliError, COMMAND, EXIT } from '../failure.ts'
 import { checkMembersAreDown } from './recover-peers.ts'
 import { type Recovered, recoverDirectory, resumeRecovery, standing } from './recover-directory.ts'
-import { facts } from './text.ts'
+import { facts } from '../text.ts'
 
 export const recover = (
   cli: Cli,

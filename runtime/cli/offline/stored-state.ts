@@ -3,9 +3,9 @@
  * as a node that starts on these files would. Reads only. All entries of the log are treated as committed: with one
  * voter they are, and in a larger cluster a node cannot tell from its own files whether the last ones are.
  */
-import { idOf } from '../../core/base/address.ts'
-import { MalformedError, NewerFormatError } from '../../core/codec/bytes.ts'
-import { ConcordError } from '../../core/errors.ts'
+import { idOf } from '../../../core/base/address.ts'
+import { MalformedError, NewerFormatError } from '../../../core/codec/bytes.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import {
   type Machine,
   type Restored,
@@ -20,15 +20,15 @@ import {
   restoringIn,
   snapshotLoader,
   stateHash,
-} from '../../core/machine/index.ts'
-import { unusableStateError } from '../../core/node/unusable.ts'
-import type { Entry } from '../../core/raft/index.ts'
-import { nodeDisk } from '../storage/file/disk.ts'
-import type { Identity } from '../storage/file/identity.ts'
-import { isBehind } from '../storage/file/log-reading.ts'
-import { LogImage, type ReadLog } from '../storage/file/recovery.ts'
-import { scanSegment } from '../storage/file/segment-reading.ts'
-import { RUN_BLOCKS, openSnapshotFile, readBlocks } from '../storage/file/snapshot-file.ts'
+} from '../../../core/machine/index.ts'
+import { unusableStateError } from '../../../core/node/state-errors.ts'
+import type { Entry } from '../../../core/raft/index.ts'
+import { nodeDisk } from '../../storage/file/disk.ts'
+import type { Identity } from '../../storage/file/identity.ts'
+import { isBehind } from '../../storage/file/log/log-reading.ts'
+import { LogImage, type ReadLog } from '../../storage/file/log/recovery.ts'
+import { scanSegment } from '../../storage/file/log/segment-reading.ts'
+import { RUN_BLOCKS, openSnapshotFile, readBlocks } from '../../storage/file/snapshots/snapshot-file.ts'
 
 export interface State {
   /** Index of the last applied entry. */

@@ -2,7 +2,7 @@
  * Reads ahead from a watch, up to a bound, while the command for earlier batches is still running. Groups the batches
  * into runs: one batch, a whole snapshot, or everything that is buffered.
  */
-import { toJson } from '../../core/codec/tagged-json.ts'
+import { toJson } from '../../../core/codec/tagged-json.ts'
 
 /** Bound of the buffered JSON: reading pauses there, and a larger snapshot is split over several runs. */
 const MAX_WAITING_CHARS = 16 * 1024 * 1024

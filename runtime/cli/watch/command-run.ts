@@ -5,7 +5,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { constants } from 'node:os'
 import type { Line } from './batches.ts'
-import { CliError } from './failure.ts'
+import { CliError } from '../failure.ts'
 
 /** Exit codes by the convention of shells. */
 const NOT_EXECUTABLE = 126

@@ -1,6 +1,6 @@
 /** Stores the position of a watch with `--state` between two runs. */
 import { open, readFile, rename, rm } from 'node:fs/promises'
-import { CliError } from './failure.ts'
+import { CliError } from '../failure.ts'
 
 const FORMAT = 'concord-watch/1'
 /** A larger file cannot be a position file. */

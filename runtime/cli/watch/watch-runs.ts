@@ -2,11 +2,11 @@
  * `concord watch … -- command`: runs the command for each batch of changes, one run at a time and in order, and stores
  * the position. A signal is forwarded to the command, and ends the watch after that run.
  */
-import { ConcordError } from '../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { type Batch, Batches, type Line } from './batches.ts'
-import type { Cli } from './cli.ts'
+import type { Cli } from '../cli.ts'
 import { CommandRun, codeOfSignal } from './command-run.ts'
-import { CliError } from './failure.ts'
+import { CliError } from '../failure.ts'
 import { type Position, readPosition, writePosition } from './position-file.ts'
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const

@@ -3,11 +3,11 @@
  * connection or a node. Its records are printed, or run a command.
  */
 import { type Command, Option } from 'commander'
-import type { CommandCall, PluginCommand } from '../../core/plugin.ts'
-import type { RemoteStore } from '../client/remote-store.ts'
+import type { CommandCall, PluginCommand } from '../../../core/plugin.ts'
+import type { RemoteStore } from '../../client/remote-store.ts'
 import type { Batch } from './batches.ts'
-import type { Cli } from './cli.ts'
-import { CliError } from './failure.ts'
+import type { Cli } from '../cli.ts'
+import { CliError } from '../failure.ts'
 import { WatchRuns } from './watch-runs.ts'
 
 export type Parsed = Pick<CommandCall, 'arguments' | 'options'>

@@ -7,11 +7,11 @@
  * those of the command line.
  */
 import { isPlainObject, mergeLayers, treeOf, valueAt, type ConfigLayer, type Layer } from './layers.ts'
-import type { Option, Schema } from './options.ts'
-import { isQuoted } from './odd-paths.ts'
-import { placeOf, type Problem } from './problems.ts'
-import { didYouMean } from '../../core/base/suggest.ts'
-import { readJson } from '../../core/codec/tagged-json.ts'
+import type { Option, Schema } from '../options.ts'
+import { isQuoted } from '../validate/odd-paths.ts'
+import { placeOf, type Problem } from '../validate/problems.ts'
+import { didYouMean } from '../../../core/base/suggest.ts'
+import { readJson } from '../../../core/codec/tagged-json.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
 

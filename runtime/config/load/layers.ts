@@ -6,7 +6,7 @@
  * layers and `false` drops them. `undefined` is ignored. The result shares no plain object or array
  * with its sources; everything else (a buffer, a function, an instance) is kept as it is.
  */
-import { ConcordError } from '../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 
 /** `config` is the object itself, in a file or given to `open`. */
 export type Layer = 'default' | 'config' | `env.${string}` | `CONCORD_${string}`

@@ -1,13 +1,13 @@
 /** Loads a config from a file and the environment, or from exactly one object. */
 import { dirname, resolve } from 'node:path'
-import { ConcordError } from '../../core/errors.ts'
-import type { BuiltinPlugins } from '../../core/plugin.ts'
-import type { Config } from './config.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { BuiltinPlugins } from '../../../core/plugin.ts'
+import type { Config } from '../config.ts'
 import type { Environment } from './environment.ts'
 import { isPlainObject } from './layers.ts'
 import { locateConfig } from './locate.ts'
-import { describe, invalid } from './problems.ts'
-import { resolveRaw, type ResolvedConfig } from './resolve.ts'
+import { describe, invalid } from '../validate/problems.ts'
+import { resolveRaw, type ResolvedConfig } from '../resolve.ts'
 
 export interface LoadOptions {
   /**

@@ -8,11 +8,11 @@ import type { Dirent } from 'node:fs'
 import { lstat, readdir, readFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { TextDecoder } from 'node:util'
-import { encodingOf } from '../../core/base/text.ts'
-import { ConcordError } from '../../core/errors.ts'
+import { encodingOf } from '../../../core/base/text.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { isPlainObject } from './layers.ts'
 import { misnamed } from './misnamed-files.ts'
-import { listed } from './options.ts'
+import { listed } from '../options.ts'
 
 const EXTENSIONS = ['ts', 'mts', 'cts', 'mjs', 'js', 'cjs', 'json', 'yaml', 'yml']
 export const CONFIG_FILES = EXTENSIONS.map((extension) => `concord.config.${extension}`)

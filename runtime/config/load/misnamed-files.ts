@@ -1,6 +1,6 @@
 /** Detects files that were meant to be the config but have a wrong name. Only the name is checked, not the contents. */
-import { typingErrors } from '../../core/base/suggest.ts'
-import { listed } from './options.ts'
+import { typingErrors } from '../../../core/base/suggest.ts'
+import { listed } from '../options.ts'
 
 const STEM = 'concord.config'
 /** Config formats of other tools, and the extension that Windows editors add to a name when extensions are hidden. */

@@ -8,10 +8,10 @@
 import { readFileSync } from 'node:fs'
 import * as nodeModule from 'node:module'
 import { pathToFileURL } from 'node:url'
-import { ConcordError } from '../../core/errors.ts'
-import { type AnyDefinition, checkDefinition } from '../../core/host/definition.ts'
-import { isOperationName, operationNames } from '../../core/host/operation-definition.ts'
-import type { BuiltinPlugin, OperationNames } from '../../core/plugin.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { type AnyDefinition, checkDefinition } from '../../../core/host/definition.ts'
+import { isOperationName, operationNames } from '../../../core/host/operations/operation-definition.ts'
+import type { BuiltinPlugin, OperationNames } from '../../../core/plugin.ts'
 import { importByUrl } from './import-by-url.ts'
 import { isPlainObject } from './layers.ts'
 
@@ -135,8 +135,8 @@ function locate(specifier: string, place: string, from: string): string {
       invalid(
         specifier,
         `${place}: the package "${specifier}" has no export with the condition "default". Its author should ` +
-          `write "exports": { ".": { "default": "./index.js" } }. Until then, import the plugin in a ` +
-          'concord.config.ts and put what you imported into `use`.',
+          `write "exports": { "..": { "default": "./index.js" } }. Until then, import the plugin in a ` +
+          'concord.config.ts and put what you imported into `use`..',
         error,
       )
     }

@@ -1,14 +1,14 @@
 /**
- * Collects the available plugins and imports those that are on, both by config/plugin-source.ts, whose errors are
+ * Collects the available plugins and imports those that are on, both by plugin-source.ts, whose errors are
  * reported here as problems of the config, together with all others. An invalid plugin (`PLUGIN_INVALID`) is no problem
  * of the config: that error is thrown.
  */
 import { sep } from 'node:path'
-import { ConcordError } from '../../core/errors.ts'
-import type { AnyDefinition } from '../../core/host/definition.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { builtinPlugin, usedPlugin, type Candidate } from './plugin-source.ts'
-import type { BuiltinPlugins } from '../../core/plugin.ts'
-import { describe, type Problem } from './problems.ts'
+import type { BuiltinPlugins } from '../../../core/plugin.ts'
+import { describe, type Problem } from '../validate/problems.ts'
 
 export interface KnownPlugins {
   /** By name: built in, and from `use`. */

@@ -9,15 +9,15 @@ import * as nodeModule from 'node:module'
 import { basename, extname, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { defaultLoaders } from 'cosmiconfig'
-import { jsonHint } from '../../core/codec/json-mistake.ts'
-import { duplicateIn } from '../../core/codec/json-text.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { withoutWarnings } from '../../core/base/without-warnings.ts'
+import { jsonHint } from '../../../core/codec/json-mistake.ts'
+import { duplicateIn } from '../../../core/codec/json-text.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { withoutWarnings } from '../../../core/base/without-warnings.ts'
 import { importByUrl } from './import-by-url.ts'
 import { isUntouched, watchExports } from './commonjs-exports.ts'
 import { isPlainObject, type Tree } from './layers.ts'
-import { listed } from './options.ts'
-import { describe } from './problems.ts'
+import { listed } from '../options.ts'
+import { describe } from '../validate/problems.ts'
 import { holdsUndecoded, readText, undecodedLine } from './text.ts'
 
 const scripts = ['.ts', '.mts', '.cts', '.mjs', '.js', '.cjs']
@@ -90,7 +90,7 @@ async function importFresh(file: string): Promise<{ readonly value: unknown }> {
 }
 
 /**
- * Unwraps the nested default of a module that was compiled to CommonJS, of `exports.default =` and of `import * as`.
+ * Unwraps the nested default of a module that was compiled to CommonJS, of `exports.default =` and of `import * as`..
  */
 function unwrapped(exported: unknown): unknown {
   let value = exported

@@ -2,11 +2,11 @@
  * Splits a config into its options, the sections of its modes and `use`, and determines which plugins are on after
  * merging. Checks the parts that core's schema does not cover.
  */
-import { didYouMean } from '../../core/base/suggest.ts'
-import { booleanHint } from './hints.ts'
+import { didYouMean } from '../../../core/base/suggest.ts'
+import { booleanHint } from '../validate/hints.ts'
 import { isPlainObject, sourceOf, type Merged, type Tree } from './layers.ts'
-import { listed } from './options.ts'
-import { describe, placeOf, type Problem } from './problems.ts'
+import { listed } from '../options.ts'
+import { describe, placeOf, type Problem } from '../validate/problems.ts'
 
 export interface Parts {
   readonly base: Tree

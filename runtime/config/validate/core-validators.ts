@@ -6,7 +6,7 @@
 import { createRequire } from 'node:module'
 import type * as Ajv from 'ajv/dist/2020.js'
 import { DIALECT, NO_OPTIONS, type Validate } from './dialect.ts'
-import { configSchema } from './schema.ts'
+import { configSchema } from '../schema.ts'
 
 export const compiledCore: Validate = whenNeeded(configSchema)
 export const compiledNone: Validate = whenNeeded(NO_OPTIONS)

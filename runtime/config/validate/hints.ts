@@ -1,9 +1,9 @@
 /** Corrections for common mistakes in a config, as sentences for the end of a message. */
-import { numberHint } from '../../core/base/duration.ts'
-import { didYouMean } from '../../core/base/suggest.ts'
+import { numberHint } from '../../../core/base/duration.ts'
+import { didYouMean } from '../../../core/base/suggest.ts'
 import { isQuoted } from './odd-paths.ts'
-import { optionsOf, type Schema } from './options.ts'
-import { configSchema } from './schema.ts'
+import { optionsOf, type Schema } from '../options.ts'
+import { configSchema } from '../schema.ts'
 
 const branchesOf = (schema: Schema): readonly Schema[] => [schema, ...(schema.anyOf ?? schema.oneOf ?? [])]
 

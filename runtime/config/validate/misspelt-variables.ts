@@ -1,8 +1,8 @@
 /** Finds misspelt variables of the command line, for verbs that load no config. */
-import { CLI_VARIABLES, type Environment, strayVariables } from './environment.ts'
-import { optionsOf } from './options.ts'
-import { configSchema } from './schema.ts'
-import { closestTo } from '../../core/base/suggest.ts'
+import { CLI_VARIABLES, type Environment, strayVariables } from '../load/environment.ts'
+import { optionsOf } from '../options.ts'
+import { configSchema } from '../schema.ts'
+import { closestTo } from '../../../core/base/suggest.ts'
 
 const CONCORD = 'CONCORD_'
 const WORDS = [...CLI_VARIABLES, 'CONCORD_DATA_DIR'].map((name) => name.slice(CONCORD.length))

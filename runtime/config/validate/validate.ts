@@ -5,12 +5,12 @@
  * defaults.ts fills them in by the schema.
  */
 import type { Ajv2020 } from 'ajv/dist/2020.js'
-import { ConcordError } from '../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { compiledCore, compiledNone } from './core-validators.ts'
 import { DIALECT, type Validate } from './dialect.ts'
-import { ownsVariable, isInjectedByKubernetes } from './environment.ts'
-import type { Layer, Tree } from './layers.ts'
-import type { Option, Schema } from './options.ts'
+import { ownsVariable, isInjectedByKubernetes } from '../load/environment.ts'
+import type { Layer, Tree } from '../load/layers.ts'
+import type { Option, Schema } from '../options.ts'
 import { problemsOf, type Problem } from './problems.ts'
 
 /**

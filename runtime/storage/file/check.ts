@@ -19,9 +19,9 @@ import {
   parseSnapshotName,
   snapshotDir,
 } from './layout.ts'
-import { LogImage, type ReadLog, readLog } from './recovery.ts'
-import { listSegments, scanSegment } from './segment-reading.ts'
-import { openSnapshotFile, verifySnapshot } from './snapshot-file.ts'
+import { LogImage, type ReadLog, readLog } from './log/recovery.ts'
+import { listSegments, scanSegment } from './log/segment-reading.ts'
+import { openSnapshotFile, verifySnapshot } from './snapshots/snapshot-file.ts'
 
 export interface DirectoryContents {
   /** Undefined if it is missing or damaged; the log is then not read. */

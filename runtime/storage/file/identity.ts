@@ -9,7 +9,7 @@ import type { ConcordError } from '../../../core/errors.ts'
 import type { Failure, Founding, NodeDescriptor, MemberRecord } from '../../../core/ports.ts'
 import { isSameBoot } from './boot.ts'
 import { corrupted, newerFormat } from './errors.ts'
-import type { FsyncMode } from './log-store.ts'
+import type { FsyncMode } from './log/log-store.ts'
 
 const FORMAT = 1
 

@@ -13,7 +13,7 @@ import type { Clock, LogRoom, Timer } from '../../../core/ports.ts'
 import { type Disk, diskFull, errorCode, isDiskFull, writeAll } from './disk.ts'
 import { storageFailed, storageRefused } from './errors.ts'
 import { BALLAST, logDir, parseSpareName, snapshotDir, spareName, temporary } from './layout.ts'
-import { MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES } from './segment.ts'
+import { MAX_SEGMENT_BYTES, MIN_SEGMENT_BYTES } from './log/segment.ts'
 
 const MiB = 1024 * 1024
 const PAGE_BYTES = 4096

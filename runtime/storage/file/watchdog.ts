@@ -8,8 +8,8 @@
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
 import { type Disk, type FileState, errorCode, nodeDisk, statFile } from './disk.ts'
-import type { SystemLock } from './lock.ts'
-import type { OpenSegment } from './open-segment.ts'
+import type { SystemLock } from './lock/lock.ts'
+import type { OpenSegment } from './log/open-segment.ts'
 
 const INTERVAL_MS = 1000
 /** A repair waits this long: new files would make an `rm -r` fail that is still in progress. */

@@ -1,7 +1,7 @@
 /** Checks the declarations of a plugin without running it: its definition, options, verbs and routes. */
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { optionsOf } from '../../config/options.ts'
-import { checkVariables, validatePlugin } from '../../config/validate.ts'
+import { checkVariables, validatePlugin } from '../../config/validate/validate.ts'
 import { messageOf } from '../../../core/errors.ts'
 import { type AnyDefinition, checkDefinition } from '../../../core/host/definition.ts'
 import type { JsonSchema, Plugin, PluginCommand, Route } from '../../../core/plugin.ts'

@@ -105,7 +105,7 @@ export const changeMutants: readonly Mutant[] = [
     name: 'takes a snapshot before the changes that led to it are on the disk',
     needs,
     edits: [
-      { file: 'core/node/snapshots.ts', find: 'await this.#changeLog?.flush()', put: 'await undefined' },
+      { file: 'core/node/snapshots/snapshots.ts', find: 'await this.#changeLog?.flush()', put: 'await undefined' },
     ],
   },
   {
@@ -137,7 +137,7 @@ export const changeMutants: readonly Mutant[] = [
     needs,
     edits: [
       {
-        file: 'core/machine/member-index.ts',
+        file: 'core/machine/indexes/field-index.ts',
         find: 'if (!haveSameTerms(value, next, this.definition)) this.#note',
         put: 'if (next.bytes < 0) this.#note',
       },
@@ -149,7 +149,7 @@ export const changeMutants: readonly Mutant[] = [
     needs,
     edits: [
       {
-        file: 'core/machine/unique-terms.ts',
+        file: 'core/machine/indexes/unique-index.ts',
         find: 'if (terms.some((term) => this.#hasOther(space, slot, term))) return false',
         put: '',
       },

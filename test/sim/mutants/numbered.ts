@@ -202,7 +202,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'runtime/storage/file/log-store.ts',
+        file: 'runtime/storage/file/log/log-store.ts',
         find: '        if (error) return reject(error)\n        if (written !== length)',
         put: '        if (!error && written !== length)',
       },
@@ -214,7 +214,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'runtime/storage/file/snapshot-store.ts',
+        file: 'runtime/storage/file/snapshots/snapshot-store.ts',
         find: '        await disk.rename(temp, path)\n        await disk.syncDir(this.#dir)\n',
         put: '        await disk.rename(temp, path)\n',
       },
@@ -226,7 +226,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'core/node/applying.ts',
+        file: 'core/node/apply.ts',
         find: 'throw unusableStateError(error, `entry ${entry.index}`, this.#ports.dataDir)',
         put: 'this.machine.appliedTerm = entry.term\n      this.machine.appliedIndex = entry.index\n      return { results: [], changes: [], table: undefined }',
       },
@@ -238,7 +238,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'core/machine/snapshot-source.ts',
+        file: 'core/machine/snapshot/source.ts',
         find: 'const parts = openAll(machine, limitBytes, only)',
         put: 'const parts = openAll(machine, limitBytes, only).filter(({ space }) => space.id !== 2)',
       },
@@ -250,7 +250,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'runtime/storage/file/recovery.ts',
+        file: 'runtime/storage/file/log/recovery.ts',
         find: 'if (tail.durableProof !== undefined) {',
         put: 'if (tail.durableProof === -1) {',
       },

@@ -2,7 +2,7 @@
 import fs from 'node:fs'
 import os from 'node:os'
 
-import { errorCode, isDiskFull } from './disk.ts'
+import { errorCode, isDiskFull } from '../disk.ts'
 
 export interface Holder {
   readonly pid: number

@@ -7,11 +7,11 @@ import fs from 'node:fs'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 
-import { ConcordError } from '../../../core/errors.ts'
-import { idOfFile, statFile } from './disk.ts'
-import { type LegacyLock, takeLegacyLock } from './legacy-lock.ts'
+import { ConcordError } from '../../../../core/errors.ts'
+import { idOfFile, statFile } from '../disk.ts'
+import { type LegacyLock, takeLegacyLock } from './socket-lock.ts'
 import { type KernelLock, lockFile } from './kernel-lock.ts'
-import { DATA_LOCK, type LockFiles } from './layout.ts'
+import { DATA_LOCK, type LockFiles } from '../layout.ts'
 import { type Holder, describeHolder, isThisProcess, readHolder, writeHolder } from './lock-holder.ts'
 
 export interface DirectoryLock {

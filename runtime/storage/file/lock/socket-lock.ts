@@ -9,8 +9,8 @@ import fs from 'node:fs'
 import { connect, createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 
-import { errorCode, isOutOfDescriptors, statFile } from './disk.ts'
-import { DATA_LOCK, type LockFiles, temporary } from './layout.ts'
+import { errorCode, isOutOfDescriptors, statFile } from '../disk.ts'
+import { DATA_LOCK, type LockFiles, temporary } from '../layout.ts'
 import { readHolder } from './lock-holder.ts'
 import { ageOfProcess } from './process-age.ts'
 

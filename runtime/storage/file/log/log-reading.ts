@@ -2,10 +2,10 @@
  * Reads the log for the log store: if entries are missing because a snapshot is unreadable, the error names the snapshot. Also
  * detects a log that is older than a snapshot installed from the leader.
  */
-import { ConcordError } from '../../../core/errors.ts'
-import type { Index, Term } from '../../../core/raft/types.ts'
-import type { Disk } from './disk.ts'
-import { corrupted, type Damage } from './errors.ts'
+import { ConcordError } from '../../../../core/errors.ts'
+import type { Index, Term } from '../../../../core/raft/types.ts'
+import type { Disk } from '../disk.ts'
+import { corrupted, type Damage } from '../errors.ts'
 import { type Expected, type LogImage, type ReadLog, readLog } from './recovery.ts'
 
 /**

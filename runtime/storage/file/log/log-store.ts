@@ -5,15 +5,15 @@
  * where write and fdatasync would be two (measured: docs/internals). Any disk error is final (H34): after a failed fsync, the
  * contents of the disk are unknown.
  */
-import { assert } from '../../../core/base/assert.ts'
-import { Writer } from '../../../core/codec/bytes.ts'
-import type { ConcordError } from '../../../core/errors.ts'
-import type { Clock, Entropy, LogBatch, LogRoom, LogStore, RecoveredLog } from '../../../core/ports.ts'
-import type { HardState, Index, SnapshotMeta, Term } from '../../../core/raft/types.ts'
-import { type Disk, diskFull, isDiskFull, shortWrite } from './disk.ts'
-import { type Damage, storageFailed } from './errors.ts'
+import { assert } from '../../../../core/base/assert.ts'
+import { Writer } from '../../../../core/codec/bytes.ts'
+import type { ConcordError } from '../../../../core/errors.ts'
+import type { Clock, Entropy, LogBatch, LogRoom, LogStore, RecoveredLog } from '../../../../core/ports.ts'
+import type { HardState, Index, SnapshotMeta, Term } from '../../../../core/raft/types.ts'
+import { type Disk, diskFull, isDiskFull, shortWrite } from '../disk.ts'
+import { type Damage, storageFailed } from '../errors.ts'
 import { IntervalSync } from './interval-sync.ts'
-import { logDir } from './layout.ts'
+import { logDir } from '../layout.ts'
 import { isBehind, readLogForRecovery } from './log-reading.ts'
 import {
   createSegment,
@@ -27,8 +27,8 @@ import {
 import { writeBatch, writeClose, writeIdleMark } from './record.ts'
 import type { ReadLog } from './recovery.ts'
 import type { SegmentHeader } from './segment.ts'
-import type { Space, Spare } from './space.ts'
-import type { DataFile } from './watchdog.ts'
+import type { Space, Spare } from '../space.ts'
+import type { DataFile } from '../watchdog.ts'
 
 export type FsyncMode = 'always' | 'interval' | 'never'
 

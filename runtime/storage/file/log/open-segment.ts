@@ -4,15 +4,15 @@
  */
 import { join } from 'node:path'
 
-import type { Writer } from '../../../core/codec/bytes.ts'
-import type { HardState, Index } from '../../../core/raft/types.ts'
-import { type Disk, type DiskFile, isDiskFull, syncFile, writeAll } from './disk.ts'
-import { inFile } from './errors.ts'
-import { segmentName } from './layout.ts'
+import type { Writer } from '../../../../core/codec/bytes.ts'
+import type { HardState, Index } from '../../../../core/raft/types.ts'
+import { type Disk, type DiskFile, isDiskFull, syncFile, writeAll } from '../disk.ts'
+import { inFile } from '../errors.ts'
+import { segmentName } from '../layout.ts'
 import { type Frame, writeBatch, writeSeal } from './record.ts'
 import type { ReadLog } from './recovery.ts'
 import { encodeSegmentHeader, MARK_ROOM_BYTES, SEGMENT_HEADER_BYTES, type SegmentHeader } from './segment.ts'
-import type { Spare } from './space.ts'
+import type { Spare } from '../space.ts'
 
 const ZEROS = Buffer.alloc(256 * 1024)
 

@@ -5,13 +5,13 @@
  * later record proves that they were already durable. Everything else is damage, and is refused with file and offset: a node
  * that starts with a gap in its log has silently lost acknowledged writes. Nothing in this file writes.
  */
-import { assert } from '../../../core/base/assert.ts'
-import { MalformedError } from '../../../core/codec/bytes.ts'
-import { ConcordError } from '../../../core/errors.ts'
-import type { Entry, HardState, Index } from '../../../core/raft/types.ts'
-import type { Disk, DiskFile } from './disk.ts'
-import { corrupted, inFile } from './errors.ts'
-import { segmentName } from './layout.ts'
+import { assert } from '../../../../core/base/assert.ts'
+import { MalformedError } from '../../../../core/codec/bytes.ts'
+import { ConcordError } from '../../../../core/errors.ts'
+import type { Entry, HardState, Index } from '../../../../core/raft/types.ts'
+import type { Disk, DiskFile } from '../disk.ts'
+import { corrupted, inFile } from '../errors.ts'
+import { segmentName } from '../layout.ts'
 import type { BatchSink } from './record.ts'
 import { SEGMENT_HEADER_BYTES } from './segment.ts'
 import {

@@ -4,12 +4,12 @@
  */
 import { join } from 'node:path'
 
-import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
-import { readEntry } from '../../../core/codec/entry.ts'
-import type { Index } from '../../../core/raft/types.ts'
-import type { Disk, DiskFile } from './disk.ts'
-import { corrupted, decodeOrRefuse, inFile } from './errors.ts'
-import { parseSegmentName } from './layout.ts'
+import { MalformedError, Reader } from '../../../../core/codec/bytes.ts'
+import { readEntry } from '../../../../core/codec/entry.ts'
+import type { Index } from '../../../../core/raft/types.ts'
+import type { Disk, DiskFile } from '../disk.ts'
+import { corrupted, decodeOrRefuse, inFile } from '../errors.ts'
+import { parseSegmentName } from '../layout.ts'
 import {
   BatchReader,
   type BatchSink,

@@ -4,10 +4,10 @@
  * A segment gets its name when its header and its first batch (the hard state) are durable, so a file with that name is always
  * valid. It has its full length from the beginning: the space after the last batch is filled with zeros.
  */
-import { crc32 } from '../../../core/codec/crc32.ts'
-import { assert } from '../../../core/base/assert.ts'
-import { MalformedError, Reader, Writer, unknownFormat } from '../../../core/codec/bytes.ts'
-import type { Index } from '../../../core/raft/types.ts'
+import { crc32 } from '../../../../core/codec/crc32.ts'
+import { assert } from '../../../../core/base/assert.ts'
+import { MalformedError, Reader, Writer, unknownFormat } from '../../../../core/codec/bytes.ts'
+import type { Index } from '../../../../core/raft/types.ts'
 
 export const SEGMENT_HEADER_BYTES = 512
 /** Reserved at the end of each segment for a seal or a closing mark: a record and its commit. */

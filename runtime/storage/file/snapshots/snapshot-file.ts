@@ -4,13 +4,13 @@
  * Every block ends with a checksum that also covers its number, so that a single block can be read and verified. The footer
  * chains all blocks to the header, and contains the size. Format: docs/internals/disk-format.md.
  */
-import { crc32 } from '../../../core/codec/crc32.ts'
-import { Reader } from '../../../core/codec/bytes.ts'
-import { readSnapshotMeta, writeSnapshotMeta } from '../../../core/codec/entry.ts'
-import type { SnapshotMeta } from '../../../core/raft/types.ts'
-import type { Disk, DiskFile } from './disk.ts'
-import { corrupted, decodeOrRefuse, newerFormat } from './errors.ts'
-import { type FileOwner, FIXED_HEADER_BYTES, checksumIn, encodeFileHeader, isIntact } from './file-header.ts'
+import { crc32 } from '../../../../core/codec/crc32.ts'
+import { Reader } from '../../../../core/codec/bytes.ts'
+import { readSnapshotMeta, writeSnapshotMeta } from '../../../../core/codec/entry.ts'
+import type { SnapshotMeta } from '../../../../core/raft/types.ts'
+import type { Disk, DiskFile } from '../disk.ts'
+import { corrupted, decodeOrRefuse, newerFormat } from '../errors.ts'
+import { type FileOwner, FIXED_HEADER_BYTES, checksumIn, encodeFileHeader, isIntact } from '../file-header.ts'
 
 /** Payload bytes in each block except the last. */
 export const BLOCK_BYTES = 64 * 1024

@@ -7,13 +7,13 @@
  */
 import { join } from 'node:path'
 
-import { assert } from '../../../core/base/assert.ts'
-import { ConcordError } from '../../../core/errors.ts'
-import type { SnapshotReader, SnapshotStore, SnapshotWriter } from '../../../core/ports.ts'
-import type { EntryId, SnapshotMeta } from '../../../core/raft/types.ts'
-import type { Disk } from './disk.ts'
-import { corrupted, type Damage, storageFailed, storageRefused } from './errors.ts'
-import { parseSnapshotName, snapshotDir, snapshotName, temporary } from './layout.ts'
+import { assert } from '../../../../core/base/assert.ts'
+import { ConcordError } from '../../../../core/errors.ts'
+import type { SnapshotReader, SnapshotStore, SnapshotWriter } from '../../../../core/ports.ts'
+import type { EntryId, SnapshotMeta } from '../../../../core/raft/types.ts'
+import type { Disk } from '../disk.ts'
+import { corrupted, type Damage, storageFailed, storageRefused } from '../errors.ts'
+import { parseSnapshotName, snapshotDir, snapshotName, temporary } from '../layout.ts'
 import {
   BLOCK_BYTES,
   encodeHeader,
@@ -24,8 +24,8 @@ import {
   verifySnapshot,
 } from './snapshot-file.ts'
 import { FileSnapshotWriter } from './snapshot-writer.ts'
-import type { Space } from './space.ts'
-import type { DataFile } from './watchdog.ts'
+import type { Space } from '../space.ts'
+import type { DataFile } from '../watchdog.ts'
 
 export interface SnapshotOptions {
   readonly disk: Disk

@@ -2,10 +2,10 @@
  * Writes a snapshot to its file. Data is laid out in runs of blocks, each followed by its checksum, exactly as in the file. So
  * nothing is copied again, and two run buffers suffice: one is filled while the other is written.
  */
-import { assert } from '../../../core/base/assert.ts'
-import type { ConcordError } from '../../../core/errors.ts'
-import type { SnapshotWriter } from '../../../core/ports.ts'
-import { type DiskFile, isDiskFull, syncFile, writeAll } from './disk.ts'
+import { assert } from '../../../../core/base/assert.ts'
+import type { ConcordError } from '../../../../core/errors.ts'
+import type { SnapshotWriter } from '../../../../core/ports.ts'
+import { type DiskFile, isDiskFull, syncFile, writeAll } from '../disk.ts'
 import {
   BLOCK_BYTES,
   chainStart,
@@ -14,7 +14,7 @@ import {
   sealBlock,
   TRAILER_BYTES,
 } from './snapshot-file.ts'
-import type { Space } from './space.ts'
+import type { Space } from '../space.ts'
 
 /** The file is fsynced after this many bytes, so that an fsync of the log never waits long. */
 const SYNC_BYTES = 4 * 1024 * 1024
