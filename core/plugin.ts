@@ -28,7 +28,14 @@ export type * from './host/operations/operation.ts'
 export type * from './host/state/slice.ts'
 export type { MemberRange, RestoreDone, StateRecord } from './machine/index.ts'
 export { StateParser } from './machine/index.ts'
-export { API_BASE, CONNECT_PATH, CONNECT_PROTOCOL, accessFor, answer, isAnswer } from './host/operations/routes.ts'
+export {
+  API_BASE,
+  CONNECT_PATH,
+  CONNECT_PROTOCOL,
+  accessFor,
+  answer,
+  isAnswer,
+} from './host/operations/routes.ts'
 export type {
   AnswerParts,
   OfferedRoute,

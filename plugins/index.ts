@@ -8,7 +8,7 @@
  * service behind `db.plugin`.
  *
  * The methods that a plugin adds to the store are listed here as well as in its definition: while the plugin is off,
- * the error of `db.tokens.list()` can name the plugin to turn on. test/plugins/builtins.test.ts compares the list
+ * the error of `db.tokens.list()` can name the plugin to turn on. test/core/host/builtins.test.ts compares the list
  * with the definitions.
  */
 import type { BuiltinPlugins, OperationNames } from '../core/plugin.ts'

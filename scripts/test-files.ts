@@ -1,6 +1,6 @@
 /**
  * Which test files run where. `npm run test:slow` runs the files named `*.slow.test.ts`, and `npm test` all others,
- * except those of `test/tools` and `test/packaging`, which need more than Node.js and npm, or a build of their own. A
+ * except those of `test/system/tools` and `test/system/packaging`, which need more than Node.js and npm, or a build of their own. A
  * test compares these lists with the existing files.
  */
 import { globSync } from 'node:fs'
@@ -11,36 +11,36 @@ import { sep } from 'node:path'
  * again for each would take much of their time. Slow files never share a process.
  */
 export const TOGETHER: readonly string[] = [
-  'audit',
-  'auth',
-  'backup',
-  'changes',
-  'cli',
-  'client',
-  'codec',
-  'compression',
-  'config',
-  'docs',
-  'event-stream',
-  'http',
-  'machine',
-  'node',
-  'plugins',
-  'prometheus',
-  'query',
-  'raft',
-  'rights',
-  'storage',
-  'store',
-  'testing',
-  'transport',
+  'core/changes',
+  'core/codec',
+  'core/host',
+  'core/machine',
+  'core/node',
+  'core/raft',
+  'core/store',
+  'plugins/audit-log',
+  'plugins/auth',
+  'plugins/backup',
+  'plugins/compression',
+  'plugins/event-stream',
+  'plugins/http',
+  'plugins/prometheus',
+  'plugins/query',
+  'runtime/cli',
+  'runtime/client',
+  'runtime/config',
+  'runtime/storage',
+  'runtime/testing',
+  'runtime/transport',
+  'system/docs',
+  'system/rights',
 ]
 
 /** Files of those folders that change or inspect their whole process. */
 const ALONE: readonly string[] = [
-  'test/audit/cluster.test.ts',
-  'test/audit/thread.test.ts',
-  'test/query/without-re2js.test.ts',
+  'test/plugins/audit-log/cluster.test.ts',
+  'test/plugins/audit-log/thread.test.ts',
+  'test/plugins/query/without-re2js.test.ts',
 ]
 
 /**
@@ -48,49 +48,49 @@ const ALONE: readonly string[] = [
  * they need of it.
  */
 export const SAME_EVERYWHERE: readonly string[] = [
-  'audit',
-  'auth',
-  'backup',
-  'changes',
-  'chaos',
-  'cli',
-  'cluster',
-  'deploy',
-  'dev',
-  'docs',
-  'event-stream',
-  'machine',
-  'node',
-  'prometheus',
-  'query',
-  'raft',
-  'rights',
-  'sim',
-  'sim-node',
-  'watches',
+  'core/changes',
+  'core/machine',
+  'core/node',
+  'core/raft',
+  'plugins/audit-log',
+  'plugins/auth',
+  'plugins/backup',
+  'plugins/event-stream',
+  'plugins/prometheus',
+  'plugins/query',
+  'runtime/cli',
+  'runtime/dev',
+  'sim/node',
+  'sim/raft',
+  'support/watches',
+  'system/chaos',
+  'system/cluster',
+  'system/deploy',
+  'system/docs',
+  'system/rights',
 ]
 
 /** Whether a file runs with `--platform`, where its folder says the opposite. */
 const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   // Worker threads, the exit of a process that has one, and the event loop's histogram.
-  'test/audit/thread.test.ts': true,
-  'test/audit/trouble.slow.test.ts': true,
-  'test/prometheus/event-loop.test.ts': true,
+  'test/plugins/audit-log/thread.test.ts': true,
+  'test/plugins/audit-log/write-failures.slow.test.ts': true,
+  'test/plugins/prometheus/event-loop.test.ts': true,
   // Concord's own limits and rules, on paths that the quick files of the folder also take.
-  'test/contract/limits.slow.test.ts': false,
-  'test/http/leader-redirect.slow.test.ts': false,
-  'test/store/large-reads.slow.test.ts': false,
+  'test/system/contract/limits.slow.test.ts': false,
+  'test/plugins/http/leader-redirect.slow.test.ts': false,
+  'test/core/store/large-reads.slow.test.ts': false,
   // The compiler, and models of disks and networks.
-  'test/config/types.slow.test.ts': false,
-  'test/storage/crash.slow.test.ts': false,
-  'test/storage/damage.slow.test.ts': false,
-  'test/testing/rightly-behind.slow.test.ts': false,
+  'test/runtime/config/types.slow.test.ts': false,
+  'test/runtime/storage/crash.slow.test.ts': false,
+  'test/runtime/storage/damage.slow.test.ts': false,
+  'test/runtime/testing/rightly-behind.slow.test.ts': false,
 }
 
 /** All files that are named above. */
 export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM)]
 
-const OWN_SCRIPT: readonly string[] = ['tools', 'packaging']
+const OWN_SCRIPT: readonly string[] = ['system/tools', 'system/packaging']
 
 /** The test files that one process runs: a single file, or those of a folder of `TOGETHER`. */
 export interface TestProcess {
@@ -107,7 +107,7 @@ export function testProcesses(root: string, selection: Selection): TestProcess[]
   const processes = new Map<string, string[]>()
   for (const found of globSync('test/**/*.test.ts', { cwd: root }).sort()) {
     const file = found.replaceAll(sep, '/')
-    const folder = file.split('/')[1]!
+    const folder = file.split('/').slice(1, 3).join('/')
     const slow = file.endsWith('.slow.test.ts')
     const runsIn = { quick: !slow, slow, platform: ON_PLATFORM[file] ?? !SAME_EVERYWHERE.includes(folder) }
     if (OWN_SCRIPT.includes(folder) || !runsIn[selection]) continue

@@ -1,5 +1,5 @@
 // Runs the suite of `npm test`, or the named part of it:
-// `npm test -- --test-name-pattern=lease test/raft/scripts.test.ts`.
+// `npm test -- --test-name-pattern=lease test/core/raft/scripts.test.ts`.
 //   --slow        the files named `*.slow.test.ts` instead of the others
 //   --platform    the tests, slow or not, that may differ on another version of Node.js
 //   --all-times   the CPU time of every file, not only of the costliest
@@ -42,7 +42,7 @@ const selection = (['slow', 'platform'] as const).find((one) => given.includes(`
 /** The file to run: the test file itself, or a new one that runs the test files of the folder. */
 function entryOf({ name, files }: TestProcess): string {
   if (name === files[0]) return name
-  const path = join(own, `${basename(name)}.test.mjs`)
+  const path = join(own, `${name.replaceAll('/', '+')}.test.mjs`)
   const urlOf = (file: string): string => JSON.stringify(new URL(`../${file}`, import.meta.url))
   const lines = HAS_SUITES
     ? [
@@ -60,7 +60,7 @@ function printTimes(): void {
   for (const line of readFileSync(timesFile, 'utf8').split('\n').slice(0, -1)) {
     const { file, cpuSeconds, seconds } = JSON.parse(line) as FileUsage
     const name = file.startsWith(own)
-      ? `test/${basename(file, '.test.mjs')}/ (shared)`
+      ? `${basename(file, '.test.mjs').replaceAll('+', '/')} (shared)`
       : relative(root, resolve(root, file))
     const sum = usages.get(name) ?? { cpuSeconds: 0, seconds: 0 }
     usages.set(name, { cpuSeconds: sum.cpuSeconds + cpuSeconds, seconds: sum.seconds + seconds })

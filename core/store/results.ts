@@ -12,7 +12,13 @@ import type {
   RecordView,
   TxnDone,
 } from '../machine/index.ts'
-import type { ConditionalResult, Entry, IncrementResult, TxnOperationResult, TxnResult } from '../api/types.ts'
+import type {
+  ConditionalResult,
+  Entry,
+  IncrementResult,
+  TxnOperationResult,
+  TxnResult,
+} from '../api/types.ts'
 
 /** Decodes a record's value for the caller, and applies the `read` taps of plugins. */
 export type OpenValue = (record: RecordView) => unknown

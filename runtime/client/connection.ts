@@ -9,7 +9,15 @@ import { AbortError, ConcordError } from '../../core/errors.ts'
 import { lateRejection } from '../../core/base/late-rejection.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import { VERSION } from '../../core/base/version.ts'
-import { FrameReader, HELLO_BYTES, KIND, type Message, PROTOCOL, pageBytes, readMessage } from '../protocol/frames.ts'
+import {
+  FrameReader,
+  HELLO_BYTES,
+  KIND,
+  type Message,
+  PROTOCOL,
+  pageBytes,
+  readMessage,
+} from '../protocol/frames.ts'
 import { type ClientRequest, type Link, type Reply, late, lostConnection, withTimeLeft } from './request.ts'
 import {
   type ClientHello,

@@ -8,7 +8,12 @@ import { type CommandResult, type Machine, encodeInto } from '../../core/machine
 import type { DueKey } from '../../core/node/expiry.ts'
 import type { Operated, Operation } from '../../core/node/cluster/admin.ts'
 import type { ReadPoint } from '../../core/node/reads.ts'
-import type { AuthorizedCall, LogStatus, CallDeadline, ReplicatedLog } from '../../core/node/replicated-log.ts'
+import type {
+  AuthorizedCall,
+  LogStatus,
+  CallDeadline,
+  ReplicatedLog,
+} from '../../core/node/replicated-log.ts'
 import { PostponedProposal } from '../../core/node/postponed.ts'
 import { type Observer, observe } from '../../core/node/waiters.ts'
 import type { Consistency, MemberStatus } from '../../core/api/types.ts'

@@ -6,7 +6,15 @@
 import type { Socket } from 'node:net'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
-import { FrameReader, HELLO_BYTES, KIND, type Message, PROTOCOL, pageBytes, readMessage } from '../protocol/frames.ts'
+import {
+  FrameReader,
+  HELLO_BYTES,
+  KIND,
+  type Message,
+  PROTOCOL,
+  pageBytes,
+  readMessage,
+} from '../protocol/frames.ts'
 import { ClientLocks } from './client-locks.ts'
 import { encodedAnswer } from './encoded-answer.ts'
 import { MessageEncoder } from '../client/encoder.ts'

@@ -35,7 +35,7 @@ import { MAGIC } from '../../runtime/transport/frames.ts'
 import { type HelloMessage, type Lane, readHelloMessage } from '../../runtime/transport/hello.ts'
 import { readMessage, writeMessage } from '../../runtime/transport/message-codec.ts'
 import { until } from '../support/until.ts'
-import { isConnected, rawSocket, startNode, type TestNode } from '../transport/nodes.ts'
+import { isConnected, rawSocket, startNode, type TestNode } from '../runtime/transport/nodes.ts'
 
 const HEADER_BYTES = 9
 

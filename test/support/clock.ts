@@ -2,7 +2,7 @@
 import type { TestContext } from 'node:test'
 import type { Clock } from '../../core/ports.ts'
 import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { atEnd } from '../store/node.ts'
+import { atEnd } from './node.ts'
 import { until } from './until.ts'
 
 interface PendingTimer {

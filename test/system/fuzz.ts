@@ -4,13 +4,13 @@
  * the run, with exit code 1 and the seed.
  */
 import { parseArgs } from 'node:util'
-import { fuzzOnce as fuzzChanges } from './changes/fuzz.ts'
-import { fuzzOnce as fuzzCodec, seeded } from './codec/fuzz.ts'
-import { fuzzOnce as fuzzMachine } from './machine/fuzz.ts'
-import { Log } from './machine/harness.ts'
-import { notes } from './machine/workload.ts'
-import { fuzz as fuzzStorage } from './storage/fuzz.ts'
-import { fuzzOnce as fuzzTransport } from './transport/fuzz.ts'
+import { fuzzOnce as fuzzChanges } from '../core/changes/fuzz.ts'
+import { fuzzOnce as fuzzCodec, seeded } from '../core/codec/fuzz.ts'
+import { fuzzOnce as fuzzMachine } from '../core/machine/fuzz.ts'
+import { Log } from '../core/machine/harness.ts'
+import { notes } from '../core/machine/workload.ts'
+import { fuzz as fuzzStorage } from '../runtime/storage/fuzz.ts'
+import { fuzzOnce as fuzzTransport } from '../runtime/transport/fuzz.ts'
 
 const TURN_MS = 1000
 

@@ -9,7 +9,7 @@ import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { transform } from 'esbuild'
 
-const root = fileURLToPath(new URL('..', import.meta.url))
+const root = fileURLToPath(new URL('../..', import.meta.url))
 const command = join(root, 'dist/runtime/cli/concord.js')
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 const range: string = manifest.engines.node

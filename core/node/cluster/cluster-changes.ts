@@ -12,7 +12,13 @@ import {
   membershipNow,
   proposeMembership,
 } from '../../raft/index.ts'
-import type { Membership, MembershipChange, NodeId, CurrentMembership, TransferEnd } from '../../raft/index.ts'
+import type {
+  Membership,
+  MembershipChange,
+  NodeId,
+  CurrentMembership,
+  TransferEnd,
+} from '../../raft/index.ts'
 import { type Leader, type Operated, type Operation, execute } from './admin.ts'
 import type { Network } from '../peers/network.ts'
 import { decodeOperated } from '../peers/peer-answers.ts'

@@ -20,7 +20,14 @@ import { copyOf } from '../write/copied-values.ts'
 import { readAccess } from '../read.ts'
 import type { TxnPath } from './txn.ts'
 import { writeAccess } from '../write/write.ts'
-import type { ConditionalResult, PutResult, Revision, TxnOperation, TxnResult, Value } from '../../api/types.ts'
+import type {
+  ConditionalResult,
+  PutResult,
+  Revision,
+  TxnOperation,
+  TxnResult,
+  Value,
+} from '../../api/types.ts'
 
 type ValueCondition = Exclude<CheckedCondition, { readonly kind: 'revision' }>
 

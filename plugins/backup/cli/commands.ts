@@ -2,7 +2,12 @@
  * `concord backup create | list | verify | restore | cleanup`. Verbs that use files of the user are in
  * file-commands.ts.
  */
-import { type CommandCall, type CommandOption, ConcordError, type PluginCommand } from '../../../core/plugin.ts'
+import {
+  type CommandCall,
+  type CommandOption,
+  ConcordError,
+  type PluginCommand,
+} from '../../../core/plugin.ts'
 import { fileCommands } from './file-commands.ts'
 import type { BackupInfo, BackupReport, RestoreReport } from '../methods.ts'
 import { restoreInput, retention } from '../operations.ts'

@@ -5,9 +5,9 @@
 // with the same result.
 
 import assert from 'node:assert/strict'
-import { MalformedError, Writer } from '../../core/codec/bytes.ts'
-import { apply, createMachine, Recorder } from '../../core/machine/index.ts'
-import { RecordedReader } from '../../core/machine/recorded.ts'
+import { MalformedError, Writer } from '../../../core/codec/bytes.ts'
+import { apply, createMachine, Recorder } from '../../../core/machine/index.ts'
+import { RecordedReader } from '../../../core/machine/recorded.ts'
 import { type Random, damage } from '../codec/fuzz.ts'
 import { c, type Encode, entryData } from '../machine/harness.ts'
 import { plainOf } from './node.ts'

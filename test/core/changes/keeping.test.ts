@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { CrashDisk, errorWith } from '../../runtime/testing/disk.ts'
-import { openMemoryStorage } from '../../runtime/storage/memory.ts'
-import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
-import { openOn, random } from '../storage/fixtures.ts'
+import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
+import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
+import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { openOn, random } from '../../runtime/storage/fixtures.ts'
 import { entriesOf, Kept, keptOn, START, upTo } from './kept.ts'
 import { keeper, plainOf, readTo } from './node.ts'
 

@@ -1,12 +1,12 @@
 /** Change logs without a node: with a machine, on a simulated disk. */
-import { NodeChangeLog } from '../../core/changes/change-log.ts'
-import { Writer } from '../../core/codec/bytes.ts'
-import { appendCommand, apply, createMachine, encodePut, type Machine } from '../../core/machine/index.ts'
-import type { ChangeRetention } from '../../core/plugin.ts'
-import type { Entry } from '../../core/raft/types.ts'
-import type { FileStorage } from '../../runtime/storage/file/storage.ts'
-import type { CrashDisk } from '../../runtime/testing/disk.ts'
-import { ManualClock, openOn } from '../storage/fixtures.ts'
+import { NodeChangeLog } from '../../../core/changes/change-log.ts'
+import { Writer } from '../../../core/codec/bytes.ts'
+import { appendCommand, apply, createMachine, encodePut, type Machine } from '../../../core/machine/index.ts'
+import type { ChangeRetention } from '../../../core/plugin.ts'
+import type { Entry } from '../../../core/raft/types.ts'
+import type { FileStorage } from '../../../runtime/storage/file/storage.ts'
+import type { CrashDisk } from '../../../runtime/testing/disk.ts'
+import { ManualClock, openOn } from '../../runtime/storage/fixtures.ts'
 import { readTo } from './node.ts'
 
 const MiB = 1024 * 1024

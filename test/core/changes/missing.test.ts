@@ -3,12 +3,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../core/errors.ts'
-import { MissingChanges } from '../../core/node/snapshots/missing-changes.ts'
-import { serve, type ServingNode } from '../../core/node/peers/rpc-handlers.ts'
-import { CrashDisk } from '../../runtime/testing/disk.ts'
-import { rejection } from '../store/node.ts'
-import { ManualClock, openOn, settled } from '../storage/fixtures.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { MissingChanges } from '../../../core/node/snapshots/missing-changes.ts'
+import { serve, type ServingNode } from '../../../core/node/peers/rpc-handlers.ts'
+import { CrashDisk } from '../../../runtime/testing/disk.ts'
+import { rejection } from '../../support/node.ts'
+import { ManualClock, openOn, settled } from '../../runtime/storage/fixtures.ts'
 import { entriesOf, Kept, keptOn, upTo } from './kept.ts'
 
 const entries = entriesOf(900, 1000)

@@ -1,6 +1,6 @@
 /** A plugin that gives a test the change log of its node, and functions that read it. */
-import type { Context } from '../../core/plugin.ts'
-import { type ChangeBatch, type ChangeLog, type ChangeRetention, definePlugin } from '../../core/plugin.ts'
+import type { Context } from '../../../core/plugin.ts'
+import { type ChangeBatch, type ChangeLog, type ChangeRetention, definePlugin } from '../../../core/plugin.ts'
 
 const MiB = 1024 * 1024
 

@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AbortError, ConcordError } from '../../core/errors.ts'
-import type { ChangeReading } from '../../core/plugin.ts'
-import { CrashDisk } from '../../runtime/testing/disk.ts'
-import { random } from '../storage/fixtures.ts'
+import { AbortError, ConcordError } from '../../../core/errors.ts'
+import type { ChangeReading } from '../../../core/plugin.ts'
+import { CrashDisk } from '../../../runtime/testing/disk.ts'
+import { random } from '../../runtime/storage/fixtures.ts'
 import { entriesOf, keptOn } from './kept.ts'
 
 /** `entriesOf` writes the keys k0 to k49 in turn. */

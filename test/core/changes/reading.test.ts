@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin } from '../../core/plugin.ts'
-import { memoryNode, rejection } from '../store/node.ts'
+import { definePlugin } from '../../../core/plugin.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 import { keeper, readTo } from './node.ts'
 
 test('the changes of every write operation are read, each revision once and in order', async (t) => {

@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { examine } from '../../runtime/cli/offline/examine.ts'
-import { recoverDirectory } from '../../runtime/cli/offline/recover-directory.ts'
-import { fileNode, rejection, temporary } from '../store/node.ts'
+import { examine } from '../../../runtime/cli/offline/examine.ts'
+import { recoverDirectory } from '../../../runtime/cli/offline/recover-directory.ts'
+import { fileNode, rejection, temporary } from '../../support/node.ts'
 import { keeper, plainOf, readTo } from './node.ts'
 
 test('any position from before a restore is COMPACTED, and the new history is read from its start', async (t) => {

@@ -5,8 +5,8 @@ import { describe, test } from 'node:test'
 
 import * as fc from 'fast-check'
 
-import { AssertionError } from '../../core/base/assert.ts'
-import { MalformedError, Reader, varintBytes, Writer } from '../../core/codec/bytes.ts'
+import { AssertionError } from '../../../core/base/assert.ts'
+import { MalformedError, Reader, varintBytes, Writer } from '../../../core/codec/bytes.ts'
 import { hex } from './help.ts'
 
 const integers = [0, 1, 127, 128, 300, 2 ** 14, 2 ** 28, 2 ** 31 - 1, 2 ** 31, 2 ** 32, 2 ** 49, 2 ** 53 - 1]

@@ -12,7 +12,7 @@ import {
   hashLong,
   hashWords,
   openStored,
-} from '../../core/codec/index.ts'
+} from '../../../core/codec/index.ts'
 import { anyValue, nested, values } from './corpus.ts'
 import { encode, store } from './help.ts'
 

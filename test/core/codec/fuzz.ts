@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict'
 import { brotliCompressSync, deflateSync, gzipSync, zstdCompressSync } from 'node:zlib'
 
-import { MalformedError, Reader } from '../../core/codec/bytes.ts'
+import { MalformedError, Reader } from '../../../core/codec/bytes.ts'
 import {
   decodeValue,
   deepEqualValues,
@@ -15,7 +15,7 @@ import {
   packCompressed,
   readStored,
   valueBody,
-} from '../../core/codec/index.ts'
+} from '../../../core/codec/index.ts'
 import { values } from './corpus.ts'
 import { encode } from './help.ts'
 

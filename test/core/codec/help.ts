@@ -1,7 +1,7 @@
 // Helpers for encoded bytes.
 
-import { Reader, Writer } from '../../core/codec/bytes.ts'
-import { encodeValue, readStored, type Stored } from '../../core/codec/index.ts'
+import { Reader, Writer } from '../../../core/codec/bytes.ts'
+import { encodeValue, readStored, type Stored } from '../../../core/codec/index.ts'
 
 export function encode(value: unknown, maxBytes?: number): Buffer {
   const writer = new Writer(256)

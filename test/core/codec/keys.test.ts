@@ -5,8 +5,8 @@ import { describe, test } from 'node:test'
 
 import * as fc from 'fast-check'
 
-import { checkKey, compareKeys } from '../../core/codec/index.ts'
-import { ConcordError } from '../../core/errors.ts'
+import { checkKey, compareKeys } from '../../../core/codec/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
 
 describe('keys', () => {
   test('strings of 1 to 1024 bytes of UTF-8 are keys', () => {

@@ -10,7 +10,7 @@ import { brotliCompressSync, deflateSync, gzipSync, zstdCompressSync } from 'nod
 
 import * as fc from 'fast-check'
 
-import { Reader, Writer } from '../../core/codec/bytes.ts'
+import { Reader, Writer } from '../../../core/codec/bytes.ts'
 import {
   decodeValue,
   deepEqualValues,
@@ -22,8 +22,8 @@ import {
   storedBytes,
   valueBody,
   writeStored,
-} from '../../core/codec/index.ts'
-import { ConcordError } from '../../core/errors.ts'
+} from '../../../core/codec/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { anyValue, nested, scalars, values } from './corpus.ts'
 import { encode, hex, store } from './help.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { derivedStream } from '../../core/plugin.ts'
+import { derivedStream } from '../../../core/plugin.ts'
 
 /** Yields 1, 2 and 3, and then waits until it is closed. */
 function numbers() {

@@ -4,10 +4,10 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { after, before, describe, test } from 'node:test'
-import { openResolved } from '../../runtime/open/open.ts'
-import { loadConfig, resolveConfig } from '../../runtime/config/index.ts'
-import { usedPlugin } from '../../runtime/config/load/plugin-source.ts'
-import { builtins } from '../../plugins/index.ts'
+import { openResolved } from '../../../runtime/open/open.ts'
+import { loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
+import { usedPlugin } from '../../../runtime/config/load/plugin-source.ts'
+import { builtins } from '../../../plugins/index.ts'
 import { acmePackage, project, type Project } from './project.ts'
 
 interface Block {
@@ -18,7 +18,7 @@ interface Block {
   readonly prints: string | undefined
 }
 
-const page = readFileSync(new URL('../../docs/plugins.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../../docs/plugins.md', import.meta.url), 'utf8')
 
 function blocksOf(markdown: string): Block[] {
   const found = [...markdown.matchAll(/^```(\w*) ?(.*)\n([^]*?)^```$/gm)]

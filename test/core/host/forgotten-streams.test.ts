@@ -5,9 +5,9 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { definePlugin, operation } from '../../core/plugin.ts'
-import type { Concord } from '../../runtime/index.ts'
-import { memoryNode } from '../store/node.ts'
+import { definePlugin, operation } from '../../../core/plugin.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { memoryNode } from '../../support/node.ts'
 
 setFlagsFromString('--expose-gc')
 const gc = runInNewContext('gc') as () => void

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { Writer } from '../../core/codec/bytes.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { appendCommand, apply, createMachine, encodePut, stateHash } from '../../core/machine/index.ts'
-import { callWrite, createHooks, type HookSet } from '../../core/hooks/hooks.ts'
-import { OBSERVER_BUDGET_MS, type ObserverGuard } from '../../core/hooks/taps.ts'
-import { appliedBatch } from '../../core/hooks/applied.ts'
-import type { AppliedBatch, Write } from '../../core/api/hook-events.ts'
+import { Writer } from '../../../core/codec/bytes.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { appendCommand, apply, createMachine, encodePut, stateHash } from '../../../core/machine/index.ts'
+import { callWrite, createHooks, type HookSet } from '../../../core/hooks/hooks.ts'
+import { OBSERVER_BUDGET_MS, type ObserverGuard } from '../../../core/hooks/taps.ts'
+import { appliedBatch } from '../../../core/hooks/applied.ts'
+import type { AppliedBatch, Write } from '../../../core/api/hook-events.ts'
 import { callRequest, ManualClock, putRequest, readRequest, unlookable } from './host-fixture.ts'
 
 interface Seen {

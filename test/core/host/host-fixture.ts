@@ -2,15 +2,15 @@
 // their calls. It has everything that a plugin host needs, without a real store.
 
 import assert from 'node:assert/strict'
-import { ConcordError, type ErrorCode } from '../../core/errors.ts'
-import { createTelemetry, type Telemetry } from '../../core/telemetry.ts'
-import { createLog } from '../../runtime/open/node-log.ts'
-import type { HostPorts } from '../../core/host/context.ts'
-import { type HostOptions, PluginHost } from '../../core/host/host.ts'
-import { type AnyDefinition, checkDefinition } from '../../core/host/definition.ts'
-import type { Context, Log, PluginIndexes, PluginSpace, Store, WholeState } from '../../core/plugin.ts'
-import type { Clock } from '../../core/ports.ts'
-import type { CallRequest, ReadRequest, WriteRequest } from '../../core/api/hook-events.ts'
+import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import { createTelemetry, type Telemetry } from '../../../core/telemetry.ts'
+import { createLog } from '../../../runtime/open/node-log.ts'
+import type { HostPorts } from '../../../core/host/context.ts'
+import { type HostOptions, PluginHost } from '../../../core/host/host.ts'
+import { type AnyDefinition, checkDefinition } from '../../../core/host/definition.ts'
+import type { Context, Log, PluginIndexes, PluginSpace, Store, WholeState } from '../../../core/plugin.ts'
+import type { Clock } from '../../../core/ports.ts'
+import type { CallRequest, ReadRequest, WriteRequest } from '../../../core/api/hook-events.ts'
 
 const NO_ENDPOINT = {
   refusal: undefined,

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { ConcordError, type ErrorCode } from '../../core/errors.ts'
-import { callWrite } from '../../core/hooks/hooks.ts'
-import { appliedBatch } from '../../core/hooks/applied.ts'
-import type { AnyDefinition } from '../../core/host/definition.ts'
-import { pluginCommands } from '../../core/host/host.ts'
-import { operation } from '../../core/plugin.ts'
-import type { Context, PluginCommand, Store } from '../../core/plugin.ts'
+import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import { callWrite } from '../../../core/hooks/hooks.ts'
+import { appliedBatch } from '../../../core/hooks/applied.ts'
+import type { AnyDefinition } from '../../../core/host/definition.ts'
+import { pluginCommands } from '../../../core/host/host.ts'
+import { operation } from '../../../core/plugin.ts'
+import type { Context, PluginCommand, Store } from '../../../core/plugin.ts'
 import { callRequest, hostOf, plugin, putRequest, hostFixture } from './host-fixture.ts'
 
 type Ctx = Context<unknown, unknown>

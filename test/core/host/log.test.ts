@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { pino } from 'pino'
-import { ConcordError } from '../../core/errors.ts'
-import { open } from '../../runtime/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { open } from '../../../runtime/index.ts'
 import { unlookable } from './host-fixture.ts'
-import { createLog } from '../../runtime/open/node-log.ts'
-import { definePlugin } from '../../core/plugin.ts'
+import { createLog } from '../../../runtime/open/node-log.ts'
+import { definePlugin } from '../../../core/plugin.ts'
 
 function capture() {
   const text: string[] = []

@@ -3,13 +3,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Concord, ConcordError } from '../../runtime/index.ts'
-import { orders } from '../fixtures/operations/orders.ts'
-import type { AnyDefinition } from '../../core/host/definition.ts'
-import { rejection } from '../store/node.ts'
+import type { Concord, ConcordError } from '../../../runtime/index.ts'
+import { orders } from '../../support/fixtures/operations/orders.ts'
+import type { AnyDefinition } from '../../../core/host/definition.ts'
+import { rejection } from '../../support/node.ts'
 import { type Surfaces, all, call, surfaces } from './surfaces.ts'
 
-const module = new URL('../fixtures/operations/orders.ts', import.meta.url)
+const module = new URL('../../support/fixtures/operations/orders.ts', import.meta.url)
 const definition = orders as unknown as AnyDefinition
 
 const storesOf = ({ db, byDirectory, byUrl }: Surfaces): unknown[] => [db, byDirectory, byUrl]

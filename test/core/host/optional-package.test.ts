@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type ConcordError, missingPackage } from '../../core/plugin.ts'
+import { type ConcordError, missingPackage } from '../../../core/plugin.ts'
 
 const notFound = (name: string, code = 'ERR_MODULE_NOT_FOUND') =>
   Object.assign(new Error(`Cannot find package '${name}' imported from /app/index.js`), { code })

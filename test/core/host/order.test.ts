@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import fc from 'fast-check'
-import { ConcordError } from '../../core/errors.ts'
-import { sortPlugins } from '../../core/host/order.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { sortPlugins } from '../../../core/host/order.ts'
 import { plugin } from './host-fixture.ts'
 
 interface Asks {

@@ -18,9 +18,9 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 
-const root = fileURLToPath(new URL('../..', import.meta.url))
-const runBlocks = join(root, 'test/docs/run-blocks.ts')
-export const acmePackage = join(root, 'test/fixtures/concord-plugin-acme')
+const root = fileURLToPath(new URL('../../..', import.meta.url))
+const runBlocks = join(root, 'test/system/docs/run-blocks.ts')
+export const acmePackage = join(root, 'test/support/fixtures/concord-plugin-acme')
 
 /** The public names that plugins and applications import, and their sources. */
 const ENTRIES = {

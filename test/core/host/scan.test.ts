@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
-import { type KeyRange, type ScannedRecord, definePlugin, operation } from '../../core/plugin.ts'
-import type { Concord, Config } from '../../runtime/index.ts'
-import { memoryNode } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { type KeyRange, type ScannedRecord, definePlugin, operation } from '../../../core/plugin.ts'
+import type { Concord, Config } from '../../../runtime/index.ts'
+import { memoryNode } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { fails } from './host-fixture.ts'
 
 type Pick = (record: ScannedRecord) => unknown

@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { definePlugin, operation } from '../../core/plugin.ts'
-import { type Concord, type Config, connect } from '../../runtime/index.ts'
-import { atEnd, fileNode, memoryNode, temporary } from '../store/node.ts'
+import { definePlugin, operation } from '../../../core/plugin.ts'
+import { type Concord, type Config, connect } from '../../../runtime/index.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { fails } from './host-fixture.ts'
 
 const chooser = definePlugin({

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { describe, test } from 'node:test'
-import { LateListener } from '../../core/host/batched-listener.ts'
-import { guarded } from '../../core/hooks/taps.ts'
-import { createTelemetry } from '../../core/telemetry.ts'
+import { LateListener } from '../../../core/host/batched-listener.ts'
+import { guarded } from '../../../core/hooks/taps.ts'
+import { createTelemetry } from '../../../core/telemetry.ts'
 
 describe('telemetry', () => {
   test('an event is wanted while it has a listener, in the node or on the diagnostics channel', () => {

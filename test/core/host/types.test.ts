@@ -8,7 +8,7 @@ import { after, before, describe, test } from 'node:test'
 import { acmePackage, project, type Project } from './project.ts'
 
 const source = (name: string) =>
-  readFileSync(new URL(`../fixtures/plugin-types/${name}`, import.meta.url), 'utf8')
+  readFileSync(new URL(`../../support/fixtures/plugin-types/${name}`, import.meta.url), 'utf8')
 
 let at: Project
 

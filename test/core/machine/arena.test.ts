@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { encodedOf, openStored } from '../../core/codec/index.ts'
+import { encodedOf, openStored } from '../../../core/codec/index.ts'
 import {
   type Arena,
   MAX_CELL_BYTES,
@@ -14,8 +14,8 @@ import {
   startAt,
   store,
   storeOver,
-} from '../../core/machine/keyspace/arena.ts'
-import { createBudget, openView, recordAt, scan, stateHash, valueAt } from '../../core/machine/index.ts'
+} from '../../../core/machine/keyspace/arena.ts'
+import { createBudget, openView, recordAt, scan, stateHash, valueAt } from '../../../core/machine/index.ts'
 import {
   bytesAt,
   createKeyspace,
@@ -24,7 +24,7 @@ import {
   openAt,
   remove,
   replace,
-} from '../../core/machine/keyspace/keyspace.ts'
+} from '../../../core/machine/keyspace/keyspace.ts'
 import { Log, type Random, c, load, random, snapshotBytes } from './harness.ts'
 
 /** The unused space that a few sizes in use may have: one slab each. */

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { Writer } from '../../core/codec/bytes.ts'
-import { ConcordError } from '../../core/errors.ts'
+import { Writer } from '../../../core/codec/bytes.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import {
   apply,
   checkSettings,
@@ -11,8 +11,8 @@ import {
   encodePut,
   findRecord,
   stateHash,
-} from '../../core/machine/index.ts'
-import { UnknownCommand, UnsupportedByThisNode } from '../../core/machine/index.ts'
+} from '../../../core/machine/index.ts'
+import { UnknownCommand, UnsupportedByThisNode } from '../../../core/machine/index.ts'
 import { Log, c, contents, dump, encode, load, plain, snapshotBytes } from './harness.ts'
 
 describe('put', () => {

@@ -2,9 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { createBudget, createMachine, openView, snapshotSource, stateHash } from '../../core/machine/index.ts'
-import type { CommandResult, Machine } from '../../core/machine/index.ts'
-import type { Entry } from '../../core/raft/types.ts'
+import {
+  createBudget,
+  createMachine,
+  openView,
+  snapshotSource,
+  stateHash,
+} from '../../../core/machine/index.ts'
+import type { CommandResult, Machine } from '../../../core/machine/index.ts'
+import type { Entry } from '../../../core/raft/types.ts'
 import { Log, dump, load, random, replay, snapshotBytes } from './harness.ts'
 import { commitAny, notes } from './workload.ts'
 

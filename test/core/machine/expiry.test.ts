@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { collectDue, dueAt, find, findRecord, nextDue } from '../../core/machine/index.ts'
+import { collectDue, dueAt, find, findRecord, nextDue } from '../../../core/machine/index.ts'
 import { Log, c, contents, pick, random } from './harness.ts'
 
 describe('expiry', () => {

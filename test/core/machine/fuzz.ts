@@ -4,8 +4,8 @@
 // error and change nothing, or be applied: every decoded command has a result (H66).
 
 import assert from 'node:assert/strict'
-import { MalformedError, Writer } from '../../core/codec/bytes.ts'
-import { UnsupportedByThisNode, appendCommand } from '../../core/machine/index.ts'
+import { MalformedError, Writer } from '../../../core/codec/bytes.ts'
+import { UnsupportedByThisNode, appendCommand } from '../../../core/machine/index.ts'
 import { type Random, damage } from '../codec/fuzz.ts'
 import { type Encode, type Log, c, encode } from './harness.ts'
 

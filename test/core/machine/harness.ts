@@ -1,11 +1,11 @@
 // Shared by the tests of the machine: a log that is applied while it grows, short forms of commands, and the
 // whole state as plain data. No test here waits, because the machine is a value.
 
-import { Writer } from '../../core/codec/bytes.ts'
-import { Packed, openStored } from '../../core/codec/index.ts'
-import * as machineApi from '../../core/machine/index.ts'
-import type { Applied, CommandResult, Header, Machine, Op, Slice } from '../../core/machine/index.ts'
-import type { Entry } from '../../core/raft/types.ts'
+import { Writer } from '../../../core/codec/bytes.ts'
+import { Packed, openStored } from '../../../core/codec/index.ts'
+import * as machineApi from '../../../core/machine/index.ts'
+import type { Applied, CommandResult, Header, Machine, Op, Slice } from '../../../core/machine/index.ts'
+import type { Entry } from '../../../core/raft/types.ts'
 
 export const VALUE_BYTES = 1024 * 1024
 

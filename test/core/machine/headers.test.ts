@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Writer } from '../../core/codec/bytes.ts'
+import { Writer } from '../../../core/codec/bytes.ts'
 import {
   appendCommand,
   decodeCommand,
@@ -12,8 +12,8 @@ import {
   encodePut,
   type Header,
   sharedHeader,
-} from '../../core/machine/index.ts'
-import type { Command } from '../../core/machine/commands/command.ts'
+} from '../../../core/machine/index.ts'
+import type { Command } from '../../../core/machine/commands/command.ts'
 import { pick, random, type Random } from './harness.ts'
 
 const anyHeader = (chance: Random): Header => ({

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { MalformedError } from '../../core/codec/bytes.ts'
+import { MalformedError } from '../../../core/codec/bytes.ts'
 import { seeded } from '../codec/fuzz.ts'
 import {
   UnknownCommand,
@@ -10,7 +10,7 @@ import {
   decodeCommand,
   decodeCommands,
   stateHash,
-} from '../../core/machine/index.ts'
+} from '../../../core/machine/index.ts'
 import { Log, c, encode, entryData, load, random, snapshotBytes } from './harness.ts'
 import { fuzzOnce, isTyped, samples } from './fuzz.ts'
 import { commitAny, notes } from './workload.ts'

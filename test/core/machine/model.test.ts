@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { scan } from '../../core/machine/index.ts'
+import { scan } from '../../../core/machine/index.ts'
 import { Log, plain, random } from './harness.ts'
 import { type Call, Model } from './model.ts'
 import { anyCall, toCommand } from './workload.ts'

@@ -1,7 +1,7 @@
 // The simplest possible store: one map, copied wherever that could matter. It is written from the documented
 // behaviour, not from the machine; a difference between the two is a bug in one of them.
 
-import type { Op } from '../../core/machine/index.ts'
+import type { Op } from '../../../core/machine/index.ts'
 
 interface Rec {
   readonly value: unknown

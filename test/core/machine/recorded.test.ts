@@ -2,16 +2,16 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { MalformedError, Writer } from '../../core/codec/bytes.ts'
-import { appliedBatch } from '../../core/hooks/applied.ts'
+import { MalformedError, Writer } from '../../../core/codec/bytes.ts'
+import { appliedBatch } from '../../../core/hooks/applied.ts'
 import {
   type RecordedBatch,
   RecordedReader,
   Recorder,
   apply,
   createMachine,
-} from '../../core/machine/index.ts'
-import type { Entry } from '../../core/raft/types.ts'
+} from '../../../core/machine/index.ts'
+import type { Entry } from '../../../core/raft/types.ts'
 import { Log, c, random } from './harness.ts'
 import { commitAny, notes } from './workload.ts'
 

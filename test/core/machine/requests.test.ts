@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { createMachine, stateHash } from '../../core/machine/index.ts'
+import { createMachine, stateHash } from '../../../core/machine/index.ts'
 import { Log, c, contents, dump, load, plain, replay, snapshotBytes } from './harness.ts'
 
 describe('requestId', () => {

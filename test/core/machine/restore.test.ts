@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
-import { openStored } from '../../core/codec/index.ts'
+import { openStored } from '../../../core/codec/index.ts'
 import {
   type RestorePlan,
   pluginSpace,
@@ -9,8 +9,8 @@ import {
   restoring,
   scan,
   stateHash,
-} from '../../core/machine/index.ts'
-import type { Slice } from '../../core/machine/index.ts'
+} from '../../../core/machine/index.ts'
+import type { Slice } from '../../../core/machine/index.ts'
 import { Log, c, contents, dump, load, plain, snapshotBytes } from './harness.ts'
 
 const PART_BYTES = 1000

@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import type { Refused } from '../../core/machine/commands/result.ts'
-import { createMachine } from '../../core/machine/index.ts'
-import type { IndexDefinition, Slice } from '../../core/machine/index.ts'
+import type { Refused } from '../../../core/machine/commands/result.ts'
+import { createMachine } from '../../../core/machine/index.ts'
+import type { IndexDefinition, Slice } from '../../../core/machine/index.ts'
 import { Log, c, contents, dump, load, random, replay, snapshotBytes } from './harness.ts'
 
 const byMember: IndexDefinition = {

@@ -17,7 +17,7 @@ import {
   scan,
   snapshotSource,
   stateHash,
-} from '../../core/machine/index.ts'
+} from '../../../core/machine/index.ts'
 import { Log, c, contents, dump, ended, load, pick, random, snapshotBytes } from './harness.ts'
 
 const SPACE = 16

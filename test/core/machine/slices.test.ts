@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { MalformedError } from '../../core/codec/bytes.ts'
-import { ConcordError } from '../../core/errors.ts'
+import { MalformedError } from '../../../core/codec/bytes.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import {
   UnsupportedByThisNode,
   createMachine,
@@ -11,8 +11,8 @@ import {
   scan,
   spaceOf,
   stateHash,
-} from '../../core/machine/index.ts'
-import type { Slice, SliceMeta, SliceSpace } from '../../core/machine/index.ts'
+} from '../../../core/machine/index.ts'
+import type { Slice, SliceMeta, SliceSpace } from '../../../core/machine/index.ts'
 import { Log, c, contents, dump, load, plain, replay, snapshotBytes } from './harness.ts'
 
 type Vote = { readonly for?: string; readonly undo?: string; readonly throw?: string; readonly list?: string }

@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { MalformedError } from '../../core/codec/bytes.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { apply, snapshotLoader, snapshotSource, stateHash } from '../../core/machine/index.ts'
-import { UnsupportedByThisNode } from '../../core/machine/index.ts'
-import type { Machine } from '../../core/machine/index.ts'
+import { MalformedError } from '../../../core/codec/bytes.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { apply, snapshotLoader, snapshotSource, stateHash } from '../../../core/machine/index.ts'
+import { UnsupportedByThisNode } from '../../../core/machine/index.ts'
+import type { Machine } from '../../../core/machine/index.ts'
 import { Log, c, dump, load, random, snapshotBytes } from './harness.ts'
 import { commitAny, notes } from './workload.ts'
 

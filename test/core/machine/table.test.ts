@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { encodedOf } from '../../core/codec/index.ts'
-import { createKeyspace, find, insert, remove } from '../../core/machine/keyspace/keyspace.ts'
-import { addSlot, createTable } from '../../core/machine/keyspace/table.ts'
+import { encodedOf } from '../../../core/codec/index.ts'
+import { createKeyspace, find, insert, remove } from '../../../core/machine/keyspace/keyspace.ts'
+import { addSlot, createTable } from '../../../core/machine/keyspace/table.ts'
 import { random } from './harness.ts'
 
 const KEYS = 300_000

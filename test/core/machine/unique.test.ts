@@ -4,18 +4,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
-import { Writer } from '../../core/codec/bytes.ts'
+import { Writer } from '../../../core/codec/bytes.ts'
 import {
   deepEqualValues,
   encodeValue,
   openStored,
   packCompressed,
   valueBody,
-} from '../../core/codec/index.ts'
-import { collectDue, createMachine, duplicateKeys, scan } from '../../core/machine/index.ts'
-import type { CommandResult, IndexDefinition, Machine, Op, Slice } from '../../core/machine/index.ts'
-import { memberAt } from '../../plugins/query/path.ts'
-import { compareValues } from '../../plugins/query/values.ts'
+} from '../../../core/codec/index.ts'
+import { collectDue, createMachine, duplicateKeys, scan } from '../../../core/machine/index.ts'
+import type { CommandResult, IndexDefinition, Machine, Op, Slice } from '../../../core/machine/index.ts'
+import { memberAt } from '../../../plugins/query/path.ts'
+import { compareValues } from '../../../plugins/query/values.ts'
 import { Log, type Random, c, dump, load, pick, plain, random, replay, snapshotBytes } from './harness.ts'
 
 const INDEXES: Readonly<Record<string, IndexDefinition>> = {

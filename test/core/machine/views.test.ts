@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { ConcordError } from '../../core/errors.ts'
-import { createBudget, openView, scan } from '../../core/machine/index.ts'
-import type { Machine, RecordView, View, ViewOptions } from '../../core/machine/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { createBudget, openView, scan } from '../../../core/machine/index.ts'
+import type { Machine, RecordView, View, ViewOptions } from '../../../core/machine/index.ts'
 import { Log, type Encode, type Random, c, pick, plain, random } from './harness.ts'
 
 const LIMIT = 1e9

@@ -1,7 +1,7 @@
 // Random commands of every kind, on few enough keys that they interact.
 
-import { collectDue, stateHash } from '../../core/machine/index.ts'
-import type { Applied, IndexDefinition, Op, Slice } from '../../core/machine/index.ts'
+import { collectDue, stateHash } from '../../../core/machine/index.ts'
+import type { Applied, IndexDefinition, Op, Slice } from '../../../core/machine/index.ts'
 import { type Encode, type Log, type Random, c, pick } from './harness.ts'
 import type { Call } from './model.ts'
 

@@ -4,15 +4,15 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ClusterBootstrap, type BootstrapPlan } from '../../core/node/cluster/bootstrap.ts'
+import { ClusterBootstrap, type BootstrapPlan } from '../../../core/node/cluster/bootstrap.ts'
 import {
   decodeJoinRequest,
   encodeAnswer,
   encodeError,
   encodeJoinRequest,
-} from '../../core/node/peers/join-messages.ts'
-import type { Founding, IdentityStore } from '../../core/ports.ts'
-import { seeds } from '../support/seeds.ts'
+} from '../../../core/node/peers/join-messages.ts'
+import type { Founding, IdentityStore } from '../../../core/ports.ts'
+import { seeds } from '../../support/seeds.ts'
 import { TestClock } from './held.ts'
 
 /** The contents of a data directory; a new one is a new incarnation. */

@@ -4,9 +4,9 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../core/errors.ts'
-import { decodePoint } from '../../core/node/peers/peer-answers.ts'
-import { decodeCall, encodeCall } from '../../core/node/peers/peer-calls.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { decodePoint } from '../../../core/node/peers/peer-answers.ts'
+import { decodeCall, encodeCall } from '../../../core/node/peers/peer-calls.ts'
 import { TestCluster } from './nodes.ts'
 import { outcome } from './outcome.ts'
 

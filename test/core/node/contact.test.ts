@@ -8,8 +8,8 @@ import {
   encodeSettings,
   encodeSpace,
   snapshotSource,
-} from '../../core/machine/index.ts'
-import type { Driver } from '../../core/node/driver.ts'
+} from '../../../core/machine/index.ts'
+import type { Driver } from '../../../core/node/driver.ts'
 import { TestClock, heldNode } from './held.ts'
 
 const KEYS = 2000

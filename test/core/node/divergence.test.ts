@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { COMPARE_EVERY } from '../../core/node/cluster/divergence.ts'
+import { COMPARE_EVERY } from '../../../core/node/cluster/divergence.ts'
 import { TestCluster, type TestNode } from './nodes.ts'
 import { outcome } from './outcome.ts'
 

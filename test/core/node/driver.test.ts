@@ -1,7 +1,7 @@
 /** The driver with a slow, full or broken disk: when calls get a response, and with which outcome. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ConcordError } from '../../core/errors.ts'
+import type { ConcordError } from '../../../core/errors.ts'
 import { heldNode } from './held.ts'
 import { outcome } from './outcome.ts'
 

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { type Context, type NodeFigures, type TelemetryEvents, definePlugin } from '../../core/plugin.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
+import { type Context, type NodeFigures, type TelemetryEvents, definePlugin } from '../../../core/plugin.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 
 type Heard = { [E in keyof TelemetryEvents]?: TelemetryEvents[E][] }
 
@@ -23,7 +23,7 @@ const gauge = definePlugin({
   },
 })
 
-declare module '../../core/plugin.ts' {
+declare module '../../../core/plugin.ts' {
   interface PluginRegistry {
     gauge: typeof gauge
   }

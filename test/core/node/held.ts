@@ -1,17 +1,17 @@
 /** A driver with a test clock, and with a log whose writes a test can hold back, fail or release. */
-import { OperationCalls } from '../../core/host/operations/operation-calls.ts'
-import { CallEvents } from '../../core/store/call-events.ts'
-import { createTelemetry } from '../../core/telemetry.ts'
-import { AccessMonitor } from '../../core/store/access-monitor.ts'
-import { Admission } from '../../core/store/admission.ts'
-import { KeyLocks } from '../../core/store/txn/key-locks.ts'
-import { createHooks } from '../../core/hooks/hooks.ts'
-import { Kv } from '../../core/store/kv.ts'
-import { createBudget, createMachine } from '../../core/machine/index.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { Driver } from '../../core/node/driver.ts'
-import type { DriverLimits, DriverPorts } from '../../core/node/driver-ports.ts'
-import { noPeers } from '../../core/node/peers/network.ts'
+import { OperationCalls } from '../../../core/host/operations/operation-calls.ts'
+import { CallEvents } from '../../../core/store/call-events.ts'
+import { createTelemetry } from '../../../core/telemetry.ts'
+import { AccessMonitor } from '../../../core/store/access-monitor.ts'
+import { Admission } from '../../../core/store/admission.ts'
+import { KeyLocks } from '../../../core/store/txn/key-locks.ts'
+import { createHooks } from '../../../core/hooks/hooks.ts'
+import { Kv } from '../../../core/store/kv.ts'
+import { createBudget, createMachine } from '../../../core/machine/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { Driver } from '../../../core/node/driver.ts'
+import type { DriverLimits, DriverPorts } from '../../../core/node/driver-ports.ts'
+import { noPeers } from '../../../core/node/peers/network.ts'
 import type {
   Clock,
   LogBatch,
@@ -20,9 +20,9 @@ import type {
   RecoveredLog,
   SnapshotStore,
   SnapshotWriter,
-} from '../../core/ports.ts'
-import { createRaft } from '../../core/raft/index.ts'
-import type { NodeId, RaftConfig, SnapshotMeta } from '../../core/raft/index.ts'
+} from '../../../core/ports.ts'
+import { createRaft } from '../../../core/raft/index.ts'
+import type { NodeId, RaftConfig, SnapshotMeta } from '../../../core/raft/index.ts'
 
 /** Time advances only when the test says so; `settle` runs everything that was scheduled with `soon`. */
 export class TestClock implements Clock {

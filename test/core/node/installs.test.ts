@@ -1,10 +1,10 @@
 /** A snapshot from a leader that meets a full disk, or is malformed. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../core/errors.ts'
-import { Installs } from '../../core/node/snapshots/installs.ts'
-import { createMachine, snapshotSource } from '../../core/machine/index.ts'
-import type { Input, SnapshotMeta } from '../../core/raft/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { Installs } from '../../../core/node/snapshots/installs.ts'
+import { createMachine, snapshotSource } from '../../../core/machine/index.ts'
+import type { Input, SnapshotMeta } from '../../../core/raft/index.ts'
 import { HeldSnapshots, TestClock } from './held.ts'
 
 const membership = { voters: [], outgoing: [], learners: [], members: {}, removed: [] }

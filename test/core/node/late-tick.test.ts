@@ -1,8 +1,8 @@
 /** After a stall, a node processes the messages that waited in its sockets before it checks its timers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Ticker } from '../../core/node/ticker.ts'
-import type { Clock } from '../../core/ports.ts'
+import { Ticker } from '../../../core/node/ticker.ts'
+import type { Clock } from '../../../core/ports.ts'
 
 /** Rounds of the event loop, run by the test: timers, then sockets, then callbacks of `soon`. */
 class Loop implements Clock {

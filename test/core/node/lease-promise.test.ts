@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { forgetPromise, rememberPromise } from '../../core/node/cluster/lease-promise.ts'
-import { MemoryIdentity } from '../../runtime/storage/memory.ts'
-import { ManualClock } from '../plugins/host-fixture.ts'
+import { forgetPromise, rememberPromise } from '../../../core/node/cluster/lease-promise.ts'
+import { MemoryIdentity } from '../../../runtime/storage/memory.ts'
+import { ManualClock } from '../host/host-fixture.ts'
 
 test('H28: a node that starts with a shorter lease than before first waits for the longer one', async () => {
   const identity = new MemoryIdentity('n1', 'a')

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LogThrottle } from '../../core/base/log-throttle.ts'
-import { Losses } from '../../plugins/audit-log/writer/losses.ts'
+import { LogThrottle } from '../../../core/base/log-throttle.ts'
+import { Losses } from '../../../plugins/audit-log/writer/losses.ts'
 import { TestClock } from './held.ts'
 
 test('the first occurrence is logged at once, and the next line follows after a minute, with the number since then', async () => {

@@ -4,11 +4,11 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeHistory, encodeHistory } from '../../core/node/peers/history-message.ts'
-import { HistorySync } from '../../core/node/cluster/history-sync.ts'
-import { lacks, MAX_RUNS, MemberHistory } from '../../core/node/cluster/member-history.ts'
-import type { Hello, MemberRecord } from '../../core/ports.ts'
-import type { EntryId } from '../../core/raft/index.ts'
+import { decodeHistory, encodeHistory } from '../../../core/node/peers/history-message.ts'
+import { HistorySync } from '../../../core/node/cluster/history-sync.ts'
+import { lacks, MAX_RUNS, MemberHistory } from '../../../core/node/cluster/member-history.ts'
+import type { Hello, MemberRecord } from '../../../core/ports.ts'
+import type { EntryId } from '../../../core/raft/index.ts'
 import { TestClock } from './held.ts'
 
 const ID = 'n3/c'

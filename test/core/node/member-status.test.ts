@@ -1,9 +1,9 @@
 /** The members that a node reports while the voters change. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { logStatus } from '../../core/node/status/log-status.ts'
-import { enterJoint, leaveJoint } from '../../core/raft/membership.ts'
-import type { Membership } from '../../core/raft/index.ts'
+import { logStatus } from '../../../core/node/status/log-status.ts'
+import { enterJoint, leaveJoint } from '../../../core/raft/membership.ts'
+import type { Membership } from '../../../core/raft/index.ts'
 
 const infoOf = (id: string) => ({ name: id.slice(0, 2), incarnation: id.slice(3), address: `${id}:1` })
 

@@ -1,20 +1,20 @@
 /** A node forwards requests of new nodes to the leader, once, and forwards no other requests. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import {
   decodeJoin,
   decodeJoinRequest,
   encodeAnswer,
   encodeError,
   encodeJoinRequest,
-} from '../../core/node/peers/join-messages.ts'
-import { decodeObjection } from '../../core/node/peers/peer-answers.ts'
-import { encodeCall, type PeerCall } from '../../core/node/peers/peer-calls.ts'
-import { Peering, type PeeringNode } from '../../core/node/peers/peering.ts'
-import { serve, type ServingNode } from '../../core/node/peers/rpc-handlers.ts'
-import type { Caller, Founding, Transport } from '../../core/ports.ts'
-import { MemoryIdentity } from '../../runtime/storage/memory.ts'
+} from '../../../core/node/peers/join-messages.ts'
+import { decodeObjection } from '../../../core/node/peers/peer-answers.ts'
+import { encodeCall, type PeerCall } from '../../../core/node/peers/peer-calls.ts'
+import { Peering, type PeeringNode } from '../../../core/node/peers/peering.ts'
+import { serve, type ServingNode } from '../../../core/node/peers/rpc-handlers.ts'
+import type { Caller, Founding, Transport } from '../../../core/ports.ts'
+import { MemoryIdentity } from '../../../runtime/storage/memory.ts'
 
 const newNode = { name: 'n9', incarnation: 'z', address: 'h9:1' }
 const founding: Founding = {

@@ -1,10 +1,10 @@
 /** A snapshot from a leader, while the log delivers the same entries, among them a slow restore. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { snapshotSource } from '../../core/machine/index.ts'
-import type { Message } from '../../core/raft/index.ts'
+import { snapshotSource } from '../../../core/machine/index.ts'
+import type { Message } from '../../../core/raft/index.ts'
 import { Log, c } from '../machine/harness.ts'
-import { until } from '../support/until.ts'
+import { until } from '../../support/until.ts'
 import { heldNode, TestClock } from './held.ts'
 import { outcome } from './outcome.ts'
 

@@ -1,10 +1,10 @@
 /** How members are found that have left the address in the log. */
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { encodeAnswer } from '../../core/node/peers/join-messages.ts'
-import { PeerFinder } from '../../core/node/peers/peer-finder.ts'
-import { PeerAddresses } from '../../core/node/peers/peer-addresses.ts'
-import type { PeerAddress } from '../../core/ports.ts'
+import { encodeAnswer } from '../../../core/node/peers/join-messages.ts'
+import { PeerFinder } from '../../../core/node/peers/peer-finder.ts'
+import { PeerAddresses } from '../../../core/node/peers/peer-addresses.ts'
+import type { PeerAddress } from '../../../core/ports.ts'
 import { TestClock } from './held.ts'
 
 /** Node n1 at `here`; the log has n2 and n3 at `old2` and `old3`. `listening` is where they really are. */

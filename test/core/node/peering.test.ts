@@ -1,14 +1,14 @@
 /** Which nodes a handshake accepts, in which role, and with which reason it refuses the others. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ConcordError } from '../../core/errors.ts'
-import type { ChangeRequest } from '../../core/node/cluster/cluster-changes.ts'
-import { decodeJoin, encodeJoinRequest } from '../../core/node/peers/join-messages.ts'
-import { Peering, type PeeringNode } from '../../core/node/peers/peering.ts'
-import type { Founding, Hello, HandshakeInfo, TransportNotice, AdmissionResult } from '../../core/ports.ts'
-import type { EntryId, NodeId } from '../../core/raft/types.ts'
-import { MemoryIdentity } from '../../runtime/storage/memory.ts'
-import type { Transport } from '../../core/ports.ts'
+import type { ConcordError } from '../../../core/errors.ts'
+import type { ChangeRequest } from '../../../core/node/cluster/cluster-changes.ts'
+import { decodeJoin, encodeJoinRequest } from '../../../core/node/peers/join-messages.ts'
+import { Peering, type PeeringNode } from '../../../core/node/peers/peering.ts'
+import type { Founding, Hello, HandshakeInfo, TransportNotice, AdmissionResult } from '../../../core/ports.ts'
+import type { EntryId, NodeId } from '../../../core/raft/types.ts'
+import { MemoryIdentity } from '../../../runtime/storage/memory.ts'
+import type { Transport } from '../../../core/ports.ts'
 
 const CLUSTER = 'c1'
 const peer: Hello = {

@@ -3,8 +3,8 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ConcordError } from '../../core/errors.ts'
-import { Proposals } from '../../core/node/proposals.ts'
+import type { ConcordError } from '../../../core/errors.ts'
+import { Proposals } from '../../../core/node/proposals.ts'
 
 function desk() {
   const proposals = new Proposals({ entryBytes: 1024, queueBytes: 1024 * 1024 })

@@ -1,8 +1,8 @@
 /** Pending reads, and what remains of them when no caller waits any more. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../core/errors.ts'
-import { Reads } from '../../core/node/reads.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { Reads } from '../../../core/node/reads.ts'
 
 test('H76: a read that waits for a leader leaves nothing behind after its timeout or abort', async () => {
   const reads = new Reads()

@@ -1,8 +1,8 @@
 /** When the driver takes snapshots, what they contain, and what happens when one fails. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../core/errors.ts'
-import { snapshotLoader } from '../../core/machine/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { snapshotLoader } from '../../../core/machine/index.ts'
 import { type Held, heldNode } from './held.ts'
 
 const VALUE = 'x'.repeat(400)

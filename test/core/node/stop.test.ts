@@ -1,13 +1,13 @@
 /** How a node closes when its parts do not: a disk that hangs, or parts that fail while they are closed. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { resolveConfig } from '../../runtime/config/index.ts'
-import { createLog } from '../../runtime/open/node-log.ts'
-import type { NodeStorage } from '../../runtime/open/node-storage.ts'
-import { OpenNode } from '../../runtime/open/embedded-node.ts'
-import { PluginHost } from '../../core/host/host.ts'
-import { createTelemetry } from '../../core/telemetry.ts'
-import { builtins } from '../../plugins/index.ts'
+import { resolveConfig } from '../../../runtime/config/index.ts'
+import { createLog } from '../../../runtime/open/node-log.ts'
+import type { NodeStorage } from '../../../runtime/open/node-storage.ts'
+import { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import { PluginHost } from '../../../core/host/host.ts'
+import { createTelemetry } from '../../../core/telemetry.ts'
+import { builtins } from '../../../plugins/index.ts'
 import { heldNode } from './held.ts'
 
 const NO_ENDPOINT = {

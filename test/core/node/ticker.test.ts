@@ -1,7 +1,7 @@
 /** A node keeps its process alive while a caller waits for it, and no longer. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Ticker } from '../../core/node/ticker.ts'
+import { Ticker } from '../../../core/node/ticker.ts'
 import { TestClock, heldNode } from './held.ts'
 import { outcome } from './outcome.ts'
 

@@ -4,10 +4,10 @@
 import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { test } from 'node:test'
-import { type Change, type TelemetryEvents, type TracedCall, definePlugin } from '../../core/plugin.ts'
-import { encodeDelete, encodePut, tracesIn } from '../../core/machine/index.ts'
-import { Writer } from '../../core/codec/bytes.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
+import { type Change, type TelemetryEvents, type TracedCall, definePlugin } from '../../../core/plugin.ts'
+import { encodeDelete, encodePut, tracesIn } from '../../../core/machine/index.ts'
+import { Writer } from '../../../core/codec/bytes.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 
 const span = new AsyncLocalStorage<string>()
 
@@ -41,7 +41,7 @@ const spans = definePlugin({
   },
 })
 
-declare module '../../core/plugin.ts' {
+declare module '../../../core/plugin.ts' {
   interface PluginRegistry {
     spans: typeof spans
   }

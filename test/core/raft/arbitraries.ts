@@ -1,6 +1,6 @@
 /** Arbitrary memberships and their parts, for tests of codecs. */
 import fc from 'fast-check'
-import type { Membership } from '../../core/raft/types.ts'
+import type { Membership } from '../../../core/raft/types.ts'
 
 export const text = fc.string({ unit: 'grapheme' })
 export const natural = fc.maxSafeNat()

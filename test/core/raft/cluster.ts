@@ -15,7 +15,7 @@ import {
   status,
   step,
   takeReady,
-} from '../../core/raft/index.ts'
+} from '../../../core/raft/index.ts'
 import type {
   CheckedState,
   Entry,
@@ -34,7 +34,7 @@ import type {
   SnapshotMeta,
   SnapshotRead,
   SnapshotWrite,
-} from '../../core/raft/index.ts'
+} from '../../../core/raft/index.ts'
 import { showEntries, showLeadership, showMessage, showPersist } from './show.ts'
 
 export const DEFAULTS = {

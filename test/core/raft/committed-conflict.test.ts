@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CommittedConflict } from '../../core/raft/index.ts'
-import type { Message } from '../../core/raft/index.ts'
+import { CommittedConflict } from '../../../core/raft/index.ts'
+import type { Message } from '../../../core/raft/index.ts'
 import { Cluster, entriesOf, founding, membership } from './cluster.ts'
 
 const MEMBERS = membership(['n1', 'n2', 'n3'])

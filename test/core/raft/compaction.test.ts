@@ -1,7 +1,7 @@
 /** Entries that a leader drops before their time, because they must not be sent to other members. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { snapshotMeta, status } from '../../core/raft/index.ts'
+import { snapshotMeta, status } from '../../../core/raft/index.ts'
 import { Cluster, membership } from './cluster.ts'
 
 const ids = ['n1', 'n2', 'n3']

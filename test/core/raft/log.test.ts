@@ -21,9 +21,9 @@ import {
   stage,
   termAt,
   truncate,
-} from '../../core/raft/log.ts'
-import type { Log } from '../../core/raft/log.ts'
-import type { Entry, SnapshotMeta } from '../../core/raft/types.ts'
+} from '../../../core/raft/log.ts'
+import type { Log } from '../../../core/raft/log.ts'
+import type { Entry, SnapshotMeta } from '../../../core/raft/types.ts'
 import { entriesOf, founding, membership } from './cluster.ts'
 
 const members = membership(['a', 'b', 'c'])

@@ -10,9 +10,9 @@ import {
   leaveJoint,
   memberIds,
   problemWith,
-} from '../../core/raft/membership.ts'
-import type { ChangeRefusal, MembershipChange } from '../../core/raft/membership.ts'
-import { majorityOf, outcomeOf } from '../../core/raft/quorum.ts'
+} from '../../../core/raft/membership.ts'
+import type { ChangeRefusal, MembershipChange } from '../../../core/raft/membership.ts'
+import { majorityOf, outcomeOf } from '../../../core/raft/quorum.ts'
 import { membership } from './cluster.ts'
 import { showMembership } from './show.ts'
 

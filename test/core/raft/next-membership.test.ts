@@ -1,9 +1,17 @@
 /** The next membership as a value, after changes by an operator and by the policy. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { addLearner, changeDue, demote, promote, readdress, remove, replace } from '../../core/raft/index.ts'
-import type { MembershipChange, NodeId, CurrentMembership } from '../../core/raft/index.ts'
-import { problemWith } from '../../core/raft/membership.ts'
+import {
+  addLearner,
+  changeDue,
+  demote,
+  promote,
+  readdress,
+  remove,
+  replace,
+} from '../../../core/raft/index.ts'
+import type { MembershipChange, NodeId, CurrentMembership } from '../../../core/raft/index.ts'
+import { problemWith } from '../../../core/raft/membership.ts'
 import { membership } from './cluster.ts'
 
 const ids = (words: string) => words.split(' ').filter((word) => word !== '')

@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { clusterTimeNow, contactMs, leaseRead, nextDeadline, status, step } from '../../core/raft/index.ts'
-import type { AppendEntries, Entry, Message, NodeId } from '../../core/raft/index.ts'
+import { clusterTimeNow, contactMs, leaseRead, nextDeadline, status, step } from '../../../core/raft/index.ts'
+import type { AppendEntries, Entry, Message, NodeId } from '../../../core/raft/index.ts'
 import { Cluster, DEFAULTS, entriesOf, founding, membership } from './cluster.ts'
 import type { Disk, Options } from './cluster.ts'
 

@@ -11,8 +11,8 @@ import {
   nextIndexOf,
   noteRound,
   refused,
-} from '../../core/raft/progress.ts'
-import type { Peer, Probe, Replicate } from '../../core/raft/progress.ts'
+} from '../../../core/raft/progress.ts'
+import type { Peer, Probe, Replicate } from '../../../core/raft/progress.ts'
 import { founding, membership } from './cluster.ts'
 
 function probing(nextIndex: number, matchIndex = 0, sent: Probe['sent'] = null): Peer {

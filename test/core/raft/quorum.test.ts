@@ -1,7 +1,7 @@
 /** Majorities and joint majorities as pictures: the bar of each voter is as long as its value. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { outcomeOf, quorumValue } from '../../core/raft/quorum.ts'
+import { outcomeOf, quorumValue } from '../../../core/raft/quorum.ts'
 
 /**
  * `a xxx` is a voter with the value 3. Those after `&` belong to the outgoing half, and `|` marks the quorum.

@@ -1,7 +1,7 @@
 /** Full disks: a membership that a node has accepted and cannot store, and the space that limits a leader's commands. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { quorumRoomBytes, setRoom, status } from '../../core/raft/index.ts'
+import { quorumRoomBytes, setRoom, status } from '../../../core/raft/index.ts'
 import { Cluster, membership } from './cluster.ts'
 
 const FULL = { commandBytes: -1, entryBytes: 0 }

@@ -14,8 +14,8 @@ import {
   membershipDue,
   promotable,
   uncommittedBytes,
-} from '../../core/raft/index.ts'
-import type { Message } from '../../core/raft/index.ts'
+} from '../../../core/raft/index.ts'
+import type { Message } from '../../../core/raft/index.ts'
 import { Cluster, DEFAULTS, entriesOf, founding, membership } from './cluster.ts'
 import type { Options } from './cluster.ts'
 import { showId, showStatus } from './show.ts'

@@ -1,6 +1,14 @@
 /** Records of the core in one line each, for the transcripts. */
-import { status } from '../../core/raft/index.ts'
-import type { Entry, EntryId, Leadership, Membership, Message, Persist, Raft } from '../../core/raft/index.ts'
+import { status } from '../../../core/raft/index.ts'
+import type {
+  Entry,
+  EntryId,
+  Leadership,
+  Membership,
+  Message,
+  Persist,
+  Raft,
+} from '../../../core/raft/index.ts'
 
 export const showId = ({ index, term }: EntryId) => `${index}/${term}`
 

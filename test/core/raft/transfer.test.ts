@@ -1,7 +1,7 @@
 /** Leadership transfers that a leader begins by itself, and when it abandons them. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { successorWithFasterDisk, status } from '../../core/raft/index.ts'
+import { successorWithFasterDisk, status } from '../../../core/raft/index.ts'
 import { Cluster, membership } from './cluster.ts'
 
 const ids = ['n1', 'n2', 'n3']

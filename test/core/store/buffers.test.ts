@@ -5,15 +5,15 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { definePlugin, type PluginSpace } from '../../core/plugin.ts'
-import { BUFFER_VERSION } from '../../core/machine/index.ts'
-import { encodeObjection } from '../../core/node/peers/peer-answers.ts'
-import { decodeCall } from '../../core/node/peers/peer-calls.ts'
-import { readEndpointFile } from '../../runtime/protocol/socket-path.ts'
-import { connect } from '../../runtime/index.ts'
-import { helloOf, RawClient } from '../client/endpoint.ts'
+import { definePlugin, type PluginSpace } from '../../../core/plugin.ts'
+import { BUFFER_VERSION } from '../../../core/machine/index.ts'
+import { encodeObjection } from '../../../core/node/peers/peer-answers.ts'
+import { decodeCall } from '../../../core/node/peers/peer-calls.ts'
+import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
+import { connect } from '../../../runtime/index.ts'
+import { helloOf, RawClient } from '../../runtime/client/endpoint.ts'
 import { TestCluster } from '../node/nodes.ts'
-import { atEnd, fileNode, memoryNode, temporary } from './node.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 const PLAIN = new Uint8Array([104, 105])
 const given = (): Buffer => Buffer.from('-hi-').subarray(1, 3)

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { type Concord, type Store, connect } from '../../runtime/index.ts'
-import { atEnd, fileNode, memoryNode, rejection, temporary } from './node.ts'
+import { type Concord, type Store, connect } from '../../../runtime/index.ts'
+import { atEnd, fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
 
 const bad = (() => 1) as never
 const KEY = 'profile/ada'

@@ -1,10 +1,10 @@
 /** Conditional writes, transactions and request ids: applied once, atomically, or not at all. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError, type ConditionalResult } from '../../runtime/index.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { until } from '../support/until.ts'
-import { memoryNode, rejection } from './node.ts'
+import { ConcordError, type ConditionalResult } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { until } from '../../support/until.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 
 const okay = (result: ConditionalResult): number => {
   assert.ok(result.ok, JSON.stringify(result))

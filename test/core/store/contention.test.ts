@@ -3,11 +3,17 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { AbortError, type Concord, ConcordError, type Store, type Transaction } from '../../runtime/index.ts'
-import type { OpenNode } from '../../runtime/open/embedded-node.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { stopSystemClock } from '../support/clock.ts'
-import { memoryNode, rejection } from './node.ts'
+import {
+  AbortError,
+  type Concord,
+  ConcordError,
+  type Store,
+  type Transaction,
+} from '../../../runtime/index.ts'
+import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 
 const add = async (tx: Transaction, key: string): Promise<void> =>
   tx.put(key, ((await tx.get<number>(key)) ?? 0) + 1)

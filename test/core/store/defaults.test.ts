@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { resolveConfig } from '../../runtime/config/index.ts'
-import { fileNode, memoryNode, temporary } from './node.ts'
+import { resolveConfig } from '../../../runtime/config/index.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 test('H84: by default a write is on disk before it is acknowledged, in a directory beside the config', async (t) => {
   const cwd = await temporary(t)

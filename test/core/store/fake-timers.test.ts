@@ -5,12 +5,12 @@ import { execFile } from 'node:child_process'
 import { stat } from 'node:fs'
 import { type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
-import { checkTimers } from '../../runtime/open/fake-timers.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { fileNode, memoryNode, temporary } from './node.ts'
+import { checkTimers } from '../../../runtime/open/fake-timers.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 const run = promisify(execFile)
-const entry = new URL('../../runtime/index.ts', import.meta.url).href
+const entry = new URL('../../../runtime/index.ts', import.meta.url).href
 
 /** Freezes the clock at 0; no timer and no queued callback ever runs. */
 function replaceGlobals(t: TestContext): void {

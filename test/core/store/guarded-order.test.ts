@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { GuardedOrder } from '../../core/store/write/guarded-order.ts'
-import { rejection } from './node.ts'
+import { GuardedOrder } from '../../../core/store/write/guarded-order.ts'
+import { rejection } from '../../support/node.ts'
 
 const old = { space: 1, key: 'epoch', revision: 5 }
 const newer = { ...old, revision: 6 }

@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../runtime/index.ts'
-import { KeyLocks, type LockOwner } from '../../core/store/txn/key-locks.ts'
-import { Readers, type Run } from '../../core/store/txn/read-only-txns.ts'
+import { ConcordError } from '../../../runtime/index.ts'
+import { KeyLocks, type LockOwner } from '../../../core/store/txn/key-locks.ts'
+import { Readers, type Run } from '../../../core/store/txn/read-only-txns.ts'
 import { TestClock } from '../node/held.ts'
 
 /** Acquires locks by name, and records the order in which they are granted. */

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createBudget } from '../../core/machine/index.ts'
-import type { Slice } from '../../core/machine/index.ts'
-import type { IndexRange } from '../../core/plugin.ts'
-import { KeyScan, type ScanParts } from '../../core/store/scan/key-scan.ts'
+import { createBudget } from '../../../core/machine/index.ts'
+import type { Slice } from '../../../core/machine/index.ts'
+import type { IndexRange } from '../../../core/plugin.ts'
+import { KeyScan, type ScanParts } from '../../../core/store/scan/key-scan.ts'
 import { Log, c } from '../machine/harness.ts'
 
 const indexer: Slice = {

@@ -1,8 +1,8 @@
 /** Calls on one key: results and refusals. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../runtime/index.ts'
-import { memoryNode, rejection } from './node.ts'
+import { ConcordError } from '../../../runtime/index.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 
 test('put returns the revision of its change, and get returns the new value', async (t) => {
   const db = await memoryNode(t)

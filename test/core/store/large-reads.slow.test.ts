@@ -1,8 +1,8 @@
 /** Reads of many or large values: bounded, from one consistent state, and without blocking the event loop. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type ConcordError, connect } from '../../runtime/index.ts'
-import { atEnd, memoryNode, rejection, temporary } from './node.ts'
+import { type ConcordError, connect } from '../../../runtime/index.ts'
+import { atEnd, memoryNode, rejection, temporary } from '../../support/node.ts'
 
 const MB = 1_000_000
 const keysTo = (count: number): string[] => Array.from({ length: count }, (_, at) => `k${at}`)

@@ -1,11 +1,11 @@
 /** The error that ended a node is in its status when it runs again. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Closed, Concord } from '../../runtime/index.ts'
-import { MalformedError } from '../../core/codec/bytes.ts'
-import { definePlugin } from '../../core/plugin.ts'
-import { until } from '../support/until.ts'
-import { fileNode, temporary } from './node.ts'
+import type { Closed, Concord } from '../../../runtime/index.ts'
+import { MalformedError } from '../../../core/codec/bytes.ts'
+import { definePlugin } from '../../../core/plugin.ts'
+import { until } from '../../support/until.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 
 test('the status of a node contains its last fatal error, also after a clean stop', async (t) => {
   const dir = await temporary(t)

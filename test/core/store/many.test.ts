@@ -1,8 +1,8 @@
 /** Calls on many keys: atomic, one result per item, one consistent state for readers. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Entry } from '../../runtime/index.ts'
-import { memoryNode, rejection } from './node.ts'
+import type { Entry } from '../../../runtime/index.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 
 test('putMany is one change, with results in the order of its items, duplicates included', async (t) => {
   const db = await memoryNode(t)

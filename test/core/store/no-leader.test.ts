@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../runtime/index.ts'
-import type { Store } from '../../core/plugin.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
+import { ConcordError } from '../../../runtime/index.ts'
+import type { Store } from '../../../core/plugin.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 
 const CALLS: Readonly<Record<string, (db: Store) => Promise<unknown>>> = {
   put: (db) => db.put('a', 1),

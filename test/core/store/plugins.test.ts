@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { ConcordError, Config, Store } from '../../runtime/index.ts'
-import { definePlugin } from '../../core/plugin.ts'
-import { unlookable } from '../plugins/host-fixture.ts'
-import { stopSystemClock } from '../support/clock.ts'
-import { until } from '../support/until.ts'
-import { fileNode, memoryNode, rejection, temporary } from './node.ts'
+import type { ConcordError, Config, Store } from '../../../runtime/index.ts'
+import { definePlugin } from '../../../core/plugin.ts'
+import { unlookable } from '../host/host-fixture.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { until } from '../../support/until.ts'
+import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
 
 /** Counts in its slice, and keeps a note in its space. */
 const counter = (version = 1) =>

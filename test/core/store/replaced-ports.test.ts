@@ -1,13 +1,13 @@
 /** Nodes on a test clock with fixed random numbers: no system timer is set or awaited. */
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { openResolved } from '../../runtime/open/open.ts'
-import { type Config, resolveConfig } from '../../runtime/config/index.ts'
-import { openStorage } from '../../runtime/open/node-storage.ts'
-import type { OpenNode } from '../../runtime/open/embedded-node.ts'
-import { openMemoryStorage } from '../../runtime/storage/memory.ts'
+import { openResolved } from '../../../runtime/open/open.ts'
+import { type Config, resolveConfig } from '../../../runtime/config/index.ts'
+import { openStorage } from '../../../runtime/open/node-storage.ts'
+import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
 import { TestClock } from '../node/held.ts'
-import { atEnd } from './node.ts'
+import { atEnd } from '../../support/node.ts'
 
 /** Ids and random numbers that are the same in every run. */
 function numbered(prefix: string): { random: () => number; id: () => string } {

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { type Context, definePlugin } from '../../core/plugin.ts'
-import { type Concord, open } from '../../runtime/index.ts'
-import { stopSystemClock } from '../support/clock.ts'
+import { type Context, definePlugin } from '../../../core/plugin.ts'
+import { type Concord, open } from '../../../runtime/index.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 
 const NAMES = [
   'call.started',

@@ -1,9 +1,9 @@
 /** Replicated settings: the config accepts exactly what the state machine supports. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { configSchema } from '../../runtime/config/schema.ts'
-import { DEFAULT_SETTINGS, SETTING_BOUNDS } from '../../core/machine/index.ts'
-import { fileNode, rejection, temporary } from './node.ts'
+import { configSchema } from '../../../runtime/config/schema.ts'
+import { DEFAULT_SETTINGS, SETTING_BOUNDS } from '../../../core/machine/index.ts'
+import { fileNode, rejection, temporary } from '../../support/node.ts'
 
 test('bounds and defaults of replicated limits are the same in the schema and in the machine', () => {
   const { limits, requests } = configSchema.properties

@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'node:test'
-import { createMachine } from '../../core/machine/index.ts'
-import { driverEvents } from '../../runtime/open/node-events.ts'
-import { definePlugin } from '../../core/plugin.ts'
-import { createTelemetry, type TelemetryEvents, type TelemetryName } from '../../core/telemetry.ts'
-import { fileNode, memoryNode, rejection, temporary } from './node.ts'
+import { createMachine } from '../../../core/machine/index.ts'
+import { driverEvents } from '../../../runtime/open/node-events.ts'
+import { definePlugin } from '../../../core/plugin.ts'
+import { createTelemetry, type TelemetryEvents, type TelemetryName } from '../../../core/telemetry.ts'
+import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
 
 const NAMES: readonly TelemetryName[] = [
   'api.put',

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Clock } from '../../core/ports.ts'
-import { type Config, resolveConfig } from '../../runtime/config/index.ts'
-import { openResolved } from '../../runtime/open/open.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { builtins } from '../../plugins/index.ts'
-import { temporary } from './node.ts'
+import type { Clock } from '../../../core/ports.ts'
+import { type Config, resolveConfig } from '../../../runtime/config/index.ts'
+import { openResolved } from '../../../runtime/open/open.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { builtins } from '../../../plugins/index.ts'
+import { temporary } from '../../support/node.ts'
 
 /** The system's clock, and where each timer that still runs was started. */
 function watchedClock(): { readonly clock: Clock; readonly running: Map<unknown, string> } {

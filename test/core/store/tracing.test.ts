@@ -12,9 +12,9 @@ import {
   type Tracer,
   definePlugin,
   operation,
-} from '../../core/plugin.ts'
-import { type Concord, open } from '../../runtime/index.ts'
-import { atEnd, memoryNode, rejection } from './node.ts'
+} from '../../../core/plugin.ts'
+import { type Concord, open } from '../../../runtime/index.ts'
+import { atEnd, memoryNode, rejection } from '../../support/node.ts'
 
 const storage = new AsyncLocalStorage<string>()
 

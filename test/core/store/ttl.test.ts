@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { openResolved } from '../../runtime/open/open.ts'
-import { resolveConfig } from '../../runtime/config/index.ts'
-import type { AppliedBatch } from '../../core/api/hook-events.ts'
-import { definePlugin } from '../../core/plugin.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { until } from '../support/until.ts'
-import { atEnd, fileNode, memoryNode, temporary } from './node.ts'
+import { openResolved } from '../../../runtime/open/open.ts'
+import { resolveConfig } from '../../../runtime/config/index.ts'
+import type { AppliedBatch } from '../../../core/api/hook-events.ts'
+import { definePlugin } from '../../../core/plugin.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { until } from '../../support/until.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 /** A plugin that records the changes that its tap gets. */
 function spy(): { batches: AppliedBatch[]; definition: ReturnType<typeof definePlugin<'spy'>> } {

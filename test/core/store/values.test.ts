@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { deepEqualValues } from '../../core/codec/index.ts'
+import { deepEqualValues } from '../../../core/codec/index.ts'
 import { anyValue, values as corpus } from '../codec/corpus.ts'
-import { fileNode, temporary } from './node.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 
 test('H68, H69: any value survives put, get, snapshot and restart', async (t) => {
   const dir = await temporary(t)

@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { WriteOrder } from '../../core/store/write/write-order.ts'
-import { rejection } from './node.ts'
+import { WriteOrder } from '../../../core/store/write/write-order.ts'
+import { rejection } from '../../support/node.ts'
 
 const ever = <T>(work: Promise<T>): Promise<T> => work
 

@@ -6,8 +6,8 @@ import { existsSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { before, test } from 'node:test'
 import workerThreads, { Worker } from 'node:worker_threads'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { until } from '../support/until.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { until } from '../../support/until.ts'
 import { all, entriesOf, inWords } from './log.ts'
 
 // Simulated time passes much faster than a thread works, so the deadline of the disk must not apply.

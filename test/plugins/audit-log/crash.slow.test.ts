@@ -6,9 +6,9 @@ import { spawn, spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { oldestFirst } from '../../plugins/audit-log/reader/read-log.ts'
-import { verify } from '../../plugins/audit-log/chain/verify.ts'
-import { atEnd, temporary } from '../store/node.ts'
+import { oldestFirst } from '../../../plugins/audit-log/reader/read-log.ts'
+import { verify } from '../../../plugins/audit-log/chain/verify.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 import { all, reopened } from './log.ts'
 
 const writer = fileURLToPath(new URL('writer.ts', import.meta.url))

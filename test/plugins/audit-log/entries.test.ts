@@ -5,9 +5,9 @@ import assert from 'node:assert/strict'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { connect } from '../../runtime/index.ts'
-import { atEnd, rejection } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { connect } from '../../../runtime/index.ts'
+import { atEnd, rejection } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { audited, all, entriesOf, filesOf, inWords, reopened } from './log.ts'
 
 interface Report {

@@ -1,5 +1,5 @@
 /** A process that exits while the audit log of its node without a disk is being written. */
-import { open } from '../../runtime/index.ts'
+import { open } from '../../../runtime/index.ts'
 
 // Small files: the more of them are created, the more surely one is created while the directory is removed.
 const db = await open({

@@ -2,8 +2,8 @@
 import { readFile, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import type { AuditEntry, Concord, Config } from '../../runtime/index.ts'
-import { fileNode, temporary } from '../store/node.ts'
+import type { AuditEntry, Concord, Config } from '../../../runtime/index.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 
 export interface Audited {
   readonly db: Concord

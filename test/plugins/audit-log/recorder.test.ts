@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Batch, entriesIn } from '../../plugins/audit-log/writer/batch.ts'
-import { type Finished, Recorder, type RecorderOptions } from '../../plugins/audit-log/recorder.ts'
+import { type Batch, entriesIn } from '../../../plugins/audit-log/writer/batch.ts'
+import { type Finished, Recorder, type RecorderOptions } from '../../../plugins/audit-log/recorder.ts'
 import { NOON } from './written.ts'
 
 /** A recorder whose queue only collects what it gets. `waiting` are calls that have ended and are not recorded yet. */

@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Kind } from '../../plugins/audit-log/writer/batch.ts'
-import { RefusedRequests } from '../../plugins/audit-log/refused-requests.ts'
+import type { Kind } from '../../../plugins/audit-log/writer/batch.ts'
+import { RefusedRequests } from '../../../plugins/audit-log/refused-requests.ts'
 import { apiOf } from '../http/api.ts'
-import { ManualClock } from '../plugins/host-fixture.ts'
+import { ManualClock } from '../../core/host/host-fixture.ts'
 import { read, valueOf } from '../prometheus/page.ts'
 import { audited, entriesOf, filesOf, inWords } from './log.ts'
 

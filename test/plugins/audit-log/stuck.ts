@@ -2,7 +2,7 @@
  * A process that ends, by itself or by `process.exit`, while its audit log waits for a disk that does not
  * respond.
  */
-import { open } from '../../runtime/index.ts'
+import { open } from '../../../runtime/index.ts'
 
 const [dir = '', log = '', how = ''] = process.argv.slice(2)
 const db = await open({

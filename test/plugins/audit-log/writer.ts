@@ -1,5 +1,5 @@
 /** A process that writes until it is killed, and prints the acknowledged revisions. */
-import { open } from '../../runtime/index.ts'
+import { open } from '../../../runtime/index.ts'
 
 const [dir = '', sync = ''] = process.argv.slice(2)
 const db = await open({

@@ -2,8 +2,8 @@
 import type { writeSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type Batch, BatchBuilder, type Entry } from '../../plugins/audit-log/writer/batch.ts'
-import { LogWriter, type WriterOptions } from '../../plugins/audit-log/writer/log-writer.ts'
+import { type Batch, BatchBuilder, type Entry } from '../../../plugins/audit-log/writer/batch.ts'
+import { LogWriter, type WriterOptions } from '../../../plugins/audit-log/writer/log-writer.ts'
 
 export const NOON = Date.UTC(2026, 0, 31, 12)
 export const DAY_MS = 86_400_000

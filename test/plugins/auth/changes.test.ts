@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type PluginSpace, definePlugin } from '../../core/plugin.ts'
-import { change, put, remove } from '../../plugins/auth/changes.ts'
-import { EPOCH, TOKENS } from '../../plugins/auth/records.ts'
-import { memoryNode } from '../store/node.ts'
+import { type PluginSpace, definePlugin } from '../../../core/plugin.ts'
+import { change, put, remove } from '../../../plugins/auth/changes.ts'
+import { EPOCH, TOKENS } from '../../../plugins/auth/records.ts'
+import { memoryNode } from '../../support/node.ts'
 
 const spaceOwner = definePlugin({
   name: 'space-owner',

@@ -1,10 +1,10 @@
 /** Background work of auth ends with its node, also when the node closes in the middle of it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Context } from '../../core/plugin.ts'
-import { Retries } from '../../plugins/auth/retries.ts'
-import { TokenUse } from '../../plugins/auth/token-use.ts'
-import { ManualClock } from '../plugins/host-fixture.ts'
+import type { Context } from '../../../core/plugin.ts'
+import { Retries } from '../../../plugins/auth/retries.ts'
+import { TokenUse } from '../../../plugins/auth/token-use.ts'
+import { ManualClock } from '../../core/host/host-fixture.ts'
 
 test('a node that closes while it records the use of tokens has no timer afterwards', async () => {
   const clock = new ManualClock()

@@ -6,9 +6,9 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { pino } from 'pino'
-import { ConcordError } from '../../runtime/index.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { fileNode, temporary } from '../store/node.ts'
+import { ConcordError } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 
 const codeOf = (error: unknown): string => (ConcordError.is(error) ? error.code : String(error))
 const outcome = (call: Promise<unknown>): Promise<string> => call.then(() => 'done', codeOf)

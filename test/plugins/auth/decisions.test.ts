@@ -3,12 +3,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin, type Permission } from '../../core/plugin.ts'
-import type { AuthService } from '../../plugins/auth/index.ts'
-import { type Concord, ConcordError } from '../../runtime/index.ts'
-import { type TestCluster, testCluster } from '../../runtime/testing/index.ts'
-import { pick, random, type Random } from '../machine/harness.ts'
-import { seeds } from '../support/seeds.ts'
+import { definePlugin, type Permission } from '../../../core/plugin.ts'
+import type { AuthService } from '../../../plugins/auth/index.ts'
+import { type Concord, ConcordError } from '../../../runtime/index.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { pick, random, type Random } from '../../core/machine/harness.ts'
+import { seeds } from '../../support/seeds.ts'
 
 const PREFIXES = ['a/', 'b/']
 const ROLES = ['r1', 'r2', 'viewer']

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Config } from '../../runtime/index.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { fileNode, temporary } from '../store/node.ts'
+import type { Config } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 
 type Plugins = Config['plugins']
 

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { memoryNode } from '../store/node.ts'
+import { memoryNode } from '../../support/node.ts'
 
 test('roles, and deletions of missing tokens, do not count as tokens: the error still says how to create the first one', async (t) => {
   const db = await memoryNode(t, { plugins: { auth: true } })

@@ -3,11 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { PluginSpace } from '../../core/plugin.ts'
-import { type KnownToken, KnownTokens } from '../../plugins/auth/known-tokens.ts'
-import { ENDS, OLD, ROLES, TOKENS } from '../../plugins/auth/records.ts'
-import { hashOf, makeToken, textOf } from '../../plugins/auth/token.ts'
-import { pick, random, type Random } from '../machine/harness.ts'
+import type { PluginSpace } from '../../../core/plugin.ts'
+import { type KnownToken, KnownTokens } from '../../../plugins/auth/known-tokens.ts'
+import { ENDS, OLD, ROLES, TOKENS } from '../../../plugins/auth/records.ts'
+import { hashOf, makeToken, textOf } from '../../../plugins/auth/token.ts'
+import { pick, random, type Random } from '../../core/machine/harness.ts'
 
 /** A space as in a node: every change has its own revision, and an expired key is missing. */
 function space() {

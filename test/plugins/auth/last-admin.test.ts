@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { memoryNode } from '../store/node.ts'
+import { memoryNode } from '../../support/node.ts'
 import { type Answer, apiOf } from '../http/api.ts'
 
 const BOSS = [{ prefix: '', permissions: ['admin'] }] as const

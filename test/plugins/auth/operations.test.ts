@@ -4,10 +4,10 @@
 
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
-import { type Concord, ConcordError, connect } from '../../runtime/index.ts'
-import type { Store } from '../../core/plugin.ts'
-import { type Run, type CliTest, runAll } from '../cli/command.ts'
-import { atEnd, fileNode, memoryNode, temporary } from '../store/node.ts'
+import { type Concord, ConcordError, connect } from '../../../runtime/index.ts'
+import type { Store } from '../../../core/plugin.ts'
+import { type Run, type CliTest, runAll } from '../../runtime/cli/command.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })

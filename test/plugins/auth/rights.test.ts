@@ -3,12 +3,12 @@
 
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
-import type { Concord } from '../../runtime/index.ts'
-import { ConcordError } from '../../runtime/index.ts'
-import type { Permission, Store } from '../../core/plugin.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { ConcordError } from '../../../runtime/index.ts'
+import type { Permission, Store } from '../../../core/plugin.ts'
 import { apiOf, type Api } from '../http/api.ts'
-import { memoryNode } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { memoryNode } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 /** What a call needs on the key `app/k`, or on the cluster; a list is filtered instead. */
 type Needs =

@@ -1,7 +1,7 @@
 /** What the application passes to `db.plugin('auth')`: a misspelt option is refused, not ignored. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { memoryNode } from '../store/node.ts'
+import { memoryNode } from '../../support/node.ts'
 
 test('wrong input of the service is refused with the field and what was meant', async (t) => {
   const auth = (await memoryNode(t, { plugins: { auth: true } })).plugin('auth')

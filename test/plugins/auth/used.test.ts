@@ -4,10 +4,10 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Context, definePlugin } from '../../core/plugin.ts'
-import { Retries } from '../../plugins/auth/retries.ts'
-import { lastUses, TokenUse, usesOf } from '../../plugins/auth/token-use.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
+import { type Context, definePlugin } from '../../../core/plugin.ts'
+import { Retries } from '../../../plugins/auth/retries.ts'
+import { lastUses, TokenUse, usesOf } from '../../../plugins/auth/token-use.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 
 test('the use of a token is recorded as soon as there is a quorum again', async () => {
   const t = await testCluster({ seed: 3, config: { plugins: { auth: true } } })

@@ -5,14 +5,14 @@ import { join } from 'node:path'
 import { type TestContext, suite, test } from 'node:test'
 
 import { pino } from 'pino'
-import { directoryPlace } from '../../plugins/backup/targets/directory-place.ts'
-import { builtins } from '../../plugins/index.ts'
-import { resolveConfig } from '../../runtime/config/index.ts'
-import { type Concord, type Config, open } from '../../runtime/index.ts'
-import { openResolved } from '../../runtime/open/open.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { atEnd, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { directoryPlace } from '../../../plugins/backup/targets/directory-place.ts'
+import { builtins } from '../../../plugins/index.ts'
+import { resolveConfig } from '../../../runtime/config/index.ts'
+import { type Concord, type Config, open } from '../../../runtime/index.ts'
+import { openResolved } from '../../../runtime/open/open.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 /** Not passphrases, whose stretching takes time. */
 const KEY = '0123456789abcdef'.repeat(4)

@@ -6,11 +6,11 @@ import { mkdir, readFile, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite, test, type TestContext } from 'node:test'
 
-import { progress, withProgress } from '../../plugins/backup/cli/progress.ts'
-import { type Concord, open } from '../../runtime/index.ts'
-import { commands, launch, type Ran } from '../cli/command.ts'
-import { atEnd, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { progress, withProgress } from '../../../plugins/backup/cli/progress.ts'
+import { type Concord, open } from '../../../runtime/index.ts'
+import { commands, launch, type Ran } from '../../runtime/cli/command.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 interface Home {
   readonly db: Concord

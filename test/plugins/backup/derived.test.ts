@@ -4,9 +4,9 @@ import { type TestContext, suite, test } from 'node:test'
 
 import { pino } from 'pino'
 
-import { type SliceChange, type SliceSpace, definePlugin } from '../../core/plugin.ts'
-import { type Concord, type Config, open } from '../../runtime/index.ts'
-import { atEnd, temporary } from '../store/node.ts'
+import { type SliceChange, type SliceSpace, definePlugin } from '../../../core/plugin.ts'
+import { type Concord, type Config, open } from '../../../runtime/index.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 
 /** Counts the users' keys, and notes who has had it counted. */
 const counterOf = (version: number) =>

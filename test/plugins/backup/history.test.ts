@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
-import { usersKeys } from '../../plugins/backup/format/contents.ts'
-import { Keyring } from '../../plugins/backup/format/keyring.ts'
-import { readBackup } from '../../plugins/backup/format/read-file.ts'
-import { Stream } from '../../runtime/testing/prng.ts'
-import { type TestCluster, type TestNode, testCluster } from '../../runtime/testing/index.ts'
-import { seeds } from '../support/seeds.ts'
+import { usersKeys } from '../../../plugins/backup/format/contents.ts'
+import { Keyring } from '../../../plugins/backup/format/keyring.ts'
+import { readBackup } from '../../../plugins/backup/format/read-file.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
+import { type TestCluster, type TestNode, testCluster } from '../../../runtime/testing/index.ts'
+import { seeds } from '../../support/seeds.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
 

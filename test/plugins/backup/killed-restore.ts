@@ -1,6 +1,6 @@
 /** A process that restores the newest backup of a data directory, and is killed by SIGKILL in the middle: before the switch or in it. */
 import { setImmediate } from 'node:timers/promises'
-import { open } from '../../runtime/index.ts'
+import { open } from '../../../runtime/index.ts'
 
 const [dir = '', moment] = process.argv.slice(2)
 const db = await open({ storage: { dir }, log: { level: 'silent' }, plugins: { backup: true } })

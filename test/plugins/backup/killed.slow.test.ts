@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { suite, test } from 'node:test'
 
-import { type Concord, open } from '../../runtime/index.ts'
-import { temporary } from '../store/node.ts'
+import { type Concord, open } from '../../../runtime/index.ts'
+import { temporary } from '../../support/node.ts'
 
 const KEYS = 20_000
 const child = fileURLToPath(new URL('killed-restore.ts', import.meta.url))

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
-import { testCluster } from '../../runtime/testing/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
 

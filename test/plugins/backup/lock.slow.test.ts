@@ -5,9 +5,9 @@ import { dirname } from 'node:path'
 import { suite, test } from 'node:test'
 import { setImmediate as turn } from 'node:timers/promises'
 
-import { inTurn } from '../../plugins/backup/lock.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { ManualClock } from '../plugins/host-fixture.ts'
+import { inTurn } from '../../../plugins/backup/lock.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { ManualClock } from '../../core/host/host-fixture.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
 

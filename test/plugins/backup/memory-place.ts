@@ -1,6 +1,6 @@
 /** A place for tests: it keeps backups in memory, and lets a test delay or fail their storage. */
 import { readFile } from 'node:fs/promises'
-import type { BackupPlace } from '../../plugins/backup/targets/place.ts'
+import type { BackupPlace } from '../../../plugins/backup/targets/place.ts'
 
 export interface MemoryPlace extends BackupPlace {
   readonly files: Map<string, Buffer>

@@ -5,8 +5,8 @@ import { suite, test, type TestContext } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 
-import type { Concord } from '../../runtime/index.ts'
-import { type TestCluster, testCluster } from '../../runtime/testing/index.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
 

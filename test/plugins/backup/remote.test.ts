@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-import { connect, open } from '../../runtime/index.ts'
-import { atEnd, temporary } from '../store/node.ts'
-import { stopSystemClock } from '../support/clock.ts'
+import { connect, open } from '../../../runtime/index.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { memoryPlace } from './memory-place.ts'
 
 test('a backup may take longer than the default timeout, unless the call sets one', async (t) => {

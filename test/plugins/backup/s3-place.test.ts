@@ -9,14 +9,14 @@ import { buffer } from 'node:stream/consumers'
 import { type TestContext, suite, test } from 'node:test'
 
 import S3rver from 's3rver'
-import type { S3Options } from '../../plugins/backup/options.ts'
-import { s3Place } from '../../plugins/backup/targets/s3-place.ts'
-import { type Concord, open } from '../../runtime/index.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { ManualClock } from '../plugins/host-fixture.ts'
-import { until } from '../support/until.ts'
+import type { S3Options } from '../../../plugins/backup/options.ts'
+import { s3Place } from '../../../plugins/backup/targets/s3-place.ts'
+import { type Concord, open } from '../../../runtime/index.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { ManualClock } from '../../core/host/host-fixture.ts'
+import { until } from '../../support/until.ts'
 import { type S3Server, s3Server } from './s3-server.ts'
-import { atEnd, temporary } from '../store/node.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 
 const AWS = /^AWS_/
 const { signal } = new AbortController()

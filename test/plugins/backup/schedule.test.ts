@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
-import type { Context, TxnRequest } from '../../core/plugin.ts'
-import type { BackupConfig } from '../../plugins/backup/options.ts'
-import { Schedule } from '../../plugins/backup/schedule.ts'
-import type { Backups } from '../../plugins/backup/service.ts'
-import { ManualClock } from '../plugins/host-fixture.ts'
+import type { Context, TxnRequest } from '../../../core/plugin.ts'
+import type { BackupConfig } from '../../../plugins/backup/options.ts'
+import { Schedule } from '../../../plugins/backup/schedule.ts'
+import type { Backups } from '../../../plugins/backup/service.ts'
+import { ManualClock } from '../../core/host/host-fixture.ts'
 
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE

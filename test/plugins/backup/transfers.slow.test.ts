@@ -5,9 +5,9 @@ import { readFile, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type TestContext, suite, test } from 'node:test'
 
-import { type Concord, open } from '../../runtime/index.ts'
-import { commands } from '../cli/command.ts'
-import { atEnd, temporary } from '../store/node.ts'
+import { type Concord, open } from '../../../runtime/index.ts'
+import { commands } from '../../runtime/cli/command.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 
 interface Home {
   readonly db: Concord

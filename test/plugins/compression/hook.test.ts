@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { deflateSync } from 'node:zlib'
-import { type CompressTap, type ValueCompressor, definePlugin } from '../../core/plugin.ts'
-import type { Concord } from '../../runtime/index.ts'
-import { memoryNode, rejection } from '../store/node.ts'
+import { type CompressTap, type ValueCompressor, definePlugin } from '../../../core/plugin.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 import { MEDIUM } from './values.ts'
 
 interface Heard {

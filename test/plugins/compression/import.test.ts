@@ -2,8 +2,8 @@
 // and without it.
 
 import assert from 'node:assert/strict'
-import { runAll } from '../cli/command.ts'
-import { fileNode, temporary } from '../store/node.ts'
+import { runAll } from '../../runtime/cli/command.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 import { LARGE, MEDIUM, measured } from './values.ts'
 
 runAll('export and import', [

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { describe, test } from 'node:test'
 import { promisify } from 'node:util'
-import { ThreadShare, threadsFor } from '../../plugins/compression/threads.ts'
-import { open } from '../../runtime/index.ts'
-import { memoryNode, rejection } from '../store/node.ts'
+import { ThreadShare, threadsFor } from '../../../plugins/compression/threads.ts'
+import { open } from '../../../runtime/index.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 import { LARGE, MEDIUM, noise } from './values.ts'
 
 const service = async (t: Parameters<typeof memoryNode>[0], compression: object | true = true) =>
@@ -137,7 +137,7 @@ describe('options', () => {
       await open({ ...config, plugins: { compression: { algorithm: 'zstd' } } }).catch(say)
       try { decompress(0x14, zstdCompressSync('abc'), 3) } catch (error) { say(error) }
     `
-    const cwd = new URL('../..', import.meta.url)
+    const cwd = new URL('../../..', import.meta.url)
     const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', script], {
       cwd,
     })

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { type Store, type Value, connect } from '../../runtime/index.ts'
+import { type Store, type Value, connect } from '../../../runtime/index.ts'
 import { api } from '../http/api.ts'
-import { atEnd, fileNode, memoryNode, rejection, temporary } from '../store/node.ts'
+import { atEnd, fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
 import { LARGE, MEDIUM, measured, noise, rows } from './values.ts'
 
 /** Each operation writes the value to `key`. */

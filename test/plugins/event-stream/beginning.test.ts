@@ -1,9 +1,9 @@
 /** At which revision a watch begins, and what it collects before it is read. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { open } from '../../runtime/index.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { memoryNode, rejection } from '../store/node.ts'
+import { open } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 
 const plugins = { 'event-stream': true } as const
 

@@ -1,11 +1,11 @@
 /** Watches for which some changes are no longer kept, and how they continue. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { recoverDirectory } from '../../runtime/cli/offline/recover-directory.ts'
-import { examine } from '../../runtime/cli/offline/examine.ts'
-import { type Concord, connect, open, type Store, type WatchBatch } from '../../runtime/index.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { atEnd, memoryNode, rejection, temporary } from '../store/node.ts'
+import { recoverDirectory } from '../../../runtime/cli/offline/recover-directory.ts'
+import { examine } from '../../../runtime/cli/offline/examine.ts'
+import { type Concord, connect, open, type Store, type WatchBatch } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { atEnd, memoryNode, rejection, temporary } from '../../support/node.ts'
 import { config } from './store.ts'
 
 /** Keeps so little that a few large values replace everything. */

@@ -1,7 +1,7 @@
 /** What a watch sends while no selected key changes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { memoryNode, rejection } from '../store/node.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 
 const plugins = { 'event-stream': true } as const
 

@@ -8,7 +8,7 @@ import { connect, createServer as createServer2 } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { api } from '../http/api.ts'
-import { memoryNode } from '../store/node.ts'
+import { memoryNode } from '../../support/node.ts'
 
 const ORIGIN = 'https://app.example'
 const EVENTS = { accept: 'text/event-stream', origin: ORIGIN }

@@ -9,11 +9,11 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { type AddressInfo, connect } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { createGzip } from 'node:zlib'
-import type { TelemetryEvents } from '../../core/plugin.ts'
-import { type Concord, open } from '../../runtime/index.ts'
+import type { TelemetryEvents } from '../../../core/plugin.ts'
+import { type Concord, open } from '../../../runtime/index.ts'
 import { api } from '../http/api.ts'
-import { atEnd } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { atEnd } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { EventSourceClient } from './event-source.ts'
 
 type Handler = (request: IncomingMessage, response: ServerResponse) => void

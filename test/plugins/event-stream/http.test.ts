@@ -6,11 +6,11 @@ import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { Readable } from 'node:stream'
 import { test, type TestContext } from 'node:test'
-import { poll } from '../../plugins/event-stream/http/long-poll.ts'
-import type { WatchBatch } from '../../plugins/event-stream/index.ts'
+import { poll } from '../../../plugins/event-stream/http/long-poll.ts'
+import type { WatchBatch } from '../../../plugins/event-stream/index.ts'
 import { type Api, api } from '../http/api.ts'
-import { ManualClock } from '../storage/fixtures.ts'
-import { until } from '../support/until.ts'
+import { ManualClock } from '../../runtime/storage/fixtures.ts'
+import { until } from '../../support/until.ts'
 
 interface Batch {
   readonly revision: number

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { api } from '../http/api.ts'
-import { memoryNode } from '../store/node.ts'
+import { memoryNode } from '../../support/node.ts'
 
 const MiB = 2 ** 20
 

@@ -1,7 +1,7 @@
 /** A long poll whose watch cannot get all changes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { WatchBatch } from '../../runtime/index.ts'
+import type { WatchBatch } from '../../../runtime/index.ts'
 import { api } from '../http/api.ts'
 
 interface Answer {

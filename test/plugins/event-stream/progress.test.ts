@@ -1,12 +1,12 @@
 /** The position that a watch reports while it skips changes that are not selected. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ChangeBatch, ChangeReading } from '../../core/plugin.ts'
-import { OpenWatches } from '../../plugins/event-stream/open-watches.ts'
-import { selectionOf } from '../../plugins/event-stream/selection.ts'
-import { SnapshotTurns } from '../../plugins/event-stream/snapshot-limiter.ts'
-import { type Beginning, WatchStream } from '../../plugins/event-stream/watch-stream.ts'
-import { ManualClock } from '../storage/fixtures.ts'
+import type { ChangeBatch, ChangeReading } from '../../../core/plugin.ts'
+import { OpenWatches } from '../../../plugins/event-stream/open-watches.ts'
+import { selectionOf } from '../../../plugins/event-stream/selection.ts'
+import { SnapshotTurns } from '../../../plugins/event-stream/snapshot-limiter.ts'
+import { type Beginning, WatchStream } from '../../../plugins/event-stream/watch-stream.ts'
+import { ManualClock } from '../../runtime/storage/fixtures.ts'
 
 const STEP_MS = 10
 

@@ -3,9 +3,9 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { connect, type WatchSelection } from '../../runtime/index.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { connect, type WatchSelection } from '../../../runtime/index.ts'
+import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { untilEnd } from './store.ts'
 
 const plugins = { 'event-stream': true } as const

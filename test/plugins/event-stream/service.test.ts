@@ -4,16 +4,16 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
-import { connect, type WatchBatch } from '../../runtime/index.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { connect, type WatchBatch } from '../../../runtime/index.ts'
+import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { short } from './store.ts'
 
 const plugins = { 'event-stream': true } as const
 
 /** A separate program, so that an unhandled rejection does not end the test. */
 function program(text: string): { readonly output: readonly string[]; readonly status: number | null } {
-  const runtime = new URL('../../runtime/index.ts', import.meta.url).href
+  const runtime = new URL('../../../runtime/index.ts', import.meta.url).href
   const whole = `import { open } from ${JSON.stringify(runtime)}
 const db = await open({ storage: 'memory', log: { level: 'silent' }, plugins: { 'event-stream': true } })
 ${text}`

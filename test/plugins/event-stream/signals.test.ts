@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 import { test } from 'node:test'
-import { memoryNode, rejection } from '../store/node.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 
 const plugins = { 'event-stream': true, query: true } as const
 

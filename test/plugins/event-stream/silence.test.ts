@@ -1,8 +1,8 @@
 /** A watch shows the difference between a quiet stream and a lost connection. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { memoryNode, rejection } from '../store/node.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { memoryNode, rejection } from '../../support/node.ts'
 
 const plugins = { 'event-stream': true } as const
 

@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SnapshotTurns } from '../../plugins/event-stream/snapshot-limiter.ts'
-import { memoryNode } from '../store/node.ts'
+import { SnapshotTurns } from '../../../plugins/event-stream/snapshot-limiter.ts'
+import { memoryNode } from '../../support/node.ts'
 
 const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 

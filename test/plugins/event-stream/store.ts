@@ -1,6 +1,6 @@
 /** Shared functions of the tests of watches. */
 import assert from 'node:assert/strict'
-import type { Config, Store, WatchBatch, WatchOptions } from '../../runtime/index.ts'
+import type { Config, Store, WatchBatch, WatchOptions } from '../../../runtime/index.ts'
 
 /** A node on files, with the plugin. */
 export const config = (dir: string, options: object | true = true): Config => ({

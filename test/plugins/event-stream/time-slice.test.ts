@@ -1,10 +1,10 @@
 /** Matching the changes of a watch yields to the event loop, however large a batch or costly an expression is. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ChangeBatch, ChangeReading, Clock } from '../../core/plugin.ts'
-import { SelectedReading } from '../../plugins/event-stream/selected-reading.ts'
-import { selectionOf } from '../../plugins/event-stream/selection.ts'
-import { memoryNode } from '../store/node.ts'
+import type { ChangeBatch, ChangeReading, Clock } from '../../../core/plugin.ts'
+import { SelectedReading } from '../../../plugins/event-stream/selected-reading.ts'
+import { selectionOf } from '../../../plugins/event-stream/selection.ts'
+import { memoryNode } from '../../support/node.ts'
 
 const CHANGES = 1000
 

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { connect, open, type Store, type WatchBatch, type WatchOptions } from '../../runtime/index.ts'
-import { atEnd, temporary } from '../store/node.ts'
+import { connect, open, type Store, type WatchBatch, type WatchOptions } from '../../../runtime/index.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 
 const config = (dir: string, options: object | true = true) =>
   ({ storage: { dir }, plugins: { 'event-stream': options }, log: { level: 'silent' } }) as const

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import type { TestContext } from 'node:test'
-import type { Concord } from '../../runtime/index.ts'
+import type { Concord } from '../../../runtime/index.ts'
 
 /** The status line, the headers and the body of all responses on one connection, until it is closed. */
 export async function responsesTo(t: TestContext, url: string, request: string | Buffer): Promise<string> {

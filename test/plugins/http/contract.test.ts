@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
-import { until } from '../support/until.ts'
+import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
+import { until } from '../../support/until.ts'
 import { type Api, api, apiOf } from './api.ts'
 
 const KEY = '/api/v1/kv/k'

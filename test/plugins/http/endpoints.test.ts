@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { OWNERS } from '../../plugins/http/server/not-found.ts'
-import { temporary } from '../store/node.ts'
+import { OWNERS } from '../../../plugins/http/server/not-found.ts'
+import { temporary } from '../../support/node.ts'
 import { api } from './api.ts'
 
 const json = (body: unknown) => ({ body })

@@ -1,8 +1,8 @@
-// The versions of its optional packages that the plugin http supports. test/packaging tests them installed.
+// The versions of its optional packages that the plugin http supports. test/system/packaging tests them installed.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { checkFastify } from '../../plugins/http/optional-packages.ts'
+import { checkFastify } from '../../../plugins/http/optional-packages.ts'
 
 test('fastify 5 is accepted from the first version that has what the plugin needs', () => {
   for (const version of ['5.5.0', '5.12.10', '5.13.0-beta.1']) checkFastify('HTTP', version)

@@ -15,12 +15,12 @@ import { promisify } from 'node:util'
 import express from 'express'
 import { fastify } from 'fastify'
 import { pino } from 'pino'
-import { answer } from '../../core/plugin.ts'
-import { open } from '../../runtime/index.ts'
-import { memoryNode, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
-import { type Certificate, createAuthority } from '../transport/certificates.ts'
-import { networkOf } from '../../plugins/http/server/client-key.ts'
+import { answer } from '../../../core/plugin.ts'
+import { open } from '../../../runtime/index.ts'
+import { memoryNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+import { type Certificate, createAuthority } from '../../runtime/transport/certificates.ts'
+import { networkOf } from '../../../plugins/http/server/client-key.ts'
 import { api, apiOf, routeOf } from './api.ts'
 
 describe('the handler', () => {
@@ -403,7 +403,7 @@ test('workers of node:cluster do not share the port of separate stores: a client
   writeFileSync(
     file,
     `import cluster from 'node:cluster'
-     import { open } from ${JSON.stringify(new URL('../../runtime/index.ts', import.meta.url).href)}
+     import { open } from ${JSON.stringify(new URL('../../../runtime/index.ts', import.meta.url).href)}
      if (cluster.isPrimary) {
        const urls = new Set()
        let said = 0

@@ -7,11 +7,11 @@ import { EventEmitter } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
 import { test } from 'node:test'
-import { ConcordError } from '../../core/plugin.ts'
-import { HTTP_STATUS, problemOf, STATUS } from '../../plugins/http/problem.ts'
-import { PendingResponses } from '../../plugins/http/server/pending-responses.ts'
+import { ConcordError } from '../../../core/plugin.ts'
+import { HTTP_STATUS, problemOf, STATUS } from '../../../plugins/http/problem.ts'
+import { PendingResponses } from '../../../plugins/http/server/pending-responses.ts'
 
-const page = readFileSync(new URL('../../docs/http.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../../docs/http.md', import.meta.url), 'utf8')
 
 /** Each code of the table with its status, as `503 STOPPED`. */
 function inThePage(): string[] {

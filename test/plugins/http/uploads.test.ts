@@ -4,8 +4,8 @@ import { type IncomingMessage, createServer, request } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import { type TestContext, suite, test } from 'node:test'
 
-import { isUploadInTime, uploadOf } from '../../plugins/http/server/uploads.ts'
-import { ManualClock } from '../plugins/host-fixture.ts'
+import { isUploadInTime, uploadOf } from '../../../plugins/http/server/uploads.ts'
+import { ManualClock } from '../../core/host/host-fixture.ts'
 
 const reply = { removeHeader() {} }
 

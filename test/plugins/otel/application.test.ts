@@ -10,11 +10,11 @@ import {
   SimpleSpanProcessor,
   TracerProvider,
 } from '@opentelemetry/sdk-trace'
-import { type RequestStart, definePlugin } from '../../core/plugin.ts'
-import { conventionsFor } from '../../plugins/otel/conventions.ts'
-import { RequestSpans } from '../../plugins/otel/requests.ts'
-import { rejection } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { type RequestStart, definePlugin } from '../../../core/plugin.ts'
+import { conventionsFor } from '../../../plugins/otel/conventions.ts'
+import { RequestSpans } from '../../../plugins/otel/requests.ts'
+import { rejection } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { tracedNode } from './node.ts'
 
 const { SpanStatusCode, context, trace } = api
@@ -153,7 +153,7 @@ test('background calls of plugins, probes and unsampled callers create no spans'
 })
 
 async function openWith(t: TestContext, plugin: unknown) {
-  const { memoryNode } = await import('../store/node.ts')
+  const { memoryNode } = await import('../../support/node.ts')
   return { db: await memoryNode(t, { use: [plugin], plugins: { otel: true, beat: true } } as never) }
 }
 
@@ -243,7 +243,7 @@ test('log lines have the ids of the current span', async (t) => {
   const { pino } = await import('pino')
   const lines: Record<string, unknown>[] = []
   const logger = pino({}, { write: (line: string) => void lines.push(JSON.parse(line) as never) })
-  const { memoryNode } = await import('../store/node.ts')
+  const { memoryNode } = await import('../../support/node.ts')
   const db = await memoryNode(t, {
     log: { logger },
     use: [talker],

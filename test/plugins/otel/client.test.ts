@@ -12,12 +12,12 @@ import {
   SimpleSpanProcessor,
   TracerProvider,
 } from '@opentelemetry/sdk-trace'
-import { type CommandCall, type Context, definePlugin } from '../../core/plugin.ts'
-import { readEndpointFile } from '../../runtime/protocol/socket-path.ts'
-import { type Config, type Remote, connect } from '../../runtime/index.ts'
-import { RawClient, clientOf } from '../client/endpoint.ts'
-import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { type CommandCall, type Context, definePlugin } from '../../../core/plugin.ts'
+import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
+import { type Config, type Remote, connect } from '../../../runtime/index.ts'
+import { RawClient, clientOf } from '../../runtime/client/endpoint.ts'
+import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 /** The service of a plugin that makes calls of the store. */
 interface Trade {

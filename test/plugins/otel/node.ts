@@ -1,8 +1,8 @@
 /** A node with the plugin `otel`, and its log lines. */
 import type { TestContext } from 'node:test'
 import { pino } from 'pino'
-import type { Concord, Config } from '../../runtime/index.ts'
-import { memoryNode } from '../store/node.ts'
+import type { Concord, Config } from '../../../runtime/index.ts'
+import { memoryNode } from '../../support/node.ts'
 
 export interface Traced {
   readonly db: Concord

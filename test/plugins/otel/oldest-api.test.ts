@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import { registerHooks } from 'node:module'
 import { test } from 'node:test'
 import type { Context, Span, SpanContext, Tracer } from '@opentelemetry/api'
-import { connect } from '../../runtime/index.ts'
-import { until } from '../support/until.ts'
+import { connect } from '../../../runtime/index.ts'
+import { until } from '../../support/until.ts'
 import { tracedNode } from './node.ts'
 
 registerHooks({

@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { gunzipSync } from 'node:zlib'
 import { Server, ServerCredentials, loadPackageDefinition } from '@grpc/grpc-js'
 import { type MethodDefinition, loadSync } from '@grpc/proto-loader'
-import { until } from '../support/until.ts'
+import { until } from '../../support/until.ts'
 
 export interface ReceivedSpan {
   readonly name: string

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { type Concord, type Remote, connect } from '../../runtime/index.ts'
-import { atEnd, fileNode, temporary } from '../store/node.ts'
+import { type Concord, type Remote, connect } from '../../../runtime/index.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 
 setFlagsFromString('--expose-gc')
 const gc = runInNewContext('gc') as () => void

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { TraceSelection } from '../../plugins/otel/selection.ts'
+import { TraceSelection } from '../../../plugins/otel/selection.ts'
 
 const clock = {
   nowMs: 0,

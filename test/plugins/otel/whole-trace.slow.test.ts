@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Concord } from '../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
-import { until } from '../support/until.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
+import { until } from '../../support/until.ts'
 import { type ReceivedSpan, type Receiver, receiver } from './receiver.ts'
 
 const TRACE_ID = '0af7651916cd43dd8448eb211c80319c'

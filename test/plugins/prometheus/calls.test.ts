@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin, operation } from '../../core/plugin.ts'
-import { Calls } from '../../plugins/prometheus/calls.ts'
-import { Exporter } from '../../plugins/prometheus/exporter.ts'
+import { definePlugin, operation } from '../../../core/plugin.ts'
+import { Calls } from '../../../plugins/prometheus/calls.ts'
+import { Exporter } from '../../../plugins/prometheus/exporter.ts'
 import { failure, scraped } from './node.ts'
 import { read, valueOf } from './page.ts'
 

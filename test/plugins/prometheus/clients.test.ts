@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { connect } from '../../runtime/index.ts'
+import { connect } from '../../../runtime/index.ts'
 import { api } from '../http/api.ts'
-import { temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { failure, scraped } from './node.ts'
 import { read, valueOf } from './page.ts'
 

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { EventLoopDelay } from '../../plugins/prometheus/event-loop.ts'
-import { until } from '../support/until.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { EventLoopDelay } from '../../../plugins/prometheus/event-loop.ts'
+import { until } from '../../support/until.ts'
 import { read, valueOf } from './page.ts'
 
 test('an idle process has under 2 ms; a block is shown at once, and no longer after two windows', async (t) => {

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { testCluster } from '../../runtime/testing/index.ts'
-import type { TestNode } from '../../runtime/testing/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import type { TestNode } from '../../../runtime/testing/index.ts'
 import { type Metric, read, seriesIn, valueOf } from './page.ts'
 
 test('every member exports every series, and all others show a lost one', async (t) => {

@@ -5,9 +5,9 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { families } from '../../plugins/prometheus/families.ts'
+import { families } from '../../../plugins/prometheus/families.ts'
 
-const page = readFileSync(new URL('../../docs/metrics.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../../docs/metrics.md', import.meta.url), 'utf8')
 const rows = [...page.matchAll(/^\| `([a-z_]+)` \| (\w+) \| (.*?)\| (.*) \|$/gm)].map(
   ([, name, type, labels, help]) => ({
     name,

@@ -1,8 +1,8 @@
 // A node with the plugin, and its current page.
 
 import type { TestContext } from 'node:test'
-import { type Concord, type Config, open } from '../../runtime/index.ts'
-import type { PrometheusOptions } from '../../plugins/prometheus/options.ts'
+import { type Concord, type Config, open } from '../../../runtime/index.ts'
+import type { PrometheusOptions } from '../../../plugins/prometheus/options.ts'
 import { type Metric, read } from './page.ts'
 
 export interface Scraped {

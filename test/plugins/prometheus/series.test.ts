@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { families } from '../../plugins/prometheus/families.ts'
+import { families } from '../../../plugins/prometheus/families.ts'
 
 import { failure, scraped } from './node.ts'
 import { keyOf, read, seriesIn, valueOf } from './page.ts'
@@ -101,7 +101,7 @@ test('two nodes in one process count separately', async (t) => {
 })
 
 test('if the package is loaded twice, each copy counts the calls of its own nodes', async (t) => {
-  const copies = [await import('../../runtime/index.ts'), await import('concord-kv')]
+  const copies = [await import('../../../runtime/index.ts'), await import('concord-kv')]
   const nodes = await Promise.all(
     copies.map(({ open }) =>
       open({ storage: 'memory', log: { level: 'silent' }, plugins: { prometheus: { listen: false } } }),

@@ -4,15 +4,15 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
-import { memberAt, namesIn } from '../../plugins/query/path.ts'
-import { type Filter, readFilter } from '../../plugins/query/where.ts'
-import { memoryNode } from '../store/node.ts'
+import { memberAt, namesIn } from '../../../plugins/query/path.ts'
+import { type Filter, readFilter } from '../../../plugins/query/where.ts'
+import { memoryNode } from '../../support/node.ts'
 
 const holds = (filter: unknown, value: unknown): boolean =>
   readFilter(filter, 'where')(value, { otherType: false })
 
 describe('the table of docs/query.md', () => {
-  const page = readFileSync(new URL('../../docs/query.md', import.meta.url), 'utf8')
+  const page = readFileSync(new URL('../../../docs/query.md', import.meta.url), 'utf8')
   const cellsOf = (line: string): string[] =>
     line
       .slice(1, -1)

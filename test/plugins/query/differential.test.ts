@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { NewIndex } from '../../plugins/query/index.ts'
-import { fileNode } from '../store/node.ts'
-import { seeds } from '../support/seeds.ts'
+import type { NewIndex } from '../../../plugins/query/index.ts'
+import { fileNode } from '../../support/node.ts'
+import { seeds } from '../../support/seeds.ts'
 import { type Prepare, agrees } from './differential.ts'
 
 const plain: Prepare = (t, dir) =>

@@ -6,12 +6,12 @@
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import { inspect } from 'node:util'
-import { deepEqualValues } from '../../core/plugin.ts'
-import type { Query } from '../../plugins/query/index.ts'
-import type { Concord } from '../../runtime/index.ts'
-import { pick, type Random, random } from '../machine/harness.ts'
-import { temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { deepEqualValues } from '../../../core/plugin.ts'
+import type { Query } from '../../../plugins/query/index.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { pick, type Random, random } from '../../core/machine/harness.ts'
+import { temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { type Known, anyEntry, anyKey, anyQuery, anySelection } from './naive.ts'
 
 /** Opens the node in `dir`, which is empty the first time, and again after each restart. */

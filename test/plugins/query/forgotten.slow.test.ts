@@ -5,10 +5,10 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import type { Entry } from '../../core/plugin.ts'
-import type { Concord } from '../../runtime/index.ts'
-import { testCluster, type TestCluster } from '../../runtime/testing/index.ts'
-import { memoryNode } from '../store/node.ts'
+import type { Entry } from '../../../core/plugin.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { testCluster, type TestCluster } from '../../../runtime/testing/index.ts'
+import { memoryNode } from '../../support/node.ts'
 
 const KEYS = 5000
 

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { testCluster } from '../../runtime/testing/index.ts'
-import type { Concord } from '../../runtime/index.ts'
-import type { Query } from '../../plugins/query/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import type { Query } from '../../../plugins/query/index.ts'
+import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
+import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 const on = { plugins: { query: true } }
 const EMAIL = { name: 'email', prefix: 'user/', path: 'email', unique: true }

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Indexing } from '../../plugins/query/indexes/indexing.ts'
-import { cheapest, inOrder } from '../../plugins/query/indexes/look-up.ts'
+import { Indexing } from '../../../plugins/query/indexes/indexing.ts'
+import { cheapest, inOrder } from '../../../plugins/query/indexes/look-up.ts'
 
 test('an index that replaces one under construction is waited for until it is in force', async () => {
   const index = { name: 'mail', prefix: '', paths: [['mail']], unique: false, multi: false, isReady: true }

@@ -1,9 +1,9 @@
-// `glob`, `regex` and `pattern` in deletions, and under narrow tokens. test/contract has their meaning on every surface.
+// `glob`, `regex` and `pattern` in deletions, and under narrow tokens. test/system/contract has their meaning on every surface.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { DeleteSelection } from '../../plugins/query/index.ts'
-import { memoryNode } from '../store/node.ts'
+import type { DeleteSelection } from '../../../plugins/query/index.ts'
+import { memoryNode } from '../../support/node.ts'
 
 const KEYS = ['flags/a', 'tmp/1', 'tmp/2', `users/${'x'.repeat(60)}`]
 

@@ -4,8 +4,8 @@
  * beside the values.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Filter, Path, Query, Selection } from '../../plugins/query/index.ts'
-import { pick, type Random } from '../machine/harness.ts'
+import type { Filter, Path, Query, Selection } from '../../../plugins/query/index.ts'
+import { pick, type Random } from '../../core/machine/harness.ts'
 
 /** The order of values of different types. */
 const TYPES = [

@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ScannedRecord } from '../../core/plugin.ts'
-import { readOrder } from '../../plugins/query/order.ts'
-import { OrderedEntries } from '../../plugins/query/ordered.ts'
-import { random } from '../machine/harness.ts'
+import type { ScannedRecord } from '../../../core/plugin.ts'
+import { readOrder } from '../../../plugins/query/order.ts'
+import { OrderedEntries } from '../../../plugins/query/ordered.ts'
+import { random } from '../../core/machine/harness.ts'
 
 const COUNT = 20_000
 

@@ -3,13 +3,13 @@
 
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
-import { ConcordError, type Entry } from '../../core/plugin.ts'
-import type { Query } from '../../plugins/query/index.ts'
-import type { Concord, Config } from '../../runtime/index.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { fails } from '../plugins/host-fixture.ts'
-import { memoryNode } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { ConcordError, type Entry } from '../../../core/plugin.ts'
+import type { Query } from '../../../plugins/query/index.ts'
+import type { Concord, Config } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { fails } from '../../core/host/host-fixture.ts'
+import { memoryNode } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 const on = (t: TestContext, config: Config = {}): Promise<Concord> =>
   memoryNode(t, { ...config, plugins: { query: true, ...config.plugins } })

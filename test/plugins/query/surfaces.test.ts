@@ -2,13 +2,13 @@
 // the same order, the same refusals.
 
 import assert from 'node:assert/strict'
-import { ConcordError, fromJson, toJson } from '../../core/plugin.ts'
-import { KIND } from '../../runtime/protocol/frames.ts'
-import { failureOf } from '../../runtime/protocol/messages.ts'
-import { type Store, connect } from '../../runtime/index.ts'
-import { type CliTest, runAll } from '../cli/command.ts'
-import { fakeNode } from '../client/endpoint.ts'
-import { atEnd, fileNode, temporary } from '../store/node.ts'
+import { ConcordError, fromJson, toJson } from '../../../core/plugin.ts'
+import { KIND } from '../../../runtime/protocol/frames.ts'
+import { failureOf } from '../../../runtime/protocol/messages.ts'
+import { type Store, connect } from '../../../runtime/index.ts'
+import { type CliTest, runAll } from '../../runtime/cli/command.ts'
+import { fakeNode } from '../../runtime/client/endpoint.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { registerHooks } from 'node:module'
 import { test } from 'node:test'
-import { memoryNode } from '../store/node.ts'
+import { memoryNode } from '../../support/node.ts'
 
 registerHooks({
   resolve: (specifier, context, next) => {

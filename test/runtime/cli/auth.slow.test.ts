@@ -4,10 +4,10 @@
 import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Concord } from '../../runtime/index.ts'
-import { addresses } from '../cluster/local-cluster.ts'
-import { fileNode, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { addresses } from '../../system/cluster/local-cluster.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { launch, type Run, startNode, type CliTest, runAll } from './command.ts'
 
 const cliTests: CliTest[] = []

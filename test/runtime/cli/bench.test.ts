@@ -1,7 +1,7 @@
 // `concord bench`: what it reports of a short load, and that it removes its keys.
 
 import assert from 'node:assert/strict'
-import { fileNode, temporary } from '../store/node.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 import { type CliTest, runAll } from './command.ts'
 
 const cliTests: CliTest[] = []

@@ -3,10 +3,10 @@ import { type ChildProcess, fork, spawn } from 'node:child_process'
 import { tmpdir } from 'node:os'
 import { test, type TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { atEnd } from '../store/node.ts'
+import { atEnd } from '../../support/node.ts'
 import type { Request, Response } from './many.ts'
 
-export const bin = fileURLToPath(new URL('../../runtime/cli/concord.ts', import.meta.url))
+export const bin = fileURLToPath(new URL('../../../runtime/cli/concord.ts', import.meta.url))
 const many = fileURLToPath(new URL('many.ts', import.meta.url))
 
 export interface Ran {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { fileNode, temporary } from '../store/node.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 import { type CliTest, runAll } from './command.ts'
 
 const cliTests: CliTest[] = []

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import type { Concord, Value } from '../../runtime/index.ts'
-import { fileNode, temporary } from '../store/node.ts'
+import type { Concord, Value } from '../../../runtime/index.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 import { type Run, type CliTest, runAll } from './command.ts'
 
 const cliTests: CliTest[] = []

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { mkdir, readFile, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { resumeRecovery } from '../../runtime/cli/offline/recover-directory.ts'
-import { temporary } from '../store/node.ts'
+import { resumeRecovery } from '../../../runtime/cli/offline/recover-directory.ts'
+import { temporary } from '../../support/node.ts'
 import { commands } from './command.ts'
 
 test('recover deletes nothing in a directory that is not a data directory', async (t) => {

@@ -1,8 +1,8 @@
 // `concord health` and `snapshot`, with exit codes for supervisors.
 
 import assert from 'node:assert/strict'
-import { addresses } from '../cluster/local-cluster.ts'
-import { fileNode, temporary } from '../store/node.ts'
+import { addresses } from '../../system/cluster/local-cluster.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 import { type CliTest, runAll } from './command.ts'
 
 const cliTests: CliTest[] = []

@@ -5,11 +5,11 @@ import { globSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import type { Command } from 'commander'
-import { again as againOf } from '../../runtime/cli/cli.ts'
-import { sentenceOf } from '../../runtime/cli/failure.ts'
-import { createProgram } from '../../runtime/cli/program.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { CORE_FLAGS, CORE_VERBS } from '../../core/host/operations/verbs.ts'
+import { again as againOf } from '../../../runtime/cli/cli.ts'
+import { sentenceOf } from '../../../runtime/cli/failure.ts'
+import { createProgram } from '../../../runtime/cli/program.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { CORE_FLAGS, CORE_VERBS } from '../../../core/host/operations/verbs.ts'
 
 interface Verb {
   readonly name: string
@@ -26,7 +26,7 @@ function verbs(): Verb[] {
   return createProgram().command.commands.flatMap((verb) => leaves(verb, ''))
 }
 
-const source = (path: string): string => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
+const source = (path: string): string => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8')
 const page = source('docs/cli.md')
 /** What stands in the table of verbs, by verb. */
 const rows = page
@@ -127,7 +127,7 @@ test('every command that a message names exists', () => {
   ]
   const bare = new RegExp(`[\`'"(]concord (?:${[...first, ...ofPlugins].join('|')})\\b`)
   const files = globSync('{core,runtime,plugins}/**/*.ts', {
-    cwd: fileURLToPath(new URL('../../', import.meta.url)),
+    cwd: fileURLToPath(new URL('../../../', import.meta.url)),
   })
   let found = 0
   for (const path of files) {

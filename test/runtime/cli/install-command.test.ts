@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { pathToFileURL } from 'node:url'
-import { installCommand } from '../../runtime/cli/install-command.ts'
+import { installCommand } from '../../../runtime/cli/install-command.ts'
 
 test('an installation is suggested from where this copy of the package came', (t) => {
   const dir = realpathSync(mkdtempSync(join(tmpdir(), 'concord-install-')))

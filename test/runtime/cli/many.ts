@@ -1,7 +1,7 @@
 // A process that runs commands on request, and returns their output in messages.
 
 import { Readable } from 'node:stream'
-import { main } from '../../runtime/cli/main.ts'
+import { main } from '../../../runtime/cli/main.ts'
 
 export interface Request {
   readonly args: readonly string[]

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { temporary } from '../store/node.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { temporary } from '../../support/node.ts'
 import { commands } from './command.ts'
 
 test('a verb, an option or an endpoint in the words of another tool is refused with the ones here', async (t) => {

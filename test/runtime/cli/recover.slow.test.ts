@@ -4,11 +4,11 @@ import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, w
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { TestContext } from 'node:test'
-import { steps } from '../../runtime/cli/offline/recover-directory.ts'
-import { decodeIdentity, encodeIdentity } from '../../runtime/storage/file/identity.ts'
-import { identityPath } from '../../runtime/storage/file/layout.ts'
-import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
-import { fileNode, rejection, temporary } from '../store/node.ts'
+import { steps } from '../../../runtime/cli/offline/recover-directory.ts'
+import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
+import { identityPath } from '../../../runtime/storage/file/layout.ts'
+import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
+import { fileNode, rejection, temporary } from '../../support/node.ts'
 import { commands, startNode } from './command.ts'
 
 const NAMES = ['n1', 'n2', 'n3']

@@ -7,10 +7,10 @@ import { chmod, mkdir, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
-import { ConcordError, connect, open } from '../../runtime/index.ts'
-import { asNobody, giveToNobody } from '../nobody.ts'
-import { atEnd, fileNode, rejection, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { ConcordError, connect, open } from '../../../runtime/index.ts'
+import { asNobody, giveToNobody } from '../../support/unprivileged.ts'
+import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { bin, cleanEnvironment, commands, launch, startNode } from './command.ts'
 
 const placeIn = (data: string): { path: string; pid: number } =>
@@ -324,7 +324,7 @@ describe('where a node listens', () => {
   test('without keeping its process alive', async (t) => {
     const cwd = await temporary(t)
     const script = `
-      import { open, connect } from ${JSON.stringify(new URL('../../runtime/index.ts', import.meta.url).href)}
+      import { open, connect } from ${JSON.stringify(new URL('../../../runtime/index.ts', import.meta.url).href)}
       await open({ storage: { dir: ${JSON.stringify(join(cwd, 'data'))} }, log: { level: 'silent' } })
       const db = await connect(${JSON.stringify(join(cwd, 'data'))})
       await db.put('k', 1)

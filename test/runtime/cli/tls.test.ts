@@ -10,9 +10,9 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { connect, createServer } from 'node:tls'
-import { createAuthority, isAddress, issue, type Issued } from '../../runtime/cli/commands/x509.ts'
-import { readCertificates } from '../../runtime/transport/certificates.ts'
-import { atEnd, temporary } from '../store/node.ts'
+import { createAuthority, isAddress, issue, type Issued } from '../../../runtime/cli/commands/x509.ts'
+import { readCertificates } from '../../../runtime/transport/certificates.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 import { commands } from './command.ts'
 
 const DAY_MS = 86_400_000

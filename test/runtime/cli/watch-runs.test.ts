@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { Batch } from '../../runtime/cli/watch/batches.ts'
-import { Cli } from '../../runtime/cli/cli.ts'
-import { WatchRuns } from '../../runtime/cli/watch/watch-runs.ts'
-import { rejection, temporary } from '../store/node.ts'
+import type { Batch } from '../../../runtime/cli/watch/batches.ts'
+import { Cli } from '../../../runtime/cli/cli.ts'
+import { WatchRuns } from '../../../runtime/cli/watch/watch-runs.ts'
+import { rejection, temporary } from '../../support/node.ts'
 
 /** Fails in the run that has the end of the snapshot. */
 const SCRIPT = `

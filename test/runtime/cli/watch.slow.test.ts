@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
-import type { Concord } from '../../runtime/index.ts'
-import { fileNode, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { commands, launch, type Ran, type Running } from './command.ts'
 
 interface Run {

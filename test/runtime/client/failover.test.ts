@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import type { ClientRequest, Link, Links } from '../../runtime/client/request.ts'
-import { sendWithFailover } from '../../runtime/client/failover.ts'
-import { AbortError, ConcordError, type ErrorCode, type Outcome } from '../../core/errors.ts'
-import { TestClock } from '../node/held.ts'
-import { rejection } from '../store/node.ts'
+import type { ClientRequest, Link, Links } from '../../../runtime/client/request.ts'
+import { sendWithFailover } from '../../../runtime/client/failover.ts'
+import { AbortError, ConcordError, type ErrorCode, type Outcome } from '../../../core/errors.ts'
+import { TestClock } from '../../core/node/held.ts'
+import { rejection } from '../../support/node.ts'
 
 const DEADLINE_MS = 5000
 

@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict'
 import { type TestContext, describe, test } from 'node:test'
 import fc from 'fast-check'
-import { KIND, type Message, PROTOCOL } from '../../runtime/protocol/frames.ts'
-import { definePlugin } from '../../core/plugin.ts'
-import { type Config, ConcordError, connect } from '../../runtime/index.ts'
-import { rejection } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { KIND, type Message, PROTOCOL } from '../../../runtime/protocol/frames.ts'
+import { definePlugin } from '../../../core/plugin.ts'
+import { type Config, ConcordError, connect } from '../../../runtime/index.ts'
+import { rejection } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { type Listening, RawClient, bytesOf, helloOf, listening } from './endpoint.ts'
 
 /** Sends bytes on a separate connection; resolves when the node has closed it. */

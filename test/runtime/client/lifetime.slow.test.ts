@@ -6,13 +6,13 @@ import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { open } from '../../runtime/index.ts'
+import { open } from '../../../runtime/index.ts'
 import { cleanEnvironment } from '../cli/command.ts'
-import { config } from '../event-stream/store.ts'
-import { atEnd, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { config } from '../../plugins/event-stream/store.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
-const index = new URL('../../runtime/index.ts', import.meta.url).href
+const index = new URL('../../../runtime/index.ts', import.meta.url).href
 const SCRIPT = `
 import { connect } from ${JSON.stringify(index)}
 const db = await connect(process.argv[2])

@@ -2,7 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HEARTBEAT_MS, type ResumableRecord, StreamPosition } from '../../runtime/client/stream-position.ts'
+import {
+  HEARTBEAT_MS,
+  type ResumableRecord,
+  StreamPosition,
+} from '../../../runtime/client/stream-position.ts'
 
 const taken = (position: StreamPosition, ...records: readonly ResumableRecord[]): unknown[] =>
   records.map((record) => position.take(record))

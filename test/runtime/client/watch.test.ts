@@ -12,12 +12,12 @@ import {
   open,
   type Remote,
   type Store,
-} from '../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
-import { config } from '../event-stream/store.ts'
-import { cuttableProxy, proxy } from '../http/proxies.ts'
-import { atEnd, memoryNode, rejection, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+} from '../../../runtime/index.ts'
+import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
+import { config } from '../../plugins/event-stream/store.ts'
+import { cuttableProxy, proxy } from '../../plugins/http/proxies.ts'
+import { atEnd, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { listening } from './endpoint.ts'
 
 setFlagsFromString('--expose-gc')

@@ -1,9 +1,9 @@
 /** `concord config explain` and `print`: which layer sets a value, and no secret anywhere. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { explain, loadConfig, optionPaths, printable, resolveConfig } from '../../runtime/config/index.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { definePlugin, optionsSchema } from '../../core/plugin.ts'
+import { explain, loadConfig, optionPaths, printable, resolveConfig } from '../../../runtime/config/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { definePlugin, optionsSchema } from '../../../core/plugin.ts'
 import { project } from './project.ts'
 
 const files = {

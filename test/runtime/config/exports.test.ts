@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { symlinkSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
-import { loadConfig } from '../../runtime/config/index.ts'
+import { loadConfig } from '../../../runtime/config/index.ts'
 import { failure, project, put } from './project.ts'
 
 const env = {}

@@ -5,15 +5,15 @@ import { registerHooks } from 'node:module'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { Ajv2020 } from 'ajv/dist/2020.js'
-import type * as Validators from '../../runtime/config/validate/core-validators.ts'
-import { DIALECT, KEYWORDS, NO_OPTIONS } from '../../runtime/config/validate/dialect.ts'
-import { CLI_VARIABLES, loadConfig, resolveConfig } from '../../runtime/config/index.ts'
-import { configSchema } from '../../runtime/config/schema.ts'
-import { builtinSchemas, generate } from '../../scripts/generate-schema.ts'
-import { builtins } from '../../plugins/index.ts'
+import type * as Validators from '../../../runtime/config/validate/core-validators.ts'
+import { DIALECT, KEYWORDS, NO_OPTIONS } from '../../../runtime/config/validate/dialect.ts'
+import { CLI_VARIABLES, loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
+import { configSchema } from '../../../runtime/config/schema.ts'
+import { builtinSchemas, generate } from '../../../scripts/generate-schema.ts'
+import { builtins } from '../../../plugins/index.ts'
 import { lines, failure } from './project.ts'
 
-const root = new URL('../../', import.meta.url)
+const root = new URL('../../../', import.meta.url)
 
 test('types, config.schema.json and docs/config.md are current: npm run schema', async () => {
   for (const [file, text] of await generate()) {

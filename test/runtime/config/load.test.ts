@@ -4,15 +4,15 @@ import { spawnSync } from 'node:child_process'
 import { chmodSync, mkdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { loadConfig } from '../../runtime/config/index.ts'
-import { CONFIG_FILES } from '../../runtime/config/load/locate.ts'
+import { loadConfig } from '../../../runtime/config/index.ts'
+import { CONFIG_FILES } from '../../../runtime/config/load/locate.ts'
 import { failure, project, put } from './project.ts'
 
 const env = {}
 
 /** A script that has `loadConfig`, in a process of its own. */
 function run(script: string, cwd: string): { stdout: string; stderr: string } {
-  const sources = new URL('../../runtime/config/index.ts', import.meta.url).href
+  const sources = new URL('../../../runtime/config/index.ts', import.meta.url).href
   const whole = `import { loadConfig } from ${JSON.stringify(sources)}\n${script}`
   return spawnSync(process.execPath, ['--input-type=module', '--eval', whole], { cwd, encoding: 'utf8' })
 }

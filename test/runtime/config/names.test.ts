@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { loadConfig } from '../../runtime/config/index.ts'
+import { loadConfig } from '../../../runtime/config/index.ts'
 import { failure, project } from './project.ts'
 
 const env = {}

@@ -5,8 +5,8 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
-import { loadConfig, resolveConfig, type Config } from '../../runtime/config/index.ts'
-import { definePlugin, optionsSchema } from '../../core/plugin.ts'
+import { loadConfig, resolveConfig, type Config } from '../../../runtime/config/index.ts'
+import { definePlugin, optionsSchema } from '../../../core/plugin.ts'
 import { failure, lines, project, put } from './project.ts'
 
 interface HttpOptions {

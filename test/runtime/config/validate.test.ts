@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { pino } from 'pino'
-import { loadConfig, printable, resolveConfig, type Config } from '../../runtime/config/index.ts'
-import { builtins } from '../../plugins/index.ts'
+import { loadConfig, printable, resolveConfig, type Config } from '../../../runtime/config/index.ts'
+import { builtins } from '../../../plugins/index.ts'
 import { failure, lines, project } from './project.ts'
 
 /** The problems of an object; it may be anything. */

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { configOf } from '../../runtime/dev/config.ts'
-import type { DevNode } from '../../runtime/dev/messages.ts'
-import { temporary } from '../store/node.ts'
+import { configOf } from '../../../runtime/dev/config.ts'
+import type { DevNode } from '../../../runtime/dev/messages.ts'
+import { temporary } from '../../support/node.ts'
 
 const CONFIG = `
 const schema = { type: 'object', properties: { port: { type: 'integer', default: 4000 }, word: { type: 'string' } } }

@@ -4,10 +4,10 @@ import { spawnSync } from 'node:child_process'
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
-import { type Remote, connect } from '../../runtime/index.ts'
+import { type Remote, connect } from '../../../runtime/index.ts'
 import { commands } from '../cli/command.ts'
-import { atEnd, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { type Session, bin, isGone, pidsIn, session } from './session.ts'
 
 const LONG = { timeoutMs: 30_000 }

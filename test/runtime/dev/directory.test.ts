@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { type DevDirectory, takeDirectory } from '../../runtime/dev/directory.ts'
-import { rejection, temporary } from '../store/node.ts'
+import { type DevDirectory, takeDirectory } from '../../../runtime/dev/directory.ts'
+import { rejection, temporary } from '../../support/node.ts'
 
 test('keeps the number of nodes for which it was made, until --fresh removes all of it', async (t) => {
   const dir = join(await temporary(t), 'dev')

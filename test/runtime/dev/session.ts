@@ -2,10 +2,10 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import type { TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { atEnd } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { atEnd } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
-export const bin = fileURLToPath(new URL('../../runtime/cli/concord.ts', import.meta.url))
+export const bin = fileURLToPath(new URL('../../../runtime/cli/concord.ts', import.meta.url))
 
 export interface Session {
   readonly child: ChildProcess

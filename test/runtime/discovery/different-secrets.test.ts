@@ -1,9 +1,9 @@
 /** Members that cannot talk to each other say why, not only that they wait. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addresses } from '../cluster/local-cluster.ts'
-import { fileNode, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { addresses } from '../../system/cluster/local-cluster.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 test('a node that waits for a member with another secret names that as the cause', async (t) => {
   const members = await addresses(['n1', 'n2'])

@@ -11,12 +11,12 @@ import {
   announcementKey,
   readAnnouncement,
   writeAnnouncement,
-} from '../../runtime/discovery/announcement.ts'
-import { multicastDiscovery, type MulticastOptions } from '../../runtime/discovery/multicast.ts'
-import type { Discovery } from '../../core/ports.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { whyNoMulticast } from '../multicast.ts'
-import { until } from '../support/until.ts'
+} from '../../../runtime/discovery/announcement.ts'
+import { multicastDiscovery, type MulticastOptions } from '../../../runtime/discovery/multicast.ts'
+import type { Discovery } from '../../../core/ports.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { whyNoMulticast } from '../../support/multicast.ts'
+import { until } from '../../support/until.ts'
 
 const SECRET = 'a secret that is long enough for a test'
 /** A group for this run alone: other runs on the machine are not heard. */

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { staticDiscovery } from '../../runtime/discovery/static.ts'
+import { staticDiscovery } from '../../../runtime/discovery/static.ts'
 
 test('the addresses are sorted, without duplicates, and never change', async () => {
   const discovery = staticDiscovery(['n2:4100', '[::1]:4100', 'n1:4100', 'n2:4100'])

@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { type DirectoryContents, readDirectory } from '../../runtime/storage/file/check.ts'
-import { CrashDisk } from '../../runtime/testing/disk.ts'
+import { type DirectoryContents, readDirectory } from '../../../runtime/storage/file/check.ts'
+import { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { command, DIR, metaAt, recoverOn, settled, takeSnapshot } from './fixtures.ts'
 
 async function check(disk: CrashDisk): Promise<DirectoryContents> {

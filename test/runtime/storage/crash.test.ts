@@ -5,10 +5,10 @@ import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { test } from 'node:test'
 
-import type { Entry, HardState } from '../../core/raft/types.ts'
-import type { FileStorage, FsyncMode } from '../../runtime/storage/file/storage.ts'
-import { CrashDisk } from '../../runtime/testing/disk.ts'
-import { seeds } from '../support/seeds.ts'
+import type { Entry, HardState } from '../../../core/raft/types.ts'
+import type { FileStorage, FsyncMode } from '../../../runtime/storage/file/storage.ts'
+import { CrashDisk } from '../../../runtime/testing/disk.ts'
+import { seeds } from '../../support/seeds.ts'
 import { command, metaAt, readSnapshot, recoverOn, takeSnapshot, voteFor, random } from './fixtures.ts'
 
 /** All that a node may rely on after a restart. */

@@ -5,9 +5,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { ConcordError } from '../../core/errors.ts'
-import type { Entry } from '../../core/raft/types.ts'
-import { CrashDisk } from '../../runtime/testing/disk.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { Entry } from '../../../core/raft/types.ts'
+import { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { command, DIR, recoverOn, settled, voteFor, random } from './fixtures.ts'
 
 const SEGMENT = (n: number) => `${DIR}/log/segment-${String(n).padStart(16, '0')}.log`
@@ -221,10 +221,10 @@ test('H44: a segment of another incarnation, and an identity of another name, ar
 
 test('H45: a record of an unknown kind is refused, not skipped', async () => {
   const { disk } = await smallLog(false)
-  const { Writer } = await import('../../core/codec/bytes.ts')
+  const { Writer } = await import('../../../core/codec/bytes.ts')
   const { crc32 } = await import('node:zlib')
-  const { decodeSegmentHeader } = await import('../../runtime/storage/file/log/segment.ts')
-  const { writeSeal } = await import('../../runtime/storage/file/log/record.ts')
+  const { decodeSegmentHeader } = await import('../../../runtime/storage/file/log/segment.ts')
+  const { writeSeal } = await import('../../../runtime/storage/file/log/record.ts')
   const bytes = disk.contents(SEGMENT(2))
   const { salt } = decodeSegmentHeader(bytes)
   const end = bytes.findLastIndex((byte) => byte !== 0)

@@ -20,10 +20,10 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 
-import type { ConcordError } from '../../core/errors.ts'
-import { openFileStorage } from '../../runtime/storage/file/storage.ts'
-import { asNobody, giveToNobody } from '../nobody.ts'
-import { CrashDisk } from '../../runtime/testing/disk.ts'
+import type { ConcordError } from '../../../core/errors.ts'
+import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
+import { asNobody, giveToNobody } from '../../support/unprivileged.ts'
+import { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { command, ManualClock, recoverOn, seededEntropy } from './fixtures.ts'
 
 const HOLDER = fileURLToPath(new URL('hold-directory.ts', import.meta.url))

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 
 import fc from 'fast-check'
 
-import { MalformedError, Reader, Writer } from '../../core/codec/bytes.ts'
+import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
 import {
   readEntry,
   readHardState,
@@ -15,9 +15,9 @@ import {
   writeHardState,
   writeMembership,
   writeSnapshotMeta,
-} from '../../core/codec/entry.ts'
-import type { Entry, HardState, SnapshotMeta } from '../../core/raft/types.ts'
-import { membership, natural, text } from '../raft/arbitraries.ts'
+} from '../../../core/codec/entry.ts'
+import type { Entry, HardState, SnapshotMeta } from '../../../core/raft/types.ts'
+import { membership, natural, text } from '../../core/raft/arbitraries.ts'
 
 const time = fc.double({ noNaN: true })
 const head = { index: natural, term: natural, clusterTime: time, wallTime: time }

@@ -1,16 +1,16 @@
 // Shared by the tests of the storage: a manual clock, seeded random numbers, entries, and storage on a model
 // of a disk.
 
-import type { Entropy } from '../../core/ports.ts'
-import type { Entry, HardState, Membership, SnapshotMeta } from '../../core/raft/types.ts'
-import type { DirectoryLock } from '../../runtime/storage/file/lock/lock.ts'
+import type { Entropy } from '../../../core/ports.ts'
+import type { Entry, HardState, Membership, SnapshotMeta } from '../../../core/raft/types.ts'
+import type { DirectoryLock } from '../../../runtime/storage/file/lock/lock.ts'
 import {
   type FileStorage,
   type FileStorageOptions,
   openFileStorage,
-} from '../../runtime/storage/file/storage.ts'
-import type { CrashDisk } from '../../runtime/testing/disk.ts'
-import { ManualClock, settled } from '../support/clock.ts'
+} from '../../../runtime/storage/file/storage.ts'
+import type { CrashDisk } from '../../../runtime/testing/disk.ts'
+import { ManualClock, settled } from '../../support/clock.ts'
 
 /** Seeded, so that a failure can be repeated. */
 export function random(seed: number): () => number {

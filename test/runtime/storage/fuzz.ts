@@ -9,14 +9,18 @@
 import assert from 'node:assert/strict'
 import { crc32 } from 'node:zlib'
 
-import { ConcordError } from '../../core/errors.ts'
-import type { Entry } from '../../core/raft/types.ts'
-import { decodeIdentity } from '../../runtime/storage/file/identity.ts'
-import { readRecordHeader, RECORD_HEADER_BYTES, recordBytes } from '../../runtime/storage/file/log/record.ts'
-import { readLog } from '../../runtime/storage/file/log/recovery.ts'
-import { decodeSegmentHeader, SEGMENT_HEADER_BYTES } from '../../runtime/storage/file/log/segment.ts'
-import { openSnapshotFile, verifySnapshot } from '../../runtime/storage/file/snapshots/snapshot-file.ts'
-import { CrashDisk } from '../../runtime/testing/disk.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { Entry } from '../../../core/raft/types.ts'
+import { decodeIdentity } from '../../../runtime/storage/file/identity.ts'
+import {
+  readRecordHeader,
+  RECORD_HEADER_BYTES,
+  recordBytes,
+} from '../../../runtime/storage/file/log/record.ts'
+import { readLog } from '../../../runtime/storage/file/log/recovery.ts'
+import { decodeSegmentHeader, SEGMENT_HEADER_BYTES } from '../../../runtime/storage/file/log/segment.ts'
+import { openSnapshotFile, verifySnapshot } from '../../../runtime/storage/file/snapshots/snapshot-file.ts'
+import { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { alone, command, DIR, metaAt, recoverOn, settled, takeSnapshot, voteFor, random } from './fixtures.ts'
 
 const MS_PER_64_KIB = 50

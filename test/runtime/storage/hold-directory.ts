@@ -1,5 +1,5 @@
 // Opens the data directory given as the last argument, says so, and holds it until it is killed.
-import { openFileStorage } from '../../runtime/storage/file/storage.ts'
+import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
 import { ManualClock, seededEntropy } from './fixtures.ts'
 
 const dir = process.argv.at(-1)!

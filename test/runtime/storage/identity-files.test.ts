@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { decodeIdentity, encodeIdentity } from '../../runtime/storage/file/identity.ts'
-import { CrashDisk } from '../../runtime/testing/disk.ts'
+import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
+import { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { DIR, recoverOn } from './fixtures.ts'
 
 const BASE = `${DIR}/identity.json`

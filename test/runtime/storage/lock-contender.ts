@@ -3,7 +3,7 @@
 import { createInterface } from 'node:readline'
 import { parentPort, workerData } from 'node:worker_threads'
 
-import { type DirectoryLock, lockDirectory } from '../../runtime/storage/file/lock/lock.ts'
+import { type DirectoryLock, lockDirectory } from '../../../runtime/storage/file/lock/lock.ts'
 
 const dir = (workerData as string | null) ?? process.argv.at(-1)!
 const answer = (text: string): void => {

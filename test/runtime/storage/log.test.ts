@@ -4,10 +4,10 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 
-import type { Entry } from '../../core/raft/types.ts'
-import type { FileStorage } from '../../runtime/storage/file/storage.ts'
-import { writeAll } from '../../runtime/storage/file/disk.ts'
-import { CrashDisk, errorWith } from '../../runtime/testing/disk.ts'
+import type { Entry } from '../../../core/raft/types.ts'
+import type { FileStorage } from '../../../runtime/storage/file/storage.ts'
+import { writeAll } from '../../../runtime/storage/file/disk.ts'
+import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import {
   alone,
   command,

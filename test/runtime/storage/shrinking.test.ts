@@ -5,8 +5,8 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-import { fileNode, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 const MiB = 1024 * 1024
 

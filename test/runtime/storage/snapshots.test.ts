@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 
-import { ConcordError } from '../../core/errors.ts'
-import type { SnapshotStore } from '../../core/ports.ts'
-import { openMemoryStorage } from '../../runtime/storage/memory.ts'
-import { CrashDisk, errorWith } from '../../runtime/testing/disk.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { SnapshotStore } from '../../../core/ports.ts'
+import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
+import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { command, DIR, metaAt, openOn, readSnapshot, recoverOn, takeSnapshot, random } from './fixtures.ts'
 
 const SNAPSHOT = (index: number, term: number) =>

@@ -5,9 +5,9 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-import { takeDirectory } from '../../runtime/dev/directory.ts'
-import type { Config } from '../../runtime/index.ts'
-import { fileNode, temporary } from '../store/node.ts'
+import { takeDirectory } from '../../../runtime/dev/directory.ts'
+import type { Config } from '../../../runtime/index.ts'
+import { fileNode, temporary } from '../../support/node.ts'
 
 const WATCHED = /\.(?:[cm]?[jt]sx?|json|ya?ml|html|css|env)$/
 

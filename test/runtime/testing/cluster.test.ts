@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { ConcordError } from '../../core/errors.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 
 describe('a test cluster', () => {
   test('a write on one node can be read on the others', async () => {

@@ -1,7 +1,7 @@
 /** A file of the simulated disk: what the process sees, and what is left of it after a power loss. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Inode } from '../../runtime/testing/inode.ts'
+import { Inode } from '../../../runtime/testing/inode.ts'
 
 /** Random numbers with which no unsynced data survives. */
 const nothing = (): number => 0

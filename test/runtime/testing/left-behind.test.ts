@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { pino } from 'pino'
-import { Inventory } from '../../runtime/testing/conformance/left-behind.ts'
+import { Inventory } from '../../../runtime/testing/conformance/left-behind.ts'
 
 test('the log of a node is not reported as left behind', async () => {
   const inventory = new Inventory()

@@ -1,8 +1,8 @@
 /** All members lose power at once, with a relaxed fsync: what they may have lost, and how they continue. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { ConcordError } from '../../core/errors.ts'
-import { type TestCluster, testCluster } from '../../runtime/testing/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 

@@ -6,9 +6,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { pino } from 'pino'
-import { Stream } from '../../runtime/testing/prng.ts'
-import { type TestCluster, testCluster } from '../../runtime/testing/index.ts'
-import { seeds } from '../support/seeds.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { seeds } from '../../support/seeds.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 

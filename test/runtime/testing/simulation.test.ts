@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Simulation } from '../../runtime/testing/simulation.ts'
+import { Simulation } from '../../../runtime/testing/simulation.ts'
 
 test('a timer advances the time, however short its delay', async () => {
   const simulation = new Simulation(1)

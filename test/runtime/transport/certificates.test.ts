@@ -5,8 +5,8 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
-import { readCertificates } from '../../runtime/transport/certificates.ts'
-import { temporary } from '../store/node.ts'
+import { readCertificates } from '../../../runtime/transport/certificates.ts'
+import { temporary } from '../../support/node.ts'
 import { type Certificate, createAuthority } from './certificates.ts'
 
 const authority = createAuthority('ca')

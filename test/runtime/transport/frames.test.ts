@@ -6,8 +6,8 @@ import { test } from 'node:test'
 
 import fc from 'fast-check'
 
-import { MalformedError } from '../../core/codec/bytes.ts'
-import { FrameReader, FrameWriter, HANDSHAKE_BYTES, KIND, MAGIC } from '../../runtime/transport/frames.ts'
+import { MalformedError } from '../../../core/codec/bytes.ts'
+import { FrameReader, FrameWriter, HANDSHAKE_BYTES, KIND, MAGIC } from '../../../runtime/transport/frames.ts'
 
 const written = (frames: FrameWriter, ...payloads: readonly Uint8Array[]): Buffer =>
   Buffer.concat([

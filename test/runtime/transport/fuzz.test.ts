@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { seeded } from '../codec/fuzz.ts'
+import { seeded } from '../../core/codec/fuzz.ts'
 import { fuzzOnce } from './fuzz.ts'
 
 test('P05: thousands of malformed inputs are refused, or read and written again', () => {

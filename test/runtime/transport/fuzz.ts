@@ -9,18 +9,22 @@ import { crc32 } from 'node:zlib'
 
 import fc from 'fast-check'
 
-import { MalformedError, Reader, Writer } from '../../core/codec/bytes.ts'
-import { announcementKey, readAnnouncement, writeAnnouncement } from '../../runtime/discovery/announcement.ts'
-import type { Message } from '../../core/raft/message.ts'
-import { FrameReader, FrameWriter, HANDSHAKE_BYTES, KIND, MAGIC } from '../../runtime/transport/frames.ts'
+import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
+import {
+  announcementKey,
+  readAnnouncement,
+  writeAnnouncement,
+} from '../../../runtime/discovery/announcement.ts'
+import type { Message } from '../../../core/raft/message.ts'
+import { FrameReader, FrameWriter, HANDSHAKE_BYTES, KIND, MAGIC } from '../../../runtime/transport/frames.ts'
 import {
   type HelloMessage,
   NoCommonVersion,
   readHelloMessage,
   writeHelloMessage,
-} from '../../runtime/transport/hello.ts'
-import { readMessage, writeMessage } from '../../runtime/transport/message-codec.ts'
-import type { Random } from '../codec/fuzz.ts'
+} from '../../../runtime/transport/hello.ts'
+import { readMessage, writeMessage } from '../../../runtime/transport/message-codec.ts'
+import type { Random } from '../../core/codec/fuzz.ts'
 import { messages, plain } from './messages.ts'
 
 const written = <T>(write: (writer: Writer, value: T) => void, value: T): Buffer => {

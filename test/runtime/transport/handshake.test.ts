@@ -5,9 +5,9 @@ import { test } from 'node:test'
 
 import fc from 'fast-check'
 
-import { MalformedError, Reader, Writer } from '../../core/codec/bytes.ts'
-import type { HandshakeInfo, RefusalReason, AdmissionResult } from '../../core/ports.ts'
-import { FrameWriter, KIND, MAGIC } from '../../runtime/transport/frames.ts'
+import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
+import type { HandshakeInfo, RefusalReason, AdmissionResult } from '../../../core/ports.ts'
+import { FrameWriter, KIND, MAGIC } from '../../../runtime/transport/frames.ts'
 import {
   type HelloMessage,
   NoCommonVersion,
@@ -15,9 +15,9 @@ import {
   readRefusal,
   writeHelloMessage,
   writeRefusal,
-} from '../../runtime/transport/hello.ts'
-import type { Security } from '../../runtime/transport/security.ts'
-import { until } from '../support/until.ts'
+} from '../../../runtime/transport/hello.ts'
+import type { Security } from '../../../runtime/transport/security.ts'
+import { until } from '../../support/until.ts'
 import {
   bytes,
   connected,

@@ -5,13 +5,13 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { test, type TestContext } from 'node:test'
 
-import { FrameWriter, KIND, MAGIC } from '../../runtime/transport/frames.ts'
-import { readHelloMessage, writeHelloMessage, writeReady } from '../../runtime/transport/hello.ts'
-import { writeMessage } from '../../runtime/transport/message-codec.ts'
-import { Reader } from '../../core/codec/bytes.ts'
-import type { Security } from '../../runtime/transport/security.ts'
-import { seeded } from '../codec/fuzz.ts'
-import { until } from '../support/until.ts'
+import { FrameWriter, KIND, MAGIC } from '../../../runtime/transport/frames.ts'
+import { readHelloMessage, writeHelloMessage, writeReady } from '../../../runtime/transport/hello.ts'
+import { writeMessage } from '../../../runtime/transport/message-codec.ts'
+import { Reader } from '../../../core/codec/bytes.ts'
+import type { Security } from '../../../runtime/transport/security.ts'
+import { seeded } from '../../core/codec/fuzz.ts'
+import { until } from '../../support/until.ts'
 import {
   bytes,
   connected,

@@ -4,7 +4,7 @@
 import { once } from 'node:events'
 import tls from 'node:tls'
 
-import { secure } from '../../runtime/transport/security.ts'
+import { secure } from '../../../runtime/transport/security.ts'
 
 const { cert, key } = JSON.parse(process.env['CERTIFICATE'] ?? '{}') as { cert: string; key: string }
 const impostor = tls.createServer({ cert, key, minVersion: 'TLSv1.3' })

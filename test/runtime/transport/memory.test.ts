@@ -10,10 +10,10 @@ import type {
   Transport,
   TransportNotice,
   AdmissionResult,
-} from '../../core/ports.ts'
-import type { Message } from '../../core/raft/message.ts'
-import { MemoryNetwork, memoryTransport } from '../../runtime/transport/memory.ts'
-import { TestClock } from '../node/held.ts'
+} from '../../../core/ports.ts'
+import type { Message } from '../../../core/raft/message.ts'
+import { MemoryNetwork, memoryTransport } from '../../../runtime/transport/memory.ts'
+import { TestClock } from '../../core/node/held.ts'
 import { bytes, entries, heartbeat, text } from './nodes.ts'
 
 interface MemoryNode {

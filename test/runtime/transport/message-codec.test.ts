@@ -5,9 +5,9 @@ import { test } from 'node:test'
 
 import fc from 'fast-check'
 
-import { MalformedError, Reader, Writer } from '../../core/codec/bytes.ts'
-import type { AppendEntries, Message } from '../../core/raft/message.ts'
-import { readMessage, writeMessage } from '../../runtime/transport/message-codec.ts'
+import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
+import type { AppendEntries, Message } from '../../../core/raft/message.ts'
+import { readMessage, writeMessage } from '../../../runtime/transport/message-codec.ts'
 import { messages, plain } from './messages.ts'
 import { entries } from './nodes.ts'
 

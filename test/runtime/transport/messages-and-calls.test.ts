@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { ConcordError } from '../../core/errors.ts'
-import type { Clock } from '../../core/ports.ts'
-import { ManualClock } from '../support/clock.ts'
-import { until } from '../support/until.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { Clock } from '../../../core/ports.ts'
+import { ManualClock } from '../../support/clock.ts'
+import { until } from '../../support/until.ts'
 import {
   beforeNextRead,
   bytes,

@@ -2,9 +2,9 @@
 
 import fc from 'fast-check'
 
-import type { Message } from '../../core/raft/message.ts'
-import type { Entry, SnapshotMeta } from '../../core/raft/types.ts'
-import { membership, natural, plainly } from '../raft/arbitraries.ts'
+import type { Message } from '../../../core/raft/message.ts'
+import type { Entry, SnapshotMeta } from '../../../core/raft/types.ts'
+import { membership, natural, plainly } from '../../core/raft/arbitraries.ts'
 
 const time = fc.double({ noNaN: true, noDefaultInfinity: true })
 const meta: fc.Arbitrary<SnapshotMeta> = fc.record(

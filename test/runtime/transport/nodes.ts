@@ -15,13 +15,13 @@ import type {
   TransportHandlers,
   TransportNotice,
   AdmissionResult,
-} from '../../core/ports.ts'
-import type { Message } from '../../core/raft/message.ts'
-import type { NodeId } from '../../core/raft/types.ts'
-import { tcpTransport } from '../../runtime/transport/tcp.ts'
-import type { TcpOptions } from '../../runtime/transport/options.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { until } from '../support/until.ts'
+} from '../../../core/ports.ts'
+import type { Message } from '../../../core/raft/message.ts'
+import type { NodeId } from '../../../core/raft/types.ts'
+import { tcpTransport } from '../../../runtime/transport/tcp.ts'
+import type { TcpOptions } from '../../../runtime/transport/options.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { until } from '../../support/until.ts'
 
 export const SECRET = 'a secret that is long enough for a test'
 

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import type { TransportNotice } from '../../core/ports.ts'
-import { Notices } from '../../runtime/transport/peer-notices.ts'
-import { TestClock } from '../node/held.ts'
+import type { TransportNotice } from '../../../core/ports.ts'
+import { Notices } from '../../../runtime/transport/peer-notices.ts'
+import { TestClock } from '../../core/node/held.ts'
 
 function listen() {
   const clock = new TestClock()

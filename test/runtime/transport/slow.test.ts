@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 
-import type { AppendEntries, Message } from '../../core/raft/message.ts'
-import { InFlight } from '../../runtime/transport/in-flight.ts'
-import { ManualClock } from '../support/clock.ts'
-import { until } from '../support/until.ts'
+import type { AppendEntries, Message } from '../../../core/raft/message.ts'
+import { InFlight } from '../../../runtime/transport/in-flight.ts'
+import { ManualClock } from '../../support/clock.ts'
+import { until } from '../../support/until.ts'
 import { bytes, connected, entries, heartbeat, proxyTo, startNode, inTime } from './nodes.ts'
 
 const MEGABIT = 1_000_000 / 8

@@ -2,9 +2,9 @@
  * A reader of the change log on every node, which continues at its position after each restart. Its changes
  * must be in order, complete and equal on all nodes; a gap is correct only after `COMPACTED`.
  */
-import type { ChangeBatch, Context } from '../../core/plugin.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { Violation } from '../sim/invariants.ts'
+import type { ChangeBatch, Context } from '../../../core/plugin.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { Violation } from '../raft/invariants.ts'
 import { textOf, reportedChangeOf } from './history.ts'
 import type { Observer } from './observer.ts'
 import { fail, type Member, log, type SimulatedCluster } from './cluster.ts'

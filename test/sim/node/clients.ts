@@ -2,10 +2,10 @@
  * The clients: each makes its calls on some node when they are due, and checks the results against the
  * history. Only calls with a `requestId` and an unknown outcome are repeated.
  */
-import { ConcordError } from '../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { type Call, held, isOverdue, deadline, readOf, saw, valueOf, wrote } from './call.ts'
 import { type Held, textOf } from './history.ts'
-import { Violation } from '../sim/invariants.ts'
+import { Violation } from '../raft/invariants.ts'
 import { indexedCalls } from './indexed.ts'
 import { type Action, otherWrites } from './other-writes.ts'
 import type { Operation } from './plan.ts'

@@ -1,6 +1,6 @@
 /** The faults of one seed: each class on or off, with its own random stream and its own mean interval. */
-import type { Stream } from '../../runtime/testing/prng.ts'
-import { FaultClasses } from '../sim/fault-classes.ts'
+import type { Stream } from '../../../runtime/testing/prng.ts'
+import { FaultClasses } from '../raft/fault-classes.ts'
 import type { Profile } from './plan.ts'
 
 /** A member by number, or the leader when the fault is due. */

@@ -1,8 +1,8 @@
 /** Executes a fault when it is due, on a node that is chosen then. */
-import { logDir } from '../../runtime/storage/file/layout.ts'
-import { suspendMachine, stepWall } from '../../runtime/testing/clocks.ts'
-import { DIRECTORY } from '../../runtime/testing/computer.ts'
-import { errorWith } from '../../runtime/testing/disk.ts'
+import { logDir } from '../../../runtime/storage/file/layout.ts'
+import { suspendMachine, stepWall } from '../../../runtime/testing/clocks.ts'
+import { DIRECTORY } from '../../../runtime/testing/computer.ts'
+import { errorWith } from '../../../runtime/testing/disk.ts'
 import type { Fault, Target } from './draw-faults.ts'
 import { kill, replace, start } from './nodes.ts'
 import { addMember, fail, leaderOf, type Member, running, log, type SimulatedCluster } from './cluster.ts'

@@ -6,10 +6,10 @@
  * between what any client knew when the call began, and what had happened when it ended: strict
  * serializability over all keys.
  */
-import type { Change } from '../../core/plugin.ts'
-import { mixText } from '../sim/hash.ts'
-import { Violation } from '../sim/invariants.ts'
-import type { RecordedChange, ChangeHistory } from '../watches/change-history.ts'
+import type { Change } from '../../../core/plugin.ts'
+import { mixText } from '../raft/hash.ts'
+import { Violation } from '../raft/invariants.ts'
+import type { RecordedChange, ChangeHistory } from '../../support/watches/change-history.ts'
 
 /** The value of a key as text, or undefined. */
 export type Held = string | undefined

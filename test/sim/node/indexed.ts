@@ -2,10 +2,10 @@
  * Keys with indexed members. Clients create and drop indexes, write values that a unique index may refuse,
  * and look up keys, which must return the same as a scan of the same moment.
  */
-import { ConcordError } from '../../core/errors.ts'
-import type { OpenNode } from '../../runtime/open/embedded-node.ts'
-import type { NewIndex, Query } from '../../plugins/query/index.ts'
-import { Violation } from '../sim/invariants.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import type { NewIndex, Query } from '../../../plugins/query/index.ts'
+import { Violation } from '../raft/invariants.ts'
 import { type Call, isPastItsLife, deadline, readOf, saw, wrote } from './call.ts'
 import { type Held, textOf, type Wanted } from './history.ts'
 import type { Action } from './other-writes.ts'

@@ -2,7 +2,7 @@
  * What a repaired cluster must provide: service on every node, one state, all changes for all watches, and
  * every response.
  */
-import { Violation } from '../sim/invariants.ts'
+import { Violation } from '../raft/invariants.ts'
 import { readAll } from './change-reader.ts'
 import { repair } from './faults.ts'
 import { checkIndexes } from './indexed.ts'

@@ -1,8 +1,8 @@
 /**
  * `npm run sim:node`: runs seeds of whole nodes, with the real store, driver, machine, log and codec, on
- * simulated networks, disks and clocks; ../sim/command-line.ts describes the options.
+ * simulated networks, disks and clocks; ../raft/command-line.ts describes the options.
  */
-import { commandLine } from '../sim/command-line.ts'
+import { commandLine } from '../raft/command-line.ts'
 import { simulator } from './simulator.ts'
 
 await commandLine(simulator)

@@ -1,11 +1,11 @@
 /**
  * The plugin on every node: it reports to the checks what the node applies, and has a slice that may throw.
  */
-import { MalformedError } from '../../core/codec/bytes.ts'
-import type { AppliedBatch } from '../../core/api/hook-events.ts'
-import type { AnyDefinition } from '../../core/host/definition.ts'
-import { type ChangeLog, definePlugin } from '../../core/plugin.ts'
-import { Violation } from '../sim/invariants.ts'
+import { MalformedError } from '../../../core/codec/bytes.ts'
+import type { AppliedBatch } from '../../../core/api/hook-events.ts'
+import type { AnyDefinition } from '../../../core/host/definition.ts'
+import { type ChangeLog, definePlugin } from '../../../core/plugin.ts'
+import { Violation } from '../raft/invariants.ts'
 import { isPastItsLife } from './call.ts'
 import { readChanges } from './change-reader.ts'
 import { textOf, type ReportedChange, reportedChangeOf } from './history.ts'

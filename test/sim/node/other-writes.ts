@@ -1,5 +1,5 @@
 /** The less common write operations. Their changes must reach watches and other nodes like all others. */
-import { Violation } from '../sim/invariants.ts'
+import { Violation } from '../raft/invariants.ts'
 import { type Call, held, deadline, saw, valueOf, wrote } from './call.ts'
 import { type Held, textOf } from './history.ts'
 

@@ -1,5 +1,5 @@
 /** Advances the simulation, and compares the nodes at intervals. */
-import { Violation } from '../sim/invariants.ts'
+import { Violation } from '../raft/invariants.ts'
 import { fail, running, type SimulatedCluster } from './cluster.ts'
 
 /** Events between two comparisons of the states of all nodes. */

@@ -3,9 +3,9 @@
  * can be minimized by removing items. As in the simulator of the core, each seed has its own classes of fault
  * and rates.
  */
-import { Stream } from '../../runtime/testing/prng.ts'
-import type { PlanOptions } from '../sim/simulator.ts'
-import { drawWatchPlan, type WatchPlan } from '../watches/watch-plan.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
+import type { PlanOptions } from '../raft/simulator.ts'
+import { drawWatchPlan, type WatchPlan } from '../../support/watches/watch-plan.ts'
 import { drawFaults, type Fault } from './draw-faults.ts'
 
 /** The rates of one seed. */

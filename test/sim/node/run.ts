@@ -2,11 +2,11 @@
  * One run: founds the cluster, executes the plan, then repairs everything and checks that the cluster
  * recovers, and then checks the contents of the disks. The outcome is a record, always the same for one seed.
  */
-import { readDirectory } from '../../runtime/storage/file/check.ts'
-import { DIRECTORY } from '../../runtime/testing/computer.ts'
-import { mix } from '../sim/hash.ts'
-import { Violation } from '../sim/invariants.ts'
-import type { Failure, Outcome } from '../sim/simulator.ts'
+import { readDirectory } from '../../../runtime/storage/file/check.ts'
+import { DIRECTORY } from '../../../runtime/testing/computer.ts'
+import { mix } from '../raft/hash.ts'
+import { Violation } from '../raft/invariants.ts'
+import type { Failure, Outcome } from '../raft/simulator.ts'
 import { placeCall } from './clients.ts'
 import type { Counters } from './counters.ts'
 import { applyFault } from './faults.ts'

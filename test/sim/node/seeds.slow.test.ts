@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { runBatch } from '../sim/batch.ts'
-import { hunt } from '../sim/mutants/hunt.ts'
-import { nodeMutants } from '../sim/mutants/numbered.ts'
+import { runBatch } from '../raft/batch.ts'
+import { hunt } from '../raft/mutants/hunt.ts'
+import { nodeMutants } from '../raft/mutants/numbered.ts'
 import { simulator } from './simulator.ts'
 
 test('eight seeds with faults violate no invariant, and the cluster serves again after each', async () => {

@@ -1,5 +1,5 @@
 /** The simulator of whole nodes. */
-import type { Simulator } from '../sim/simulator.ts'
+import type { Simulator } from '../raft/simulator.ts'
 import { createCounters, type Counters, expected } from './counters.ts'
 import { drawPlan, type Plan, type Profile } from './plan.ts'
 import { run } from './run.ts'

@@ -1,14 +1,14 @@
 /**
  * Applications that watch keys with `db.watch`, as documented: each ends its watch now and then, or loses it
- * with the node, and continues after its last batch on another node. ../watches/watch-checker.ts checks what they
+ * with the node, and continues after its last batch on another node. ../../support/watches/watch-checker.ts checks what they
  * receive.
  */
-import type { WatchBatch } from '../../plugins/event-stream/index.ts'
-import { ConcordError } from '../../core/errors.ts'
-import type { Stream } from '../../runtime/testing/prng.ts'
-import { Violation } from '../sim/invariants.ts'
-import { WatchChecker } from '../watches/watch-checker.ts'
-import { seenOf } from '../watches/change-history.ts'
+import type { WatchBatch } from '../../../plugins/event-stream/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import type { Stream } from '../../../runtime/testing/prng.ts'
+import { Violation } from '../raft/invariants.ts'
+import { WatchChecker } from '../../support/watches/watch-checker.ts'
+import { seenOf } from '../../support/watches/change-history.ts'
 import { mayBeGone } from './change-reader.ts'
 import { isPastItsLife } from './call.ts'
 import { textOf } from './history.ts'

@@ -6,7 +6,7 @@ import {
   type Removal,
   status,
   type TransferEnd,
-} from '../../core/raft/index.ts'
+} from '../../../core/raft/index.ts'
 import { answerReads, forgetWritesThrough, refuseReads, settleWrites } from './clients.ts'
 import { holds } from './disk.ts'
 import { mix } from './hash.ts'

@@ -14,8 +14,8 @@ import {
   type RefusedRead,
   step,
   type Time,
-} from '../../core/raft/index.ts'
-import { readClocks } from '../../runtime/testing/clocks.ts'
+} from '../../../core/raft/index.ts'
+import { readClocks } from '../../../runtime/testing/clocks.ts'
 import { checkAnswer, checkEffect } from './commit-invariants.ts'
 import { Violation } from './invariants.ts'
 import { sendPacket } from './packets.ts'

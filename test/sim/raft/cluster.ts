@@ -11,9 +11,9 @@ import type {
   Persist,
   Raft,
   SnapshotMeta,
-} from '../../core/raft/index.ts'
-import { EventQueue } from '../../runtime/testing/event-queue.ts'
-import type { Clocks } from '../../runtime/testing/clocks.ts'
+} from '../../../core/raft/index.ts'
+import { EventQueue } from '../../../runtime/testing/event-queue.ts'
+import type { Clocks } from '../../../runtime/testing/clocks.ts'
 import { type Counters, createCounters } from './counters.ts'
 import { createDisk, type Disk, type StoredSnapshot } from './disk.ts'
 import { mix, mixText, mixTime } from './hash.ts'
@@ -21,7 +21,7 @@ import { chainOf, createInvariantState, type InvariantState, type ObservedNode }
 import type { Model } from './model.ts'
 import { createNetwork, type Network } from './network.ts'
 import type { FaultKind, Operation, Plan, Profile } from './plan.ts'
-import { Stream } from '../../runtime/testing/prng.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
 
 /**
  * Messages between drivers beside those of the core: a follower asks the leader for the index of its read.

@@ -11,7 +11,7 @@ import type {
   Persist,
   Removal,
   Term,
-} from '../../core/raft/index.ts'
+} from '../../../core/raft/index.ts'
 import { type Disk, holds, lastIndex } from './disk.ts'
 import { mix } from './hash.ts'
 import { claim, type InvariantState, type ObservedNode } from './invariants.ts'

@@ -3,7 +3,7 @@
  * that random faults reveal too rarely; the mutants of such bugs name their direction.
  */
 import type { Fault, Plan, Profile } from './plan.ts'
-import { Stream } from '../../runtime/testing/prng.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
 
 export type Direction = keyof typeof directions
 

@@ -5,7 +5,7 @@
  * or not at all, which the batch marks of the real log guarantee (the tests of the log store tear it byte by
  * byte).
  */
-import type { Entry, HardState, Index, SnapshotMeta, Term } from '../../core/raft/types.ts'
+import type { Entry, HardState, Index, SnapshotMeta, Term } from '../../../core/raft/types.ts'
 
 export interface StoredSnapshot {
   readonly meta: SnapshotMeta

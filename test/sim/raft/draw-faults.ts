@@ -1,6 +1,6 @@
 /** The faults of one seed: each class on or off, with its own random stream and its own mean interval. */
 import type { Fault, PartitionShape, Profile, Target } from './plan.ts'
-import type { Stream } from '../../runtime/testing/prng.ts'
+import type { Stream } from '../../../runtime/testing/prng.ts'
 import { FaultClasses } from './fault-classes.ts'
 
 const shapes: readonly PartitionShape[] = [

@@ -2,7 +2,7 @@
  * Faults by class, as data: the seed turns each class on or off, and each has its own random stream and
  * interval.
  */
-import { Stream } from '../../runtime/testing/prng.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
 
 export type FaultSource<F> = (stream: Stream, at: number) => F
 

@@ -13,7 +13,7 @@ import type {
   Persist,
   SnapshotMeta,
   Term,
-} from '../../core/raft/index.ts'
+} from '../../../core/raft/index.ts'
 import type { Counters } from './counters.ts'
 import { type Disk, lastIndex } from './disk.ts'
 import { mix } from './hash.ts'

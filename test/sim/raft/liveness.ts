@@ -2,7 +2,7 @@
  * After the faults: a majority is repaired permanently, the other nodes stay faulty, and the cluster must
  * commit within twenty election timeouts. Then all nodes are repaired, and all must catch up.
  */
-import { propose, status } from '../../core/raft/index.ts'
+import { propose, status } from '../../../core/raft/index.ts'
 import { Violation } from './invariants.ts'
 import { cut } from './network.ts'
 import { crash, resume, start, timeOf, wake } from './process.ts'

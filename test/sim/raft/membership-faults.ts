@@ -10,7 +10,7 @@ import {
   proposeMembership,
   type Raft,
   status,
-} from '../../core/raft/index.ts'
+} from '../../../core/raft/index.ts'
 import { checkPromotion } from './commit-invariants.ts'
 import type { Fault } from './plan.ts'
 import { crashFor } from './process-faults.ts'

@@ -5,7 +5,7 @@
  * Two nodes that have applied the same prefix have the same hash, whether they replayed it or loaded a
  * snapshot.
  */
-import type { Entry, SnapshotMeta } from '../../core/raft/types.ts'
+import type { Entry, SnapshotMeta } from '../../../core/raft/types.ts'
 import { mix, mixBytes } from './hash.ts'
 import type { StoredSnapshot } from './disk.ts'
 

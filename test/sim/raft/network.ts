@@ -5,7 +5,7 @@
  * Messages are passed by reference; the profile can freeze them.
  */
 import type { Profile } from './plan.ts'
-import { Stream } from '../../runtime/testing/prng.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
 
 export interface Link {
   readonly stream: Stream

@@ -7,7 +7,7 @@
  */
 import { type Direction, direct } from './directed.ts'
 import { drawFaults } from './draw-faults.ts'
-import { Stream } from '../../runtime/testing/prng.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
 
 export interface Options {
   readonly seed: number

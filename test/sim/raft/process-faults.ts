@@ -1,5 +1,5 @@
 /** Faults of one process, its disk and its clock. */
-import { stepWall } from '../../runtime/testing/clocks.ts'
+import { stepWall } from '../../../runtime/testing/clocks.ts'
 import { loseTail } from './disk.ts'
 import type { Fault, Target } from './plan.ts'
 import { crash, processInput, pause, start, stopCleanly } from './process.ts'

@@ -19,10 +19,10 @@ import {
   step,
   takeReady,
   type Time,
-} from '../../core/raft/index.ts'
+} from '../../../core/raft/index.ts'
 import { carryOut } from './carry-out.ts'
 import { dropPending, receivePacket, runOperation } from './clients.ts'
-import { suspendMachine, readClocks, trueTimeOf } from '../../runtime/testing/clocks.ts'
+import { suspendMachine, readClocks, trueTimeOf } from '../../../runtime/testing/clocks.ts'
 import { compactLog, termOnDisk } from './disk.ts'
 import { mix } from './hash.ts'
 import { checkCommitIndex, checkState } from './commit-invariants.ts'

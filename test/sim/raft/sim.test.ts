@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { EventQueue } from '../../runtime/testing/event-queue.ts'
+import { EventQueue } from '../../../runtime/testing/event-queue.ts'
 import { simulator } from './core.ts'
 import { formatIndexes, narrow, parseIndexes } from './narrow.ts'
 import { changeMutants } from './mutants/changes.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { otherMutants } from './mutants/others.ts'
 import { drawPlan } from './plan.ts'
-import { Stream } from '../../runtime/testing/prng.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
 import { run } from './run.ts'
 import { dropByHalves } from './shrink.ts'
 
@@ -72,7 +72,7 @@ test('each of the 24 numbered bugs is in the table, and each patch still matches
   assert.deepEqual([...new Set(numbers)].toSorted(), expected)
   for (const { id, edits } of [...coreMutants, ...otherMutants, ...nodeMutants, ...changeMutants]) {
     for (const { file, find } of edits) {
-      const source = readFileSync(new URL(`../../${file}`, import.meta.url), 'utf8')
+      const source = readFileSync(new URL(`../../../${file}`, import.meta.url), 'utf8')
       assert.equal(source.split(find).length, 2, `${id} in ${file}: ${find}`)
     }
   }

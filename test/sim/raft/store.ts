@@ -11,7 +11,7 @@ import {
   type SnapshotMeta,
   type SnapshotRead,
   type SnapshotWrite,
-} from '../../core/raft/index.ts'
+} from '../../../core/raft/index.ts'
 import { compactLog, resetLog, type StoredSnapshot, syncLog, writeBatch } from './disk.ts'
 import { chainOf, Violation } from './invariants.ts'
 import { modelFrom, snapshotOf } from './model.ts'

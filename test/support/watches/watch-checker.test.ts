@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { History } from '../sim-node/history.ts'
+import { History } from '../../sim/node/history.ts'
 import { WatchChecker } from './watch-checker.ts'
 import type { SeenBatch, SeenChange } from './change-history.ts'
 import type { WatchPlan } from './watch-plan.ts'

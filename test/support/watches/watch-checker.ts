@@ -3,7 +3,7 @@
  * complete, each change once and as reported by all nodes. A gap is allowed only after an error, and is
  * followed by a snapshot of one revision.
  */
-import { Violation } from '../sim/invariants.ts'
+import { Violation } from '../../sim/raft/invariants.ts'
 import { Application } from './application.ts'
 import type { SeenBatch, SeenChange, RecordedChange, ChangeHistory } from './change-history.ts'
 import { selecting, type WatchPlan } from './watch-plan.ts'

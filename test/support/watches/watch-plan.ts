@@ -1,6 +1,6 @@
 /** What an application watches, and which changes that selects, without the code of the product. */
-import type { WatchOptions, WatchSelection } from '../../plugins/event-stream/index.ts'
-import type { Stream } from '../../runtime/testing/prng.ts'
+import type { WatchOptions, WatchSelection } from '../../../plugins/event-stream/index.ts'
+import type { Stream } from '../../../runtime/testing/prng.ts'
 import type { RecordedChange } from './change-history.ts'
 
 /** The same for all watches of one application. */

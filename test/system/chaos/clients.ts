@@ -2,10 +2,10 @@
  * The clients: each has one operation in flight, on a random node, and never repeats it. Only increments are
  * retried, with their request id. One client only reads.
  */
-import { connectToDirectory } from '../../runtime/connect.ts'
-import type { Remote } from '../../runtime/client/remote-store.ts'
-import { ConcordError, type Entry } from '../../runtime/index.ts'
-import type { Stream } from '../../runtime/testing/prng.ts'
+import { connectToDirectory } from '../../../runtime/connect.ts'
+import type { Remote } from '../../../runtime/client/remote-store.ts'
+import { ConcordError, type Entry } from '../../../runtime/index.ts'
+import type { Stream } from '../../../runtime/testing/prng.ts'
 import { type Answer, type Call, type Level, type Operation, type Seen, heldOf, valueOf } from './history.ts'
 import type { Recorder } from './recorder.ts'
 

@@ -7,7 +7,7 @@ import { spawn } from 'node:child_process'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { Stream } from '../../runtime/testing/prng.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
 import { type Measure, isConclusive, measuresOf } from './conclusive.ts'
 import { COUNTERS, Client, KEYS, ask } from './clients.ts'
 import { compileShim } from './disk-shim.ts'
@@ -31,7 +31,7 @@ const CALM_MS = 3000
 const MIN_MS = 10_000
 /** Small enough that applications which pause for a while miss some changes. */
 const KEPT_BYTES = 512 * 1024
-const CONCORD = join(import.meta.dirname, '../../runtime/cli/concord.ts')
+const CONCORD = join(import.meta.dirname, '../../../runtime/cli/concord.ts')
 
 export interface EpisodePlan {
   readonly seed: number

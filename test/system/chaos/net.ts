@@ -2,8 +2,8 @@
  * The links between all nodes: one for each node that dials another. A connection carries data in both
  * directions, so stopping the data from one node to another affects two links.
  */
-import { type Link, openLink } from '../../runtime/dev/links.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
+import { type Link, openLink } from '../../../runtime/dev/links.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
 import type { Routes } from './rerouted.ts'
 
 export interface NetCounts {

@@ -4,16 +4,16 @@
  */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { connectToDirectory } from '../../runtime/connect.ts'
-import type { Remote } from '../../runtime/client/remote-store.ts'
-import type { Config, Status } from '../../runtime/index.ts'
+import { connectToDirectory } from '../../../runtime/connect.ts'
+import type { Remote } from '../../../runtime/client/remote-store.ts'
+import type { Config, Status } from '../../../runtime/index.ts'
 import { addresses } from '../cluster/local-cluster.ts'
 import type { Target } from './clients.ts'
 import { DiskFaults } from './disk-shim.ts'
 import type { Hashed, Problem } from './history.ts'
 import { Net } from './net.ts'
 import { type Ended, NodeProcess } from './process.ts'
-import type { WatchPlan } from '../watches/watch-plan.ts'
+import type { WatchPlan } from '../../support/watches/watch-plan.ts'
 import { Volume } from './volume.ts'
 
 const LOOK_MS = 250

@@ -4,13 +4,13 @@
  * leads, and stalls of its event loop, and receives commands there. It ends with its parent, by SIGTERM, or
  * when the node fails, with the exit code of `concord start`.
  */
-import { nodeExitCodeOf } from '../../runtime/cli/failure.ts'
-import { openResolved } from '../../runtime/open/open.ts'
-import { type Config, resolveConfig } from '../../runtime/config/index.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { builtins } from '../../plugins/index.ts'
-import { openTransport } from '../../runtime/open/node-peers.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
+import { nodeExitCodeOf } from '../../../runtime/cli/failure.ts'
+import { openResolved } from '../../../runtime/open/open.ts'
+import { type Config, resolveConfig } from '../../../runtime/config/index.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { builtins } from '../../../plugins/index.ts'
+import { openTransport } from '../../../runtime/open/node-peers.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
 import { type Routes, rerouted } from './rerouted.ts'
 import { reporter } from './observed-changes.ts'
 import { sendHeartbeats } from './watchdog.ts'

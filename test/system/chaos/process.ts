@@ -5,7 +5,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Config } from '../../runtime/index.ts'
+import type { Config } from '../../../runtime/index.ts'
 import type { DiskFaults } from './disk-shim.ts'
 import type { Command, Orders, Report } from './node.ts'
 import type { Routes } from './rerouted.ts'

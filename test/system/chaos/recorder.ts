@@ -2,7 +2,7 @@
  * The common clock and record of all clients: operations with their begin and end, and their statistics. An
  * operation with an unknown end never ends.
  */
-import { ConcordError } from '../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import type { Answer, Call, Operation, Outcome, Problem } from './history.ts'
 
 /** Errors that calls may have during faults; any other is a violation. */

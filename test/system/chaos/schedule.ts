@@ -2,7 +2,7 @@
  * Runs one fault after another, sometimes together with a second one of another kind, with a short pause
  * between them. Counts the faults, and those that had an effect.
  */
-import type { Stream } from '../../runtime/testing/prng.ts'
+import type { Stream } from '../../../runtime/testing/prng.ts'
 import { type NodeCluster, pause } from './node-cluster.ts'
 import type { End, Fault } from './faults/fault.ts'
 import { deck } from './faults/faults.ts'

@@ -1,7 +1,7 @@
 /**
  * Correct histories for the tests of the checker: a small store, and clients whose operations overlap in time.
  */
-import { Stream } from '../../runtime/testing/prng.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
 import type { Answer, Call, Operation, Seen, ObservedChange } from './history.ts'
 
 /** A history under construction, with mutable fields. */

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { until } from '../support/until.ts'
+import { until } from '../../support/until.ts'
 import { watchEventLoop } from './watchdog.ts'
 
 test('the watchdog reports a process that spins on microtasks, but not while it counts as paused', async (t) => {

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 
-import { type SliceChange, definePlugin } from '../../core/plugin.ts'
-import type { Config } from '../../runtime/index.ts'
-import { type TestCluster, testCluster } from '../../runtime/testing/index.ts'
+import { type SliceChange, definePlugin } from '../../../core/plugin.ts'
+import type { Config } from '../../../runtime/index.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 
 /** A release of a plugin whose `change` throws for some values. */
 const release = (throwsFor: (value: unknown) => boolean) =>

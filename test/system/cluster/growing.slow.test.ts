@@ -1,7 +1,7 @@
 /** Nodes that join later: as learners, and as voters up to the wanted number. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { until } from '../support/until.ts'
+import { until } from '../../support/until.ts'
 import { LONG_TIMEOUT, rolesOf, localCluster } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']

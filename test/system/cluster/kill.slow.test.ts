@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { type Remote, connect } from '../../runtime/index.ts'
-import { startNode } from '../cli/command.ts'
-import { atEnd, temporary } from '../store/node.ts'
+import { type Remote, connect } from '../../../runtime/index.ts'
+import { startNode } from '../../runtime/cli/command.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 import { addresses } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']

@@ -4,8 +4,8 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { pino } from 'pino'
-import { type Concord, type Config, open } from '../../runtime/index.ts'
-import { atEnd, temporary } from '../store/node.ts'
+import { type Concord, type Config, open } from '../../../runtime/index.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 
 /** No call times out before the test that makes it. */
 export const LONG_TIMEOUT = { timeoutMs: 30_000 }

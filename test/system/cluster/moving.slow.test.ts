@@ -1,7 +1,7 @@
 /** Members with new addresses: addresses are replicated data, and those of the config are hints. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { until } from '../support/until.ts'
+import { until } from '../../support/until.ts'
 import { addresses, LONG_TIMEOUT, localCluster } from './local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import dns from 'node:dns'
 import { test } from 'node:test'
 import { pino } from 'pino'
-import { testCluster } from '../../runtime/testing/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { LONG_TIMEOUT, localCluster } from './local-cluster.ts'
 
 type Answer = string | { readonly code: string }

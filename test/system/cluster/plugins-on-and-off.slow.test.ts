@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-import { builtins } from '../../plugins/index.ts'
-import type { Concord } from '../../runtime/index.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
-import { temporary } from '../store/node.ts'
+import { builtins } from '../../../plugins/index.ts'
+import type { Concord } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { temporary } from '../../support/node.ts'
 
 const TOKEN = `sk_concord_${'t'.repeat(43)}`
 const TEXT = 'text that compresses well '.repeat(200)

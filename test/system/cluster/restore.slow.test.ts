@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
-import { type RestoreOptions, type StateReading, type Store, definePlugin } from '../../core/plugin.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
+import { type RestoreOptions, type StateReading, type Store, definePlugin } from '../../../core/plugin.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 
 interface Taken {
   readonly reading: StateReading

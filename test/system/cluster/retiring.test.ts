@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 
-import { type TestCluster, testCluster } from '../../runtime/testing/index.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 
 /** A cluster in which the plugin `query` has had an index. `plugins` is read at each start. */
 async function withIndex(t: TestContext) {

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { suite, test } from 'node:test'
 
-import { ConcordError } from '../../core/errors.ts'
-import { RestoredSlices } from '../../core/host/state/restored-slices.ts'
-import { type Slice, decodeCommand } from '../../core/machine/index.ts'
-import type { ReplicatedLog } from '../../core/node/replicated-log.ts'
-import { Log, c, encode, snapshotBytes } from '../machine/harness.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { RestoredSlices } from '../../../core/host/state/restored-slices.ts'
+import { type Slice, decodeCommand } from '../../../core/machine/index.ts'
+import type { ReplicatedLog } from '../../../core/node/replicated-log.ts'
+import { Log, c, encode, snapshotBytes } from '../../core/machine/harness.ts'
 
 const sliceOf = (version: number): Slice => ({ name: 'acme', version, apply: () => undefined })
 

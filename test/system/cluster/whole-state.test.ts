@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 
-import type { PluginSpace, RestoreDone, RestoreOptions } from '../../core/plugin.ts'
-import { ConcordError } from '../../core/errors.ts'
-import { PluginState } from '../../core/host/state/space.ts'
-import { type StatePorts, StateOfCluster } from '../../core/host/state/whole-state.ts'
-import { pluginSpace, scan } from '../../core/machine/index.ts'
-import { TestCluster, type TestNode } from '../node/nodes.ts'
+import type { PluginSpace, RestoreDone, RestoreOptions } from '../../../core/plugin.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { PluginState } from '../../../core/host/state/space.ts'
+import { type StatePorts, StateOfCluster } from '../../../core/host/state/whole-state.ts'
+import { pluginSpace, scan } from '../../../core/machine/index.ts'
+import { TestCluster, type TestNode } from '../../core/node/nodes.ts'
 
 const PART_BYTES = 256 * 1024
 

@@ -1,7 +1,7 @@
 /** Every option that `with` takes reaches every call, and an option of the call itself takes precedence. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import type { Store } from '../../runtime/index.ts'
+import type { Store } from '../../../runtime/index.ts'
 import { changesOf, listOf } from './reads.ts'
 import type { Subject, Surface } from './surfaces.ts'
 

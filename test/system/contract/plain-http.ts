@@ -1,6 +1,6 @@
 /** The JSON API as a store: the calls that have a route of the same meaning, made with `fetch`. */
-import { ConcordError, type ErrorCode, type ErrorOptions, fromJson, toJson } from '../../core/plugin.ts'
-import type { Store } from '../../runtime/index.ts'
+import { ConcordError, type ErrorCode, type ErrorOptions, fromJson, toJson } from '../../../core/plugin.ts'
+import type { Store } from '../../../runtime/index.ts'
 
 type Fields = Readonly<Record<string, unknown>>
 type Failure = ErrorOptions & { readonly code: ErrorCode; readonly message: string }

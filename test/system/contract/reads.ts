@@ -1,6 +1,6 @@
 /** Every way to read stored values. */
 import assert from 'node:assert/strict'
-import type { Store, WatchedChange, WatchOptions } from '../../runtime/index.ts'
+import type { Store, WatchedChange, WatchOptions } from '../../../runtime/index.ts'
 import type { Subject, Surface } from './surfaces.ts'
 
 /** Keys with one prefix, in ascending order. One revision has written them, and the next has written them again. */

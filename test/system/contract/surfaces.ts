@@ -5,8 +5,8 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe } from 'node:test'
-import { definePlugin } from '../../core/plugin.ts'
-import { type Concord, type Config, type Store, connect, open } from '../../runtime/index.ts'
+import { definePlugin } from '../../../core/plugin.ts'
+import { type Concord, type Config, type Store, connect, open } from '../../../runtime/index.ts'
 import { plainHttpStore } from './plain-http.ts'
 
 export interface Surface {

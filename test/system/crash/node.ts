@@ -5,7 +5,7 @@
  * Output: `found <json>` once, then `try <writer> <n>` before and `ack <writer> <n>` after each write.
  */
 import { writeSync } from 'node:fs'
-import { type Concord, open } from '../../runtime/index.ts'
+import { type Concord, open } from '../../../runtime/index.ts'
 import { PAIRS, WRITERS, valueOf } from './workload.ts'
 
 const [, , dir = '', fsync = 'always'] = process.argv

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { defaultLoaders } from 'cosmiconfig'
 
-export const folder = fileURLToPath(new URL('../../docs/deploy/', import.meta.url))
+export const folder = fileURLToPath(new URL('../../../docs/deploy/', import.meta.url))
 
 export const read = (name: string): string => readFileSync(`${folder}${name}`, 'utf8')
 

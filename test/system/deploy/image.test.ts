@@ -6,7 +6,7 @@ import { chmod, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
-import { temporary } from '../store/node.ts'
+import { temporary } from '../../support/node.ts'
 import { read } from './files.ts'
 
 test('the image', { skip: process.platform === 'win32' }, async (t) => {

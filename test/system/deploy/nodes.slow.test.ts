@@ -7,11 +7,11 @@ import { chmod, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
-import { nodeExitCodeOf } from '../../runtime/cli/failure.ts'
-import { ConcordError } from '../../runtime/index.ts'
-import { bin, cleanEnvironment } from '../cli/command.ts'
-import { temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { nodeExitCodeOf } from '../../../runtime/cli/failure.ts'
+import { ConcordError } from '../../../runtime/index.ts'
+import { bin, cleanEnvironment } from '../../runtime/cli/command.ts'
+import { temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import {
   compose,
   composeNodes,

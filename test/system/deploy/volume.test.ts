@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { chmod, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { groupWarning } from '../../runtime/storage/file/storage.ts'
-import { temporary } from '../store/node.ts'
+import { groupWarning } from '../../../runtime/storage/file/storage.ts'
+import { temporary } from '../../support/node.ts'
 
 const HOST = 'KUBERNETES_SERVICE_HOST'
 

@@ -11,7 +11,7 @@ import { readFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import { test } from 'node:test'
 
-const root = new URL('../../', import.meta.url)
+const root = new URL('../../../', import.meta.url)
 const ENTRIES = [
   'runtime/index.ts',
   'core/plugin.ts',

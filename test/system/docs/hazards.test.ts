@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 
-const root = new URL('../../', import.meta.url)
+const root = new URL('../../../', import.meta.url)
 const read = (path: string): string => readFileSync(new URL(path, root), 'utf8')
 const PAGE = 'docs/internals/hazards.md'
 const COUNT = 86
@@ -86,12 +86,12 @@ test('every listed test exists and names its hazard, and existing capabilities h
 })
 
 test('the check detects wrong rows', () => {
-  const file = 'test/docs/hazards.test.ts'
+  const file = 'test/system/docs/hazards.test.ts'
   const cells = {
     '`test/nowhere.test.ts` H01: x': /no such file/,
     [`\`${file}\` every hazard has one row`]: /does not say H01/,
     [`\`${file}\` H01: that nobody wrote`]: /no test is called/,
-    '`test/raft/scripts/lease.txt`': /names the hazard nowhere/,
+    '`test/core/raft/scripts/lease.txt`': /names the hazard nowhere/,
     'later: wings': /no capability is called wings/,
     'some day': /neither a test nor a later capability/,
   }

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { type Project, project } from '../plugins/project.ts'
+import { type Project, project } from '../../core/host/project.ts'
 
 const isTest = (file: string) => file.endsWith('.test.ts')
 
@@ -18,7 +18,7 @@ interface Block {
 }
 
 function blocksOf(page: string): Block[] {
-  const markdown = readFileSync(new URL(`../../${page}`, import.meta.url), 'utf8')
+  const markdown = readFileSync(new URL(`../../../${page}`, import.meta.url), 'utf8')
   const found = [...markdown.matchAll(/^```(\w*) ?(.*)\n([^]*?)^```$/gm)]
   return found.flatMap(([, language, file = '', text = ''], at) => {
     if (language !== 'ts') return []

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { families } from '../../plugins/prometheus/families.ts'
-import { generate } from '../../scripts/generate-dashboard.ts'
+import { families } from '../../../plugins/prometheus/families.ts'
+import { generate } from '../../../scripts/generate-dashboard.ts'
 
-const root = fileURLToPath(new URL('../..', import.meta.url))
+const root = fileURLToPath(new URL('../../..', import.meta.url))
 const read = (path: string): string => readFileSync(`${root}${path}`, 'utf8')
 
 interface Target {

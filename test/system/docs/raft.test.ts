@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 
-const core = new URL('../../core/raft/', import.meta.url)
-const page = readFileSync(new URL('../../docs/internals/raft.md', import.meta.url), 'utf8')
+const core = new URL('../../../core/raft/', import.meta.url)
+const page = readFileSync(new URL('../../../docs/internals/raft.md', import.meta.url), 'utf8')
 
 test('every file of the core has one row', () => {
   const files = readdirSync(core).filter((file) => file.endsWith('.ts'))

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import type { Command } from 'commander'
-import { Cli } from '../../runtime/cli/cli.ts'
-import { addPluginVerb, verbsOfPlugins } from '../../runtime/cli/plugin-verbs.ts'
-import { createProgram } from '../../runtime/cli/program.ts'
+import { Cli } from '../../../runtime/cli/cli.ts'
+import { addPluginVerb, verbsOfPlugins } from '../../../runtime/cli/plugin-verbs.ts'
+import { createProgram } from '../../../runtime/cli/program.ts'
 
-const read = (path: string): string => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
+const read = (path: string): string => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8')
 const page = read('docs/runbook.md')
 const alerts = read('docs/deploy/prometheus/alerts.yml')
 const names = [...alerts.matchAll(/- alert: (\w+)/g)].map(([, name]) => name!)
@@ -95,7 +95,7 @@ test('links in the pages for operators are valid', () => {
     assert.ok(links.length > 5)
     for (const [link, path = '', anchor] of links) {
       const target = path === '' ? from : `docs/${path}`
-      assert.ok(existsSync(new URL(`../../${target}`, import.meta.url)), `${from}: ${link}`)
+      assert.ok(existsSync(new URL(`../../../${target}`, import.meta.url)), `${from}: ${link}`)
       if (anchor !== '') assert.ok(anchorsOf(read(target)).includes(anchor!), `${from}: ${link}`)
     }
   }

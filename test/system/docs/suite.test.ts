@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { NAMED_FILES, type Selection, TOGETHER, testProcesses } from '../../scripts/test-files.ts'
+import { NAMED_FILES, type Selection, TOGETHER, testProcesses } from '../../../scripts/test-files.ts'
 
-const root = fileURLToPath(new URL('../..', import.meta.url))
+const root = fileURLToPath(new URL('../../..', import.meta.url))
 
 const runIn = (cwd: string, selection: Selection): string[] =>
   testProcesses(cwd, selection)
@@ -17,7 +17,7 @@ const runIn = (cwd: string, selection: Selection): string[] =>
 
 test('every test file that needs only Node.js and npm is run once', () => {
   const there = globSync('test/**/*.test.ts', { cwd: root }).filter(
-    (file) => !/^test\/(?:tools|packaging)\//.test(file),
+    (file) => !/^test\/system\/(?:tools|packaging)\//.test(file),
   )
   assert.ok(there.length > 100)
   assert.deepEqual([...runIn(root, 'quick'), ...runIn(root, 'slow')].sort(), there.sort())
@@ -40,7 +40,7 @@ test('no test has syntax that the oldest supported Node.js lacks', () => {
 test('nested files are run in every folder, and slow files only in their own run', (t) => {
   const cwd = mkdtempSync(join(tmpdir(), 'concord-files-'))
   t.after(() => rmSync(cwd, { recursive: true, force: true }))
-  const files = [...TOGETHER, 'cluster'].flatMap((folder) => [
+  const files = [...TOGETHER, 'system/cluster'].flatMap((folder) => [
     `test/${folder}/a.test.ts`,
     `test/${folder}/deep/deeper/b.test.ts`,
   ])

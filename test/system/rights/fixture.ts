@@ -9,8 +9,8 @@ import {
   connect,
   open,
   type Store,
-} from '../../runtime/index.ts'
-import { testCluster } from '../../runtime/testing/index.ts'
+} from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { pluginsWithOperations, recordsOf } from './operations.ts'
 
 /** What the examples refer to. */

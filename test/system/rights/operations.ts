@@ -2,11 +2,11 @@
 // are generated from this list, which comes from the declarations: an operation without an example fails them.
 
 import assert from 'node:assert/strict'
-import type { Access, Operation, Permission, Store } from '../../core/plugin.ts'
-import type { AnyDefinition } from '../../core/host/definition.ts'
-import type { Effect } from '../../core/store/operation.ts'
-import { storeOperations } from '../../core/store/store-methods.ts'
-import { builtins } from '../../plugins/index.ts'
+import type { Access, Operation, Permission, Store } from '../../../core/plugin.ts'
+import type { AnyDefinition } from '../../../core/host/definition.ts'
+import type { Effect } from '../../../core/store/operation.ts'
+import { storeOperations } from '../../../core/store/store-methods.ts'
+import { builtins } from '../../../plugins/index.ts'
 import type { Fixture } from './fixture.ts'
 
 interface Example {
@@ -165,7 +165,7 @@ const declared: readonly Declared[] = [
 assert.deepEqual(
   Object.keys(EXAMPLES).toSorted(),
   declared.map(({ name }) => name).toSorted(),
-  'every operation needs an example in test/rights/operations.ts',
+  'every operation needs an example in test/system/rights/operations.ts',
 )
 
 export const calls: readonly ExampleCall[] = declared.flatMap((operation) =>

@@ -6,8 +6,8 @@ import { spawn } from 'node:child_process'
 import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { atEnd, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 export interface Page {
   /** Every URL that the page, its frames or its workers have requested, including blocked requests. */

@@ -8,9 +8,9 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
-import { cleanEnvironment, commands, startNode } from '../cli/command.ts'
-import { temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { cleanEnvironment, commands, startNode } from '../../runtime/cli/command.ts'
+import { temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 const run = promisify(execFile)
 const TOKEN = `sk_concord_${'t'.repeat(43)}`
@@ -76,7 +76,7 @@ describe('the lines with curl', () => {
     ['docs/auth.md', 1, { CONCORD_PLUGINS_AUTH: 'true', CONCORD_BOOTSTRAP_TOKEN: TOKEN }],
   ] as const) {
     test(`in ${page} have the output on the page`, async (t) => {
-      const lines = linesOf(readFileSync(new URL(`../../${page}`, import.meta.url), 'utf8'))
+      const lines = linesOf(readFileSync(new URL(`../../../${page}`, import.meta.url), 'utf8'))
       assert.ok(lines.length >= least)
       const at = await nodeOf(t, await temporary(t), env)
       let withTls: At | undefined

@@ -7,9 +7,9 @@ import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test, type TestContext } from 'node:test'
-import { type Concord, type Config, open } from '../../runtime/index.ts'
-import { atEnd, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { type Concord, type Config, open } from '../../../runtime/index.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { browse, type Page } from './browser.ts'
 
 /** Serves one page, at its own origin. */
@@ -75,7 +75,7 @@ const listen = (page: Page, url: string): Promise<void> =>
 const heard = (page: Page): Promise<string[]> => page.evaluate('heard')
 
 test('the example in docs/http.md follows its keys, and a page continues after a restart of the node', async (t) => {
-  const markdown = readFileSync(new URL('../../docs/http.md', import.meta.url), 'utf8')
+  const markdown = readFileSync(new URL('../../../docs/http.md', import.meta.url), 'utf8')
   const [, example] = /^```html\n([^]*?)^```$/m.exec(markdown)!
   const { page, url, db, restart } = await world(t, (at) => example!.replace('http://localhost:4000', at))
   const shown = (): Promise<string[]> =>

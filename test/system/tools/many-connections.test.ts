@@ -5,9 +5,9 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { test } from 'node:test'
-import { startNode } from '../cli/command.ts'
-import { temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { startNode } from '../../runtime/cli/command.ts'
+import { temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 const COUNT = 5000
 /** For both ends of a connection, and the received part of a request. */

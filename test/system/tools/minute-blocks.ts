@@ -5,7 +5,7 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { temporary } from '../store/node.ts'
+import { temporary } from '../../support/node.ts'
 import { promtool } from './prometheus.ts'
 
 /** The page of each target. */

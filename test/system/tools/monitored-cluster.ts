@@ -4,10 +4,10 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { commands, launch, type Running } from '../cli/command.ts'
+import { commands, launch, type Running } from '../../runtime/cli/command.ts'
 import { addresses } from '../cluster/local-cluster.ts'
-import { atEnd, temporary } from '../store/node.ts'
-import { connect, type Remote } from '../../runtime/index.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { connect, type Remote } from '../../../runtime/index.ts'
 
 export interface MonitoredNode {
   readonly name: string

@@ -7,14 +7,14 @@ import { cp, readFile, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { type MonitoredNode, monitoredCluster } from './monitored-cluster.ts'
 import { blocksOf, scrape } from './minute-blocks.ts'
 import { type Prometheus, startPrometheus } from './prometheus.ts'
 import { failedCommands } from './runbook-commands.ts'
 
-const deploy = fileURLToPath(new URL('../../docs/deploy', import.meta.url))
+const deploy = fileURLToPath(new URL('../../../docs/deploy', import.meta.url))
 
 interface Query {
   readonly title: string

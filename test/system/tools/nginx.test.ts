@@ -9,10 +9,10 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
-import { connect } from '../../runtime/index.ts'
-import { atEnd, temporary } from '../store/node.ts'
-import { api } from '../http/api.ts'
-import { until } from '../support/until.ts'
+import { connect } from '../../../runtime/index.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { api } from '../../plugins/http/api.ts'
+import { until } from '../../support/until.ts'
 
 async function freePort(): Promise<number> {
   const server = createServer().listen(0, '127.0.0.1')
@@ -66,7 +66,7 @@ const put = (url: string, body: string, headers = {}): Promise<Response> =>
 
 test('with the documented config everything works: connect, large bodies, streams', async (t) => {
   const { db, url } = await api(t, {}, { plugins: { 'event-stream': true } })
-  const page = readFileSync(new URL('../../docs/http.md', import.meta.url), 'utf8')
+  const page = readFileSync(new URL('../../../docs/http.md', import.meta.url), 'utf8')
   const [, documented] = /```nginx\n([^]*?)```/.exec(page)!
   const at = await nginx(t, url, documented!.replace('http://127.0.0.1:4000', 'NODE'))
   const remote = await connect(at)

@@ -6,10 +6,10 @@ import { cp, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { temporary } from '../store/node.ts'
+import { temporary } from '../../support/node.ts'
 import { promtool } from './prometheus.ts'
 
-const dir = fileURLToPath(new URL('../../docs/deploy/prometheus', import.meta.url))
+const dir = fileURLToPath(new URL('../../../docs/deploy/prometheus', import.meta.url))
 const tests = globSync('tests/*.yml', { cwd: dir })
 
 test('promtool reports no problem in the config and the rules', async (t) => {

@@ -2,8 +2,8 @@
 import { execFile, spawn } from 'node:child_process'
 import type { TestContext } from 'node:test'
 import { promisify } from 'node:util'
-import { atEnd, temporary } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 const run = promisify(execFile)
 

@@ -6,9 +6,9 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { dnsDiscovery } from '../../runtime/discovery/dns.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
-import { until } from '../support/until.ts'
+import { dnsDiscovery } from '../../../runtime/discovery/dns.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { until } from '../../support/until.ts'
 
 const asked = new Set<string>()
 

@@ -5,12 +5,12 @@ import { chmod, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { cleanEnvironment } from '../cli/command.ts'
-import { temporary } from '../store/node.ts'
+import { cleanEnvironment } from '../../runtime/cli/command.ts'
+import { temporary } from '../../support/node.ts'
 import type { MonitoredNode } from './monitored-cluster.ts'
 
 /** The installed version, because the sources take three times as long to start. */
-const bin = fileURLToPath(new URL('../../dist/runtime/cli/concord.js', import.meta.url))
+const bin = fileURLToPath(new URL('../../../dist/runtime/cli/concord.js', import.meta.url))
 
 /** Commands that are not run here, and why. */
 const LEFT_OUT = new Map([
@@ -24,7 +24,7 @@ const LEFT_OUT = new Map([
 ])
 
 function commands(): string[] {
-  const page = readFileSync(new URL('../../docs/runbook.md', import.meta.url), 'utf8')
+  const page = readFileSync(new URL('../../../docs/runbook.md', import.meta.url), 'utf8')
   const blocks = [...page.matchAll(/^(concord .*?)(?=\s+#|$)/gm)]
   const inline = [...page.matchAll(/`((?:concord|curl) [^`]+)`/g)]
   return [...new Set([...blocks, ...inline].map(([, command]) => command!))]

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { serveBelowPath } from '../http/connections.ts'
-import { memoryNode } from '../store/node.ts'
-import { until } from '../support/until.ts'
+import { serveBelowPath } from '../../plugins/http/connections.ts'
+import { memoryNode } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 import { browse, type Page } from './browser.ts'
 
 interface Shown {

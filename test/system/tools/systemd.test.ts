@@ -9,10 +9,10 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
-import { notifySystemd } from '../../runtime/cli/commands/systemd.ts'
+import { notifySystemd } from '../../../runtime/cli/commands/systemd.ts'
 import { read } from '../deploy/files.ts'
-import { asNobody } from '../nobody.ts'
-import { atEnd, temporary } from '../store/node.ts'
+import { asNobody } from '../../support/unprivileged.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 
 const run = promisify(execFile)
 

@@ -105,7 +105,11 @@ export const changeMutants: readonly Mutant[] = [
     name: 'takes a snapshot before the changes that led to it are on the disk',
     needs,
     edits: [
-      { file: 'core/node/snapshots/snapshots.ts', find: 'await this.#changeLog?.flush()', put: 'await undefined' },
+      {
+        file: 'core/node/snapshots/snapshots.ts',
+        find: 'await this.#changeLog?.flush()',
+        put: 'await undefined',
+      },
     ],
   },
   {

@@ -6,11 +6,19 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { Mutant } from './mutant.ts'
 
-const root = fileURLToPath(new URL('../../..', import.meta.url))
+const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
 /** The folders that each simulator needs. */
-const CORE = ['core/raft', 'core/base', 'runtime/testing', 'test/sim']
-const NODE = ['core', 'plugins', 'runtime', 'package.json', 'test/sim', 'test/sim-node', 'test/watches']
+const CORE = ['core/raft', 'core/base', 'runtime/testing', 'test/sim/raft']
+const NODE = [
+  'core',
+  'plugins',
+  'runtime',
+  'package.json',
+  'test/sim/raft',
+  'test/sim/node',
+  'test/support/watches',
+]
 
 export interface Verdict {
   readonly caught: boolean
@@ -46,7 +54,7 @@ function patch(file: string, find: string, put: string): void {
 }
 
 function runSimulator(directory: string, { directed, needs }: Mutant, seed: number, seeds: number): Verdict {
-  const main = needs === 'node' ? 'test/sim-node/main.ts' : 'test/sim/main.ts'
+  const main = needs === 'node' ? 'test/sim/node/main.ts' : 'test/sim/raft/main.ts'
   const { stdout, stderr, status } = spawnSync(
     process.execPath,
     [

@@ -2,7 +2,7 @@
  * A process of the combined workload: a member that runs the workload on its own node, or a client. Its argument is a
  * JSON `Orders`. It uses only the public API, so that it also runs on another version of Concord.
  */
-import type * as Concord from '../../../runtime/index.ts'
+import type * as Concord from '../../../../runtime/index.ts'
 import { sendHeartbeats } from '../watchdog.ts'
 import { Workload } from './workload.ts'
 

@@ -10,8 +10,8 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import type { Config } from '../../../runtime/index.ts'
-import { Stream } from '../../../runtime/testing/prng.ts'
+import type { Config } from '../../../../runtime/index.ts'
+import { Stream } from '../../../../runtime/testing/prng.ts'
 import { addresses } from '../../cluster/local-cluster.ts'
 import { pause } from '../node-cluster.ts'
 import { ApplicationProcess } from './application-process.ts'
@@ -19,7 +19,7 @@ import type { Orders } from './application.ts'
 
 const MEMBERS = ['n1', 'n2', 'n3']
 const TOKEN = 'sk_concord_the.first.token.of.the.combined.workload'
-const THIS_VERSION = import.meta.resolve('../../../runtime/index.ts')
+const THIS_VERSION = import.meta.resolve('../../../../runtime/index.ts')
 /** Time without a fault, in which every part of the workload runs. */
 const CALM_MS = 8000
 /** Longer than an election timeout. */

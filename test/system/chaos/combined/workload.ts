@@ -5,7 +5,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import type { ConcordError, Store } from '../../../runtime/index.ts'
+import type { ConcordError, Store } from '../../../../runtime/index.ts'
 
 /** A burst goes to one group of keys, so that several watches each get more changes at once than the node notes for them. */
 const GROUPS = 2

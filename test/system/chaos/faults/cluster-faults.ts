@@ -1,5 +1,5 @@
 /** Faults by operators and clocks: membership changes, leadership transfers, and wall clocks that jump. */
-import type { Member } from '../../../runtime/index.ts'
+import type { Member } from '../../../../runtime/index.ts'
 import { type NodeCluster, pause, soon } from '../node-cluster.ts'
 import { type Fault, shuffled } from './fault.ts'
 

@@ -1,5 +1,5 @@
 /** A fault begins and ends, and then reports whether it had an effect. */
-import type { Stream } from '../../../runtime/testing/prng.ts'
+import type { Stream } from '../../../../runtime/testing/prng.ts'
 import type { NodeCluster } from '../node-cluster.ts'
 
 /** Ends the fault. Resolves with whether it had an effect. */

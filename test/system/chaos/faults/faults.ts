@@ -1,5 +1,5 @@
 /** All faults by name, and the random order in which a run uses them. */
-import type { Stream } from '../../../runtime/testing/prng.ts'
+import type { Stream } from '../../../../runtime/testing/prng.ts'
 import { CLUSTER_FAULTS } from './cluster-faults.ts'
 import { DISK_FAULTS } from './disk-faults.ts'
 import { type Fault, shuffled } from './fault.ts'

@@ -1,5 +1,5 @@
 /** Partitions of every shape, and links that are bad but not dead. */
-import type { Stream } from '../../../runtime/testing/prng.ts'
+import type { Stream } from '../../../../runtime/testing/prng.ts'
 import type { NodeCluster } from '../node-cluster.ts'
 import { type Fault, shuffled, victim } from './fault.ts'
 

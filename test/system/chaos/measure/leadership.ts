@@ -1,5 +1,5 @@
 /** How long no write succeeds when the leader is killed, is cut off, or transfers leadership. */
-import type { Remote } from '../../../runtime/client/remote-store.ts'
+import type { Remote } from '../../../../runtime/client/remote-store.ts'
 import { pause, soon } from '../node-cluster.ts'
 import { figuresOf, withCluster, untilAcknowledged } from './measured-cluster.ts'
 import type { Measured, Measurement } from './measure.ts'

@@ -5,8 +5,8 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { connectToDirectory } from '../../../runtime/connect.ts'
-import type { Remote } from '../../../runtime/client/remote-store.ts'
+import { connectToDirectory } from '../../../../runtime/connect.ts'
+import type { Remote } from '../../../../runtime/client/remote-store.ts'
 import { NodeCluster, type WatchOptions, pause, soon } from '../node-cluster.ts'
 
 const READY_MS = 30_000

@@ -3,8 +3,8 @@
  * requests waiting for it: its responses to linearizable reads must not be stale. Several clusters run at the
  * same time, because most of it is waiting.
  */
-import type { Remote } from '../../../runtime/client/remote-store.ts'
-import { Stream } from '../../../runtime/testing/prng.ts'
+import type { Remote } from '../../../../runtime/client/remote-store.ts'
+import { Stream } from '../../../../runtime/testing/prng.ts'
 import { pause, soon } from '../node-cluster.ts'
 import { type MeasuredCluster, withCluster } from './measured-cluster.ts'
 import type { Measured, Measurement } from './measure.ts'

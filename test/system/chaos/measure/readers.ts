@@ -2,7 +2,7 @@
  * The memory that watches cost a node whose readers pause, and whether the readers get everything afterwards.
  */
 import { readFileSync } from 'node:fs'
-import type { WatchBatch } from '../../../plugins/event-stream/index.ts'
+import type { WatchBatch } from '../../../../plugins/event-stream/index.ts'
 import { pause, soon } from '../node-cluster.ts'
 import { WATCH_TRANSPORTS } from '../watchers/watch-transports.ts'
 import { withCluster } from './measured-cluster.ts'

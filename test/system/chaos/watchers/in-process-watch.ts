@@ -3,11 +3,11 @@
  * continues from that record when the process starts again.
  */
 import { appendFileSync, existsSync, readFileSync, truncateSync } from 'node:fs'
-import { ConcordError } from '../../../core/errors.ts'
-import type { Concord } from '../../../runtime/index.ts'
-import { Application } from '../../watches/application.ts'
-import { seenOf } from '../../watches/change-history.ts'
-import type { WatchPlan } from '../../watches/watch-plan.ts'
+import { ConcordError } from '../../../../core/errors.ts'
+import type { Concord } from '../../../../runtime/index.ts'
+import { Application } from '../../../support/watches/application.ts'
+import { seenOf } from '../../../support/watches/change-history.ts'
+import type { WatchPlan } from '../../../support/watches/watch-plan.ts'
 import { heldOf } from '../history.ts'
 import type { WatchEvent } from './watch-record.ts'
 

@@ -2,8 +2,8 @@
  * Uses the write operations that the clients do not use, on its own keys: watches must report their changes,
  * but the history checker ignores them.
  */
-import type { Remote } from '../../../runtime/client/remote-store.ts'
-import type { Stream } from '../../../runtime/testing/prng.ts'
+import type { Remote } from '../../../../runtime/client/remote-store.ts'
+import type { Stream } from '../../../../runtime/testing/prng.ts'
 import { pause } from '../node-cluster.ts'
 import { valueOf } from '../history.ts'
 

@@ -2,11 +2,11 @@
  * Everything that one watching application received, in order: recorded during the run, and checked when the
  * history is known.
  */
-import { Violation } from '../../sim/invariants.ts'
-import { History as TrueHistory } from '../../sim-node/history.ts'
-import { WatchChecker } from '../../watches/watch-checker.ts'
-import type { SeenBatch } from '../../watches/change-history.ts'
-import type { WatchPlan } from '../../watches/watch-plan.ts'
+import { Violation } from '../../../sim/raft/invariants.ts'
+import { History as TrueHistory } from '../../../sim/node/history.ts'
+import { WatchChecker } from '../../../support/watches/watch-checker.ts'
+import type { SeenBatch } from '../../../support/watches/change-history.ts'
+import type { WatchPlan } from '../../../support/watches/watch-plan.ts'
 import type { Problem } from '../history.ts'
 import type { Change } from '../checker/order.ts'
 

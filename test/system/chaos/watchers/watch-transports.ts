@@ -2,10 +2,10 @@
  * The ways to watch a node from another process: each yields batches until it breaks, or throws the reason
  * for its end.
  */
-import { connectToDirectory, connectTo } from '../../../runtime/connect.ts'
-import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
-import { builtins } from '../../../plugins/index.ts'
-import type { WatchBatch, WatchOptions } from '../../../plugins/event-stream/index.ts'
+import { connectToDirectory, connectTo } from '../../../../runtime/connect.ts'
+import { ConcordError, type ErrorCode } from '../../../../core/errors.ts'
+import { builtins } from '../../../../plugins/index.ts'
+import type { WatchBatch, WatchOptions } from '../../../../plugins/event-stream/index.ts'
 import type { Target } from '../clients.ts'
 
 export interface Watched extends Target {

@@ -2,11 +2,11 @@
  * An application in a separate process, which watches the nodes for the whole run. It sometimes changes the
  * node, and sometimes reads nothing for some seconds.
  */
-import { ConcordError } from '../../../core/errors.ts'
-import type { Stream } from '../../../runtime/testing/prng.ts'
-import { Application } from '../../watches/application.ts'
-import { seenOf } from '../../watches/change-history.ts'
-import type { WatchPlan } from '../../watches/watch-plan.ts'
+import { ConcordError } from '../../../../core/errors.ts'
+import type { Stream } from '../../../../runtime/testing/prng.ts'
+import { Application } from '../../../support/watches/application.ts'
+import { seenOf } from '../../../support/watches/change-history.ts'
+import type { WatchPlan } from '../../../support/watches/watch-plan.ts'
 import { pause } from '../node-cluster.ts'
 import { heldOf } from '../history.ts'
 import type { WatchEvent, WatchRecord } from './watch-record.ts'

@@ -2,8 +2,8 @@
  * All applications that watch a cluster in one episode: one in the process of each founder, and others with
  * every kind of client.
  */
-import { Stream } from '../../../runtime/testing/prng.ts'
-import { drawWatchPlan, type WatchPlan } from '../../watches/watch-plan.ts'
+import { Stream } from '../../../../runtime/testing/prng.ts'
+import { drawWatchPlan, type WatchPlan } from '../../../support/watches/watch-plan.ts'
 import { type NodeCluster, pause, soon } from '../node-cluster.ts'
 import { readWatchEvents } from './in-process-watch.ts'
 import { LONGEST_TTL, TTL_PREFIX, TtlWriter } from './ttl-writer.ts'

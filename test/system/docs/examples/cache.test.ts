@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Cache } from '../../../docs/examples/cache.ts'
-import { follow } from '../../../docs/examples/follow.ts'
-import { memoryNode } from '../../store/node.ts'
-import { until } from '../../support/until.ts'
+import { Cache } from '../../../../docs/examples/cache.ts'
+import { follow } from '../../../../docs/examples/follow.ts'
+import { memoryNode } from '../../../support/node.ts'
+import { until } from '../../../support/until.ts'
 import { restarting } from './restarting.ts'
 
 const LIMIT = { timeout: 60_000 }

@@ -5,8 +5,8 @@
 import { cp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { type Concord, type Remote, connect, open } from '../../../runtime/index.ts'
-import { atEnd, temporary } from '../../store/node.ts'
+import { type Concord, type Remote, connect, open } from '../../../../runtime/index.ts'
+import { atEnd, temporary } from '../../../support/node.ts'
 
 export interface Restarting {
   /** The current node. */

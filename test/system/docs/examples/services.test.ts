@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { announce, Services } from '../../../docs/examples/services.ts'
-import { memoryNode } from '../../store/node.ts'
-import { until } from '../../support/until.ts'
+import { announce, Services } from '../../../../docs/examples/services.ts'
+import { memoryNode } from '../../../support/node.ts'
+import { until } from '../../../support/until.ts'
 import { restarting } from './restarting.ts'
 
 interface Instance {

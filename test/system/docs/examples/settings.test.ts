@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Settings } from '../../../docs/examples/settings.ts'
-import { memoryNode } from '../../store/node.ts'
-import { until } from '../../support/until.ts'
+import { Settings } from '../../../../docs/examples/settings.ts'
+import { memoryNode } from '../../../support/node.ts'
+import { until } from '../../../support/until.ts'
 import { restarting } from './restarting.ts'
 
 interface Known {
