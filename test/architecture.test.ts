@@ -141,14 +141,14 @@ const floors: readonly Floor[] = [
   {
     name:
       'only runtime/transport/, runtime/discovery/ and runtime/client/dial-http.ts reach other machines; runtime/client/, ' +
-      'runtime/connect.ts, runtime/dev/ and the lock of runtime/storage/ use sockets of this one',
+      'runtime/server/, runtime/protocol/, runtime/connect.ts, runtime/dev/ and the lock of runtime/storage/ use sockets of this one',
     holds: (file) => inRuntime(file) && !peers(file),
     allows: ({ target, typeOnly }, file) =>
       typeOnly ||
       !network.has(target.replace(/^node:/, '')) ||
       (file === 'runtime/client/dial-http.ts' && (target === 'node:http' || target === 'node:https')) ||
       (target === 'node:net' &&
-        (under('runtime/client', 'runtime/dev')(file) ||
+        (under('runtime/client', 'runtime/server', 'runtime/protocol', 'runtime/dev')(file) ||
           oneOf('runtime/connect.ts', 'runtime/storage/file/lock/socket-lock.ts')(file))),
   },
 ]
