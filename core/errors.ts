@@ -22,70 +22,126 @@ const never = { outcome: 'not-applied', retryable: false } as const
 const later = { outcome: 'not-applied', retryable: true } as const
 const unknown = { outcome: 'unknown', retryable: false } as const
 
-/** Every code, with the outcome that it has by default, and whether the same call can then be made again. */
+/** Every code, with its default `outcome` and `retryable`. docs/errors.md is generated from this table. */
 export const ERROR_CODES = {
-  // Invalid input. Nothing was sent.
+  // Invalid input
+  /** The key is not a string of 1 to 1024 bytes of UTF-8. */
   INVALID_KEY: never,
+  /** The value cannot be stored, such as a function, a class instance or a cycle. */
   INVALID_VALUE: never,
+  /** `ttl` is not a number of seconds above 0 and within 100 years. */
   INVALID_TTL: never,
+  /** An option is unknown, has an invalid value, or belongs to a plugin that is off. */
   INVALID_OPTION: never,
+  /** Another argument is invalid, or refers to something that does not exist. */
   INVALID_ARGUMENT: never,
+  /** The encoded value exceeds `limits.valueBytes`. */
   VALUE_TOO_LARGE: never,
+  /** The call has more operations than `limits.batch`, or too many bytes in its request or result. Split it. */
   BATCH_TOO_LARGE: never,
-  // Authentication and authorization.
+
+  // Access control
+  /** The token is missing, unknown, expired or revoked. */
   UNAUTHORIZED: never,
+  /** The caller lacks a permission, or a plugin denied access. */
   FORBIDDEN: never,
+  /** Permissions changed between the authorization of a write and its application. */
   RIGHTS_CHANGED: later,
-  // Decided by the state machine: the same on every node.
+
+  // Refused by the replicated state
+  /** The `requestId` was already used for a different call. */
   REQUEST_ID_REUSED: never,
+  /** The store remembers `requests.max` request ids. Each is freed after `requests.keepMs`. */
   REQUEST_TABLE_FULL: later,
+  /** The store has reached the highest possible revision. */
   REVISION_EXHAUSTED: never,
+  /** A member lacks a plugin that the command or the data needs, or the plugin's slice was retired. */
   SLICE_MISSING: never,
+  /** The config has a value for a replicated setting that this version does not support. */
   SETTING_REFUSED: never,
+  /** Two keys would have the same value in a unique index. */
   NOT_UNIQUE: never,
+  /** A plugin's slice refused the change. The message has the key and the reason. */
   RULE_BROKEN: never,
-  // The state of the cluster or of this node. Nothing was proposed.
+
+  // State of the cluster or node
+  /** No leader is known: an election is in progress, or a majority is unreachable. */
   NO_LEADER: later,
+  /** The request needs the leader, and was not forwarded to it. */
   NOT_LEADER: later,
+  /** An administrative change conflicts with the current state, such as another membership change in progress. */
   CHANGE_REFUSED: later,
+  /** The node is starting, has not joined a cluster or caught up, or needs a member that does not respond. */
   NOT_READY: later,
+  /** A queue of the node is full. Slow down. */
   OVERLOADED: later,
+  /** Other callers kept changing the key until the deadline, or another backup is in progress. */
   CONFLICT: later,
+  /** The volume has no space, or the process has too many open files. */
   STORAGE_FULL: later,
+  /** The write would exceed the memory quota. Delete keys, or raise `limits.memoryBytes`. */
   MEMORY_FULL: later,
+  /** The store was closed, or its node has stopped. */
   STOPPED: never,
-  // The write may have been proposed.
+
+  // Interrupted calls
+  /** The deadline (`timeoutMs`) passed. */
   TIMEOUT: unknown,
+  /** Another leader took over before the write was confirmed. */
   LEADERSHIP_LOST: unknown,
+  /** The connection to the node or the leader was lost during the call. */
   CONNECTION_LOST: unknown,
-  // Reading many keys as of one moment.
+
+  // Iterators and watches
+  /** The snapshot of an iterator was released: it was idle, or too much changed. Continue after the last key. */
   SNAPSHOT_TOO_OLD: later,
-  // The changes after the requested revision have been dropped. Read the current state instead, and continue from its
-  // revision.
+  /** The changes after the revision were deleted. Read the current state, and continue from its revision. */
   COMPACTED: never,
-  // The store has never reached the requested revision.
+  /** The store has never reached the revision: it is another store, or its data was replaced. */
   REVISION_UNKNOWN: never,
-  // The node's own files and configuration.
+
+  // Files and identity
+  /** A data file or a backup is damaged. `concord fsck` checks a data directory. */
   CORRUPTED: never,
+  /** The node's state differs from the majority's. Keep its data, and start it on an empty directory. */
   DIVERGED: never,
+  /** A disk, or the storage for backups, failed. A node whose own files fail stops. */
   STORAGE_FAILED: unknown,
+  /** Another node or plugin has the directory open. To share a node between processes, use `connect()`. */
   DIRECTORY_LOCKED: later,
+  /** The data directory belongs to another node or cluster than the config names. */
   IDENTITY_MISMATCH: never,
+  /** The node was removed from its cluster. It can rejoin with an empty directory. */
   NODE_REMOVED: never,
-  // Written by a newer version of Concord.
+  /** The data or the call needs a newer version of Concord, or the node's config omits the cluster's `auth`. */
   UNSUPPORTED: never,
+
+  // Config and connections
+  /** The named config file does not exist, or none was found in mode `production`. */
   CONFIG_NOT_FOUND: never,
+  /** The config file cannot be read, parsed or run, exports no object, has an unsupported name, or is one of two. */
   CONFIG_NOT_LOADED: never,
+  /** The config has invalid options. The message and `details.problems` list all of them. */
   CONFIG_INVALID: never,
+  /** Another process listens on the port. */
   ADDRESS_IN_USE: later,
+  /** No node was reached at the directory or URL. */
   CANNOT_CONNECT: later,
-  // Plugins.
+
+  // Plugins
+  /** No plugin has this name, or its package was not found. */
   PLUGIN_UNKNOWN: never,
+  /** The plugin is off on this node. The message has the config line that turns it on. */
   PLUGIN_NOT_ENABLED: never,
+  /** A plugin breaks the contract: an invalid definition, a tap after `setup`, a circular dependency. */
   PLUGIN_INVALID: never,
+  /** A plugin threw an error, which is the `cause`. `details` has `plugin`, and `hook`, `step` or `command`. */
   PLUGIN_FAILED: never,
+  /** A step of a plugin exceeded `pluginTimeoutMs`. `details` has `plugin` and `step`. */
   PLUGIN_TIMEOUT: never,
-  // A bug in Concord. When it occurs in the state machine, the node stops.
+
+  // Bugs
+  /** A bug in Concord. If it occurs in the state machine, the node stops. */
   INTERNAL: unknown,
 } as const satisfies Record<string, ErrorKind>
 

@@ -1,4 +1,4 @@
-// Generates files from the schemas: the option types, the editor's schema, and the tables of the reference page.
+// Generates files from the schemas: the option types, the editor's schema, and the reference of options and errors.
 // `npm run schema`; with --check it writes nothing, and fails when a file is outdated.
 
 import { spawnSync } from 'node:child_process'
@@ -18,6 +18,7 @@ import {
 import { configSchema } from '../runtime/config/schema.ts'
 import type { AnyDefinition } from '../core/host/definition.ts'
 import { builtins } from '../plugins/index.ts'
+import { errorsPage } from './errors-page.ts'
 
 type Json = Record<string, unknown>
 
@@ -31,6 +32,7 @@ export async function generate(): Promise<ReadonlyMap<string, string>> {
     ['runtime/config/types.ts', await types()],
     ['config.schema.json', `${JSON.stringify(editorSchema(plugins), null, 2)}\n`],
     ['docs/config.md', referencePage(readFileSync(`${root}docs/config.md`, 'utf8'), plugins)],
+    ['docs/errors.md', errorsPage(readFileSync(`${root}core/errors.ts`, 'utf8'))],
   ])
 }
 
