@@ -98,7 +98,8 @@ export type {
 } from './telemetry.ts'
 export type { CallerTrace, FollowedCall, FollowedRequest, RequestStart, Tracer } from './tracing.ts'
 export { notingRevision } from './store/scan/view-revision.ts'
-export type { Cluster, LocalReads, Store, StoreDefaults } from './api/store.ts'
+export type { IndexRange, KeyRange, Scan, ScannedRecord, StatusReader } from './api/operations.ts'
+export type * from './api/store.ts'
 export type * from './api/types.ts'
 
 /** The earlier name of `CallRequest`. */

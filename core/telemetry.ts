@@ -8,7 +8,7 @@
 import { channel, type Channel } from 'node:diagnostics_channel'
 import type { ErrorCode, Outcome } from './errors.ts'
 import type { Caller } from './api/hook-events.ts'
-import type { Effect } from './store/operation.ts'
+import type { Effect } from './api/operations.ts'
 import type { Consistency, Key, Revision } from './api/types.ts'
 import type { Tracer } from './tracing.ts'
 

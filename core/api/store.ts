@@ -17,7 +17,6 @@
  * - `STOPPED`: this node has stopped; `cause` says why.
  * - `AbortError`: the signal aborted; `outcome` as above.
  */
-import type { StoreOperations } from '../host/contract.ts'
 import type {
   CallOptions,
   ConditionalResult,
@@ -47,6 +46,14 @@ import type {
   Value,
   WriteOptions,
 } from './types.ts'
+
+/**
+ * The methods that operations of plugins add to every store, on nodes and in clients. A plugin adds its own:
+ *
+ * `declare module 'concord-kv/plugin' { interface StoreOperations { hello: MethodOf<typeof hello> } }`
+ */
+// oxlint-disable-next-line typescript/no-empty-object-type
+export interface StoreOperations {}
 
 /** Defaults for every call of a store that `with` returns. */
 export interface StoreDefaults {

@@ -1,6 +1,9 @@
 /** Durations as text: `500ms`, `30s`, `5m`, `2h`, `7d`; without a unit they are in seconds. */
 const UNITS: Readonly<Record<string, number>> = { ms: 0.001, s: 1, m: 60, h: 3600, d: 86_400 }
 
+/** A hundred years: a longer TTL is certainly a mistake of units. */
+export const MAX_TTL_SECONDS = 3_155_760_000
+
 /** The duration in seconds, or undefined unless the text is a positive duration such as `30`, `500ms` or `1.5h`. */
 export function secondsIn(text: string): number | undefined {
   const [, number, unit = 's'] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)?$/.exec(text) ?? []

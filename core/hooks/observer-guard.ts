@@ -1,14 +1,14 @@
 /** Reports plugins that fail or are slow in observing functions, while the node continues (H67). */
+import type { Logger } from 'pino'
 import { messageOf } from '../errors.ts'
 import type { Clock } from '../ports.ts'
 import type { Telemetry } from '../telemetry.ts'
-import type { Log } from '../host/context-types.ts'
 import type { ObserverGuard } from './taps.ts'
 
 /** Counts every failure and delay of observing taps, and logs the first of each kind per plugin. */
 export function observerGuard(
   clock: Clock,
-  log: Log,
+  log: Logger,
   telemetry: Telemetry,
   failures: Map<string, number>,
 ): ObserverGuard {

@@ -5,6 +5,7 @@ import type { ChangeLog, ChangeRetention } from '../changes/types.ts'
 import type { ConcordError } from '../errors.ts'
 import type { NodeFigures } from '../node/status/figures.ts'
 import type { Clock } from '../ports.ts'
+import type { StatusReader } from '../api/operations.ts'
 import type { Store } from '../api/store.ts'
 import type {
   DeleteResult,
@@ -88,12 +89,6 @@ export interface Authorization {
    * record arrives, `source` is closed and the reader gets the error of the check.
    */
   readonly whileAuthorized: <T>(source: AsyncIterable<T>) => AsyncIterable<T>
-}
-
-/** The caller of `db.status()`. */
-export interface StatusReader {
-  /** False if it may read only some keys: the status must then reveal nothing about the others. */
-  readonly mayReadAllKeys: boolean
 }
 
 /** The node that a plugin runs on. */

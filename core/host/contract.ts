@@ -16,14 +16,6 @@ import type { Slice } from './state/slice.ts'
 // oxlint-disable-next-line typescript/no-empty-object-type
 export interface PluginRegistry {}
 
-/**
- * The methods that operations of plugins add to every store, on nodes and in clients. A plugin adds its own:
- *
- * `declare module 'concord-kv/plugin' { interface StoreOperations { hello: MethodOf<typeof hello> } }`
- */
-// oxlint-disable-next-line typescript/no-empty-object-type
-export interface StoreOperations {}
-
 /** A plugin's definition, frozen. Only the host uses its other fields than name and version. */
 export interface Plugin<out N extends string = string, out O = unknown, out S = unknown> {
   /** Its name in the config, in `db.plugin` and on the command line. */

@@ -5,7 +5,8 @@
  */
 import { AbortError, ConcordError, type ErrorCode, type Outcome } from '../errors.ts'
 import type { Caller } from '../api/hook-events.ts'
-import type { ApiEvent, Effect } from './operation.ts'
+import type { Effect } from '../api/operations.ts'
+import type { ApiEvent } from './operation.ts'
 import type { CoreEvent, Telemetry, TelemetryEvents } from '../telemetry.ts'
 import type { FollowedCall } from '../tracing.ts'
 
@@ -21,6 +22,12 @@ export type CallRecord = { -readonly [N in keyof Finished]: Finished[N] }
 export interface Called {
   readonly name: string
   readonly effect: Effect
+}
+
+/** What call events report about a verb. */
+export interface CalledVerb extends Called {
+  readonly actor: string | undefined
+  readonly target: string | undefined
 }
 
 /** Members that few calls have. */
@@ -98,7 +105,7 @@ export class CallEvents {
   }
 
   /** Starts the trace of a call; called once for each. Undefined: no tracer follows it. */
-  follow(operation: string, caller: Caller, within: string | undefined): FollowedCall | undefined {
+  startSpan(operation: string, caller: Caller, within: string | undefined): FollowedCall | undefined {
     return this.#telemetry.tracer?.call(operation, caller, within)
   }
 

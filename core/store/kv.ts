@@ -7,9 +7,7 @@
  * common path.
  */
 import type { AccessMonitor } from './access-monitor.ts'
-import { authorizedStream } from '../host/operations/authorized-stream.ts'
-import type { Authorization } from '../host/context-types.ts'
-import { type BegunCall, type CallEvents, callRecord } from './call-events.ts'
+import { type BegunCall, type CallEvents, type CalledVerb, callRecord } from './call-events.ts'
 import { type CalledOn, ReportedCall, isOfCaller } from './reported-call.ts'
 import {
   type Call,
@@ -25,9 +23,8 @@ import { checkKey } from '../codec/index.ts'
 import type { ConcordError } from '../errors.ts'
 import { ConditionalPath } from './txn/conditional.ts'
 import { type Admitted, type Admission, admittedNow } from './admission.ts'
-import type { CalledVerb } from '../host/operations/command-run.ts'
 import type { Access, Caller } from '../api/hook-events.ts'
-import type { CalledStore, OperationCalls } from '../host/operations/operation-calls.ts'
+import type { CalledStore, PluginCalls } from './plugin-calls.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
 import { ValueConditionPath } from './txn/value-condition.ts'
 import { get, getEntry, put } from './key-operations.ts'
@@ -69,7 +66,7 @@ export interface KvParts {
   readonly rules: CallRules
   readonly events: CallEvents
   /** The operations of the plugins of this node. */
-  readonly operations: OperationCalls
+  readonly operations: PluginCalls
   /** The budget of the iterators of all stores on this node. */
   readonly iterators: Budget
   /** The queues of the transactions of all stores on this node. */
@@ -156,13 +153,15 @@ export class Kv extends StoreMethods {
     operation: string,
     access: readonly Access[],
     options?: CallOptions,
-  ): Promise<Admitted & Pick<Authorization, 'whileAuthorized'>> {
+  ): Promise<Admitted & { readonly whileAuthorized: <T>(source: AsyncIterable<T>) => AsyncIterable<T> }> {
     // Only refusals are reported here: an admitted operation reports itself.
     const record = callRecord({ name: operation, effect: 'cluster' }, this.#caller)
     try {
       const call = this.#check(options, OPTIONS.call, { record })
       const admitted = await admittedNow(this.#log, this.#admission, operation, access, call)
-      return { ...admitted, whileAuthorized: (source) => authorizedStream(source, admitted, this.#parts) }
+      const store = (this.#called ??= this.#asCalled())
+      const { operations } = this.#parts
+      return { ...admitted, whileAuthorized: (source) => operations.whileAuthorized(source, admitted, store) }
     } catch (error) {
       if (this.#events.isWanted()) this.#events.begin(record).ended({ error })
       throw error
@@ -171,7 +170,7 @@ export class Kv extends StoreMethods {
 
   /** Reports that something other than a store call has been admitted, and has begun. */
   beginOther({ actor, target, ...called }: CalledVerb): BegunCall | undefined {
-    const followed = this.#events.follow(called.name, this.#caller, undefined)
+    const followed = this.#events.startSpan(called.name, this.#caller, undefined)
     if (followed === undefined && !this.#events.isWanted()) return undefined
     const record = callRecord(called, this.#caller)
     record.actor = actor
@@ -295,7 +294,7 @@ export class Kv extends StoreMethods {
   }
 
   #follow(operation: string): FollowedCall | undefined {
-    return this.#events.follow(operation, this.#caller, this.#parts.within)
+    return this.#events.startSpan(operation, this.#caller, this.#parts.within)
   }
 
   #call(
@@ -375,7 +374,7 @@ export class Kv extends StoreMethods {
       admit: (operation, access, call) => admittedNow(this.#log, this.#admission, operation, access, call),
       admission: this.#admission,
       monitor: this.#parts.monitor,
-      lend: (within, defaults, onChange) => {
+      scopedStore: (within, defaults, onChange) => {
         const merged = { ...this.#defaults, ...checkDefaults(this.#parts.rules, defaults) }
         return new Kv({ ...this.#parts, onChange, within }, merged, this.#paths)
       },

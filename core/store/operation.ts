@@ -8,7 +8,7 @@ import type { Call } from './call-options.ts'
 import type { ConditionalPath } from './txn/conditional.ts'
 import type { Admission } from './admission.ts'
 import type { ValueConditionPath } from './txn/value-condition.ts'
-import type { StatusReader } from '../host/context-types.ts'
+import type { Effect, StatusReader } from '../api/operations.ts'
 import type { ManyPath } from './write/many.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { ReadPath } from './read.ts'
@@ -16,9 +16,6 @@ import type { TelemetryEvents } from '../telemetry.ts'
 import type { TxnPath } from './txn/txn.ts'
 import type { Consistency, Key, Status } from '../api/types.ts'
 import type { WritePath } from './write/write.ts'
-
-/** Whether a call may change something: determines the outcome after a lost response, and whether it may be retried. */
-export type Effect = 'read' | 'write' | 'cluster'
 
 /** The components that execute the calls on a node, shared by all stores on it. */
 export interface Paths {

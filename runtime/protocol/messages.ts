@@ -5,7 +5,7 @@
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError, ERROR_CODES, type ErrorCode, type Outcome } from '../../core/errors.ts'
 import type { OffPlugins } from '../../core/store/call-options.ts'
-import type { Effect } from '../../core/store/operation.ts'
+import type { Effect } from '../../core/api/operations.ts'
 import type { Consistency, Entry, Revision, TxnOperation } from '../../core/api/types.ts'
 
 /** The first message of a client. */

@@ -2,7 +2,8 @@
 import { RECHECK_MS, type Monitoring } from '../../store/access-monitor.ts'
 import type { Admitted } from '../../store/admission.ts'
 import type { Call } from '../../store/call-options.ts'
-import type { CalledStore, Registered } from './operation-calls.ts'
+import type { CalledStore } from '../../store/plugin-calls.ts'
+import type { Registered } from './operation-calls.ts'
 
 export class CallRights {
   readonly #operation: Registered

@@ -1,16 +1,10 @@
 /** Runs plugin commands and service methods, and reports each as a call of the operation with that name. */
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
-import type { BegunCall, Called } from '../../store/call-events.ts'
+import type { BegunCall, CalledVerb } from '../../store/call-events.ts'
 import { revisionIn } from '../../store/call-events.ts'
 import type { Authorization } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
 import type { CommandCall, PluginCommand } from './plugin-command.ts'
-
-/** What call events report about a verb. */
-export interface CalledVerb extends Called {
-  readonly actor: string | undefined
-  readonly target: string | undefined
-}
 
 /**
  * The verb `backup restore` is reported as the operation `backup.restore`. A verb without an operation may change

@@ -7,8 +7,10 @@ import { within } from '../../base/deadline.ts'
 import { describe } from '../../base/describe.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import { CallRights } from './call-rights.ts'
-import type { Access, Caller } from '../../api/hook-events.ts'
-import type { KeyRange, Operation, OperationCall, Scan, ScannedRecord } from './operation.ts'
+import type { Access } from '../../api/hook-events.ts'
+import { authorizedStream } from './authorized-stream.ts'
+import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
+import type { Operation, OperationCall } from './operation.ts'
 import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
 import { type Opened, OperationStream } from './operation-stream.ts'
@@ -21,14 +23,11 @@ import {
   revisionIn,
 } from '../../store/call-events.ts'
 import { type Call, type CallRules, OPTIONS } from '../../store/call-options.ts'
-import type { AccessMonitor, Monitoring } from '../../store/access-monitor.ts'
-import type { Admission, Admitted } from '../../store/admission.ts'
-import type { ScanParts } from '../../store/scan/key-scan.ts'
+import type { Monitoring } from '../../store/access-monitor.ts'
 import type { CallerState, WriteAuthority } from '../state/space.ts'
 import type { FollowedCall } from '../../tracing.ts'
 import { type PluginMethod, pluginIsOff } from '../../store/store-methods.ts'
-import type { Store, StoreDefaults } from '../../api/store.ts'
-import type { HoldAnswer } from '../../store/write/held-answers.ts'
+import type { StoreDefaults } from '../../api/store.ts'
 import type { Revision, WriteOptions } from '../../api/types.ts'
 
 /** An operation of a plugin that is on. */
@@ -41,35 +40,6 @@ export interface Registered {
   readonly service: () => unknown
   /** The plugin's space and slice, written with the rights of a caller. */
   readonly stateFor: (authority: WriteAuthority) => CallerState
-}
-
-/** What a store provides for the operations that are called on it. */
-export interface CalledStore {
-  readonly caller: Caller
-  readonly rules: CallRules
-  check(options: object | undefined, allowed: ReadonlySet<string>): Call
-  admit(operation: string, access: readonly Access[], call: Call): Admitted | Promise<Admitted>
-  readonly admission: Admission
-  readonly monitor: AccessMonitor
-  /** Creates the store for `run` of an operation. `changed` is called when it has written something, or may have. */
-  lend(operation: string, defaults: StoreDefaults, changed: () => void): Store
-  /** For a store that `lend` created: the operation that uses it. */
-  readonly within: string | undefined
-  /** Delays the results of calls that may write. */
-  readonly hold: HoldAnswer | undefined
-  /** The caller of a call that is refused before it is admitted. */
-  actorOf(operation: string, options: object | undefined): string | undefined
-  /** For a store that `lend` created: reports that an operation which was called on it has written. */
-  readonly changed: (() => void) | undefined
-  /** Revision of the last change that this node has applied. */
-  revision(): Revision
-  /** Like `OperationCall.scan`, for this plugin, for a store with these defaults. */
-  scan<T>(
-    parts: Pick<ScanParts, 'plugin' | 'clock' | 'onAdmitted'>,
-    defaults: StoreDefaults,
-    range: KeyRange,
-    pick: (record: ScannedRecord) => T | undefined,
-  ): Scan<T>
 }
 
 /** Options that are passed together with an input, so no input field may have one of these names. */
@@ -99,7 +69,8 @@ interface Entered {
 const TURN_MS = 5
 
 /** All operations of the plugins of one node. */
-export class OperationCalls {
+export class OperationCalls implements PluginCalls {
+  readonly whileAuthorized = authorizedStream
   readonly #operations: ReadonlyMap<string, Registered>
   readonly #events: CallEvents
   readonly #clock: Clock
@@ -133,7 +104,7 @@ export class OperationCalls {
     if (registered === undefined ? method.isStream : registered.operation.stream === true) {
       return this.#stream(name, registered ?? pluginIsOff(name, method), given, store)
     }
-    const followed = this.#events.follow(name, store.caller, store.within)
+    const followed = this.#events.startSpan(name, store.caller, store.within)
     const run = (): Promise<unknown> => this.#answer(name, method, registered, given, store, followed)
     return followed === undefined ? run() : followed.run(run)
   }
@@ -228,7 +199,7 @@ export class OperationCalls {
     const open = async (signal: AbortSignal): Promise<Opened> => {
       // The trace of an endless stream, such as a watch, would never end.
       const isFollowed = known !== undefined && known.operation.resumable !== true
-      const followed = isFollowed ? this.#events.follow(name, store.caller, store.within) : undefined
+      const followed = isFollowed ? this.#events.startSpan(name, store.caller, store.within) : undefined
       begun = this.#begin(known, record, followed)
       if (one instanceof Error) throw one
       this.#closing.signal.throwIfAborted()
@@ -310,7 +281,7 @@ export class OperationCalls {
     const scanParts = { plugin, clock: this.#clock, onAdmitted: rights.onScan }
     const operationCall: OperationCall = {
       service: service(),
-      store: store.lend(name, ofStore, changed),
+      store: store.scopedStore(name, ofStore, changed),
       space: state,
       propose: async <Result>(command: unknown, more?: WriteOptions) => {
         const answer = await state.proposeSlice(command, { requestId: call.requestId, ...more })

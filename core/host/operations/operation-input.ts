@@ -4,7 +4,7 @@ import { numberHint } from '../../base/duration.ts'
 import { ConcordError } from '../../errors.ts'
 import type { JsonSchema } from '../contract.ts'
 import { type Field, type Fields, type Operation, isRequired } from './operation.ts'
-import { MAX_TTL_SECONDS } from '../../store/call-options.ts'
+import { MAX_TTL_SECONDS } from '../../base/duration.ts'
 import { didYouMeanOption } from '../../base/option-names.ts'
 
 /**

@@ -7,10 +7,9 @@ import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { JsonSchema } from '../contract.ts'
 import type { CommandArgument, CommandCall } from './plugin-command.ts'
 import type { RouteExample, RouteResponse } from './routes.ts'
-import type { IndexDefinition, MemberRange } from '../../machine/index.ts'
-import type { Effect } from '../../store/operation.ts'
+import type { Effect, KeyRange, Scan, ScannedRecord } from '../../api/operations.ts'
 import type { Store } from '../../api/store.ts'
-import type { CallOptions, Consistency, Entry, Key, Revision } from '../../api/types.ts'
+import type { CallOptions, Consistency, Key, Revision } from '../../api/types.ts'
 
 /**
  * One field of an operation's input: the part of JSON Schema from which a type, a flag of the command line and a
@@ -81,92 +80,6 @@ type Shape<F, Free extends keyof F> = {
 export type Written<F> = Shape<F, Marked<F, 'optional'> | Marked<F, 'default'>>
 /** The input type for `run`: defaults are filled in. */
 export type Full<F> = Shape<F, Marked<F, 'optional'>>
-
-/** The keys that `OperationCall.scan` reads. */
-export interface KeyRange {
-  /** Only keys that start with this; default all. The caller must be permitted to read some of them. */
-  readonly prefix?: string | undefined
-  /** Only keys from this one on; it need not exist. */
-  readonly from?: string | undefined
-  /** Only keys up to and including this one; it need not exist. */
-  readonly to?: string | undefined
-  /** Only keys after this one. */
-  readonly after?: Key | undefined
-  /** Ends after this many picked records; default: no limit. */
-  readonly limit?: number | undefined
-  /** Reads only the last keys of the range, this many, still in ascending order. Not together with `index`. */
-  readonly last?: number | undefined
-  /** Consistency of the read. Default: that of the call. */
-  readonly consistency?: Consistency | undefined
-  /** Makes the read linearizable even if the call permits less: for decisions that lead to a write. */
-  readonly linearizable?: true | undefined
-  /**
-   * Looks keys up in an index of the plugin's slice instead of reading the whole range. `pick` must still check each record:
-   * others may be included, and the whole range is read if the index cannot be used.
-   */
-  readonly index?: IndexRange | undefined
-  /**
-   * For readers that may be abandoned: if neither a page nor `sees` is requested for a minute, and keys have changed
-   * meanwhile, the consistent view is released, and the next page rejects with `SNAPSHOT_TOO_OLD`.
-   */
-  readonly releaseIdle?: true | undefined
-}
-
-/** A look-up in an index of the plugin's slice. */
-export interface IndexRange {
-  /** The name of the index. */
-  readonly name: string
-  /**
-   * The definition for which `members` were computed, from `ctx.slice.indexes.list()`. If the index of that name has been
-   * replaced since, the whole range is read.
-   */
-  readonly definition?: Pick<IndexDefinition, 'prefix' | 'paths' | 'multi'> | undefined
-  /** Only keys whose values have members in one of these ranges. */
-  readonly members: readonly MemberRange[]
-  /** Only about `max` of these keys: the first in the order of their members, or the last. */
-  readonly some?: { readonly max: number; readonly isFromEnd: boolean } | undefined
-}
-
-/** A record during a scan. Valid until `pick` returns: keep the values of its members, not the record. */
-export interface ScannedRecord {
-  /** The key as it was written. */
-  readonly key: Key
-  /** Revision of the last change. */
-  readonly revision: Revision
-  /** Encoded size of the value. */
-  readonly bytes: number
-  /** A copy, made on first access. */
-  readonly value: unknown
-  /**
-   * The entry as `store.getEntry` returns it. With `withValue: false` its value is undefined, and is not decoded.
-   * Default true.
-   */
-  entry(withValue?: boolean): Entry
-}
-
-/**
- * The results of `pick`, in the order of the keys. A page has those of one step of a few milliseconds, which reads at most
- * 4096 records and 1 MiB of values, and one record more.
- */
-export interface Scan<T> extends AsyncIterable<readonly T[]> {
-  /** Revision of the store that the scan reads; undefined before the first page. */
-  readonly revision: Revision | undefined
-  /**
-   * With an index or with `last`: `all` keys have been found, or a part and there are `more`. Undefined: the whole range is
-   * read.
-   */
-  readonly found: 'all' | 'more' | undefined
-  /**
-   * Resolves when the caller is admitted; rejects when it is refused. A stream waits for it before it begins.
-   */
-  opened(): Promise<void>
-  /**
-   * Whether the caller may still see this key: to be checked before results that were kept for a while are returned.
-   *
-   * @throws `UNAUTHORIZED`, `FORBIDDEN` - the caller has lost all access to the range.
-   */
-  sees(key: Key): boolean
-}
 
 /** One call of an operation, as `run` gets it. */
 export interface OperationCall<Service = unknown> {

@@ -1,6 +1,7 @@
 /** Routes that carry out an operation themselves: each of their calls is reported as a call of that operation. */
 import type { BegunCall } from '../../store/call-events.ts'
-import { type CalledVerb, operationCalledBy } from './command-run.ts'
+import type { CalledVerb } from '../../store/call-events.ts'
+import { operationCalledBy } from './command-run.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { refuse } from '../definition-checks.ts'
 import type { Route } from './routes.ts'

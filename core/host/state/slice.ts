@@ -1,6 +1,6 @@
 /** A plugin's slice of the replicated state, as types: its commands, the changes that it sees, and its indexes. */
 import type { Key, Revision, Value } from '../../api/types.ts'
-import type { IndexRange } from '../operations/operation.ts'
+import type { IndexRange } from '../../api/operations.ts'
 
 /** A slice's own replicated keys. Values are copies: changing one changes nothing until it is `put`. */
 export interface SliceSpace {

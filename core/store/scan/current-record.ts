@@ -2,7 +2,7 @@
 import type { Admitted, Admission } from '../admission.ts'
 import { secondsLeft } from '../results.ts'
 import { openStored, unpacked } from '../../codec/index.ts'
-import type { ScannedRecord } from '../../host/operations/operation.ts'
+import type { ScannedRecord } from '../../api/operations.ts'
 import {
   type Keyspace,
   type RawRecord,

@@ -7,7 +7,7 @@ import type { Admitted, Admission } from '../admission.ts'
 import { AbortError } from '../../errors.ts'
 import { IdleRelease } from './idle-release.ts'
 import type { Clock } from '../../ports.ts'
-import type { KeyRange, Scan, ScannedRecord } from '../../host/operations/operation.ts'
+import type { KeyRange, Scan, ScannedRecord } from '../../api/operations.ts'
 import {
   type Budget,
   type FoundEntries,

@@ -1,7 +1,7 @@
 /** One step of a scan (key-scan.ts): a page of records, and when to yield to other work. */
 import type { Admitted, Admission } from '../admission.ts'
 import { compareKeys } from '../../codec/index.ts'
-import type { KeyRange, ScannedRecord } from '../../host/operations/operation.ts'
+import type { KeyRange, ScannedRecord } from '../../api/operations.ts'
 import type { RawRecord, RecordSink, View } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { KeyRuns } from './key-runs.ts'

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import type { Access, Operation, Permission, Store } from '../../../core/plugin.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
-import type { Effect } from '../../../core/store/operation.ts'
+import type { Effect } from '../../../core/api/operations.ts'
 import { storeOperations } from '../../../core/store/store-methods.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { Fixture } from './fixture.ts'

@@ -1,0 +1,48 @@
+/** The contract between a store and the host, which runs the operations of plugins. Types only. */
+import type { Access, Caller } from '../api/hook-events.ts'
+import type { KeyRange, Scan, ScannedRecord } from '../api/operations.ts'
+import type { Store, StoreDefaults } from '../api/store.ts'
+import type { Revision } from '../api/types.ts'
+import type { AccessMonitor } from './access-monitor.ts'
+import type { Admission, Admitted } from './admission.ts'
+import type { Call, CallRules } from './call-options.ts'
+import type { ScanParts } from './scan/key-scan.ts'
+import type { PluginMethod } from './store-methods.ts'
+import type { HoldAnswer } from './write/held-answers.ts'
+
+/** What a store needs of the host. */
+export interface PluginCalls {
+  /** Calls an operation of a plugin. Returns a promise, or a stream. Never throws. */
+  invoke(name: string, method: PluginMethod, given: unknown, store: CalledStore): unknown
+  /** See `Authorization.whileAuthorized`. */
+  whileAuthorized<T>(source: AsyncIterable<T>, admitted: Admitted, store: CalledStore): AsyncIterable<T>
+}
+
+/** What a store provides for the operations that are called on it. */
+export interface CalledStore {
+  readonly caller: Caller
+  readonly rules: CallRules
+  check(options: object | undefined, allowed: ReadonlySet<string>): Call
+  admit(operation: string, access: readonly Access[], call: Call): Admitted | Promise<Admitted>
+  readonly admission: Admission
+  readonly monitor: AccessMonitor
+  /** Creates the store for `run` of an operation. `changed` is called when it has written something, or may have. */
+  scopedStore(operation: string, defaults: StoreDefaults, changed: () => void): Store
+  /** For a store that `scopedStore` created: the operation that uses it. */
+  readonly within: string | undefined
+  /** Delays the results of calls that may write. */
+  readonly hold: HoldAnswer | undefined
+  /** The caller of a call that is refused before it is admitted. */
+  actorOf(operation: string, options: object | undefined): string | undefined
+  /** For a store that `scopedStore` created: reports that an operation which was called on it has written. */
+  readonly changed: (() => void) | undefined
+  /** Revision of the last change that this node has applied. */
+  revision(): Revision
+  /** Like `OperationCall.scan`, for this plugin, for a store with these defaults. */
+  scan<T>(
+    parts: Pick<ScanParts, 'plugin' | 'clock' | 'onAdmitted'>,
+    defaults: StoreDefaults,
+    range: KeyRange,
+    pick: (record: ScannedRecord) => T | undefined,
+  ): Scan<T>
+}
