@@ -11,6 +11,7 @@ import { sep } from 'node:path'
  * again for each would take much of their time. Slow files never share a process.
  */
 export const TOGETHER: readonly string[] = [
+  'core/base',
   'core/changes',
   'core/codec',
   'core/host',
@@ -48,6 +49,7 @@ const ALONE: readonly string[] = [
  * they need of it.
  */
 export const SAME_EVERYWHERE: readonly string[] = [
+  'core/base',
   'core/changes',
   'core/machine',
   'core/node',

@@ -1,6 +1,6 @@
 /** Limits how long a caller waits for code that runs on its behalf: its own functions, and hooks of plugins. */
-import { AbortError, ConcordError } from '../errors.ts'
-import type { Deadline, Clock } from '../ports.ts'
+import { ConcordError } from '../errors.ts'
+import { withDeadline, type Clock, type Deadline } from './time.ts'
 
 /**
  * The outcome of `work`. If the caller's deadline passes or its signal aborts first: `TIMEOUT` (or the error that
@@ -13,23 +13,13 @@ export function within<R>(
   work: PromiseLike<R>,
   late: () => Error = tooLate,
 ): Promise<R> {
-  return new Promise<R>((resolve, reject) => {
-    const leftMs = deadlineMs - clock.monotonicMs()
-    const abort = (): void => end(() => reject(new AbortError(signal?.reason, 'not-applied')))
-    const timer = clock.after(Math.max(0, leftMs), () => end(() => reject(late())), { keepAlive: true })
-    const end = (settle: () => void): void => {
-      clock.cancel(timer)
-      signal?.removeEventListener('abort', abort)
-      settle()
-    }
-    work.then(
-      (value) => end(() => resolve(value)),
-      (error: unknown) => end(() => reject(error)),
-    )
-    if (leftMs <= 0) end(() => reject(late()))
-    else if (signal?.aborted === true) abort()
-    else signal?.addEventListener('abort', abort)
-  })
+  const leftMs = deadlineMs - clock.monotonicMs()
+  const onTimeout = (): never => {
+    throw late()
+  }
+  if (leftMs > 0) return withDeadline(clock, leftMs, work, onTimeout, { signal })
+  work.then(undefined, () => undefined)
+  return Promise.reject(late())
 }
 
 /**

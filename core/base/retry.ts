@@ -1,6 +1,6 @@
 /** Repeats a call, at growing intervals, while it fails with an error that may soon pass. */
-import { AbortError, ConcordError, type ErrorCode } from '../errors.ts'
-import type { Deadline, Clock } from '../ports.ts'
+import { ConcordError, type ErrorCode } from '../errors.ts'
+import { Backoff, sleep, type Clock, type Deadline } from './time.ts'
 
 const FIRST_PAUSE_MS = 100
 const MAX_PAUSE_MS = 5000
@@ -30,31 +30,14 @@ export async function retry<R>(
   call: () => Promise<R>,
   shouldRetry: (error: unknown) => boolean = isTransient,
 ): Promise<R> {
-  for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)) {
+  const backoff = new Backoff(FIRST_PAUSE_MS, MAX_PAUSE_MS)
+  for (;;) {
+    const pauseMs = backoff.next()
     try {
       return await call()
     } catch (error) {
       if (!shouldRetry(error) || clock.monotonicMs() + pauseMs > deadlineMs) throw error
     }
-    await pause(clock, pauseMs, signal)
+    await sleep(clock, pauseMs, { signal })
   }
-}
-
-function pause(clock: Clock, pauseMs: number, signal: AbortSignal | undefined): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const abort = (): void => {
-      clock.cancel(timer)
-      reject(new AbortError(signal?.reason, 'not-applied'))
-    }
-    const timer = clock.after(
-      pauseMs,
-      () => {
-        signal?.removeEventListener('abort', abort)
-        resolve()
-      },
-      { keepAlive: true },
-    )
-    if (signal?.aborted === true) abort()
-    else signal?.addEventListener('abort', abort, { once: true })
-  })
 }

@@ -1,3 +1,2 @@
-/** Whether a value is a promise of any implementation. */
-export const isThenable = (found: unknown): found is PromiseLike<unknown> =>
-  typeof found === 'object' && found !== null && typeof (found as { then?: unknown }).then === 'function'
+/** Moved: import from guards.ts. */
+export { isThenable } from './guards.ts'

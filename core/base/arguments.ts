@@ -1,0 +1,101 @@
+/** Errors for invalid input. Each names the field, what was found and what was expected. */
+import { isDate } from 'node:util/types'
+import { ConcordError, type ErrorCode } from '../errors.ts'
+import { isThenable } from './guards.ts'
+import { didYouMeanOption } from './hints.ts'
+
+/** Options of `invalidArgument`. */
+export interface InvalidArgumentOptions {
+  /** Default `INVALID_ARGUMENT`. */
+  readonly code?: ErrorCode | undefined
+  /** The call or plugin that the field belongs to. The message begins with it and a colon. */
+  readonly prefix?: string | undefined
+  /** True when `found` is a description already, such as `3 items`, and is shown as it is. Default false. */
+  readonly described?: boolean | undefined
+  /** A sentence of advice with its leading space, as `numberHint` and `didYouMeanOption` return it. May be empty. */
+  readonly hint?: string | undefined
+  /** Default `{ option: field }` for `INVALID_OPTION`, otherwise `{ field, expected }`. `null` for no details. */
+  readonly details?: Readonly<Record<string, unknown>> | null | undefined
+}
+
+/**
+ * Returns the error `field: found X, expected Y`, for the caller to throw. X is `describe(found)`, which shows short
+ * strings: pass a description in place of a secret.
+ */
+export function invalidArgument(
+  field: string,
+  found: unknown,
+  expected: string,
+  options: InvalidArgumentOptions = {},
+): ConcordError {
+  const { code = 'INVALID_ARGUMENT', prefix, described = false, hint = '' } = options
+  const { details = code === 'INVALID_OPTION' ? { option: field } : { field, expected } } = options
+  const subject = prefix === undefined ? field : `${prefix}: ${field}`
+  const text = `${subject}: found ${described ? String(found) : describe(found)}, expected ${expected}`
+  return new ConcordError(code, hint === '' ? text : `${text}.${hint}`, { details: details ?? undefined })
+}
+
+/** Options of `checkFields`. */
+export interface CheckFieldsOptions extends Pick<InvalidArgumentOptions, 'code' | 'prefix'> {
+  /** The details of the error, from the name of the unknown field; `null` for none. Default `{ field: 'at.name' }`. */
+  readonly details?: ((name: string) => Readonly<Record<string, unknown>>) | null | undefined
+}
+
+/**
+ * Checks that an object has no own fields besides the `known` ones.
+ *
+ * @param at the name of the object in the message, such as `options` or `items[2]`.
+ * @throws `INVALID_ARGUMENT`, or `options.code` - names the first unknown field, and suggests a known one.
+ */
+export function checkFields(
+  record: object,
+  known: readonly string[],
+  at: string,
+  options: CheckFieldsOptions = {},
+): void {
+  for (const name of Object.keys(record)) {
+    if (known.includes(name)) continue
+    const { details = () => ({ field: `${at}.${name}` }) } = options
+    const expected = known.length === 0 ? 'no fields' : `only ${known.join(', ')}`
+    throw invalidArgument(at, JSON.stringify(name), expected, {
+      ...options,
+      described: true,
+      hint: didYouMeanOption(name, known),
+      details: details?.(name) ?? null,
+    })
+  }
+}
+
+/** Describes a value for a message: its type, or the value itself when it is short. */
+export function describe(value: unknown): string {
+  if (value === null) return 'null'
+  if (Array.isArray(value)) return 'an array'
+  if (typeof value === 'number' || typeof value === 'boolean' || value === undefined) return String(value)
+  if (typeof value === 'bigint') return 'a bigint'
+  if (typeof value === 'string') return value.length <= 40 ? JSON.stringify(value) : 'a string'
+  if (isThenable(value)) return 'a promise (await missing?)'
+  if (isDate(value)) return Number.isNaN(value.getTime()) ? 'an invalid date' : 'a date'
+  return typeof value === 'object' ? 'an object' : `a ${typeof value}`
+}
+
+const INPUT_ERRORS = /^(?:INVALID_(?:VALUE|TTL|OPTION|ARGUMENT)|VALUE_TOO_LARGE)$/
+/** Keys may have 1024 bytes; their beginning is enough to recognize them. */
+const SHOWN_UNITS = 100
+
+/**
+ * Adds the key to the message and `details` of an error about invalid input, so that an application can tell which
+ * call was refused. Other errors, and errors that name a key already, are returned unchanged.
+ */
+export function nameKeyIn(error: unknown, key: unknown): unknown {
+  if (typeof key !== 'string' || key === '' || !ConcordError.is(error) || !INPUT_ERRORS.test(error.code))
+    return error
+  const { code, message, outcome, retryable, details, cause } = error
+  if (details?.['key'] !== undefined) return error
+  const shown = JSON.stringify(key.length > SHOWN_UNITS ? `${key.slice(0, SHOWN_UNITS)}…` : key)
+  return new ConcordError(code, `${message} (key ${shown})`, {
+    outcome,
+    retryable,
+    cause,
+    details: { ...details, key },
+  })
+}

@@ -1,0 +1,9 @@
+/** Type guards that also hold for objects of other libraries and realms. */
+
+/** Whether a value is a promise of any implementation. */
+export const isThenable = (found: unknown): found is PromiseLike<unknown> =>
+  typeof found === 'object' && found !== null && typeof (found as { then?: unknown }).then === 'function'
+
+/** Whether `for await` can iterate a value asynchronously. */
+export const isAsyncIterable = (found: unknown): found is AsyncIterable<unknown> =>
+  typeof found === 'object' && found !== null && Symbol.asyncIterator in found

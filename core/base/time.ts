@@ -1,0 +1,153 @@
+/** The clock, and the ways to wait on it: time slices, backoff, sleep and deadlines. */
+import { AbortError } from '../errors.ts'
+
+/** The longest TTL, a hundred years: a longer one is certainly a mistake of units. */
+export const MAX_TTL_SECONDS = 3_155_760_000
+
+/** A pending call of `Clock.after`; an opaque handle. */
+export type Timer = unknown
+
+/** Time and timers. */
+export interface Clock {
+  /** Milliseconds, fractional, from an arbitrary origin; never goes back, and stops while the machine is suspended. */
+  monotonicMs(): number
+  /** Milliseconds since 1970 UTC; may jump in either direction. */
+  wallMs(): number
+  /**
+   * Calls `run` once, `delayMs` from now or later. By default the timer does not keep the process alive, like all
+   * background work of a node; set `keepAlive` when a caller waits for it.
+   */
+  after(delayMs: number, run: () => void, options?: { readonly keepAlive?: boolean }): Timer
+  /** Does nothing if the timer has fired or was cancelled, or is undefined. */
+  cancel(timer: Timer): void
+  /** Calls `run` soon: after what is already queued, before any timer of more than 0 ms. */
+  soon(run: () => void): void
+}
+
+/** The deadline of a call on the monotonic clock, and a signal that can abort it earlier. */
+export interface Deadline {
+  readonly deadlineMs: number
+  readonly signal?: AbortSignal | undefined
+}
+
+/**
+ * Limits how long a loop occupies the event loop. The first slice begins on construction.
+ *
+ * ```ts
+ * const slice = new TimeSlice(clock, 2)
+ * for (const item of items) {
+ *   handle(item)
+ *   if (slice.isOver) await slice.next()
+ * }
+ * ```
+ */
+export class TimeSlice {
+  readonly #clock: Pick<Clock, 'monotonicMs' | 'soon'>
+  readonly #lengthMs: number
+  #endMs = 0
+
+  /** @param lengthMs maximum time before yielding to the event loop, in milliseconds. */
+  constructor(clock: Pick<Clock, 'monotonicMs' | 'soon'>, lengthMs: number) {
+    this.#clock = clock
+    this.#lengthMs = lengthMs
+    this.restart()
+  }
+
+  /** Whether the current slice is used up. Reads the clock. */
+  get isOver(): boolean {
+    return this.#clock.monotonicMs() >= this.#endMs
+  }
+
+  /** Begins a new slice now: for a caller that has yielded in some other way. */
+  restart(): void {
+    this.#endMs = this.#clock.monotonicMs() + this.#lengthMs
+  }
+
+  /** Yields to the event loop, then begins a new slice. Never rejects. */
+  next(): Promise<void> {
+    return new Promise((resolve) =>
+      this.#clock.soon(() => {
+        this.restart()
+        resolve()
+      }),
+    )
+  }
+}
+
+/** Delays between attempts, which double up to a maximum. Has no timer and no jitter of its own. */
+export class Backoff {
+  readonly #firstMs: number
+  readonly #maxMs: number
+  #delayMs: number
+
+  /** Both in milliseconds, with `0 < firstMs <= maxMs`. */
+  constructor(firstMs: number, maxMs: number) {
+    this.#firstMs = firstMs
+    this.#maxMs = maxMs
+    this.#delayMs = firstMs
+  }
+
+  /** The delay before the next attempt, in milliseconds: `firstMs`, then twice the previous one, at most `maxMs`. */
+  next(): number {
+    const delayMs = this.#delayMs
+    this.#delayMs = Math.min(2 * delayMs, this.#maxMs)
+    return delayMs
+  }
+
+  /** Makes `firstMs` the next delay again; call it after a success. */
+  reset(): void {
+    this.#delayMs = this.#firstMs
+  }
+}
+
+/** Options of `sleep` and `withDeadline`. */
+export interface WaitOptions {
+  /** Ends the wait early, with an `AbortError` whose outcome is `not-applied`. */
+  readonly signal?: AbortSignal | undefined
+  /** Whether the timer keeps the process alive. Default true; background work sets it to false. */
+  readonly keepAlive?: boolean | undefined
+}
+
+/**
+ * Resolves after `delayMs` milliseconds.
+ *
+ * @throws `AbortError` - the signal has aborted.
+ */
+export function sleep(clock: Clock, delayMs: number, options?: WaitOptions): Promise<void> {
+  return withDeadline(clock, delayMs, new Promise<never>(() => undefined), () => undefined, options)
+}
+
+/**
+ * Settles as `work` does, unless `limitMs` milliseconds pass first: then it resolves with what `onTimeout` returns, or
+ * rejects with what `onTimeout` throws. The work itself continues, and its outcome is ignored.
+ *
+ * @throws `AbortError` - the signal has aborted.
+ */
+export function withDeadline<R, Late = never>(
+  clock: Clock,
+  limitMs: number,
+  work: PromiseLike<R>,
+  onTimeout: () => Late,
+  { signal, keepAlive = true }: WaitOptions = {},
+): Promise<R | Late> {
+  return new Promise<R | Late>((resolve, reject) => {
+    const settle = (outcome: () => R | Late): void => {
+      clock.cancel(timer)
+      signal?.removeEventListener('abort', abort)
+      try {
+        resolve(outcome())
+      } catch (error) {
+        reject(error)
+      }
+    }
+    const fail = (error: unknown): void =>
+      settle(() => {
+        throw error
+      })
+    const abort = (): void => fail(new AbortError(signal?.reason, 'not-applied'))
+    const timer = clock.after(limitMs, () => settle(onTimeout), { keepAlive })
+    work.then((value) => settle(() => value), fail)
+    if (signal?.aborted === true) abort()
+    else signal?.addEventListener('abort', abort)
+  })
+}
