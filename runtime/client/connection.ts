@@ -27,7 +27,7 @@ import {
   errorOf,
   iteratorIn,
 } from '../protocol/messages.ts'
-import { MessageEncoder } from './encoder.ts'
+import { MessageEncoder } from '../protocol/encoder.ts'
 import { Keepalive } from './keepalive.ts'
 
 /** After an abort, time for the node to report whether the write takes effect. */

@@ -1,7 +1,7 @@
 /** Encodes everything that one side of a connection sends, in the formats that the other side has announced. */
 import { Writer } from '../../core/codec/bytes.ts'
 import { encodeValue } from '../../core/codec/index.ts'
-import { Encoded, type Message, writeMessage, writeRecord } from '../protocol/frames.ts'
+import { Encoded, type Message, writeMessage, writeRecord } from './frames.ts'
 
 /** What the other side can decode, by its hello. */
 export interface Formats {

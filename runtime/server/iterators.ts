@@ -7,7 +7,7 @@
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import type { Entries, Entry } from '../../core/api/types.ts'
-import type { MessageEncoder } from '../client/encoder.ts'
+import type { MessageEncoder } from '../protocol/encoder.ts'
 import { type Answer, ITERATOR_IDLE_MS, type Page, setAside } from '../protocol/messages.ts'
 import { PAGE_BYTES, PAGE_RECORDS, ReadAhead } from './read-ahead.ts'
 

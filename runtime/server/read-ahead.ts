@@ -3,7 +3,7 @@
  * are available, and while the client does not fetch them, nothing more is read from the source.
  */
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
-import type { MessageEncoder } from '../client/encoder.ts'
+import type { MessageEncoder } from '../protocol/encoder.ts'
 import type { Encoded } from '../protocol/frames.ts'
 
 export const PAGE_RECORDS = 256

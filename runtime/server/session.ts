@@ -17,7 +17,7 @@ import {
 } from '../protocol/frames.ts'
 import { ClientLocks } from './client-locks.ts'
 import { encodedAnswer } from './encoded-answer.ts'
-import { MessageEncoder } from '../client/encoder.ts'
+import { MessageEncoder } from '../protocol/encoder.ts'
 import { Iterators } from './iterators.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import type { Tracer } from '../../core/tracing.ts'
