@@ -4,10 +4,10 @@
  */
 import { type Command, CommanderError } from 'commander'
 import { optionElsewhere } from '../../core/base/option-names.ts'
+import { closestTo } from '../../core/base/suggest.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { again, Cli, endWithReader, type GlobalFlags } from './cli.ts'
 import { CliError, COMMAND, EXIT, exitCodeOf, isUnexpected, sentenceOf, type Where } from './failure.ts'
-import { verbFor } from './other-names.ts'
 import type { PluginVerb } from './plugin-verbs.ts'
 import type { Parsed } from './watch/watch.ts'
 import { type Program, createProgram } from './program.ts'
@@ -186,4 +186,28 @@ function fail(error: unknown, where: Where): number {
   process.stderr.write(`${red(code, hasColor(process.stderr))}:${rest.join(':')}\n`)
   if (isUnexpected(error) && error instanceof Error) process.stderr.write(`${error.stack}\n`)
   return exitCodeOf(error, where.verb)
+}
+
+/** What other tools call the verbs of this command. */
+const SYNONYMS: readonly (readonly string[])[] = [
+  ['put', 'set', 'add', 'write', 'store', 'save', 'insert', 'update', 'create', 'new'],
+  ['get', 'read', 'cat', 'show', 'print', 'fetch', 'exists', 'has', 'mget'],
+  ['del', 'delete', 'rm', 'remove', 'unset', 'drop', 'revoke'],
+  ['list', 'ls', 'keys', 'scan', 'dir'],
+  ['touch', 'expire', 'renew', 'persist'],
+  ['start', 'run', 'serve', 'server', 'up'],
+  ['import', 'load'],
+  ['backup', 'restore', 'backups'],
+  ['token', 'auth', 'user', 'login'],
+  ['export', 'dump'],
+  ['status', 'info', 'ping', 'stats'],
+  ['members', 'nodes', 'peers'],
+  ['txn', 'transaction', 'multi', 'incr', 'increment', 'decr', 'cas'],
+  ['watch', 'subscribe', 'follow'],
+]
+
+/** The verb that was meant: by another name, or misspelt. */
+function verbFor(found: string, verbs: readonly string[]): string | undefined {
+  const names = SYNONYMS.find((group) => group.includes(found.toLowerCase())) ?? []
+  return verbs.find((verb) => names.includes(verb)) ?? closestTo(found, verbs)
 }

@@ -23,11 +23,6 @@ const QUIET_MS = 5000
 const TICK_MS = 1000
 /** A timer that is later than this by the wall clock: the machine was suspended, or the process, and connections may be dead. */
 const SUSPENDED_MS = 5000
-/**
- * After this long without data the system probes a TCP connection, so that address translators on the way
- * keep it.
- */
-export const KEEP_ALIVE_MS = 30_000
 
 export interface KeepaliveOwner {
   readonly clock: Clock

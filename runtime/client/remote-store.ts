@@ -4,17 +4,18 @@
  * here as on a node, so that invalid ones are not sent.
  */
 import { isRegExp } from 'node:util/types'
+import { nameKeyIn } from '../../core/base/key-in-error.ts'
 import { fromCaller } from '../../core/base/late-rejection.ts'
-import { withRefusedKey } from './refused-key.ts'
-import { checkKey } from '../../core/codec/index.ts'
+import { Writer } from '../../core/codec/bytes.ts'
+import { checkKey, encodeValue } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { BESIDE_INPUT, splitGiven, withTimeOf } from '../../core/host/operations/operation-calls.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { CommandCall } from '../../core/plugin.ts'
 import { type Call, OPTIONS, checkDefaults, checkTtl, refuse } from '../../core/store/call-options.ts'
 import { runTxn } from '../../core/store/key-operations.ts'
-import { type ViewRevision, ViewEntries } from '../../core/store/scan/view-revision.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
+import { type ViewRevision, ViewEntries } from '../../core/store/scan/view-revision.ts'
 import {
   type PluginMethod,
   StoreMethods,
@@ -25,14 +26,13 @@ import {
 import type { Store, StoreDefaults } from '../../core/api/store.ts'
 import type { Entries, EntriesOptions, Entry, Key, TxnOperation, Value } from '../../core/api/types.ts'
 import { encodeParams, decodeResult } from '../protocol/call-codec.ts'
-import { CallRevision } from './call-revision.ts'
+import { type NodeHello, type OfferedOperation, type Page, valueIfAny } from '../protocol/messages.ts'
+import { CallRevision, ResumableStream } from './resumable-stream.ts'
 import type { EndpointClient } from './client.ts'
 import { RemoteCalls, type Sending } from './remote-calls.ts'
 import { conditionalWrite, runRemoteTransaction } from './remote-transactions.ts'
 import { remoteEntries, remoteRecords } from './remote-pages.ts'
-import { type NodeHello, type OfferedOperation, type Page, valueIfAny } from '../protocol/messages.ts'
 import type { Reply } from './request.ts'
-import { ResumableStream } from './resumable-stream.ts'
 import { type StreamInput, StreamPosition, beginsAtCall } from './stream-position.ts'
 import { traced } from './tracing.ts'
 
@@ -228,4 +228,53 @@ export class RemoteStore extends StoreMethods implements Remote {
 function staysHere(operation: string, field: string, found: string): ConcordError {
   const text = `${operation}: ${field}: found ${found}, which cannot leave this process; expected data`
   return new ConcordError('INVALID_ARGUMENT', text, { details: { field } })
+}
+
+interface Item {
+  readonly key?: unknown
+  readonly value?: unknown
+}
+
+type Limits = Pick<NodeHello, 'frameBytes' | 'valueBytes'>
+
+/**
+ * Completes the error of a call that was not sent, so that it is the one that the node would give: it names
+ * the key. A value that exceeds a limit of the connection is reported with the node's own limit,
+ * which is lower. The client checks that only here, because it may have been raised since the hello.
+ *
+ * @param given the parameters of the call.
+ */
+function withRefusedKey(
+  error: unknown,
+  operation: StoreOperation,
+  given: readonly unknown[],
+  limits: Limits,
+): unknown {
+  if (!ConcordError.is(error) || error.details?.['key'] !== undefined) return error
+  const isTooLarge = error.code === 'VALUE_TOO_LARGE' || error.details?.['limit'] === limits.frameBytes
+  if (isTooLarge || error.code === 'INVALID_VALUE') {
+    for (const { key, value } of itemsOf(operation, given)) {
+      const refusal = refusalOf(value, isTooLarge ? limits.valueBytes : undefined)
+      if (refusal !== undefined) return nameKeyIn(isTooLarge ? refusal : error, key)
+    }
+  }
+  return nameKeyIn(error, operation.keys?.(given[0] as never))
+}
+
+/** The keys and values that a call would write. */
+function itemsOf({ params }: StoreOperation, [first, second]: readonly unknown[]): readonly Item[] {
+  if (Object.values(params)[1] === 'value') return [{ key: first, value: second }]
+  const { success, failure } = Object(first) as Record<string, unknown>
+  return [first, success, failure].flatMap((list) =>
+    Array.isArray(list) ? list.map((item) => Object(item) as Item) : [],
+  )
+}
+
+function refusalOf(value: unknown, maxBytes: number | undefined): unknown {
+  try {
+    if (value !== undefined) encodeValue(new Writer(64), value, maxBytes)
+    return undefined
+  } catch (error) {
+    return error
+  }
 }

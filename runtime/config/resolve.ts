@@ -2,12 +2,24 @@
  * Builds the config that a node runs with from an object, a mode and an environment: merges the layers, validates them,
  * fills in defaults and makes paths absolute. All problems are reported together.
  */
+import { isAbsolute, resolve } from 'node:path'
 import type { Logger } from 'pino'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import { didYouMean } from '../../core/base/suggest.ts'
+import {
+  type ConfigLayer,
+  copyPlain,
+  isPlainObject,
+  type Layer,
+  mergeLayers,
+  setOwn,
+  sourceOf,
+  type Tree,
+  valueAt,
+} from './load/layers.ts'
+import { dereference, isOptional, objectBranch, type Option, optionsOf, type Schema } from './options.ts'
 import { checkTogether, problemsOfPromises, unreplacedSecrets, warningsOf } from './validate/checks.ts'
-import { resolvePaths, withDefaults } from './defaults.ts'
 import {
   environmentLayers,
   pluginSwitch,
@@ -15,19 +27,10 @@ import {
   variableWord,
   type Environment,
 } from './load/environment.ts'
-import {
-  isPlainObject,
-  mergeLayers,
-  sourceOf,
-  valueAt,
-  type ConfigLayer,
-  type Layer,
-  type Tree,
-} from './load/layers.ts'
-import { optionsOf, type Option, type Schema } from './options.ts'
 import { loggerIn, withoutLogger } from './logger.ts'
 import { ownCopy, pluginsIn, split, type Parts, type Switched } from './load/split-config.ts'
 import { knownPlugins, loadPlugins, type KnownPlugins } from './load/plugins.ts'
+import { oddPath } from './validate/odd-paths.ts'
 import { distinct, invalid, placeOf, type Problem } from './validate/problems.ts'
 import { configSchema } from './schema.ts'
 import type { OffPlugins } from '../../core/store/call-options.ts'
@@ -316,4 +319,57 @@ function deepFreeze<T>(value: T): T {
   if (!isPlainObject(value) || Object.isFrozen(value)) return value
   Object.values(value).forEach(deepFreeze)
   return Object.freeze(value)
+}
+
+/** Defaults `log.level` to `info`, for a node in a process of its own, where an operator sees only the log. */
+export const withOperatorLog = (config: ResolvedConfig): ResolvedConfig =>
+  config.sources.has('log.level') ? config : { ...config, log: { ...config.log, level: 'info' } }
+
+/**
+ * A copy of the validated `values` in the order of the schema, with core's defaults filled in. An absent section with
+ * required options (`cluster`) stays absent; a union is treated as its object branch. Plugins' defaults are filled in by
+ * their validator, because a plugin's schema may be anything.
+ */
+function withDefaults(root: Schema, schema: Schema, values: Tree): Tree {
+  const filled: Tree = {}
+  for (const [name, property] of Object.entries(schema.properties ?? {})) {
+    const resolved = dereference(root, property)
+    const object = objectBranch(root, resolved)
+    const value = values[name] ?? copyPlain(resolved.default) ?? (isSectionByDefault(object) ? {} : undefined)
+    if (value === undefined) continue
+    filled[name] = object !== undefined && isPlainObject(value) ? withDefaults(root, object, value) : value
+  }
+  return filled
+}
+
+const isSectionByDefault = (object: Schema | undefined) => object !== undefined && !isOptional(object)
+
+interface PathRules {
+  /** What a path at this option is relative to. */
+  readonly baseOf: (keys: readonly string[]) => string
+  /** Called for a path that probably does not name the intended place. */
+  readonly report: (path: string, message: string) => void
+}
+
+/** Makes every `x-path` absolute, in place. */
+function resolvePaths(
+  root: Schema,
+  schema: Schema,
+  values: Tree,
+  rules: PathRules,
+  at: readonly string[] = [],
+): void {
+  for (const [name, property] of Object.entries(schema.properties ?? {})) {
+    const resolved = dereference(root, property)
+    const value = values[name]
+    const keys = [...at, name]
+    if (resolved['x-path'] === true && typeof value === 'string') {
+      const base = rules.baseOf(keys)
+      const odd = oddPath(value, base)
+      if (odd !== undefined) rules.report(keys.join('.'), `found ${JSON.stringify(value)}: ${odd}`)
+      if (!isAbsolute(value)) setOwn(values, name, resolve(base, value))
+    }
+    const object = objectBranch(root, resolved)
+    if (object !== undefined && isPlainObject(value)) resolvePaths(root, object, value, rules, keys)
+  }
 }

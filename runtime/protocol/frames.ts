@@ -28,6 +28,8 @@ export const HELLO_BYTES = 64 * 1024
 /** A frame with one value holds a little more than that value. */
 const HEAD_ROOM_BYTES = 1024 * 1024
 const LENGTH_BYTES = 4
+/** Both sides enable TCP keep-alive after this idle time, so that NAT devices keep the connection. */
+export const KEEP_ALIVE_MS = 30_000
 /**
  * The largest record of a stream. Several times the largest batch of a watch, with its keys: a record that cannot be
  * sent would end the stream again at every resume.

@@ -6,33 +6,35 @@
 import type { Socket } from 'node:net'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
+import type { Clock, Timer } from '../../core/ports.ts'
 import {
+  type Encoded,
   FrameReader,
   HELLO_BYTES,
   KIND,
   type Message,
-  PROTOCOL,
   pageBytes,
+  PROTOCOL,
   readMessage,
 } from '../protocol/frames.ts'
+import {
+  type Answer,
+  carriesRecords,
+  type ClientHello,
+  failureOf,
+  type NodeHello,
+  type RequestHead,
+  type TraceFields,
+} from '../protocol/messages.ts'
 import { ClientLocks } from './client-locks.ts'
-import { encodedAnswer } from './encoded-answer.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { Iterators } from './iterators.ts'
-import type { Clock, Timer } from '../../core/ports.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import { type EndpointNode, methodOf } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
-import {
-  type Answer,
-  type ClientHello,
-  type NodeHello,
-  type RequestHead,
-  type TraceFields,
-  carriesRecords,
-  failureOf,
-} from '../protocol/messages.ts'
+
+const STEP_MS = 2
 
 const MAX_IN_FLIGHT = 256
 /**
@@ -358,4 +360,30 @@ function checkHead(head: unknown): RequestHead {
     (options === undefined || (typeof options === 'object' && options !== null && !Array.isArray(options)))
   if (!isSound) throw new MalformedError('the head of a request expected', 1)
   return head as RequestHead
+}
+
+/**
+ * Encodes the values of a large answer one after another, with pauses in which the node does its other work: a leader that
+ * encodes for too long loses its leadership.
+ *
+ * Leaves an answer as it is if a value cannot be encoded: sending it then fails with the right outcome.
+ */
+async function encodedAnswer(
+  answer: Answer,
+  encode: (value: unknown) => Encoded,
+  clock: Clock,
+): Promise<Answer> {
+  const values: Encoded[] = []
+  let untilMs = clock.monotonicMs() + STEP_MS
+  try {
+    for (const value of answer.values) {
+      values.push(encode(value))
+      if (clock.monotonicMs() < untilMs) continue
+      await new Promise<void>((resolve) => clock.soon(resolve))
+      untilMs = clock.monotonicMs() + STEP_MS
+    }
+  } catch {
+    return answer
+  }
+  return { head: answer.head, values }
 }

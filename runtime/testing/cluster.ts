@@ -12,9 +12,8 @@ import { didYouMean } from '../../core/base/suggest.ts'
 import { MemoryNetwork } from '../transport/memory.ts'
 import type { Clocks } from './clocks.ts'
 import { Computer, DIRECTORY } from './computer.ts'
-import { held } from './held-store.ts'
+import { held, Waiting } from './wait.ts'
 import { Simulation } from './simulation.ts'
-import { Waiting } from './wait.ts'
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions {

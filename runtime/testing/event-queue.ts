@@ -3,6 +3,7 @@
  *
  * The sequence makes the order total, so two runs with the same seed process all events in the same order.
  */
+import { addToHeap, removeFirst } from '../../core/base/heap.ts'
 
 export interface QueuedEvent {
   at: number
@@ -23,39 +24,13 @@ export class EventQueue<T extends QueuedEvent> {
 
   add(item: T): void {
     item.sequence = this.sequence++
-    const heap = this.heap
-    let hole = heap.length
-    heap.push(item)
-    while (hole > 0) {
-      const parent = (hole - 1) >> 1
-      if (!before(item, heap[parent]!)) break
-      heap[hole] = heap[parent]!
-      hole = parent
-    }
-    heap[hole] = item
+    addToHeap(this.heap, item, before)
   }
 
   next(): T | undefined {
-    const heap = this.heap
-    const first = heap[0]
-    const last = heap.pop()
-    if (last !== undefined && heap.length > 0) this.sink(last)
+    const { first } = this
+    if (first !== undefined) removeFirst(this.heap, before)
     return first
-  }
-
-  private sink(item: T): void {
-    const heap = this.heap
-    const size = heap.length
-    let hole = 0
-    for (;;) {
-      let child = 2 * hole + 1
-      if (child >= size) break
-      if (child + 1 < size && before(heap[child + 1]!, heap[child]!)) child++
-      if (!before(heap[child]!, item)) break
-      heap[hole] = heap[child]!
-      hole = child
-    }
-    heap[hole] = item
   }
 }
 

@@ -2,20 +2,23 @@
  * `concord doctor`: checks what a node depends on, and reports for each check what was found, what was expected
  * and what to do. Changes nothing, except that it writes and removes small files to try the disk and the services of plugins.
  */
+import { open, rm, stat, statfs } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
+import { systemPorts } from '../../open/system-ports.ts'
 import { readCertificates } from '../../transport/certificates.ts'
 import { portProblem } from '../../transport/probe.ts'
-import { systemPorts } from '../../open/system-ports.ts'
 import type { MemberStatus, Status } from '../../../core/api/types.ts'
 import type { CheckResult } from '../../../core/plugin.ts'
 import type { Cli } from '../cli.ts'
-import { fsyncTimes, volumeOf } from './doctor-machine.ts'
 import { WITH_TOKEN, checkPlugins } from './doctor-plugins.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { configOfNode, dataDirectory, withNode } from '../connection.ts'
 import type { Column } from '../text.ts'
 
+const FSYNCS = 20
+const FSYNC_BYTES = 4096
 const DAY_MS = 86_400_000
 const CERTIFICATE_DAYS = 30
 /** Tolerated clock difference between members, in addition to the duration of the status call. */
@@ -279,3 +282,40 @@ async function checkDisk(
 }
 
 const megabytes = (bytes: number): string => `${Math.floor(bytes / 1024 / 1024)} MiB`
+
+/** Free space for the directory, or for its nearest ancestor that exists. */
+async function volumeOf(dir: string): Promise<{ readonly place: string; readonly freeBytes: number }> {
+  let place = dir
+  while (!(await isDirectory(place)) && dirname(place) !== place) place = dirname(place)
+  const { bavail, bsize } = await statfs(place)
+  return { place, freeBytes: bavail * bsize }
+}
+
+const isDirectory = (path: string): Promise<boolean> =>
+  stat(path).then(
+    (found) => found.isDirectory(),
+    () => false,
+  )
+
+/**
+ * Durations of successive writes with fdatasync in the data directory, each as small as the log's smallest; in ms,
+ * ascending.
+ */
+async function fsyncTimes(dir: string): Promise<number[]> {
+  const path = join(dir, `.doctor-${process.pid}.tmp`)
+  const { clock } = systemPorts
+  const times: number[] = []
+  const file = await open(path, 'wx', 0o600)
+  try {
+    for (let at = 0; at < FSYNCS; at++) {
+      const fromMs = clock.monotonicMs()
+      await file.write(Buffer.alloc(FSYNC_BYTES, at), 0, FSYNC_BYTES, at * FSYNC_BYTES)
+      await file.datasync()
+      times.push(clock.monotonicMs() - fromMs)
+    }
+  } finally {
+    await file.close()
+    await rm(path, { force: true })
+  }
+  return times.sort((a, b) => a - b)
+}

@@ -3,11 +3,15 @@
  * node's log. The first signal drains and closes the node, a second one ends the process at once; the exit code gives
  * the reason.
  */
+import { execFile } from 'node:child_process'
 import path from 'node:path'
+import { promisify } from 'node:util'
 import { inShell } from '../../../core/base/in-shell.ts'
-import type { StartAct } from '../../open/accept-loss.ts'
-import { openResolved } from '../../open/open.ts'
+import { messageOf } from '../../../core/errors.ts'
 import { type ResolvedConfig, withOperatorLog } from '../../config/index.ts'
+import type { StartAct } from '../../open/accept-loss.ts'
+import { memoryOfProcess, type ProcessMemory } from '../../open/memory-limits.ts'
+import { openResolved } from '../../open/open.ts'
 import type { LogConfig } from '../../config/types.ts'
 import { isTextOnStderr } from '../../open/node-log.ts'
 import type { OpenNode } from '../../open/embedded-node.ts'
@@ -17,9 +21,6 @@ import { type Cli, endWithReader } from '../cli.ts'
 import { COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.ts'
 import { configOfNode } from '../connection.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
-import { memoryOfProcess } from '../../open/memory-limits.ts'
-import { memoryWarning } from './memory.ts'
-import { notifySystemd } from './systemd.ts'
 import { facts } from '../text.ts'
 import { systemPorts } from '../../open/system-ports.ts'
 
@@ -185,3 +186,39 @@ async function exit(cli: Cli, note: Note, { error }: Closed, dir: string | undef
 
 const flushed = (stream: NodeJS.WriteStream): Promise<void> =>
   new Promise((resolve) => void stream.write('', () => resolve()))
+
+const megabytes = (bytes: number): string => `${Math.round(bytes / 1024 / 1024)} MiB`
+
+/**
+ * Warns when a node may need more memory than its container or its machine has.
+ *
+ * Outside the heap are the log since the last snapshot and the buffers that `limits` bounds. The keys come on top.
+ */
+export function memoryWarning(
+  { limits, snapshot }: Pick<ResolvedConfig, 'limits' | 'snapshot'>,
+  { availableBytes, heapBytes }: ProcessMemory,
+): string | undefined {
+  const buffers = snapshot.logBytes + limits.queueBytes + limits.iteratorBytes
+  if (heapBytes + buffers <= availableBytes) return undefined
+  return `memory: the node may use ${megabytes(availableBytes)}, and its heap alone may grow to ${megabytes(heapBytes)}, its buffers to ${megabytes(buffers)}: the kernel may end the process. Give it more memory, or lower NODE_OPTIONS=--max-old-space-size (MiB), snapshot.logBytes, limits.queueBytes and limits.iteratorBytes`
+}
+
+const NOTIFY_TIMEOUT_MS = 10_000
+
+/**
+ * Reports readiness if systemd started the process and waits for it; resolves when systemd has read the message.
+ * Node.js has no Unix datagram sockets, so `systemd-notify` sends it.
+ *
+ * @returns an error text for the operator; undefined on success.
+ */
+export async function notifySystemd(status: string): Promise<string | undefined> {
+  if (!process.env['NOTIFY_SOCKET']) return undefined
+  try {
+    await promisify(execFile)('systemd-notify', ['--ready', `--status=${status}`], {
+      timeout: NOTIFY_TIMEOUT_MS,
+    })
+    return undefined
+  } catch (error) {
+    return `systemd could not be notified that the node is ready, and is still waiting: ${messageOf(error).trim()}`
+  }
+}

@@ -5,7 +5,7 @@ import { isThenable } from '../../../core/base/thenable.ts'
 import type { Layer, Tree } from '../load/layers.ts'
 import { isPlainObject, sourceOf, valueAt } from '../load/layers.ts'
 import type { Option } from '../options.ts'
-import { unreplacedIn } from './unreplaced.ts'
+import { unreplacedIn } from './odd-paths.ts'
 import { describe, placeOf, type Problem } from './problems.ts'
 
 /** How far two monotonic clocks may drift apart within one lease: an election has to wait that much longer. */

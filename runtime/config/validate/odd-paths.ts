@@ -5,7 +5,9 @@
 import { existsSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { resolve } from 'node:path'
-import { unreplacedIn } from './unreplaced.ts'
+
+/** A variable that nothing has replaced: `${HOME}` in YAML or in a quoted string, `%APPDATA%`, Kubernetes' `$(POD_NAME)`. */
+const REFERENCE = /\$\{([A-Za-z_]\w*)\}|\$\(([A-Za-z_]\w*)\)|\$([A-Za-z_]\w*)|%([A-Za-z_]\w*)%/g
 
 /** What is wrong with a path, and what to write instead; undefined if nothing is, or if a file of that name exists. */
 export function oddPath(path: string, base: string): string | undefined {
@@ -27,4 +29,19 @@ function oddity(path: string): string | undefined {
   if (found === undefined) return undefined
   const advice = found.replaced === undefined ? '' : `. ${write(found.replaced)}`
   return `nothing replaces ${found.reference} here${advice}`
+}
+
+/** The first reference in a text, and the text with the values of this process; undefined if there is none. */
+export function unreplacedIn(
+  text: string,
+): { readonly reference: string; readonly replaced: string | undefined } | undefined {
+  const [first] = text.matchAll(REFERENCE)
+  if (first === undefined) return undefined
+  let isComplete = true
+  const replaced = text.replaceAll(REFERENCE, (_, ...names: (string | undefined)[]) => {
+    const value = process.env[names.slice(0, 4).find((name) => name !== undefined)!]
+    isComplete &&= value !== undefined && value !== ''
+    return value ?? ''
+  })
+  return { reference: first[0], replaced: isComplete ? replaced : undefined }
 }

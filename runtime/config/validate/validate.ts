@@ -2,7 +2,7 @@
  * Validators: one for core, compiled by the build (core-validators.ts), one for each plugin, compiled once for each schema.
  *
  * The validator of a plugin fills in its defaults. That of core does not: ajv ignores defaults inside a union, so
- * defaults.ts fills them in by the schema.
+ * resolve.ts fills them in by the schema.
  */
 import type { Ajv2020 } from 'ajv/dist/2020.js'
 import { ConcordError } from '../../../core/errors.ts'

@@ -27,10 +27,8 @@ import {
   stateHash,
 } from '../../../core/machine/index.ts'
 import type { Entry } from '../../../core/raft/types.ts'
-import { extremeKeys, extremeValues } from './extreme-writes.ts'
+import { extremeKeys, extremeValues, unexpectedCommands } from './extreme-writes.ts'
 import type { Findings } from './findings.ts'
-import { atDate } from './mock-date.ts'
-import { unexpectedCommands } from './unexpected-commands.ts'
 
 const FIRST_DATE = Date.UTC(2001, 0, 1)
 const SECOND_DATE = Date.UTC(2031, 5, 15)
@@ -257,3 +255,19 @@ function reportFailures<Input>(
 
 const shown = (command: unknown): string =>
   inspect(command, { depth: 2, breakLength: Infinity, maxStringLength: 60, maxArrayLength: 5 })
+
+/** Runs `work` while `new Date()` returns `date`, in ms since 1970; restores `Date` afterwards. */
+function atDate<T>(date: number, work: () => T): T {
+  const RealDate = Date
+  globalThis.Date = new Proxy(RealDate, {
+    construct: (target, args: unknown[], asked) =>
+      Reflect.construct(target, args.length === 0 ? [date] : args, asked) as Date,
+    apply: () => String(new RealDate(date)),
+    get: (target, property) => (property === 'now' ? () => date : (Reflect.get(target, property) as unknown)),
+  })
+  try {
+    return work()
+  } finally {
+    globalThis.Date = RealDate
+  }
+}

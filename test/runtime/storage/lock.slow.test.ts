@@ -23,9 +23,8 @@ import { afterEach, beforeEach, suite, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
 
-import { isInUse } from '../../../runtime/storage/file/lock/socket-lock.ts'
+import { isInUse, parseDuration } from '../../../runtime/storage/file/lock/socket-lock.ts'
 import { lockDirectory } from '../../../runtime/storage/file/lock/lock.ts'
-import { parseDuration } from '../../../runtime/storage/file/lock/process-age.ts'
 
 const CONTENDER = fileURLToPath(new URL('lock-contender.ts', import.meta.url))
 const ROUNDS = Number(process.env['CONCORD_LOCK_ROUNDS'] ?? 10)

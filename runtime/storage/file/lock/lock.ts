@@ -9,7 +9,7 @@ import { promisify } from 'node:util'
 
 import { ConcordError } from '../../../../core/errors.ts'
 import { idOfFile, statFile } from '../disk.ts'
-import { type LegacyLock, takeLegacyLock } from './socket-lock.ts'
+import { type SocketLock, takeSocketLock } from './socket-lock.ts'
 import { type KernelLock, lockFile } from './kernel-lock.ts'
 import { DATA_LOCK, type LockFiles } from '../layout.ts'
 import { type Holder, describeHolder, isThisProcess, readHolder, writeHolder } from './lock-holder.ts'
@@ -54,7 +54,7 @@ export class SystemLock implements DirectoryLock {
   /** Keeps the inode in use: after a deletion, a new directory at the same path could otherwise get the same one. */
   #fd: number | undefined
   #kernel: { readonly lock: KernelLock; readonly id: string | undefined } | undefined
-  #legacy: LegacyLock | undefined
+  #socketLock: SocketLock | undefined
   #hasHolderFile = false
   #releasing: Promise<void> | undefined
 
@@ -80,8 +80,8 @@ export class SystemLock implements DirectoryLock {
       // NTFS does not reuse the ids of files.
       if (process.platform !== 'win32') this.#fd = await openFd(this.#dir, fs.constants.O_RDONLY)
       await this.#takeKernelLock(mayBlock)
-      this.#legacy = await takeLegacyLock(this.#dir, this.#key, this.#files, this.#fd)
-      if (this.#legacy === undefined) throw await this.#inUse()
+      this.#socketLock = await takeSocketLock(this.#dir, this.#key, this.#files, this.#fd)
+      if (this.#socketLock === undefined) throw await this.#inUse()
       await writeHolder(this.#holderPath, this.#kernel !== undefined)
       this.#hasHolderFile = true
     } catch (error) {
@@ -104,7 +104,7 @@ export class SystemLock implements DirectoryLock {
   }
 
   async confirm(): Promise<void> {
-    if ((await this.#legacy?.isHeld()) === false) throw inUseBy(this.#dir, undefined)
+    if ((await this.#socketLock?.isHeld()) === false) throw inUseBy(this.#dir, undefined)
   }
 
   /** Whether the path still leads to the directory that was locked. */
@@ -116,7 +116,7 @@ export class SystemLock implements DirectoryLock {
   async isDamaged(): Promise<boolean> {
     return (
       (await this.#lacksKernelFile()) ||
-      (await this.#legacy?.isHeld()) === false ||
+      (await this.#socketLock?.isHeld()) === false ||
       (await statFile(this.#holderPath)) === undefined
     )
   }
@@ -131,7 +131,7 @@ export class SystemLock implements DirectoryLock {
    */
   async repair(): Promise<void> {
     if (await this.#lacksKernelFile()) await this.#takeKernelLock(false)
-    if ((await this.#legacy?.retake()) === false) throw await this.#inUse()
+    if ((await this.#socketLock?.retake()) === false) throw await this.#inUse()
     await writeHolder(this.#holderPath, this.#kernel !== undefined)
   }
 
@@ -142,7 +142,7 @@ export class SystemLock implements DirectoryLock {
   async #release(): Promise<void> {
     try {
       if (this.#hasHolderFile) await this.#removeHolderFile().catch(() => undefined)
-      await this.#legacy?.release()
+      await this.#socketLock?.release()
     } finally {
       this.#kernel?.lock.release()
       held.delete(this.#key)

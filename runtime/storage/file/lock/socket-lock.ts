@@ -5,21 +5,23 @@
  * On Linux: an abstract socket named after the directory's device and inode, and a socket in the directory, which is also
  * visible to processes in other network namespaces. Elsewhere: the process named in the lock file is running.
  */
+import { execFile } from 'node:child_process'
 import fs from 'node:fs'
 import { connect, createServer, type Server } from 'node:net'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 
 import { errorCode, isOutOfDescriptors, statFile } from '../disk.ts'
 import { DATA_LOCK, type LockFiles, temporary } from '../layout.ts'
 import { readHolder } from './lock-holder.ts'
-import { ageOfProcess } from './process-age.ts'
 
+const PS_TIMEOUT_MS = 10_000
 /** Error codes of connecting to a socket on which no process listens. */
 const NOT_LISTENING: readonly unknown[] = ['ECONNREFUSED', 'ENOENT']
 /** `ps` has a resolution of 1 s, and some file systems one of 2 s. */
 const TOLERANCE_MS = 3000
 
-export interface LegacyLock {
+export interface SocketLock {
   /** False if the socket in the directory was deleted, or replaced by a node of an earlier version that started at the same time. */
   isHeld(): Promise<boolean>
   /** Creates that socket again if necessary. False if another process listens there. */
@@ -27,7 +29,7 @@ export interface LegacyLock {
   release(): Promise<void>
 }
 
-const WITHOUT_SOCKET: LegacyLock = {
+const WITHOUT_SOCKET: SocketLock = {
   isHeld: async () => true,
   retake: async () => true,
   release: async () => {},
@@ -39,12 +41,12 @@ const WITHOUT_SOCKET: LegacyLock = {
  * @param key identifies the directory on this machine.
  * @param fd a descriptor of the directory, which stays open until the lock is released.
  */
-export async function takeLegacyLock(
+export async function takeSocketLock(
   dir: string,
   key: string,
   files: LockFiles,
   fd: number | undefined,
-): Promise<LegacyLock | undefined> {
+): Promise<SocketLock | undefined> {
   if (process.platform !== 'linux') return (await isInUse(dir, files)) ? undefined : WITHOUT_SOCKET
   const abstract = await listen(`\0concord-kv/${key}`)
   if (abstract === undefined) return undefined
@@ -68,7 +70,7 @@ export async function takeLegacyLock(
 }
 
 /** The socket in the directory, which exists from the first `retake` on. */
-function socketFile(path: string): LegacyLock {
+function socketFile(path: string): SocketLock {
   let server: Server | null | undefined
   let id: string | undefined
   const isHeld = async (): Promise<boolean> =>
@@ -96,7 +98,7 @@ function socketFile(path: string): LegacyLock {
  * have started to listen after the first check.
  */
 async function replaceSocket(path: string): Promise<Server | null | undefined> {
-  if (await answers(path)) return undefined
+  if (await isListening(path)) return undefined
   const aside = temporary(path)
   try {
     await fs.promises.rename(path, aside)
@@ -104,7 +106,7 @@ async function replaceSocket(path: string): Promise<Server | null | undefined> {
     if (errorCode(error) !== 'ENOENT') throw error
     return listen(path)
   }
-  if (await answers(aside)) {
+  if (await isListening(aside)) {
     await fs.promises.rename(aside, path)
     return undefined
   }
@@ -143,7 +145,7 @@ async function withAside(path: string, work: () => Promise<void>): Promise<void>
 }
 
 /** Whether a running process listens on the socket. After a process was killed, the kernel refuses the connection. */
-function answers(path: string): Promise<boolean> {
+function isListening(path: string): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const socket = connect(path)
     socket.once('connect', () => {
@@ -193,4 +195,27 @@ function isRunning(pid: number): boolean {
   } catch (error) {
     return errorCode(error) === 'EPERM'
   }
+}
+
+/** How long another process has been running, in ms; undefined if the system does not report it. */
+async function ageOfProcess(pid: number): Promise<number | undefined> {
+  const script = `((Get-Date) - (Get-Process -Id ${pid}).StartTime).ToString()`
+  const run = promisify(execFile)
+  try {
+    const { stdout } =
+      process.platform === 'win32'
+        ? await run('powershell', ['-NoProfile', '-Command', script], { timeout: PS_TIMEOUT_MS })
+        : await run('ps', ['-o', 'etime=', '-p', String(pid)], { timeout: PS_TIMEOUT_MS })
+    return parseDuration(stdout)
+  } catch {
+    return undefined
+  }
+}
+
+/** In ms. `ps` writes `[[days-]hours:]minutes:seconds`, .NET `[days.]hours:minutes:seconds[.fraction]`. */
+export function parseDuration(text: string): number | undefined {
+  const match = /^(?:(?:(\d+)[-.])?(\d+):)?(\d+):(\d+)(?:\.\d+)?$/.exec(text.trim())
+  if (match === null) return undefined
+  const [days = 0, hours = 0, minutes = 0, seconds = 0] = match.slice(1).map((part) => Number(part ?? 0))
+  return (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000
 }

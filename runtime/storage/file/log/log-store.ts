@@ -14,7 +14,7 @@ import { type Disk, diskFull, isDiskFull, shortWrite } from '../disk.ts'
 import { type Damage, storageFailed } from '../errors.ts'
 import { IntervalSync } from './interval-sync.ts'
 import { logDir } from '../layout.ts'
-import { isBehind, readLogForRecovery } from './log-reading.ts'
+import { isBehind, type ReadLog, readLogForRecovery } from './recovery.ts'
 import {
   createSegment,
   frameOf,
@@ -25,7 +25,6 @@ import {
   syncSegment,
 } from './open-segment.ts'
 import { writeBatch, writeClose, writeIdleMark } from './record.ts'
-import type { ReadLog } from './recovery.ts'
 import type { SegmentHeader } from './segment.ts'
 import type { Space, Spare } from '../space.ts'
 import type { DataFile } from '../watchdog.ts'

@@ -8,9 +8,9 @@
 import { assert } from '../../../../core/base/assert.ts'
 import { MalformedError } from '../../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../../core/errors.ts'
-import type { Entry, HardState, Index } from '../../../../core/raft/types.ts'
+import type { Entry, HardState, Index, Term } from '../../../../core/raft/types.ts'
 import type { Disk, DiskFile } from '../disk.ts'
-import { corrupted, inFile } from '../errors.ts'
+import { corrupted, type Damage, inFile } from '../errors.ts'
 import { segmentName } from '../layout.ts'
 import type { BatchSink } from './record.ts'
 import { SEGMENT_HEADER_BYTES } from './segment.ts'
@@ -228,4 +228,34 @@ function checkGap({ entries, next }: LogImage, first: SegmentFile | undefined, s
     fromIndex: snapshotIndex + 1,
     toIndex: firstIndex - 1,
   })
+}
+
+/**
+ * Like `readLog`, but if entries are missing because a snapshot is unreadable, the error names the snapshot.
+ *
+ * @param unreadable snapshots that exist but cannot be read.
+ * @throws `CORRUPTED` - names the first unreadable snapshot if the log does not cover its contents.
+ */
+export async function readLogForRecovery(
+  disk: Disk,
+  dir: string,
+  expected: Expected,
+  unreadable: readonly Damage[],
+): Promise<ReadLog> {
+  try {
+    return await readLog(disk, dir, expected)
+  } catch (error) {
+    const [missed] = unreadable
+    if (!ConcordError.is(error) || error.code !== 'CORRUPTED' || missed === undefined) throw error
+    const problem = `${missed.problem}, and the log does not cover its contents (${error.message})`
+    throw corrupted({ ...missed, problem })
+  }
+}
+
+/** Whether the log is older than an installed snapshot: it ends before it, or has another term at its index. */
+export function isBehind(image: LogImage, snapshotIndex: Index, snapshotTerm: Term | undefined): boolean {
+  if (image.next <= snapshotIndex) return true
+  const first = image.entries[0]?.index ?? image.next
+  const covered = image.entries[snapshotIndex - first]
+  return snapshotTerm !== undefined && covered !== undefined && covered.term !== snapshotTerm
 }
