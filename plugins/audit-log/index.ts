@@ -2,17 +2,16 @@
  * Audit log: an entry for each write, each refused call, and each change of tokens, roles and members. The node on
  * which a call was made writes its entry, to a log that reveals tampering.
  */
-import { type Context, type CallRequest, type TelemetryEvents, definePlugin } from '../../core/plugin.ts'
+import { definePlugin, type CallRequest, type Context, type TelemetryEvents } from '../../core/plugin.ts'
 import { commands } from './cli/commands.ts'
+import { directoryOf, makeTemporary, removeTemporary } from './directory.ts'
 import type { AuditMethods } from './methods.ts'
 import { operations } from './operations.ts'
-import { type AuditConfig, options } from './options.ts'
-import { directoryOf } from './directory.ts'
-import { DirectoryGuard } from './writer/directory-guard.ts'
+import { options, type AuditConfig } from './options.ts'
 import { exportRoute } from './reader/export-route.ts'
 import { mayHaveTrace } from './recorder.ts'
 import { AuditLog } from './service.ts'
-import { makeTemporary, removeTemporary } from './temporary.ts'
+import { DirectoryGuard } from './writer/directory-guard.ts'
 
 export type {
   AuditEntry,
@@ -22,7 +21,7 @@ export type {
   AuditStats,
   ManualEntry,
 } from './methods.ts'
-export type { Problem } from './chain/chain-check.ts'
+export type { Problem } from './chain/verify.ts'
 
 /** Operations that make changes but do not access keys. */
 const CHANGES =

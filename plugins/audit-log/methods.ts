@@ -1,6 +1,6 @@
 /** The methods that the plugin adds to the store as `db.audit`. */
 import type { CallOptions } from '../../core/plugin.ts'
-import type { Problem } from './chain/chain-check.ts'
+import type { Problem } from './chain/verify.ts'
 
 /** One entry of the log. Fields that do not apply are absent. */
 export interface AuditEntry {

@@ -2,8 +2,8 @@
  * The operations of `db.audit`, for the library, the HTTP API and the command line. All except `log` need the
  * permission `admin`.
  */
-import { type Field, type OperationCall, operation } from '../../core/plugin.ts'
-import { headIn } from './chain/head-text.ts'
+import { operation, type Field, type OperationCall } from '../../core/plugin.ts'
+import { headIn } from './chain/verify.ts'
 import { selectionOf } from './reader/selection.ts'
 import type { AuditLog } from './service.ts'
 

@@ -1,16 +1,14 @@
 /** The audit log of one node, on which the operations of `db.audit` work. */
 import { stat } from 'node:fs/promises'
-import type { ConcordError, Context, TelemetryEvents } from '../../core/plugin.ts'
+import { ConcordError, toJson } from '../../core/plugin.ts'
+import type { Context, TelemetryEvents } from '../../core/plugin.ts'
 import { Anchors } from './chain/anchors.ts'
-import { OWN } from './writer/batch.ts'
 import type { Head } from './chain/chain.ts'
 import { Digest } from './chain/digest.ts'
-import type { DirectoryGuard } from './writer/directory-guard.ts'
-import { listFiles } from './files.ts'
 import { KeyRecord } from './chain/key-record.ts'
-import { LogQueue } from './writer/log-queue.ts'
-import { Losses } from './writer/losses.ts'
-import { manualEntry } from './manual-entry.ts'
+import { verify } from './chain/verify.ts'
+import { TroubleMark } from './failure-flag.ts'
+import { listFiles } from './files.ts'
 import { MemberReports } from './member-reports.ts'
 import type { AuditEntry, AuditFilter, AuditReport, AuditStats, ManualEntry } from './methods.ts'
 import type { AuditConfig } from './options.ts'
@@ -18,8 +16,10 @@ import { exported, newestFirst } from './reader/read-log.ts'
 import { Recorder } from './recorder.ts'
 import { RefusedRequests } from './refused-requests.ts'
 import { jsonOf } from './text.ts'
-import { TroubleMark } from './failure-flag.ts'
-import { verify } from './chain/verify.ts'
+import { OWN, type Extra, type Kind } from './writer/batch.ts'
+import type { DirectoryGuard } from './writer/directory-guard.ts'
+import { LogQueue } from './writer/log-queue.ts'
+import { Losses } from './writer/losses.ts'
 
 /** Interval at which expired files are removed, in milliseconds. */
 const CLEANUP_MS = 3_600_000
@@ -286,4 +286,57 @@ export class AuditLog {
     void this.cleanup().catch(() => undefined) // the queue has logged the reason
     this.#cleanupTimer = this.#ctx.clock.after(CLEANUP_MS, () => this.#cleanRegularly())
   }
+}
+
+/** Maximum length of each text, in characters: readers of the log hold a whole line in memory. */
+const MAX_TEXT = 1024
+/** Maximum length of `metadata` as JSON, in characters. */
+const MAX_METADATA = 16_384
+
+/**
+ * Manual entries, written by the application. Since any caller may write them, their size is limited.
+ *
+ * @param actor the caller, as `token:ID`.
+ * @throws `INVALID_ARGUMENT` - a text is longer than 1024 characters, or `metadata` is longer than 16,384 characters as
+ * JSON, or cannot be converted to JSON.
+ */
+export function manualEntry(
+  { operation, key, user, result = 'ok', metadata }: ManualEntry,
+  actor: string | undefined,
+): { readonly kind: Kind; readonly key: string | undefined; readonly extra: Extra } {
+  for (const [field, text] of Object.entries({ operation, key, user }))
+    checkLength(field, text?.length ?? 0, MAX_TEXT)
+  const code = result === 'ok' ? 'OK' : 'ERROR'
+  return {
+    kind: { ...OWN, operation, code, user: actor, within: 'audit.log' },
+    key,
+    extra: { onBehalfOf: user, metadata: metadataOf(metadata) },
+  }
+}
+
+function metadataOf(metadata: unknown): string | undefined {
+  if (metadata === undefined) return undefined
+  const json = jsonIn(metadata)
+  if (json === undefined) {
+    const text = 'metadata: found a value that cannot be converted to JSON, expected plain data'
+    throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'metadata' } })
+  }
+  checkLength('metadata', json.length, MAX_METADATA, ' as JSON')
+  return json
+}
+
+/** Undefined for functions, symbols and circular references. */
+function jsonIn(value: unknown): string | undefined {
+  if (typeof value === 'function' || typeof value === 'symbol') return undefined
+  try {
+    return jsonOf(toJson(value))
+  } catch {
+    return undefined
+  }
+}
+
+function checkLength(field: string, length: number, max: number, as = ''): void {
+  if (length <= max) return
+  const text = `${field}: found ${length} characters${as}, expected at most ${max}`
+  throw new ConcordError('INVALID_ARGUMENT', text, { details: { field } })
 }

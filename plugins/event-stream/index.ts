@@ -2,16 +2,16 @@
  * Watches for committed changes of keys, for applications and other processes: `db.watch`. It reads the node's change
  * log, so a watch can be resumed after a restart and on another node.
  */
-import { type Context, definePlugin } from '../../core/plugin.ts'
+import { definePlugin, type Context } from '../../core/plugin.ts'
 import { watchRoutes } from './http/routes.ts'
 import { Tickets } from './http/tickets.ts'
-import { LeaderContact } from './leader-contact.ts'
 import type { WatchMethod } from './methods.ts'
 import { OpenWatches } from './open-watches.ts'
-import { type EventStreamConfig, options } from './options.ts'
-import { type EventStream, serviceOf } from './service.ts'
-import { SnapshotTurns } from './snapshot-limiter.ts'
+import { options, type EventStreamConfig } from './options.ts'
+import { serviceOf, type EventStream } from './service.ts'
+import { SnapshotTurns } from './snapshot.ts'
 import { watch } from './watch.ts'
+import { LeaderContact } from './watching.ts'
 
 export type {
   Watch,
@@ -22,7 +22,7 @@ export type {
   WatchSelection,
 } from './methods.ts'
 export type { EventStream, EventStreamStats } from './service.ts'
-export type { Subscription } from './subscription.ts'
+export type { Subscription } from './service.ts'
 
 /** The plugin. `plugins['event-stream']` turns it on by its name; applications need not import it. */
 export const eventStream = definePlugin({

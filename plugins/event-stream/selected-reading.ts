@@ -1,10 +1,15 @@
 /** Reads the change log for one watch: batches with only the selected changes, matched in slices of time. */
-import type { BufferedIterator, ChangeBatch, ChangeReading, Clock, Revision } from '../../core/plugin.ts'
+import type {
+  BufferedIterator,
+  Change,
+  ChangeBatch,
+  ChangeReading,
+  Clock,
+  Revision,
+} from '../../core/plugin.ts'
 import type { BatchSize } from './errors.ts'
 import type { WatchBatch, WatchedChange } from './methods.ts'
 import type { Selected } from './selection.ts'
-import { TimeSlice } from './time-slice.ts'
-import { watchedChangeOf } from './watched-change.ts'
 
 /** Without a regular expression, the clock is read after this many changes. */
 const CHANGES_PER_CHECK = 256
@@ -124,5 +129,80 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
     if (uncompressedBytes > MAX_UNCOMPRESSED_BYTES)
       throw tooLarge(revision, { bytes: uncompressedBytes, maxUncompressedBytes: MAX_UNCOMPRESSED_BYTES })
     return changes.length === 0 ? undefined : { revision, clusterTime, wallTime, changes }
+  }
+}
+
+type Writable<T> = { -readonly [Name in keyof T]: T[Name] }
+
+/** Converts a change to the format that a watch delivers. */
+function watchedChangeOf(
+  change: Change,
+  withPrevious: boolean,
+  selections: readonly string[] | undefined,
+): WatchedChange {
+  const { type, key, createRevision, version, actor, requestId, trace } = change
+  const result: Writable<WatchedChange> =
+    type === 'put' || type === 'touch'
+      ? { type, key, value: change.value, createRevision, version }
+      : { type, key, createRevision, version }
+  const previous: unknown = withPrevious ? change.previous : undefined
+  // Most changes have none of these members, and spreading an object would cost more than all the rest.
+  if (previous !== undefined) result.previous = previous
+  if (actor !== undefined) result.actor = actor
+  if (requestId !== undefined) result.requestId = requestId
+  if (trace !== undefined) result.trace = trace
+  if (selections !== undefined) result.selections = selections
+  return result
+}
+
+const SLICE_MS = 5
+
+const known = new WeakMap<Clock, TimeSlice>()
+
+/**
+ * The time that all watches of a node together spend on matching changes in one turn of the event loop. The change log
+ * limits only the number of batches, but a batch may have any number of changes, and a regular expression may take
+ * milliseconds for one key.
+ */
+class TimeSlice {
+  readonly #clock: Clock
+  /** Undefined: no slice has begun in this turn. */
+  #untilMs: number | undefined
+  readonly #waiting = new Set<() => void>()
+
+  private constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  static of(clock: Clock): TimeSlice {
+    const slice = known.get(clock) ?? new TimeSlice(clock)
+    known.set(clock, slice)
+    return slice
+  }
+
+  /** Whether the time of this turn is used up. The first call in a turn begins the slice. */
+  isOver(): boolean {
+    if (this.#untilMs !== undefined) return this.#clock.monotonicMs() >= this.#untilMs
+    this.#begin()
+    return false
+  }
+
+  /** Calls `fn` once, in the next turn. Returns a function that cancels this. */
+  whenRenewed(fn: () => void): () => void {
+    if (this.#untilMs === undefined) this.#begin()
+    this.#waiting.add(fn)
+    return () => void this.#waiting.delete(fn)
+  }
+
+  #begin(): void {
+    this.#untilMs = this.#clock.monotonicMs() + SLICE_MS
+    this.#clock.soon(() => {
+      this.#untilMs = undefined
+      // The order rotates: otherwise the first watch would use up every slice, and starve the others.
+      const [first, ...others] = this.#waiting
+      this.#waiting.clear()
+      for (const fn of others) fn()
+      first?.()
+    })
   }
 }

@@ -1,9 +1,15 @@
 /** The service behind `db.plugin('event-stream')`. */
-import type { Key, PutResult, Store, Value, WriteOptions } from '../../core/plugin.ts'
+import {
+  ConcordError,
+  type Key,
+  type PutResult,
+  type Revision,
+  type Store,
+  type Value,
+  type WriteOptions,
+} from '../../core/plugin.ts'
 import type { Watch, WatchBatch, WatchOptions } from './methods.ts'
 import type { WatchFigures, WatchStats } from './open-watches.ts'
-import { publish } from './publish.ts'
-import { subscribe, type Subscription } from './subscription.ts'
 import type { Watching } from './watching.ts'
 
 /**
@@ -58,4 +64,79 @@ export function serviceOf(store: Store, watching: Watching): EventStream {
   })
   all.set(service, watching)
   return service
+}
+
+/**
+ * Events of the application. They are committed as changes: every node receives them in order, and a resumed watch
+ * receives them again.
+ */
+async function publish(store: Store, key: Key, value: Value, options?: WriteOptions): Promise<PutResult> {
+  const { succeeded, revision } = await store.txn(
+    {
+      compare: [{ key, revision: 0 }],
+      success: [
+        { op: 'put', key, value },
+        { op: 'delete', key },
+      ],
+    },
+    options,
+  )
+  if (succeeded) return { revision }
+  const text = `publish: the key ${JSON.stringify(key)} exists, and an event would delete it: use a key that is never stored`
+  throw new ConcordError('CONFLICT', text, { retryable: false, details: { key } })
+}
+
+/** The result of `subscribe` with a function. */
+export interface Subscription extends Disposable {
+  /**
+   * Revision of the last batch that the function has processed, from which to resume with `after`; undefined before
+   * the first.
+   */
+  readonly revision: Revision | undefined
+  /**
+   * Resolves when the subscription has ended through `unsubscribe`, its signal, or the closing of the node. Rejects
+   * if the subscription cannot start or continue, with the error that a loop over `db.watch` would throw. If you do
+   * not handle it, it is an unhandled rejection of the application.
+   */
+  readonly ended: Promise<void>
+  /** Stops further calls of the function; a running call is completed. */
+  unsubscribe(): void
+}
+
+/** Calls a function of the application with the batches of a watch. */
+function subscribe(store: Store, fn: (batch: WatchBatch) => unknown, options?: WatchOptions): Subscription {
+  const watch = store.watch(options)
+  let revision: Revision | undefined
+  const run = async (): Promise<void> => {
+    for await (const batch of watch) {
+      if (hasContent(batch)) await callSafely(fn, batch)
+      revision = batch.revision
+    }
+  }
+  const ended = run().catch((error: unknown) => {
+    const isEnd = options?.signal?.aborted === true || (ConcordError.is(error) && error.code === 'STOPPED')
+    if (!isEnd) throw error
+  })
+  const unsubscribe = (): void => void watch.return?.()
+  return {
+    get revision() {
+      return revision
+    },
+    ended,
+    unsubscribe,
+    [Symbol.dispose]: unsubscribe,
+  }
+}
+
+/** False for batches that only report the position of the watch. */
+const hasContent = ({ changes, snapshot, leaderlessMs }: WatchBatch): boolean =>
+  changes.length > 0 || snapshot !== undefined || leaderlessMs !== undefined
+
+/** An error of the function becomes an unhandled rejection of the application, and affects nothing else. */
+async function callSafely(fn: (batch: WatchBatch) => unknown, batch: WatchBatch): Promise<void> {
+  try {
+    await fn(batch)
+  } catch (error) {
+    void Promise.reject(error)
+  }
 }

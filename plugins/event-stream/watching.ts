@@ -1,8 +1,7 @@
 /** State that all watches of a node share. */
 import type { Clock, Context } from '../../core/plugin.ts'
-import type { LeaderContact } from './leader-contact.ts'
 import type { OpenWatches } from './open-watches.ts'
-import type { SnapshotTurns } from './snapshot-limiter.ts'
+import type { SnapshotTurns } from './snapshot.ts'
 
 export interface Watching {
   readonly changes: Context['changes']
@@ -10,4 +9,27 @@ export interface Watching {
   readonly contact: LeaderContact
   readonly turns: SnapshotTurns
   readonly open: OpenWatches
+}
+
+/**
+ * Measures for how long this node has had no leader: an isolated node receives no changes, and its watchers could not
+ * tell why.
+ */
+export class LeaderContact {
+  readonly #clock: Clock
+  /** When the leader was lost; undefined while there is one. */
+  #lostMs: number | undefined
+
+  constructor({ clock, on }: Pick<Context, 'clock' | 'on'>) {
+    this.#clock = clock
+    this.#lostMs = clock.monotonicMs()
+    on('leader', ({ leader }) => {
+      this.#lostMs = leader === null ? (this.#lostMs ?? clock.monotonicMs()) : undefined
+    })
+  }
+
+  /** In ms; 0 while there is a leader. */
+  get leaderlessMs(): number {
+    return this.#lostMs === undefined ? 0 : Math.round(this.#clock.monotonicMs() - this.#lostMs)
+  }
 }

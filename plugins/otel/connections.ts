@@ -3,9 +3,10 @@
  * OTLP for ten seconds, those of Zipkin until a response arrives.
  */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
-import { type ClientRequest, Agent as HttpAgent } from 'node:http'
+import { Agent as HttpAgent, type ClientRequest } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import type { Socket } from 'node:net'
+import type { Clock, Timer } from '../../core/plugin.ts'
 import type { Api } from './packages.ts'
 
 /** Time after which an export request is aborted, in milliseconds; the same as in the OTLP exporters. */
@@ -98,4 +99,27 @@ export class Connections {
     // Its user may have removed its own listener by then.
     one.on('error', () => undefined)
   }
+}
+
+/** Maximum time for exporting the remaining data, in milliseconds. */
+const SHUTDOWN_MS = 2000
+
+/**
+ * Shuts down a provider that was created here: exports the remaining data, with a time limit.
+ *
+ * Never rejects: an unreachable receiver must not make the closing of the node fail.
+ */
+export async function shutDown(
+  work: () => Promise<void>,
+  connections: Connections,
+  clock: Clock,
+): Promise<void> {
+  let timer: Timer
+  const late = new Promise<void>((resolve) => {
+    timer = clock.after(SHUTDOWN_MS, resolve, { keepAlive: true })
+  })
+  connections.close()
+  await Promise.race([work().catch(() => undefined), late])
+  clock.cancel(timer)
+  connections.end()
 }

@@ -1,9 +1,11 @@
-/** Converts the endpoint and the headers in the config to the options of the exporters. */
+/** Converts the config to options of the SDK: the endpoint and headers of exporters, and the resource. */
 import { validateHeaderName, validateHeaderValue } from 'node:http'
+import type { Resource, ResourceDetector } from '@opentelemetry/resources'
 import { ConcordError } from '../../core/plugin.ts'
 import type { Connections } from './connections.ts'
 import type { Exporter, OtelConfig } from './options.ts'
 import { loadGrpc } from './packages.ts'
+import type { TracePackages } from './packages.ts'
 
 /**
  * Completes a URL such as `http://collector:4318`: OTLP over HTTP has a path for each signal, Zipkin has one path.
@@ -63,4 +65,28 @@ export async function exportOptions(
   const metadata = new Metadata()
   for (const [name, text] of Object.entries(headers)) metadata.set(name, text)
   return { ...options, metadata }
+}
+
+type Resources = Omit<TracePackages['resources'], 'resourceAttributesEnvDetector'> & {
+  readonly resourceAttributesEnvDetector?: ResourceDetector
+  /** Its name in version 2 of the package, which many applications have. */
+  readonly envDetector?: ResourceDetector
+}
+
+/** Resource attributes of spans and metrics: `service.name`, and those in `OTEL_RESOURCE_ATTRIBUTES`. */
+export function resourceOf(
+  {
+    defaultResource,
+    detectResources,
+    envDetector,
+    resourceAttributesEnvDetector = envDetector,
+    resourceFromAttributes,
+  }: Resources,
+  { serviceName = process.env['OTEL_SERVICE_NAME'] }: Pick<OtelConfig, 'serviceName'>,
+): Resource {
+  const detectors = resourceAttributesEnvDetector === undefined ? [] : [resourceAttributesEnvDetector]
+  return defaultResource()
+    .merge(resourceFromAttributes({ 'service.name': 'concord' }))
+    .merge(detectResources({ detectors }))
+    .merge(resourceFromAttributes(serviceName ? { 'service.name': serviceName } : {}))
 }

@@ -15,12 +15,10 @@ import type {
   SpanContext,
   Tracer as ApiTracer,
 } from '@opentelemetry/api'
-import type { Clock, Context } from '../../core/plugin.ts'
-import { DeferredWork } from './deferred-work.ts'
+import type { Clock, Context, TelemetryEvents, Timer } from '../../core/plugin.ts'
 import type { Api } from './packages.ts'
 import { parseTraceparent } from './propagation.ts'
 import { hasProvider } from './provider.ts'
-import { ReplicationSpans } from './replication-spans.ts'
 
 /** The SDK keeps at most this many links of a span. */
 const MAX_LINKS = 128
@@ -173,5 +171,83 @@ export class LogSpans {
     if (Math.abs(monotonicMs + this.#wallOffsetMs - wallMs) > DRIFT_MS)
       this.#wallOffsetMs = wallMs - monotonicMs
     return monotonicMs + this.#wallOffsetMs
+  }
+}
+
+/** Maximum number of batches that are tracked. A follower that is further behind gets no span. */
+const MAX_BATCHES = 256
+/** Maximum number of acknowledgements that wait for the commit of their entry. */
+const MAX_EARLY = 256
+
+interface Acknowledgement extends Pick<
+  TelemetryEvents['log.replicate'],
+  'follower' | 'index' | 'durationMs'
+> {
+  /** By the wall clock. */
+  readonly endTime: number
+}
+
+/**
+ * Creates a child span of a batch for each follower, which ends when the follower has the batch on disk. The batch is
+ * committed, and its span created, as soon as a quorum has it; slower followers get their spans later.
+ */
+class ReplicationSpans {
+  readonly #add: (batch: SpanContext, acknowledged: Acknowledgement) => void
+  /** Acknowledgements of entries that are not committed yet. */
+  #early: Acknowledgement[] = []
+  /** By the index of the entry. */
+  readonly #batches = new Map<number, SpanContext>()
+
+  constructor(add: (batch: SpanContext, acknowledgement: Acknowledgement) => void) {
+    this.#add = add
+  }
+
+  acknowledged(acknowledgement: Acknowledgement): void {
+    const batch = this.#batches.get(acknowledgement.index)
+    if (batch !== undefined) return this.#add(batch, acknowledgement)
+    this.#early.push(acknowledgement)
+    if (this.#early.length > MAX_EARLY) this.#early.shift()
+  }
+
+  committed(index: number, batch: SpanContext): void {
+    for (const acknowledgement of this.#early)
+      if (acknowledgement.index === index) this.#add(batch, acknowledgement)
+    this.#early = this.#early.filter((acknowledgement) => acknowledgement.index > index)
+    this.#batches.set(index, batch)
+    if (this.#batches.size > MAX_BATCHES) this.#batches.delete(this.#batches.keys().next().value!)
+  }
+}
+
+/** Maximum time for which work waits, in milliseconds. */
+const GATHER_MS = 100
+/** Maximum number of pieces of work in a burst. */
+const MAX_PIECES = 512
+
+/**
+ * Collects work that can wait, and runs it in bursts: creating a span takes several times as long between other work
+ * of the node as right after another span.
+ */
+class DeferredWork {
+  readonly #clock: Clock
+  #waiting: (() => void)[] = []
+  #timer: Timer | undefined
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Runs the work in the order in which it was added. */
+  add(work: () => void): void {
+    this.#waiting.push(work)
+    if (this.#waiting.length >= MAX_PIECES) this.flush()
+    else this.#timer ??= this.#clock.after(GATHER_MS, this.flush)
+  }
+
+  readonly flush = (): void => {
+    this.#clock.cancel(this.#timer)
+    this.#timer = undefined
+    const waiting = this.#waiting
+    this.#waiting = []
+    for (const work of waiting) work()
   }
 }

@@ -1,12 +1,10 @@
 /** The provider for metrics; provider.ts is its counterpart for spans. */
 import type { MeterProvider, PeriodicExportingMetricReaderOptions } from '@opentelemetry/sdk-metrics'
 import { ConcordError, type Context } from '../../core/plugin.ts'
-import { Connections } from './connections.ts'
-import { exportOptions } from './endpoint.ts'
+import { Connections, shutDown } from './connections.ts'
+import { exportOptions, resourceOf } from './endpoint.ts'
 import type { OtelConfig } from './options.ts'
-import { type Api, loadMetrics } from './packages.ts'
-import { resourceOf } from './resource.ts'
-import { shutDown } from './shutdown.ts'
+import { loadMetrics, type Api } from './packages.ts'
 
 interface SharedMeters {
   users: number

@@ -1,13 +1,10 @@
 /** Creates the tracer provider from the config, with its sampler and exporter. */
 import type { Sampler, SpanExporter, TracerProvider } from '@opentelemetry/sdk-trace'
-import type { Context } from '../../core/plugin.ts'
-import { Connections } from './connections.ts'
-import { exportOptions } from './endpoint.ts'
-import { withWarnings } from './lost-spans.ts'
+import { LogThrottle, type Context } from '../../core/plugin.ts'
+import { Connections, shutDown } from './connections.ts'
+import { exportOptions, resourceOf } from './endpoint.ts'
 import type { OtelConfig } from './options.ts'
 import type { Api, TracePackages } from './packages.ts'
-import { resourceOf } from './resource.ts'
-import { shutDown } from './shutdown.ts'
 
 /** Interval between exports, in milliseconds. Spans that the receiver does not accept are dropped. */
 const EXPORT_INTERVAL_MS = 1000
@@ -71,3 +68,36 @@ async function exporterOf(
   const exporter = new found.OTLPTraceExporter(options)
   return config.exporter === 'otlp' ? exporter : connections.follow(exporter, 'sockets', api)
 }
+
+/**
+ * Logs a warning when a receiver does not accept spans: the SDK drops them silently.
+ *
+ * Wraps an exporter, and logs at most one warning a minute.
+ */
+function withWarnings(
+  exporter: SpanExporter,
+  { context, ROOT_CONTEXT }: Pick<Api, 'context' | 'ROOT_CONTEXT'>,
+  { clock, log }: Pick<Context, 'clock' | 'log'>,
+): SpanExporter {
+  const throttle = new LogThrottle(clock)
+  return {
+    export: (spans, done) =>
+      exporter.export(spans, (result) => {
+        const code: number = result.code
+        if (code !== SUCCESS) {
+          const lost = throttle.add(spans.length)
+          const reason = result.error?.message
+          const warn = (): void =>
+            log.warn({ lost, reason }, 'spans are lost: the receiver did not accept them')
+          // An export runs in the async context of the call that triggered it, but does not belong to its trace.
+          if (lost > 0) context.with(ROOT_CONTEXT, warn)
+        }
+        done(result)
+      }),
+    shutdown: () => exporter.shutdown(),
+    forceFlush: async () => exporter.forceFlush?.(),
+  }
+}
+
+/** `ExportResultCode.SUCCESS` of `@opentelemetry/core`. */
+const SUCCESS = 0

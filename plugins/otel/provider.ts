@@ -6,8 +6,8 @@
  */
 import type { Context, Log } from '../../core/plugin.ts'
 import type { OtelConfig } from './options.ts'
-import { type OwnProvider, createProvider } from './own-provider.ts'
-import { type Api, loadSdk, type TracePackages } from './packages.ts'
+import { createProvider, type OwnProvider } from './own-provider.ts'
+import { loadSdk, type Api, type TracePackages } from './packages.ts'
 import { SAMPLED } from './propagation.ts'
 
 interface Shared extends OwnProvider {
@@ -102,4 +102,16 @@ function ensureContextManager(api: Api, { asyncHooks }: TracePackages): void {
   const probe = api.ROOT_CONTEXT.setValue(key, SAMPLED)
   const isKept = api.context.with(probe, () => api.context.active().getValue(key) === SAMPLED)
   if (!isKept) api.context.setGlobalContextManager(new asyncHooks.AsyncLocalStorageContextManager().enable())
+}
+
+let lastSetup: Promise<unknown> = Promise.resolve()
+
+/**
+ * The OpenTelemetry API supports one provider per process. Nodes that open at the same time therefore check for it
+ * one after the other: the first one creates it, and the others find it.
+ */
+export function oneAtATime<T>(work: () => Promise<T>): Promise<T> {
+  const done = lastSetup.then(work)
+  lastSetup = done.catch(() => undefined)
+  return done
 }

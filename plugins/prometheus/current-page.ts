@@ -4,10 +4,9 @@ import type { Calls } from './calls.ts'
 import type { Clients } from './clients.ts'
 import { calls as callNames, disk, members, node, raft, safety, store } from './current-names.ts'
 import { ERROR_TYPES } from './error-types.ts'
-import { type MemberMetrics, onePerName } from './member-states.ts'
-import type { NodeEvents } from './node-events.ts'
+import { onePerName, type MemberMetrics } from './member-states.ts'
+import type { NodeEvents, Safety } from './node-events.ts'
 import { labelled, type Page } from './page.ts'
-import type { Safety } from './safety.ts'
 import type { Timings } from './timings.ts'
 
 /** The data for a page, all from one moment. */

@@ -1,7 +1,7 @@
 /** All metric families of the plugin, by the set of names to which they belong. */
 import { calls, disk, members, node, raft, safety, store } from './current-names.ts'
 import type { Family } from './family.ts'
-import { process } from './process-names.ts'
+import { processFamilies } from './process-metrics.ts'
 import { seed, seedCounts, seedDurations } from './seed-names.ts'
 
 const of = (...groups: readonly Readonly<Record<string, Family>>[]): readonly Family[] =>
@@ -9,6 +9,6 @@ const of = (...groups: readonly Readonly<Record<string, Family>>[]): readonly Fa
 
 export const families = {
   current: of(calls, raft, members, disk, store, node, safety),
-  process: of(process),
+  process: of(processFamilies),
   seed: of(seedDurations, seedCounts, seed),
 } as const

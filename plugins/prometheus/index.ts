@@ -2,11 +2,10 @@
  * Metrics for Prometheus: on their own port, at `/metrics` of the HTTP API, and as text for applications that already
  * serve metrics. docs/metrics.md lists all names.
  */
-import { answer, ConcordError, type Context, definePlugin } from '../../core/plugin.ts'
-import { formatFor } from './accept.ts'
+import { answer, ConcordError, definePlugin, type Context } from '../../core/plugin.ts'
 import { Exporter } from './exporter.ts'
-import { NAMES, type Names, options, type PrometheusConfig, wrongNames } from './options.ts'
-import { CONTENT_TYPES } from './page.ts'
+import { NAMES, options, type Names, type PrometheusConfig, wrongNames } from './options.ts'
+import { CONTENT_TYPES, formatFor } from './page.ts'
 import { MetricsServer } from './server.ts'
 
 /** The service behind `db.plugin('prometheus')`. */

@@ -2,11 +2,9 @@
  * Writes metric families in a format for Prometheus: the text format 0.0.4, or OpenMetrics 1.0. They differ in the
  * names of counters in comments, in the format of bounds, and in the last line.
  */
-import { BOUNDS, ENDS } from './buckets.ts'
-import type { Exemplar, Exemplars } from './exemplars.ts'
 import type { Family } from './family.ts'
-import type { Sizes } from './sizes.ts'
-import type { Timings } from './timings.ts'
+import { BOUNDS, ENDS } from './timings.ts'
+import type { Exemplar, Exemplars, Sizes, Timings } from './timings.ts'
 
 export type Format = 'text' | 'openmetrics'
 
@@ -140,3 +138,21 @@ function exemplarText({ trace, ms, atMs }: Exemplar): string {
 
 const numberText = (value: number): string =>
   Number.isFinite(value) ? String(value) : value > 0 ? '+Inf' : value < 0 ? '-Inf' : 'NaN'
+
+/**
+ * Selects the format by the `Accept` header. OpenMetrics is used only if the client names it, because other readers
+ * know only the older text format.
+ */
+export function formatFor(accept: string | undefined): Format {
+  let text = 0
+  let openmetrics = 0
+  for (const range of (accept ?? '').toLowerCase().split(',')) {
+    const [type = '', ...parameters] = range.split(';').map((part) => part.trim())
+    const qualityText = parameters.find((parameter) => parameter.startsWith('q='))
+    const quality = qualityText === undefined ? 1 : Number(qualityText.slice(2))
+    if (!(quality > 0 && quality <= 1)) continue
+    if (type === 'application/openmetrics-text') openmetrics = Math.max(openmetrics, quality)
+    else if (type === 'text/plain') text = Math.max(text, quality)
+  }
+  return openmetrics > 0 && openmetrics >= text ? 'openmetrics' : 'text'
+}

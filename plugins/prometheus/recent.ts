@@ -3,7 +3,7 @@
  * of a window are stored and subtracted.
  */
 import { build } from 'hdr-histogram-js'
-import { middleOf } from './buckets.ts'
+import { middleOf } from './timings.ts'
 import type { Timings } from './timings.ts'
 
 /** Duration of a window; quantiles cover the current and the previous one. */

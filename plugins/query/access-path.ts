@@ -1,9 +1,8 @@
 /** Decides how a query finds its candidates: in key order, or through an index that has fewer of them. */
 import type { IndexRange, Key, OperationCall, PluginIndexes, Scan, ScannedRecord } from '../../core/plugin.ts'
-import { cheapest, inOrder } from './indexes/look-up.ts'
-import { Statistics } from './indexes/statistics.ts'
+import { cheapest, inOrder, Statistics } from './indexes/look-up.ts'
 import type { Sorting } from './order.ts'
-import type { SelectionInput, KeyBounds } from './selection.ts'
+import type { KeyBounds, SelectionInput } from './selection.ts'
 
 /** The parameters of a query that determine its access path. */
 export interface Plan {

@@ -3,18 +3,24 @@
  * deletes all of its keys if none of them has changed since. If some have changed, another command deletes the others.
  */
 import {
+  ConcordError,
+  SELECTOR_LIMITS,
   type Key,
   type OperationCall,
   type Revision,
   type Store,
-  ConcordError,
-  SELECTOR_LIMITS,
 } from '../../core/plugin.ts'
 import { accessPathOf } from './access-path.ts'
-import { isEvidentlyGlob, matchesEveryKey, readRegex } from './pattern.ts'
 import { refuse, refuseDescribed } from './refuse.ts'
-import { type Call, searchFor } from './search.ts'
-import { type SelectionInput, boundsOf, startOf } from './selection.ts'
+import { searchFor, type Call } from './search.ts'
+import {
+  boundsOf,
+  isEvidentlyGlob,
+  matchesEveryKey,
+  readRegex,
+  startOf,
+  type SelectionInput,
+} from './selection.ts'
 
 export interface DeletionInput extends SelectionInput {
   readonly all: boolean

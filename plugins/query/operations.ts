@@ -1,27 +1,27 @@
 /** The operations of the plugin. methods.ts has the types of their methods. */
 import {
+  operation,
   type Access,
   type Entry,
   type Field,
   type Operation,
   type OperationCall,
-  operation,
 } from '../../core/plugin.ts'
 import { deleteWhere } from './delete.ts'
+import { indexingOf } from './indexes/indexing.ts'
 import type { QueryMethods } from './methods.ts'
-import { type Page, queryPage } from './page.ts'
+import { queryPage, type Page } from './page.ts'
 import {
   deletionSchema,
-  explanationSchema,
   entrySchema,
+  explanationSchema,
   filterSchema,
   orderSchema,
   pageSchema,
 } from './schemas.ts'
-import { indexingOf } from './engine.ts'
-import { type Call, count, explain, query } from './search.ts'
+import { count, explain, query, type Call } from './search.ts'
+import { boundsOf, type SelectionInput } from './selection.ts'
 import type { QueryService } from './service.ts'
-import { type SelectionInput, boundsOf } from './selection.ts'
 
 const regex = { type: 'value', schema: { type: 'string', minLength: 1 }, optional: true } as const
 

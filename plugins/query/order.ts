@@ -1,8 +1,7 @@
 /** The order of a query, and positions in it, from which another query can continue. */
-import { type Entry, type Key, compareKeys, fromJson, readJson, toJson } from '../../core/plugin.ts'
-import { memberAt, namesIn, type Path } from './path.ts'
+import { compareKeys, fromJson, readJson, toJson, type Entry, type Key } from '../../core/plugin.ts'
 import { refuse } from './refuse.ts'
-import { compareValues, typeOf, type ValueType } from './values.ts'
+import { compareValues, memberAt, namesIn, type Path, type ValueType, typeOf } from './values.ts'
 
 /**
  * `descending` means by key. For an order by a member of the values, missing members come first, followed by the

@@ -2,9 +2,10 @@
  * Sorts matches in another order than that of the scan. While all matches are read, a heap keeps the first `limit` of
  * them, with the last one on top; at the end they are sorted, with pauses. The size of the heap is limited in bytes.
  */
-import { type Entry, type OperationCall, type ScannedRecord, ConcordError } from '../../core/plugin.ts'
-import { comparePositions, type SortPosition, type Sorting } from './order.ts'
-import { memberAt } from './path.ts'
+import { isMap, isSet } from 'node:util/types'
+import { ConcordError, type Entry, type OperationCall, type ScannedRecord } from '../../core/plugin.ts'
+import { comparePositions, type Sorting, type SortPosition } from './order.ts'
+import { memberAt } from './values.ts'
 
 /** Maximum size of the matches that one query keeps at the same time. */
 export const MAX_KEPT_BYTES = 32 * 1024 * 1024
@@ -99,4 +100,20 @@ export class OrderedEntries {
     heap[at] = moved
     return top
   }
+}
+
+/** Estimated memory of an entry, for results with a size limit. An entry without its value counts only its key. */
+export const sizeOfEntry = ({ key, value }: Entry): number => OVERHEAD_BYTES + key.length + sizeOf(value)
+
+function sizeOf(value: unknown): number {
+  if (typeof value === 'string') return value.length
+  if (typeof value !== 'object' || value === null) return 8
+  if (ArrayBuffer.isView(value)) return value.byteLength
+  let bytes = 16
+  if (isMap(value) || isSet(value)) {
+    for (const [key, item] of value.entries()) bytes += sizeOf(key) + sizeOf(item)
+  } else {
+    for (const [name, item] of Object.entries(value)) bytes += name.length + sizeOf(item)
+  }
+  return bytes
 }

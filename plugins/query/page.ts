@@ -1,8 +1,8 @@
 /** Reads one page of the entries of a query, and whether there are more. */
 import type { Entry } from '../../core/plugin.ts'
 import { positionOf, readOrder } from './order.ts'
-import { type Call, type QueryInput, query } from './search.ts'
-import { sizeOfEntry } from './size.ts'
+import { sizeOfEntry } from './ordered.ts'
+import { query, type Call, type QueryInput } from './search.ts'
 
 /** A page of the matches of a query, in its order. */
 export interface Page<T = unknown> {

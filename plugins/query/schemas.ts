@@ -1,4 +1,4 @@
-/** Schemas of queries for the API document. */
+/** Schemas of queries and indexes for the API document. */
 import type { JsonSchema } from '../../core/plugin.ts'
 
 const text = { type: 'string' } as const
@@ -66,3 +66,27 @@ export const deletionSchema = object({
   last: textOrNull,
   segments: { type: 'array', items: object({ prefix: text, keys: number }) },
 })
+
+const flag = { type: 'boolean' } as const
+
+export const pathSchema: JsonSchema = {
+  type: ['string', 'array'],
+  items: text,
+  examples: ['address.city', ['address', 'city']],
+}
+
+export const indexesSchema: JsonSchema = {
+  type: 'array',
+  items: object({
+    name: text,
+    prefix: text,
+    paths: { type: 'array', items: { type: 'array', items: text } },
+    unique: flag,
+    multi: flag,
+    isReady: flag,
+  }),
+}
+
+export const createdSchema = object({ created: flag })
+export const droppedSchema = object({ dropped: flag })
+export const rebuiltSchema = object({ rebuilt: flag })

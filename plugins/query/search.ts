@@ -1,5 +1,6 @@
 /** Reads the entries of a selection: as a stream, as a count, or as an explanation. */
 import {
+  compareKeys,
   type Entry,
   type Key,
   type OperationCall,
@@ -7,14 +8,12 @@ import {
   type Revision,
   type Scan,
   type ScannedRecord,
-  compareKeys,
 } from '../../core/plugin.ts'
-import { type AccessPath, accessPathOf } from './access-path.ts'
-import { EntryReader } from './entry-reader.ts'
+import { accessPathOf, type AccessPath } from './access-path.ts'
 import { comparePositions, readOrder, type Sorting } from './order.ts'
 import { OrderedEntries } from './ordered.ts'
-import { memberAt } from './path.ts'
-import { type SelectionInput, type KeyBounds, boundsOf, readSelection } from './selection.ts'
+import { boundsOf, readSelection, type KeyBounds, type SelectionInput } from './selection.ts'
+import { memberAt } from './values.ts'
 import type { Observations } from './where.ts'
 
 export interface Call extends Pick<OperationCall, 'scan' | 'pause' | 'mayRead'> {
@@ -199,4 +198,59 @@ export async function explain(call: Call, input: QueryInput): Promise<Explanatio
 /** `pick` has already processed the matches when a page arrives. */
 async function drain(scan: Scan<unknown>): Promise<void> {
   for await (const _ of scan);
+}
+
+/** After this many entries, the event loop can run other work, however long the page is. */
+const MAX_AT_ONCE = 32
+
+/**
+ * Returns the entries of a query one after another from pages: within a page, the reader need not wait for a promise.
+ */
+class EntryReader implements AsyncIterableIterator<Entry, undefined> {
+  readonly #scan: Pick<Scan<unknown>, 'sees'>
+  readonly #pages: AsyncIterator<readonly Entry[]>
+  #page: readonly Entry[] = []
+  #at = 0
+  #taken = 0
+
+  /** @param scan the scan that has produced the pages. */
+  constructor(scan: Pick<Scan<unknown>, 'sees'>, pages: AsyncIterable<readonly Entry[]>) {
+    this.#scan = scan
+    this.#pages = pages[Symbol.asyncIterator]()
+  }
+
+  /** The next entry, if it is available without waiting. Throws the errors with which `next` rejects. */
+  take(): Entry | undefined {
+    if (this.#taken >= MAX_AT_ONCE) return undefined
+    while (this.#at < this.#page.length) {
+      const entry = this.#page[this.#at++]!
+      // Checked for each entry: a reader may be slow, and lose its permissions in the meantime.
+      if (!this.#scan.sees(entry.key)) continue
+      this.#taken++
+      return entry
+    }
+    return undefined
+  }
+
+  async next(): Promise<IteratorResult<Entry, undefined>> {
+    this.#taken = 0
+    for (;;) {
+      const entry = this.take()
+      if (entry !== undefined) return { done: false, value: entry }
+      const { done, value } = await this.#pages.next()
+      if (done === true) return { done, value: undefined }
+      this.#page = value
+      this.#at = 0
+    }
+  }
+
+  async return(): Promise<IteratorResult<Entry, undefined>> {
+    this.#page = []
+    await this.#pages.return?.()
+    return { done: true, value: undefined }
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
 }

@@ -3,18 +3,17 @@
  * such calls, and for short results. A list is built in memory, so its size is limited; that of `db.query` is not.
  */
 import {
+  ConcordError,
   type CallOptions,
   type Consistency,
   type Entry,
   type Key,
   type Store,
-  ConcordError,
 } from '../../core/plugin.ts'
 import type { DeleteSelection } from './methods.ts'
-import { MAX_KEPT_BYTES } from './ordered.ts'
+import { MAX_KEPT_BYTES, sizeOfEntry } from './ordered.ts'
 import { refuse } from './refuse.ts'
 import type { Selection } from './selection.ts'
-import { sizeOfEntry } from './size.ts'
 
 /** Options of the service's calls. */
 export interface ListOptions extends CallOptions {

@@ -1,9 +1,44 @@
-/**
- * Compares values, for conditions and for sorting. Types are not converted: 10, 10n and '10' have three different
+/** Finds fields in values by their path, and compares values, for conditions and for sorting.
+ * Types are not converted: 10, 10n and '10' have three different
  * types, and none of them are equal.
  */
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
 import { compareKeys, deepEqualValues } from '../../core/plugin.ts'
+import { refuse } from './refuse.ts'
+
+/** The path to a member of a value: names separated by dots, or a list of names; `[]` is the value itself. */
+export type Path = string | readonly string[]
+
+/** @param at position of the path in the input, for the error. */
+export function namesIn(path: unknown, at: string): readonly string[] {
+  const names = typeof path === 'string' ? path.split('.') : path
+  const isList = Array.isArray(names) && names.every((name) => typeof name === 'string')
+  if (!isList || (typeof path === 'string' && names.includes(''))) {
+    refuse(
+      at,
+      path,
+      "names separated by dots, such as 'address.city', or a list of names; [] is the value itself",
+    )
+  }
+  return [...(names as readonly string[])]
+}
+
+export const isSamePath = (a: readonly string[], b: readonly string[]): boolean =>
+  a.length === b.length && a.every((name, at) => name === b[at])
+
+/** Undefined if the member is missing. Members of arrays are addressed by their index. */
+export function memberAt(value: unknown, names: readonly string[]): unknown {
+  let found = value
+  for (const name of names) {
+    if (typeof found !== 'object' || found === null || ArrayBuffer.isView(found)) return undefined
+    // The property `length` of an array is not a member.
+    if (Array.isArray(found) ? !ARRAY_INDEX.test(name) : !Object.hasOwn(found, name)) return undefined
+    found = (found as Readonly<Record<string, unknown>>)[name]
+  }
+  return found
+}
+
+const ARRAY_INDEX = /^(0|[1-9]\d*)$/
 
 /** The order of values of different types; missing values come first. */
 const TYPES = [

@@ -2,9 +2,17 @@
  * Conditions on values as data, for callers that cannot pass a function. They are converted once to a function of the
  * value. Unknown names are refused, because ignoring a condition would select more keys.
  */
-import { memberAt, namesIn, type Path } from './path.ts'
 import { refuse, refuseDescribed } from './refuse.ts'
-import { compareValues, isEqual, isOrdered, typeOf, type ValueType } from './values.ts'
+import {
+  compareValues,
+  isEqual,
+  isOrdered,
+  memberAt,
+  namesIn,
+  type Path,
+  type ValueType,
+  typeOf,
+} from './values.ts'
 
 /** A condition on one member of a value. All given operators must apply; at least one is required. */
 export interface Comparison {

@@ -2,15 +2,14 @@
 import { access, constants, readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { decodeText, type LocalCommandCall, UndecodableText } from '../../../core/plugin.ts'
-import { filterOf, formatOf, type GivenOptions, invalid, limitOf } from './command-options.ts'
+import { headIn, verify } from '../chain/verify.ts'
 import { directoryOf } from '../directory.ts'
 import { listFiles } from '../files.ts'
-import { tail } from '../reader/follow.ts'
-import { headIn } from '../chain/head-text.ts'
 import type { AuditEntry, AuditReport } from '../methods.ts'
 import type { AuditConfig } from '../options.ts'
+import { tail } from '../reader/follow.ts'
 import { exported, newestFirst } from '../reader/read-log.ts'
-import { verify } from '../chain/verify.ts'
+import { filterOf, formatOf, invalid, limitOf, type GivenOptions } from './command-options.ts'
 
 /**
  * Time before an incomplete log is checked again, in milliseconds: a running node may still be writing the last entry.

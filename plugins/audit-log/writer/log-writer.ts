@@ -3,19 +3,16 @@
  * written before any newer ones. A partly written entry is removed, so that no other entry is appended to it.
  */
 import { readdirSync, statSync, unlinkSync, writeSync } from 'node:fs'
-import { type Entry, type Extra, OWN } from './batch.ts'
-import { type Head, START } from '../chain/chain.ts'
+import { START, type Head } from '../chain/chain.ts'
 import { Digest } from '../chain/digest.ts'
-import { EntryJson } from './entry-json.ts'
-import { type LogFile, dayOf, logFiles, oldestKept } from '../files.ts'
-import { Inventory, ownFiles } from './inventory.ts'
-import { LineBuffer } from './line-buffer.ts'
-import { makeLogDirectory } from './make-directory.ts'
-import { OpenFile, type WriteSync, isMissing } from './open-file.ts'
+import { dayOf, logFiles, oldestKept, type LogFile } from '../files.ts'
 import { openPseudonyms } from '../pseudonyms.ts'
-import { type Resumption, unwritten } from './resumption.ts'
-import { isContinuable, newestHead, tailOf } from './tail.ts'
 import { jsonOf } from '../text.ts'
+import { entriesIn, OWN, type Batch, type Entry, type Extra } from './batch.ts'
+import { EntryJson, LineBuffer } from './entry-json.ts'
+import { Inventory, ownFiles } from './inventory.ts'
+import { isMissing, makeLogDirectory, OpenFile, type WriteSync } from './open-file.ts'
+import { isContinuable, newestHead, tailOf } from './tail.ts'
 
 /** Device and inode of the directory that the node has locked, or why it holds no lock. */
 export type LockState =
@@ -308,4 +305,26 @@ const lockError = ({ error, code }: LockState): Error => Object.assign(new Error
 /** An entry that the log writes about itself. */
 export function ownEntry(operation: string, atMs: number, extra: Extra): Entry {
   return { kind: { ...OWN, operation }, atMs, revision: 0, keys: undefined, extra }
+}
+
+/**
+ * The state of a writer whose thread has ended, so that the next one can write the entries that are missing in the log.
+ */
+export interface Resumption {
+  /**
+   * Sequence number of the newest entry when the writer last confirmed that everything was written; undefined if it
+   * never did.
+   */
+  readonly after: number | undefined
+  /** Maximum number of entries about the log itself that the writer may have added since. */
+  readonly ownEntries: number
+  /** Batches that were sent since, in order. */
+  readonly batches: readonly Batch[]
+}
+
+/** Returns the entries that are not in the log yet. @param head of the log when the next writer opens it. */
+export function unwritten({ after, ownEntries, batches }: Resumption, { seq }: Head): Entry[] {
+  // If in doubt, an entry is written twice rather than lost.
+  const written = after === undefined ? 0 : Math.max(0, seq - after - ownEntries)
+  return batches.flatMap(entriesIn).slice(written)
 }

@@ -5,9 +5,9 @@
  */
 import type { Clock, Timer } from '../../../core/plugin.ts'
 import { START } from '../chain/chain.ts'
-import type { Resumption } from './resumption.ts'
+import type { Resumption } from './log-writer.ts'
 import type { FromWriter, ToWriter, WriterStart } from './writer-messages.ts'
-import { type WriterPort, openWriter } from './writer-port.ts'
+import { openWriter, type WriterPort } from './writer-port.ts'
 
 /** Pause before a thread is replaced for the first time, in milliseconds. */
 const FIRST_PAUSE_MS = 100

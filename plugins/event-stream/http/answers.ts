@@ -1,14 +1,14 @@
 /** Responds to a request for a watch: with events, lines of JSON, or a long poll. */
 import {
   answer,
-  type Clock,
   ConcordError,
   derivedStream,
-  type RouteCall,
   toJson,
+  type Clock,
+  type Revision,
+  type RouteCall,
 } from '../../../core/plugin.ts'
 import type { WatchBatch, WatchOptions } from '../methods.ts'
-import { eventForm } from './events.ts'
 import { requestOf, selectedBy } from './input.ts'
 import { answerForm, poll, POSITION_MS } from './long-poll.ts'
 import type { Admission, Tickets } from './tickets.ts'
@@ -86,3 +86,26 @@ const bodyOf = (
       if (isLast(batch)) return
     }
   })
+
+/**
+ * Formats batches as events of `text/event-stream`. Event ids are revisions. Only batches from which a client can
+ * resume set an id: a page that reconnects in the middle of a snapshot therefore restarts it.
+ *
+ * For one stream. Batches have no event name, because a page's `onmessage` receives only unnamed events; heartbeats
+ * have a name, and no id.
+ */
+function eventForm(): (batch: WatchBatch) => string {
+  let position: Revision | undefined
+  return ({ leaderlessMs, ...batch }) => {
+    const { revision, snapshot } = batch
+    if (snapshot === 'begin' || snapshot === 'part') return message(batch)
+    const hasMoved = revision !== position
+    position = revision
+    const moved = hasMoved || snapshot === 'end' ? `id: ${revision}\n${message(batch)}` : ''
+    if (leaderlessMs === undefined) return moved
+    return `${moved}event: heartbeat\n${message({ revision, leaderlessMs })}`
+  }
+}
+
+/** JSON contains no raw line breaks: those in strings are escaped as `\n`. */
+const message = (data: object): string => `data: ${JSON.stringify(toJson(data))}\n\n`

@@ -5,10 +5,10 @@
 import type { ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
-import { type Clock, derivedStream } from '../../../core/plugin.ts'
+import { derivedStream, type Clock } from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
-import { closeSource } from './reply.ts'
 import { isStopped } from '../server/stopped-servers.ts'
+import { closeSource } from './reply.ts'
 
 /** TCP keep-alive for idle connections: detects clients that have vanished. */
 const KEEP_ALIVE_MS = 30_000
@@ -70,4 +70,25 @@ function flushed(
       yield chunk
     }
   })
+}
+
+/** Parts are made for this long without a pause. */
+const STEP_MS = 2
+
+/**
+ * Sends a large response in parts, each of which is made when the client has read the one before. Between them the node
+ * does its other work: a leader that writes JSON for too long loses its leadership.
+ */
+export function partsStream(parts: Iterable<string>, clock: Clock): Readable {
+  return Readable.from(inSteps(parts, clock), { objectMode: false })
+}
+
+async function* inSteps(parts: Iterable<string>, clock: Clock): AsyncGenerator<string> {
+  let untilMs = clock.monotonicMs() + STEP_MS
+  for (const part of parts) {
+    yield part
+    if (clock.monotonicMs() < untilMs) continue
+    await new Promise<void>((resolve) => clock.soon(resolve))
+    untilMs = clock.monotonicMs() + STEP_MS
+  }
 }

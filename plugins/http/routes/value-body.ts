@@ -1,8 +1,16 @@
 /** Values in bodies: JSON with the tagged forms, or plain text or bytes as the value itself. */
 import { isUint8Array } from 'node:util/types'
-import { decodeText, fromJson, type RouteCall, UndecodableText, type Value } from '../../../core/plugin.ts'
-import { mediaType } from './route-call.ts'
+import {
+  ConcordError,
+  decodeText,
+  fromJson,
+  readJson,
+  type RouteCall,
+  type Value,
+  UndecodableText,
+} from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
+import { mediaType } from './route-call.ts'
 
 const BYTES = 'application/octet-stream'
 const TEXT = 'text/plain'
@@ -89,4 +97,21 @@ export function* jsonMembers<T>(
     before = ','
   }
   yield before === '{' ? '{}' : '}'
+}
+
+/**
+ * Parses the JSON of a request: UTF-8, or UTF-16 with a byte order mark, under the rules of `readJson`.
+ *
+ * @throws HttpError `INVALID_REQUEST`
+ */
+export function parseBody(bytes: Buffer): unknown {
+  try {
+    return readJson(decodeText(bytes))
+  } catch (error) {
+    if (error instanceof UndecodableText) {
+      throw new HttpError('INVALID_REQUEST', `invalid JSON: the body is not UTF-8 (line ${error.line})`)
+    }
+    if (ConcordError.is(error)) throw new HttpError('INVALID_REQUEST', error.message)
+    throw error
+  }
 }

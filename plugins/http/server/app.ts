@@ -4,6 +4,13 @@
  * table. Only internal errors of a request are logged.
  */
 import { isUint8Array } from 'node:util/types'
+import type {
+  FastifyInstance,
+  FastifyReply,
+  FastifyRequest,
+  FastifyServerOptions,
+  onRequestHookHandler,
+} from 'fastify'
 import {
   accessFor,
   type Authorization,
@@ -12,26 +19,7 @@ import {
   type Route,
   type Tracer,
 } from '../../../core/plugin.ts'
-import type {
-  FastifyInstance,
-  FastifyReply,
-  FastifyRequest,
-  FastifyServerOptions,
-  onRequestHookHandler,
-} from 'fastify'
-import { parseBody } from '../json-body.ts'
-import { Call, type CallOwner, mediaType, tokenOf } from '../routes/route-call.ts'
-import { clientKeyBy, type TokenIdOf } from './client-key.ts'
-import { EVENTS, hasReceivedEnd, withErrorEvents } from '../routes/event-source.ts'
-import { FollowedRequests } from '../followed-requests.ts'
-import { isForLeader } from '../routes/leader-redirect.ts'
-import { listAt } from '../routes/list-route.ts'
-import type { Listeners } from './listeners.ts'
-import { answerInTurn } from './pipelining.ts'
-import { limitRequests, watchRequests } from './request-checks.ts'
 import { checkSchemas, validatorFor } from '../openapi/validation.ts'
-import { notFoundIn, urlOf } from './not-found.ts'
-import { addExtras } from './optional-extras.ts'
 import type { Peers } from '../optional-packages.ts'
 import { HttpError, type Problem } from '../problem.ts'
 import {
@@ -43,10 +31,21 @@ import {
   type RefusalOwner,
   type RouteMark,
 } from '../refusals.ts'
-import { type OpenStream, sendResult } from '../routes/reply.ts'
-import { Streams } from '../routes/streams.ts'
-import { partsStream } from '../routes/parts-stream.ts'
+import { FollowedRequests } from '../request-events.ts'
+import { EVENTS, hasReceivedEnd, withErrorEvents } from '../routes/event-source.ts'
+import { isForLeader } from '../routes/leader-redirect.ts'
+import { listAt } from '../routes/list-route.ts'
+import { sendResult, type OpenStream } from '../routes/reply.ts'
+import { Call, mediaType, tokenOf, type CallOwner } from '../routes/route-call.ts'
+import { partsStream, Streams } from '../routes/streams.ts'
+import { parseBody } from '../routes/value-body.ts'
+import { clientKeyBy, type TokenIdOf } from './client-key.ts'
+import type { Listeners } from './listeners.ts'
+import { notFoundIn, urlOf } from './not-found.ts'
+import { addExtras } from './optional-extras.ts'
 import type { PendingResponses } from './pending-responses.ts'
+import { answerInTurn } from './pipelining.ts'
+import { limitRequests, watchRequests } from './request-checks.ts'
 import { takeStreams, uploadOf } from './uploads.ts'
 
 /** Maximum length of a path: a key of 1024 bytes, each of them percent-encoded, and the query. */

@@ -35,7 +35,7 @@ export class ConnectionLimit {
   }
 
   #opened(socket: Socket): void {
-    // A connection comes twice if its upgrade was declined: see declined-upgrade.ts.
+    // A connection comes twice if its upgrade was declined: see `declineUpgrade`.
     if (this.#known.has(socket)) return
     this.#known.add(socket)
     if (this.#open >= this.#limit) return this.#exceed(socket)

@@ -1,10 +1,9 @@
 /** What the config turns on, each by a package of its own: access for pages of other origins, and a limit on requests. */
 import type { FastifyInstance } from 'fastify'
 import type { OfferedRoute } from '../../../core/plugin.ts'
+import { HttpError } from '../problem.ts'
 import type { AppOwner } from './app.ts'
 import type { ClientKey } from './client-key.ts'
-import { exposedHeaders } from './exposed-headers.ts'
-import { HttpError } from '../problem.ts'
 
 export async function addExtras(
   app: FastifyInstance,
@@ -38,4 +37,26 @@ export async function addExtras(
       },
     })
   }
+}
+
+const OF_ERRORS = ['allow', 'location', 'retry-after', 'www-authenticate']
+/** Of `@fastify/rate-limit`. */
+const OF_RATE_LIMIT = ['x-ratelimit-limit', 'x-ratelimit-remaining', 'x-ratelimit-reset']
+const OF_TRACES = ['traceparent', 'tracestate']
+
+/**
+ * The response headers that a page of another origin may read: those that the routes declare, and those that any response
+ * may have.
+ */
+function exposedHeaders(
+  offered: readonly OfferedRoute[],
+  { hasRateLimit, hasTraces }: { readonly hasRateLimit: boolean; readonly hasTraces: boolean },
+): string[] {
+  const declared = offered.flatMap(({ route }) =>
+    Object.values(route.responses).flatMap(({ headers }) => Object.keys(headers ?? {})),
+  )
+  const all = [...declared, ...OF_ERRORS]
+  if (hasRateLimit) all.push(...OF_RATE_LIMIT)
+  if (hasTraces) all.push(...OF_TRACES)
+  return [...new Set(all.map((name) => name.toLowerCase()))].sort()
 }

@@ -4,23 +4,23 @@
  * anything for it. Every other upgrade request gets a response, too.
  */
 import type { EventEmitter } from 'node:events'
-import { STATUS_CODES, type IncomingMessage, type ServerResponse } from 'node:http'
+import { STATUS_CODES, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
+import type { TLSSocket } from 'node:tls'
 import {
-  type Clock,
+  ConcordError,
   CONNECT_PATH,
   CONNECT_PROTOCOL,
-  ConcordError,
+  type Clock,
   type EndpointPort,
   type Log,
   type Route,
   type Timer,
 } from '../../../core/plugin.ts'
-import type { ConnectionLimit } from './connection-limit.ts'
-import { declineUpgrade } from './declined-upgrade.ts'
+import { HttpError, PROBLEM_JSON, problemJson, problemOf, type Problem } from '../problem.ts'
 import { tokenOf } from '../routes/route-call.ts'
-import { HttpError, type Problem, problemJson, problemOf, PROBLEM_JSON } from '../problem.ts'
 import { object, timeoutMs } from '../routes/schemas.ts'
+import type { ConnectionLimit } from './connection-limit.ts'
 
 /** An idle connection counts towards the limit, too, so its token is checked again after this time. */
 const AUTHORIZED_AGAIN_MS = 60_000
@@ -241,4 +241,36 @@ function refuse(socket: Socket, problem: Problem): void {
   socket.end(`HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n${lines.join('\r\n')}\r\n\r\n${text}`, () =>
     socket.destroy(),
   )
+}
+
+/** Headers for the connection itself, which name the protocol that is not used. */
+const OFFER = new Set(['upgrade', 'connection', 'http2-settings'])
+
+/**
+ * A server may ignore an upgrade (RFC 9110, 7.8): it then handles the request as an ordinary one, as clients expect that
+ * offer HTTP/2 with every request. Node.js lets a server choose only since 24.9 and 22.21, and otherwise has left the
+ * connection to the listeners of `upgrade`. This gives it back: the same request arrives again, without its `Upgrade`.
+ *
+ * @returns false if the server of the connection is not known.
+ */
+function declineUpgrade(
+  request: IncomingMessage,
+  socket: Socket & { readonly server?: Server },
+  head: Buffer,
+): boolean {
+  const { server } = socket
+  if (server === undefined) return false
+  socket.unshift(Buffer.concat([Buffer.from(headOf(request), 'latin1'), head]))
+  server.emit((socket as TLSSocket).encrypted ? 'secureConnection' : 'connection', socket)
+  return true
+}
+
+function headOf({ method, url, httpVersion, rawHeaders, headers }: IncomingMessage): string {
+  const lines = [`${method} ${url} HTTP/${httpVersion}`]
+  for (let at = 0; at < rawHeaders.length; at += 2) {
+    const name = rawHeaders[at]!
+    if (!OFFER.has(name.toLowerCase())) lines.push(`${name}: ${rawHeaders[at + 1]!}`)
+  }
+  if (/\bclose\b/i.test(headers.connection ?? '')) lines.push('Connection: close')
+  return `${lines.join('\r\n')}\r\n\r\n`
 }

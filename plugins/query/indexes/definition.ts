@@ -1,7 +1,7 @@
 /** The definition of an index: the form for callers, its validation, and the form in the slice. */
 import type { IndexDefinition } from '../../../core/plugin.ts'
-import { type Path, isSamePath, namesIn } from '../path.ts'
 import { refuse, refuseDescribed } from '../refuse.ts'
+import { isSamePath, namesIn, type Path } from '../values.ts'
 
 /** An index to create, in the config or with `db.indexes.create`. */
 export interface NewIndex {

@@ -4,14 +4,15 @@
  * before the index.
  */
 import {
-  type Context,
   ConcordError,
+  type Context,
   type ErrorCode,
   type OperationCall,
   type Timer,
 } from '../../../core/plugin.ts'
-import { type NewIndex, checkName, readDefinition, shownDefinition } from './definition.ts'
-import { type IndexAnswer, type IndexCommand, refusedKey } from './slice.ts'
+import type { QueryService } from '../service.ts'
+import { checkName, readDefinition, shownDefinition, type NewIndex } from './definition.ts'
+import { refusedKey, type IndexAnswer, type IndexCommand } from './slice.ts'
 
 /** Interval for finding indexes that another node has declared or left incomplete, in milliseconds. */
 const CHECK_MS = 5000
@@ -226,3 +227,14 @@ const notUnique = (keys: string, name: string): string =>
   `indexes.create: ${keys} have the same value, so the index ${JSON.stringify(name)} cannot be unique; it was not created`
 
 const PERMANENT: ReadonlySet<ErrorCode> = new Set(['INVALID_ARGUMENT', 'NOT_UNIQUE'])
+
+/** Internal objects for the plugin's operations, which are not part of the service for applications. */
+const engines = new WeakMap<QueryService, Indexing>()
+
+/** Connects the indexes of a node with its service. */
+export function withIndexing(service: QueryService, indexing: Indexing): QueryService {
+  engines.set(service, indexing)
+  return service
+}
+
+export const indexingOf = (service: QueryService): Indexing => engines.get(service)!

@@ -1,10 +1,10 @@
 /** The operations of `db.indexes`. methods.ts in this folder has the types of their methods. */
-import { type Field, type OperationCall, type SliceIndex, operation } from '../../../core/plugin.ts'
-import { indexingOf } from '../engine.ts'
+import { operation, type Field, type OperationCall, type SliceIndex } from '../../../core/plugin.ts'
+import { createdSchema, droppedSchema, indexesSchema, pathSchema, rebuiltSchema } from '../schemas.ts'
 import type { QueryService } from '../service.ts'
 import type { NewIndex } from './definition.ts'
+import { indexingOf } from './indexing.ts'
 import type { IndexInfo } from './methods.ts'
-import { createdSchema, droppedSchema, indexesSchema, pathSchema, rebuiltSchema } from './schemas.ts'
 
 type Call = OperationCall<QueryService>
 

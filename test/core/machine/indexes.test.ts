@@ -7,8 +7,7 @@ import { createMachine, duplicateKeys, dueAt, find, pluginSpace, scan } from '..
 import type { IndexDefinition, Machine } from '../../../core/machine/index.ts'
 import { beginningWith } from '../../../core/machine/keyspace/order.ts'
 import { between, keyStart, termOf } from '../../../core/machine/indexes/index-keys.ts'
-import { compareValues } from '../../../plugins/query/values.ts'
-import { memberAt } from '../../../plugins/query/path.ts'
+import { compareValues, memberAt } from '../../../plugins/query/values.ts'
 import { Log, c, contents, dump, load, pick, random, replay, snapshotBytes } from './harness.ts'
 import { anyIndex, anyValue, commitAny, notes } from './workload.ts'
 

@@ -14,8 +14,7 @@ import {
 } from '../../../core/codec/index.ts'
 import { collectDue, createMachine, duplicateKeys, scan } from '../../../core/machine/index.ts'
 import type { CommandResult, IndexDefinition, Machine, Op, Slice } from '../../../core/machine/index.ts'
-import { memberAt } from '../../../plugins/query/path.ts'
-import { compareValues } from '../../../plugins/query/values.ts'
+import { compareValues, memberAt } from '../../../plugins/query/values.ts'
 import { Log, type Random, c, dump, load, pick, plain, random, replay, snapshotBytes } from './harness.ts'
 
 const INDEXES: Readonly<Record<string, IndexDefinition>> = {

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { ChangeBatch, ChangeReading } from '../../../core/plugin.ts'
 import { OpenWatches } from '../../../plugins/event-stream/open-watches.ts'
 import { selectionOf } from '../../../plugins/event-stream/selection.ts'
-import { SnapshotTurns } from '../../../plugins/event-stream/snapshot-limiter.ts'
+import { SnapshotTurns } from '../../../plugins/event-stream/snapshot.ts'
 import { type Beginning, WatchStream } from '../../../plugins/event-stream/watch-stream.ts'
 import { ManualClock } from '../../runtime/storage/fixtures.ts'
 

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SnapshotTurns } from '../../../plugins/event-stream/snapshot-limiter.ts'
+import { SnapshotTurns } from '../../../plugins/event-stream/snapshot.ts'
 import { memoryNode } from '../../support/node.ts'
 
 const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))

@@ -2,9 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { BOUNDS, ENDS, SLOTS, middleOf, slotOf } from '../../../plugins/prometheus/buckets.ts'
 import { Recent } from '../../../plugins/prometheus/recent.ts'
-import { Timings } from '../../../plugins/prometheus/timings.ts'
+import { BOUNDS, ENDS, middleOf, slotOf, SLOTS, Timings } from '../../../plugins/prometheus/timings.ts'
 
 test('a duration is counted in the bucket whose bound it does not exceed, to the microsecond', () => {
   for (const [at, seconds] of BOUNDS.entries()) {

@@ -5,7 +5,7 @@ import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { EventLoopDelay } from '../../../plugins/prometheus/event-loop.ts'
+import { EventLoopDelay } from '../../../plugins/prometheus/process-metrics.ts'
 import { until } from '../../support/until.ts'
 import { read, valueOf } from './page.ts'
 

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
-import { memberAt, namesIn } from '../../../plugins/query/path.ts'
+import { memberAt, namesIn } from '../../../plugins/query/values.ts'
 import { type Filter, readFilter } from '../../../plugins/query/where.ts'
 import { memoryNode } from '../../support/node.ts'
 
