@@ -7,9 +7,9 @@
  * that imports `concord-kv` thereby gets the types that each plugin declares, for its options in a config and its
  * service behind `db.plugin`.
  *
- * The methods that a plugin adds to the store are listed here as well as in its definition: while the plugin is off,
- * the error of `db.tokens.list()` can name the plugin to turn on. test/core/host/builtins.test.ts compares the list
- * with the definitions.
+ * The methods and call options that a plugin adds to the store are listed here as well as in its definition: while the
+ * plugin is off, the error of `db.tokens.list()` can name the plugin to turn on. test/core/host/builtins.test.ts
+ * compares the lists with the definitions.
  */
 import type { BuiltinPlugins, OperationNames } from '../core/plugin.ts'
 
@@ -88,9 +88,13 @@ const ofQuery: OperationNames = {
 
 export const builtins: BuiltinPlugins = {
   'audit-log': Object.assign(() => import('./audit-log/index.ts'), { operations: ofAuditLog }),
-  auth: Object.assign(() => import('./auth/index.ts'), { operations: ofAuth }),
+  auth: Object.assign(() => import('./auth/index.ts'), {
+    operations: ofAuth,
+    callOptions: ['token'],
+    holdsTokens: true,
+  }),
   backup: Object.assign(() => import('./backup/index.ts'), { operations: ofBackup }),
-  compression: () => import('./compression/index.ts'),
+  compression: Object.assign(() => import('./compression/index.ts'), { callOptions: ['compress'] }),
   'event-stream': Object.assign(() => import('./event-stream/index.ts'), {
     operations: { watch: 'stream' } satisfies OperationNames,
   }),

@@ -75,6 +75,13 @@ export interface BuiltinPlugin {
   (): Promise<object>
   /** The operations of its definition, for nodes on which the plugin is off. Default: none. */
   readonly operations?: OperationNames | undefined
+  /** The `callOptions` of its definition, for nodes on which the plugin is off. Default: none. */
+  readonly callOptions?: readonly string[] | undefined
+  /**
+   * Whether the plugin's space holds the cluster's tokens. While that space is not empty, a node whose config does
+   * not mention the plugin refuses all calls, which would bypass the tokens. Default: false.
+   */
+  readonly holdsTokens?: boolean | undefined
 }
 
 /** The argument of `definePlugin`. */

@@ -45,12 +45,6 @@ export const OPTIONS = {
   increment: new Set([...WRITE_OPTIONS, 'by', 'ttl']),
 } as const
 
-/** Options of built-in plugins: while a plugin is off, the error about its option names it. */
-const OWNERS: ReadonlyMap<string, string> = new Map([
-  ['token', 'auth'],
-  ['compress', 'compression'],
-])
-
 /** The options of a call, copied once: getters and later changes by the caller have no effect. */
 export type CopiedOptions = Omit<
   Partial<PutOptions & ReadOptions & IncrementOptions & EntriesOptions>,
@@ -209,7 +203,7 @@ function ofConditionalWrite(name: string, allowed: ReadonlySet<string>): string 
 const dot = (sentence: string): string => (sentence === '' ? '' : `.${sentence}`)
 
 const ownerOf = (option: string, off: OffPlugins | undefined): string | undefined =>
-  off !== undefined && Object.hasOwn(off.options, option) ? off.options[option] : OWNERS.get(option)
+  off !== undefined && Object.hasOwn(off.options, option) ? off.options[option] : undefined
 
 function checkTypes(given: Readonly<Record<string, unknown>>): void {
   const { timeoutMs, consistency, minRevision, requestId, signal } = given

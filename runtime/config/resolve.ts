@@ -49,6 +49,8 @@ export interface ResolvedConfig extends CoreConfig {
   readonly logger: Logger | undefined
   /** What is known of the plugins that are off. */
   readonly offPlugins: OffPlugins
+  /** The plugin, on or off, whose space holds the cluster's tokens; see `BuiltinPlugin.holdsTokens`. */
+  readonly tokenPlugin: string | undefined
   /** The definition of every plugin that is on. */
   readonly definitions: { readonly [name: string]: AnyDefinition }
   /** The active mode, which selects a section of `env`; undefined for an object that was given without one. */
@@ -121,6 +123,7 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
     known: gathered.names,
     logger: given.logger,
     offPlugins: offPluginsIn(gathered),
+    tokenPlugin: Object.keys(raw.builtins).find((name) => raw.builtins[name]?.holdsTokens),
     definitions: Object.freeze(Object.fromEntries(definitions)),
     mode: raw.mode,
     modes: [...parts.modes.keys()],

@@ -88,8 +88,8 @@ export class OpenNode extends Kv implements Concord {
   /** For clients in other processes. */
   readonly forClients: Kv & { readonly runCommand: PluginHost['runCommand'] }
   readonly #parts: NodeParts
-  /** Neither is `auth` on, nor does the config turn it off. */
-  readonly #lacksAuthConfig: boolean
+  /** The plugin that holds the tokens, if the config turns it neither on nor off. */
+  readonly #forgottenPlugin: string | undefined
   readonly #readers: OpenReaders
   readonly #monitor: AccessMonitor
   readonly #events: CallEvents
@@ -109,11 +109,12 @@ export class OpenNode extends Kv implements Concord {
 
   constructor(parts: NodeParts, driver: Driver, storage: NodeStorage, id: string) {
     const { config, host, rules } = parts
-    const lacksAuthConfig = config.plugins['auth'] !== false && !host.names.includes('auth')
+    const { tokenPlugin } = config
+    const isForgotten = tokenPlugin !== undefined && config.plugins[tokenPlugin] === undefined
     const events = new CallEvents(parts.telemetry, rules.nowMs)
     const operations = new OperationCalls(host.operations, events, parts.clock)
     const iterators = createBudget(config.limits.iteratorBytes)
-    const unguarded = lacksAuthConfig && config.cluster !== undefined ? () => this.#unguarded() : undefined
+    const unguarded = isForgotten && config.cluster !== undefined ? () => this.#unguarded() : undefined
     const admission = new Admission(host.hooks, () => driver.machine, config.limits.queueBytes)
     const shared = {
       log: unguarded === undefined ? driver : new TokenGuardedLog(driver, unguarded),
@@ -143,7 +144,7 @@ export class OpenNode extends Kv implements Concord {
     this.#readers = new OpenReaders(parts.clock, iterators)
     this.#monitor = shared.monitor
     this.#parts = parts
-    this.#lacksAuthConfig = lacksAuthConfig
+    this.#forgottenPlugin = isForgotten ? tokenPlugin : undefined
     this.#events = events
     this.#operations = operations
     this.#driver = driver
@@ -265,18 +266,20 @@ export class OpenNode extends Kv implements Concord {
   }
 
   /**
-   * Refuses calls if the cluster has tokens but this node's config lacks auth, which would bypass them. The node
-   * still votes and applies.
+   * Refuses calls if the cluster has tokens but this node's config lacks their plugin, which would bypass them. The
+   * node still votes and applies.
    */
   #unguarded(): ConcordError | undefined {
-    if (!this.#lacksAuthConfig || !this.#hasTokens) return undefined
-    if (!this.#hasLoggedUnguarded) this.#parts.nodeLog.log.error(UNGUARDED)
+    const plugin = this.#forgottenPlugin
+    if (plugin === undefined || !this.#hasTokens(plugin)) return undefined
+    const message = `this cluster has tokens, but plugins.${plugin} is not on here, so this node refuses its clients: turn it on, or set plugins: { ${plugin}: false } to serve clients without tokens`
+    if (!this.#hasLoggedUnguarded) this.#parts.nodeLog.log.error(message)
     this.#hasLoggedUnguarded = true
-    return new ConcordError('UNSUPPORTED', UNGUARDED)
+    return new ConcordError('UNSUPPORTED', message)
   }
 
-  get #hasTokens(): boolean {
-    return (pluginSpace(this.#driver.machine, 'auth')?.count ?? 0) > 0
+  #hasTokens(plugin: string): boolean {
+    return (pluginSpace(this.#driver.machine, plugin)?.count ?? 0) > 0
   }
 
   /**
@@ -346,7 +349,10 @@ export class OpenNode extends Kv implements Concord {
   }
 
   #unauthenticatedClients(): string[] {
-    return this.#parts.config.plugins['auth'] === false && this.#hasTokens ? [UNAUTHENTICATED_CLIENTS] : []
+    const { plugins, tokenPlugin } = this.#parts.config
+    if (tokenPlugin === undefined || plugins[tokenPlugin] !== false || !this.#hasTokens(tokenPlugin))
+      return []
+    return [`plugins.${tokenPlugin}: false: this cluster has tokens, but clients of this node need none`]
   }
 
   #status(id: string, reader: StatusReader): Status {
@@ -404,10 +410,6 @@ async function withStepTimeout(clock: Clock, work: (answered: () => void) => Pro
 
 const CLOSED_WHILE_READ =
   'the node was closed while this loop was reading from it. End the loop before close(), or catch this error'
-const UNGUARDED =
-  'this cluster has tokens, but plugins.auth is not on here, so this node refuses its clients: turn it on, or set plugins: { auth: false } to serve clients without tokens'
-const UNAUTHENTICATED_CLIENTS =
-  'plugins.auth: false: this cluster has tokens, but clients of this node need none'
 
 const FULL = 'the volume of storage.dir is full: new writes are refused until there is space for the log'
 const OUT_OF_FILES = 'too many files are open (ulimit -n): new writes are refused until some are closed'

@@ -38,8 +38,7 @@ export interface Candidate {
 export function builtinPlugin(name: string, builtin: BuiltinPlugin): Candidate {
   const source = 'built in'
   const load = async () => named(name, source, await importing(name, source, builtin))
-  // The store knows the call options of built-in plugins.
-  return { name, callOptions: [], operations: builtin.operations, source, load }
+  return { name, callOptions: builtin.callOptions ?? [], operations: builtin.operations, source, load }
 }
 
 /**

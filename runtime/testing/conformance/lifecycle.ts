@@ -147,5 +147,7 @@ function configWith(life: LifecycleTest, watched: AnyDefinition): Config {
 /** The name of a built-in plugin is taken, so the recorded one replaces it. */
 function builtinsWith(life: LifecycleTest, watched: AnyDefinition): BuiltinPlugins {
   const { builtins } = life
-  return isBuiltin(life) ? { ...builtins, [watched.name]: async () => ({ default: watched }) } : builtins
+  if (!isBuiltin(life)) return builtins
+  const load = async (): Promise<object> => ({ default: watched })
+  return { ...builtins, [watched.name]: Object.assign(load, builtins[watched.name]) }
 }

@@ -18,11 +18,12 @@ import { fails } from './host-fixture.ts'
 const isDefinition = (found: unknown): found is AnyDefinition =>
   typeof found === 'object' && found !== null && 'apiVersion' in found
 
-test('the table of built-ins lists the operations of their definitions', async () => {
+test('the table of built-ins matches their operations and call options', async () => {
   let count = 0
   for (const [name, builtin] of Object.entries(builtins)) {
     const [definition] = Object.values(await builtin()).filter(isDefinition)
     assert.deepEqual(builtin.operations ?? {}, operationNames(definition!), name)
+    assert.deepEqual(builtin.callOptions ?? [], definition!.callOptions ?? [], name)
     count += Object.keys(builtin.operations ?? {}).length
   }
   assert.ok(count > 0)
