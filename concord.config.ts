@@ -1,53 +1,66 @@
-// The config of the node that `npm start` runs, and an example of all there is to say. Every option is
-// described in docs/config.md; whatever is left out has its default, which is what most options here show.
+// The config of the node that `npm start` runs. docs/config.md describes every option; most values here are
+// the defaults.
 //
-// Check it with `concord config validate`, see what comes of it with `concord config print`, and ask where
-// one value came from with `concord config explain storage.fsync`.
+// `concord config validate` checks this file, `concord config print` shows the effective config, and
+// `concord config explain storage.fsync` shows where one value comes from.
 
 import { defineConfig } from 'concord-kv'
 
 export default defineConfig({
-  // The name of this node. It belongs to the data directory: once the directory is made, keep it.
+  // The name of this node. It is stored in the data directory, and cannot change afterwards.
   node: { id: process.env['CONCORD_NODE_ID'] ?? 'n1' },
 
-  // Where the data lives, relative to this file. `storage: 'memory'` keeps none.
-  //   fsync 'always'     a write that was answered survives the power cut (default)
-  //   fsync 'interval'   it survives the crash of the process; a power cut can cost the last `intervalMs`
-  //   fsync 'never'      the same, for as long as the operating system likes
+  // The data directory, relative to this file. `storage: 'memory'` writes nothing to disk.
+  //   fsync 'always'     an acknowledged write survives a power loss
+  //   fsync 'interval'   it survives a crash of the process; a power loss can lose the last `intervalMs`
+  //   fsync 'never'      the same, but the operating system decides when data reaches the disk
   storage: { dir: './data', fsync: 'always' },
 
-  // How fresh a read is when the call does not say: 'leader' and 'strong' are linearizable, 'eventual' is
-  // what this node has.
+  // The default consistency of reads: 'leader' and 'strong' are linearizable, 'eventual' may be stale.
   reads: { consistency: 'leader' },
 
-  // Every call has a deadline. Without a leader it fails; it never hangs.
+  // The default deadline of a call.
   timeoutMs: 5000,
 
-  // Past these a call is refused. Sizes are in bytes.
+  // The largest value, in bytes, and the most operations in one call.
   limits: { valueBytes: 1024 * 1024, batch: 500 },
 
-  // 'text' for people, 'json' for machines, 'auto' by whether a terminal is looking. `level` is 'warn' in an application, and 'info'
-  // with `concord start`.
+  // 'text', 'json', or 'auto': text on a terminal, JSON elsewhere. `level` defaults to 'warn' in an
+  // application, and to 'info' with `concord start`.
   log: { format: 'auto' },
 
-  // How long close() waits for what is under way.
+  // How long close() waits for pending calls.
   shutdownMs: 10_000,
 
-  // Plugins. `plugins.<name>` says whether one is on (true, or its options) or off (false); `use` says where
-  // the code of those comes from that are not built in: an imported definition, or the name of a package.
-  //
-  //   use: [acme, 'concord-plugin-other'],
-  //   plugins: { acme: { perMinute: 60 }, other: true },
-  //
-  // The HTTP API and tokens are built in; CONCORD_PLUGINS_HTTP=true does the same as `http: true` here.
+  // The nine built-in plugins, all off by default. Turn one on with `true` or with its options, or for one
+  // run with a variable: CONCORD_PLUGINS_HTTP=true npm start
   plugins: {
-    http: false, // or { port: 4000 }; needs fastify, and swagger-ui-dist for the page in a browser
-    auth: false, // true: every call needs a token; `concord token create --bootstrap` makes the first
+    // The HTTP API, for other languages and browsers: { port: 4000 }. Needs the package fastify.
+    http: false,
+    // Every call needs a token. `concord token create --bootstrap` creates the first one.
+    // With `false`, this node serves without tokens even if the rest of its cluster requires them.
+    auth: false,
+    // db.watch(): committed changes, in order.
+    'event-stream': false,
+    // db.query(): find keys by their values, with indexes.
+    query: false,
+    // Stores large values compressed: { algorithm: 'zstd', threshold: 1024 }.
+    compression: false,
+    // Backups to a directory or to S3: { schedule: '0 3 * * *' }.
+    backup: false,
+    // Records who did what, in files that reveal tampering.
+    'audit-log': false,
+    // Metrics at /metrics: { port: 9568 }.
+    prometheus: false,
+    // OpenTelemetry traces. Needs the packages listed in docs/tracing.md.
+    otel: false,
   },
 
-  // A section for each mode is laid over the rest: `concord start --env production`, or NODE_ENV. Objects
-  // merge by key; lists and single values replace. Above all of this lie the CONCORD_* variables, one for
-  // each option: CONCORD_LOG_LEVEL=debug.
+  // Other plugins are listed in `use`, as an imported definition or a package name, and turned on as above:
+  //   use: [acme, 'concord-plugin-other'],
+
+  // The section of the current mode (`--env production`, or NODE_ENV) is merged over the options above.
+  // CONCORD_* variables override both: CONCORD_LOG_LEVEL=debug.
   env: {
     production: { log: { format: 'json' } },
     test: { storage: 'memory' },

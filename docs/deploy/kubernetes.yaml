@@ -16,7 +16,7 @@ spec:
   # With OrderedReady, the first pod would wait forever for a quorum, and a bad image could not be replaced. Cannot be changed later.
   podManagementPolicy: Parallel
   # With Parallel, RollingUpdate deletes a pod even while another one is down, and ignores the PodDisruptionBudget: that
-  # loses the quorum. To apply a new template, evict the pods one by one: see "A new version" in docs/deploy.md.
+  # loses the quorum. To apply a new template, evict the pods one by one: see docs/upgrading.md.
   updateStrategy:
     type: OnDelete
     rollingUpdate: null # removes the default from an existing StatefulSet, which otherwise refuses OnDelete

@@ -1,4 +1,4 @@
-// Checks the examples of the authoring guide: every TypeScript block of docs/plugins.md compiles and runs, a
+// Checks the examples of the plugin tutorial and reference: every TypeScript block compiles and runs, a
 // config loads, a package.json resolves, and a text block is the output of the block before it.
 
 import assert from 'node:assert/strict'
@@ -18,7 +18,9 @@ interface Block {
   readonly prints: string | undefined
 }
 
-const page = readFileSync(new URL('../../../docs/plugins.md', import.meta.url), 'utf8')
+const pages = ['plugins.md', 'plugin-reference.md'].map((name) =>
+  readFileSync(new URL(`../../../docs/${name}`, import.meta.url), 'utf8'),
+)
 
 function blocksOf(markdown: string): Block[] {
   const found = [...markdown.matchAll(/^```(\w*) ?(.*)\n([^]*?)^```$/gm)]
@@ -31,7 +33,7 @@ function blocksOf(markdown: string): Block[] {
   return blocks
 }
 
-const blocks = blocksOf(page)
+const blocks = pages.flatMap(blocksOf)
 const modules = blocks.filter(({ language }) => language === 'ts')
 
 const isTest = (file: string): boolean => file.endsWith('.test.ts')
@@ -43,7 +45,7 @@ before(() => {
 })
 after(() => at[Symbol.dispose]())
 
-describe('docs/plugins.md', () => {
+describe('the pages on plugins', () => {
   test('every block is named, and has a language that is tested here', () => {
     assert.ok(modules.length >= 8, `${modules.length} modules`)
     for (const { language, file } of blocks) assert.match(`${language} ${file}`, /^(?:ts|json) [\w.-]+$/)

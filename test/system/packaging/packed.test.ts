@@ -92,7 +92,7 @@ describe('what is in the package', () => {
       statSync(join(installed, name)).isFile(),
     )
     const meant =
-      /^(?:dist\/.+\.(?:c?js|c?js\.map|d\.c?ts)|docs\/deploy\/(?!prometheus\/tests).+|config\.schema\.json|package\.json|README\.md|LICENSE|CHANGELOG\.md)$/
+      /^(?:dist\/.+\.(?:c?js|c?js\.map|d\.c?ts)|docs\/(?!deploy\/prometheus\/tests).+|concord\.config\.ts|config\.schema\.json|package\.json|README\.md|LICENSE|CHANGELOG\.md|SECURITY\.md)$/
     assert.deepEqual(
       names.filter((name) => !meant.test(name)),
       [],

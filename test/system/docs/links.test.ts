@@ -1,0 +1,85 @@
+/** The links and source paths in the manual exist, in the repository and in the installed package. */
+import assert from 'node:assert/strict'
+import { existsSync, globSync, readFileSync } from 'node:fs'
+import { posix } from 'node:path'
+import { test } from 'node:test'
+import { fileURLToPath } from 'node:url'
+
+const root = fileURLToPath(new URL('../../../', import.meta.url))
+const read = (file: string) => readFileSync(root + file, 'utf8')
+const find = (pattern: string) => globSync(pattern, { cwd: root }).map((path) => path.replaceAll('\\', '/'))
+const prose = (page: string) => read(page).replaceAll(/^```[^]*?^```$/gm, '')
+
+const pages = ['README.md', 'CHANGELOG.md', 'CONTRIBUTING.md', 'SECURITY.md', ...find('docs/**/*.md')]
+
+const links = pages.flatMap((page) =>
+  [...prose(page).matchAll(/\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)/g)].map(([text, path, anchor]) => ({
+    page,
+    text,
+    target: path === '' ? page : posix.join(posix.dirname(page), path!),
+    anchor,
+  })),
+)
+
+/** The anchors that GitHub derives from the headings. */
+const anchorsOf = (page: string) =>
+  [...prose(page).matchAll(/^#+ (.+)$/gm)].map(([, heading]) =>
+    heading!
+      .toLowerCase()
+      .replaceAll(/[^\w\s-]/g, '')
+      .replaceAll(' ', '-'),
+  )
+
+/** By `files` of package.json, which has only plain paths; npm always adds the README. */
+function isPacked(path: string): boolean {
+  const { files } = JSON.parse(read('package.json')) as { files: string[] }
+  const rule = files.findLast((one) => `${path}/`.startsWith(`${one.replace(/^!/, '')}/`))
+  return path === 'README.md' || (rule !== undefined && !rule.startsWith('!'))
+}
+
+test('every link and anchor exists', () => {
+  assert.ok(links.length > 200, `found ${links.length} links`)
+  const broken = links.filter(
+    ({ target, anchor }) =>
+      !existsSync(root + target) || (anchor !== undefined && !anchorsOf(target).includes(anchor)),
+  )
+  assert.deepEqual(broken, [])
+})
+
+test('every source path that a page cites exists', () => {
+  const cited = pages.flatMap((page) =>
+    [...prose(page).matchAll(/`((?:core|plugins|runtime|test|bench|scripts|docs)\/[\w./-]*)`/g)].map(
+      ([, path]) => ({ page, path: path! }),
+    ),
+  )
+  assert.ok(cited.length > 50, `found ${cited.length} paths`)
+  assert.deepEqual(
+    cited.filter(({ path }) => !existsSync(root + path)),
+    [],
+  )
+})
+
+test('the index links to every page', () => {
+  const linked = new Set(links.filter(({ page }) => page === 'docs/index.md').map(({ target }) => target))
+  assert.deepEqual(
+    find('docs/{.,internals}/*.md').filter((page) => !linked.has(page)),
+    ['docs/index.md'],
+  )
+})
+
+test('the package contains what its pages link to', () => {
+  assert.deepEqual(
+    links.filter(({ page, target }) => isPacked(page) && !isPacked(target)),
+    [],
+  )
+})
+
+test('the package contains the pages that messages and alerts name', () => {
+  const sources = [...find('{core,plugins,runtime}/**/*.ts'), ...find('docs/deploy/**/*.{yml,yaml}')]
+  const named = new Set(sources.flatMap((file) => read(file).match(/\bdocs\/[\w/-]+\.md/g) ?? []))
+  assert.ok(named.has('docs/cli.md') && named.has('docs/runbook.md'))
+  assert.deepEqual(
+    [...named].filter((page) => !existsSync(root + page) || !isPacked(page)),
+    [],
+  )
+})
