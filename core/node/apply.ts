@@ -8,7 +8,7 @@ import type { Machine, Recorder, Restored, SliceFailure, SliceHistory } from '..
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import type { Divergence } from './cluster/divergence.ts'
-import type { DriverEvents, DriverPorts, DriverStart } from './driver-ports.ts'
+import type { DriverEvents, DriverPorts, DriverStart } from './node-state.ts'
 import type { Installs } from './snapshots/installs.ts'
 import type { Proposals } from './proposals.ts'
 import type { SliceFailures } from './cluster/slice-failures.ts'

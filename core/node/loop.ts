@@ -27,7 +27,7 @@ import {
 import type { EntryId, Input, Leadership, Membership, Raft, Ready, Time } from '../raft/index.ts'
 import { Backlog } from './backlog.ts'
 import { type NodeParts, nodePartsOf } from './node-parts.ts'
-import type { DriverEvents, DriverLimits, DriverPorts, DriverStart } from './driver-ports.ts'
+import type { DriverEvents, DriverLimits, DriverPorts, DriverStart } from './node-state.ts'
 import { causeOfEnd } from './cluster/divergence.ts'
 import { KnownLeader } from './known-leader.ts'
 import { logStatus } from './status/log-status.ts'

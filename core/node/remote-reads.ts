@@ -7,7 +7,7 @@ import type { NodeId } from '../raft/index.ts'
 import type { Network } from './peers/network.ts'
 import { decodePoint } from './peers/peer-answers.ts'
 import { encodeCall } from './peers/peer-calls.ts'
-import type { Reads } from './reads.ts'
+import type { Reads } from './read-waiters.ts'
 
 /** After this time without an answer, the request goes again to the leader or its successor. */
 const TIMEOUT_MS = 1000

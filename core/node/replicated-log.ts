@@ -8,7 +8,7 @@ import type { Deadline } from '../ports.ts'
 import type { Consistency, Member, MemberStatus, Status } from '../api/types.ts'
 import type { DueKey } from './expiry.ts'
 import type { Operated, Operation } from './cluster/admin.ts'
-import type { ReadPoint } from './reads.ts'
+import type { ReadPoint } from './read-waiters.ts'
 import type { Observer } from './waiters.ts'
 
 /** How long a caller waits, and what makes it stop waiting. */

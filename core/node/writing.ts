@@ -7,7 +7,7 @@ import { ConcordError } from '../errors.ts'
 import { tracesInAll } from '../machine/index.ts'
 import type { Entry, Persist } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
-import type { DriverPorts } from './driver-ports.ts'
+import type { DriverPorts } from './node-state.ts'
 import type { NodeContext } from './node-context.ts'
 
 type WritingOwner = Pick<NodeContext, 'persisted' | 'persistRefused' | 'failed'>

@@ -8,7 +8,7 @@ import type { MemberState, MemberStatus, MemoryLimits } from '../../api/types.ts
 import { VERSION } from '../../base/version.ts'
 import { SettingsAgreement, type AgreementOwner } from './agreement.ts'
 import { Divergence, type DivergenceOwner } from './divergence.ts'
-import type { DriverStart } from '../driver-ports.ts'
+import type { DriverStart } from '../node-state.ts'
 import { memberStates } from './member-states.ts'
 import type { Network } from '../peers/network.ts'
 import { type Objection, objections, objectionToSlice, refuseSlice } from './support-check.ts'

@@ -8,7 +8,7 @@ import type { MemberState } from '../../api/types.ts'
 import { memberStateOf } from '../cluster/member-data.ts'
 import type { Operated } from '../cluster/admin.ts'
 import { CALL_BYTES, MAX_OPERATION_BYTES } from './peer-calls.ts'
-import type { ReadPoint } from '../reads.ts'
+import type { ReadPoint } from '../read-waiters.ts'
 import { errorOf, refusalOf } from './refusal.ts'
 
 /** A piece of a block of the change log, and what the whole block is. */

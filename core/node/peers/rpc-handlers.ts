@@ -17,7 +17,7 @@ import {
 import { decodeCall, type PeerCall } from './peer-calls.ts'
 import type { Operated, Operation } from '../cluster/admin.ts'
 import type { DueKey } from '../expiry.ts'
-import type { ReadPoint } from '../reads.ts'
+import type { ReadPoint } from '../read-waiters.ts'
 import type { AuthorizedCall, CallDeadline } from '../replicated-log.ts'
 import type { SettingsAgreement } from '../cluster/agreement.ts'
 import type { MemberQueries } from '../cluster/member-queries.ts'

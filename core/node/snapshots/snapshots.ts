@@ -10,7 +10,7 @@ import { memoryUse, snapshotSource } from '../../machine/index.ts'
 import type { Clock, SnapshotStore } from '../../ports.ts'
 import { snapshotMeta, status } from '../../raft/index.ts'
 import type { SnapshotMeta } from '../../raft/index.ts'
-import type { DriverPorts } from '../driver-ports.ts'
+import type { DriverPorts } from '../node-state.ts'
 import type { NodeContext } from '../node-context.ts'
 
 /** One step's worth of encoding: about half a millisecond for small records. */

@@ -9,7 +9,7 @@ import {
   encodeSpace,
   snapshotSource,
 } from '../../../core/machine/index.ts'
-import type { Driver } from '../../../core/node/driver.ts'
+import type { Driver } from '../../../core/node/node.ts'
 import { TestClock, heldNode } from './held.ts'
 
 const KEYS = 2000

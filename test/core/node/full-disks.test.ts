@@ -1,7 +1,7 @@
 /** Full volumes: entries that were appended before the volume was full, and operations that must continue. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { DriverPorts } from '../../../core/node/driver-ports.ts'
+import type { DriverPorts } from '../../../core/node/node-state.ts'
 import { HeldLog, TestClock, heldNode } from './held.ts'
 import { TestCluster, type TestNode } from './nodes.ts'
 import { outcome } from './outcome.ts'

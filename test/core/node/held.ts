@@ -9,8 +9,8 @@ import { createHooks } from '../../../core/hooks/hooks.ts'
 import { Kv } from '../../../core/store/kv.ts'
 import { createBudget, createMachine } from '../../../core/machine/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { Driver } from '../../../core/node/driver.ts'
-import type { DriverLimits, DriverPorts } from '../../../core/node/driver-ports.ts'
+import { Driver } from '../../../core/node/node.ts'
+import type { DriverLimits, DriverPorts } from '../../../core/node/node-state.ts'
 import { noPeers } from '../../../core/node/peers/network.ts'
 import type {
   Clock,

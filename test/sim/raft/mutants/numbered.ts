@@ -190,7 +190,7 @@ export const nodeMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'core/node/reads.ts',
+        file: 'core/node/read-waiters.ts',
         find: '(point.index > appliedIndex || minRevision > revision)',
         put: 'minRevision > revision',
       },
