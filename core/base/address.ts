@@ -1,7 +1,5 @@
 /** Addresses of nodes, `host:port` with an IPv6 host in brackets, and their ids. */
 import { ConcordError } from '../errors.ts'
-import type { NodeDescriptor } from '../ports.ts'
-import type { NodeId } from '../raft/types.ts'
 
 export interface HostPort {
   /** Without brackets. */
@@ -25,7 +23,7 @@ export function parseAddress(address: string): HostPort | undefined {
 export function addressOf(address: string, field: string): HostPort {
   const parsed = parseAddress(address)
   if (parsed !== undefined) return parsed
-  throw new ConcordError('INVALID_OPTION', `${field}: host:port expected, found "${address}"`, {
+  throw new ConcordError('INVALID_OPTION', `${field}: found "${address}", expected host:port`, {
     details: { field, found: address, expected: 'host:port, an IPv6 host in brackets' },
   })
 }
@@ -39,6 +37,6 @@ export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^127(?:\.\d{1,3}){3}$/.test(plain)
 }
 
-/** The id under which a node's votes count. */
-export const idOf = ({ name, incarnation }: Pick<NodeDescriptor, 'name' | 'incarnation'>): NodeId =>
+/** A node's id in Raft, under which its votes count. */
+export const idOf = ({ name, incarnation }: { readonly name: string; readonly incarnation: string }): string =>
   `${name}/${incarnation}`

@@ -1,4 +1,4 @@
-import type { Clock } from '../ports.ts'
+import type { Clock } from './time.ts'
 
 const MINUTE_MS = 60_000
 

@@ -2,7 +2,7 @@
 // and the required one, before anything fails for lack of a newer feature.
 //
 // CommonJS, because require() on Node.js 18 can load nothing else. It has to parse there, and everything that an
-// entry point imports has to link there: members of builtins that such a Node.js lacks are read from the namespace,
+// entry point imports has to link there: exports of builtins that such a Node.js lacks are read from the namespace,
 // not imported by name.
 {
   const parts = process.versions.node.split('.').map(Number) as [number, number]

@@ -9,7 +9,7 @@ export interface TraceContext {
   setValue(key: symbol, value: unknown): TraceContext
 }
 
-/** Each member may be missing. */
+/** Each field may be missing. */
 export interface TraceRegistry {
   readonly context?: {
     active(): TraceContext

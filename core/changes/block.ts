@@ -6,7 +6,6 @@ import type { Writer } from '../codec/bytes.ts'
 import { type RecordedBatch, RecordedReader } from '../machine/index.ts'
 import type { ChangeBlock } from '../ports.ts'
 import type { Entry } from '../raft/types.ts'
-import { indexAfter } from './place.ts'
 
 /** `trim` copies a block to a smaller buffer if less than this part of its buffer is in use. */
 const MIN_USED_SHARE = 0.5
@@ -144,4 +143,16 @@ export class Block implements ChangeBlock {
     this.#seen = 0
     return free
   }
+}
+
+/** Index of the first item that ends after a revision, in a list sorted by revision. */
+export function indexAfter(list: readonly { readonly revision: number }[], revision: number): number {
+  let low = 0
+  let high = list.length
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (list[middle]!.revision <= revision) low = middle + 1
+    else high = middle
+  }
+  return low
 }

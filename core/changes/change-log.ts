@@ -14,7 +14,6 @@ import type { Block } from './block.ts'
 import { BlockWriter } from './block-writer.ts'
 import { Dispatcher } from './dispatcher.ts'
 import { BLOCK_BYTES, type BlockStart, type ChangeGap, KeptBlocks } from './kept-blocks.ts'
-import { Pace } from './pace.ts'
 import { ChangeReader } from './reader.ts'
 import { type Recovered, recoverBlocks } from './recovery.ts'
 
@@ -34,7 +33,7 @@ export interface ChangeLogPorts {
 }
 
 export class NodeChangeLog implements ChangeLog {
-  readonly pace: Pace
+  readonly batchLimit: BatchLimit
   /** Serves the readers that have a prefix. */
   readonly dispatcher = new Dispatcher(() => this.read({ after: this.#revision }))
   readonly #store: ChangeStore
@@ -55,7 +54,7 @@ export class NodeChangeLog implements ChangeLog {
   #failed: (error: Error) => void = () => {}
 
   constructor(retention: ChangeRetention, { clock, store }: ChangeLogPorts) {
-    this.pace = new Pace(clock)
+    this.batchLimit = new BatchLimit(clock)
     this.#store = store
     this.#recorder = new Recorder(new Writer())
     this.#writer = new BlockWriter(store, {
@@ -228,7 +227,7 @@ export class NodeChangeLog implements ChangeLog {
   read(selection: ChangeSelection): ChangeReader {
     const { after } = selection
     if (!Number.isSafeInteger(after) || after < 0) {
-      throw new ConcordError('INVALID_ARGUMENT', `after: expected a revision, found ${String(after)}`)
+      throw new ConcordError('INVALID_ARGUMENT', `after: found ${String(after)}, expected a revision`)
     }
     return new ChangeReader(this, selection)
   }
@@ -293,3 +292,42 @@ const compacted = (after: number, oldest: number): ConcordError =>
     `the changes after revision ${after} have been compacted: read the current state, then continue from its revision, ${oldest} or later`,
     { details: { after, oldest } },
   )
+
+/** A few milliseconds, for readers that do little with each batch. */
+const BATCHES = 4096
+
+/**
+ * Limits how many batches all readers together take in one turn of the event loop. A reader that always finds another
+ * batch would otherwise block the node.
+ */
+class BatchLimit {
+  readonly #clock: Clock
+  #left = BATCHES
+  #turn: Promise<void> | undefined
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Whether one more batch may be handed out now. */
+  take(): boolean {
+    this.#turn ??= new Promise((resolve) => {
+      this.#left = BATCHES
+      this.#clock.soon(() => {
+        this.#turn = undefined
+        resolve()
+      })
+    })
+    return this.#left-- > 0
+  }
+
+  /** Whether the limit of this turn has not been reached. */
+  get isFree(): boolean {
+    return this.#turn === undefined || this.#left > 0
+  }
+
+  /** Resolves when other work on the event loop has had its turn. */
+  next(): Promise<void> {
+    return this.#turn ?? Promise.resolve()
+  }
+}

@@ -11,7 +11,7 @@ import type { Follower, Notices } from './dispatcher.ts'
 
 type Log = Pick<
   NodeChangeLog,
-  'find' | 'load' | 'listen' | 'unlisten' | 'pace' | 'count' | 'range' | 'dispatcher'
+  'find' | 'load' | 'listen' | 'unlisten' | 'batchLimit' | 'count' | 'range' | 'dispatcher'
 >
 type Result = IteratorResult<ChangeBatch, undefined>
 
@@ -178,8 +178,8 @@ export class ChangeReader implements ChangeReading, Follower {
     if (!this.#hasBegun) this.#begin()
     if (this.#isAborted) throw new AbortError(this.#signal?.reason, 'not-applied')
     if (this.#failure !== undefined) throw this.#failure.error
-    const { pace } = this.#log
-    if (!pace.take()) return undefined
+    const { batchLimit } = this.#log
+    if (!batchLimit.take()) return undefined
     const offered = this.#offered
     if (offered !== undefined) {
       this.#offered = undefined
@@ -191,7 +191,7 @@ export class ChangeReader implements ChangeReading, Follower {
       if (this.#notices !== undefined && !this.#follow(this.#notices)) return undefined
       const batch = this.#take()
       if (batch === undefined || this.#isWanted(batch)) return batch
-      if (passed % PASSED === 0 && !pace.take()) return undefined
+      if (passed % PASSED === 0 && !batchLimit.take()) return undefined
     }
   }
 
@@ -281,7 +281,7 @@ export class ChangeReader implements ChangeReading, Follower {
     if (this.#isAborted) return void Promise.resolve().then(this.wake)
     // Must precede every other wake: `take` makes no progress in this turn, so a wake by microtask would repeat
     // for ever, and the turn would never end.
-    if (!log.pace.isFree) return void log.pace.next().then(this.wake)
+    if (!log.batchLimit.isFree) return void log.batchLimit.next().then(this.wake)
     // The dispatcher has dropped this reader: the next `take` continues in the log.
     if (this.#notices?.isFollowed === false) return void Promise.resolve().then(this.wake)
     if (this.#notices === undefined || this.#notices.nextAfter(this.#after) !== undefined) {

@@ -254,14 +254,14 @@ export class Reader {
   skip(n: number): number {
     const from = this.offset
     if (n > this.end - from) {
-      throw new MalformedError(`${n} bytes expected, ${this.end - from} found`, from)
+      throw new MalformedError(`expected ${n} bytes, found ${this.end - from}`, from)
     }
     this.offset = from + n
     return from
   }
 
   u8(): number {
-    if (this.offset >= this.end) throw new MalformedError('1 byte expected, 0 found', this.offset)
+    if (this.offset >= this.end) throw new MalformedError('expected 1 byte, found 0', this.offset)
     return this.buffer[this.offset++]!
   }
 
@@ -299,7 +299,7 @@ export class Reader {
         return value
       }
     }
-    throw new MalformedError('a varint of 0 to 2^53 - 1 in its shortest form expected', from)
+    throw new MalformedError('expected a varint of 0 to 2^53 - 1 in its shortest form', from)
   }
 
   /** A view of the next `n` bytes, which shares their memory. */
@@ -325,7 +325,7 @@ export class Reader {
     const text = this.buffer.toString('utf8', from, from + n)
     // U+FFFD appears only if the decoder found invalid bytes, or the text itself contains it.
     if (text.includes('\ufffd') && !isUtf8(this.buffer.subarray(from, from + n))) {
-      throw new MalformedError('UTF-8 expected', from)
+      throw new MalformedError('expected UTF-8', from)
     }
     return text
   }

@@ -66,7 +66,7 @@ export function packCompressed(compression: Compression, rawBytes: number, data:
 export function decompress(form: number, data: Uint8Array, rawBytes: number): Buffer {
   const { buffer, engine } = inflate(form, data, rawBytes)
   if (buffer.length !== rawBytes) {
-    throw new MalformedError(`${rawBytes} decompressed bytes expected, found ${buffer.length}`, 0)
+    throw new MalformedError(`expected ${rawBytes} decompressed bytes, found ${buffer.length}`, 0)
   }
   if (engine.bytesWritten !== data.length && !isEmptyFrame(form, data.subarray(engine.bytesWritten))) {
     throw new MalformedError(

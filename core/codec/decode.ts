@@ -35,7 +35,7 @@ export function decodeValue(bytes: Uint8Array): unknown {
 export function decodeRecord(bytes: Uint8Array): unknown {
   const reader = new Reader(bytes)
   const { head, bytes: length } = readHead(reader)
-  if (head !== PACKED || length !== reader.remaining) throw new MalformedError('a record expected', 0)
+  if (head !== PACKED || length !== reader.remaining) throw new MalformedError('expected a record', 0)
   const record = readAny(reader, -RECORD_DEPTH)
   reader.finish()
   return record
@@ -119,8 +119,8 @@ function openBody(reader: Reader): unknown {
   return value
 }
 
-/** The tagged value that the reader contains: a member, which may be `undefined`. */
-export function openMember(reader: Reader): unknown {
+/** The tagged value that the reader contains: a field, which may be `undefined`. */
+export function openField(reader: Reader): unknown {
   const value = readAny(reader, 0)
   reader.finish()
   return value
@@ -176,7 +176,7 @@ function readObject(reader: Reader, depth: number): Record<string, unknown> {
 function readCount(reader: Reader, itemBytes: number): number {
   const count = reader.varint()
   if (count * itemBytes > reader.remaining) {
-    throw new MalformedError(`${count} items expected, ${reader.remaining} bytes found`, reader.offset)
+    throw new MalformedError(`expected ${count} items, found ${reader.remaining} bytes`, reader.offset)
   }
   return count
 }
@@ -192,7 +192,7 @@ function readMap(reader: Reader, depth: number): Map<unknown, unknown> {
   const count = readCount(reader, 2)
   const map = new Map<unknown, unknown>()
   for (let i = 0; i < count; i++) {
-    const key = readMember(reader, depth)
+    const key = readKeyOrItem(reader, depth)
     if (map.has(key)) throw new MalformedError('a duplicate key', reader.offset)
     map.set(key, readAny(reader, depth))
   }
@@ -203,7 +203,7 @@ function readSet(reader: Reader, depth: number): Set<unknown> {
   const count = readCount(reader, 1)
   const set = new Set<unknown>()
   for (let i = 0; i < count; i++) {
-    const item = readMember(reader, depth)
+    const item = readKeyOrItem(reader, depth)
     if (set.has(item)) throw new MalformedError('a duplicate item', reader.offset)
     set.add(item)
   }
@@ -211,10 +211,10 @@ function readSet(reader: Reader, depth: number): Set<unknown> {
 }
 
 /** A key of a map or an item of a set. It is never -0, because JavaScript stores that as 0. */
-function readMember(reader: Reader, depth: number): unknown {
-  const member = readAny(reader, depth)
-  if (Object.is(member, -0)) throw new MalformedError('-0 as a member', reader.offset)
-  return member
+function readKeyOrItem(reader: Reader, depth: number): unknown {
+  const value = readAny(reader, depth)
+  if (Object.is(value, -0)) throw new MalformedError('-0 as a key of a map or an item of a set', reader.offset)
+  return value
 }
 
 /** With an `ArrayBuffer` of its own, as a `Uint8Array` gets: programs use `value.buffer`. */
@@ -231,6 +231,6 @@ function readDate(reader: Reader): Date {
   const sound =
     typeof time === 'number' &&
     (Number.isNaN(time) || (Number.isInteger(time) && !Object.is(time, -0) && Math.abs(time) <= MAX_TIME_MS))
-  if (!sound) throw new MalformedError('a time in whole milliseconds expected', at)
+  if (!sound) throw new MalformedError('expected a time in whole milliseconds', at)
   return new Date(time)
 }

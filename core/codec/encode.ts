@@ -3,7 +3,7 @@
  *
  * A value that could not be decoded to a deeply equal copy is refused; the error names the path to the cause, which
  * is collected while the recursion returns. The bytes depend only on the value: the encodings of two equal values
- * differ at most in the order of their members. Getters run once each, and their results are stored.
+ * differ at most in the order of their fields. Getters run once each, and their results are stored.
  */
 import { assert } from '../base/assert.ts'
 import { OutgrownError } from './bytes.ts'
@@ -84,7 +84,7 @@ function encodeContainer(writer: Writer, value: object, limit: number, depth = 1
   } catch (error) {
     writer.truncate(start)
     if (error instanceof TooLarge) throw tooLarge(limit - start - 1)
-    if (error instanceof Refusal) throw refuse(error)
+    if (error instanceof Refusal) throw toCallerError(error)
     throw error
   } finally {
     writer.busy = false
@@ -247,7 +247,7 @@ class Refusal extends Error {
   }
 }
 
-/** The error to throw from a container, when storing its member at `step` has thrown `error`. */
+/** The error to throw from a container, when storing its content at `step` has thrown `error`. */
 function withStep(error: unknown, container: object, step: string): Error {
   if (error instanceof TooLarge || error instanceof OutgrownError) return error
   const refusal = error instanceof Refusal ? error : new Refusal('reading it throws', undefined, error)
@@ -256,7 +256,7 @@ function withStep(error: unknown, container: object, step: string): Error {
   return refusal
 }
 
-function refuse(refusal: Refusal): ConcordError {
+function toCallerError(refusal: Refusal): ConcordError {
   const { steps, ancestors, cause } = refusal
   steps.reverse()
   ancestors.reverse()

@@ -24,7 +24,7 @@ function readFormat(reader: Reader, what: string): void {
   const at = reader.offset
   const found = reader.u8()
   if (found !== FORMAT)
-    throw unknownFormat(`${what} format ${FORMAT} expected, found ${found}`, at, found, FORMAT)
+    throw unknownFormat(`expected ${what} format ${FORMAT}, found ${found}`, at, found, FORMAT)
 }
 
 export function writeEntry(writer: Writer, entry: Entry): void {
@@ -47,7 +47,7 @@ export function readEntry(reader: Reader): Entry {
   readFormat(reader, 'entry')
   const kindAt = reader.offset
   const kind = ENTRY_KINDS[reader.u8()]
-  if (kind === undefined) throw new NewerFormatError('entry kind 0 to 2 expected', kindAt)
+  if (kind === undefined) throw new NewerFormatError('expected entry kind 0 to 2', kindAt)
   const index = reader.varint()
   const term = reader.varint()
   const clusterTime = reader.f64le()
@@ -85,7 +85,7 @@ function readMember(reader: Reader): MemberInfo {
   const member = { name: reader.utf8(), incarnation: reader.utf8(), address: reader.utf8() }
   const at = reader.offset
   const mark = reader.u8()
-  if (mark > 1) throw new MalformedError(`0 or 1 expected after a member, found ${mark}`, at)
+  if (mark > 1) throw new MalformedError(`expected 0 or 1 after a member, found ${mark}`, at)
   return mark === 1 ? { ...member, staysLearner: true } : member
 }
 
@@ -121,7 +121,7 @@ export function readHardState(reader: Reader): HardState {
   const term = reader.varint()
   const at = reader.offset
   const has = reader.u8()
-  if (has > HAS_VOTE + HAS_MARK) throw new MalformedError('0 to 3 expected before a vote', at)
+  if (has > HAS_VOTE + HAS_MARK) throw new MalformedError('expected 0 to 3 before a vote', at)
   const votedFor = (has & HAS_VOTE) === 0 ? null : reader.utf8()
   return (has & HAS_MARK) === 0 ? { term, votedFor } : { term, votedFor, wallMark: readWallMark(reader) }
 }
@@ -129,7 +129,7 @@ export function readHardState(reader: Reader): HardState {
 function readWallMark(reader: Reader): WallMark {
   const at = reader.offset
   const offsetMs = reader.f64le()
-  if (!Number.isFinite(offsetMs)) throw new MalformedError(`a time expected, found ${offsetMs}`, at)
+  if (!Number.isFinite(offsetMs)) throw new MalformedError(`expected a time, found ${offsetMs}`, at)
   return { offsetMs, term: reader.varint() }
 }
 

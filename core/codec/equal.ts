@@ -1,6 +1,6 @@
 /**
  * Whether two values are equal, for `expected`: both would be stored as the same bytes, except for the order of
- * members.
+ * fields.
  */
 import { assertNever } from '../base/assert.ts'
 import { MAX_DEPTH } from './format.ts'
@@ -8,7 +8,7 @@ import { kindOf } from './kinds.ts'
 
 /**
  * Compares numbers with `Object.is` (NaN equals itself, 0 and -0 differ), and containers by their content. The order
- * of an object's members, and of the items of a map or a set, does not matter. A value that cannot be stored equals
+ * of an object's fields, and of the items of a map or a set, does not matter. A value that cannot be stored equals
  * only itself.
  */
 export function deepEqualValues(a: unknown, b: unknown): boolean {
@@ -57,7 +57,7 @@ function equalMaps(
   const found = [...a].every(([key, item]) => isObject(key) || (b.has(key) && equal(item, b.get(key), depth)))
   return (
     found &&
-    equalMembers(
+    equalItems(
       [...a].filter(([key]) => isObject(key)),
       [...b].filter(([key]) => isObject(key)),
       ([x, xItem], [y, yItem]) => equal(x, y, depth) && equal(xItem, yItem, depth),
@@ -67,11 +67,11 @@ function equalMaps(
 
 function equalSets(a: ReadonlySet<unknown>, b: ReadonlySet<unknown>, depth: number): boolean {
   if (a.size !== b.size || ![...a].every((item) => isObject(item) || b.has(item))) return false
-  return equalMembers([...a].filter(isObject), [...b].filter(isObject), (x, y) => equal(x, y, depth))
+  return equalItems([...a].filter(isObject), [...b].filter(isObject), (x, y) => equal(x, y, depth))
 }
 
-/** Members that are objects have no identity here: each needs a partner of its own. Usually the first candidate matches. */
-function equalMembers<T>(a: readonly T[], b: readonly T[], same: (x: T, y: T) => boolean): boolean {
+/** Items that are objects have no identity here: each needs a partner of its own. Usually the first candidate matches. */
+function equalItems<T>(a: readonly T[], b: readonly T[], same: (x: T, y: T) => boolean): boolean {
   if (a.length !== b.length) return false
   const left = [...b]
   return a.every((item) => {

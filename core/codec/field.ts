@@ -1,13 +1,13 @@
 /**
- * Finds one member of an encoded value without decoding the rest: what an index reads at every change.
+ * Finds one field of an encoded value without decoding the rest: what an index reads at every change.
  *
- * A path is a list of names. Objects have members by name, arrays by index; `[]` is the value itself. A member that
+ * A path is a list of names. Objects have fields by name, arrays by index; `[]` is the value itself. A field that
  * is `undefined` is missing. Containers are not validated when they are stored, so a path may lead to invalid bytes:
- * then the member counts as missing, on every node.
+ * then the field counts as missing, on every node.
  */
 import { MalformedError, Reader } from './bytes.ts'
 import { decompress } from './compressed.ts'
-import { openMember as open } from './decode.ts'
+import { openField as open } from './decode.ts'
 import {
   MAX_DEPTH,
   PACKED,
@@ -36,14 +36,14 @@ import { readNames } from './shapes.ts'
 import { type Encoded, readHead } from './stored.ts'
 
 /** A tagged value inside an envelope; valid as long as the bytes of the envelope are. */
-export interface Member {
+export interface Field {
   readonly buffer: Buffer
   readonly from: number
   readonly to: number
 }
 
-/** Undefined when the member is missing. */
-export function findMember(value: Encoded, path: readonly string[]): Member | undefined {
+/** Undefined when the field is missing. */
+export function findField(value: Encoded, path: readonly string[]): Field | undefined {
   try {
     return find(value, path)
   } catch (error) {
@@ -52,8 +52,8 @@ export function findMember(value: Encoded, path: readonly string[]): Member | un
   }
 }
 
-/** A copy of the member; undefined when its bytes are invalid. */
-export function openMember({ buffer, from, to }: Member): unknown {
+/** A copy of the field; undefined when its bytes are invalid. */
+export function openField({ buffer, from, to }: Field): unknown {
   try {
     return open(new Reader(buffer, from, to))
   } catch (error) {
@@ -62,10 +62,10 @@ export function openMember({ buffer, from, to }: Member): unknown {
   }
 }
 
-/** Whether two values have the same bytes at a path, or both lack the member. */
-export function haveSameMember(left: Encoded, right: Encoded, path: readonly string[]): boolean {
-  const a = findMember(left, path)
-  // Both values are parsed in the same way: if all bytes up to the end of the member are equal, so is the member.
+/** Whether two values have the same bytes at a path, or both lack the field. */
+export function haveSameField(left: Encoded, right: Encoded, path: readonly string[]): boolean {
+  const a = findField(left, path)
+  // Both values are parsed in the same way: if all bytes up to the end of the field are equal, so is the field.
   if (a !== undefined && a.buffer === left.buffer && left.buffer[left.from] === PACKED) {
     const from = bodyStart(left)
     const start = bodyStart(right)
@@ -76,7 +76,7 @@ export function haveSameMember(left: Encoded, right: Encoded, path: readonly str
     )
       return true
   }
-  const b = findMember(right, path)
+  const b = findField(right, path)
   if (a === undefined || b === undefined) return a === b
   return b.to - b.from === a.to - a.from && isSame(a.buffer, a.from, a.to, b.buffer, b.from)
 }
@@ -97,14 +97,14 @@ function bodyStart({ buffer, from }: Encoded): number {
   return at + 1
 }
 
-function find({ buffer, from, to }: Encoded, path: readonly string[]): Member | undefined {
+function find({ buffer, from, to }: Encoded, path: readonly string[]): Field | undefined {
   if (buffer[from] === SCALAR) return path.length === 0 ? { buffer, from: from + 1, to } : undefined
   const reader = bodyOf(buffer, from, to)
   for (const name of path) if (!enter(reader, name)) return undefined
   const start = reader.offset
   if (reader.u8() === TAG_UNDEFINED) return undefined
   reader.offset = start
-  step(reader, 0)
+  skipValue(reader, 0)
   return { buffer: reader.buffer, from: start, to: reader.offset }
 }
 
@@ -116,25 +116,25 @@ function bodyOf(buffer: Buffer, from: number, to: number): Reader {
   return head === PACKED ? reader : new Reader(decompress(head, reader.bytes(bytes), rawBytes))
 }
 
-/** Moves to a member of the current container. */
+/** Moves to a field of the current container. */
 function enter(reader: Reader, name: string): boolean {
   const tag = reader.u8()
-  let place = -1
+  let position = -1
   if (tag === TAG_OBJECT) {
-    place = readNames(reader).names.indexOf(name)
+    position = readNames(reader).names.indexOf(name)
   } else if (tag === TAG_ARRAY) {
     const count = reader.varint()
-    if (PLACE.test(name) && Number(name) < count) place = Number(name)
+    if (ARRAY_INDEX.test(name) && Number(name) < count) position = Number(name)
   }
-  if (place < 0) return false
-  for (let i = 0; i < place; i++) step(reader, 0)
+  if (position < 0) return false
+  for (let i = 0; i < position; i++) skipValue(reader, 0)
   return true
 }
 
-const PLACE = /^(0|[1-9]\d*)$/
+const ARRAY_INDEX = /^(0|[1-9]\d*)$/
 
 /** Skips one tagged value. */
-function step(reader: Reader, depth: number): void {
+function skipValue(reader: Reader, depth: number): void {
   const tag = reader.u8()
   if (tag >= TAG_SMALL) return
   if (tag >= TAG_SHORT) {
@@ -162,17 +162,17 @@ function step(reader: Reader, depth: number): void {
       reader.skip(2 * reader.varint())
       return
     case TAG_DATE:
-      step(reader, depth + 1)
+      skipValue(reader, depth + 1)
       return
     case TAG_ARRAY:
     case TAG_SET:
-      for (let count = reader.varint(); count > 0; count--) step(reader, depth + 1)
+      for (let count = reader.varint(); count > 0; count--) skipValue(reader, depth + 1)
       return
     case TAG_MAP:
-      for (let count = 2 * reader.varint(); count > 0; count--) step(reader, depth + 1)
+      for (let count = 2 * reader.varint(); count > 0; count--) skipValue(reader, depth + 1)
       return
     case TAG_OBJECT:
-      for (let count = readNames(reader).names.length; count > 0; count--) step(reader, depth + 1)
+      for (let count = readNames(reader).names.length; count > 0; count--) skipValue(reader, depth + 1)
       return
     default:
       if (tag > TAG_NAN) throw new MalformedError(`unknown tag ${tag}`, reader.offset - 1)

@@ -14,6 +14,6 @@ export function jsonHint(text: string, message: string): string {
   if (found === '/' || found === '#') return ' JSON has no comments.'
   if (/[}\]]/.test(found)) return /,\s*[}\]]/.test(text) ? ' Remove the comma before it.' : ''
   if (/^Expected (?:double-quoted )?property name/.test(message))
-    return /[\w$]/.test(found) ? ' Write the names of members in double quotes.' : ''
+    return /[\w$]/.test(found) ? ' Write field names in double quotes.' : ''
   return /[TFN]/.test(found) ? ' Write true, false or null in small letters.' : ''
 }

@@ -1,5 +1,5 @@
 /**
- * Finds errors that `JSON.parse` accepts (RFC 8259 leaves them to the parser): duplicate members, of which all but
+ * Finds errors that `JSON.parse` accepts (RFC 8259 leaves them to the parser): duplicate fields, of which all but
  * the last would be lost, and nesting so deep that a recursive function would overflow the stack.
  */
 
@@ -36,7 +36,7 @@ export function tooDeepIn(text: string): JsonFlaw | undefined {
   return undefined
 }
 
-/** For valid JSON, in which a string followed by a colon is the name of a member. */
+/** For valid JSON, in which a string followed by a colon is the name of a field. */
 export function duplicateIn(text: string): JsonFlaw | undefined {
   const open: (Set<string> | undefined)[] = []
   for (let at = 0; at < text.length; at++) {
@@ -46,12 +46,12 @@ export function duplicateIn(text: string): JsonFlaw | undefined {
     else if (isClosing(code)) open.pop()
     else if (code === QUOTE) {
       const end = endOfString(text, at)
-      const members = open.at(-1)
-      if (members !== undefined && isFollowedByColon(text, end)) {
+      const fields = open.at(-1)
+      if (fields !== undefined && isFollowedByColon(text, end)) {
         const written = text.slice(at, end + 1)
         const name = written.includes('\\') ? (JSON.parse(written) as string) : written.slice(1, -1)
-        if (members.has(name)) return { message: `duplicate member ${written.slice(0, 80)}`, at }
-        members.add(name)
+        if (fields.has(name)) return { message: `duplicate field ${written.slice(0, 80)}`, at }
+        fields.add(name)
       }
       at = end
     }

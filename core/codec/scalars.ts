@@ -126,7 +126,7 @@ function readFloat(reader: Reader): number {
 
 function readNegative(reader: Reader): number {
   const value = -1 - reader.varint()
-  if (!Number.isSafeInteger(value)) throw new MalformedError('an integer above -2^53 expected', reader.offset)
+  if (!Number.isSafeInteger(value)) throw new MalformedError('expected an integer above -2^53', reader.offset)
   return value
 }
 
@@ -140,7 +140,7 @@ function readBigint(reader: Reader, negative: boolean): bigint {
   const bytes = reader.varint()
   const from = reader.skip(bytes)
   if (bytes === 0 ? negative : reader.buffer[from] === 0) {
-    throw new MalformedError('a bigint in its shortest form expected', from)
+    throw new MalformedError('expected a bigint in its shortest form', from)
   }
   const magnitude = bytes === 0 ? 0n : BigInt(`0x${reader.buffer.toString('hex', from, from + bytes)}`)
   return negative ? -magnitude : magnitude

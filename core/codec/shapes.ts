@@ -1,5 +1,5 @@
 /**
- * Shapes: the member names of an object, in order, and their encoding.
+ * Shapes: the field names of an object, in order, and their encoding.
  *
  * Most objects in a store have one of a few shapes. An object's names are written together, before its values, so a
  * known shape takes one comparison of bytes to read and one copy to write. Both tables are caches of a fixed size,
@@ -18,7 +18,7 @@ export interface Shape {
   readonly names: readonly string[]
   /** The names, encoded. */
   readonly bytes: Uint8Array
-  /** No name exists on `Object.prototype`, so members can be created by assignment. */
+  /** No name exists on `Object.prototype`, so fields can be created by assignment. */
   readonly plain: boolean
 }
 
@@ -63,13 +63,13 @@ function parseNames(buffer: Buffer, from: number, to: number): readonly string[]
   while (reader.offset < to) {
     const at = reader.offset
     const name = readScalar(reader, reader.u8())
-    if (typeof name !== 'string') throw new MalformedError('the name of a member expected', at)
+    if (typeof name !== 'string') throw new MalformedError('expected a field name', at)
     if (isPlain(name)) template[name] = null
     else define(template, name, null)
     names.push(name)
   }
   const own = Object.keys(template)
-  if (!sameNames(own, names)) throw new MalformedError('names in the order of an object expected', from)
+  if (!sameNames(own, names)) throw new MalformedError('expected field names in the order that an object keeps', from)
   return own
 }
 
@@ -81,7 +81,7 @@ function isPlain(name: string): boolean {
   return !(name in Object.prototype)
 }
 
-/** Creates a member of any name, including `__proto__` and `constructor`. */
+/** Creates a field of any name, including `__proto__` and `constructor`. */
 export function define(object: object, name: string, value: unknown): void {
   Object.defineProperty(object, name, { value, writable: true, enumerable: true, configurable: true })
 }

@@ -91,7 +91,7 @@ export function readHead(reader: Reader): Head {
   if (head === SCALAR) return { head, bytes: 0, rawBytes: 0 }
   const rawBytes = head === PACKED ? 0 : reader.varint()
   if (head !== PACKED && (rawBytes === 0 || rawBytes > MAX_VALUE_BYTES)) {
-    throw new MalformedError(`a length of 1 to ${MAX_VALUE_BYTES} expected, found ${rawBytes}`, from + 1)
+    throw new MalformedError(`expected a length of 1 to ${MAX_VALUE_BYTES}, found ${rawBytes}`, from + 1)
   }
   const bytes = reader.varint()
   const body = reader.skip(bytes)
@@ -130,7 +130,7 @@ function skipTopScalar(reader: Reader): void {
     reader.skip(units)
   } else if (tag === TAG_UTF8) {
     const bytes = reader.bytes(reader.varint())
-    if (!isUtf8(bytes)) throw new MalformedError('UTF-8 expected', from)
+    if (!isUtf8(bytes)) throw new MalformedError('expected UTF-8', from)
     if (!bytes.some(isAboveLatin1))
       throw new MalformedError('a string that has a shorter form', reader.offset)
   } else {
@@ -164,7 +164,7 @@ export function readTopScalar(reader: Reader): Scalar {
 /** The tags between `TAG_BUFFER` and `TAG_SHORT` are reserved for later types. */
 const unexpectedTag = (expected: string, tag: number, offset: number): MalformedError =>
   unknownFormat(
-    `the tag of a ${expected} expected, found ${tag}`,
+    `expected the tag of a ${expected}, found ${tag}`,
     offset,
     tag < TAG_SHORT ? tag : 0,
     TAG_BUFFER,

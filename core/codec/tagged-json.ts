@@ -1,10 +1,10 @@
 /**
- * Converts values to JSON and back. A value that JSON cannot express is an object with one member that begins with
+ * Converts values to JSON and back. A value that JSON cannot express is an object with one field that begins with
  * `$`:
  *
  *   {"$date":"2026-01-31T12:00:00.000Z"}   {"$bigint":"123"}      {"$bytes":"aGVsbG8="}
  *   {"$map":[[key, value], …]}             {"$set":[…]}           {"$number":"NaN" | "Infinity" | "-Infinity" | "-0"}
- *   {"$undefined":true}                    a member whose value is undefined
+ *   {"$undefined":true}                    a field whose value is undefined
  *
  * A stored object that looks like one of these gets an additional `$`, which reading removes.
  */
@@ -56,10 +56,10 @@ function objectToJson(value: object): unknown {
   if (isMap(value)) return { $map: [...value].map(([key, item]) => [toJson(key), toJson(item)]) }
   if (isSet(value)) return { $set: [...value].map(toJson) }
   const form = formIn(value)
-  return form === undefined ? eachMember(value, toJson) : { [`$${form}`]: toJson(Object.values(value)[0]) }
+  return form === undefined ? eachField(value, toJson) : { [`$${form}`]: toJson(Object.values(value)[0]) }
 }
 
-/** The name of the only member, if that is a form. */
+/** The name of the only field, if that is a form. */
 function formIn(value: object): string | undefined {
   const keys = Object.keys(value)
   return keys.length === 1 && isForm(keys[0]!) ? keys[0] : undefined
@@ -78,8 +78,8 @@ function eachItem(items: readonly unknown[], convert: (item: unknown) => unknown
   return changed ?? items
 }
 
-/** Like `eachItem`, for the members of an object. */
-function eachMember(value: object, convert: (item: unknown) => unknown): object {
+/** Like `eachItem`, for the fields of an object. */
+function eachField(value: object, convert: (item: unknown) => unknown): object {
   const keys = Object.keys(value)
   const given = value as Readonly<Record<string, unknown>>
   let changed: (readonly [string, unknown])[] | undefined
@@ -90,7 +90,7 @@ function eachMember(value: object, convert: (item: unknown) => unknown): object 
       changed = keys.slice(0, at).map((before) => [before, given[before]])
     changed?.push([key, item])
   }
-  // fromEntries makes a member of a key named __proto__.
+  // fromEntries makes a field of a key named __proto__.
   return changed === undefined ? value : Object.fromEntries(changed)
 }
 
@@ -102,7 +102,7 @@ export function parseJson(text: string): unknown {
 /**
  * Parses JSON, and leaves the forms as they are. `fromJson` converts them to values.
  *
- * @throws `INVALID_VALUE` - invalid JSON, a number that JavaScript cannot represent exactly, a duplicate member, or
+ * @throws `INVALID_VALUE` - invalid JSON, a number that JavaScript cannot represent exactly, a duplicate field, or
  * more than 200 levels.
  */
 export function readJson(text: string): unknown {
@@ -159,7 +159,7 @@ export function fromJson(json: unknown): unknown {
   if (typeof json !== 'object' || json === null) return json
   if (Array.isArray(json)) return eachItem(json, fromJson)
   const form = formIn(json)
-  return form === undefined ? eachMember(json, fromJson) : formFromJson(form, Object.values(json)[0])
+  return form === undefined ? eachField(json, fromJson) : formFromJson(form, Object.values(json)[0])
 }
 
 function formFromJson(form: string, content: unknown): unknown {

@@ -7,7 +7,6 @@
  * time is the entry's clusterTime, the same on every node (H62).
  */
 import { assert, assertNever } from '../base/assert.ts'
-import type { ErrorCode } from '../errors.ts'
 import type { Entry } from '../raft/types.ts'
 import type { Command, DecodedOp, Guard, HashTable } from './commands/command.ts'
 import { decodeCommands } from './commands/decode.ts'
@@ -20,7 +19,7 @@ import { applyBatch, applyTxn, boundRemembered, increment, checkRules } from './
 import { removeExpired, isFull, findRequest, remember } from './requests.ts'
 import { GROUP, preloadWrites } from './keyspace/preload.ts'
 import type { Recorder } from './recorder.ts'
-import type { Change, CommandResult, Refused, RestoreDone } from './commands/result.ts'
+import { type Change, type CommandResult, type Refused, type RestoreDone, refusal } from './commands/result.ts'
 import type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
 import { hasFailures, isSliceRecord } from './slices/slice-records.ts'
 import { runSlice } from './slices/slice.ts'
@@ -66,7 +65,7 @@ export function apply(
 ): Applied {
   assert(
     entry.index === machine.appliedIndex + 1,
-    `the entry after ${machine.appliedIndex} expected, found ${entry.index}`,
+    `expected the entry after ${machine.appliedIndex}, found ${entry.index}`,
   )
   const commands = entry.kind === 'commands' ? decodeCommands(entry.data) : []
   // The leader's timestamps never decrease. If one did, the machine's time would be wrong permanently.
@@ -118,11 +117,11 @@ function applyCommand(run: Run, command: Command): CommandResult {
   const { machine } = run
   run.header = command.header
   run.effects = 0
-  if (machine.revision > LAST_REVISION) return refuse('REVISION_EXHAUSTED', { revision: machine.revision })
+  if (machine.revision > LAST_REVISION) return refusal('REVISION_EXHAUSTED', { revision: machine.revision })
   const { guard, requestId } = command.header
   // The guard of a restore was checked before it began, and the restore may have replaced the tokens themselves.
   if (guard !== undefined && command.kind !== 'restore' && !guardHolds(machine, guard))
-    return refuse('RIGHTS_CHANGED', {})
+    return refusal('RIGHTS_CHANGED', {})
   return requestId === undefined ? perform(run, command) : performOnce(run, command)
 }
 
@@ -141,9 +140,9 @@ function performOnce(run: Run, command: Command): CommandResult {
   if (known !== undefined) {
     return known.call === header.call
       ? known.result
-      : refuse('REQUEST_ID_REUSED', { requestId: header.requestId })
+      : refusal('REQUEST_ID_REUSED', { requestId: header.requestId })
   }
-  if (isFull(machine)) return refuse('REQUEST_TABLE_FULL', { max: machine.settings['requests.max'] })
+  if (isFull(machine)) return refusal('REQUEST_TABLE_FULL', { max: machine.settings['requests.max'] })
   const unbounded = boundRemembered(machine, command)
   if (unbounded !== undefined) return unbounded
   const result = perform(run, command)
@@ -295,14 +294,14 @@ function commandSlice(run: Run, command: Command & { readonly kind: 'slice' }): 
   const { machine } = run
   const id = command.header.space
   const active = machine.active.get(id)
-  if (active === undefined) return refuse('SLICE_MISSING', { space: id })
+  if (active === undefined) return refusal('SLICE_MISSING', { space: id })
   if (isTooLarge(machine, command.bytes)) return tooLarge(machine, active.name, command.bytes)
   return runSlice(run, machine.spaces.get(id)!, active, command)
 }
 
 /** An entry can have one restore. A second one is refused, because the first has consumed the staged records. */
 function restoredBefore(run: Run): RestoreDone | Refused {
-  const result = run.restored ?? refuse('INVALID_ARGUMENT', { field: 'restore' })
+  const result = run.restored ?? refusal('INVALID_ARGUMENT', { field: 'restore' })
   run.restored = undefined
   if ('restored' in result) run.effects++
   return result
@@ -314,15 +313,11 @@ function changed(run: Run): { revision: number } {
   return { revision: ++run.machine.revision }
 }
 
-function refuse(code: ErrorCode, details: Refused['details']): Refused {
-  return { refused: code, details }
-}
-
 const noSpace = (space: number): Refused =>
-  refuse('INVALID_ARGUMENT', { field: 'space', found: space, expected: 'an existing space' })
+  refusal('INVALID_ARGUMENT', { field: 'space', found: space, expected: 'an existing space' })
 
 const tooLarge = ({ settings }: Machine, key: string, bytes: number): Refused =>
-  refuse('VALUE_TOO_LARGE', { key, bytes, maxBytes: settings.valueBytes })
+  refusal('VALUE_TOO_LARGE', { key, bytes, maxBytes: settings.valueBytes })
 
 const tooMany = ({ settings }: Machine, count: number): Refused =>
-  refuse('BATCH_TOO_LARGE', { count, max: settings.batch })
+  refusal('BATCH_TOO_LARGE', { count, max: settings.batch })

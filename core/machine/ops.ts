@@ -15,15 +15,7 @@ import { bytesAt, expiresAt, find, findRecord, valueAt } from './keyspace/keyspa
 import type { Machine } from './machine.ts'
 import { USERS, isTooLarge, spaceOf } from './machine.ts'
 import { GROUP, preloadWrites } from './keyspace/preload.ts'
-import type {
-  BatchDone,
-  FailedOp,
-  IncrementDone,
-  IncrementFailure,
-  OpResult,
-  Refused,
-  TxnDone,
-} from './commands/result.ts'
+import { type BatchDone, type FailedOp, type IncrementDone, type IncrementFailure, type OpResult, type Refused, type TxnDone, refusal } from './commands/result.ts'
 import { refusalOf } from './rules.ts'
 import type { Run } from './write.ts'
 import {
@@ -41,7 +33,7 @@ const REMEMBERED_BYTES = 64 * 1024
 
 export function applyBatch(run: Run, space: Keyspace, ops: readonly DecodedOp[]): BatchDone | Refused {
   const { machine } = run
-  const refused = refuseOps(machine, ops)
+  const refused = checkLimits(machine, ops)
   if (refused !== undefined) return refused
   expireAllDue(run, space, ops)
   return runOps(run, space, ops)
@@ -53,7 +45,7 @@ export function applyTxn(
   { compares, success, failure }: Command & { readonly kind: 'txn' },
 ): TxnDone | Refused {
   const { machine } = run
-  const refused = refuseOps(machine, compares) ?? refuseOps(machine, success) ?? refuseOps(machine, failure)
+  const refused = checkLimits(machine, compares) ?? checkLimits(machine, success) ?? checkLimits(machine, failure)
   if (refused !== undefined) return refused
   expireAllDue(run, space, compares)
   const index = compares.findIndex((compare) => !holds(space, compare))
@@ -111,7 +103,7 @@ export function boundRemembered(machine: Machine, command: Command): Refused | u
     bytes += largest
   }
   if (bytes <= REMEMBERED_BYTES) return undefined
-  return { refused: 'VALUE_TOO_LARGE', details: { field: 'results', bytes, maxBytes: REMEMBERED_BYTES } }
+  return refusal('VALUE_TOO_LARGE', { field: 'results', bytes, maxBytes: REMEMBERED_BYTES })
 }
 
 function sizeOf(space: Keyspace, key: string): number {
@@ -119,16 +111,16 @@ function sizeOf(space: Keyspace, key: string): number {
   return slot < 0 ? 0 : bytesAt(space, slot)
 }
 
-function refuseOps(machine: Machine, ops: readonly (DecodedOp | Compare)[]): Refused | undefined {
+function checkLimits(machine: Machine, ops: readonly (DecodedOp | Compare)[]): Refused | undefined {
   const { settings } = machine
   if (ops.length > settings.batch) {
-    return { refused: 'BATCH_TOO_LARGE', details: { count: ops.length, max: settings.batch } }
+    return refusal('BATCH_TOO_LARGE', { count: ops.length, max: settings.batch })
   }
   for (const [index, op] of ops.entries()) {
     if (!('value' in op) || !isTooLarge(machine, op.value.bytes)) continue
     const { bytes } = op.value
     const details = { index, key: op.key, bytes, maxBytes: settings.valueBytes }
-    return { refused: 'VALUE_TOO_LARGE', details }
+    return refusal('VALUE_TOO_LARGE', details)
   }
   return undefined
 }

@@ -156,7 +156,7 @@ export class RecordedReader {
     // Readers search for their position by revision.
     if (revision <= this.#read || !Number.isSafeInteger(revision))
       throw new MalformedError(
-        `a revision above ${this.#read} expected, found ${revision}`,
+        `expected a revision above ${this.#read}, found ${revision}`,
         this.#reader.offset,
       )
     this.#read = revision
@@ -207,13 +207,13 @@ export class RecordedReader {
         trace: (first & CALLER_FLAG.trace) === 0 ? undefined : reader.utf8(),
       }
     } else {
-      throw new MalformedError(`a record of a change expected, found kind ${kind}`, from)
+      throw new MalformedError(`expected a change record, found kind ${kind}`, from)
     }
   }
 
   #change(): RecordedChange {
     const reader = this.#reader
-    if (this.#entry === undefined) throw new MalformedError('the head of an entry expected', reader.offset)
+    if (this.#entry === undefined) throw new MalformedError('expected an entry header', reader.offset)
     const first = reader.u8()
     const type = TYPES[first & 7]!
     const revision = this.#revision + reader.varint()
@@ -244,7 +244,7 @@ export class RecordedReader {
   #inData(offset: number): Reader {
     const { buffer, offset: end } = this.#reader
     const at = this.#dataAt + offset
-    if (this.#dataAt < 0 || at > end) throw new MalformedError('a place in the entry expected', end)
+    if (this.#dataAt < 0 || at > end) throw new MalformedError('expected an offset inside the entry', end)
     return new Reader(buffer, at, end)
   }
 }

@@ -72,7 +72,7 @@ function seal(call: string, result: CommandResult): string {
 }
 
 function open(sealed: unknown): RecordedRequest {
-  if (typeof sealed !== 'string') throw new MalformedError('a remembered request expected', 0)
+  if (typeof sealed !== 'string') throw new MalformedError('expected a remembered request', 0)
   const reader = new Reader(Buffer.from(sealed, 'latin1'))
   const call = reader.utf8()
   const result = readResult(reader)

@@ -7,9 +7,9 @@ import type { DecodedOp } from './commands/command.ts'
 import type { Keyspace } from './keyspace/keyspace.ts'
 import { dueAt, encodedAt, find, keyAt } from './keyspace/keyspace.ts'
 import { type Machine, USERS } from './machine.ts'
-import type { Refused } from './commands/result.ts'
-import type { UniqueTerms } from './indexes/unique-index.ts'
-import { uniqueTermsOf } from './indexes/index-keys.ts'
+import { type Refused, refusal } from './commands/result.ts'
+import type { UniqueIndex } from './indexes/unique-index.ts'
+import { uniqueIndexKeysOf } from './indexes/index-keys.ts'
 import type { Run } from './write.ts'
 import { expireKey, nextRevision } from './write.ts'
 
@@ -37,7 +37,7 @@ export interface Observer {
 /** Undefined in a machine without rules. */
 export interface Rules {
   /** Unique indexes by name. */
-  readonly uniques: readonly (readonly [name: string, unique: UniqueTerms])[]
+  readonly uniques: readonly (readonly [name: string, unique: UniqueIndex])[]
   readonly observers: readonly Observer[]
 }
 
@@ -143,26 +143,26 @@ function after(
 function notUnique(
   { machine: { users, clusterTime } }: Run,
   index: string,
-  unique: UniqueTerms,
+  unique: UniqueIndex,
   last: ReadonlyMap<string, Encoded | undefined>,
   due: Set<number>,
 ): Refused | undefined {
   const taken = new Map<string, string>()
   for (const [key, value] of last) {
     if (value === undefined || !key.startsWith(unique.definition.prefix)) continue
-    for (const term of uniqueTermsOf(value, unique.definition)) {
-      const slot = unique.owner(users, term, (one) => !last.has(keyAt(users, one)))
+    for (const indexKey of uniqueIndexKeysOf(value, unique.definition)) {
+      const slot = unique.owner(users, indexKey, (one) => !last.has(keyAt(users, one)))
       const isDue = slot >= 0 && dueAt(users, slot, clusterTime)
       if (isDue) due.add(slot)
-      const other = slot < 0 || isDue ? taken.get(term) : keyAt(users, slot)
-      if (other !== undefined) return { refused: 'NOT_UNIQUE', details: { index, key, other } }
-      taken.set(term, key)
+      const other = slot < 0 || isDue ? taken.get(indexKey) : keyAt(users, slot)
+      if (other !== undefined) return refusal('NOT_UNIQUE', { index, key, other })
+      taken.set(indexKey, key)
     }
   }
   return undefined
 }
 
-/** Expired keys no longer hold their terms. They are removed first, at a revision of their own. */
+/** Expired keys no longer hold their index keys. They are removed first, at a revision of their own. */
 function expireAll(run: Run, slots: ReadonlySet<number>): void {
   const { machine } = run
   const revision = nextRevision(run)

@@ -252,7 +252,7 @@ function readOp(reader: Reader): DecodedOp {
   const kind = reader.u8()
   const flags = reader.u8()
   if ((flags & ~FLAG.ttl) !== 0)
-    throw new NewerFormatError(`the flags of an operation expected, found ${flags}`, from)
+    throw new NewerFormatError(`expected the flags of an operation, found ${flags}`, from)
   const ttlMs = readTtl(reader, flags, kind === OP.touch)
   const key = readKey(reader)
   switch (kind) {
@@ -303,25 +303,25 @@ function readTable(reader: Reader): HashTable {
 /** 0 when there is none. */
 function readTtl(reader: Reader, flags: number, required: boolean): number {
   if ((flags & FLAG.ttl) === 0) {
-    if (required) throw new MalformedError('a TTL expected', reader.offset)
+    if (required) throw new MalformedError('expected a TTL', reader.offset)
     return 0
   }
   const ttlMs = reader.f64le()
   if (ttlMs > 0 && Number.isFinite(ttlMs)) return ttlMs
-  throw new MalformedError(`a TTL above 0 expected, found ${ttlMs}`, reader.offset - 8)
+  throw new MalformedError(`expected a TTL above 0, found ${ttlMs}`, reader.offset - 8)
 }
 
 function readBy(reader: Reader): number | bigint {
   const by = readStored(reader)
   if (typeof by === 'number' || typeof by === 'bigint') return by
-  throw new MalformedError('a number or bigint expected', reader.offset)
+  throw new MalformedError('expected a number or bigint', reader.offset)
 }
 
 function readKey(reader: Reader): string {
   const from = reader.offset
   const bytes = reader.varint()
   if (bytes > 0 && bytes <= MAX_KEY_BYTES) return reader.utf8Text(bytes)
-  throw new MalformedError(`a key of 1 to ${MAX_KEY_BYTES} bytes expected, found ${bytes}`, from)
+  throw new MalformedError(`expected a key of 1 to ${MAX_KEY_BYTES} bytes, found ${bytes}`, from)
 }
 
 const readName = readKey

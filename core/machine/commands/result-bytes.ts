@@ -65,7 +65,7 @@ export function readResult(reader: Reader): CommandResult {
     }
     default: {
       const result = readOp(reader, tag)
-      if ('entry' in result) throw new MalformedError('the result of a command expected', reader.offset)
+      if ('entry' in result) throw new MalformedError('expected the result of a command', reader.offset)
       return result
     }
   }
@@ -142,14 +142,14 @@ function readOp(reader: Reader, tag: number): OpResult {
     case TAG.get:
       return { entry: readRecord(reader) }
     default:
-      throw new MalformedError(`the tag of a result expected, found ${tag}`, reader.offset - 1)
+      throw new MalformedError(`expected the tag of a result, found ${tag}`, reader.offset - 1)
   }
 }
 
 function readSum(reader: Reader): number | bigint {
   const value = readStored(reader)
   if (typeof value === 'number' || typeof value === 'bigint') return value
-  throw new MalformedError('a number or bigint expected', reader.offset)
+  throw new MalformedError('expected a number or bigint', reader.offset)
 }
 
 function writeRecord(writer: Writer, record: RecordView | undefined): void {

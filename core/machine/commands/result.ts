@@ -151,3 +151,5 @@ export type CommandResult =
   | SliceDone
   | RestoreDone
   | Refused
+
+export const refusal = (code: ErrorCode, details: Refused['details']): Refused => ({ refused: code, details })

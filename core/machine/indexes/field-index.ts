@@ -1,5 +1,5 @@
 /**
- * An index of a space by members of its values: a sorted list of `terms key`. It is derived from the keys, so neither
+ * An index of a space by fields of its values: a sorted list of `indexKey + key`. It is derived from the keys, so neither
  * the log nor a snapshot contains it, and each node updates its own independently: a write only notes that the key
  * has changed. The list is updated in steps, before it is read or when many keys have changed.
  */
@@ -18,43 +18,43 @@ import {
   keysFrom,
   merge,
 } from '../keyspace/order.ts'
-import { type TermSource, haveSameTerms, keyStart, termsOf } from './index-keys.ts'
+import { type IndexedFields, haveSameIndexKeys, keyStart, indexKeysOf } from './index-keys.ts'
 
 /** When more keys than this have changed, writes update the list themselves. */
 const MAX_CHANGED = 16_384
-/** Number of keys in each step: 2 to 3 ms of work, if their terms are spread over a million others. */
+/** Number of keys in each step: 2 to 3 ms of work, if their index keys are spread over a million others. */
 const STEP_KEYS = 512
 
-export interface IndexDefinition extends TermSource {
+export interface IndexDefinition extends IndexedFields {
   /** Only keys that start with this. */
   readonly prefix: string
-  /** No two keys may have the same terms. Null and containers do not count. */
+  /** No two keys may have the same index keys. Null and containers do not count. */
   readonly unique: boolean
 }
 
-/** A look-up in an index. */
+/** A scanExisting-up in an index. */
 export interface IndexLookup {
-  /** Ranges in the order of the terms, none inside another. */
+  /** Ranges in the order of the index keys, none inside another. */
   readonly ranges: readonly TextRange[]
-  /** Only this many of the first entries, or of the last ones; and those with the same terms as the last of these. */
+  /** Only this many of the first entries, or of the last ones; and those with the same index keys as the last of these. */
   readonly some?: { readonly max: number; readonly isFromEnd: boolean } | undefined
 }
 
-/** The result of a look-up. */
+/** The result of a scanExisting-up. */
 export interface FoundEntries {
-  /** `terms key`, ascending. A key may be in several entries. */
+  /** `indexKey + key`, ascending. A key may be in several entries. */
   readonly entries: readonly string[]
   /** There are more entries than requested. */
   readonly hasMore: boolean
 }
 
-/** Maximum number of entries of one look-up: to collect them takes a few milliseconds. */
+/** Maximum number of entries of one scanExisting-up: to collect them takes a few milliseconds. */
 const MAX_MATCHES = 262_144
 
-export class MemberIndex implements Derived {
+export class FieldIndex implements Derived {
   readonly definition: IndexDefinition
   readonly #order = createOrder()
-  /** Keys that have changed since the list was updated, with the terms that the list has for them. */
+  /** Keys that have changed since the list was updated, with the index keys that the list has for them. */
   readonly #changed = new Map<string, readonly string[]>()
   /** Of the keys that are older than the index, the last one that was processed; undefined once all have been. */
   #bound: string | undefined = ''
@@ -65,28 +65,28 @@ export class MemberIndex implements Derived {
 
   inserted(space: Keyspace, slot: number): void {
     const key = keyAt(space, slot)
-    if (this.#isToNote(key)) this.#note(space, key, NONE)
+    if (this.#shouldTrack(key)) this.#track(space, key, NONE)
   }
 
   replacing(space: Keyspace, slot: number, next: Encoded): void {
     const key = keyAt(space, slot)
-    if (!this.#isToNote(key)) return
+    if (!this.#shouldTrack(key)) return
     const value = encodedAt(space, slot)
-    if (!haveSameTerms(value, next, this.definition)) this.#note(space, key, termsOf(value, this.definition))
+    if (!haveSameIndexKeys(value, next, this.definition)) this.#track(space, key, indexKeysOf(value, this.definition))
   }
 
   removing(space: Keyspace, slot: number): void {
     const key = keyAt(space, slot)
-    if (this.#isToNote(key)) this.#note(space, key, termsOf(encodedAt(space, slot), this.definition))
+    if (this.#shouldTrack(key)) this.#track(space, key, indexKeysOf(encodedAt(space, slot), this.definition))
   }
 
-  #isToNote(key: string): boolean {
+  #shouldTrack(key: string): boolean {
     return key.startsWith(this.definition.prefix) && !this.#changed.has(key) && !this.#isAhead(key)
   }
 
-  #note(space: Keyspace, key: string, terms: readonly string[]): void {
-    this.#changed.set(key, terms)
-    if (this.#changed.size > MAX_CHANGED) this.#settle(space, STEP_KEYS)
+  #track(space: Keyspace, key: string, indexKeys: readonly string[]): void {
+    this.#changed.set(key, indexKeys)
+    if (this.#changed.size > MAX_CHANGED) this.#updateChanged(space, STEP_KEYS)
   }
 
   /** Not processed yet: the key will be read as it is then. */
@@ -106,12 +106,12 @@ export class MemberIndex implements Derived {
 
   /** Updates the list for a few milliseconds. Returns whether it is now up to date. */
   catchUp(space: Keyspace): boolean {
-    if (this.#bound !== undefined) this.#look(space, this.#bound)
-    this.#settle(space, STEP_KEYS)
+    if (this.#bound !== undefined) this.#scanExisting(space, this.#bound)
+    this.#updateChanged(space, STEP_KEYS)
     return this.#bound === undefined && this.#changed.size === 0
   }
 
-  #look(space: Keyspace, bound: string): void {
+  #scanExisting(space: Keyspace, bound: string): void {
     const { prefix } = this.definition
     const isFirst = compareKeys(bound, prefix) < 0 || bound === ''
     const keys = keysInOrder(space, isFirst ? prefix : bound, isFirst, STEP_KEYS)
@@ -124,24 +124,24 @@ export class MemberIndex implements Derived {
   }
 
   /** Updates the entries of up to `max` changed keys. */
-  #settle(space: Keyspace, max: number): void {
+  #updateChanged(space: Keyspace, max: number): void {
     if (this.#changed.size === 0) return
     const order = this.#order
-    const come = new Set<string>()
+    const added = new Set<string>()
     let left = max
     for (const [key, before] of this.#changed) {
       if (left-- === 0) break
       this.#changed.delete(key)
       const slot = find(space, key)
-      const after = slot < 0 ? NONE : termsOf(encodedAt(space, slot), this.definition)
-      for (const terms of before) if (!after.includes(terms)) keyRemoved(order, terms + key)
-      for (const terms of after) {
-        if (before.includes(terms)) continue
-        come.add(terms + key)
-        keyAdded(order, terms + key)
+      const after = slot < 0 ? NONE : indexKeysOf(encodedAt(space, slot), this.definition)
+      for (const indexKey of before) if (!after.includes(indexKey)) keyRemoved(order, indexKey + key)
+      for (const indexKey of after) {
+        if (before.includes(indexKey)) continue
+        added.add(indexKey + key)
+        keyAdded(order, indexKey + key)
       }
     }
-    merge(order, (entry) => come.has(entry))
+    merge(order, (entry) => added.has(entry))
   }
 
   /** Approximate number of entries in these ranges, because changes since the last update are not counted. */
@@ -175,13 +175,13 @@ export class MemberIndex implements Derived {
     const order = this.#order
     const count = countBetween(order, from, to)
     if (count <= max) return count > MAX_MATCHES ? undefined : keysFrom(order, from, true, count)
-    // Entries with the same terms are adjacent, in no particular order except that of their keys.
+    // Entries with the same index keys are adjacent, in no particular order except that of their keys.
     const [edge] = isFromEnd ? keysBefore(order, to, max) : keysFrom(order, from, true, max).slice(-1)
-    const alike = beginningWith(this.#termsOf(edge!))
-    return this.#some(isFromEnd ? { from: alike.from, to } : { from, to: alike.to }, Infinity, isFromEnd)
+    const sameIndexKey = beginningWith(this.#indexKeyOf(edge!))
+    return this.#some(isFromEnd ? { from: sameIndexKey.from, to } : { from, to: sameIndexKey.to }, Infinity, isFromEnd)
   }
 
-  #termsOf(entry: string): string {
+  #indexKeyOf(entry: string): string {
     return entry.slice(0, keyStart(entry, this.definition.paths.length))
   }
 }

@@ -1,13 +1,13 @@
 /**
- * Terms: members of values as text that sorts in one order for all values: by type, then numbers by size, text and
- * bytes by their bytes. An index is a sorted list of `term key`. No term is the beginning of another, so several can
- * be concatenated, followed by the key.
+ * Index keys: fields of values, encoded as text that sorts by type, then numbers by size, text and bytes by their
+ * bytes. An index is a sorted list of `indexKey + key`. No index key is a prefix of another, so those of several
+ * fields can be concatenated, followed by the key.
  *
  * Text and bytes longer than `MAX_UNITS` are truncated: for them an index finds more than was requested, never less.
- * Containers of one type share a term. -0 is 0.
+ * Containers of one type share an index key. -0 is 0.
  */
 import { latin1Of } from '../../codec/bytes.ts'
-import { type Encoded, findMember, haveSameMember, isBytes, openMember } from '../../codec/index.ts'
+import { type Encoded, findField, haveSameField, isBytes, openField } from '../../codec/index.ts'
 import { type TextRange, beginningWith, endOfPrefix } from '../keyspace/order.ts'
 
 const MARK = {
@@ -33,47 +33,47 @@ const END = '\0\u0001'
 const NUL = '\0\u0002'
 const CUT = '\0\u0003'
 
-/** The members that an index covers. */
-export interface TermSource {
-  /** Each path is a list of names, as in `findMember`. */
+/** The fields that an index covers. */
+export interface IndexedFields {
+  /** Each path is a list of names, as in `findField`. */
   readonly paths: readonly (readonly string[])[]
-  /** An array at the path has one term for each of its items. Only with a single path. */
+  /** An array at the path has one index key for each of its items. Only with a single path. */
   readonly multi: boolean
 }
 
 const NONE: readonly string[] = []
 
-/** The terms of a value, without duplicates. A missing member has a term of its own; an empty array has none. */
-export function termsOf(value: Encoded, { paths, multi }: TermSource): readonly string[] {
+/** The index keys of a value, without duplicates. A missing field has an index key of its own; an empty array has none. */
+export function indexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
   for (const path of paths) {
-    const found = memberIn(value, path)
-    if (multi && Array.isArray(found)) return [...new Set(found.filter(exists).map((item) => termOf(item)))]
-    all += termOf(found)
+    const found = fieldIn(value, path)
+    if (multi && Array.isArray(found)) return [...new Set(found.filter(exists).map((item) => indexKeyOf(item)))]
+    all += indexKeyOf(found)
   }
   return [all]
 }
 
 /**
- * The terms that no other key may have, which are not truncated. None when a member is missing or null, and none for
+ * The index keys that no other key may have, which are not truncated. None when a field is missing or null, and none for
  * a container.
  */
-export function uniqueTermsOf(value: Encoded, { paths, multi }: TermSource): readonly string[] {
+export function uniqueIndexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
   for (const path of paths) {
-    const found = memberIn(value, path)
+    const found = fieldIn(value, path)
     if (multi && Array.isArray(found)) {
-      return [...new Set(found.filter(countsAsUnique).map((item) => termOf(item, Infinity)))]
+      return [...new Set(found.filter(countsAsUnique).map((item) => indexKeyOf(item, Infinity)))]
     }
     if (!countsAsUnique(found)) return NONE
-    all += termOf(found, Infinity)
+    all += indexKeyOf(found, Infinity)
   }
   return [all]
 }
 
-function memberIn(value: Encoded, path: readonly string[]): unknown {
-  const member = findMember(value, path)
-  return member === undefined ? undefined : openMember(member)
+function fieldIn(value: Encoded, path: readonly string[]): unknown {
+  const field = findField(value, path)
+  return field === undefined ? undefined : openField(field)
 }
 
 const exists = (item: unknown): boolean => item !== undefined
@@ -83,35 +83,35 @@ const countsAsUnique = (found: unknown): boolean =>
   found !== null &&
   (typeof found !== 'object' || found instanceof Date || isBytes(found))
 
-/** Whether two values have the same terms, compared by their bytes. */
-export function haveSameTerms(a: Encoded, b: Encoded, { paths }: TermSource): boolean {
-  return paths.every((path) => haveSameMember(a, b, path))
+/** Whether two values have the same index keys, compared by their bytes. */
+export function haveSameIndexKeys(a: Encoded, b: Encoded, { paths }: IndexedFields): boolean {
+  return paths.every((path) => haveSameField(a, b, path))
 }
 
 /**
- * The term of one member; undefined: it is missing.
+ * The index key of one field; undefined: it is missing.
  *
  * @param most units of a text, digits of a bigint and bytes that are not truncated.
  */
-export function termOf(value: unknown, most = MAX_UNITS): string {
+export function indexKeyOf(value: unknown, most = MAX_UNITS): string {
   switch (typeof value) {
     case 'string':
       return MARK.text + bounded(value, most)
     case 'number':
-      return numberTerm(MARK.number, value)
+      return numberKey(MARK.number, value)
     case 'boolean':
       return value ? MARK.true : MARK.false
     case 'bigint':
-      return MARK.bigint + bigintTerm(value, most)
+      return MARK.bigint + bigintKey(value, most)
     case 'undefined':
       return MARK.missing
     default:
-      return value === null ? MARK.null : objectTerm(value as object, most)
+      return value === null ? MARK.null : objectKey(value as object, most)
   }
 }
 
-function objectTerm(value: object, most: number): string {
-  if (value instanceof Date) return numberTerm(MARK.date, value.getTime())
+function objectKey(value: object, most: number): string {
+  if (value instanceof Date) return numberKey(MARK.date, value.getTime())
   if (isBytes(value)) {
     const bytes = Buffer.from(value.buffer, value.byteOffset, Math.min(value.length, most + 1))
     return MARK.bytes + bounded(latin1Of(bytes, 0, bytes.length), most)
@@ -130,7 +130,7 @@ function bounded(text: string, most: number): string {
 const scratch = Buffer.alloc(NUMBER_UNITS)
 
 /** The bytes of a float sort by size once the sign bit is inverted, and for negative numbers all bits. NaN is last. */
-function numberTerm(mark: string, value: number): string {
+function numberKey(mark: string, value: number): string {
   scratch.writeDoubleBE(value === 0 ? 0 : Number.isNaN(value) ? NaN : value, 1)
   if (value < 0) for (let at = 1; at < NUMBER_UNITS; at++) scratch[at]! ^= 0xff
   else scratch[1]! ^= 0x80
@@ -139,7 +139,7 @@ function numberTerm(mark: string, value: number): string {
 }
 
 /** The sign, the number of digits in the length, the length, and the digits; for a negative number all of them inverted. */
-function bigintTerm(value: bigint, most: number): string {
+function bigintKey(value: bigint, most: number): string {
   const digits = (value < 0n ? -value : value).toString(16)
   const length = digits.length.toString(16)
   const text = length.length.toString(16) + length + digits.slice(0, most)
@@ -149,14 +149,14 @@ function bigintTerm(value: bigint, most: number): string {
 
 // ---------------------------------------------------------------------------------------------- entries
 
-/** Start of the key in an entry with this many terms. */
-export function keyStart(entry: string, terms: number): number {
+/** Start of the key in an entry of an index over this many fields. */
+export function keyStart(entry: string, fields: number): number {
   let at = 0
-  for (let left = terms; left > 0; left--) at = termEnd(entry, at)
+  for (let left = fields; left > 0; left--) at = indexKeyEnd(entry, at)
   return at
 }
 
-function termEnd(entry: string, from: number): number {
+function indexKeyEnd(entry: string, from: number): number {
   switch (entry[from]) {
     case MARK.number:
     case MARK.date:
@@ -191,7 +191,7 @@ function bigintEnd(entry: string, from: number): number {
 
 // ------------------------------------------------------------------------------------------------ ranges
 
-/** Bounds for a member of a type that has an order: text, numbers, bigints, dates, bytes. */
+/** Bounds for a field of a type that has an order: text, numbers, bigints, dates, bytes. */
 export interface Bounds {
   readonly least?: unknown
   readonly most?: unknown
@@ -199,14 +199,14 @@ export interface Bounds {
   readonly start?: string | undefined
 }
 
-/** The entries whose term after `before` has a value within these bounds; perhaps more, where a value is long. */
+/** The entries whose index key after `before` has a value within these bounds; perhaps more, where a value is long. */
 export function between(before: string, { least, most, start }: Bounds): TextRange {
   if (start !== undefined) {
     const units = start.slice(0, MAX_UNITS).replaceAll('\0', NUL)
     return beginningWith(before + MARK.text + units)
   }
-  const first = termOf(least ?? most)
+  const first = indexKeyOf(least ?? most)
   const type = before + first[0]!
   const from = least === undefined ? type : before + first
-  return { from, to: most === undefined ? endOfPrefix(type) : endOfPrefix(before + termOf(most)) }
+  return { from, to: most === undefined ? endOfPrefix(type) : endOfPrefix(before + indexKeyOf(most)) }
 }

@@ -3,27 +3,27 @@
  * build progress of a unique one; everything else is derived from the keys, and is built again after a load.
  *
  * An index is in force when its fact contains no build progress. Until then it refuses no write and answers no query,
- * because the build may still find two keys with the same terms.
+ * because the build may still find two keys with the same index keys.
  */
-import { describe } from '../../base/describe.ts'
+import { invalidArgument } from '../../base/arguments.ts'
 import { MalformedError } from '../../codec/bytes.ts'
 import { type Stored, compareKeys, openStored, storedOf } from '../../codec/index.ts'
-import { ConcordError } from '../../errors.ts'
+import type { ConcordError } from '../../errors.ts'
 import { removeFact, setEncodedFact } from '../fact.ts'
 import { dueAt, find, keyAt, keysInOrder, scan } from '../keyspace/keyspace.ts'
 import type { Machine } from '../machine.ts'
-import { type IndexDefinition, MemberIndex } from './field-index.ts'
+import { type IndexDefinition, FieldIndex } from './field-index.ts'
 import { setRules } from '../rules.ts'
 import { encode } from '../slices/slice-space.ts'
 import type { Undo } from '../slices/undo.ts'
-import { UniqueTerms } from './unique-index.ts'
+import { UniqueIndex } from './unique-index.ts'
 
 export const INDEX = 'index/'
 
 /** Progress through the keys that are older than the index. */
 interface Building {
   /**
-   * `add`: the keys are added to the table. `check`: writes have given some keys the same terms meanwhile, and the
+   * `add`: the keys are added to the table. `check`: writes have given some keys the same index keys meanwhile, and the
    * build searches for such a pair.
    */
   readonly stage: 'add' | 'check'
@@ -37,16 +37,16 @@ interface IndexFact extends IndexDefinition {
 
 export interface Index {
   readonly definition: IndexDefinition
-  readonly list: MemberIndex
+  readonly list: FieldIndex
   /** For a unique index. */
-  readonly unique: UniqueTerms | undefined
+  readonly unique: UniqueIndex | undefined
   building: Building | undefined
 }
 
 /** The result of one step of building. */
 export type BuildStep =
   | { readonly state: 'building' | 'ready' }
-  /** Two keys have the same terms. The index has been dropped. */
+  /** Two keys have the same index keys. The index has been dropped. */
   | { readonly state: 'refused'; readonly keys: readonly [string, string] }
 
 /**
@@ -67,13 +67,7 @@ export function checkIndex(name: string, definition: IndexDefinition): IndexDefi
 }
 
 const invalidIndex = (field: string, found: unknown, expected: string): ConcordError =>
-  new ConcordError(
-    'INVALID_ARGUMENT',
-    `indexes.create: ${field}: found ${describe(found)}, expected ${expected}`,
-    {
-      details: { field },
-    },
-  )
+  invalidArgument(field, found, expected, { prefix: 'indexes.create', details: { field } })
 
 const isFlag = (found: unknown): boolean => found === undefined || typeof found === 'boolean'
 
@@ -94,7 +88,7 @@ export function saveIndexFor(undo: Undo, machine: Machine, owner: string, name: 
   undo.add(() => {
     if (index === undefined) {
       machine.indexes.delete(id)
-      return listen(machine)
+      return registerIndexes(machine)
     }
     index.building = building
     if (index.unique !== undefined) index.unique.bound = bound
@@ -122,7 +116,7 @@ export function dropIndex(machine: Machine, owner: string, name: string): boolea
   const id = `${owner}/${name}`
   if (!machine.indexes.delete(id)) return false
   removeFact(machine, INDEX + id)
-  listen(machine)
+  registerIndexes(machine)
   return true
 }
 
@@ -130,8 +124,8 @@ export function rebuildIndex(machine: Machine, owner: string, name: string): boo
   const id = `${owner}/${name}`
   const index = machine.indexes.get(id)
   if (index === undefined) return false
-  machine.indexes.set(id, { ...index, list: new MemberIndex(index.definition) })
-  listen(machine)
+  machine.indexes.set(id, { ...index, list: new FieldIndex(index.definition) })
+  registerIndexes(machine)
   return true
 }
 
@@ -158,8 +152,8 @@ export function buildIndex(
   const { users, clusterTime } = machine
   const { prefix } = index.definition
   const isFirst = building.after === ''
-  const isMended = building.stage === 'check' && unique.duplicates === 0
-  const keys = isMended ? [] : keysInOrder(users, isFirst ? prefix : building.after, isFirst, max)
+  const isResolved = building.stage === 'check' && unique.duplicates === 0
+  const keys = isResolved ? [] : keysInOrder(users, isFirst ? prefix : building.after, isFirst, max)
   let last = building.after
   const added: number[] = []
   undo.add(() => unique.takeBack(users, added))
@@ -172,7 +166,7 @@ export function buildIndex(
       unique.bound = key
       added.push(slot)
     }
-    // Checked after each key: adding one takes time proportional to the number of keys with the same terms.
+    // Checked after each key: adding one takes time proportional to the number of keys with the same index keys.
     const other =
       unique.duplicates === 0 || dueAt(users, slot, clusterTime) ? -1 : unique.other(users, slot, clusterTime)
     if (other < 0) continue
@@ -184,11 +178,11 @@ export function buildIndex(
   if (hasMore) index.building = { stage: building.stage, after: last }
   else index.building = unique.duplicates === 0 ? undefined : { stage: 'check', after: '' }
   saveIndex(machine, id, revision)
-  listen(machine)
+  registerIndexes(machine)
   return { state: index.building === undefined ? 'ready' : 'building' }
 }
 
-/** For each unique index in force, the first two keys with the same terms. There are none unless the state is damaged. */
+/** For each unique index in force, the first two keys with the same index keys. There are none unless the state is damaged. */
 export function* duplicateKeys(
   machine: Machine,
 ): Generator<{ readonly index: string; readonly keys: readonly [string, string] }, void, undefined> {
@@ -233,8 +227,8 @@ function addIndex(
   const bound = building?.stage === 'add' ? building.after : undefined
   const index: Index = {
     definition,
-    list: new MemberIndex(definition),
-    unique: definition.unique ? new UniqueTerms(definition, bound) : undefined,
+    list: new FieldIndex(definition),
+    unique: definition.unique ? new UniqueIndex(definition, bound) : undefined,
     building,
   }
   setIndex(machine, id, index)
@@ -246,7 +240,7 @@ function setIndex(machine: Machine, id: string, index: Index): void {
   const all = [...machine.indexes, [id, index] as const].toSorted(([a], [b]) => compareKeys(a, b))
   machine.indexes.clear()
   for (const [one, its] of all) machine.indexes.set(one, its)
-  listen(machine)
+  registerIndexes(machine)
 }
 
 function saveIndex(machine: Machine, id: string, revision: number): void {
@@ -257,7 +251,7 @@ function saveIndex(machine: Machine, id: string, revision: number): void {
 }
 
 /** Registers all indexes with the keyspace, and those in force with the rules that `apply` checks. */
-function listen(machine: Machine): void {
+function registerIndexes(machine: Machine): void {
   const all = [...machine.indexes]
   for (const [, { unique, building }] of all) {
     if (unique !== undefined) unique.isInForce = building === undefined
@@ -271,7 +265,7 @@ function listen(machine: Machine): void {
 }
 
 /** The sorted list of an index that is in force; undefined when there is none with that name. */
-export function indexOf(machine: Machine, owner: string, name: string): MemberIndex | undefined {
+export function indexOf(machine: Machine, owner: string, name: string): FieldIndex | undefined {
   const index = machine.indexes.get(`${owner}/${name}`)
   return index?.building === undefined ? index?.list : undefined
 }

@@ -1,25 +1,25 @@
-/** Translates conditions on members of values to ranges of an index. */
+/** Translates conditions on fields of values to ranges of an index. */
 import { compareKeys } from '../../codec/index.ts'
 import type { IndexDefinition } from './field-index.ts'
 import { type TextRange, beginningWith } from '../keyspace/order.ts'
-import { between, termOf } from './index-keys.ts'
+import { between, indexKeyOf } from './index-keys.ts'
 
 /**
- * Conditions on the members that an index covers. It may find more, because it distinguishes long text only by its
+ * Conditions on the fields that an index covers. It may find more, because it distinguishes long text only by its
  * beginning.
  */
 export interface MemberRange {
-  /** The members at the first paths, in order, are equal to these. */
+  /** The fields at the first paths, in order, are equal to these. */
   readonly equal?: readonly unknown[] | undefined
-  /** The member at the next path is at least this; text, a number, a bigint, a date or bytes. */
+  /** The field at the next path is at least this; text, a number, a bigint, a date or bytes. */
   readonly least?: unknown
   /** It is at most this, of the same type. */
   readonly most?: unknown
   /** It is text that begins with this. */
   readonly startsWith?: string | undefined
   /**
-   * Only from this member on, in the order of all types; with `isFromEnd`, only up to this member. Undefined is a
-   * missing member. Keys with an equal member are included.
+   * Only from this field on, in the order of all types; with `isFromEnd`, only up to this field. Undefined is a
+   * missing field. Keys with an equal field are included.
    */
   readonly start?: { readonly member: unknown; readonly isFromEnd: boolean } | undefined
 }
@@ -32,14 +32,14 @@ export interface KeyStart {
 }
 
 /** Ranges of the index's entries, in order, none inside another. */
-export function termRanges(
+export function indexRanges(
   { paths }: IndexDefinition,
   ranges: readonly MemberRange[],
   keys: KeyStart = {},
 ): readonly TextRange[] {
   const all = new Map<string, TextRange>()
   for (const { equal = [], least, most, startsWith, start } of ranges) {
-    const before = equal.map((member) => termOf(member)).join('')
+    const before = equal.map((field) => indexKeyOf(field)).join('')
     const isWhole = equal.length === paths.length
     const isBounded = least !== undefined || most !== undefined || startsWith !== undefined
     const range = isWhole
@@ -58,18 +58,18 @@ function partOf(
   before: string,
   { member, isFromEnd }: NonNullable<MemberRange['start']>,
 ): TextRange {
-  const alike = beginningWith(before + termOf(member))
+  const alike = beginningWith(before + indexKeyOf(member))
   if (isFromEnd) return compareKeys(alike.to, range.to) < 0 ? { ...range, to: alike.to } : range
   return compareKeys(alike.from, range.from) > 0 ? { ...range, from: alike.from } : range
 }
 
-/** Entries that have all terms in common are in the order of their keys. */
-function keysBehind(terms: string, { prefix = '', from = '', after = '' }: KeyStart): TextRange {
-  const range = beginningWith(terms + prefix)
+/** Entries that have all index keys in common are in the order of their keys. */
+function keysBehind(indexKey: string, { prefix = '', from = '', after = '' }: KeyStart): TextRange {
+  const range = beginningWith(indexKey + prefix)
   const first = compareKeys(from, after) > 0 ? from : after
-  return compareKeys(first, prefix) > 0 ? { from: terms + first, to: range.to } : range
+  return compareKeys(first, prefix) > 0 ? { from: indexKey + first, to: range.to } : range
 }
 
-/** All terms begin with a letter. */
+/** All index keys begin with a letter. */
 const startingWith = (before: string): TextRange =>
   before === '' ? { from: '', to: 'z' } : beginningWith(before)

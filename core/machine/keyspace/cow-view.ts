@@ -1,10 +1,10 @@
 /**
- * A snapshot of one space, kept while the state changes (copy on write). Before a record changes or is removed for
- * the first time after the snapshot, it is saved for every snapshot whose reader has not passed its key.
+ * A view of one space, kept while the state changes (copy on write). Before a record changes or is removed for
+ * the first time after the view was opened, it is saved for every view whose reader has not passed its key.
  *
- * A record whose revision is not above that of the snapshot has not changed since; one that was created later did not
+ * A record whose revision is not above that of the view has not changed since; one that was created later did not
  * exist. So new keys cost nothing, and most changes need no map look-up. The saved bytes count against a budget that
- * readers share. When it is exceeded, the oldest snapshot is dropped with everything that it holds, and its reader gets
+ * readers share. When it is exceeded, the oldest view is dropped with everything that it holds, and its reader gets
  * an error when it continues: abandoned readers are dropped before active ones.
  */
 import { addToHeap, removeFirst } from '../../base/heap.ts'
@@ -19,7 +19,7 @@ import { rawAt } from './values.ts'
 /** Memory of a saved record in addition to its key and value. */
 const OVERHEAD_BYTES = 160
 
-/** Cost of a snapshot without saved records, so that the number of snapshots is limited, too. */
+/** Cost of a view without saved records, so that the number of views is limited, too. */
 const OPEN_BYTES = 1024
 
 /** The memory limit that readers share. */
@@ -30,10 +30,10 @@ export interface Budget {
   readonly readers: Set<Reader>
 }
 
-/** Snapshots that are read together, and are dropped together. */
+/** Views that are read together, and are dropped together. */
 export interface Reader {
   readonly budget: Budget
-  readonly snapshots: Set<ReadSnapshot>
+  readonly views: Set<CowView>
   /** How often records were requested. */
   reads: number
   /** Why the reader cannot continue; undefined while it can. */
@@ -50,13 +50,13 @@ interface Kept {
   gone: boolean
 }
 
-export interface ReadSnapshot {
-  /** Revision of the store when the snapshot was opened. */
+export interface CowView {
+  /** Revision of the store when the view was opened. */
   readonly revision: number
   readonly prefix: string
   readonly reader: Reader
-  /** All open snapshots of its space, including itself. */
-  readonly siblings: Set<ReadSnapshot>
+  /** All open views of its space, including itself. */
+  readonly siblings: Set<CowView>
   /** All keys up to this one have been read; if `inclusive`, the key itself has not. */
   bound: string
   inclusive: boolean
@@ -65,9 +65,9 @@ export interface ReadSnapshot {
   keptCount: number
   /** Size of the saved records. */
   heldBytes: number
-  /** Keys that were removed since the snapshot, as a heap that begins with the first one in key order. */
+  /** Keys that were removed since the view was opened, as a heap that begins with the first one in key order. */
   gone: string[]
-  /** Called once, when the snapshot is closed. */
+  /** Called once, when the view is closed. */
   readonly closed: () => void
 }
 
@@ -79,51 +79,51 @@ export const createBudget = (limitBytes: number): Budget => ({
 
 export const createReader = (budget: Budget): Reader => ({
   budget,
-  snapshots: new Set(),
+  views: new Set(),
   reads: 0,
   lost: undefined,
 })
 
-/** Opens a snapshot of all keys of a space from `bound` on or, if not `inclusive`, after it. */
-export function openReadSnapshot(
+/** Opens a view of all keys of a space from `bound` on or, if not `inclusive`, after it. */
+export function openCowView(
   reader: Reader,
-  siblings: Set<ReadSnapshot>,
+  siblings: Set<CowView>,
   revision: number,
   prefix: string,
   bound: string,
   inclusive: boolean,
   closed: () => void,
-): ReadSnapshot {
+): CowView {
   const past = { kept: [], keptCount: 0, heldBytes: 0, gone: [] }
-  const snapshot: ReadSnapshot = { revision, prefix, reader, siblings, bound, inclusive, closed, ...past }
-  const { budget, snapshots } = reader
-  siblings.add(snapshot)
-  snapshots.add(snapshot)
+  const view: CowView = { revision, prefix, reader, siblings, bound, inclusive, closed, ...past }
+  const { budget, views } = reader
+  siblings.add(view)
+  views.add(view)
   budget.readers.add(reader)
   budget.heldBytes += OPEN_BYTES
   keepWithin(budget)
-  return snapshot
+  return view
 }
 
 /** Releases all saved records immediately, whatever their number. */
-export function closeReadSnapshot(snapshot: ReadSnapshot): void {
-  const { reader, siblings } = snapshot
-  const { budget, snapshots } = reader
-  if (!snapshots.delete(snapshot)) return
-  if (snapshots.size === 0) budget.readers.delete(reader)
-  siblings.delete(snapshot)
-  budget.heldBytes -= OPEN_BYTES + snapshot.heldBytes
-  snapshot.heldBytes = 0
-  snapshot.kept = []
-  snapshot.keptCount = 0
-  snapshot.gone = []
-  snapshot.closed()
+export function closeCowView(view: CowView): void {
+  const { reader, siblings } = view
+  const { budget, views } = reader
+  if (!views.delete(view)) return
+  if (views.size === 0) budget.readers.delete(reader)
+  siblings.delete(view)
+  budget.heldBytes -= OPEN_BYTES + view.heldBytes
+  view.heldBytes = 0
+  view.kept = []
+  view.keptCount = 0
+  view.gone = []
+  view.closed()
 }
 
 /** Frees the memory of a reader, which gets an error when it continues. */
 export function dropReader(reader: Reader, why: Loss): void {
   reader.lost = why
-  for (const snapshot of reader.snapshots) closeReadSnapshot(snapshot)
+  for (const view of reader.views) closeCowView(view)
 }
 
 function keepWithin(budget: Budget): void {
@@ -136,11 +136,11 @@ function keepWithin(budget: Budget): void {
 const KEPT_MAPS = 64
 
 /** Chosen by the end of the key, where keys differ most. */
-function keptMap(snapshot: ReadSnapshot, key: string): Map<string, Kept> {
+function keptMap(view: CowView, key: string): Map<string, Kept> {
   const units = key.length
   const last = codeUnitAt(key, units - 1)
   const h = units < 3 ? last : last * 7 + codeUnitAt(key, units - 2) * 31 + codeUnitAt(key, units - 3)
-  return (snapshot.kept[h % KEPT_MAPS] ??= new Map())
+  return (view.kept[h % KEPT_MAPS] ??= new Map())
 }
 
 /** The part of a space that this file needs. */
@@ -148,76 +148,76 @@ interface SpaceParts {
   readonly columns: Columns
   readonly order: Order
   /** A set, because one may close while the others are notified of a change. */
-  readonly snapshots: ReadonlySet<ReadSnapshot>
+  readonly views: ReadonlySet<CowView>
 }
 
 export function keepBeforeChange(space: SpaceParts, slot: number): void {
   const key = keyAt(space.columns, slot)
   const revision = revisionAt(space.columns, slot)
-  for (const snapshot of space.snapshots) {
-    if (revision <= snapshot.revision && isAhead(space, snapshot, key)) keep(space, snapshot, slot, false)
+  for (const view of space.views) {
+    if (revision <= view.revision && isAhead(space, view, key)) keep(space, view, slot, false)
   }
 }
 
 export function keepBeforeRemoval(space: SpaceParts, slot: number): void {
   const key = keyAt(space.columns, slot)
   const revision = revisionAt(space.columns, slot)
-  for (const snapshot of space.snapshots) {
-    if (!isAhead(space, snapshot, key)) continue
-    if (revision <= snapshot.revision) {
-      keep(space, snapshot, slot, true)
+  for (const view of space.views) {
+    if (!isAhead(space, view, key)) continue
+    if (revision <= view.revision) {
+      keep(space, view, slot, true)
       continue
     }
-    const kept = keptMap(snapshot, key).get(key)
+    const kept = keptMap(view, key).get(key)
     if (kept !== undefined && !kept.gone) {
       kept.gone = true
-      addToHeap(snapshot.gone, key, beforeIn(space.order))
+      addToHeap(view.gone, key, beforeIn(space.order))
     }
   }
 }
 
 /** The first removed key that has not been read; undefined when there is none. */
-export const firstGone = (snapshot: ReadSnapshot): string | undefined => snapshot.gone[0]
+export const firstGone = (view: CowView): string | undefined => view.gone[0]
 
-export function dropFirstGone(order: Order, snapshot: ReadSnapshot): void {
-  removeFirst(snapshot.gone, beforeIn(order))
+export function dropFirstGone(order: Order, view: CowView): void {
+  removeFirst(view.gone, beforeIn(order))
 }
 
-/** The saved record of a key, as it was at the snapshot, if there is one. It is then no longer kept. */
-export function takeKept(snapshot: ReadSnapshot, key: string): RawRecord | undefined {
-  if (snapshot.keptCount === 0) return undefined
-  const map = keptMap(snapshot, key)
+/** The saved record of a key, as it was when the view was opened, if there is one. It is then no longer kept. */
+export function takeKept(view: CowView, key: string): RawRecord | undefined {
+  if (view.keptCount === 0) return undefined
+  const map = keptMap(view, key)
   const kept = map.get(key)
   if (kept === undefined) return undefined
   map.delete(key)
-  snapshot.keptCount--
-  hold(snapshot, -kept.bytes)
+  view.keptCount--
+  hold(view, -kept.bytes)
   return kept.record
 }
 
-function hold(snapshot: ReadSnapshot, bytes: number): void {
-  snapshot.heldBytes += bytes
-  snapshot.reader.budget.heldBytes += bytes
+function hold(view: CowView, bytes: number): void {
+  view.heldBytes += bytes
+  view.reader.budget.heldBytes += bytes
 }
 
-/** Whether the reader of the snapshot has not reached this key yet. */
-function isAhead(space: SpaceParts, snapshot: ReadSnapshot, key: string): boolean {
-  if (!key.startsWith(snapshot.prefix)) return false
-  return isBefore(space.order, snapshot.bound, key) || (snapshot.inclusive && key === snapshot.bound)
+/** Whether the reader of the view has not reached this key yet. */
+function isAhead(space: SpaceParts, view: CowView, key: string): boolean {
+  if (!key.startsWith(view.prefix)) return false
+  return isBefore(space.order, view.bound, key) || (view.inclusive && key === view.bound)
 }
 
-function keep(space: SpaceParts, snapshot: ReadSnapshot, slot: number, gone: boolean): void {
+function keep(space: SpaceParts, view: CowView, slot: number, gone: boolean): void {
   const record = rawAt(space.columns, slot)
   const bytes = OVERHEAD_BYTES + record.key.length + record.envelope.content.length
-  const map = keptMap(snapshot, record.key)
+  const map = keptMap(view, record.key)
   const { size } = map
   // A record is saved a second time if its first change was undone.
   if (map.set(record.key, { record, bytes, gone }).size > size) {
-    hold(snapshot, bytes)
-    snapshot.keptCount++
+    hold(view, bytes)
+    view.keptCount++
   }
-  if (gone) addToHeap(snapshot.gone, record.key, beforeIn(space.order))
-  keepWithin(snapshot.reader.budget)
+  if (gone) addToHeap(view.gone, record.key, beforeIn(space.order))
+  keepWithin(view.reader.budget)
 }
 
 const beforeIn =

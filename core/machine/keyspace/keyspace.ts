@@ -1,6 +1,6 @@
 /**
  * One key space: a table from key to slot, the columns of the records, the order of the keys, their deadlines, the
- * open snapshots, and a hash of everything. Every change of the replicated state goes through `insert`, `replace`,
+ * open views, and a hash of everything. Every change of the replicated state goes through `insert`, `replace`,
  * `extend` and `remove`, which keep all of these consistent.
  */
 import { type Encoded, openedBytes, type Stored } from '../../codec/index.ts'
@@ -9,7 +9,7 @@ import * as columns from './columns.ts'
 import type { Deadlines } from './deadlines.ts'
 import { collectSlots, createDeadlines, earliest, schedule } from './deadlines.ts'
 import { keyHash, laneA, laneB } from './hash.ts'
-import type { ReadSnapshot } from './cow-view.ts'
+import type { CowView } from './cow-view.ts'
 import { keepBeforeChange, keepBeforeRemoval } from './cow-view.ts'
 import type { Order } from './order.ts'
 import {
@@ -36,8 +36,8 @@ export interface Keyspace {
   readonly columns: Columns
   readonly order: Order
   readonly deadlines: Deadlines
-  /** Open snapshots, which do not see later changes. */
-  readonly snapshots: Set<ReadSnapshot>
+  /** Open views, which do not see later changes. */
+  readonly views: Set<CowView>
   /** Undefined when there are none. */
   derived: readonly Derived[] | undefined
   hashA: number
@@ -65,7 +65,7 @@ export function createKeyspace(id: number, isLarge = false): Keyspace {
     columns: columns.createColumns(isLarge ? LARGE_PAGE_BITS : PAGE_BITS),
     order: createOrder(),
     deadlines: createDeadlines(),
-    snapshots: new Set(),
+    views: new Set(),
     derived: undefined,
     hashA: 0,
     hashB: 0,
@@ -211,7 +211,7 @@ export function replace(
   revision: number,
   deadline: number,
 ): void {
-  if (space.snapshots.size > 0) keepBeforeChange(space, slot)
+  if (space.views.size > 0) keepBeforeChange(space, slot)
   if (space.derived !== undefined) for (const one of space.derived) one.replacing(space, slot, value)
   hash(space, slot, -1)
   values.overwriteValue(space.columns, slot, value)
@@ -222,7 +222,7 @@ export function replace(
 
 /** Sets another deadline for a key, which keeps its value. */
 export function extend(space: Keyspace, slot: number, revision: number, deadline: number): void {
-  if (space.snapshots.size > 0) keepBeforeChange(space, slot)
+  if (space.views.size > 0) keepBeforeChange(space, slot)
   hash(space, slot, -1)
   columns.setRevision(space.columns, slot, revision)
   schedule(space.deadlines, space.columns, slot, deadline)
@@ -230,7 +230,7 @@ export function extend(space: Keyspace, slot: number, revision: number, deadline
 }
 
 export function remove(space: Keyspace, slot: number): void {
-  if (space.snapshots.size > 0) keepBeforeRemoval(space, slot)
+  if (space.views.size > 0) keepBeforeRemoval(space, slot)
   if (space.derived !== undefined) for (const one of space.derived) one.removing(space, slot)
   hash(space, slot, -1)
   schedule(space.deadlines, space.columns, slot, 0)

@@ -39,7 +39,7 @@ const MIN_USED_SHARE = 0.75
 /** Up to this size a loop copies faster than `copy`, which creates an object for each call. */
 const LOOP_BYTES = 48
 
-/** A record with its value in bytes of its own, saved for a snapshot that is being read. */
+/** A record with its value in bytes of its own, saved for a view that is being read. */
 export interface RawRecord extends Omit<RecordView, 'value'> {
   readonly envelope: Packed
 }

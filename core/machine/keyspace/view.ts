@@ -11,15 +11,15 @@ import type { Keyspace } from './keyspace.ts'
 import { bytesAt, createKeyspace, find, keysInOrder, recordAt } from './keyspace.ts'
 import type { Machine } from '../machine.ts'
 import { USERS } from '../machine.ts'
-import type { Budget, ReadSnapshot, Reader } from './cow-view.ts'
+import type { Budget, CowView, Reader } from './cow-view.ts'
 import {
-  closeReadSnapshot,
+  closeCowView,
   createBudget,
   createReader,
   dropFirstGone,
   firstGone,
   dropReader,
-  openReadSnapshot,
+  openCowView,
   takeKept,
 } from './cow-view.ts'
 import { isBefore } from './order.ts'
@@ -31,7 +31,7 @@ import type { RawRecord } from './values.ts'
 export interface RecordSink {
   /** Checked before each record. */
   readonly hasRoom: boolean
-  /** A record that has not changed since the snapshot, and is still in its slot. */
+  /** A record that has not changed since the view was opened, and is still in its slot. */
   slot(slot: number): void
   /** A saved record. */
   kept(record: RawRecord): void
@@ -50,14 +50,14 @@ export interface ViewOptions {
   readonly budget: Budget
 }
 
-/** A snapshot of one space. The caller that opened it closes it; reading it to the end does so, too. */
+/** A view of one space at one revision. The caller that opened it closes it; reading it to the end does so, too. */
 export class View {
   /** Revision of the store at this time, and the clusterTime that decides which keys are due. */
   readonly revision: number
   readonly clusterTime: number
   /** Undefined once the view is closed or dropped: otherwise a reader that is kept would keep all keys in memory. */
   #space: Keyspace | undefined
-  readonly #snapshot: ReadSnapshot
+  readonly #cow: CowView
   #last: string | undefined
   #isOpen = true
   #whenClosed: (() => void) | undefined
@@ -75,9 +75,9 @@ export class View {
     const first = isBefore(space.order, prefix, from) ? from : prefix
     const isAfter = after !== undefined && !isBefore(space.order, after, first)
     const bound = isAfter ? after : first
-    this.#snapshot = openReadSnapshot(
+    this.#cow = openCowView(
       reader,
-      space.snapshots,
+      space.views,
       machine.revision,
       prefix,
       bound,
@@ -106,7 +106,7 @@ export class View {
 
   /** Size of the old versions that are held now. */
   get heldBytes(): number {
-    return this.#snapshot.heldBytes
+    return this.#cow.heldBytes
   }
 
   /**
@@ -140,7 +140,7 @@ export class View {
     if (!this.#isOpen) return undefined
     const space = this.#heldSpace()
     let count = 0
-    const { bound, inclusive, prefix } = this.#snapshot
+    const { bound, inclusive, prefix } = this.#cow
     const keys = keysInOrder(space, bound, inclusive, max)
     for (const [at, key] of keys.entries()) {
       if (at % GROUP === 0) preloadKeys(space, keys, at)
@@ -152,20 +152,20 @@ export class View {
     const isEnd = keys.length < max || !keys.at(-1)!.startsWith(prefix)
     if (!isEnd) return count
     count += this.#readGone(space, sink, max - count, undefined)
-    if (firstGone(this.#snapshot) === undefined) this.close()
+    if (firstGone(this.#cow) === undefined) this.close()
     return count === 0 && !this.#isOpen ? undefined : count
   }
 
-  /** Passes on the record of one key, if it existed in the snapshot and belongs to this view. Keys must come in order. */
+  /** Passes on the record of one key, if it existed when the view was opened and is in its range. Keys must come in order. */
   readKey(key: string, sink: RecordSink): void {
     const space = this.#heldSpace()
-    const { prefix, bound } = this.#snapshot
+    const { prefix, bound } = this.#cow
     const { order } = space
     if (!key.startsWith(prefix) || isBefore(order, key, bound)) return
-    for (let gone = firstGone(this.#snapshot); gone !== undefined; gone = firstGone(this.#snapshot)) {
+    for (let gone = firstGone(this.#cow); gone !== undefined; gone = firstGone(this.#cow)) {
       if (isBefore(order, key, gone)) break
-      dropFirstGone(order, this.#snapshot)
-      if (gone !== key) takeKept(this.#snapshot, gone)
+      dropFirstGone(order, this.#cow)
+      if (gone !== key) takeKept(this.#cow, gone)
     }
     this.#read(space, sink, key)
     this.#last = key
@@ -174,39 +174,39 @@ export class View {
   close(): void {
     if (!this.#isOpen) return
     this.#isOpen = false
-    closeReadSnapshot(this.#snapshot)
+    closeCowView(this.#cow)
   }
 
   /** The reader has taken one of the records that it already has: it may need long for each, and is not idle. */
   used(): void {
-    this.#snapshot.reader.reads++
+    this.#cow.reader.reads++
   }
 
   /** Frees the memory of a view whose reader has been idle for this long: the next read throws `SNAPSHOT_TOO_OLD`. */
   abandon(idleMs: number): void {
-    dropReader(this.#snapshot.reader, { idleMs })
+    dropReader(this.#cow.reader, { idleMs })
   }
 
   /** The space of a view that is still open. */
   #heldSpace(): Keyspace {
-    const { reader } = this.#snapshot
+    const { reader } = this.#cow
     reader.reads++
     if (reader.lost !== undefined || this.#space === undefined) throw this.#lost(reader)
     return this.#space
   }
 
   /**
-   * Passes on the keys that were removed since the snapshot, up to `key`; and `key` itself if it was removed and
+   * Passes on the keys that were removed since the view was opened, up to `key`; and `key` itself if it was removed and
    * created again.
    */
   #readGone({ order }: Keyspace, sink: RecordSink, max: number, key: string | undefined): number {
     let count = 0
     while (count < max && sink.hasRoom) {
-      const gone = firstGone(this.#snapshot)
+      const gone = firstGone(this.#cow)
       if (gone === undefined || (key !== undefined && isBefore(order, key, gone))) break
-      dropFirstGone(order, this.#snapshot)
+      dropFirstGone(order, this.#cow)
       this.#advance(gone)
-      const record = takeKept(this.#snapshot, gone)
+      const record = takeKept(this.#cow, gone)
       if (record === undefined) continue
       sink.kept(record)
       count++
@@ -214,11 +214,11 @@ export class View {
     return count
   }
 
-  /** Passes on a key that exists now, unless it is newer than the snapshot. */
+  /** Passes on a key that exists now, unless it is newer than the view. */
   #read(space: Keyspace, sink: RecordSink, key: string): boolean {
-    if (this.#snapshot.bound === key && !this.#snapshot.inclusive) return false
+    if (this.#cow.bound === key && !this.#cow.inclusive) return false
     this.#advance(key)
-    const kept = takeKept(this.#snapshot, key)
+    const kept = takeKept(this.#cow, key)
     if (kept !== undefined) {
       sink.kept(kept)
       return true
@@ -231,8 +231,8 @@ export class View {
   }
 
   #advance(key: string): void {
-    this.#snapshot.bound = key
-    this.#snapshot.inclusive = false
+    this.#cow.bound = key
+    this.#cow.inclusive = false
   }
 
   #lost({ lost, budget: { limitBytes } }: Reader): ConcordError {

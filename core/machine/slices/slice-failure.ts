@@ -8,7 +8,7 @@
  */
 import { MalformedError } from '../../codec/bytes.ts'
 import { ConcordError, messageOf } from '../../errors.ts'
-import type { Refused } from '../commands/result.ts'
+import { type Refused, refusal } from '../commands/result.ts'
 import type { Run } from '../write.ts'
 
 /** The `position` of the calls that a restore makes: it runs before all commands of its entry. */
@@ -56,7 +56,7 @@ export class Failed {
 
   constructor({ plugin, step, key, error }: SliceFailure) {
     const details = { plugin, step, ...(key !== undefined && { key }), why: error.message }
-    this.refusal = { refused: 'PLUGIN_FAILED', details }
+    this.refusal = refusal('PLUGIN_FAILED', details)
   }
 }
 

@@ -7,7 +7,7 @@ import { type Encoded, checkKey, openEncoded } from '../../codec/index.ts'
 import { find } from '../keyspace/keyspace.ts'
 import type { Keyspace } from '../keyspace/keyspace.ts'
 import type { ActiveSlice, Machine } from '../machine.ts'
-import type { Refused } from '../commands/result.ts'
+import { type Refused, refusal } from '../commands/result.ts'
 import { type PredictedChange, type Observer, setRules } from '../rules.ts'
 import { type DerivedSpace, type SeenChange, type Slice, type SliceMeta, requireSlice } from './slice.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
@@ -49,7 +49,7 @@ class SliceObserver implements Observer {
     if (!key.startsWith(this.prefix)) return undefined
     const why = this.#show(run, new Seen(type, key, previous, next))
     if (why instanceof Failed) return why.refusal
-    return why === undefined ? undefined : { refused: 'RULE_BROKEN', details: { why, key } }
+    return why === undefined ? undefined : refusal('RULE_BROKEN', { why, key })
   }
 
   expiring(run: Run, key: string, previous: Encoded, revision: number): void {

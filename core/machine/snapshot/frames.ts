@@ -89,12 +89,12 @@ export function readRecord(reader: Reader): SavedRecord {
   const version = Math.floor(flagged / 2)
   const deadline = flagged % 2 === 0 ? 0 : readTime(reader)
   const isSound = key !== '' && createRevision >= 1 && version >= 1 && version <= 0xffffffff
-  if (!isSound || (flagged % 2 === 1 && deadline === 0)) throw new MalformedError('a record expected', start)
+  if (!isSound || (flagged % 2 === 1 && deadline === 0)) throw new MalformedError('expected a record', start)
   return { key, value, revision, createRevision, version, deadline }
 }
 
 export function readTime(reader: Reader): number {
   const time = reader.f64le()
   if (time >= 0 && Number.isFinite(time)) return time
-  throw new MalformedError(`a time expected, found ${time}`, reader.offset - 8)
+  throw new MalformedError(`expected a time, found ${time}`, reader.offset - 8)
 }

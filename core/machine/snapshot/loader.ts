@@ -41,7 +41,7 @@ export class SnapshotLoader {
   finish(): Machine {
     const { partBytes } = this.#frames
     if (this.#stage !== 'done' || partBytes > 0) {
-      throw new MalformedError('the end of a snapshot expected', partBytes)
+      throw new MalformedError('expected the end of a snapshot', partBytes)
     }
     return this.#machine
   }
@@ -58,7 +58,7 @@ export class SnapshotLoader {
   }
 
   #loadHead(reader: Reader): void {
-    if (reader.u32le() !== MAGIC) throw new MalformedError('a snapshot of a machine expected', reader.offset)
+    if (reader.u32le() !== MAGIC) throw new MalformedError('expected a state machine snapshot', reader.offset)
     const format = reader.varint()
     if (format !== FORMAT) throw unsupported('format', `version ${format}`, `version ${FORMAT}`)
     const machine = this.#machine
@@ -81,7 +81,7 @@ export class SnapshotLoader {
     while (reader.remaining > 0) {
       const { key, value, revision, createRevision, version, deadline } = readRecord(reader)
       if (revision > this.#machine.revision || (space.count > 0 && !isBefore(space.order, this.#last, key))) {
-        throw new MalformedError('keys in order expected, none newer than the store', reader.offset)
+        throw new MalformedError('expected keys in order, none newer than the store', reader.offset)
       }
       restore(space, key, value, revision, createRevision, version, deadline)
       this.#last = key
@@ -109,12 +109,12 @@ export class SnapshotLoader {
     if (this.#stage === 'facts') this.#endFacts()
     const count = reader.varint()
     if (count !== this.#count) {
-      throw new MalformedError(`${count} records expected, ${this.#count} found`, reader.offset)
+      throw new MalformedError(`expected ${count} records, found ${this.#count}`, reader.offset)
     }
     const expected = reader.utf8()
     const found = stateHash(this.#machine)
     if (expected !== found) {
-      throw new MalformedError(`the state hash ${expected} expected, found ${found}`, reader.offset)
+      throw new MalformedError(`expected the state hash ${expected}, found ${found}`, reader.offset)
     }
     this.#stage = 'done'
   }
@@ -131,5 +131,5 @@ const unsupported = (name: string, found: string, supported: string): Unsupporte
 function readCount(reader: Reader): number {
   const count = reader.f64le()
   if (Number.isSafeInteger(count) && count >= 0) return count
-  throw new MalformedError(`a count expected, found ${count}`, reader.offset - 8)
+  throw new MalformedError(`expected a count, found ${count}`, reader.offset - 8)
 }

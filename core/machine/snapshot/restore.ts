@@ -8,7 +8,6 @@
  */
 import { MalformedError, type Reader } from '../../codec/bytes.ts'
 import { openStored, isBytes } from '../../codec/index.ts'
-import type { ErrorCode } from '../../errors.ts'
 import type { Entry } from '../../raft/types.ts'
 import { guardHolds } from '../apply.ts'
 import type { Command, DecodedOp } from '../commands/command.ts'
@@ -20,7 +19,7 @@ import { FACTS, type Machine, USERS, isTooLarge, spaceOf } from '../machine.ts'
 import { checkRules } from '../ops.ts'
 import { MAX_REVISION, type RestorePlan, isPlan } from './restore-plan.ts'
 import { RestoredIndexes } from './restored-indexes.ts'
-import type { Refused, RestoreDone } from '../commands/result.ts'
+import { type Refused, type RestoreDone, refusal } from '../commands/result.ts'
 import { type Observer, setRules } from '../rules.ts'
 import { Failed, RESTORE_POSITION, type SliceFailure, type SliceHistory } from '../slices/slice-failure.ts'
 import { observeChanges } from '../slices/slice-observer.ts'
@@ -72,7 +71,7 @@ export function* restoring(
   const { header } = command
   const { guard } = header
   if (guard !== undefined && !guardHolds(machine, guard))
-    return { machine, result: refuse('RIGHTS_CHANGED', {}) }
+    return { machine, result: refusal('RIGHTS_CHANGED', {}) }
   const copy = yield* copied(machine)
   const unobserved = { changes: undefined, recorder: undefined }
   const run: Run = {
@@ -107,11 +106,11 @@ function* restoreInto(run: Run, { header, body }: RestoreCommand): Generator<voi
   const { machine, entry } = run
   const staging = spaceOf(machine, header.space)
   const plan = openStored(body) as RestorePlan
-  if (staging === undefined || !isPlan(plan)) return refuse('INVALID_ARGUMENT', { field: 'restore' })
+  if (staging === undefined || !isPlan(plan)) return refusal('INVALID_ARGUMENT', { field: 'restore' })
   machine.clusterTime = Math.max(machine.clusterTime, entry.clusterTime)
   if (plan.revision !== undefined && machine.settings.applyVersion >= CONTINUED_REVISIONS_VERSION) {
     if (plan.revision > MAX_REVISION)
-      return refuse('INVALID_ARGUMENT', { field: 'revision', most: MAX_REVISION })
+      return refusal('INVALID_ARGUMENT', { field: 'revision', most: MAX_REVISION })
     machine.revision = Math.max(machine.revision, plan.revision)
   }
   const restore = new Restore(run, plan, staging)
@@ -121,7 +120,7 @@ function* restoreInto(run: Run, { header, body }: RestoreCommand): Generator<voi
     yield* restore.resumeObservers()
   } catch (error) {
     if (error instanceof Stopped) return error.refused
-    if (error instanceof MalformedError) return refuse('CORRUPTED', { problem: error.message })
+    if (error instanceof MalformedError) return refusal('CORRUPTED', { problem: error.message })
     throw error
   }
   restore.removeParts()
@@ -231,10 +230,10 @@ class Restore {
     for (let part = 0; part < parts; part++) {
       const slot = find(this.#staging, `${staged}${part}`)
       const bytes = slot < 0 ? undefined : openAt(this.#staging, slot)
-      if (!isBytes(bytes)) throw new Stopped(refuse('INVALID_ARGUMENT', { field: `${staged}${part}` }))
+      if (!isBytes(bytes)) throw new Stopped(refusal('INVALID_ARGUMENT', { field: `${staged}${part}` }))
       yield* frames.read(bytes)
     }
-    if (frames.partBytes > 0) throw new MalformedError('the end of a frame expected', frames.partBytes)
+    if (frames.partBytes > 0) throw new MalformedError('expected the end of a frame', frames.partBytes)
   }
 
   *#addFrame(frame: Reader): Generator<void> {
@@ -269,7 +268,7 @@ class Restore {
     if (find(space, key) >= 0) throw new MalformedError(`duplicate key ${JSON.stringify(key)}`, 0)
     if (isTooLarge(machine, value.bytes)) {
       const details = { key, bytes: value.bytes, maxBytes: machine.settings.valueBytes }
-      throw new Stopped(refuse('VALUE_TOO_LARGE', details))
+      throw new Stopped(refusal('VALUE_TOO_LARGE', details))
     }
     this.#checkRules(space, { op: 'put', key, value })
     putKey(this.#run, space, -1, key, value, ttlMs, this.revision)
@@ -317,5 +316,3 @@ class Stopped extends Error {
     this.refused = refused
   }
 }
-
-const refuse = (code: ErrorCode, details: Refused['details']): Refused => ({ refused: code, details })

@@ -20,7 +20,7 @@ export class RestoredIndexes {
   readonly #machine: Machine
   readonly #plan: RestorePlan
   readonly #revision: number
-  /** Were still being built when the backup was made: two keys may have the same terms, which the new build finds. */
+  /** Were still being built when the backup was made: two keys may have the same index keys, which the new build finds. */
   readonly #unfinished: SavedIndex[] = []
 
   constructor(machine: Machine, plan: RestorePlan, revision: number) {

@@ -65,6 +65,6 @@ function kindOf(frame: Reader): number {
   const kind = frame.u8()
   if (kind > END) throw new NewerFormatError(`a frame of kind ${kind}`, frame.offset)
   const format = kind === HEAD && frame.u32le() === MAGIC ? frame.varint() : FORMAT
-  if (format > FORMAT) throw new NewerFormatError(`format ${FORMAT} expected, found ${format}`, frame.offset)
+  if (format > FORMAT) throw new NewerFormatError(`expected format ${FORMAT}, found ${format}`, frame.offset)
   return kind
 }

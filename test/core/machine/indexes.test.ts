@@ -6,13 +6,13 @@ import { compareKeys, openStored } from '../../../core/codec/index.ts'
 import { createMachine, duplicateKeys, dueAt, find, pluginSpace, scan } from '../../../core/machine/index.ts'
 import type { IndexDefinition, Machine } from '../../../core/machine/index.ts'
 import { beginningWith } from '../../../core/machine/keyspace/order.ts'
-import { between, keyStart, termOf } from '../../../core/machine/indexes/index-keys.ts'
+import { between, keyStart, indexKeyOf } from '../../../core/machine/indexes/index-keys.ts'
 import { compareValues, memberAt } from '../../../plugins/query/values.ts'
 import { Log, c, contents, dump, load, pick, random, replay, snapshotBytes } from './harness.ts'
 import { anyIndex, anyValue, commitAny, notes } from './workload.ts'
 
 /**
- * The expected contents of an index, by a scan of all keys: ordered by the terms of their members, then by
+ * The expected contents of an index, by a scan of all keys: ordered by the index keys of their fields, then by
  * key.
  */
 function naive({ users }: Machine, { prefix, paths, multi }: IndexDefinition): string[] {
@@ -24,11 +24,11 @@ function naive({ users }: Machine, { prefix, paths, multi }: IndexDefinition): s
       multi && Array.isArray(only)
         ? only.filter((item) => item !== undefined).map((item) => [item])
         : [members]
-    const terms = lists.map((list) => list.map((m) => termOf(m)).join(''))
-    for (const one of new Set(terms)) found.push({ key, terms: one })
+    const indexKeys = lists.map((list) => list.map((m) => indexKeyOf(m)).join(''))
+    for (const one of new Set(indexKeys)) found.push({ key, terms: one })
   }
   return found
-    .toSorted((a, b) => compareKeys(a.terms, b.terms) || compareKeys(a.key, b.key))
+    .toSorted((a, b) => compareKeys(a.indexKeys, b.indexKeys) || compareKeys(a.key, b.key))
     .map(({ key }) => key)
 }
 
@@ -98,22 +98,22 @@ test('terms sort like their values, whatever key follows, and the key can be rea
   const keys = ['k', '\0', '\u0001x', '\u0002', 'ÿ', '\u{1f600}']
   for (let i = 0; i < 20_000; i++) {
     const [a, b] = [pick(chance, values), pick(chance, values)]
-    const [before, behind] = [termOf(a) + pick(chance, keys), termOf(b) + pick(chance, keys)]
+    const [before, behind] = [indexKeyOf(a) + pick(chance, keys), indexKeyOf(b) + pick(chance, keys)]
     const expected = Math.sign(compareValues(a, b))
     if (expected !== 0)
       assert.equal(Math.sign(compareKeys(before, behind)), expected, `${String(a)} ${String(b)}`)
     assert.ok(keys.includes(before.slice(keyStart(before, 1))))
-    const both = termOf(a) + termOf(b) + pick(chance, keys)
+    const both = indexKeyOf(a) + indexKeyOf(b) + pick(chance, keys)
     assert.ok(keys.includes(both.slice(keyStart(both, 2))))
-    const { from, to } = beginningWith(termOf(a))
+    const { from, to } = beginningWith(indexKeyOf(a))
     const isIn = compareKeys(from, behind) <= 0 && compareKeys(behind, to) < 0
-    assert.equal(isIn, termOf(a) === termOf(b))
+    assert.equal(isIn, indexKeyOf(a) === indexKeyOf(b))
   }
   const long = (end: string): string => 'x'.repeat(400) + end
   const range = between('', { least: long('b') })
-  assert.ok(compareKeys(termOf(long('c')), range.from) >= 0)
+  assert.ok(compareKeys(indexKeyOf(long('c')), range.from) >= 0)
   const start = between('', { start: long('').slice(0, 300) })
-  assert.ok(compareKeys(termOf(long('a')), start.from) >= 0 && compareKeys(termOf(long('a')), start.to) < 0)
+  assert.ok(compareKeys(indexKeyOf(long('a')), start.from) >= 0 && compareKeys(indexKeyOf(long('a')), start.to) < 0)
 })
 
 describe('a unique index', () => {
