@@ -38,5 +38,10 @@ export function isLoopback(host: string): boolean {
 }
 
 /** A node's id in Raft, under which its votes count. */
-export const idOf = ({ name, incarnation }: { readonly name: string; readonly incarnation: string }): string =>
-  `${name}/${incarnation}`
+export const idOf = ({
+  name,
+  incarnation,
+}: {
+  readonly name: string
+  readonly incarnation: string
+}): string => `${name}/${incarnation}`

@@ -5,9 +5,8 @@
  */
 import { ConcordError } from '../errors.ts'
 import type { ChangeBlock, ChangeStore } from '../ports.ts'
-import { Block } from './block.ts'
+import { Block, indexAfter } from './block.ts'
 import type { BlockWriter } from './block-writer.ts'
-import { indexAfter } from './block.ts'
 import type { RecoveredBlocks } from './recovery.ts'
 import type { ChangeRetention } from './types.ts'
 

@@ -213,7 +213,8 @@ function readSet(reader: Reader, depth: number): Set<unknown> {
 /** A key of a map or an item of a set. It is never -0, because JavaScript stores that as 0. */
 function readKeyOrItem(reader: Reader, depth: number): unknown {
   const value = readAny(reader, depth)
-  if (Object.is(value, -0)) throw new MalformedError('-0 as a key of a map or an item of a set', reader.offset)
+  if (Object.is(value, -0))
+    throw new MalformedError('-0 as a key of a map or an item of a set', reader.offset)
   return value
 }
 

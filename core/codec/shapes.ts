@@ -69,7 +69,8 @@ function parseNames(buffer: Buffer, from: number, to: number): readonly string[]
     names.push(name)
   }
   const own = Object.keys(template)
-  if (!sameNames(own, names)) throw new MalformedError('expected field names in the order that an object keeps', from)
+  if (!sameNames(own, names))
+    throw new MalformedError('expected field names in the order that an object keeps', from)
   return own
 }
 

@@ -19,7 +19,13 @@ import { applyBatch, applyTxn, boundRemembered, increment, checkRules } from './
 import { removeExpired, isFull, findRequest, remember } from './requests.ts'
 import { GROUP, preloadWrites } from './keyspace/preload.ts'
 import type { Recorder } from './recorder.ts'
-import { type Change, type CommandResult, type Refused, type RestoreDone, refusal } from './commands/result.ts'
+import {
+  type Change,
+  type CommandResult,
+  type Refused,
+  type RestoreDone,
+  refusal,
+} from './commands/result.ts'
 import type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
 import { hasFailures, isSliceRecord } from './slices/slice-records.ts'
 import { runSlice } from './slices/slice.ts'

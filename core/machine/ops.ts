@@ -15,7 +15,16 @@ import { bytesAt, expiresAt, find, findRecord, valueAt } from './keyspace/keyspa
 import type { Machine } from './machine.ts'
 import { USERS, isTooLarge, spaceOf } from './machine.ts'
 import { GROUP, preloadWrites } from './keyspace/preload.ts'
-import { type BatchDone, type FailedOp, type IncrementDone, type IncrementFailure, type OpResult, type Refused, type TxnDone, refusal } from './commands/result.ts'
+import {
+  type BatchDone,
+  type FailedOp,
+  type IncrementDone,
+  type IncrementFailure,
+  type OpResult,
+  type Refused,
+  type TxnDone,
+  refusal,
+} from './commands/result.ts'
 import { refusalOf } from './rules.ts'
 import type { Run } from './write.ts'
 import {
@@ -45,7 +54,8 @@ export function applyTxn(
   { compares, success, failure }: Command & { readonly kind: 'txn' },
 ): TxnDone | Refused {
   const { machine } = run
-  const refused = checkLimits(machine, compares) ?? checkLimits(machine, success) ?? checkLimits(machine, failure)
+  const refused =
+    checkLimits(machine, compares) ?? checkLimits(machine, success) ?? checkLimits(machine, failure)
   if (refused !== undefined) return refused
   expireAllDue(run, space, compares)
   const index = compares.findIndex((compare) => !holds(space, compare))

@@ -1,6 +1,6 @@
 /** The indexes of a plugin's slice on this node: lists them, estimates look-ups, and builds them. */
 import { ConcordError } from '../../errors.ts'
-import { addUse, countKeys, indexOf, indexesOf, memoryUse, termRanges } from '../../machine/index.ts'
+import { addUse, countKeys, indexOf, indexesOf, memoryUse, indexRanges } from '../../machine/index.ts'
 import { checkFits } from '../../node/memory-quota.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { PluginIndexes } from './slice.ts'
@@ -11,7 +11,7 @@ export const pluginIndexes = (plugin: string, log: () => ReplicatedLog): PluginI
   count: ({ name, members }, prefix) => {
     const index = indexOf(log().machine, plugin, name)
     return index?.isBuilt === true
-      ? index.count(termRanges(index.definition, members, { prefix }))
+      ? index.count(indexRanges(index.definition, members, { prefix }))
       : undefined
   },
   countKeys: (prefix) => countKeys(log().machine.users, prefix),

@@ -1,7 +1,7 @@
 /**
- * An index of a space by fields of its values: a sorted list of `indexKey + key`. It is derived from the keys, so neither
- * the log nor a snapshot contains it, and each node updates its own independently: a write only notes that the key
- * has changed. The list is updated in steps, before it is read or when many keys have changed.
+ * An index of a space by fields of its values: a sorted list of `indexKey + key`. It is derived from the keys, so
+ * neither the log nor a snapshot contains it, and each node updates its own independently: a write only notes that
+ * the key has changed. The list is updated in steps, before it is read or when many keys have changed.
  */
 import { type Encoded, compareKeys } from '../../codec/index.ts'
 import type { Derived, Keyspace } from '../keyspace/keyspace.ts'
@@ -32,15 +32,15 @@ export interface IndexDefinition extends IndexedFields {
   readonly unique: boolean
 }
 
-/** A scanExisting-up in an index. */
+/** A look-up in an index. */
 export interface IndexLookup {
   /** Ranges in the order of the index keys, none inside another. */
   readonly ranges: readonly TextRange[]
-  /** Only this many of the first entries, or of the last ones; and those with the same index keys as the last of these. */
+  /** Only the first or last `max` entries, plus those that share an index key with the last one taken. */
   readonly some?: { readonly max: number; readonly isFromEnd: boolean } | undefined
 }
 
-/** The result of a scanExisting-up. */
+/** The result of a look-up. */
 export interface FoundEntries {
   /** `indexKey + key`, ascending. A key may be in several entries. */
   readonly entries: readonly string[]
@@ -48,7 +48,7 @@ export interface FoundEntries {
   readonly hasMore: boolean
 }
 
-/** Maximum number of entries of one scanExisting-up: to collect them takes a few milliseconds. */
+/** Maximum number of entries of one look-up: to collect them takes a few milliseconds. */
 const MAX_MATCHES = 262_144
 
 export class FieldIndex implements Derived {
@@ -72,7 +72,8 @@ export class FieldIndex implements Derived {
     const key = keyAt(space, slot)
     if (!this.#shouldTrack(key)) return
     const value = encodedAt(space, slot)
-    if (!haveSameIndexKeys(value, next, this.definition)) this.#track(space, key, indexKeysOf(value, this.definition))
+    if (!haveSameIndexKeys(value, next, this.definition))
+      this.#track(space, key, indexKeysOf(value, this.definition))
   }
 
   removing(space: Keyspace, slot: number): void {
@@ -178,7 +179,11 @@ export class FieldIndex implements Derived {
     // Entries with the same index keys are adjacent, in no particular order except that of their keys.
     const [edge] = isFromEnd ? keysBefore(order, to, max) : keysFrom(order, from, true, max).slice(-1)
     const sameIndexKey = beginningWith(this.#indexKeyOf(edge!))
-    return this.#some(isFromEnd ? { from: sameIndexKey.from, to } : { from, to: sameIndexKey.to }, Infinity, isFromEnd)
+    return this.#some(
+      isFromEnd ? { from: sameIndexKey.from, to } : { from, to: sameIndexKey.to },
+      Infinity,
+      isFromEnd,
+    )
   }
 
   #indexKeyOf(entry: string): string {

@@ -43,20 +43,24 @@ export interface IndexedFields {
 
 const NONE: readonly string[] = []
 
-/** The index keys of a value, without duplicates. A missing field has an index key of its own; an empty array has none. */
+/**
+ * The index keys of a value, without duplicates. A missing field has an index key of its own; an empty array has
+ * none.
+ */
 export function indexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
   for (const path of paths) {
     const found = fieldIn(value, path)
-    if (multi && Array.isArray(found)) return [...new Set(found.filter(exists).map((item) => indexKeyOf(item)))]
+    if (multi && Array.isArray(found))
+      return [...new Set(found.filter(exists).map((item) => indexKeyOf(item)))]
     all += indexKeyOf(found)
   }
   return [all]
 }
 
 /**
- * The index keys that no other key may have, which are not truncated. None when a field is missing or null, and none for
- * a container.
+ * The index keys that no other key may have, which are not truncated. None when a field is missing or null, and none
+ * for a container.
  */
 export function uniqueIndexKeysOf(value: Encoded, { paths, multi }: IndexedFields): readonly string[] {
   let all = ''
@@ -138,7 +142,10 @@ function numberKey(mark: string, value: number): string {
   return latin1Of(scratch, 0, NUMBER_UNITS)
 }
 
-/** The sign, the number of digits in the length, the length, and the digits; for a negative number all of them inverted. */
+/**
+ * The sign, the number of digits in the length, the length, and the digits; for a negative number all of them
+ * inverted.
+ */
 function bigintKey(value: bigint, most: number): string {
   const digits = (value < 0n ? -value : value).toString(16)
   const length = digits.length.toString(16)

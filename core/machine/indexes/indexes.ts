@@ -182,7 +182,10 @@ export function buildIndex(
   return { state: index.building === undefined ? 'ready' : 'building' }
 }
 
-/** For each unique index in force, the first two keys with the same index keys. There are none unless the state is damaged. */
+/**
+ * For each unique index in force, the first two keys with the same index keys. There are none unless the state is
+ * damaged.
+ */
 export function* duplicateKeys(
   machine: Machine,
 ): Generator<{ readonly index: string; readonly keys: readonly [string, string] }, void, undefined> {

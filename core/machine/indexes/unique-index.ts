@@ -1,6 +1,6 @@
 /**
- * The keys of a unique index by their index keys: a table from the hash of an index key to the slot of its key. `apply` decides
- * by it, so unlike the sorted list it is always up to date. It is also derived only from the keys.
+ * The keys of a unique index by their index keys: a table from the hash of an index key to the slot of its key.
+ * `apply` decides by it, so unlike the sorted list it is always up to date. It is also derived only from the keys.
  */
 import { compareKeys, hashKey } from '../../codec/index.ts'
 import type { Encoded } from '../../codec/index.ts'
@@ -17,10 +17,15 @@ export class UniqueIndex implements Derived {
   readonly #table = createTable()
   /** Keys after this one are not in the table yet; undefined once all are. */
   bound: string | undefined
-  /** Number of keys whose index key another key had already. Counted until the index is in force, when there are none. */
+  /**
+   * Number of keys whose index key another key had already. Counted until the index is in force, when there are none.
+   */
   duplicates = 0
   isInForce = false
-  /** The last value that was found to be free, which is stored next. `indexKeys`: undefined when the key has them already. */
+  /**
+   * The last value that was found to be free, which is stored next. `indexKeys`: undefined when the key has them
+   * already.
+   */
   #checked: { readonly value: Encoded; readonly indexKeys: readonly string[] | undefined } | undefined
 
   constructor(definition: IndexDefinition, bound: string | undefined) {
@@ -38,7 +43,11 @@ export class UniqueIndex implements Derived {
     const checked = this.#checked?.value === next ? this.#checked : undefined
     this.#checked = undefined
     const value = encodedAt(space, slot)
-    if (checked === undefined ? haveSameIndexKeys(value, next, this.definition) : checked.indexKeys === undefined)
+    if (
+      checked === undefined
+        ? haveSameIndexKeys(value, next, this.definition)
+        : checked.indexKeys === undefined
+    )
       return
     this.#drop(space, slot, value)
     this.#add(space, slot, checked?.indexKeys ?? uniqueIndexKeysOf(next, this.definition))
@@ -59,7 +68,10 @@ export class UniqueIndex implements Derived {
     for (const slot of slots) this.#drop(space, slot, encodedAt(space, slot))
   }
 
-  /** Whether no other key has an index key of this value. `slot` is that of the key to which it is written; -1: a new key. */
+  /**
+   * Whether no other key has an index key of this value. `slot` is that of the key to which it is written; -1: a new
+   * key.
+   */
   isFree(space: Keyspace, slot: number, value: Encoded): boolean {
     this.#checked = undefined
     if (slot >= 0 && haveSameIndexKeys(encodedAt(space, slot), value, this.definition)) {

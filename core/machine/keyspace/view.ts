@@ -75,18 +75,10 @@ export class View {
     const first = isBefore(space.order, prefix, from) ? from : prefix
     const isAfter = after !== undefined && !isBefore(space.order, after, first)
     const bound = isAfter ? after : first
-    this.#cow = openCowView(
-      reader,
-      space.views,
-      machine.revision,
-      prefix,
-      bound,
-      !isAfter,
-      () => {
-        this.#space = undefined
-        this.#whenClosed?.()
-      },
-    )
+    this.#cow = openCowView(reader, space.views, machine.revision, prefix, bound, !isAfter, () => {
+      this.#space = undefined
+      this.#whenClosed?.()
+    })
   }
 
   /** The current keys, in which a taker looks up slots; undefined once the view is closed or dropped. */

@@ -4,7 +4,7 @@
  */
 import { addToHeap, removeFirst, replaceFirst } from '../../base/heap.ts'
 import { compareKeys } from '../../codec/index.ts'
-import type { MemberIndex } from '../../machine/index.ts'
+import type { FieldIndex } from '../../machine/index.ts'
 import type { Key } from '../../api/types.ts'
 
 const RUN_KEYS = 4096
@@ -21,7 +21,7 @@ export class KeyRuns {
 
   /** @param pause yields to other work. */
   static async of(
-    index: MemberIndex,
+    index: FieldIndex,
     entries: readonly string[],
     pause: () => Promise<void>,
   ): Promise<KeyRuns> {

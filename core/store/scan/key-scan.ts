@@ -12,12 +12,12 @@ import {
   type Budget,
   type FoundEntries,
   type IndexDefinition,
-  type MemberIndex,
+  type FieldIndex,
   type View,
   indexOf,
   openView,
   startOfLast,
-  termRanges,
+  indexRanges,
 } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { KeyRuns } from './key-runs.ts'
@@ -155,7 +155,7 @@ export class KeyScan<T> implements Scan<T> {
   }
 
   /** Undefined if there is no index, if it is not built here, and if another one has its name by now. */
-  #index(): MemberIndex | undefined {
+  #index(): FieldIndex | undefined {
     const { log, plugin } = this.#parts
     const { index } = this.#range
     const found = index && indexOf(log.machine, plugin, index.name)
@@ -163,10 +163,10 @@ export class KeyScan<T> implements Scan<T> {
     return isIt && found?.isBuilt === true ? found : undefined
   }
 
-  #lookUp(index: MemberIndex): FoundEntries | undefined {
+  #lookUp(index: FieldIndex): FoundEntries | undefined {
     const { members, some } = this.#range.index!
     const found = index.find({
-      ranges: termRanges(index.definition, members, this.#range),
+      ranges: indexRanges(index.definition, members, this.#range),
       some,
     })
     this.found = found && (found.hasMore ? 'more' : 'all')

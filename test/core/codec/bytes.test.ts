@@ -104,7 +104,7 @@ describe('writer and reader', () => {
     ]) {
       assert.throws(() => read(new Reader(bytes, 2, 2)), MalformedError)
     }
-    assert.throws(() => new Reader(bytes, 0, 2).utf8Text(3), /offset 0: 3 bytes expected, 2 found/)
+    assert.throws(() => new Reader(bytes, 0, 2).utf8Text(3), /offset 0: expected 3 bytes, found 2/)
     assert.throws(() => new Reader(bytes, 3, 5).finish(), /2 bytes after the end/)
     assert.throws(() => new Reader(bytes, 0, 10), AssertionError)
   })

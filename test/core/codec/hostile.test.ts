@@ -75,7 +75,7 @@ describe('hostile bytes', () => {
     ['a date out of range', '11 09 0d 06 8180c0b4ffc8ae1f'],
     ['a date whose time is a string', '11 03 0d 41 61'],
     ['a member whose name is not a string', '11 04 10 01 81 81'],
-    ['a duplicate member', '11 08 10 04 4161 4161 81 82'],
+    ['a duplicate field', '11 08 10 04 4161 4161 81 82'],
     ['members named by indexes out of order', '11 08 10 04 4132 4131 81 82'],
     ['a truncated member name', '11 06 10 02 4261 81'],
     ['a duplicate key', '11 06 11 02 80 81 80 82'],
@@ -128,8 +128,8 @@ describe('hostile bytes', () => {
   })
 
   test('more items than the remaining bytes can hold are refused before any is read', () => {
-    for (const tag of ['0f', '12']) refuse(hex(`11 04 ${tag} 03 80 81`), /3 items expected, 2 bytes found/)
-    refuse(hex('11 05 11 02 80 81 82'), /2 items expected, 3 bytes found/)
+    for (const tag of ['0f', '12']) refuse(hex(`11 04 ${tag} 03 80 81`), /expected 3 items, found 2 bytes/)
+    refuse(hex('11 05 11 02 80 81 82'), /expected 2 items, found 3 bytes/)
   })
 
   test('a compressed envelope must decompress to exactly the declared size', () => {
@@ -148,7 +148,7 @@ describe('hostile bytes', () => {
       for (const claim of [1, 1000, body.length - 1]) {
         refuse(encode(packCompressed(compression, claim, data)), /does not decompress: Cannot create/)
       }
-      refuse(encode(packCompressed(compression, body.length + 1, data)), /decompressed bytes expected/)
+      refuse(encode(packCompressed(compression, body.length + 1, data)), /expected \d+ decompressed bytes/)
       refuse(encode(packCompressed(compression, body.length, data.subarray(0, -1))), /decompress/)
       refuse(
         encode(packCompressed(compression, body.length, Buffer.concat([data, hex('00')]))),

@@ -13,7 +13,7 @@ describe('values as JSON', () => {
   test('with a usual typing error are refused with its correction, and without their text', () => {
     for (const [text, hint] of [
       [`{'secret':1}`, /\. Write double quotes\.$/],
-      ['{secret:1}', /\. Write the names of members in double quotes\.$/],
+      ['{secret:1}', /\. Write field names in double quotes\.$/],
       ['{"secret":1,}', /\. Remove the comma before it\.$/],
       ['["secret",]', /\. Remove the comma before it\.$/],
       ['{"secret":True}', /\. Write true, false or null in small letters\.$/],
@@ -117,7 +117,7 @@ describe('JSON', () => {
     for (const date of dates) assert.deepEqual(parseJson(`{"$date":"${date}"}`), at, date)
   })
 
-  test('with duplicate members, keys or items is refused', () => {
+  test('with duplicate fields, keys or items is refused', () => {
     for (const text of [
       '{"a":1,"b":{"a":2},"\\u0061":3}',
       '[{"a":{"b":1,"b":1}}]',
@@ -142,7 +142,7 @@ describe('JSON', () => {
         const name = 'x'.repeat(length) + end
         const text = `{${JSON.stringify(name)}:1,"b":[],${JSON.stringify(`${name}y`)}:{}}`
         assert.deepEqual(parseJson(text), { [name]: 1, b: [], [`${name}y`]: {} })
-        assert.throws(() => parseJson(text.replace('"b"', JSON.stringify(name))), /duplicate member/, text)
+        assert.throws(() => parseJson(text.replace('"b"', JSON.stringify(name))), /duplicate field/, text)
       }
     }
   })

@@ -426,7 +426,7 @@ describe('entries', () => {
   test('are consecutive; anything else is a bug of the caller', () => {
     const log = new Log()
     log.one(c.delete('absent'))
-    assert.throws(() => apply(log.machine, log.entries[0]!, false), /the entry after 1 expected, found 1/)
+    assert.throws(() => apply(log.machine, log.entries[0]!, false), /expected the entry after 1, found 1/)
   })
 
   test('H63: time never goes back', () => {

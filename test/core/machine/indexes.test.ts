@@ -16,7 +16,7 @@ import { anyIndex, anyValue, commitAny, notes } from './workload.ts'
  * key.
  */
 function naive({ users }: Machine, { prefix, paths, multi }: IndexDefinition): string[] {
-  const found: { key: string; terms: string }[] = []
+  const found: { key: string; indexKeys: string }[] = []
   for (const { key, value } of scan(users, { prefix })) {
     const members = paths.map((path) => memberAt(openStored(value), path))
     const [only] = members
@@ -25,7 +25,7 @@ function naive({ users }: Machine, { prefix, paths, multi }: IndexDefinition): s
         ? only.filter((item) => item !== undefined).map((item) => [item])
         : [members]
     const indexKeys = lists.map((list) => list.map((m) => indexKeyOf(m)).join(''))
-    for (const one of new Set(indexKeys)) found.push({ key, terms: one })
+    for (const one of new Set(indexKeys)) found.push({ key, indexKeys: one })
   }
   return found
     .toSorted((a, b) => compareKeys(a.indexKeys, b.indexKeys) || compareKeys(a.key, b.key))
@@ -85,7 +85,7 @@ describe('an index finds the same keys as a scan', () => {
   })
 })
 
-test('terms sort like their values, whatever key follows, and the key can be read back', () => {
+test('indexKeys sort like their values, whatever key follows, and the key can be read back', () => {
   const chance = random(9)
   const texts = ['', '\0', '\0\0', 'a', 'a\0', 'a\0b', 'a\u0001', 'ab', '\uffee', '\u{1f600}', '\ud800', 'é']
   const numbers = [0, -0, 1, -1, 0.5, -0.5, 1e300, -1e300, 5e-324, Infinity, -Infinity, NaN, 255, 256]
@@ -113,7 +113,9 @@ test('terms sort like their values, whatever key follows, and the key can be rea
   const range = between('', { least: long('b') })
   assert.ok(compareKeys(indexKeyOf(long('c')), range.from) >= 0)
   const start = between('', { start: long('').slice(0, 300) })
-  assert.ok(compareKeys(indexKeyOf(long('a')), start.from) >= 0 && compareKeys(indexKeyOf(long('a')), start.to) < 0)
+  assert.ok(
+    compareKeys(indexKeyOf(long('a')), start.from) >= 0 && compareKeys(indexKeyOf(long('a')), start.to) < 0,
+  )
 })
 
 describe('a unique index', () => {

@@ -62,7 +62,7 @@ describe('views', () => {
         }
         assert.deepEqual(seen.map(plain), expected.map(plain), `round ${round}`)
         assert.equal(view.heldBytes, 0)
-        assert.equal(log.machine.users.snapshots.size, 0, 'a view that was read to its end is closed')
+        assert.equal(log.machine.users.views.size, 0, 'a view that was read to its end is closed')
       }
     })
   }
@@ -159,7 +159,7 @@ describe('views', () => {
     log.commit(c.put('a', 1), c.put('b', 1))
     const view = openView(log.machine, { budget: createBudget(LIMIT) })
     for (let i = 0; i < 100; i++) log.commit(c.delete('b'), c.put('b', i))
-    const [snapshot] = log.machine.users.snapshots
+    const [snapshot] = log.machine.users.views
     assert.equal(snapshot?.gone.length, 1)
     assert.equal(snapshot?.keptCount, 1)
     assert.deepEqual(
@@ -194,7 +194,7 @@ describe('views', () => {
     )
     assert.throws(() => view.next(10), /SNAPSHOT_TOO_OLD|bytes changed/)
     view.close()
-    assert.equal(log.machine.users.snapshots.size, 0)
+    assert.equal(log.machine.users.views.size, 0)
     const rest = readAll(openView(log.machine, { after: cursor, budget: createBudget(LIMIT) }))
     assert.equal(first.length + rest.length, 90)
     assert.ok(rest.every(({ value }) => typeof value === 'number'))
@@ -228,20 +228,20 @@ describe('views', () => {
       'only the oldest views are dropped',
     )
     assert.equal(
-      log.machine.users.snapshots.size,
+      log.machine.users.views.size,
       views.length - firstKept,
       'a dropped view costs writers nothing',
     )
     for (const view of views) view.close()
     assert.equal(budget.heldBytes, 0)
-    assert.equal(log.machine.users.snapshots.size, 0)
+    assert.equal(log.machine.users.views.size, 0)
   })
 
   test('H76: that hold nothing are limited in number, too', () => {
     const log = new Log()
     const budget = createBudget(1_000_000)
     for (let i = 0; i < 5000; i++) openView(log.machine, { budget })
-    assert.ok(log.machine.users.snapshots.size < 1000)
+    assert.ok(log.machine.users.views.size < 1000)
   })
 
   test('H76: that fail at a change do not affect other views of it', () => {

@@ -163,7 +163,7 @@ cliTest(
     const files: readonly (readonly [Buffer | string, RegExp])[] = [
       [twoKeys, /^USAGE: stdin: line 2 is not UTF-8\. Save the file as UTF-8/],
       [`${good}\n${deep}`, /^USAGE: stdin: line 2: invalid JSON: more than 200 nested levels/],
-      [`${good}\n{"key":"d","value":1,"value":2}`, /^USAGE: stdin: line 2: .*duplicate member "value"/],
+      [`${good}\n{"key":"d","value":1,"value":2}`, /^USAGE: stdin: line 2: .*duplicate field "value"/],
       [`${good}\n{"key":"d","value":1,"ttl":"60s"}`, /line 2: ttl: expected seconds, more than 0\. Write 60/],
       ...noDates.map((date): [string, RegExp] => [
         `${good}\n{"key":"d","value":{"$date":"${date}"}}`,

@@ -37,7 +37,7 @@ describe('an invalid message ends only its connection', () => {
   const table: readonly (readonly [what: string, bytes: () => Uint8Array[], reason: RegExp])[] = [
     ['a length above all limits', () => [Buffer.from('ffffffff', 'hex')], /at most 65536 bytes/],
     ['HTTP', () => [Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n')], /at most 65536 bytes/],
-    ['an empty frame', () => [framed(new Uint8Array())], /1 byte expected/],
+    ['an empty frame', () => [framed(new Uint8Array())], /expected 1 byte/],
     ['an unknown kind', () => [framed(Buffer.from([99, 0]))], /unknown kind of message 99/],
     [
       'a request before the hello',

@@ -220,7 +220,7 @@ describe('variables', () => {
       ['CONCORD_AUTH_STALE_READS', 'No', 'expected boolean, found "No". Write false.'],
       ['CONCORD_AUTH_STALE_MS', '"5s"', 'expected integer (milliseconds), found "\\"5s\\"". Write 5000.'],
       ['CONCORD_CLUSTER_MEMBERS', 'a=h:1,a=h:2', 'duplicate member "a"'],
-      ['CONCORD_CLUSTER_MEMBERS', '{"a":"h:1","a":"h:2"}', 'invalid JSON: duplicate member "a"'],
+      ['CONCORD_CLUSTER_MEMBERS', '{"a":"h:1","a":"h:2"}', 'invalid JSON: duplicate field "a"'],
     ] as const) {
       const error = await failure('CONFIG_INVALID', loadConfig({ cwd, env: { [name]: value }, builtins }))
       assert.ok(

@@ -90,7 +90,7 @@ describe('a config in an encoding that would change it', () => {
     assert.equal((await loadConfig({ cwd, env })).timeoutMs, 7000)
   })
 
-  test('is refused when it is UTF-16 without a byte order mark, or has a duplicate member', async (t) => {
+  test('is refused when it is UTF-16 without a byte order mark, or has a duplicate field', async (t) => {
     const cwd = project(t, {})
     const file = join(cwd, 'concord.config.json')
     const refusal = async (written: Buffer): Promise<string> => {
@@ -105,7 +105,7 @@ describe('a config in an encoding that would change it', () => {
     const twice = '{ "log": { "level": "warn" },\n"timeoutMs": 1,\n"log": {} }'
     assert.equal(
       await refusal(Buffer.from(twice)),
-      `${file}: duplicate member "log" (line 3). Keep one of them`,
+      `${file}: duplicate field "log" (line 3). Keep one of them`,
     )
   })
 

@@ -96,6 +96,6 @@ for (const [name, { values, write, read }] of Object.entries(codecs)) {
     write(writer, value)
     const bytes = writer.take()
     bytes[0] = 2
-    assert.throws(() => read(new Reader(bytes)), /format 1 expected, found 2/)
+    assert.throws(() => read(new Reader(bytes)), /expected \w+( \w+)? format 1, found 2/)
   })
 }

@@ -236,7 +236,7 @@ test('a malformed address is refused, and the error names the option', () => {
   for (const listen of ['4100', 'host', 'host:70000', 'a b:1', '::1:4100']) {
     assert.throws(() => tcpTransport({ listen, security: plain }, world), {
       code: 'INVALID_OPTION',
-      message: /cluster\.listen: host:port expected/,
+      message: /cluster\.listen: found ".*", expected host:port/,
     })
   }
 })

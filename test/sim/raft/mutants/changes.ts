@@ -142,8 +142,8 @@ export const changeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'core/machine/indexes/field-index.ts',
-        find: 'if (!haveSameTerms(value, next, this.definition)) this.#note',
-        put: 'if (next.bytes < 0) this.#note',
+        find: 'if (!haveSameIndexKeys(value, next, this.definition))',
+        put: 'if (next.bytes < 0)',
       },
     ],
   },
@@ -154,7 +154,7 @@ export const changeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'core/machine/indexes/unique-index.ts',
-        find: 'if (terms.some((term) => this.#hasOther(space, slot, term))) return false',
+        find: 'if (indexKeys.some((indexKey) => this.#hasOther(space, slot, indexKey))) return false',
         put: '',
       },
     ],
