@@ -85,7 +85,7 @@ describe('an index finds the same keys as a scan', () => {
   })
 })
 
-test('indexKeys sort like their values, whatever key follows, and the key can be read back', () => {
+test('index keys sort like their values, whatever key follows, and the key can be read back', () => {
   const chance = random(9)
   const texts = ['', '\0', '\0\0', 'a', 'a\0', 'a\0b', 'a\u0001', 'ab', '\uffee', '\u{1f600}', '\ud800', 'é']
   const numbers = [0, -0, 1, -1, 0.5, -0.5, 1e300, -1e300, 5e-324, Infinity, -Infinity, NaN, 255, 256]
