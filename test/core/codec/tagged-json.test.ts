@@ -126,7 +126,7 @@ describe('JSON', () => {
     ])
       assert.throws(
         () => parseJson(text),
-        { code: 'INVALID_VALUE', message: /duplicate (member|key|item)/ },
+        { code: 'INVALID_VALUE', message: /duplicate (field|key|item)/ },
         text,
       )
     assert.deepEqual(parseJson('{"a":"a","b":["a","a"],"c":{"a":"a:"}}'), {
