@@ -1,110 +1,130 @@
 /**
- * Applies committed entries, in the order of the log; nothing else changes the machine. Then the callers of
- * their commands get their results, and watchers get the changes.
+ * Applies committed entries, in the order of the log; nothing else changes the machine. Then the callers of their
+ * commands get their results, and watchers get the changes.
+ *
+ * An entry is applied in the turn in which it is committed, unless it restores a backup. A restore of a million keys
+ * takes seconds, so it runs a few milliseconds at a time. Until it is done, later entries wait in a backlog, and reads
+ * get the state from before it.
  */
 import { assert } from '../base/assert.ts'
 import { apply, kindsIn, restoringIn, tracesIn } from '../machine/index.ts'
-import type { Machine, Recorder, Restored, SliceFailure, SliceHistory } from '../machine/index.ts'
+import type { Recorder, Restored, SliceHistory } from '../machine/index.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
-import type { Divergence } from './cluster/divergence.ts'
-import type { DriverEvents, DriverPorts, DriverStart } from './node-state.ts'
-import type { Installs } from './snapshots/installs.ts'
-import type { Proposals } from './proposals.ts'
-import type { SliceFailures } from './cluster/slice-failures.ts'
-import type { Snapshots } from './snapshots/snapshots.ts'
+import type { NodeStart, NodeState } from './node-state.ts'
+import type { Installed } from './snapshots/installs.ts'
 import { unusableStateError } from './state-errors.ts'
 
+/** Maximum time on a restore or its backlog before yielding to the event loop. */
+const SLICE_MS = 4
+/** With a larger backlog, new writes are refused. */
+const MAX_BACKLOG_BYTES = 64 * 1024 * 1024
 const NO_BYTES = new Uint8Array(0)
 
-/** The parts of the node that are notified of applied entries. */
-export interface ApplyingParts {
-  readonly proposals: Proposals
-  readonly snapshots: Snapshots
-  readonly installs: Installs
-  readonly divergence: Divergence
-  readonly sliceFailures: SliceFailures
+interface Committed {
+  readonly entry: Entry
+  /** When the entry was committed here, in monotonic time. */
+  readonly atMs: number
 }
 
-export class Applying {
-  machine: Machine
+interface Restore extends Committed {
+  readonly steps: Generator<void, Restored>
+}
+
+export class Applier {
+  readonly #node: NodeState
   readonly #recoveredIndex: number
   readonly #history: SliceHistory | undefined
-  readonly #ports: DriverPorts
-  readonly #parts: ApplyingParts
-  readonly #events: DriverEvents
-  readonly #appliedOne: TelemetryEvent<TelemetryEvents['operation.apply']>
+  readonly #applyEvent: TelemetryEvent<TelemetryEvents['operation.apply']>
+  #restore: Restore | undefined
+  #backlog: Committed[] = []
+  #backlogBytes = 0
+  /** Raised when the backlog is cleared, so that a slice which was scheduled before does not run. */
+  #generation = 0
 
-  constructor(start: DriverStart, ports: DriverPorts, parts: ApplyingParts, events: DriverEvents) {
-    this.machine = start.machine
+  constructor(node: NodeState, start: NodeStart) {
+    this.#node = node
     this.#recoveredIndex = start.recoveredIndex
     this.#history = start.sliceHistory
-    this.#ports = ports
-    this.#parts = parts
-    this.#events = events
-    this.#appliedOne = ports.telemetry.event('operation.apply')
+    this.#applyEvent = node.ports.telemetry.event('operation.apply')
   }
 
   /** Everything that this node had in its log when it started is applied. */
   get hasCaughtUp(): boolean {
-    return this.machine.appliedIndex >= this.#recoveredIndex
+    return this.#node.machine.appliedIndex >= this.#recoveredIndex
+  }
+
+  get isBacklogFull(): boolean {
+    return this.#backlogBytes > MAX_BACKLOG_BYTES
+  }
+
+  /** For how long the oldest committed entry has waited to be applied, in ms; 0: none is waiting. */
+  get behindMs(): number {
+    const oldest = this.#restore ?? this.#backlog[0]
+    return oldest === undefined ? 0 : this.#node.nowMs() - oldest.atMs
   }
 
   /**
-   * @param restored the new state, if the entry restores a backup.
-   * @throws an error that must end this node: an entry that cannot be applied cannot be skipped.
+   * Applies a committed entry, or adds it to the backlog.
+   *
+   * @throws an error that must stop this node: an entry that cannot be applied cannot be skipped.
    */
-  apply(entry: Entry, restored?: Restored): void {
-    if (restored !== undefined) this.machine = restored.machine
-    const wanted = this.#events.wantsChanges()
-    const isTold = this.#appliedOne.isWanted
-    const startedMs = isTold ? this.#nowMs() : 0
-    const { changeLog } = this.#ports
-    const recorder = changeLog?.recorderFor(entry)
-    const applied = this.#applied(entry, wanted, recorder, restored?.result)
+  add(entry: Entry): void {
+    if (this.#restore !== undefined || this.#backlog.length > 0) {
+      this.#backlog.push({ entry, atMs: this.#node.nowMs() })
+      this.#backlogBytes += entry.data.length
+      return
+    }
+    this.#applyOrBeginRestore(entry)
+    if (this.#restore !== undefined) this.#scheduleSlice()
+  }
+
+  #applyOrBeginRestore(entry: Entry, atMs?: number): void {
+    const steps = restoringIn(this.#node.machine, entry, this.#historyOf(entry))
+    if (steps === undefined) this.#apply(entry)
+    else this.#restore = { entry, atMs: atMs ?? this.#node.nowMs(), steps }
+  }
+
+  /** @param restored the new state, if the entry restores a backup. */
+  #apply(entry: Entry, restored?: Restored): void {
+    const node = this.#node
+    const { events, snapshots } = node
+    const { changeLog } = node.ports
+    if (restored !== undefined) node.machine = restored.machine
+    const wantsChanges = events.wantsChanges()
+    const hasListeners = this.#applyEvent.isWanted
+    const startedMs = hasListeners ? node.nowMs() : 0
+    const applied = this.#applyToMachine(entry, wantsChanges, changeLog?.recorderFor(entry), restored?.result)
     const { results, changes, table, conflicts } = applied
-    changeLog?.applied(entry, this.machine.revision)
-    const replay = entry.index <= this.#recoveredIndex
-    this.#parts.divergence.applied(entry.index, table, replay, applied.reportsFailure)
-    if (isTold) {
-      const { index, data } = entry
-      const durationMs = this.#nowMs() - startedMs
-      this.#appliedOne.emit({
-        index,
-        durationMs,
-        commands: results.length,
-        bytes: data.length,
-        replay,
-        get kinds() {
-          return kindsIn(entry.kind === 'commands' ? data : NO_BYTES)
-        },
-        get traces() {
-          return entry.kind === 'commands' ? tracesIn(data) : []
-        },
-      })
+    const { index } = entry
+    changeLog?.applied(entry, node.machine.revision)
+    const replay = index <= this.#recoveredIndex
+    node.memberQueries.divergence.applied(index, table, replay, applied.reportsFailure)
+    if (hasListeners) this.#emitApply(entry, results.length, replay, startedMs)
+    snapshots.count(entry.data.length)
+    if (conflicts !== undefined) events.conflicts?.(conflicts)
+    if (restored?.sliceFailures !== undefined || applied.sliceFailures !== undefined) {
+      const failures = [...(restored?.sliceFailures ?? []), ...(applied.sliceFailures ?? [])]
+      node.sliceFailures.applied(index, failures)
+      if (failures.length > 0) snapshots.sliceFailed(index)
     }
-    this.#parts.snapshots.count(entry.data.length)
-    if (conflicts !== undefined) this.#events.conflicts?.(conflicts)
-    this.#slicesCalled(entry, restored?.sliceFailures, applied.sliceFailures)
-    this.#parts.proposals.settle(entry.index, entry.term, results)
-    if (wanted && changes.length > 0) {
-      this.#events.applied(entry, this.machine.revision, changes, replay)
-    }
+    node.proposals.settle(index, entry.term, results)
+    if (wantsChanges && changes.length > 0) events.applied(entry, node.machine.revision, changes, replay)
     if (restored !== undefined && 'restored' in restored.result)
-      this.#events.restored?.({ ...restored.result, index: entry.index, replay })
+      events.restored?.({ ...restored.result, index, replay })
   }
 
-  /** The steps of the restore in an entry; undefined when it has none. They throw like `apply`. */
-  restoring(entry: Entry): Generator<void, Restored> | undefined {
-    const steps = restoringIn(this.machine, entry, this.#historyOf(entry))
-    return steps && this.#explaining(steps, entry)
-  }
-
-  *#explaining(steps: Generator<void, Restored>, entry: Entry): Generator<void, Restored> {
+  #applyToMachine(
+    entry: Entry,
+    wantsChanges: boolean,
+    recorder: Recorder | undefined,
+    restored: Restored['result'] | undefined,
+  ): ReturnType<typeof apply> {
+    const { machine, ports } = this.#node
     try {
-      return yield* steps
+      return apply(machine, entry, wantsChanges, recorder, restored, this.#historyOf(entry))
     } catch (error) {
-      throw unusableStateError(error, `entry ${entry.index}`)
+      throw unusableStateError(error, `entry ${entry.index}`, ports.dataDir)
     }
   }
 
@@ -112,43 +132,88 @@ export class Applying {
     return index <= this.#recoveredIndex ? this.#history : undefined
   }
 
-  #slicesCalled(
-    { index }: Entry,
-    inRestore: readonly SliceFailure[] | undefined,
-    inCommands: readonly SliceFailure[] | undefined,
-  ): void {
-    if (inRestore === undefined && inCommands === undefined) return
-    const failures = [...(inRestore ?? []), ...(inCommands ?? [])]
-    this.#parts.sliceFailures.applied(index, failures)
-    if (failures.length > 0) this.#parts.snapshots.sliceFailed(index)
+  #emitApply({ index, kind, data }: Entry, commands: number, replay: boolean, startedMs: number): void {
+    this.#applyEvent.emit({
+      index,
+      durationMs: this.#node.nowMs() - startedMs,
+      commands,
+      bytes: data.length,
+      replay,
+      get kinds() {
+        return kindsIn(kind === 'commands' ? data : NO_BYTES)
+      },
+      get traces() {
+        return kind === 'commands' ? tracesIn(data) : []
+      },
+    })
   }
 
-  #applied(
-    entry: Entry,
-    wanted: boolean,
-    recorder: Recorder | undefined,
-    restored: Restored['result'] | undefined,
-  ): ReturnType<typeof apply> {
-    try {
-      return apply(this.machine, entry, wanted, recorder, restored, this.#historyOf(entry))
-    } catch (error) {
-      throw unusableStateError(error, `entry ${entry.index}`, this.#ports.dataDir)
-    }
-  }
-
-  /** The snapshot includes all entries up to its index; this node has not applied them one by one. */
-  install(meta: SnapshotMeta): void {
-    const installed = this.#parts.installs.take(meta)
+  /** Replaces the machine by a received snapshot, whose entries this node has not applied one by one. */
+  install(meta: SnapshotMeta, installed: Installed | undefined): void {
+    const node = this.#node
+    this.clearBacklog()
     assert(installed !== undefined, `the snapshot at ${meta.index} was loaded before it counted as received`)
-    this.machine = installed.machine
-    this.#ports.changeLog?.installed(installed.machine, meta)
-    this.#parts.snapshots.installed(meta.index)
-    this.#parts.sliceFailures.installed(meta.index)
-    this.#parts.proposals.skipTo(meta.index)
-    this.#events.installed(installed)
+    node.machine = installed.machine
+    node.ports.changeLog?.installed(installed.machine, meta)
+    node.snapshots.installed(meta.index)
+    node.sliceFailures.installed(meta.index)
+    node.proposals.skipTo(meta.index)
+    node.events.installed(installed)
   }
 
-  #nowMs(): number {
-    return this.#ports.clock.monotonicMs()
+  // ---------------------------------------------------------------------- a restore, and its backlog
+
+  /** Cancels the restore and drops the entries behind it: a newer state replaces the machine, or the node stops. */
+  clearBacklog(): void {
+    this.#generation++
+    this.#restore?.steps.return(undefined as never)
+    this.#restore = undefined
+    this.#backlog = []
+    this.#backlogBytes = 0
+  }
+
+  #scheduleSlice(): void {
+    const generation = this.#generation
+    this.#node.ports.clock.soon(() => {
+      if (generation !== this.#generation) return
+      try {
+        this.#runSlice()
+      } catch (error) {
+        this.#node.fail(error as Error)
+      }
+    })
+  }
+
+  #runSlice(): void {
+    const node = this.#node
+    const generation = this.#generation
+    const endMs = node.nowMs() + SLICE_MS
+    while (node.nowMs() < endMs) {
+      if (this.#restore !== undefined) this.#stepRestore(this.#restore)
+      else if (this.#backlog.length > 0) this.#takeFromBacklog()
+      else break
+      if (generation !== this.#generation) return
+    }
+    if (this.#restore !== undefined || this.#backlog.length > 0) this.#scheduleSlice()
+    node.reader.advance()
+    node.schedule()
+  }
+
+  #stepRestore({ entry, steps }: Restore): void {
+    let step: IteratorResult<void, Restored>
+    try {
+      step = steps.next()
+    } catch (error) {
+      throw unusableStateError(error, `entry ${entry.index}`)
+    }
+    if (step.done !== true) return
+    this.#restore = undefined
+    this.#apply(entry, step.value)
+  }
+
+  #takeFromBacklog(): void {
+    const { entry, atMs } = this.#backlog.shift()!
+    this.#backlogBytes -= entry.data.length
+    this.#applyOrBeginRestore(entry, atMs)
   }
 }

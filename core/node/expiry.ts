@@ -13,7 +13,7 @@ import { ConcordError } from '../errors.ts'
 import type { Clock } from '../ports.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import type { CallDeadline } from './replicated-log.ts'
-import type { NodeContext } from './node-context.ts'
+import type { NodeState } from './node-state.ts'
 
 /** Timeout of an `expire` command. Reads that wait for it have their own deadlines. */
 const EXPIRE_TIMEOUT_MS = 60_000
@@ -25,8 +25,6 @@ const TRANSIENT: readonly string[] = ['NO_LEADER', 'NOT_LEADER', 'CONNECTION_LOS
 /** A key that a read has found to be due. */
 export type DueKey = { readonly space: number; readonly key: string }
 
-type ExpiryOwner = Pick<NodeContext, 'machine' | 'ownTerm' | 'nowMs' | 'clusterTimeNow' | 'log'>
-
 /** A key that reads wait for. */
 interface Awaited {
   readonly due: DueKey
@@ -34,20 +32,20 @@ interface Awaited {
 }
 
 export class Expiry {
-  readonly #owner: ExpiryOwner
+  readonly #node: NodeState
   readonly #cleanup: TelemetryEvent<TelemetryEvents['ttl.cleanup']>
   /** In the order in which reads have found them. */
   readonly #awaited = new Map<string, Awaited>()
   #underWay = false
 
-  constructor(owner: ExpiryOwner, cleanup: TelemetryEvent<TelemetryEvents['ttl.cleanup']>) {
-    this.#owner = owner
+  constructor(node: NodeState, cleanup: TelemetryEvent<TelemetryEvents['ttl.cleanup']>) {
+    this.#node = node
     this.#cleanup = cleanup
   }
 
   /** Proposes what is due, if this node leads. Called at every tick, and again while there is more. */
-  consider(): void {
-    const term = this.#owner.ownTerm()
+  maybeExpire(): void {
+    const term = this.#node.leader.ownTerm
     if (this.#underWay) return
     if (term === undefined) {
       if (this.#awaited.size === 0) return
@@ -62,7 +60,7 @@ export class Expiry {
       () => {
         this.#underWay = false
         this.#answer(keys.keys(), ({ gone }) => gone.resolve())
-        this.consider()
+        this.maybeExpire()
       },
       // The node has stopped or lost leadership: the next leader finds the same keys due.
       (error: Error) => {
@@ -75,7 +73,7 @@ export class Expiry {
   /** Resolves when these keys, which a read has found to be due, are deleted. */
   async gone(keys: readonly DueKey[]): Promise<void> {
     const awaited = keys.map((due) => this.#await(due))
-    this.consider()
+    this.maybeExpire()
     await Promise.all(awaited)
   }
 
@@ -97,25 +95,25 @@ export class Expiry {
 
   /** Keys for the next command: first those that reads wait for. */
   #collect(): Map<string, DueKey> {
-    const machine = this.#owner.machine()
+    const machine = this.#node.machine
     const { batch } = machine.settings
     const keys = new Map<string, DueKey>()
     for (const [id, { due }] of this.#awaited) {
       if (keys.size === batch) return keys
       keys.set(id, due)
     }
-    const now = this.#owner.clusterTimeNow()
+    const now = this.#node.clusterTimeNow()
     if (nextDue(machine) > now) return keys
     for (const due of collectDue(machine, now, batch - keys.size)) keys.set(idOf(due), due)
     return keys
   }
 
   async #propose(term: number, keys: readonly DueKey[]): Promise<void> {
-    const startedMs = this.#owner.nowMs()
+    const startedMs = this.#node.nowMs()
     const encode = (writer: Writer): void => encodeExpire(writer, term, keys)
-    const { expired } = await this.#owner.log<ExpireDone>(encode, EXPIRE_TIMEOUT_MS)
+    const { expired } = await this.#node.proposeInternal<ExpireDone>(encode, EXPIRE_TIMEOUT_MS)
     if (!this.#cleanup.isWanted) return
-    this.#cleanup.emit({ durationMs: this.#owner.nowMs() - startedMs, deletedCount: expired })
+    this.#cleanup.emit({ durationMs: this.#node.nowMs() - startedMs, deletedCount: expired })
   }
 }
 

@@ -11,11 +11,10 @@ import { AbortError, ConcordError } from '../errors.ts'
 import { tracesInAll } from '../machine/index.ts'
 import type { NodeId } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
-import type { DriverPorts } from './node-state.ts'
+import type { LeaderView, NodePorts, NodeState } from './node-state.ts'
 import { decodePlaced } from './peers/peer-answers.ts'
 import { encodeCall } from './peers/peer-calls.ts'
 import type { Proposals, TakenBatches } from './proposals.ts'
-import type { NodeContext } from './node-context.ts'
 
 /** A leader that has not returned their positions within this time counts as lost. Callers give up before. */
 const TIMEOUT_MS = 10_000
@@ -27,7 +26,9 @@ const REPLACED_MS = 500
 /** Most bytes of entries in one call. */
 const CALL_BYTES = 1024 * 1024
 
-type Follower = Pick<NodeContext, 'nowMs' | 'leader' | 'otherLeader' | 'plan'>
+type Follower = Pick<NodeState, 'nowMs' | 'schedule'> & {
+  readonly leader: Pick<LeaderView, 'id' | 'otherId'>
+}
 
 interface UnderWay {
   readonly leader: NodeId
@@ -38,13 +39,13 @@ interface UnderWay {
 export class Forwarding {
   readonly #node: Follower
   readonly #proposals: Proposals
-  readonly #network: DriverPorts['network']
+  readonly #network: NodePorts['network']
   readonly #forwarded: TelemetryEvent<TelemetryEvents['log.forward']>
   /** The leader that has refused, or cannot be reached: tried again when another node leads, or at the next tick. */
   #avoided: NodeId | null = null
   #underWay: UnderWay | undefined
 
-  constructor(node: Follower, proposals: Proposals, ports: Pick<DriverPorts, 'network' | 'telemetry'>) {
+  constructor(node: Follower, proposals: Proposals, ports: Pick<NodePorts, 'network' | 'telemetry'>) {
     this.#node = node
     this.#proposals = proposals
     this.#network = ports.network
@@ -61,7 +62,7 @@ export class Forwarding {
 
   /** Sends the collected commands, if there is a leader. */
   forward(): void {
-    const leader = this.#node.otherLeader()
+    const leader = this.#node.leader.otherId
     if (leader === null || leader === this.#avoided || this.isUnderWay) return
     const taken = this.#proposals.take(CALL_BYTES)
     if (taken !== undefined) void this.#send(leader, taken)
@@ -72,7 +73,7 @@ export class Forwarding {
     this.#avoided = null
     const call = this.#underWay
     if (call === undefined) return
-    const leading = this.#node.leader()
+    const leading = this.#node.leader.id
     const isReplaced = leading !== null && leading !== call.leader
     if (isReplaced && this.#node.nowMs() - call.sentMs >= REPLACED_MS) call.giveUp.abort()
   }
@@ -100,7 +101,7 @@ export class Forwarding {
     }
     this.#underWay = undefined
     if (this.#forwarded.isWanted) this.#emitForwarded(leader, taken, sentMs, isTaken)
-    this.#node.plan()
+    this.#node.schedule()
   }
 
   #emitForwarded(leader: NodeId, { datas }: TakenBatches, sentMs: number, isTaken: boolean): void {
@@ -119,7 +120,7 @@ export class Forwarding {
     const proposals = this.#proposals
     const known = ConcordError.is(error) || error instanceof AbortError ? error : undefined
     if (known?.outcome !== 'not-applied') {
-      proposals.failUnknown(taken, (guarded) => forwardingFailed(leader, guarded, error))
+      proposals.failUnknown(taken, (hasRequestId) => forwardingFailed(leader, hasRequestId, error))
     } else if (known.code === 'OVERLOADED' || known.code === 'STORAGE_FULL') {
       proposals.failUnknown(taken, () => known)
     } else {
@@ -129,7 +130,7 @@ export class Forwarding {
   }
 }
 
-function forwardingFailed(leader: NodeId, guarded: boolean, cause: unknown): ConcordError {
+function forwardingFailed(leader: NodeId, hasRequestId: boolean, cause: unknown): ConcordError {
   const why = `the leader ${leader} was lost before it confirmed the write, which may have taken effect`
-  return new ConcordError('CONNECTION_LOST', why, { retryable: guarded, cause })
+  return new ConcordError('CONNECTION_LOST', why, { retryable: hasRequestId, cause })
 }

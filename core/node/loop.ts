@@ -1,442 +1,294 @@
 /**
- * Runs the turns of a node: process the input -> step the core -> start the write, and send messages -> apply
- * committed entries -> answer their callers. A turn never waits, neither for the disk nor for a plugin: one
- * write is in flight, and what accumulates meanwhile forms the next one (group commit).
- *
- * Raft and the machine are kept and stepped here. Each part of a turn has a file of its own: ticker, intake,
- * forwarding, writing, room, memory quota, applying, expiry, reading, snapshots, installs, cluster changes, member queries.
- * Their interface to this file is in node-context.ts.
+ * The loop of a node. One turn steps Raft with the inputs and the new commands, and handles its `Ready`: starts the
+ * write, sends the messages, and applies the committed entries. A turn never waits, neither for the disk nor for a
+ * plugin: one write is in flight, and what accumulates meanwhile forms the next one (group commit).
  */
-import { assert } from '../base/assert.ts'
 import { ConcordError } from '../errors.ts'
-import { type Guard, type Machine, guardHolds } from '../machine/index.ts'
-import { within } from '../base/deadline.ts'
-import type { Clock } from '../ports.ts'
-import {
-  clusterTimeNow,
-  hasReady,
-  leaseRead,
-  membershipNow,
-  nextDeadline,
-  propose,
-  setRoom,
-  status,
-  step,
-  takeReady,
-} from '../raft/index.ts'
-import type { EntryId, Input, Leadership, Membership, Raft, Ready, Time } from '../raft/index.ts'
-import { Backlog } from './backlog.ts'
-import { type NodeParts, nodePartsOf } from './node-parts.ts'
-import type { DriverEvents, DriverLimits, DriverPorts, DriverStart } from './node-state.ts'
+import { tracesInAll } from '../machine/index.ts'
+import { hasReady, propose, setRoom, status, step, takeReady, uncommittedBytes } from '../raft/index.ts'
+import type { Entry, EntryId, Input, Persist, Ready, Time } from '../raft/index.ts'
 import { causeOfEnd } from './cluster/divergence.ts'
-import { KnownLeader } from './known-leader.ts'
-import { logStatus } from './status/log-status.ts'
-import type { Network } from './peers/network.ts'
-import type { LogStatus } from './replicated-log.ts'
-import type { SnapshotDone } from './snapshots/snapshots.ts'
+import type { RaftNode } from './node.ts'
+import { isFarBehind, noSpaceError, overloadedError } from './proposals.ts'
 import { noLeader, notInTime } from './waiters.ts'
-import type { NodeContext } from './node-context.ts'
 
-/** How long a command of the node's own may wait for its entry. */
-const LOG_MS = 5000
+/** With less free space than this the volume counts as full, though a few small commands may still fit. */
+const MIN_FREE_BYTES = 64 * 1024
+/** What a turn under load may write. With less free space, a node that has more is the better leader. */
+const TURN_BYTES = 1024 * 1024
 
-export class Turns {
-  readonly parts: NodeParts
-  readonly leader = new KnownLeader()
-  /** The current time. Each clock is read only when it is needed: most reads need none. */
-  readonly now: Time
-  #raft: Raft
-  readonly #clock: Clock
-  readonly #network: Network
-  readonly #events: DriverEvents
-  readonly #changeLog: DriverPorts['changeLog']
-  readonly #backlog: Backlog
-  readonly #inputs: Input[] = []
-  #planned = false
-  #membership: Membership | undefined
-  /** Set once the node takes no more commands; called when no call waits any more. */
-  #drained: (() => void) | undefined
-  #stopped: Error | undefined
+export function start(node: RaftNode): void {
+  const { changeLog, log } = node.ports
+  changeLog?.start((error) => fail(node, error))
+  void log.failed.then((error) => fail(node, error))
+  node.ticker.start()
+  node.input({ type: 'tick' })
+}
 
-  constructor(start: DriverStart, ports: DriverPorts, limits: DriverLimits, events: DriverEvents) {
-    this.#raft = start.raft
-    this.#clock = ports.clock
-    this.now = timeOf(ports.clock)
-    this.#network = ports.network
-    this.#events = events
-    this.#changeLog = ports.changeLog
-    this.parts = nodePartsOf(start, ports, limits, events, this.#context())
-    const { applying, reading } = this.parts
-    this.#backlog = new Backlog(ports.clock, {
-      restoring: (entry) => applying.restoring(entry),
-      apply: (entry, restored) => applying.apply(entry, restored),
-      moved: () => {
-        reading.advance()
-        this.#plan()
-      },
-      failed: (error) => this.fail(error),
-    })
-  }
+// ------------------------------------------------------------------------------------------ a turn
 
-  start(): void {
-    this.#changeLog?.start((error) => this.fail(error))
-    this.parts.writing.start()
-    this.parts.ticker.start()
-    this.input({ type: 'tick' })
-  }
-
-  /** See `Driver.begin`. */
-  begin(raft: Raft): void {
-    assert(membershipNow(this.#raft).membership.voters.length === 0, 'a node begins once')
-    this.#raft = raft
-    this.input({ type: 'tick' })
-  }
-
-  /** The interface of this file for the other parts: see node-context.ts. */
-  #context(): NodeContext {
-    const { id } = status(this.#raft)
-    return {
-      raft: () => this.#raft,
-      machine: () => this.machine,
-      status: () => this.status,
-      time: () => this.#time(),
-      nowMs: () => this.nowMs(),
-      wallMs: () => this.#clock.wallMs(),
-      clusterTimeNow: () => this.clusterTimeNow(),
-      leaseIndex: () => leaseRead(this.#raft, this.now),
-      deadlineMs: () => nextDeadline(this.#raft),
-
-      self: () => id,
-      membership: () => membershipNow(this.#raft).membership,
-      leads: () => this.leads,
-      ownTerm: () => this.leader.ownTerm,
-      leader: () => this.leader.id,
-      otherLeader: () => this.leader.otherId,
-
-      refusal: () => this.refusal,
-      refusalOfCommands: () => (this.#takesCommands ? undefined : this.#refusedAsStopped()),
-      isFull: () => this.parts.room.lacksSpace,
-      isFarBehind: () =>
-        this.parts.snapshots.isFarBehind(this.parts.memory.spareBytes) || this.#backlog.isLong,
-      isAwaited: () => !this.#isIdle,
-      holds: (guard) => this.#holds(guard),
-
-      input: (input) => this.input(input),
-      plan: () => this.#plan(),
-      reschedule: () => this.parts.ticker.reschedule(),
-      tick: () => this.#guarded(() => this.#tick()),
-      ledBy: (deadline) => this.parts.reading.point('strong', 0, deadline),
-      within: (work, deadline) => within(this.#clock, deadline, work),
-      log: (encode, timeoutMs = LOG_MS) =>
-        this.parts.intake.propose(encode, { deadlineMs: this.nowMs() + timeoutMs }, undefined, true),
-
-      appended: (ids) => this.#appended(ids),
-      persisted: (sequence) => this.#settled({ type: 'persisted', sequence }),
-      persistRefused: (sequence) => this.#settled({ type: 'persistRefused', sequence }),
-      snapshotTaken: (done) => this.#snapshotTaken(done),
-      doubt: (isInDoubt) => (this.parts.snapshots.inDoubt = isInDoubt),
-      differing: (comparison) => this.#events.differing(comparison),
-      disagreed: (values, why) => this.#events.disagreed(values, why),
-      stall: (durationMs) => this.#events.stall(durationMs),
-      failed: (error) => this.fail(error),
-    }
-  }
-
-  // ------------------------------------------------------------------------------- how the node is
-
-  get raft(): Raft {
-    return this.#raft
-  }
-
-  get machine(): Machine {
-    return this.parts.applying.machine
-  }
-
-  nowMs(): number {
-    return this.#clock.monotonicMs()
-  }
-
-  clusterTimeNow(): number {
-    return clusterTimeNow(this.#raft, this.now)
-  }
-
-  get leads(): boolean {
-    return this.#stopped === undefined && this.leader.ownTerm !== undefined
-  }
-
-  /**
-   * For how long the oldest committed entry has waited to be applied, because a restore takes time; in ms.
-   */
-  get behindMs(): number {
-    return this.#backlog.behindMs
-  }
-
-  /** A leader is known, and everything that this node had in its log when it started is applied. */
-  get isReady(): boolean {
-    return this.#stopped === undefined && this.leader.isReady && this.parts.applying.hasCaughtUp
-  }
-
-  get status(): LogStatus {
-    const { isStopped, isReady: ready, machine } = this
-    const { stalls } = this.parts.ticker
-    const { waitsFor = null } = this.#network
-    const facts = {
-      isStopped,
-      ready,
-      appliedIndex: machine.appliedIndex,
-      stalls,
-      sliceFailures: Object.fromEntries(this.parts.sliceFailures.counts),
-      waitsFor,
-      memory: this.parts.memory.status,
-    }
-    return logStatus(status(this.#raft), facts)
-  }
-
-  /** Whether the guard holds in the committed state; undefined while not all of that is applied here. */
-  #holds(guard: Guard): boolean | undefined {
-    const { machine } = this
-    return machine.appliedIndex < status(this.#raft).commitIndex ? undefined : guardHolds(machine, guard)
-  }
-
-  // ---------------------------------------------------------------------------------- the turn
-
-  input(input: Input): void {
-    this.#inputs.push(input)
-    this.#plan()
-  }
-
-  #plan(): void {
-    if (this.#planned || this.#stopped !== undefined) return
-    this.#planned = true
-    this.#clock.soon(this.#plannedTurn)
-  }
-
-  /** A property, because with a closure in `#plan`, every proposal would allocate a context for it. */
-  readonly #plannedTurn = (): void => {
-    this.#planned = false
-    this.#turn()
-  }
-
-  #turn(): void {
-    if (this.#stopped !== undefined) return
-    this.#guarded(() => {
-      const { room, snapshots, ticker } = this.parts
-      const time = this.#time()
-      setRoom(this.#raft, room.measure())
-      for (const input of this.#inputs.splice(0)) step(this.#raft, time, input)
-      this.#proposeNew(time)
-      if (hasReady(this.#raft)) this.#carryOut(takeReady(this.#raft))
-      if (hasReady(this.#raft)) this.#plan()
-      this.#updateMembership()
-      room.look()
-      snapshots.consider()
-      ticker.reschedule()
-      if (this.#drained !== undefined && this.#isIdle) this.#drained()
-    })
-  }
-
-  /** An error thrown in here ends this node, and nothing else in its process. */
-  #guarded(work: () => void): void {
-    try {
-      work()
-    } catch (error) {
-      this.fail(causeOfEnd(error))
-    }
-  }
-
-  #proposeNew(time: Time): void {
-    const { proposals, forwarding } = this.parts
-    if (!proposals.hasUnplaced) return
-    if (!this.leader.isHere) return forwarding.forward()
-    if (!this.leader.isReady || forwarding.isUnderWay) return
-    const taken = proposals.take()
-    if (taken === undefined) return
-    const ids = propose(this.#raft, time, taken.datas)
-    if (ids === undefined) return proposals.requeue(taken)
-    proposals.place(taken, ids)
-    this.#appended(ids)
-  }
-
-  #appended(ids: readonly EntryId[]): void {
-    this.parts.commitTimes.appended(ids)
-    this.parts.replicationTimes.appended(ids)
-  }
-
-  #carryOut(ready: Ready): void {
-    const { writing, reading, installs, applying, commitTimes, changes } = this.parts
-    if (ready.persist !== undefined) writing.persist(ready.persist)
-    for (const { to, message } of ready.send) this.#network.send(to, message)
-    if (ready.leadership !== undefined) this.#lead(ready.leadership)
-    reading.carryOut(ready)
-    installs.write(ready.snapshotWrites)
-    installs.read(ready.snapshotReads)
-    if (ready.installed !== undefined) {
-      this.#backlog.clear()
-      applying.install(ready.installed)
-    }
-    for (const entry of ready.committed) {
-      commitTimes.committed(entry)
-      this.#backlog.add(entry)
-    }
-    reading.advance()
-    if (ready.compact !== undefined) writing.compact(ready.compact)
-    if (ready.transfersEnded.length > 0) changes.handedOver(ready.transfersEnded)
-    if (ready.removed !== undefined) this.fail(wasRemoved(`at index ${ready.removed.index} of the log`))
-  }
-
-  /** The write in progress has ended. */
-  #settled(input: Input): void {
-    this.#inputs.push(input)
-    this.#turn()
-  }
-
-  #snapshotTaken(done: SnapshotDone): void {
-    this.input({ type: 'snapshotTaken', meta: done.meta, dropThrough: done.dropThrough })
-    this.#events.snapshot(done)
-  }
-
-  #updateMembership(): void {
-    this.parts.changes.look()
-    const { membership } = membershipNow(this.#raft)
-    if (membership === this.#membership) return
-    this.#membership = membership
-    this.#events.membership(membership)
-  }
-
-  #lead(leadership: Leadership): void {
-    if (this.leader.update(leadership)) this.#events.leadership(leadership)
-    this.#updateLeader()
-  }
-
-  /** Calls that wait for a leader are tried again. */
-  #updateLeader(): void {
-    const { forwarding, reading, proposals } = this.parts
-    forwarding.retry()
-    if (this.leader.id === null) return
-    reading.retry()
-    if (proposals.hasUnplaced) this.#plan()
-  }
-
-  #noLeader(what: string): ConcordError {
-    const { role, term, membership } = status(this.#raft)
-    return noLeader(what, { role, term, voters: membership.voters, waitsFor: this.#network.waitsFor })
-  }
-
-  #tick(): void {
-    if (this.#stopped !== undefined) return
-    const { proposals, reading, changes, room } = this.parts
-    const hasLeader = this.leader.id !== null
-    proposals.expire(this.nowMs(), hasLeader ? notInTime : () => this.#noLeader('is known'))
-    reading.expire(() => this.#noLeader('responded in time'))
-    this.parts.expiry.consider()
-    changes.considerPolicy()
-    if (room.isTight) changes.considerRoom()
-    changes.considerDisk()
-    if (room.lacksSpace) this.#changeLog?.freeSpace()
-    this.parts.memberQueries.consider()
-    this.parts.memory.check()
-    this.parts.sliceFailures.maybeRecord()
-    this.parts.installs.tidy()
-    this.parts.missingChanges?.consider()
-    this.parts.writing.settleTail(status(this.#raft).tailInDoubt)
-    this.#updateLeader()
-    this.#inputs.push({ type: 'tick' })
-    this.#turn()
-  }
-
-  // ---------------------------------------------------------------------------------- the end
-
-  get isStopped(): boolean {
-    return this.#stopped !== undefined
-  }
-
-  /** Answers all waiting calls. The ports stay open: the code that opened them closes them. */
-  async stop(error?: Error): Promise<void> {
-    const { installs, snapshots, writing } = this.parts
-    if (this.#stopped === undefined)
-      this.#halt(error ?? new ConcordError('STOPPED', 'the node has been closed'))
-    await installs.stop()
-    await snapshots.stop()
-    await this.#changeLog?.stop()
-    await writing.stop()
-  }
-
-  /** Accepts no new commands. Resolves when no call is waiting any more, or at the deadline. */
-  async drain(timeoutMs: number): Promise<void> {
-    if (this.#stopped !== undefined || this.#drained !== undefined) return
-    // Records what the clocks have done since the last tick, too.
-    this.#inputs.push({ type: 'tick' })
-    const drained = new Promise<void>((resolve) => {
-      this.#drained = resolve
-    })
-    const timer = this.#clock.after(timeoutMs, () => this.#drained?.(), { keepAlive: true })
-    this.#plan()
-    await drained
-    this.#clock.cancel(timer)
-  }
-
-  fail(error: Error): void {
-    if (this.#stopped !== undefined) return
-    step(this.#raft, this.#time(), { type: 'storageFailed' })
-    this.#halt(error)
-    this.#events.failed(error)
-  }
-
-  #halt(cause: Error): void {
-    const { ticker, proposals, reading, changes } = this.parts
-    this.#stopped = cause
-    ticker.stop()
-    this.#backlog.clear()
-    proposals.failAll(
-      () => this.#refusedAsStopped(),
-      (guarded) =>
-        new ConcordError('STOPPED', 'the node stopped while the write was under way; it may have happened', {
-          outcome: 'unknown',
-          retryable: guarded,
-          cause,
-        }),
-    )
-    reading.failAll(() => this.#refusedAsStopped())
-    changes.failAll(() => this.#refusedAsStopped())
-    this.#drained?.()
-  }
-
-  /** Why all calls are refused; undefined while the node runs. */
-  get refusal(): ConcordError | undefined {
-    return this.#stopped === undefined ? undefined : this.#refusedAsStopped()
-  }
-
-  #refusedAsStopped(): ConcordError {
-    return new ConcordError('STOPPED', 'this node has stopped', { cause: this.#stopped })
-  }
-
-  get #takesCommands(): boolean {
-    return this.#stopped === undefined && this.#drained === undefined
-  }
-
-  /** No call waits for this node. */
-  get #isIdle(): boolean {
-    const { proposals, reading, changes } = this.parts
-    return proposals.isIdle && reading.isIdle && changes.isIdle
-  }
-
-  #time(): Time {
-    return { monotonicMs: this.#clock.monotonicMs(), wallMs: this.#clock.wallMs() }
+/** An error thrown in a turn stops this node, and nothing else in its process. */
+export function turn(node: RaftNode): void {
+  if (node.isStopped) return
+  try {
+    const { raft } = node
+    const time = node.time()
+    setRoom(raft, node.ports.log.room())
+    for (const input of node.inputs.splice(0)) step(raft, time, input)
+    appendProposals(node, time)
+    if (hasReady(raft)) handleReady(node, takeReady(raft))
+    if (hasReady(raft)) node.schedule()
+    node.changes.advance()
+    reportMembership(node)
+    checkSpace(node)
+    node.snapshots.maybeSnapshot()
+    node.ticker.reschedule()
+    if (node.onDrained !== undefined && isIdle(node)) node.onDrained()
+  } catch (error) {
+    fail(node, causeOfEnd(error))
   }
 }
 
-function timeOf(clock: Clock): Time {
-  return {
-    get monotonicMs() {
-      return clock.monotonicMs()
+/** Runs a turn with this input at once, instead of scheduling one. */
+function turnWith(node: RaftNode, input: Input): void {
+  node.inputs.push(input)
+  turn(node)
+}
+
+/** Passes the collected commands to Raft, or to the leader if that is another node. */
+function appendProposals(node: RaftNode, time: Time): void {
+  const { proposals, forwarding, leader } = node
+  if (!proposals.hasUnplaced) return
+  if (!leader.isHere) return forwarding.forward()
+  if (!leader.isReady || forwarding.isUnderWay) return
+  const taken = proposals.take()
+  if (taken === undefined) return
+  const ids = propose(node.raft, time, taken.datas)
+  if (ids === undefined) return proposals.requeue(taken)
+  proposals.place(taken, ids)
+  startTimers(node, ids)
+}
+
+/**
+ * Appends entries that a follower has collected, if this node leads.
+ *
+ * @throws the reason when they cannot be appended; then none of them is.
+ */
+export function appendForwarded(node: RaftNode, datas: readonly Uint8Array[]): EntryId {
+  const { raft, commandRefusal } = node
+  if (commandRefusal !== undefined) throw commandRefusal
+  const bytes = datas.reduce((sum, data) => sum + data.length, 0)
+  if (isFarBehind(node) || uncommittedBytes(raft) + bytes > node.limits.queueBytes) throw overloadedError()
+  node.schedule()
+  if (!node.hasSpaceFor(node.proposals.queuedBytes + bytes)) throw noSpaceError(node)
+  const ids = propose(raft, node.time(), datas)
+  if (ids !== undefined) {
+    startTimers(node, ids)
+    return ids[0]!
+  }
+  const { role, transferTo } = status(raft)
+  if (role === 'leader' && transferTo === null) throw overloadedError()
+  throw new ConcordError('NOT_LEADER', 'this node is handing over its leadership')
+}
+
+/** Begins to measure the commit and the replication of entries that this node has appended as leader. */
+function startTimers(node: RaftNode, ids: readonly EntryId[]): void {
+  node.commitTimes.appended(ids)
+  node.replicationTimes.appended(ids)
+}
+
+function handleReady(node: RaftNode, ready: Ready): void {
+  const { reader, installs, applier, leader } = node
+  if (ready.persist !== undefined) persist(node, ready.persist)
+  for (const { to, message } of ready.send) node.ports.network.send(to, message)
+  if (ready.leadership !== undefined) {
+    if (leader.update(ready.leadership)) node.events.leadership(ready.leadership)
+    retryWithLeader(node)
+  }
+  reader.handleReady(ready)
+  installs.write(ready.snapshotWrites)
+  installs.read(ready.snapshotReads)
+  if (ready.installed !== undefined) applier.install(ready.installed, installs.take(ready.installed))
+  for (const entry of ready.committed) {
+    node.commitTimes.committed(entry)
+    applier.add(entry)
+  }
+  reader.advance()
+  if (ready.compact !== undefined) compact(node, ready.compact)
+  if (ready.transfersEnded.length > 0) node.changes.handedOver(ready.transfersEnded)
+  if (ready.removed !== undefined) fail(node, removedError(`at index ${ready.removed.index} of the log`))
+}
+
+/** Calls that wait for a leader are tried again. */
+function retryWithLeader(node: RaftNode): void {
+  node.forwarding.retry()
+  if (node.leader.id === null) return
+  node.reader.retry()
+  if (node.proposals.hasUnplaced) node.schedule()
+}
+
+function reportMembership(node: RaftNode): void {
+  const { membership } = node
+  if (membership === node.reportedMembership) return
+  node.reportedMembership = membership
+  node.events.membership(membership)
+}
+
+// ---------------------------------------------------------------------------------------- the disk
+
+/**
+ * Writes to the log store; Raft requests one write at a time. Any failure stops the node, because an fsync that failed
+ * cannot be repeated (H33). Only a write that a full volume has refused goes back to Raft (H37).
+ */
+function persist(node: RaftNode, { sequence, reset, batch }: Persist): void {
+  const { log } = node.ports
+  const startedMs = node.appendEvent.isWanted ? node.nowMs() : 0
+  const written =
+    reset === undefined
+      ? log.append(batch)
+      : log.reset(reset.meta, reset.hardState).then(() => log.append(batch))
+  void written.then(
+    () => {
+      if (node.appendEvent.isWanted) emitAppend(node, batch.entries, startedMs)
+      turnWith(node, { type: 'persisted', sequence })
     },
-    get wallMs() {
-      return clock.wallMs()
+    (error: Error) => {
+      const isFull = ConcordError.is(error) && error.code === 'STORAGE_FULL'
+      if (isFull) turnWith(node, { type: 'persistRefused', sequence })
+      else fail(node, error)
     },
+  )
+}
+
+function emitAppend(node: RaftNode, entries: readonly Entry[], startedMs: number): void {
+  node.appendEvent.emit({
+    entries: entries.length,
+    lastIndex: entries.at(-1)?.index ?? 0,
+    bytes: entries.reduce((sum, { data }) => sum + data.length, 0),
+    durationMs: node.nowMs() - startedMs,
+    get traces() {
+      return tracesInAll(entries.filter(({ kind }) => kind === 'commands').map(({ data }) => data))
+    },
+  })
+}
+
+/** Runs beside the writes: deleting whole files does not touch the one that is written to. */
+function compact(node: RaftNode, index: number): void {
+  node.compaction = node.compaction
+    .then(() => node.ports.log.compact(index))
+    .catch((error: Error) => fail(node, error))
+}
+
+/** Reports when space runs out, and when there is some again. In every turn, so that an idle follower notices too. */
+function checkSpace(node: RaftNode): void {
+  const { log } = node.ports
+  const isFull = !log.hasRoom(MIN_FREE_BYTES)
+  if (isFull === node.isFull) return
+  node.isFull = isFull
+  node.events.space(isFull, log.isOutOfFiles === true)
+}
+
+/** Once a leader has sent again what a power failure may have lost, later starts need not check for it. */
+function maybeSettleTail(node: RaftNode): void {
+  if (node.settleTail === undefined || node.isTailInDoubt) return
+  node.settleTail().catch((error: Error) => fail(node, error))
+  node.settleTail = undefined
+}
+
+// ------------------------------------------------------------------------------------------ a tick
+
+/** Rejects the calls whose deadline has passed, runs the periodic work of each part, and then a turn. */
+export function tick(node: RaftNode): void {
+  if (node.isStopped) return
+  try {
+    const { changes, ports } = node
+    const unsent = node.leader.id === null ? () => noLeaderError(node, 'is known') : notInTime
+    node.proposals.expire(node.nowMs(), unsent)
+    node.reader.expire(() => noLeaderError(node, 'responded in time'))
+    node.expiry.maybeExpire()
+    changes.maybeChangeMembership()
+    if (!ports.log.hasRoom(TURN_BYTES)) changes.maybeYieldForSpace()
+    changes.maybeYieldForSlowDisk()
+    if (node.lacksSpace) ports.changeLog?.freeSpace()
+    node.memberQueries.divergence.maybeCompare()
+    node.memberQueries.agreement.maybeAgree()
+    node.memory.check()
+    node.sliceFailures.maybeRecord()
+    node.installs.closeIdleReader()
+    node.missingChanges?.maybeFetch()
+    maybeSettleTail(node)
+    retryWithLeader(node)
+    turnWith(node, { type: 'tick' })
+  } catch (error) {
+    fail(node, causeOfEnd(error))
   }
 }
 
-export function wasRemoved(where: string): ConcordError {
+function noLeaderError(node: RaftNode, what: string): ConcordError {
+  const { role, term, membership } = status(node.raft)
+  return noLeader(what, { role, term, voters: membership.voters, waitsFor: node.ports.network.waitsFor })
+}
+
+// ---------------------------------------------------------------------------------------- stopping
+
+/** No call waits for this node. */
+export function isIdle({ proposals, reader, changes }: RaftNode): boolean {
+  return proposals.isIdle && reader.isIdle && changes.isIdle
+}
+
+export async function drain(node: RaftNode, timeoutMs: number): Promise<void> {
+  if (node.isStopped || node.onDrained !== undefined) return
+  const { clock } = node.ports
+  const { promise, resolve } = Promise.withResolvers<void>()
+  node.onDrained = resolve
+  const timer = clock.after(timeoutMs, () => resolve(), { keepAlive: true })
+  // Also records how far the clocks have advanced since the last tick.
+  node.input({ type: 'tick' })
+  await promise
+  clock.cancel(timer)
+}
+
+export async function stop(node: RaftNode, error: Error | undefined): Promise<void> {
+  if (!node.isStopped) halt(node, error ?? new ConcordError('STOPPED', 'the node has been closed'))
+  await node.installs.stop()
+  await node.snapshots.stop()
+  await node.ports.changeLog?.stop()
+  // A write in flight is not awaited: it may wait for space for ever, and ends when the log store is closed.
+  await node.compaction
+}
+
+export function fail(node: RaftNode, error: Error): void {
+  if (node.isStopped) return
+  step(node.raft, node.time(), { type: 'storageFailed' })
+  halt(node, error)
+  node.events.failed(error)
+}
+
+/** Stops the loop, and rejects all waiting calls. */
+function halt(node: RaftNode, cause: Error): void {
+  const stopped = (): ConcordError => stoppedError(node)
+  node.stopCause = cause
+  node.ticker.stop()
+  node.applier.clearBacklog()
+  node.proposals.failAll(
+    stopped,
+    (hasRequestId) =>
+      new ConcordError('STOPPED', 'the node stopped while the write was under way; it may have happened', {
+        outcome: 'unknown',
+        retryable: hasRequestId,
+        cause,
+      }),
+  )
+  node.reader.failAll(stopped)
+  node.changes.failAll(stopped)
+  node.onDrained?.()
+}
+
+export function stoppedError(node: RaftNode): ConcordError {
+  return new ConcordError('STOPPED', 'this node has stopped', { cause: node.stopCause })
+}
+
+export function removedError(where: string): ConcordError {
   const why = `this node was removed from its cluster, ${where}, and its data has no further use: to take part again, start it on an empty directory`
   return new ConcordError('NODE_REMOVED', why)
 }

@@ -23,7 +23,7 @@ import {
 import type { NodeId } from '../raft/index.ts'
 import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
 import type { Network } from './peers/network.ts'
-import type { NodeContext } from './node-context.ts'
+import type { NodeState } from './node-state.ts'
 import { decodeState } from './peers/peer-answers.ts'
 import { encodeCall } from './peers/peer-calls.ts'
 
@@ -53,8 +53,6 @@ export const NO_MEMORY_LIMITS: MemoryLimits = {
   capacityBytes: Number.MAX_SAFE_INTEGER,
 }
 
-type QuotaOwner = Pick<NodeContext, 'self' | 'membership' | 'machine' | 'nowMs'>
-
 interface Peer {
   nextPollMs: number
   /** Its last report, which also holds while it is down: it has to load the state when it returns. */
@@ -63,7 +61,7 @@ interface Peer {
 
 export class MemoryQuota {
   readonly own: MemoryLimits
-  readonly #owner: QuotaOwner
+  readonly #node: NodeState
   readonly #network: Pick<Network, 'call'>
   readonly #onLevel: (level: MemoryLevel, status: MemoryStatus) => void
   readonly #peers = new Map<NodeId, Peer>()
@@ -76,12 +74,12 @@ export class MemoryQuota {
   #freeBytes = 0
 
   constructor(
-    owner: QuotaOwner,
+    node: NodeState,
     network: Pick<Network, 'call'>,
     own: MemoryLimits,
     onLevel: (level: MemoryLevel, status: MemoryStatus) => void,
   ) {
-    this.#owner = owner
+    this.#node = node
     this.#network = network
     this.own = own
     this.#smallest = own
@@ -100,7 +98,7 @@ export class MemoryQuota {
 
   /** Whether commands of this size in total fit, whatever they are. Called for every command. */
   isFarFromQuota(queuedBytes: number): boolean {
-    if (this.#owner.machine().appliedIndex !== this.#measuredAtIndex) this.#measure()
+    if (this.#node.machine.appliedIndex !== this.#measuredAtIndex) this.#measure()
     return queuedBytes * UNEXAMINED_FACTOR < this.#freeBytes
   }
 
@@ -112,7 +110,7 @@ export class MemoryQuota {
    */
   reserve(encoded: Uint8Array): (() => void) | undefined {
     const command = decodeCommand(encoded)
-    const { bytes, heapBytes } = growthBy(this.#owner.machine(), command)
+    const { bytes, heapBytes } = growthBy(this.#node.machine, command)
     const growth = { bytes: Math.max(0, bytes), heapBytes: Math.max(0, heapBytes) }
     if (growth.bytes === 0 && growth.heapBytes === 0) return undefined
     const after = addUse(addUse({ ...this.#use }, this.#reserved), growth)
@@ -128,7 +126,7 @@ export class MemoryQuota {
     if (command.header.space === USERS) return false
     // A restore replaces the data, and checks the size of its result itself.
     if (command.kind === 'put' && command.key.startsWith(STAGED_PREFIX)) return true
-    const space = spaceOf(this.#owner.machine(), command.header.space)!
+    const space = spaceOf(this.#node.machine, command.header.space)!
     const after = addUse(memoryUseOfSpace(space), growth)
     const reserveOf = (quota: number): number =>
       Math.max(MIN_PLUGIN_RESERVE_BYTES, quota * PLUGIN_RESERVE_SHARE)
@@ -150,7 +148,7 @@ export class MemoryQuota {
   }
 
   #measure(): void {
-    const machine = this.#owner.machine()
+    const machine = this.#node.machine
     const { quotaBytes, heapQuotaBytes } = this.#smallest
     this.#use = memoryUse(machine)
     this.#measuredAtIndex = machine.appliedIndex
@@ -158,13 +156,13 @@ export class MemoryQuota {
   }
 
   #pollMembers(): void {
-    const { members } = this.#owner.membership()
-    const nowMs = this.#owner.nowMs()
+    const { members } = this.#node.membership
+    const nowMs = this.#node.nowMs()
     for (const id of this.#peers.keys()) {
       if (!Object.hasOwn(members, id) && this.#peers.delete(id)) this.#findSmallest()
     }
     for (const id of Object.keys(members)) {
-      if (id === this.#owner.self()) continue
+      if (id === this.#node.id) continue
       const peer = this.#peers.get(id) ?? { nextPollMs: nowMs, limits: undefined }
       this.#peers.set(id, peer)
       if (nowMs >= peer.nextPollMs) void this.#poll(id, peer, nowMs)
@@ -198,12 +196,12 @@ export class MemoryQuota {
 
   #statusWith({ bytes: usedBytes, heapBytes: heapUsedBytes }: MemoryUse): MemoryStatus {
     const used = { usedBytes, heapUsedBytes }
-    let fullest = { id: this.#owner.self(), share: usedShare(used, this.own) }
+    let fullest = { id: this.#node.id, share: usedShare(used, this.own) }
     for (const [id, { limits }] of this.#peers) {
       const share = limits === undefined ? 0 : usedShare(used, limits)
       if (share > fullest.share) fullest = { id, share }
     }
-    const limitedBy = this.#owner.membership().members[fullest.id]?.name ?? fullest.id.split('/')[0]!
+    const limitedBy = this.#node.membership.members[fullest.id]?.name ?? fullest.id.split('/')[0]!
     return { ...used, ...this.#smallest, limitedBy }
   }
 }

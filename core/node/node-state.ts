@@ -1,19 +1,88 @@
-/** The initial state of a driver, the ports that it uses, and its events. */
+/**
+ * The record of a running node as its parts see it, and what a node is made from: initial state, ports, limits and
+ * listener. `NodeState` does not expose Raft's state, so the parts that depend on it alone (proposals, apply, expiry,
+ * snapshots, figures) work with any replicated log. node.ts implements it with Raft.
+ */
+import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
 import type { NodeChangeLog } from '../changes/change-log.ts'
+import type { Writer } from '../codec/bytes.ts'
+import type { ConcordError } from '../errors.ts'
 import type { Change, Machine, RecordedHistory, RestoreDone, Slice, SliceFailure } from '../machine/index.ts'
 import type { Clock, LogStore, SnapshotStore } from '../ports.ts'
-import type { Entry, Leadership, Membership, NodeId, Raft } from '../raft/index.ts'
-import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
+import type { Entry, Index, Leadership, Membership, NodeId, SnapshotMeta, Term } from '../raft/index.ts'
 import type { Telemetry } from '../telemetry.ts'
-import type { SettingValues } from './cluster/member-data.ts'
+import type { Applier } from './apply.ts'
 import type { Comparison } from './cluster/divergence.ts'
-import type { Installed } from './snapshots/installs.ts'
-import type { MemoryLevel } from './memory-quota.ts'
+import type { SettingValues } from './cluster/member-data.ts'
+import type { MemberQueries } from './cluster/member-queries.ts'
+import type { SliceFailures } from './cluster/slice-failures.ts'
+import type { MemoryLevel, MemoryQuota } from './memory-quota.ts'
 import type { Network } from './peers/network.ts'
-import type { SnapshotDone } from './snapshots/snapshots.ts'
+import type { Proposals } from './proposals.ts'
+import type { ReplicatedLog } from './replicated-log.ts'
+import type { Installed } from './snapshots/installs.ts'
+import type { SnapshotDone, Snapshots } from './snapshots/snapshots.ts'
+import type { NodeFigures } from './status/figures.ts'
 
-export interface DriverStart {
-  readonly raft: Raft
+export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow' | 'readPoint' | 'status'> {
+  readonly id: NodeId
+  readonly ports: NodePorts
+  readonly limits: NodeLimits
+  readonly events: NodeListener
+  /** Replaced by a restore, and by a snapshot from the leader. */
+  machine: Machine
+
+  readonly proposals: Proposals
+  readonly applier: Applier
+  readonly reader: { advance(): void; readonly figures: NodeFigures['reads'] }
+  readonly snapshots: Snapshots
+  readonly memory: MemoryQuota
+  readonly memberQueries: MemberQueries
+  readonly sliceFailures: SliceFailures
+
+  readonly membership: Membership
+  readonly leader: LeaderView
+  /** This node leads, and its term is established. */
+  readonly leads: boolean
+  /** Why all calls are refused; undefined while the node runs. */
+  readonly refusal: ConcordError | undefined
+  /** Why commands are refused: unlike other calls, also while the node drains. */
+  readonly commandRefusal: ConcordError | undefined
+  /** The log's volume is full. False while the log only waits for a file descriptor: deleting files does not help then. */
+  readonly lacksSpace: boolean
+  /** Index of the newest snapshot that the log knows. */
+  readonly snapshotIndex: Index
+
+  /** Whether this many bytes of commands fit on this node's disk, and on the disks that must store them for a commit. */
+  hasSpaceFor(bytes: number): boolean
+  /** Schedules a turn of the loop, because there may be more to do. */
+  schedule(): void
+  /** Proposes a command of the node itself, which may use the reserved space. Default timeout: 5 seconds. */
+  proposeInternal<R = unknown>(encode: (writer: Writer) => void, timeoutMs?: number): Promise<R>
+  /** Describes the snapshot of the state at an applied index. */
+  snapshotMeta(index: Index): SnapshotMeta
+  /** A snapshot is durable: the log may drop the entries that it covers. */
+  snapshotTaken(done: SnapshotDone): void
+  /** Stops the node with this error. */
+  fail(error: Error): void
+}
+
+/** The leader, as far as this node knows. */
+export interface LeaderView {
+  /** It may be this node; null when unknown. */
+  readonly id: NodeId | null
+  /** The leader's id, if it is another node. */
+  readonly otherId: NodeId | null
+  /**
+   * This node's term as an established leader, in which a command that it decides now must be applied; undefined
+   * when it does not lead.
+   */
+  readonly ownTerm: Term | undefined
+  /** How often this node has learned of a leader other than the last known one. */
+  readonly changes: number
+}
+
+export interface NodeStart {
   readonly machine: Machine
   /** All slices that this node has code for. */
   readonly slices: readonly Slice[]
@@ -27,7 +96,7 @@ export interface DriverStart {
   readonly urls?: ReadonlyMap<string, string> | undefined
 }
 
-export interface DriverLimits {
+export interface NodeLimits {
   readonly entryBytes: number
   readonly queueBytes: number
   /** Bytes of log since the last snapshot after which the next one is taken. */
@@ -38,7 +107,7 @@ export interface DriverLimits {
   readonly voters: number
 }
 
-export interface DriverPorts {
+export interface NodePorts {
   readonly clock: Clock
   readonly telemetry: Telemetry
   readonly log: LogStore
@@ -58,8 +127,8 @@ export interface RestoredKeys extends RestoreDone {
   readonly replay: boolean
 }
 
-/** Events of the driver. Listeners are synchronous, and must not throw. */
-export interface DriverEvents {
+/** Receives the events of a node. Its methods are synchronous, and must not throw. */
+export interface NodeListener {
   /** Whether there are watchers: building changes has a cost. */
   wantsChanges(): boolean
   applied(entry: Entry, revision: number, changes: readonly Change[], replay: boolean): void

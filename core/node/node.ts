@@ -1,86 +1,150 @@
 /**
- * The interface of a running node: for the store, for peers, and for the code that starts and stops the node.
- * Each call is passed on to the part that does it; loop.ts drives them.
+ * A running node: one record of Raft's state, the machine and the parts that work on them. Its methods are the calls
+ * of the store and of peers; loop.ts drives it.
  */
-import type { Writer } from '../codec/bytes.ts'
-import type { CommandResult, Machine } from '../machine/index.ts'
-import { keepAliveDuring, within } from '../base/deadline.ts'
-import type { Clock, LogStore } from '../ports.ts'
-import { contactMs, status } from '../raft/index.ts'
-import type { EntryId, Message, NodeId, Raft } from '../raft/index.ts'
 import type { Consistency, MemberStatus } from '../api/types.ts'
-import type { Applying } from './apply.ts'
-import type { ClusterChanges } from './cluster/cluster-changes.ts'
-import type { MemberQueries } from './cluster/member-queries.ts'
-import type { DriverEvents, DriverLimits, DriverPorts, DriverStart } from './node-state.ts'
-import type { DueKey } from './expiry.ts'
-import { type NodeFigures, figuresOf } from './status/figures.ts'
-import type { CommandIntake } from './intake.ts'
-import { type ConsensusView, consensusViewOf } from './status/log-status.ts'
-import type { Network } from './peers/network.ts'
+import { assert } from '../base/assert.ts'
+import { keepAliveDuring, within } from '../base/deadline.ts'
+import type { Writer } from '../codec/bytes.ts'
+import type { ConcordError } from '../errors.ts'
+import type { CommandResult, Machine } from '../machine/index.ts'
+import {
+  clusterTimeNow,
+  contactMs,
+  membershipNow,
+  nextDeadline,
+  quorumRoomBytes,
+  snapshotMeta,
+  status,
+} from '../raft/index.ts'
+import type { EntryId, Index, Input, Leadership, Membership, Message } from '../raft/index.ts'
+import type { NodeId, Raft, SnapshotMeta, Term, Time } from '../raft/index.ts'
+import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
+import { Applier } from './apply.ts'
 import type { Operated, Operation } from './cluster/admin.ts'
-import type { Reading } from './read.ts'
-import type { ReadPoint } from './read-waiters.ts'
-import type { AuthorizedCall, LogStatus, CallDeadline, ReplicatedLog } from './replicated-log.ts'
+import { ClusterChanges } from './cluster/cluster-changes.ts'
+import { MemberQueries } from './cluster/member-queries.ts'
 import { pendingMembers } from './cluster/retirement.ts'
+import { SliceFailures } from './cluster/slice-failures.ts'
+import { Expiry } from './expiry.ts'
+import { Forwarding } from './forward.ts'
+import * as loop from './loop.ts'
+import { MemoryQuota, NO_MEMORY_LIMITS } from './memory-quota.ts'
+import type { LeaderView, NodeLimits, NodeListener, NodePorts, NodeStart, NodeState } from './node-state.ts'
 import { type ServingNode, serve } from './peers/rpc-handlers.ts'
-import { Turns, wasRemoved } from './loop.ts'
+import { Proposals, propose, proposeFollowUp } from './proposals.ts'
+import type { ReadPoint } from './read-waiters.ts'
+import { Reader } from './read.ts'
+import type { DueKey } from './expiry.ts'
+import type { AuthorizedCall, CallDeadline, LogFigures, LogStatus, ManagedLog } from './replicated-log.ts'
+import { Installs } from './snapshots/installs.ts'
+import { MissingChanges } from './snapshots/missing-changes.ts'
+import { type SnapshotDone, Snapshots } from './snapshots/snapshots.ts'
+import { CommitTimes } from './status/commit-times.ts'
+import { figuresOf } from './status/figures.ts'
+import { type ConsensusView, consensusViewOf, logStatus } from './status/log-status.ts'
+import { ReplicationTimes } from './status/replication-times.ts'
+import { Ticker } from './ticker.ts'
 import type { Observer } from './waiters.ts'
 
-export class Driver implements ReplicatedLog, ServingNode {
+/** How long a command of the node itself may wait to be applied. */
+const INTERNAL_TIMEOUT_MS = 5000
+
+export class RaftNode implements ManagedLog, NodeState, ServingNode {
+  readonly id: NodeId
+  readonly ports: NodePorts
+  readonly limits: NodeLimits
+  readonly events: NodeListener
+  /** The current time. Each clock is read only when it is needed: most reads need none. */
+  readonly now: Time
+  raft: Raft
+  machine: Machine
+
+  readonly leader = new KnownLeader()
+  readonly proposals: Proposals
+  readonly forwarding: Forwarding
+  readonly applier: Applier
+  readonly reader: Reader
+  readonly expiry: Expiry
+  readonly snapshots: Snapshots
+  readonly installs: Installs
+  /** Absent when no plugin reads changes. */
+  readonly missingChanges: MissingChanges | undefined
+  readonly memory: MemoryQuota
   readonly changes: ClusterChanges
   readonly memberQueries: MemberQueries
-  /** Absent when no plugin reads it. */
-  readonly changeLog: DriverPorts['changeLog']
-  readonly #turns: Turns
-  readonly #clock: Clock
-  readonly #network: Network
-  readonly #log: LogStore
-  readonly #intake: CommandIntake
-  readonly #applying: Applying
-  readonly #reading: Reading
+  readonly sliceFailures: SliceFailures
+  readonly ticker: Ticker
+  readonly commitTimes: CommitTimes
+  readonly replicationTimes: ReplicationTimes
+  readonly appendEvent: TelemetryEvent<TelemetryEvents['log.append']>
 
-  constructor(start: DriverStart, ports: DriverPorts, limits: DriverLimits, events: DriverEvents) {
-    const turns = new Turns(start, ports, limits, events)
-    this.#turns = turns
-    this.changes = turns.parts.changes
-    this.memberQueries = turns.parts.memberQueries
-    this.changeLog = ports.changeLog
-    this.#clock = ports.clock
-    this.#network = ports.network
-    this.#log = ports.log
-    this.#intake = turns.parts.intake
-    this.#applying = turns.parts.applying
-    this.#reading = turns.parts.reading
+  // Changed by loop.ts.
+  /** What Raft is stepped with in the next turn. */
+  readonly inputs: Input[] = []
+  /** The membership that the listener has received last. */
+  reportedMembership: Membership | undefined
+  isFull = false
+  /** Settles when all requested compactions of the log have ended. */
+  compaction: Promise<void> = Promise.resolve()
+  /** `ports.settle`, until it has been called. */
+  settleTail: NodePorts['settle']
+  /** Set once the node takes no more commands; called when no call waits any more. */
+  onDrained: (() => void) | undefined
+  stopCause: Error | undefined
+  #isScheduled = false
+
+  constructor(raft: Raft, start: NodeStart, ports: NodePorts, limits: NodeLimits, events: NodeListener) {
+    const { clock, telemetry, network, changeLog } = ports
+    this.id = status(raft).id
+    this.ports = ports
+    this.limits = limits
+    this.events = events
+    this.now = {
+      get monotonicMs() {
+        return clock.monotonicMs()
+      },
+      get wallMs() {
+        return clock.wallMs()
+      },
+    }
+    this.raft = raft
+    this.machine = start.machine
+    this.settleTail = ports.settle
+    this.proposals = new Proposals(limits)
+    this.forwarding = new Forwarding(this, this.proposals, ports)
+    this.applier = new Applier(this, start)
+    this.reader = new Reader(this)
+    this.expiry = new Expiry(this, telemetry.event('ttl.cleanup'))
+    this.snapshots = new Snapshots(ports, limits.snapshotLogBytes, this)
+    this.installs = new Installs(ports, start.slices, this)
+    this.missingChanges = changeLog && new MissingChanges(changeLog, network, this)
+    this.memory = new MemoryQuota(this, network, limits.memory ?? NO_MEMORY_LIMITS, (level, memory) =>
+      events.memory?.(level, memory),
+    )
+    this.changes = new ClusterChanges(this)
+    this.memberQueries = new MemberQueries(this, start)
+    this.sliceFailures = new SliceFailures(
+      this,
+      {
+        log: (encode, timeoutMs) => proposeFollowUp(this, encode, { deadlineMs: this.nowMs() + timeoutMs }),
+        report: (failure, count) => events.sliceFailed?.(failure, count),
+      },
+      start.machine.appliedIndex,
+      start.sliceHistory,
+    )
+    this.ticker = new Ticker(clock, {
+      deadlineMs: () => nextDeadline(this.raft),
+      isAwaited: () => !loop.isIdle(this),
+      tick: () => loop.tick(this),
+      stall: (durationMs) => events.stall(durationMs),
+    })
+    this.commitTimes = new CommitTimes(telemetry.event('log.commit'), () => this.nowMs())
+    this.replicationTimes = new ReplicationTimes(telemetry.event('log.replicate'), () => this.nowMs())
+    this.appendEvent = telemetry.event('log.append')
   }
 
-  start(): void {
-    this.#turns.start()
-  }
-
-  /** Accepts no new commands. Resolves when no call is waiting any more, or at the deadline. */
-  drain(timeoutMs: number): Promise<void> {
-    return this.#turns.drain(timeoutMs)
-  }
-
-  /** Answers all waiting calls. The ports stay open: the code that opened them closes them. */
-  stop(error?: Error): Promise<void> {
-    return this.#turns.stop(error)
-  }
-
-  // ---------------------------------------------------------------------------------- the seam
-
-  get machine(): Machine {
-    return this.#applying.machine
-  }
-
-  get isStopped(): boolean {
-    return this.#turns.isStopped
-  }
-
-  nowMs(): number {
-    return this.#clock.monotonicMs()
-  }
+  // ------------------------------------------------------------------------------ writes and reads
 
   propose<R>(
     encode: (writer: Writer) => void,
@@ -88,147 +152,222 @@ export class Driver implements ReplicatedLog, ServingNode {
     map?: (result: CommandResult) => R,
     observer?: Observer,
   ): Promise<R> {
-    return this.#intake.propose(encode, deadline, map, false, observer)
+    return propose(this, encode, deadline, map, false, observer)
+  }
+
+  proposeInternal<R>(encode: (writer: Writer) => void, timeoutMs = INTERNAL_TIMEOUT_MS): Promise<R> {
+    return propose<R>(this, encode, { deadlineMs: this.nowMs() + timeoutMs }, undefined, true)
+  }
+
+  hasSpaceFor(bytes: number): boolean {
+    return this.ports.log.hasRoom(bytes) && bytes <= quorumRoomBytes(this.raft)
   }
 
   canReadNow(consistency: Consistency): boolean {
-    return this.#reading.canReadNow(consistency)
+    return this.reader.canReadNow(consistency)
   }
 
   readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
-    return this.#reading.point(consistency, minRevision, deadline)
-  }
-
-  pointForPeer(level: 'leader' | 'strong', deadline: CallDeadline): Promise<ReadPoint> {
-    return this.#reading.pointForPeer(level, deadline)
+    return this.reader.point(consistency, minRevision, deadline)
   }
 
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void> {
-    return this.#reading.expireDue(keys, deadline)
+    return this.reader.expireDue(keys, deadline)
   }
 
-  expireHere(keys: readonly DueKey[], deadline: CallDeadline): Promise<void> {
-    return this.#reading.expireHere(keys, deadline)
+  // -------------------------------------------------------------------------------------- the loop
+
+  start(): void {
+    loop.start(this)
+  }
+
+  /** The node has joined a cluster, and takes part in its consensus from now on. May only be called once. */
+  begin(raft: Raft): void {
+    assert(this.membership.voters.length === 0, 'a node begins once')
+    this.raft = raft
+    this.input({ type: 'tick' })
+  }
+
+  /** Passes an input to Raft, in the next turn. */
+  input(input: Input): void {
+    this.inputs.push(input)
+    this.schedule()
+  }
+
+  schedule(): void {
+    if (this.#isScheduled || this.stopCause !== undefined) return
+    this.#isScheduled = true
+    this.ports.clock.soon(this.#scheduledTurn)
+  }
+
+  /** A field, because with a closure in `schedule`, every proposal would allocate a context for it. */
+  readonly #scheduledTurn = (): void => {
+    this.#isScheduled = false
+    loop.turn(this)
+  }
+
+  drain(timeoutMs: number): Promise<void> {
+    return loop.drain(this, timeoutMs)
+  }
+
+  stop(error?: Error): Promise<void> {
+    return loop.stop(this, error)
+  }
+
+  fail(error: Error): void {
+    loop.fail(this, error)
+  }
+
+  get isStopped(): boolean {
+    return this.stopCause !== undefined
+  }
+
+  get refusal(): ConcordError | undefined {
+    return this.stopCause === undefined ? undefined : loop.stoppedError(this)
+  }
+
+  get commandRefusal(): ConcordError | undefined {
+    return this.stopCause === undefined && this.onDrained === undefined ? undefined : loop.stoppedError(this)
+  }
+
+  // ------------------------------------------------------------------------------------------ time
+
+  nowMs(): number {
+    return this.ports.clock.monotonicMs()
+  }
+
+  /** Reads both clocks once, for one step of Raft. */
+  time(): Time {
+    return { monotonicMs: this.nowMs(), wallMs: this.ports.clock.wallMs() }
   }
 
   clusterTimeNow(): number {
-    return this.#turns.clusterTimeNow()
-  }
-
-  /**
-   * How long ago this node's state was known to be up to date with a leader that has a quorum, possibly this
-   * node; in ms.
-   */
-  contactMs(): number {
-    const { raft, now, behindMs } = this.#turns
-    return this.isStopped ? Infinity : Math.max(contactMs(raft, now), behindMs)
-  }
-
-  snapshot(): Promise<{ readonly index: number; readonly revision: number }> {
-    const { refusal, parts } = this.#turns
-    return refusal === undefined ? parts.snapshots.take() : Promise.reject(refusal)
+    return clusterTimeNow(this.raft, this.now)
   }
 
   within<R>(work: PromiseLike<R>, deadline: CallDeadline): Promise<R> {
-    return within(this.#clock, deadline, work)
+    return within(this.ports.clock, deadline, work)
   }
 
   pause(): Promise<void> {
-    return new Promise((resolve) => this.#clock.soon(resolve))
+    return new Promise((resolve) => this.ports.clock.soon(resolve))
   }
+
+  // ------------------------------------------------------------------------------------- snapshots
+
+  snapshot(): Promise<{ readonly index: number; readonly revision: number }> {
+    const { refusal } = this
+    return refusal === undefined ? this.snapshots.take() : Promise.reject(refusal)
+  }
+
+  get snapshotIndex(): Index {
+    return status(this.raft).snapshotIndex
+  }
+
+  snapshotMeta(index: Index): SnapshotMeta {
+    return snapshotMeta(this.raft, index)
+  }
+
+  snapshotTaken(done: SnapshotDone): void {
+    this.input({ type: 'snapshotTaken', meta: done.meta, dropThrough: done.dropThrough })
+    this.events.snapshot(done)
+  }
+
+  // ---------------------------------------------------------------------------------------- status
 
   status(): LogStatus {
-    return this.#turns.status
-  }
-
-  /** For metrics. */
-  figures(): Omit<NodeFigures, 'calls' | 'transactions'> {
-    const { changeLog } = this
-    const { raft, leader, parts } = this.#turns
-    const { proposals } = parts
-    return figuresOf({
-      raft,
-      log: this.status(),
-      machine: this.machine,
-      nowMs: this.nowMs(),
-      leaderChanges: leader.changes,
-      pending: { commands: proposals.count, bytes: proposals.queuedBytes },
-      proposals: proposals.tally,
-      reads: this.#reading.figures,
-      peers: this.#network.peerStats,
-      disk: this.#log.usage?.(),
-      changes: changeLog ? { oldest: changeLog.range.oldest, bytes: changeLog.sizeBytes } : null,
+    return logStatus(status(this.raft), {
+      isStopped: this.isStopped,
+      ready: this.isReady,
+      appliedIndex: this.machine.appliedIndex,
+      stalls: this.ticker.stalls,
+      sliceFailures: Object.fromEntries(this.sliceFailures.counts),
+      waitsFor: this.ports.network.waitsFor ?? null,
+      memory: this.memory.status,
     })
   }
 
-  memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
-    return keepAliveDuring(this.#clock, deadline, this.memberQueries.memberStates(deadline))
+  figures(): LogFigures {
+    return figuresOf(this, status(this.raft))
   }
 
-  confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
-    return keepAliveDuring(this.#clock, deadline, this.memberQueries.confirmSlice(name, version, deadline))
+  contactMs(): number {
+    return this.isStopped ? Infinity : Math.max(contactMs(this.raft, this.now), this.applier.behindMs)
   }
 
-  confirmRetirement(deadline: CallDeadline): Promise<string[]> {
-    const { appliedIndex } = this.machine
-    const ask = (bounded: CallDeadline) => this.memberQueries.objectionsToRetirement(appliedIndex, bounded)
-    return keepAliveDuring(this.#clock, deadline, pendingMembers(this.#clock, deadline, ask))
+  /** A leader is known, and everything that this node had in its log when it started is applied. */
+  get isReady(): boolean {
+    return !this.isStopped && this.leader.isReady && this.applier.hasCaughtUp
   }
 
-  confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
-    return keepAliveDuring(
-      this.#clock,
-      deadline,
-      this.memberQueries.confirmApplyVersion(applyVersion, deadline),
-    )
+  get leads(): boolean {
+    return !this.isStopped && this.leader.ownTerm !== undefined
   }
 
-  raiseApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
-    return keepAliveDuring(
-      this.#clock,
-      deadline,
-      this.memberQueries.raiseApplyVersion(applyVersion, deadline),
-    )
+  get lacksSpace(): boolean {
+    return this.isFull && this.ports.log.isOutOfFiles !== true
+  }
+
+  get isTailInDoubt(): boolean {
+    return status(this.raft).tailInDoubt
+  }
+
+  // ----------------------------------------------------------------------------------- the cluster
+
+  get membership(): Membership {
+    return membershipNow(this.raft).membership
   }
 
   operate(operation: Operation, call: AuthorizedCall): Promise<Operated> {
     return this.changes.operate(operation, call)
   }
 
-  /** Whether the volume of the log is full: new commands are refused while it is. */
-  get isFull(): boolean {
-    return this.#turns.parts.room.isFull
+  yieldLeadership(timeoutMs: number): Promise<void> {
+    return this.changes.yieldLeadership(timeoutMs)
   }
 
-  /**
-   * A power failure may have lost acknowledged writes, and no leader has sent them again yet: this node does
-   * not vote until then.
-   */
-  get isTailInDoubt(): boolean {
-    return status(this.#turns.raft).tailInDoubt
+  memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
+    return this.#keepAlive(deadline, this.memberQueries.memberStates(deadline))
   }
 
-  /** A leader is known, and everything that this node had in its log when it started is applied. */
-  get isReady(): boolean {
-    return this.#turns.isReady
+  confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
+    return this.#keepAlive(deadline, this.memberQueries.confirmSlice(name, version, deadline))
   }
 
-  // --------------------------------------------------------------------------------- the peers
+  confirmRetirement(deadline: CallDeadline): Promise<string[]> {
+    const { appliedIndex } = this.machine
+    const ask = (bounded: CallDeadline) => this.memberQueries.objectionsToRetirement(appliedIndex, bounded)
+    return this.#keepAlive(deadline, pendingMembers(this.ports.clock, deadline, ask))
+  }
+
+  confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
+    return this.#keepAlive(deadline, this.memberQueries.confirmApplyVersion(applyVersion, deadline))
+  }
+
+  raiseApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
+    return this.#keepAlive(deadline, this.memberQueries.raiseApplyVersion(applyVersion, deadline))
+  }
+
+  #keepAlive<R>(deadline: CallDeadline, work: Promise<R>): Promise<R> {
+    return keepAliveDuring(this.ports.clock, deadline, work)
+  }
+
+  // ----------------------------------------------------------------------------------------- peers
 
   /** Handles a Raft message from a peer. */
   receive(from: NodeId, message: Message): void {
-    this.#turns.parts.replicationTimes.received(from, message)
-    this.#turns.input({ type: 'message', from, message })
+    this.replicationTimes.received(from, message)
+    this.input({ type: 'message', from, message })
   }
 
   /** The connection to this peer was reset, and a new one refused. */
   peerLost(peer: NodeId): void {
-    this.#turns.input({ type: 'peerLost', peer })
+    this.input({ type: 'peerLost', peer })
   }
 
   /** The peer has returned with less than it had acknowledged. */
   peerRegressed(peer: NodeId): void {
-    this.#turns.input({ type: 'peerRegressed', peer })
+    this.input({ type: 'peerRegressed', peer })
   }
 
   /** Answers a peer's request; never rejects. */
@@ -236,36 +375,59 @@ export class Driver implements ReplicatedLog, ServingNode {
     return serve(this, request)
   }
 
-  get leads(): boolean {
-    return this.#turns.leads
-  }
-
-  get appliedIndex(): number {
-    return this.machine.appliedIndex
-  }
-
   append(datas: readonly Uint8Array[]): EntryId {
-    return this.#intake.append(datas)
+    return loop.appendForwarded(this, datas)
   }
 
-  /**
-   * The node now belongs to a cluster, and takes part in its consensus. Before that, it follows no leader,
-   * and waits. May only be called once.
-   */
-  begin(raft: Raft): void {
-    this.#turns.begin(raft)
-  }
-
-  operateHere(operation: Operation, call: AuthorizedCall): Promise<Operated> {
-    return this.changes.operateHere(operation, call)
-  }
-
-  /** A member reports that this node was removed, for good. */
+  /** A member reports that this node was removed permanently. */
   wasRemoved(): void {
-    this.#turns.fail(wasRemoved('according to one of its members'))
+    this.fail(loop.removedError('according to one of its members'))
   }
 
   get consensus(): ConsensusView {
-    return consensusViewOf(this.#turns.raft)
+    return consensusViewOf(this.raft)
+  }
+
+  get changeLog(): NodePorts['changeLog'] {
+    return this.ports.changeLog
+  }
+}
+
+/** The leadership that Raft has reported last. */
+class KnownLeader implements LeaderView {
+  #now: Leadership = { term: 0, role: 'follower', leader: null, established: false }
+  #last: NodeId | null = null
+  changes = 0
+
+  /** Returns true if there is another leader now, or its term has become established. */
+  update(leadership: Leadership): boolean {
+    const { leader, established } = leadership
+    const hasChanged = leader !== this.#now.leader || established !== this.#now.established
+    if (leader !== null && leader !== this.#last) this.changes++
+    this.#last = leader ?? this.#last
+    this.#now = leadership
+    return hasChanged
+  }
+
+  get id(): NodeId | null {
+    return this.#now.leader
+  }
+
+  get otherId(): NodeId | null {
+    return this.isHere ? null : this.#now.leader
+  }
+
+  /** This node leads; its term need not be established yet. */
+  get isHere(): boolean {
+    return this.#now.role === 'leader'
+  }
+
+  /** The leader can take commands; for another node this is only assumed. */
+  get isReady(): boolean {
+    return this.isHere ? this.#now.established : this.#now.leader !== null
+  }
+
+  get ownTerm(): Term | undefined {
+    return this.isHere && this.#now.established ? this.#now.term : undefined
   }
 }

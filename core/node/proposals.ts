@@ -1,27 +1,148 @@
 /**
- * Knows which caller waits for which command. Commands that arrive between two turns are collected in one
- * batch, already encoded. A turn takes the batches, passes them to the core as entries, on this node or on
- * the leader, and records the (index, term) of each. A waiter is answered when its entry is applied on this
- * node, or when its deadline passes.
+ * Accepts commands for the log, and knows which caller waits for which. A command is checked against the limits and
+ * encoded once, into the open batch; a refused command changes nothing. A turn takes the batches, appends them as
+ * entries, on this node or on the leader, and records the (index, term) of each. A waiter is answered when its entry
+ * is applied on this node, or when its deadline passes.
  *
  * The outcome is exact: a command that is in no entry yet is removed from its batch when its caller gives up,
  * so it never takes effect. One that is in an entry may still take effect, and the error says so (H71).
  */
 import { Writer } from '../codec/bytes.ts'
-import type { ConcordError } from '../errors.ts'
-import type { CommandResult } from '../machine/index.ts'
+import { AbortError, ConcordError } from '../errors.ts'
+import { type CommandResult, encodeInto } from '../machine/index.ts'
 import type { EntryId, Index, Term } from '../raft/index.ts'
+import type { NodeState } from './node-state.ts'
+import { PostponedProposal } from './postponed.ts'
+import type { CallDeadline } from './replicated-log.ts'
 import {
   type Awaiting,
+  type Observer,
   Tally,
   type Waiter,
   deliver,
   expireIn,
+  observe,
   overwritten,
+  rejectWaiter,
   skippedBySnapshot,
   rejectAll,
   timedOut,
 } from './waiters.ts'
+
+/**
+ * Implements `ReplicatedLog.propose`.
+ *
+ * @param mayUseReserve for commands of the node itself: the limits of the queue, the disk and the memory do not apply.
+ */
+export function propose<R>(
+  node: NodeState,
+  encode: (writer: Writer) => void,
+  deadline: CallDeadline,
+  map: ((result: CommandResult) => R) | undefined,
+  mayUseReserve: boolean,
+  observer?: Observer,
+): Promise<R> {
+  const { proposals, memory, commandRefusal } = node
+  if (commandRefusal !== undefined) return rejected(commandRefusal, observer)
+  if (!mayUseReserve && (proposals.isFull || isFarBehind(node))) return rejected(overloadedError(), observer)
+  const { writer } = proposals
+  let start: number
+  try {
+    start = encodeInto(writer, encode)
+  } catch (error) {
+    if (error instanceof PostponedProposal) return observe(error.instead(), observer) as Promise<R>
+    return rejected(error, observer)
+  }
+  // Checked after encoding, because the command itself may be larger than the free space.
+  if (!mayUseReserve && !node.hasSpaceFor(proposals.queuedBytes)) {
+    writer.truncate(start)
+    // The next turn may free space, or hand leadership to a node that has some.
+    node.schedule()
+    return rejected(noSpaceError(node), observer)
+  }
+  if (mayUseReserve || memory.isFarFromQuota(proposals.queuedBytes) || deadline.freesMemory === true)
+    return addWaiter(node, start, deadline, map, observer)
+  let release: (() => void) | undefined
+  try {
+    release = memory.reserve(writer.buffer.subarray(start, writer.length))
+  } catch (error) {
+    writer.truncate(start)
+    return rejected(error, observer)
+  }
+  const result = addWaiter(node, start, deadline, map, observer)
+  return release === undefined ? result : result.finally(release)
+}
+
+/** Proposes a command of the node itself that belongs to writes which it has accepted, even while the node drains. */
+export async function proposeFollowUp(
+  node: NodeState,
+  encode: (writer: Writer) => void,
+  deadline: CallDeadline,
+): Promise<unknown> {
+  return addWaiter(node, encodeInto(node.proposals.writer, encode), deadline, undefined, undefined)
+}
+
+/** Registers the caller of the command that was encoded from `start` on. */
+function addWaiter<R>(
+  node: NodeState,
+  start: number,
+  deadline: CallDeadline,
+  map: ((result: CommandResult) => R) | undefined,
+  observer: Observer | undefined,
+): Promise<R> {
+  const { promise, resolve } = Promise.withResolvers<R>()
+  const waiter: Waiter = {
+    resolve: resolve as (result: unknown) => void,
+    deadlineMs: deadline.deadlineMs,
+    hasRequestId: deadline.requestId !== undefined,
+    map,
+    observer,
+    bytes: 0,
+    placed: false,
+    settled: false,
+  }
+  node.proposals.add(start, waiter)
+  node.schedule()
+  return deadline.signal === undefined ? promise : abortable(node.proposals, promise, waiter, deadline.signal)
+}
+
+/** The listener is removed when the call ends: a signal may be used for a million calls. */
+function abortable<R>(
+  proposals: Proposals,
+  result: Promise<R>,
+  waiter: Waiter,
+  signal: AbortSignal,
+): Promise<R> {
+  const abort = (): void => {
+    if (waiter.settled) return
+    const outcome = proposals.withdraw(waiter) ? 'not-applied' : 'unknown'
+    rejectWaiter(waiter, new AbortError(signal.reason, outcome))
+  }
+  if (signal.aborted) abort()
+  signal.addEventListener('abort', abort)
+  return result.finally(() => signal.removeEventListener('abort', abort))
+}
+
+/** Snapshots or a restore lag so far behind the log that new writes are refused. */
+export function isFarBehind({ snapshots, memory, applier }: NodeState): boolean {
+  return snapshots.isFarBehind(memory.spareBytes) || applier.isBacklogFull
+}
+
+function rejected(error: unknown, observer: Observer | undefined): Promise<never> {
+  observer?.failed(error)
+  return Promise.reject(error)
+}
+
+export const overloadedError = (): ConcordError =>
+  new ConcordError('OVERLOADED', 'too many writes wait for the log; slow down and try again')
+
+export function noSpaceError({ ports }: NodeState): ConcordError {
+  const text =
+    ports.log.isOutOfFiles === true
+      ? 'the log cannot be written: too many files are open; writes resume when some have been closed'
+      : 'no space is left for the log; writes resume when space has been freed'
+  return new ConcordError('STORAGE_FULL', text)
+}
 
 /** Commands that are, or will be, one entry: the waiters' bytes one after another. */
 interface Batch extends Awaiting {
@@ -62,6 +183,7 @@ export interface ProposalLimits {
   readonly queueBytes: number
 }
 
+/** The commands of this node's callers, from their encoding until they are applied. */
 export class Proposals {
   /** The next command is encoded here, then `add`ed; a caller whose encoding fails truncates it again. */
   writer = new Writer()
@@ -127,7 +249,7 @@ export class Proposals {
 
   /**
    * Takes the commands that are in no entry yet, up to `maxBytes` or one batch that is larger; undefined when
-   * all of them were withdrawn. The caller reports the outcome by `place`, `putBack` or `lose`.
+   * all of them were withdrawn. The caller reports the outcome by `place`, `requeue` or `failUnknown`.
    */
   take(maxBytes = Infinity): TakenBatches | undefined {
     this.#seal()
@@ -161,7 +283,7 @@ export class Proposals {
   }
 
   /** It will never be known whether they are in a log: their callers get this error. */
-  failUnknown(taken: TakenBatches, error: (guarded: boolean) => Error): void {
+  failUnknown(taken: TakenBatches, error: (hasRequestId: boolean) => Error): void {
     for (const { data, waiters } of this.#endTaking(taken)) {
       this.#queuedBytes -= data.length
       rejectAll(waiters, error, this.tally)
@@ -221,7 +343,7 @@ export class Proposals {
   }
 
   /** The node stops: commands in the log may have taken effect, the others have not. */
-  failAll(refused: () => Error, unknown: (guarded: boolean) => Error): void {
+  failAll(refused: () => Error, unknown: (hasRequestId: boolean) => Error): void {
     this.#seal()
     for (const batch of this.#sealed) rejectAll(batch.waiters, refused, this.tally)
     for (const batches of this.#taken.values())

@@ -36,7 +36,7 @@ interface Waiting {
   readonly isReached: (() => boolean) | undefined
 }
 
-export class Reads {
+export class ReadWaiters {
   readonly #waiting = new Map<number, Waiting>()
   /** Reads that wait for a leader. */
   readonly #held = new Set<number>()
@@ -108,7 +108,7 @@ export class Reads {
    * This node no longer leads: refuses a peer's read, and the peer sends it to the next leader itself. Returns false
    * for any other read.
    */
-  refusePeer(id: number): boolean {
+  rejectPeerRead(id: number): boolean {
     const read = this.#waiting.get(id)
     if (read?.isForPeer !== true) return false
     this.#forget(id)

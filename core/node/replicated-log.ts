@@ -1,6 +1,6 @@
 /**
- * The interface between the store and consensus: propose, read barrier, status. The store needs nothing else,
- * so another replicated log could take the place of Raft.
+ * The interface of the replicated log: propose, read barrier and status for the store, and the life cycle for the code
+ * that opens a node. Neither needs anything else, so another log could take the place of Raft.
  */
 import type { Writer } from '../codec/bytes.ts'
 import type { CommandResult, Guard, Machine } from '../machine/index.ts'
@@ -9,6 +9,7 @@ import type { Consistency, Member, MemberStatus, Status } from '../api/types.ts'
 import type { DueKey } from './expiry.ts'
 import type { Operated, Operation } from './cluster/admin.ts'
 import type { ReadPoint } from './read-waiters.ts'
+import type { NodeFigures } from './status/figures.ts'
 import type { Observer } from './waiters.ts'
 
 /** How long a caller waits, and what makes it stop waiting. */
@@ -33,7 +34,7 @@ export interface ReplicatedLog {
   /**
    * Encodes one command at the end of the entry that is being collected, and resolves with its result,
    * mapped, once it is applied on this node. If `encode` throws, the call rejects, and nothing is proposed;
-   * see also `Postponed`.
+   * see also `PostponedProposal`.
    *
    * @param observer receives the outcome of the command once, also when it is refused.
    * @throws `STOPPED`, `OVERLOADED`, `STORAGE_FULL`, `MEMORY_FULL` - nothing was applied. Later: see `Store`.
@@ -61,7 +62,7 @@ export interface ReplicatedLog {
   pause(): Promise<void>
   status(): LogStatus
   /**
-   * Carries out an operation on the cluster, on its leader. See `carryOut`.
+   * Carries out an operation on the cluster, on its leader.
    *
    * @throws `RIGHTS_CHANGED` - the leader's state is not the one that authorized it.
    */
@@ -94,6 +95,30 @@ export interface ReplicatedLog {
   /** Takes a snapshot of the machine, and drops the log behind it. */
   snapshot(): Promise<{ readonly index: number; readonly revision: number }>
 }
+
+/** A `ReplicatedLog` with its life cycle and its health, for the code that opens and closes a node. */
+export interface ManagedLog extends ReplicatedLog {
+  start(): void
+  /** Before a clean stop: hands leadership to another node, if one can take over in time. Never rejects. */
+  yieldLeadership(timeoutMs: number): Promise<void>
+  /** Accepts no new commands. Resolves when no call is waiting any more, or after the timeout. */
+  drain(timeoutMs: number): Promise<void>
+  /** Rejects all waiting calls. The ports stay open: the code that opened them closes them. */
+  stop(error?: Error): Promise<void>
+  /** How long ago this node's state was known to be up to date with a leader that has a quorum, in ms. */
+  contactMs(): number
+  /** For metrics. */
+  figures(): LogFigures
+  /** The volume of the log is full: new commands are refused while it is. */
+  readonly isFull: boolean
+  /**
+   * A power failure may have lost acknowledged writes, and no leader has sent them again yet: this node does
+   * not vote until then.
+   */
+  readonly isTailInDoubt: boolean
+}
+
+export type LogFigures = Omit<NodeFigures, 'calls' | 'transactions'>
 
 export interface LogStatus extends Pick<
   Status,

@@ -6,7 +6,6 @@
  * does so until it has fired, since another call may follow at once.
  */
 import type { Clock, Timer } from '../ports.ts'
-import type { NodeContext } from './node-context.ts'
 
 /** The longest time between two ticks: it bounds how late a deadline of a call is noticed. */
 const TICK_MS = 50
@@ -14,7 +13,15 @@ const MIN_TICK_MS = 1
 /** Delays above this are reported. */
 const STALL_MS = 200
 
-type TickerOwner = Pick<NodeContext, 'deadlineMs' | 'isAwaited' | 'tick' | 'stall'>
+interface TickerOwner {
+  /** Monotonic time at which Raft needs its next tick. */
+  deadlineMs(): number
+  /** Whether a call waits for this node. */
+  isAwaited(): boolean
+  tick(): void
+  /** The event loop was blocked. */
+  stall(durationMs: number): void
+}
 
 export class Ticker {
   readonly #clock: Clock

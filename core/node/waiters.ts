@@ -38,7 +38,7 @@ export interface Waiter {
   /** Monotonic milliseconds. */
   readonly deadlineMs: number
   /** A `requestId` makes a retry safe even when the outcome is unknown. */
-  readonly guarded: boolean
+  readonly hasRequestId: boolean
   /** From the machine's result to the caller's; absent when they are the same object. */
   readonly map: ((result: CommandResult) => unknown) | undefined
   readonly observer: Observer | undefined
@@ -94,7 +94,7 @@ export function deliver(waiters: readonly Waiter[], results: readonly CommandRes
 }
 
 /** Answers with an error. */
-export function refuse({ observer, resolve }: Waiter, error: Error): void {
+export function rejectWaiter({ observer, resolve }: Waiter, error: Error): void {
   observer?.failed(error)
   resolve(lateRejection(error))
 }
@@ -104,7 +104,7 @@ type Refused = Extract<CommandResult, { readonly refused: ErrorCode }>
 function refusedBy(waiter: Waiter, { refused, details }: Refused): void {
   const instead = waiter.observer?.instead?.(refused, details)
   if (instead === undefined) {
-    refuse(waiter, refusedAs(refused, details))
+    rejectWaiter(waiter, refusedAs(refused, details))
     return
   }
   // A signal that aborts from here on is for the other command.
@@ -121,16 +121,16 @@ function mapped(waiter: Waiter, result: CommandResult): void {
     waiter.resolve(waiter.map?.(result))
   } catch (error) {
     const hasFailed = 'failed' in result && result.failed !== undefined
-    refuse(waiter, hasFailed ? (error as Error) : afterwards(error, waiter.guarded))
+    rejectWaiter(waiter, hasFailed ? (error as Error) : afterwards(error, waiter.hasRequestId))
   }
 }
 
-function afterwards(error: unknown, guarded: boolean): Error {
+function afterwards(error: unknown, hasRequestId: boolean): Error {
   if (!ConcordError.is(error) || error.outcome === 'unknown') return error as Error
   const { code, message, details } = error
   return new ConcordError(code, `the command took effect, and its answer cannot be given: ${message}`, {
     outcome: 'unknown',
-    retryable: guarded,
+    retryable: hasRequestId,
     cause: error,
     details,
   })
@@ -138,22 +138,22 @@ function afterwards(error: unknown, guarded: boolean): Error {
 
 export function rejectAll(
   waiters: readonly Waiter[],
-  errorFor: (guarded: boolean) => Error,
+  errorFor: (hasRequestId: boolean) => Error,
   tally: Tally,
 ): void {
   for (const waiter of waiters) {
     if (waiter.settled) continue
     waiter.settled = true
-    const error = errorFor(waiter.guarded)
+    const error = errorFor(waiter.hasRequestId)
     tally.add(ConcordError.is(error) ? error.outcome : 'unknown')
-    refuse(waiter, error)
+    rejectWaiter(waiter, error)
   }
 }
 
 export function expireIn(
   batch: Awaiting,
   nowMs: number,
-  errorFor: (guarded: boolean) => Error,
+  errorFor: (hasRequestId: boolean) => Error,
   tally: Tally,
 ): void {
   if (batch.earliestMs > nowMs) return
@@ -165,9 +165,9 @@ export function expireIn(
   }
 }
 
-export function timedOut(guarded: boolean): ConcordError {
+export function timedOut(hasRequestId: boolean): ConcordError {
   return new ConcordError('TIMEOUT', 'no quorum confirmed the write in time; it may still take effect', {
-    retryable: guarded,
+    retryable: hasRequestId,
   })
 }
 
@@ -199,9 +199,9 @@ export function noLeader(what: string, { role, term, voters, waitsFor }: LeaderS
   return new ConcordError('NO_LEADER', text, { details: { role, term, voters } })
 }
 
-export function skippedBySnapshot(guarded: boolean): ConcordError {
+export function skippedBySnapshot(hasRequestId: boolean): ConcordError {
   const why = 'this node was disconnected and has caught up from a snapshot; the write may have taken effect'
-  return new ConcordError('CONNECTION_LOST', why, { retryable: guarded })
+  return new ConcordError('CONNECTION_LOST', why, { retryable: hasRequestId })
 }
 
 export function overwritten(): ConcordError {

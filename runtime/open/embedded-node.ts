@@ -20,7 +20,7 @@ import { OpenReaders } from '../../core/store/scan/open-readers.ts'
 import { TokenGuardedLog } from './token-guarded-log.ts'
 import type { NodeLog } from './node-log.ts'
 import { createBudget, pluginSpace, stateHash } from '../../core/machine/index.ts'
-import type { Driver } from '../../core/node/node.ts'
+import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
@@ -94,7 +94,7 @@ export class OpenNode extends Kv implements Concord {
   readonly #monitor: AccessMonitor
   readonly #events: CallEvents
   readonly #operations: OperationCalls
-  readonly #driver: Driver
+  readonly #replicatedLog: ManagedLog
   readonly #storage: NodeStorage
   readonly #listeners = new Map<keyof ConcordEvents, Set<(event: never) => void>>()
   #resolveClosed!: (closed: Closed) => void
@@ -107,7 +107,7 @@ export class OpenNode extends Kv implements Concord {
   #endpoint: Endpoint | undefined
   #sessions: Sessions | undefined
 
-  constructor(parts: NodeParts, driver: Driver, storage: NodeStorage, id: string) {
+  constructor(parts: NodeParts, replicatedLog: ManagedLog, storage: NodeStorage, id: string) {
     const { config, host, rules } = parts
     const { tokenPlugin } = config
     const isForgotten = tokenPlugin !== undefined && config.plugins[tokenPlugin] === undefined
@@ -115,9 +115,9 @@ export class OpenNode extends Kv implements Concord {
     const operations = new OperationCalls(host.operations, events, parts.clock)
     const iterators = createBudget(config.limits.iteratorBytes)
     const unguarded = isForgotten && config.cluster !== undefined ? () => this.#unguarded() : undefined
-    const admission = new Admission(host.hooks, () => driver.machine, config.limits.queueBytes)
+    const admission = new Admission(host.hooks, () => replicatedLog.machine, config.limits.queueBytes)
     const shared = {
-      log: unguarded === undefined ? driver : new TokenGuardedLog(driver, unguarded),
+      log: unguarded === undefined ? replicatedLog : new TokenGuardedLog(replicatedLog, unguarded),
       admission,
       monitor: new AccessMonitor(parts.clock, admission, unguarded),
       rules,
@@ -147,7 +147,7 @@ export class OpenNode extends Kv implements Concord {
     this.#forgottenPlugin = isForgotten ? tokenPlugin : undefined
     this.#events = events
     this.#operations = operations
-    this.#driver = driver
+    this.#replicatedLog = replicatedLog
     this.#storage = storage
     this.closed = new Promise((resolve) => {
       this.#resolveClosed = resolve
@@ -157,10 +157,10 @@ export class OpenNode extends Kv implements Concord {
   async ready(options?: CallOptions): Promise<void> {
     const call = checkCall(this.#parts.rules, {}, options, OPTIONS.call)
     try {
-      await this.#driver.readPoint('strong', 0, call)
+      await this.#replicatedLog.readPoint('strong', 0, call)
     } catch (error) {
       if (!ConcordError.is(error) || error.code !== 'NO_LEADER') throw error
-      const { waitsFor } = this.#driver.status()
+      const { waitsFor } = this.#replicatedLog.status()
       const why = waitsFor === null ? '' : `: this node belongs to no cluster yet, and waits for ${waitsFor}`
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
     }
@@ -181,7 +181,7 @@ export class OpenNode extends Kv implements Concord {
     this.#listeners.set(event, listeners.add(fn))
     if (event === 'ready' && this.#wasReady) {
       inMicrotask(() =>
-        this.#call(event, fn, { revision: this.#driver.machine.revision } as ConcordEvents[E]),
+        this.#call(event, fn, { revision: this.#replicatedLog.machine.revision } as ConcordEvents[E]),
       )
     }
     return () => void listeners.delete(fn)
@@ -230,7 +230,7 @@ export class OpenNode extends Kv implements Concord {
     this.emitEvent('leader', event)
     if (this.#wasReady || event.leader === null) return
     this.#wasReady = true
-    this.emitEvent('ready', { revision: this.#driver.machine.revision })
+    this.emitEvent('ready', { revision: this.#replicatedLog.machine.revision })
   }
 
   emitEvent<E extends keyof ConcordEvents>(event: E, payload: ConcordEvents[E]): void {
@@ -279,7 +279,7 @@ export class OpenNode extends Kv implements Concord {
   }
 
   #hasTokens(plugin: string): boolean {
-    return (pluginSpace(this.#driver.machine, plugin)?.count ?? 0) > 0
+    return (pluginSpace(this.#replicatedLog.machine, plugin)?.count ?? 0) > 0
   }
 
   /**
@@ -308,8 +308,8 @@ export class OpenNode extends Kv implements Concord {
     const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
     this.#operations.close(ended, 'others')
     await host.drain().catch(report)
-    await this.#driver.changes.yieldLeadership(config.shutdownMs / 2).catch(report)
-    await this.#driver.drain(config.shutdownMs).catch(report)
+    await this.#replicatedLog.yieldLeadership(config.shutdownMs / 2).catch(report)
+    await this.#replicatedLog.drain(config.shutdownMs).catch(report)
     this.#operations.close(stopped, 'all')
     host.hooks.stopped.call(why)
     await host.close().catch(report)
@@ -322,7 +322,7 @@ export class OpenNode extends Kv implements Concord {
 
   /** Releases the directory last, when nothing uses it any more, even if another step fails. */
   async #release(clean: boolean, report: (error: unknown) => void, answered: () => void): Promise<void> {
-    await this.#driver.stop(this.#lastError).catch(report)
+    await this.#replicatedLog.stop(this.#lastError).catch(report)
     this.#readers.close()
     this.#monitor.close()
     answered()
@@ -331,7 +331,7 @@ export class OpenNode extends Kv implements Concord {
     await this.#parts.peers?.close().catch(report)
     answered()
     // On a full volume, the remaining space is reserved for the mark of a clean stop.
-    if (clean && !this.#driver.isFull) await this.#parts.peers?.remember().catch(report)
+    if (clean && !this.#replicatedLog.isFull) await this.#parts.peers?.remember().catch(report)
     await this.#recordFailure().catch(report)
     answered()
     await this.#storage.close(clean)
@@ -358,9 +358,9 @@ export class OpenNode extends Kv implements Concord {
   #status(id: string, reader: StatusReader): Status {
     const { config, host } = this.#parts
     const { name, incarnation, clusterId } = this.#storage.identity
-    const { machine } = this.#driver
+    const { machine } = this.#replicatedLog
     const { storage } = config
-    const log = this.#driver.status()
+    const log = this.#replicatedLog.status()
     return {
       ...log,
       node: { id, name, incarnation },
@@ -376,7 +376,7 @@ export class OpenNode extends Kv implements Concord {
         ...(this.#storage.unsafe === undefined ? [] : [this.#storage.unsafe]),
         ...host.unsafe,
         ...this.#unauthenticatedClients(),
-        ...currentProblems(this.#driver, this.#storage.log.isOutOfFiles === true),
+        ...currentProblems(this.#replicatedLog, this.#storage.log.isOutOfFiles === true),
         ...[memoryQuotaWarning(log.memory) ?? []].flat(),
       ],
       plugins: host.names,
@@ -415,7 +415,7 @@ const FULL = 'the volume of storage.dir is full: new writes are refused until th
 const OUT_OF_FILES = 'too many files are open (ulimit -n): new writes are refused until some are closed'
 
 /** Current problems that may go away. */
-const currentProblems = ({ isFull, isTailInDoubt }: Driver, isOutOfFiles: boolean): string[] => [
+const currentProblems = ({ isFull, isTailInDoubt }: ManagedLog, isOutOfFiles: boolean): string[] => [
   ...(isFull ? [isOutOfFiles ? OUT_OF_FILES : FULL] : []),
   ...(isTailInDoubt ? [IN_DOUBT] : []),
 ]

@@ -10,7 +10,7 @@ import { LateStore } from '../../core/host/lazy-store.ts'
 import { pluginIndexes } from '../../core/host/state/plugin-indexes.ts'
 import { PluginState } from '../../core/host/state/space.ts'
 import { StateOfCluster } from '../../core/host/state/whole-state.ts'
-import type { Driver } from '../../core/node/node.ts'
+import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import type { EndpointPort, NodeOfPlugins } from '../../core/plugin.ts'
 import type { Clock, Entropy } from '../../core/ports.ts'
 import type { CallRules } from '../../core/store/call-options.ts'
@@ -25,7 +25,7 @@ export interface OpeningNode {
   readonly clock: Clock
   readonly rules: CallRules
   readonly storage: NodeStorage | undefined
-  readonly driver: Driver | undefined
+  readonly log: ManagedLog | undefined
   readonly node: OpenNode | undefined
   readonly sessions: Sessions | undefined
   readonly changeLog: NodeChangeLog | undefined
@@ -42,7 +42,7 @@ export function hostPortsOf(
 ): HostPorts {
   const { clock, rules } = opening
   const running = (): OpenNode => present(opening.node)
-  const log = (): Driver => present(opening.driver)
+  const log = (): ManagedLog => present(opening.log)
   const hasTokens = (): boolean => rules.pluginOptions.has('token')
   const states = new Map<string, PluginState>()
   const stateOf = (plugin: string): PluginState => {
@@ -73,7 +73,7 @@ export function hostPortsOf(
       const stores = { application: node, client: node?.forClients, plugin: node?.forPlugins }
       return stores[by]?.beginOther(called)
     },
-    contactMs: () => opening.driver?.contactMs() ?? Infinity,
+    contactMs: () => opening.log?.contactMs() ?? Infinity,
     figures: () => {
       const { keyLocks, callsUnderWay } = running()
       const { reruns, waiting } = keyLocks

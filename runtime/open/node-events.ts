@@ -1,11 +1,11 @@
 /**
- * Passes the driver's events on: to the node's log, to telemetry, to the hooks of plugins and to the listeners of `db.on`.
+ * Passes the events of the core on: to the node's log, to telemetry, to the hooks of plugins and to the listeners of `db.on`.
  */
 import { appliedBatch } from '../../core/hooks/applied.ts'
 import type { Hooks } from '../../core/hooks/hooks.ts'
 import { differingMembers } from './configured-members.ts'
-import type { Driver } from '../../core/node/node.ts'
-import type { DriverEvents } from '../../core/node/node-state.ts'
+import type { ReplicatedLog } from '../../core/node/replicated-log.ts'
+import type { NodeListener } from '../../core/node/node-state.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peering } from '../../core/node/peers/peering.ts'
 import type { OpenNode } from './embedded-node.ts'
@@ -17,7 +17,7 @@ import type { Telemetry } from '../../core/telemetry.ts'
 const STATUS_MS = 10_000
 const LOGGED_FAILURES = 10
 
-export interface DriverEventsParts {
+export interface ListenerParts {
   /** The id of this node in the membership. */
   readonly id: string
   readonly hooks: Hooks
@@ -31,7 +31,7 @@ export interface DriverEventsParts {
   readonly node: () => OpenNode | undefined
 }
 
-export function driverEvents({
+export function nodeListener({
   id,
   hooks,
   log,
@@ -39,7 +39,7 @@ export function driverEvents({
   peering,
   configured,
   node,
-}: DriverEventsParts): DriverEvents {
+}: ListenerParts): NodeListener {
   const stall = telemetry.event('node.stall')
   const change = telemetry.event('state.change')
   const members = telemetry.event('members.change')
@@ -136,18 +136,18 @@ export function driverEvents({
 
 /** Every ten seconds while the event has listeners, until the node has closed: a timer would keep its state in memory. */
 export function emitStatus(
-  driver: Driver,
+  log: ReplicatedLog,
   clock: Clock,
   telemetry: Telemetry,
   closed: Promise<unknown>,
 ): void {
   const event = telemetry.event('cluster.status')
   const report = (): void => {
-    if (driver.isStopped) return
+    if (log.isStopped) return
     timer = clock.after(STATUS_MS, report)
     if (!event.isWanted) return
-    const { members, commitIndex, appliedIndex, role } = driver.status()
-    const { revision, users } = driver.machine
+    const { members, commitIndex, appliedIndex, role } = log.status()
+    const { revision, users } = log.machine
     event.emit({
       keys: users.count,
       revision,

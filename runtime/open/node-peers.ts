@@ -48,7 +48,7 @@ export interface Peers {
   /** How many voters the cluster should have. */
   readonly voters: number
   /** Starts to search for other nodes. */
-  look(): Promise<void>
+  startDiscovery(): Promise<void>
   close(): Promise<void>
   /** Stores what is known about the peers. Called after `close`, on a node that has not failed. */
   remember(): Promise<void>
@@ -116,7 +116,7 @@ export function peersOf(
     peering,
     bootstrap,
     voters: votersOf(cluster),
-    look: async () => {
+    startDiscovery: async () => {
       await discovery.start()
       finder.start()
       historySync.start()

@@ -1,40 +1,32 @@
 /**
  * `open`: the only place that knows all components of a node. It starts them, and closes them in reverse order
  * if that fails. The order of the start: config -> directory locked -> plugins set up, hooks sealed ->
- * recovered -> driver started -> plugins ready -> socket open -> files watched.
+ * recovered -> log started -> plugins ready -> socket open -> files watched.
  */
-import { checkIsAlone } from './alone-check.ts'
-import { IN_DOUBT, type StartAct, checkAct, isInDoubt } from './accept-loss.ts'
+import { type StartAct, checkAct } from './accept-loss.ts'
 import { idOf } from '../../core/base/address.ts'
-import { agreeOnSettings, differing, wantedSettings } from './agreed-settings.ts'
 import { checkClusterName, recordClusterName } from './cluster-name.ts'
-import { type Config, DRIFT_MS, type ResolvedConfig, loadConfig, resolveConfig } from '../config/index.ts'
+import { type Config, type ResolvedConfig, loadConfig, resolveConfig } from '../config/index.ts'
 import { type RepairableEndpoint, openEndpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
 import { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { PluginHost } from '../../core/host/host.ts'
 import { checkTimers } from './fake-timers.ts'
-import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
 import { type NodeLog, createLog } from './node-log.ts'
-import { alone, beginning, foundingOf } from '../../core/node/cluster/initial-state.ts'
-import { Driver } from '../../core/node/node.ts'
-import { noPeers } from '../../core/node/peers/network.ts'
-import { forgetPromise, rememberPromise } from '../../core/node/cluster/lease-promise.ts'
-import { recover } from '../../core/node/snapshots/recovery.ts'
-import { driverEvents, emitStatus } from './node-events.ts'
+import type { ManagedLog } from '../../core/node/replicated-log.ts'
+import { emitStatus, nodeListener } from './node-events.ts'
 import { type OpenTransport, type Peers, certificateEnd, openTransport, peersOf } from './node-peers.ts'
 import { sessionsOf } from './node-sessions.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { type Concord, OpenNode } from './embedded-node.ts'
 import { hostPortsOf } from './host-ports.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
-import type { Clock, Founding } from '../../core/ports.ts'
-import { type RaftConfig, createRaft, status } from '../../core/raft/index.ts'
+import type { Clock } from '../../core/ports.ts'
 import type { CallRules } from '../../core/store/call-options.ts'
 import { addMethodsOfOffPlugins } from '../../core/store/store-methods.ts'
 import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
-import { raftConfig } from './raft-log.ts'
+import { openRaftLog } from './raft-log.ts'
 import { type SystemPorts, outside, systemPorts } from './system-ports.ts'
 
 export interface OpenContext {
@@ -63,7 +55,7 @@ function envOfNoMode(): ConcordError {
 }
 
 /** All external dependencies of a node: time, randomness, storage, and the transport to its peers. */
-export interface NodePorts extends SystemPorts {
+export interface OpenPorts extends SystemPorts {
   readonly openStorage: OpenStorage
   readonly openTransport: OpenTransport
   /** Opens the socket for other processes; undefined in a simulation, which has none. */
@@ -74,7 +66,7 @@ export interface NodePorts extends SystemPorts {
   readonly stepClock?: Clock | undefined
 }
 
-const SYSTEM: NodePorts = { ...systemPorts, openStorage, openTransport, openEndpoint }
+const SYSTEM: OpenPorts = { ...systemPorts, openStorage, openTransport, openEndpoint }
 
 /**
  * Like `openConfigured`, with a config that has been loaded already. The caller may replace any part of `system`; the
@@ -82,7 +74,7 @@ const SYSTEM: NodePorts = { ...systemPorts, openStorage, openTransport, openEndp
  */
 export async function openResolved(
   config: ResolvedConfig,
-  system: Partial<NodePorts> = {},
+  system: Partial<OpenPorts> = {},
   act: StartAct = {},
 ): Promise<OpenNode> {
   checkAct(act)
@@ -115,16 +107,16 @@ class NodeBuilder {
   readonly nodeLog: NodeLog
   readonly host: PluginHost
   readonly rules: CallRules
-  readonly #system: NodePorts
+  readonly #system: OpenPorts
   readonly #act: StartAct
   storage: NodeStorage | undefined
   peers: Peers | undefined
-  driver: Driver | undefined
+  log: ManagedLog | undefined
   node: OpenNode | undefined
   sessions: Sessions | undefined
   changeLog: NodeChangeLog | undefined
 
-  constructor(config: ResolvedConfig, system: NodePorts, act: StartAct) {
+  constructor(config: ResolvedConfig, system: OpenPorts, act: StartAct) {
     const { node, reads, timeoutMs, log, logger } = config
     this.config = config
     this.#system = system
@@ -185,7 +177,7 @@ class NodeBuilder {
   }
 
   async open(): Promise<OpenNode> {
-    const { config, host, nodeLog, clock } = this
+    const { config, host, nodeLog, clock, telemetry } = this
     const { entropy } = this.#system
     for (const warning of config.warnings) nodeLog.log.warn(warning)
     const storage = (this.storage = await this.#system.openStorage(config, this.#system))
@@ -197,95 +189,40 @@ class NodeBuilder {
     await host.setup()
     const id = idOf(identity)
     const peers = (this.peers = await this.#openPeers(storage))
-    const founding = peers === undefined ? await alone(identity, clock, entropy) : foundingOf(identity)
-    const promisedMs = await rememberPromise(identity, config.raft.leaseMs)
-    const consensus = raftConfig(config, id, promisedMs, entropy)
     const changeLog = host.retention && new NodeChangeLog(host.retention, { clock, store: storage.changes })
     this.changeLog = changeLog
-    const { raft, machine, recoveredIndex, sliceHistory, cut, loaded } = await recover(
-      consensus,
-      beginning(founding),
-      host.slices,
-      {
-        clock,
-        log: storage.log,
-        snapshots: storage.snapshots,
-        dataDir: this.#dataDir,
-        changeLog,
-        tailInDoubt: (lastTerm) => isInDoubt(storage, this.#act, nodeLog.log, lastTerm),
-        lastFailure: identity.failure,
-        acceptLoss: this.#act.acceptLoss,
-      },
-    )
-    if (peers === undefined) checkIsAlone(status(raft).membership, id, this.#dataDir)
-    // A sole voter is never in doubt, because it has the only copy.
-    const doubted = status(raft).tailInDoubt
-    if (doubted) nodeLog.log.warn(IN_DOUBT)
-    else if (storage.tailInDoubt)
-      await identity.update({ lossTerm: status(raft).lastTerm, lossRun: storage.runId })
-    if (loaded !== undefined) {
-      nodeLog.log.info({ ...loaded, durationMs: Math.round(loaded.durationMs) }, 'snapshot loaded')
-      this.telemetry.event('snapshot.loaded').emit(loaded)
-    }
-    if (cut !== undefined)
-      nodeLog.log.warn({ ...cut }, 'removed an incomplete, unacknowledged write from the end of the log')
-    const driver = (this.driver = new Driver(
-      {
-        raft,
-        machine,
-        slices: host.slices,
-        recoveredIndex,
-        sliceHistory,
-        wanted: peers && wantedSettings(config),
-        urls: host.urls,
-      },
-      {
-        clock,
-        telemetry: this.telemetry,
-        log: storage.log,
-        snapshots: storage.snapshots,
-        dataDir: this.#dataDir,
-        changeLog,
-        network: peers?.peering ?? noPeers,
-        settle: storage.tailInDoubt
-          ? async () => {
-              await storage.settle()
-              if (doubted) nodeLog.log.info('caught up with a leader: the node votes again')
-            }
-          : undefined,
-      },
-      {
-        entryBytes: config.limits.entryBytes,
-        queueBytes: config.limits.queueBytes,
-        snapshotLogBytes: config.snapshot.logBytes,
-        memory: memoryLimits(config, memoryOfProcess()),
-        voters: peers?.voters ?? 1,
-      },
-      driverEvents({
+    const opened = await openRaftLog({
+      id,
+      config,
+      act: this.#act,
+      clock,
+      entropy,
+      telemetry,
+      logger: nodeLog.log,
+      storage,
+      dataDir: this.#dataDir,
+      peers,
+      changeLog,
+      slices: host.slices,
+      urls: host.urls,
+      events: nodeListener({
         id,
         hooks: host.hooks,
         log: nodeLog.log,
-        telemetry: this.telemetry,
+        telemetry,
         peering: peers?.peering,
         configured: config.cluster?.members && Object.keys(config.cluster.members),
         node: () => this.node,
       }),
-    ))
-    const node = (this.node = new OpenNode(this, driver, storage, id))
+    })
+    const log = (this.log = opened.log)
+    const node = (this.node = new OpenNode(this, log, storage, id))
     if (config.cluster !== undefined) recordClusterName(identity, config.cluster.name, node)
-    await peers?.peering.listen(driver, peers.bootstrap)
-    driver.start()
-    const waits = { promisedMs, leaseMs: config.raft.leaseMs, driftMs: DRIFT_MS }
-    forgetPromise(
-      { clock, identity },
-      waits,
-      () => driver.isStopped,
-      (error) => void node.stop({ reason: 'failed', error }),
-    )
-    emitStatus(driver, clock, this.telemetry, node.closed)
-    if (peers === undefined) await agreeOnSettings(driver, config)
-    else await this.#startPeers(peers, driver, consensus)
-    host.hooks.started.call({ appliedIndex: driver.machine.appliedIndex, revision: driver.machine.revision })
+    await opened.listen()
+    log.start()
+    emitStatus(log, clock, telemetry, node.closed)
+    await opened.join()
+    host.hooks.started.call({ appliedIndex: log.machine.appliedIndex, revision: log.machine.revision })
     const sessions = (this.sessions = sessionsOf({
       config,
       clock,
@@ -293,7 +230,7 @@ class NodeBuilder {
       log: nodeLog.log,
       telemetry: this.telemetry,
       node,
-      machine: () => driver.machine,
+      machine: () => log.machine,
       clusterId: () => storage.identity.clusterId || undefined,
     }))
     node.attach(sessions)
@@ -320,33 +257,6 @@ class NodeBuilder {
     const endsAtMs = loaded.isWanted ? await certificateEnd(config.cluster) : undefined
     if (endsAtMs !== undefined) loaded.emit({ use: 'peers', endsAtMs })
     return peersOf(config.cluster, config, storage, transport, this.nodeLog.log, this.#system)
-  }
-
-  /**
-   * Starts the search for other nodes without waiting for them; a node that belongs to no cluster yet keeps searching
-   * for one.
-   */
-  async #startPeers(peers: Peers, driver: Driver, consensus: RaftConfig): Promise<void> {
-    const { clock } = this
-    const { bootstrap, peering } = peers
-    await peers.look()
-    const others = differing(driver, this.config)
-    if (Object.keys(others).length > 0) {
-      this.nodeLog.log.warn(
-        { configured: others },
-        'the cluster uses other limits; those of this config take effect when all members have them',
-      )
-    }
-    if (this.storage?.identity.clusterId !== '') return
-    const begin = (founding: Founding | undefined): void => {
-      if (founding === undefined || driver.isStopped) return
-      this.nodeLog.log.info({ clusterId: founding.id }, 'joined the cluster')
-      const time = { monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() }
-      const recovered = { hardState: { term: 0, votedFor: null }, snapshot: beginning(founding), entries: [] }
-      driver.begin(createRaft(consensus, recovered, time))
-      peering.joined()
-    }
-    void bootstrap.run().then(begin, (error: Error) => this.node?.stop({ reason: 'failed', error }))
   }
 
   /**

@@ -1,15 +1,186 @@
-/** Derives the parameters of Raft from the config of a node. */
+/** Builds the Raft implementation of the replicated log. The rest of this folder uses its interface alone. */
+import { ConcordError } from '../../core/errors.ts'
+import type { NodeChangeLog } from '../../core/changes/change-log.ts'
+import type { Log } from '../../core/host/context-types.ts'
+import { RecordedHistory } from '../../core/machine/index.ts'
+import { alone, beginning, foundingOf } from '../../core/node/cluster/initial-state.ts'
+import { forgetPromise, rememberPromise } from '../../core/node/cluster/lease-promise.ts'
+import type { NodeListener, NodeStart } from '../../core/node/node-state.ts'
+import { RaftNode } from '../../core/node/node.ts'
+import { noPeers } from '../../core/node/peers/network.ts'
+import type { ManagedLog } from '../../core/node/replicated-log.ts'
+import { type Recovery, inSteps, recover } from '../../core/node/snapshots/recovery.ts'
+import type { Clock, Entropy, Founding } from '../../core/ports.ts'
+import { createRaft, recoverRaft, status } from '../../core/raft/index.ts'
+import type { Membership, NodeId, Raft, RaftConfig } from '../../core/raft/index.ts'
+import type { Telemetry } from '../../core/telemetry.ts'
 import { DRIFT_MS, type ResolvedConfig } from '../config/index.ts'
-import type { Entropy } from '../../core/ports.ts'
-import type { RaftConfig } from '../../core/raft/index.ts'
+import { IN_DOUBT, type StartAct, isInDoubt } from './accept-loss.ts'
+import { agreeOnSettings, differing, wantedSettings } from './agreed-settings.ts'
+import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
+import type { Peers } from './node-peers.ts'
+import type { NodeStorage } from './node-storage.ts'
 
 /** Bytes that are applied before other work runs: a millisecond or two of small commands. */
 const READY_BYTES = 64 * 1024
 /** Bytes that one write to the log encodes and checksums before other work runs. */
 const PERSIST_BYTES = 4 * 1024 * 1024
 
+export interface RaftLogParts extends Pick<NodeStart, 'slices' | 'urls'> {
+  readonly id: NodeId
+  readonly config: ResolvedConfig
+  readonly act: StartAct
+  readonly clock: Clock
+  readonly entropy: Entropy
+  readonly telemetry: Telemetry
+  readonly logger: Log
+  readonly storage: NodeStorage
+  readonly dataDir: string | undefined
+  /** Undefined on a node that is configured without peers. */
+  readonly peers: Peers | undefined
+  readonly changeLog: NodeChangeLog | undefined
+  readonly events: NodeListener
+}
+
+export interface OpenedLog {
+  readonly log: ManagedLog
+  /** Before `log.start()`: accepts connections from peers. */
+  listen(): Promise<void>
+  /** After `log.start()`: puts the configured settings into effect, or begins to search for the cluster. */
+  join(): Promise<void>
+}
+
+/** Recovers the state on disk, and creates the node, which is not started yet. */
+export async function openRaftLog(parts: RaftLogParts): Promise<OpenedLog> {
+  const { id, config, clock, entropy, telemetry, logger, storage, dataDir, peers, changeLog, slices } = parts
+  const { identity } = storage
+  const founding = peers === undefined ? await alone(identity, clock, entropy) : foundingOf(identity)
+  const promisedMs = await rememberPromise(identity, config.raft.leaseMs)
+  const consensus = raftConfig(config, id, promisedMs, entropy)
+  const ports = { clock, log: storage.log, snapshots: storage.snapshots, dataDir, changeLog }
+  const recovered = await recover(beginning(founding), slices, ports)
+  const { machine, hardState, snapshot, entries, loaded, cut } = recovered
+  const last = entries.at(-1) ?? snapshot
+  const tailInDoubt = await isInDoubt(storage, parts.act, logger, last.term)
+  const time = { monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() }
+  const raft = await inSteps(
+    recoverRaft(consensus, { hardState, snapshot, entries, tailInDoubt }, time),
+    clock,
+  )
+  const sliceHistory = slices.length === 0 ? undefined : await readSliceHistory(parts, recovered, raft)
+  if (peers === undefined) checkIsAlone(status(raft).membership, id, dataDir)
+  // A sole voter is never in doubt, because it has the only copy.
+  const doubted = status(raft).tailInDoubt
+  if (doubted) logger.warn(IN_DOUBT)
+  else if (storage.tailInDoubt)
+    await identity.update({ lossTerm: status(raft).lastTerm, lossRun: storage.runId })
+  if (loaded !== undefined) {
+    logger.info({ ...loaded, durationMs: Math.round(loaded.durationMs) }, 'snapshot loaded')
+    telemetry.event('snapshot.loaded').emit(loaded)
+  }
+  if (cut !== undefined)
+    logger.warn({ ...cut }, 'removed an incomplete, unacknowledged write from the end of the log')
+  const wanted = peers && wantedSettings(config)
+  const start = { machine, slices, recoveredIndex: last.index, sliceHistory, wanted, urls: parts.urls }
+  return createNode(parts, raft, start, { consensus, promisedMs })
+}
+
+/** Apart from `openRaftLog`, so that its closures do not keep the recovered entries and machine in memory. */
+function createNode(
+  parts: RaftLogParts,
+  raft: Raft,
+  start: NodeStart,
+  { consensus, promisedMs }: { readonly consensus: RaftConfig; readonly promisedMs: number },
+): OpenedLog {
+  const { config, clock, telemetry, logger, storage, dataDir, peers, changeLog, events } = parts
+  const { log, snapshots, identity } = storage
+  const doubted = status(raft).tailInDoubt
+  const settle = async (): Promise<void> => {
+    await storage.settle()
+    if (doubted) logger.info('caught up with a leader: the node votes again')
+  }
+  const network = peers?.peering ?? noPeers
+  const node = new RaftNode(
+    raft,
+    start,
+    {
+      clock,
+      telemetry,
+      log,
+      snapshots,
+      dataDir,
+      changeLog,
+      network,
+      settle: storage.tailInDoubt ? settle : undefined,
+    },
+    {
+      entryBytes: config.limits.entryBytes,
+      queueBytes: config.limits.queueBytes,
+      snapshotLogBytes: config.snapshot.logBytes,
+      memory: memoryLimits(config, memoryOfProcess()),
+      voters: peers?.voters ?? 1,
+    },
+    events,
+  )
+  return {
+    log: node,
+    listen: async () => void (await peers?.peering.listen(node, peers.bootstrap)),
+    join: () => {
+      const waits = { promisedMs, leaseMs: config.raft.leaseMs, driftMs: DRIFT_MS }
+      forgetPromise(
+        { clock, identity },
+        waits,
+        () => node.isStopped,
+        (error) => events.failed(error),
+      )
+      return peers === undefined ? agreeOnSettings(node, config) : findCluster(parts, peers, node, consensus)
+    },
+  }
+}
+
+/** How the calls of slices in the recovered entries have ended before the restart. */
+async function readSliceHistory(
+  { id, clock, storage, act }: RaftLogParts,
+  { entries, cleanStop }: Recovery,
+  raft: Raft,
+): Promise<RecordedHistory> {
+  const history = new RecordedHistory(id)
+  // Only the sole voter commits all that it appends. Another member may stop before it learns of a commit.
+  const { voters, outgoing } = status(raft).membership
+  const hasAppliedAll = cleanStop && [...voters, ...outgoing].every((voter) => voter === id)
+  await inSteps(history.read(entries, hasAppliedAll, storage.identity.failure?.message), clock)
+  if (act.acceptLoss === true) history.acceptLoss()
+  return history
+}
+
+/** Starts discovery without waiting for other nodes. A node that belongs to no cluster yet keeps searching for one. */
+async function findCluster(
+  { config, logger, storage, events }: RaftLogParts,
+  peers: Peers,
+  node: RaftNode,
+  consensus: RaftConfig,
+): Promise<void> {
+  await peers.startDiscovery()
+  const others = differing(node, config)
+  if (Object.keys(others).length > 0) {
+    logger.warn(
+      { configured: others },
+      'the cluster uses other limits; those of this config take effect when all members have them',
+    )
+  }
+  if (storage.identity.clusterId !== '') return
+  const begin = (founding: Founding | undefined): void => {
+    if (founding === undefined || node.isStopped) return
+    logger.info({ clusterId: founding.id }, 'joined the cluster')
+    const recovered = { hardState: { term: 0, votedFor: null }, snapshot: beginning(founding), entries: [] }
+    node.begin(createRaft(consensus, recovered, node.time()))
+    peers.peering.joined()
+  }
+  void peers.bootstrap.run().then(begin, (error: Error) => events.failed(error))
+}
+
 /** @param promisedMs the longest lease that this node may have granted before it restarted, in ms. */
-export function raftConfig(
+function raftConfig(
   { raft, limits, snapshot }: ResolvedConfig,
   id: string,
   promisedMs: number,
@@ -29,4 +200,21 @@ export function raftConfig(
     retainBytes: snapshot.keepBytes,
     seed: Math.floor(entropy.random() * 2 ** 32),
   }
+}
+
+/**
+ * A node without a `cluster` section talks to no other node, so on the data of a cluster with other voters it would
+ * wait for ever.
+ *
+ * @throws `IDENTITY_MISMATCH` - this node cannot lead without the votes of others.
+ */
+function checkIsAlone({ voters, outgoing }: Membership, id: NodeId, dir: string | undefined): void {
+  const others = [...voters, ...outgoing].filter((voter) => voter !== id)
+  if (others.length === 0) return
+  const names = [...new Set([...voters, ...outgoing])].map((voter) => voter.split('/')[0]!)
+  const expected = `the section of the cluster that ${dir ?? 'the data'} belongs to: its voters are ${names.join(', ')}`
+  const lost = 'If the others are lost permanently, run "npx concord-kv recover"'
+  throw new ConcordError('IDENTITY_MISMATCH', `cluster: found none, expected ${expected}. ${lost}`, {
+    details: { field: 'cluster', voters: names },
+  })
 }

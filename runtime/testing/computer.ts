@@ -5,7 +5,7 @@
 import type { Clock } from '../../core/ports.ts'
 import type { StartAct } from '../open/accept-loss.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import { type NodePorts, openResolved } from '../open/open.ts'
+import { type OpenPorts, openResolved } from '../open/open.ts'
 import { filesOf, type NodeStorage, openStorage } from '../open/node-storage.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { type MemoryNetwork, memoryTransport } from '../transport/memory.ts'
@@ -83,7 +83,7 @@ export class Computer {
     return openResolved(config, this.#portsOf(process, over), act)
   }
 
-  #portsOf({ clock, entropy }: SimulatedProcess, over: (storage: NodeStorage) => NodeStorage): NodePorts {
+  #portsOf({ clock, entropy }: SimulatedProcess, over: (storage: NodeStorage) => NodeStorage): OpenPorts {
     const { network } = this.#around
     return {
       clock,

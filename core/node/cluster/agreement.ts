@@ -14,18 +14,13 @@ import type { SettingValues } from './member-data.ts'
 import type { Network } from '../peers/network.ts'
 import { objections } from './support-check.ts'
 import type { CallDeadline } from '../replicated-log.ts'
-import type { NodeContext } from '../node-context.ts'
+import type { NodeState } from '../node-state.ts'
 
 /** Between two attempts. */
 const ROUND_MS = 2000
 
-export type AgreementOwner = Pick<
-  NodeContext,
-  'self' | 'machine' | 'membership' | 'leads' | 'nowMs' | 'log' | 'disagreed'
->
-
 export class SettingsAgreement {
-  readonly #owner: AgreementOwner
+  readonly #node: NodeState
   readonly #network: Network
   readonly #wanted: SettingValues
   #askedAtMs = -Infinity
@@ -33,8 +28,8 @@ export class SettingsAgreement {
   #reported = ''
 
   /** @param wanted by this node's config. */
-  constructor(owner: AgreementOwner, network: Network, wanted: SettingValues) {
-    this.#owner = owner
+  constructor(node: NodeState, network: Network, wanted: SettingValues) {
+    this.#node = node
     this.#network = network
     this.#wanted = wanted
   }
@@ -43,10 +38,10 @@ export class SettingsAgreement {
    * Called at every tick. Asks the members if this node leads, and its config requests other values than
    * those in the log.
    */
-  consider(): void {
-    const now = this.#owner.nowMs()
-    if (!this.#owner.leads() || this.#asking || now - this.#askedAtMs < ROUND_MS) return
-    const { settings } = this.#owner.machine()
+  maybeAgree(): void {
+    const now = this.#node.nowMs()
+    if (!this.#node.leads || this.#asking || now - this.#askedAtMs < ROUND_MS) return
+    const { settings } = this.#node.machine
     const others = Object.entries(this.#wanted).filter(
       ([name, value]) => settings[name as keyof Settings] !== value,
     )
@@ -60,10 +55,10 @@ export class SettingsAgreement {
   }
 
   async #agree(values: SettingValues): Promise<void> {
-    const [objection] = await objections(this.#owner, this.#network, { kind: 'settings', values })
+    const [objection] = await objections(this.#node, this.#network, { kind: 'settings', values })
     if (objection !== undefined) return this.#report(values, `${objection.member}: ${objection.reason}`)
     this.#reported = ''
-    await this.#owner.log((writer) => encodeSettings(writer, { space: USERS }, values))
+    await this.#node.proposeInternal((writer) => encodeSettings(writer, { space: USERS }, values))
   }
 
   /**
@@ -72,7 +67,7 @@ export class SettingsAgreement {
    * @throws `UNSUPPORTED`, `NOT_READY` - the member that the error names does not, or has not answered.
    */
   async confirm(values: SettingValues, deadline: CallDeadline): Promise<void> {
-    const found = await objections(this.#owner, this.#network, { kind: 'settings', values }, deadline)
+    const found = await objections(this.#node, this.#network, { kind: 'settings', values }, deadline)
     const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
     if (objection === undefined) return
     const { member, reason, isAnswer } = objection
@@ -82,14 +77,14 @@ export class SettingsAgreement {
     throw new ConcordError(isAnswer ? 'UNSUPPORTED' : 'NOT_READY', text, { details: { member } })
   }
 
-  /** Like `ask`, and then writes the values to the log. */
+  /** Like `confirm`, and then writes the values to the log. */
   async raise(values: SettingValues, deadline: CallDeadline): Promise<void> {
     await this.confirm(values, deadline)
-    await this.#owner.log((writer) => encodeSettings(writer, { space: USERS }, values))
+    await this.#node.proposeInternal((writer) => encodeSettings(writer, { space: USERS }, values))
   }
 
   #report(values: SettingValues, why: string): void {
-    if (why !== this.#reported) this.#owner.disagreed(values, why)
+    if (why !== this.#reported) this.#node.events.disagreed(values, why)
     this.#reported = why
   }
 

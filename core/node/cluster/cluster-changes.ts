@@ -11,6 +11,7 @@ import {
   membershipDue,
   membershipNow,
   proposeMembership,
+  status,
 } from '../../raft/index.ts'
 import type {
   Membership,
@@ -20,17 +21,11 @@ import type {
   TransferEnd,
 } from '../../raft/index.ts'
 import { type Leader, type Operated, type Operation, execute } from './admin.ts'
-import type { Network } from '../peers/network.ts'
 import { decodeOperated } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
-import type { Guard } from '../../machine/index.ts'
+import { type Guard, guardHolds } from '../../machine/index.ts'
 import type { AuthorizedCall } from '../replicated-log.ts'
-import type { NodeContext } from '../node-context.ts'
-
-type ClusterChangesOwner = Pick<
-  NodeContext,
-  'raft' | 'time' | 'leads' | 'leader' | 'refusal' | 'ledBy' | 'holds' | 'within' | 'input' | 'plan'
->
+import type { RaftNode } from '../node.ts'
 
 /**
  * Computes the requested change from the current membership; undefined when nothing is left to do. Throws the
@@ -69,28 +64,13 @@ const TRANSIENT: ReadonlySet<string> = new Set(['notEstablished', 'inProgress', 
 const FINAL: ReadonlySet<string> = new Set(['lastVoter', 'tombstoned', 'invalid'])
 
 export class ClusterChanges implements Leader {
-  readonly #owner: ClusterChangesOwner
-  readonly #network: Network
-  readonly #voters: number
-  readonly #slowDisk: (successor: NodeId) => void
+  readonly #node: RaftNode
   #pending: Pending[] = []
   #handovers: Handover[] = []
   #yieldsFromMs = -Infinity
 
-  /**
-   * @param voters the intended number of voters; see `membershipDue`.
-   * @param slowDisk is called when leadership goes to another node because that has a faster disk.
-   */
-  constructor(
-    owner: ClusterChangesOwner,
-    network: Network,
-    voters: number,
-    slowDisk: (successor: NodeId) => void,
-  ) {
-    this.#owner = owner
-    this.#slowDisk = slowDisk
-    this.#network = network
-    this.#voters = voters
+  constructor(node: RaftNode) {
+    this.#node = node
   }
 
   get isIdle(): boolean {
@@ -105,7 +85,7 @@ export class ClusterChanges implements Leader {
    */
   async operate(operation: Operation, call: AuthorizedCall): Promise<Operated> {
     for (;;) {
-      await this.#owner.ledBy(call)
+      await this.#node.readPoint('strong', 0, call)
       try {
         return await this.#operateAtLeader(operation, call)
       } catch (error) {
@@ -118,9 +98,9 @@ export class ClusterChanges implements Leader {
 
   async #operateAtLeader(operation: Operation, call: AuthorizedCall): Promise<Operated> {
     const leader = this.leader()
-    if (this.#owner.leads() || leader === null) return this.operateHere(operation, call)
+    if (this.#node.leads || leader === null) return this.operateHere(operation, call)
     const request = encodeCall({ kind: 'operate', operation, guard: call.guard })
-    return decodeOperated(await this.#network.call(leader, request, call))
+    return decodeOperated(await this.#node.ports.network.call(leader, request, call))
   }
 
   /** Runs the operation on this node, if it leads. */
@@ -131,12 +111,12 @@ export class ClusterChanges implements Leader {
 
   /**
    * Leadership transfers and questions to nodes outside the cluster are not proposed: they are authorized
-   * here. Proposed changes are authorized again by `#advance`.
+   * here. Proposed changes are authorized again by `#advanceOne`.
    */
   async #authorized(call: AuthorizedCall): Promise<void> {
     while (call.guard !== undefined) {
-      if (!this.#owner.leads()) throw new ConcordError('NOT_LEADER', 'this node does not lead')
-      await this.#owner.ledBy(call)
+      if (!this.#node.leads) throw new ConcordError('NOT_LEADER', 'this node does not lead')
+      await this.#node.readPoint('strong', 0, call)
       if (this.#isAuthorized(call.guard, 'not-applied')) return
     }
   }
@@ -146,8 +126,9 @@ export class ClusterChanges implements Leader {
    * confirmed.
    */
   #isAuthorized(guard: Guard, outcome: Outcome): boolean {
-    const holds = this.#owner.holds(guard)
-    if (holds !== false) return holds === true
+    const { machine, raft } = this.#node
+    if (machine.appliedIndex < status(raft).commitIndex) return false
+    if (guardHolds(machine, guard)) return true
     const why = 'permissions have changed since the call was authorized'
     throw new ConcordError('RIGHTS_CHANGED', why, { outcome, retryable: true })
   }
@@ -155,20 +136,20 @@ export class ClusterChanges implements Leader {
   // ------------------------------------------------------------------------------------ at the leader
 
   get membership(): Membership {
-    return membershipNow(this.#owner.raft()).membership
+    return this.#node.membership
   }
 
   leader(): NodeId | null {
-    return this.#owner.leader()
+    return this.#node.leader.id
   }
 
   invite(address: string, call: AuthorizedCall): Promise<NodeId> {
-    return this.#network.invite(address, call)
+    return this.#node.ports.network.invite(address, call)
   }
 
   /** Resolves when the membership is as requested, and committed. */
   change(request: ChangeRequest, { deadlineMs, guard }: AuthorizedCall): Promise<void> {
-    if (!this.#owner.leads()) {
+    if (!this.#node.leads) {
       return Promise.reject(new ConcordError('NOT_LEADER', 'this node does not lead'))
     }
     if (this.#pending.length >= MAX_PENDING) {
@@ -177,41 +158,41 @@ export class ClusterChanges implements Leader {
     const done = new Promise<void>((resolve, reject) => {
       this.#pending.push({ request, deadlineMs, guard, resolve, reject, proposed: false })
     })
-    this.look()
+    this.advance()
     return done
   }
 
-  /** At every tick, and after a turn with a waiting caller. */
-  look(): void {
+  /** Proposes or completes the requested changes. Called in every turn. */
+  advance(): void {
     if (this.#pending.length === 0) return
-    const settled = isMembershipSettled(this.#owner.raft())
-    this.#pending = this.#pending.filter((pending) => !this.#advance(pending, settled))
+    const settled = isMembershipSettled(this.#node.raft)
+    this.#pending = this.#pending.filter((pending) => !this.#advanceOne(pending, settled))
   }
 
   /** Proposes the change that the policy requires, if this node leads. */
-  considerPolicy(): void {
-    if (!this.#owner.leads()) return
-    const due = membershipDue(this.#owner.raft(), this.#voters)
-    if (due !== undefined && proposeMembership(this.#owner.raft(), this.#owner.time(), due).ok)
-      this.#owner.plan()
+  maybeChangeMembership(): void {
+    if (!this.#node.leads) return
+    const due = membershipDue(this.#node.raft, this.#node.limits.voters)
+    if (due !== undefined && proposeMembership(this.#node.raft, this.#node.time(), due).ok)
+      this.#node.schedule()
   }
 
   /** True when the caller has been answered. */
-  #advance(pending: Pending, settled: boolean): boolean {
+  #advanceOne(pending: Pending, settled: boolean): boolean {
     const outcome = pending.proposed ? 'unknown' : 'not-applied'
-    if (!this.#owner.leads()) {
+    if (!this.#node.leads) {
       const why = 'this node does not lead any more'
       pending.reject(new ConcordError('NOT_LEADER', why, { outcome, retryable: true }))
       return true
     }
-    if (this.#owner.time().monotonicMs >= pending.deadlineMs) {
+    if (this.#node.time().monotonicMs >= pending.deadlineMs) {
       const why = 'the membership did not change in time'
       pending.reject(new ConcordError('TIMEOUT', why, { outcome, retryable: true }))
       return true
     }
     if (!settled) return false
     try {
-      const change = pending.request(membershipNow(this.#owner.raft()))
+      const change = pending.request(membershipNow(this.#node.raft))
       if (change !== undefined) {
         const { guard } = pending
         return (guard === undefined || this.#isAuthorized(guard, outcome)) && this.#propose(pending, change)
@@ -224,10 +205,10 @@ export class ClusterChanges implements Leader {
   }
 
   #propose(pending: Pending, change: MembershipChange): boolean {
-    const proposal = proposeMembership(this.#owner.raft(), this.#owner.time(), change)
+    const proposal = proposeMembership(this.#node.raft, this.#node.time(), change)
     if (proposal.ok) {
       pending.proposed = true
-      this.#owner.plan()
+      this.#node.schedule()
       return false
     }
     if (TRANSIENT.has(proposal.reason)) return false
@@ -242,12 +223,12 @@ export class ClusterChanges implements Leader {
    * as far as this node knows.
    */
   handOver(to?: NodeId): Promise<NodeId | null> {
-    const refusal = this.#owner.refusal()
+    const refusal = this.#node.refusal
     if (refusal !== undefined) return Promise.reject(refusal)
     const done = new Promise<NodeId | null>((resolve, reject) => {
       this.#handovers.push({ to, resolve, reject })
     })
-    this.#owner.input({ type: 'transfer', to })
+    this.#node.input({ type: 'transfer', to })
     return done
   }
 
@@ -256,29 +237,29 @@ export class ClusterChanges implements Leader {
    * the stop continues.
    */
   async yieldLeadership(timeoutMs: number): Promise<void> {
-    if (!this.#owner.leads() || this.membership.voters.length < 2) return
-    const deadline = { deadlineMs: this.#owner.time().monotonicMs + timeoutMs }
-    await this.#owner.within(this.handOver(), deadline).catch(() => undefined)
+    if (!this.#node.leads || this.membership.voters.length < 2) return
+    const deadline = { deadlineMs: this.#node.time().monotonicMs + timeoutMs }
+    await this.#node.within(this.handOver(), deadline).catch(() => undefined)
   }
 
   /** The volume here is full: leadership goes to a voter that has room, if there is one. At every tick. */
-  considerRoom(): void {
+  maybeYieldForSpace(): void {
     this.#yieldTo(successorWithRoom)
   }
 
   /** The disk here is much slower than those of a quorum: leadership goes to a voter with a faster one. At every tick. */
-  considerDisk(): void {
+  maybeYieldForSlowDisk(): void {
     const to = this.#yieldTo(successorWithFasterDisk)
-    if (to !== undefined) this.#slowDisk(to)
+    if (to !== undefined) this.#node.events.slowDisk?.(to)
   }
 
   #yieldTo(find: typeof successorWithRoom): NodeId | undefined {
-    const { monotonicMs } = this.#owner.time()
-    if (!this.#owner.leads() || monotonicMs < this.#yieldsFromMs) return undefined
-    const to = find(this.#owner.raft(), SUCCESSOR_BYTES)
+    const { monotonicMs } = this.#node.time()
+    if (!this.#node.leads || monotonicMs < this.#yieldsFromMs) return undefined
+    const to = find(this.#node.raft, SUCCESSOR_BYTES)
     if (to === undefined) return undefined
     this.#yieldsFromMs = monotonicMs + YIELD_AGAIN_MS
-    this.#owner.input({ type: 'transfer', to })
+    this.#node.input({ type: 'transfer', to })
     return to
   }
 

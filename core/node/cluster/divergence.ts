@@ -15,7 +15,7 @@ import { CommittedConflict } from '../../raft/index.ts'
 import type { Index, NodeId } from '../../raft/index.ts'
 import type { Network } from '../peers/network.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
-import type { NodeContext } from '../node-context.ts'
+import type { NodeState } from '../node-state.ts'
 
 /** Entries between two comparisons. */
 export const COMPARE_EVERY = 128
@@ -33,13 +33,8 @@ export interface Comparison {
   readonly own: string
 }
 
-export type DivergenceOwner = Pick<
-  NodeContext,
-  'self' | 'machine' | 'membership' | 'leads' | 'otherLeader' | 'nowMs' | 'log' | 'doubt' | 'differing'
->
-
 export class Divergence {
-  readonly #owner: DivergenceOwner
+  readonly #node: NodeState
   readonly #network: Network
   /** This node's hashes, by index. */
   readonly #own = new Map<Index, string>()
@@ -48,8 +43,8 @@ export class Divergence {
     | { readonly index: Index; readonly sinceMs: number; readonly hashes: Map<NodeId, string> }
     | undefined
 
-  constructor(owner: DivergenceOwner, network: Network) {
-    this.#owner = owner
+  constructor(node: NodeState, network: Network) {
+    this.#node = node
     this.#network = network
   }
 
@@ -66,17 +61,17 @@ export class Divergence {
   }
 
   #note(index: Index, replay: boolean): void {
-    const hash = stateHash(this.#owner.machine())
+    const hash = stateHash(this.#node.machine)
     this.#own.set(index, hash)
     for (const old of this.#own.keys()) if (this.#own.size > REMEMBERED) this.#own.delete(old)
     const voters = this.#voters()
-    const self = this.#owner.self()
+    const self = this.#node.id
     if (replay || voters.length < 2 || !voters.includes(self)) return
-    if (this.#owner.leads()) return this.reported(self, index, hash)
-    const leader = this.#owner.otherLeader()
+    if (this.#node.leads) return this.reported(self, index, hash)
+    const leader = this.#node.leader.otherId
     if (leader === null) return
     const request = encodeCall({ kind: 'hash', member: self, index, hash })
-    const deadline = { deadlineMs: this.#owner.nowMs() + TIMEOUT_MS }
+    const deadline = { deadlineMs: this.#node.nowMs() + TIMEOUT_MS }
     void this.#network.call(leader, request, deadline).catch(() => undefined)
   }
 
@@ -86,24 +81,24 @@ export class Divergence {
     if (!voters.includes(member) || index < (this.#reports?.index ?? 0)) return
     if (this.#reports?.index !== index) {
       this.#log()
-      this.#reports = { index, sinceMs: this.#owner.nowMs(), hashes: new Map() }
+      this.#reports = { index, sinceMs: this.#node.nowMs(), hashes: new Map() }
     }
     this.#reports.hashes.set(member, hash)
     if (voters.every((id) => this.#reports!.hashes.has(id))) this.#log()
   }
 
   /** Called at every tick: stops waiting for voters that have not reported in time. */
-  consider(): void {
-    if (this.#reports !== undefined && this.#owner.nowMs() - this.#reports.sinceMs >= REPORTS_MS) this.#log()
+  maybeCompare(): void {
+    if (this.#reports !== undefined && this.#node.nowMs() - this.#reports.sinceMs >= REPORTS_MS) this.#log()
   }
 
   /** A single voter has no other to be compared with. */
   #log(): void {
     const reports = this.#reports
     this.#reports = undefined
-    if (reports === undefined || reports.hashes.size < 2 || !this.#owner.leads()) return
+    if (reports === undefined || reports.hashes.size < 2 || !this.#node.leads) return
     const table = { index: reports.index, voters: this.#voters().length, hashes: [...reports.hashes] }
-    void this.#owner.log((writer) => encodeHashes(writer, table)).catch(() => undefined)
+    void this.#node.proposeInternal((writer) => encodeHashes(writer, table)).catch(() => undefined)
   }
 
   #compare({ index, voters, hashes }: HashTable): void {
@@ -113,12 +108,12 @@ export class Divergence {
     for (const [, hash] of hashes) counts.set(hash, (counts.get(hash) ?? 0) + 1)
     const agreed = [...counts].find(([, count]) => 2 * count > voters)
     if (agreed !== undefined && agreed[0] !== own) throw diverged(index, own, agreed[0], agreed[1], voters)
-    this.#owner.doubt(agreed === undefined && [...counts.keys()].some((hash) => hash !== own))
-    if ([...counts.keys()].some((hash) => hash !== own)) this.#owner.differing({ index, hashes, own })
+    this.#node.snapshots.inDoubt = agreed === undefined && [...counts.keys()].some((hash) => hash !== own)
+    if ([...counts.keys()].some((hash) => hash !== own)) this.#node.events.differing({ index, hashes, own })
   }
 
   #voters(): NodeId[] {
-    const { voters, outgoing } = this.#owner.membership()
+    const { voters, outgoing } = this.#node.membership
     return [...new Set([...voters, ...outgoing])]
   }
 }

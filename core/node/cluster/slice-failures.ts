@@ -14,14 +14,12 @@ import {
   encodeSliceRecord,
 } from '../../machine/index.ts'
 import type { Index } from '../../raft/index.ts'
-import type { NodeContext } from '../node-context.ts'
+import type { NodeState } from '../node-state.ts'
 
 /** Delay of a record without failures, and of the next attempt to write a record. */
 const RECORD_MS = 1000
 /** Records that wait for another attempt; older ones are dropped, which only leaves their entries unknown. */
 const MAX_UNWRITTEN = 256
-
-type SliceFailuresOwner = Pick<NodeContext, 'self' | 'leads' | 'nowMs'>
 
 export interface SliceFailuresPorts {
   /** Writes a command to the log, also while the node drains. */
@@ -33,7 +31,7 @@ export interface SliceFailuresPorts {
 export class SliceFailures {
   /** By plugin, since the start of the node. */
   readonly counts = new Map<string, number>()
-  readonly #owner: SliceFailuresOwner
+  readonly #node: NodeState
   readonly #ports: SliceFailuresPorts
   readonly #history: RecordedHistory | undefined
   /** The first entry of the next record. */
@@ -45,12 +43,12 @@ export class SliceFailures {
 
   /** @param appliedIndex of the state with which the node starts. */
   constructor(
-    owner: SliceFailuresOwner,
+    node: NodeState,
     ports: SliceFailuresPorts,
     appliedIndex: Index,
     history: RecordedHistory | undefined,
   ) {
-    this.#owner = owner
+    this.#node = node
     this.#ports = ports
     this.#from = appliedIndex + 1
     this.#history = history
@@ -60,7 +58,7 @@ export class SliceFailures {
   applied(index: Index, all: readonly SliceFailure[]): void {
     const failures = all.filter(({ isRecorded }) => !isRecorded)
     if (failures.length === 0 && this.#history?.covers(index) === true) return
-    if (this.#through === undefined) this.#notBeforeMs = this.#owner.nowMs() + RECORD_MS
+    if (this.#through === undefined) this.#notBeforeMs = this.#node.nowMs() + RECORD_MS
     this.#through = index
     if (failures.length === 0) return
     this.#record(failures)
@@ -79,17 +77,17 @@ export class SliceFailures {
 
   /** Called at every tick. */
   maybeRecord(): void {
-    const isDue = this.#unwritten.length > 0 || (this.#through !== undefined && this.#owner.leads())
-    if (!isDue || this.#owner.nowMs() < this.#notBeforeMs) return
-    this.#notBeforeMs = this.#owner.nowMs() + RECORD_MS
+    const isDue = this.#unwritten.length > 0 || (this.#through !== undefined && this.#node.leads)
+    if (!isDue || this.#node.nowMs() < this.#notBeforeMs) return
+    this.#notBeforeMs = this.#node.nowMs() + RECORD_MS
     for (const record of this.#unwritten.splice(0)) this.#write(record)
-    if (this.#owner.leads()) this.#record([])
+    if (this.#node.leads) this.#record([])
   }
 
   #record(failures: readonly SliceFailure[]): void {
     const through = this.#through
     if (through === undefined) return
-    this.#write({ member: this.#owner.self(), from: this.#from, through, failures })
+    this.#write({ member: this.#node.id, from: this.#from, through, failures })
     this.#from = through + 1
     this.#through = undefined
   }

@@ -8,7 +8,7 @@ import type { Network } from '../peers/network.ts'
 import { decodeObjection } from '../peers/peer-answers.ts'
 import { type PeerCall, encodeCall } from '../peers/peer-calls.ts'
 import type { CallDeadline } from '../replicated-log.ts'
-import type { NodeContext } from '../node-context.ts'
+import type { NodeState } from '../node-state.ts'
 
 /** A member that has not answered within this time counts as an objection. */
 const ANSWER_MS = 1000
@@ -23,15 +23,15 @@ export interface Objection {
 
 /** The objections of all other members, learners included. */
 export async function objections(
-  asker: Pick<NodeContext, 'self' | 'membership' | 'nowMs'>,
+  asker: NodeState,
   network: Network,
   call: PeerCall,
   deadline: CallDeadline = { deadlineMs: Infinity },
 ): Promise<Objection[]> {
   const bounded = { ...deadline, deadlineMs: Math.min(deadline.deadlineMs, asker.nowMs() + ANSWER_MS) }
   const request = encodeCall(call)
-  const self = asker.self()
-  const others = Object.entries(asker.membership().members).filter(([id]) => id !== self)
+  const self = asker.id
+  const others = Object.entries(asker.membership.members).filter(([id]) => id !== self)
   const all = await Promise.all(
     others.map(([id, { name: member }]) =>
       network.call(id, request, bounded).then(

@@ -15,10 +15,9 @@ import {
   encodeState,
 } from './peer-answers.ts'
 import { decodeCall, type PeerCall } from './peer-calls.ts'
-import type { Operated, Operation } from '../cluster/admin.ts'
-import type { DueKey } from '../expiry.ts'
-import type { ReadPoint } from '../read-waiters.ts'
-import type { AuthorizedCall, CallDeadline } from '../replicated-log.ts'
+import type { Machine } from '../../machine/index.ts'
+import type { Reader } from '../read.ts'
+import type { ClusterChanges } from '../cluster/cluster-changes.ts'
 import type { SettingsAgreement } from '../cluster/agreement.ts'
 import type { MemberQueries } from '../cluster/member-queries.ts'
 import type { Divergence } from '../cluster/divergence.ts'
@@ -27,7 +26,7 @@ import type { Divergence } from '../cluster/divergence.ts'
 const TIMEOUT_MS = 10_000
 /** Most bytes of a block of the change log in one answer. */
 const PIECE_BYTES = 1024 * 1024
-/** The calling node repeats a read after a second (remote-reads.ts): it waits here no longer than that. */
+/** The calling node repeats a read after a second (read.ts): it waits here no longer than that. */
 const READ_TIMEOUT_MS = 1000
 
 export interface ServingNode {
@@ -38,14 +37,10 @@ export interface ServingNode {
    * appended.
    */
   append(datas: readonly Uint8Array[]): EntryId
-  /** Does not wait until this node has applied the entries up to the point. */
-  pointForPeer(level: 'leader' | 'strong', deadline: CallDeadline): Promise<ReadPoint>
-  /** Only on this node, like `operateHere`. */
-  expireHere(keys: readonly DueKey[], deadline: CallDeadline): Promise<void>
-  readonly appliedIndex: number
+  readonly machine: Pick<Machine, 'appliedIndex'>
   clusterTimeNow(): number
-  /** Only on this node: the calling node looks for the leader itself. */
-  operateHere(operation: Operation, call: AuthorizedCall): Promise<Operated>
+  readonly reader: Pick<Reader, 'pointForPeer' | 'expireHere'>
+  readonly changes: Pick<ClusterChanges, 'operateHere'>
   /** Absent when no plugin reads it. */
   readonly changeLog?: Pick<NodeChangeLog, 'blockWith'> | undefined
   readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionToSlice' | 'objectionToRetirement'> & {
@@ -78,12 +73,14 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
     case 'place':
       return encodePlaced(node.append(call.datas))
     case 'read':
-      return encodePoint(await node.pointForPeer(call.level, deadline))
+      return encodePoint(await node.reader.pointForPeer(call.level, deadline))
     case 'expire':
-      await node.expireHere(call.keys, deadline)
-      return encodePoint({ index: node.appliedIndex, clusterTime: node.clusterTimeNow() })
+      await node.reader.expireHere(call.keys, deadline)
+      return encodePoint({ index: node.machine.appliedIndex, clusterTime: node.clusterTimeNow() })
     case 'operate':
-      return encodeOperated(await node.operateHere(call.operation, { ...deadline, guard: call.guard }))
+      return encodeOperated(
+        await node.changes.operateHere(call.operation, { ...deadline, guard: call.guard }),
+      )
     case 'hash':
       memberQueries.divergence.reported(call.member, call.index, call.hash)
       return encodeObjection('')

@@ -10,19 +10,19 @@ import type { Machine, Slice } from '../../machine/index.ts'
 import type { Clock, SnapshotReader, SnapshotStore, SnapshotWriter } from '../../ports.ts'
 import type { SnapshotMeta, SnapshotRead, SnapshotWrite } from '../../raft/index.ts'
 import { unusableStateError } from '../state-errors.ts'
-import type { NodeContext } from '../node-context.ts'
+import type { RaftNode } from '../node.ts'
 
 /** A snapshot that no peer has read for this long is closed. */
 const IDLE_MS = 30_000
 /** Pause after a snapshot that could not be stored: it would be sent again at once, and fail again. */
 const REFUSED_MS = 1000
 
-type InstallOwner = Pick<NodeContext, 'input' | 'failed'>
+type InstallingNode = Pick<RaftNode, 'input' | 'fail'>
 
 export interface InstallPorts {
   readonly clock: Clock
   readonly snapshots: SnapshotStore
-  /** See `DriverPorts.dataDir`. */
+  /** See `NodePorts.dataDir`. */
   readonly dataDir?: string | undefined
 }
 
@@ -47,7 +47,7 @@ type Chunk = Extract<SnapshotWrite, { kind: 'chunk' }>
 export class Installs {
   readonly #ports: InstallPorts
   readonly #slices: readonly Slice[]
-  readonly #owner: InstallOwner
+  readonly #node: InstallingNode
   #incoming: Incoming | undefined
   /** The newest snapshot that was received. */
   #received: Installed | undefined
@@ -57,10 +57,10 @@ export class Installs {
   #writing: Promise<void> = Promise.resolve()
   #stopped = false
 
-  constructor(ports: InstallPorts, slices: readonly Slice[], owner: InstallOwner) {
+  constructor(ports: InstallPorts, slices: readonly Slice[], node: InstallingNode) {
     this.#ports = ports
     this.#slices = slices
-    this.#owner = owner
+    this.#node = node
   }
 
   /** Returns the snapshot that the core has just installed. */
@@ -79,12 +79,12 @@ export class Installs {
     const { index } = meta
     try {
       const reader = await this.#open(meta)
-      if (reader === undefined) return this.#owner.input({ type: 'snapshotReadFailed', to, index })
+      if (reader === undefined) return this.#node.input({ type: 'snapshotReadFailed', to, index })
       const data = await reader.read(offset, maxBytes)
       const done = offset + data.length >= reader.sizeBytes
-      this.#owner.input({ type: 'snapshotChunkRead', to, index, offset, data, done })
+      this.#node.input({ type: 'snapshotChunkRead', to, index, offset, data, done })
     } catch (error) {
-      this.#owner.failed(error as Error)
+      this.#node.fail(error as Error)
     }
   }
 
@@ -110,7 +110,7 @@ export class Installs {
   }
 
   /** Called at every tick. */
-  tidy(): void {
+  closeIdleReader(): void {
     const { clock } = this.#ports
     if (this.#outgoing === undefined || clock.monotonicMs() - this.#outgoing.usedMs < IDLE_MS) return
     this.#reading = this.#reading.then(() => this.#closeOutgoing())
@@ -126,7 +126,7 @@ export class Installs {
     for (const request of requests) {
       this.#writing = this.#writing
         .then(() => (request.kind === 'abort' ? this.#drop() : this.#write(request)))
-        .catch((error: Error) => this.#owner.failed(error))
+        .catch((error: Error) => this.#node.fail(error))
     }
   }
 
@@ -142,7 +142,7 @@ export class Installs {
       if (!ConcordError.is(error) || error.code !== 'STORAGE_FULL') throw error
       this.#received = undefined
       await this.#drop().catch(() => undefined)
-      this.#refuse(chunk.meta.index)
+      this.#rejectLater(chunk.meta.index)
     }
   }
 
@@ -161,14 +161,14 @@ export class Installs {
     await incoming.writer.write(data)
     const sizeBytes = offset + data.length
     if (machine === undefined) {
-      return this.#owner.input({ type: 'snapshotChunkWritten', index, offset: sizeBytes })
+      return this.#node.input({ type: 'snapshotChunkWritten', index, offset: sizeBytes })
     }
     await incoming.writer.commit()
     this.#incoming = undefined
     const durationMs = this.#ports.clock.monotonicMs() - incoming.startedMs
     const received = { meta, machine, sizeBytes, durationMs }
     this.#received = received
-    this.#owner.input({ type: 'snapshotReceived', index })
+    this.#node.input({ type: 'snapshotReceived', index })
     // Runs after the turn that this has scheduled: if the log has overtaken the snapshot, the machine is not
     // needed.
     this.#ports.clock.soon(() => {
@@ -191,12 +191,12 @@ export class Installs {
     await this.#drop()
     if (!(error instanceof MalformedError))
       throw unusableStateError(error, `snapshot at index ${meta.index}`, this.#ports.dataDir)
-    this.#refuse(meta.index)
+    this.#rejectLater(meta.index)
   }
 
-  #refuse(index: number): void {
+  #rejectLater(index: number): void {
     this.#ports.clock.after(REFUSED_MS, () => {
-      if (!this.#stopped) this.#owner.input({ type: 'snapshotRejected', index })
+      if (!this.#stopped) this.#node.input({ type: 'snapshotRejected', index })
     })
   }
 

@@ -11,7 +11,7 @@ import type { NodeId } from '../../raft/index.ts'
 import type { Network } from '../peers/network.ts'
 import { decodeChanges } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
-import type { NodeContext } from '../node-context.ts'
+import type { LeaderView, NodeState } from '../node-state.ts'
 
 /** For one answer. */
 const TIMEOUT_MS = 5000
@@ -30,29 +30,31 @@ const TRANSIENT: readonly string[] = [
   'STOPPED',
 ]
 
-type MissingOwner = Pick<NodeContext, 'self' | 'leader' | 'membership' | 'nowMs' | 'refusal' | 'failed'>
+type FetchingNode = Pick<NodeState, 'id' | 'membership' | 'nowMs' | 'refusal' | 'fail'> & {
+  readonly leader: Pick<LeaderView, 'id'>
+}
 
 export class MissingChanges {
   readonly #log: NodeChangeLog
   readonly #network: Pick<Network, 'call'>
-  readonly #owner: MissingOwner
+  readonly #node: FetchingNode
   #isUnderWay = false
   #notBeforeMs = -Infinity
   #rounds = 0
 
-  constructor(log: NodeChangeLog, network: Pick<Network, 'call'>, owner: MissingOwner) {
+  constructor(log: NodeChangeLog, network: Pick<Network, 'call'>, node: FetchingNode) {
     this.#log = log
     this.#network = network
-    this.#owner = owner
+    this.#node = node
   }
 
   /** Called at every tick. */
-  consider(): void {
+  maybeFetch(): void {
     if (this.#isUnderWay || this.#log.gap === undefined) return
-    if (this.#owner.nowMs() < this.#notBeforeMs || this.#owner.membership().voters.length === 0) return
+    if (this.#node.nowMs() < this.#notBeforeMs || this.#node.membership.voters.length === 0) return
     this.#isUnderWay = true
     this.#fetch()
-      .catch((error: Error) => this.#owner.failed(error))
+      .catch((error: Error) => this.#node.fail(error))
       .finally(() => (this.#isUnderWay = false))
   }
 
@@ -60,18 +62,18 @@ export class MissingChanges {
     let mayHelp = false
     for (const member of this.#others()) {
       const end = await this.#fetchFrom(member)
-      if (this.#log.gap === undefined || this.#owner.refusal() !== undefined) return
+      if (this.#log.gap === undefined || this.#node.refusal !== undefined) return
       if (end === 'later') mayHelp = true
     }
-    this.#notBeforeMs = this.#owner.nowMs() + AGAIN_MS
+    this.#notBeforeMs = this.#node.nowMs() + AGAIN_MS
     if (!mayHelp || ++this.#rounds >= MAX_ROUNDS) this.#log.giveUpGap()
   }
 
   /** The leader first: it has sent the snapshot, and is available. */
   #others(): NodeId[] {
-    const { voters, learners } = this.#owner.membership()
-    const leader = this.#owner.leader()
-    const others = [...voters, ...learners].filter((id) => id !== this.#owner.self())
+    const { voters, learners } = this.#node.membership
+    const leader = this.#node.leader.id
+    const others = [...voters, ...learners].filter((id) => id !== this.#node.id)
     return others.sort((a, b) => Number(b === leader) - Number(a === leader))
   }
 
@@ -100,7 +102,7 @@ export class MissingChanges {
     let first: ChangeBlock | undefined
     for (;;) {
       const call = encodeCall({ kind: 'changes', through, offset })
-      const deadlineMs = this.#owner.nowMs() + TIMEOUT_MS
+      const deadlineMs = this.#node.nowMs() + TIMEOUT_MS
       const { piece, ...block } = decodeChanges(await this.#network.call(member, call, { deadlineMs }))
       if (block.after >= through || block.revision < through)
         throw new ConcordError(

@@ -8,10 +8,8 @@
 import { ConcordError } from '../../errors.ts'
 import { memoryUse, snapshotSource } from '../../machine/index.ts'
 import type { Clock, SnapshotStore } from '../../ports.ts'
-import { snapshotMeta, status } from '../../raft/index.ts'
 import type { SnapshotMeta } from '../../raft/index.ts'
-import type { DriverPorts } from '../node-state.ts'
-import type { NodeContext } from '../node-context.ts'
+import type { NodePorts, NodeState } from '../node-state.ts'
 
 /** One step's worth of encoding: about half a millisecond for small records. */
 const CHUNK_BYTES = 64 * 1024
@@ -43,13 +41,11 @@ export interface SnapshotDone {
   readonly dropThrough: number
 }
 
-type SnapshotOwner = Pick<NodeContext, 'raft' | 'machine' | 'isFull' | 'snapshotTaken' | 'failed'>
-
 export class Snapshots {
   readonly #store: SnapshotStore
   readonly #clock: Clock
-  readonly #changeLog: DriverPorts['changeLog']
-  readonly #owner: SnapshotOwner
+  readonly #changeLog: NodePorts['changeLog']
+  readonly #node: NodeState
   readonly #logBytes: number
   #sinceLast = 0
   /** Size of the last snapshot that this run has taken. */
@@ -69,14 +65,14 @@ export class Snapshots {
   inDoubt = false
 
   constructor(
-    ports: Pick<DriverPorts, 'clock' | 'snapshots' | 'changeLog'>,
+    ports: Pick<NodePorts, 'clock' | 'snapshots' | 'changeLog'>,
     logBytes: number,
-    owner: SnapshotOwner,
+    node: NodeState,
   ) {
     this.#store = ports.snapshots
     this.#clock = ports.clock
     this.#changeLog = ports.changeLog
-    this.#owner = owner
+    this.#node = node
     this.#logBytes = logBytes
   }
 
@@ -96,8 +92,8 @@ export class Snapshots {
     const { dueMs } = this.#failure
     const nextMs = Math.max(this.#clock.monotonicMs() + AFTER_FAILURE_MS, dueMs + BETWEEN_FAILURES_MS)
     // A snapshot that is being written does not contain this entry, so its time does not apply.
-    const isPlanned = this.#failure.index > Math.max(this.#lastIndex, this.#begunIndex)
-    this.#failure = { index, dueMs: isPlanned ? dueMs : nextMs }
+    const isScheduled = this.#failure.index > Math.max(this.#lastIndex, this.#begunIndex)
+    this.#failure = { index, dueMs: isScheduled ? dueMs : nextMs }
   }
 
   /** @param spareBytes the memory that the data leaves free. */
@@ -108,7 +104,7 @@ export class Snapshots {
   }
 
   /** Takes a snapshot if it is due. Called in every turn: it may be time to retry. */
-  consider(): void {
+  maybeSnapshot(): void {
     if (!this.#isDue || this.#running !== undefined || this.#stopping) return
     if (this.inDoubt || this.#isBehind) return
     if (this.#clock.monotonicMs() < this.#notBeforeMs) return
@@ -116,14 +112,14 @@ export class Snapshots {
   }
 
   get #isDue(): boolean {
-    if (this.#sinceLast >= this.#dueBytes || this.#owner.machine().retiredIndex > this.#lastIndex) return true
+    if (this.#sinceLast >= this.#dueBytes || this.#node.machine.retiredIndex > this.#lastIndex) return true
     if (this.#hasShrunk()) return true
     return this.#failure.index > this.#lastIndex && this.#clock.monotonicMs() >= this.#failure.dueMs
   }
 
   /** Deletions add little to the log, so the snapshot and the log with the deleted data could stay on disk for ever. */
   #hasShrunk(): boolean {
-    const { bytes } = memoryUse(this.#owner.machine())
+    const { bytes } = memoryUse(this.#node.machine)
     this.#peakBytes = Math.max(this.#peakBytes, bytes)
     return this.#peakBytes >= Math.max(bytes * SHRUNK_FACTOR, bytes + SHRUNK_BYTES)
   }
@@ -133,7 +129,7 @@ export class Snapshots {
    * the space: a snapshot is then due as soon as it frees more than it needs itself (H37).
    */
   get #dueBytes(): number {
-    if (!this.#owner.isFull()) return this.#logBytes
+    if (!this.#node.lacksSpace) return this.#logBytes
     return Math.min(this.#logBytes, Math.max(WORTHWHILE_BYTES, this.#lastBytes))
   }
 
@@ -142,7 +138,7 @@ export class Snapshots {
    * not applied the entries up to its index yet, because a restore takes time.
    */
   get #isBehind(): boolean {
-    return this.#owner.machine().appliedIndex < status(this.#owner.raft()).snapshotIndex
+    return this.#node.machine.appliedIndex < this.#node.snapshotIndex
   }
 
   /** Takes one now; joins the one that is being taken. */
@@ -165,22 +161,22 @@ export class Snapshots {
   #start(): Promise<SnapshotDone> {
     const covered = this.#sinceLast
     const peakBytes = this.#peakBytes
-    this.#begunIndex = this.#owner.machine().appliedIndex
-    this.#peakBytes = memoryUse(this.#owner.machine()).bytes
+    this.#begunIndex = this.#node.machine.appliedIndex
+    this.#peakBytes = memoryUse(this.#node.machine).bytes
     this.#running = this.#write().then(
       (done) => {
         this.#running = undefined
         this.#sinceLast = Math.max(0, this.#sinceLast - covered)
         this.#lastBytes = done.sizeBytes
         this.#lastIndex = Math.max(this.#lastIndex, done.meta.index)
-        this.#owner.snapshotTaken(done)
+        this.#node.snapshotTaken(done)
         return done
       },
       (error: Error) => {
         this.#running = undefined
         this.#notBeforeMs = this.#clock.monotonicMs() + RETRY_MS
         this.#peakBytes = Math.max(this.#peakBytes, peakBytes)
-        if (!isPassing(error)) this.#owner.failed(error)
+        if (!isTransient(error)) this.#node.fail(error)
         throw error
       },
     )
@@ -189,10 +185,10 @@ export class Snapshots {
 
   async #write(): Promise<SnapshotDone> {
     const startedMs = this.#clock.monotonicMs()
-    const machine = this.#owner.machine()
+    const machine = this.#node.machine
     const { revision } = machine
     const dropThrough = Math.max(machine.retiredIndex, this.#failure.index)
-    const meta = snapshotMeta(this.#owner.raft(), machine.appliedIndex)
+    const meta = this.#node.snapshotMeta(machine.appliedIndex)
     const source = snapshotSource(machine)
     this.#changeLog?.close()
     let sizeBytes = 0
@@ -227,6 +223,6 @@ export class Snapshots {
 /**
  * No space, too many changes in the meantime, or the node stops: nothing is lost, a later snapshot will do.
  */
-function isPassing(error: Error): boolean {
+function isTransient(error: Error): boolean {
   return ConcordError.is(error) && ['STORAGE_FULL', 'STOPPED', 'SNAPSHOT_TOO_OLD'].includes(error.code)
 }

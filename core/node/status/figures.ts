@@ -3,11 +3,10 @@
  * totals are counted for them, without a request to any other member.
  */
 import { memoryOf } from '../../machine/index.ts'
-import type { Machine } from '../../machine/index.ts'
-import type { LogStore, PeerStats } from '../../ports.ts'
-import { status } from '../../raft/index.ts'
-import type { NodeId, Raft } from '../../raft/index.ts'
-import type { LogStatus } from '../replicated-log.ts'
+import type { PeerStats } from '../../ports.ts'
+import type { NodeId } from '../../raft/index.ts'
+import type { NodeState } from '../node-state.ts'
+import type { LogFigures, LogStatus } from '../replicated-log.ts'
 
 /**
  * A member as this node sees it now. Figures that only a leader has are null on other nodes; for this node
@@ -141,43 +140,42 @@ export interface NodeFigures {
   }
 }
 
-/** The parts of a driver that the figures are read from. */
-export interface Counted {
-  readonly raft: Raft
-  readonly log: LogStatus
-  readonly machine: Machine
-  readonly nowMs: number
-  readonly leaderChanges: number
-  readonly pending: { readonly commands: number; readonly bytes: number }
-  readonly proposals: NodeFigures['raft']['proposals']
-  readonly reads: NodeFigures['reads']
-  readonly peers: readonly PeerStats[]
-  readonly disk: ReturnType<NonNullable<LogStore['usage']>> | undefined
-  readonly changes: NodeFigures['changes']
+/** What only the implementation of the log knows. */
+interface ReplicationFacts {
+  /** The entries after this index are held in memory, and take `logBytes`. */
+  readonly baseIndex: number
+  readonly logBytes: number
+  readonly leaseLapseCount: number
+  /** The followers; empty on a node that does not lead. */
+  readonly peers: readonly { readonly id: NodeId; readonly matchIndex: number; readonly heardAtMs: number }[]
 }
 
-export function figuresOf(counted: Counted): Omit<NodeFigures, 'calls' | 'transactions'> {
-  const { log, machine, pending, proposals, reads, disk, changes } = counted
+export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures {
+  const { machine, ports } = node
+  const { changeLog } = ports
+  const { tally: proposals, count, queuedBytes } = node.proposals
+  const log = node.status()
+  const disk = ports.log.usage?.()
   const { role, term, leader, ready, commitIndex, appliedIndex, lastIndex, snapshotIndex } = log
-  const { baseIndex, logBytes, leaseLapseCount } = status(counted.raft)
+  const { baseIndex, logBytes, leaseLapseCount } = facts
   return {
     raft: {
       role,
       term,
       leader,
       isReady: ready,
-      leaderChanges: counted.leaderChanges,
+      leaderChanges: node.leader.changes,
       commitIndex,
       appliedIndex,
       lastIndex,
       snapshotIndex,
-      pendingCommands: pending.commands,
-      pendingBytes: pending.bytes,
+      pendingCommands: count,
+      pendingBytes: queuedBytes,
       proposals: { applied: proposals.applied, notApplied: proposals.notApplied, unknown: proposals.unknown },
       leaseLapses: leaseLapseCount,
     },
-    reads,
-    members: membersOf(counted),
+    reads: node.reader.figures,
+    members: membersOf(node, log, facts),
     store: {
       revision: machine.revision,
       keys: machine.users.count,
@@ -195,13 +193,13 @@ export function figuresOf(counted: Counted): Omit<NodeFigures, 'calls' | 'transa
       volumeFreeBytes: disk?.freeBytes ?? null,
       volumeBytes: disk?.totalBytes ?? null,
     },
-    changes,
+    changes: changeLog ? { oldest: changeLog.range.oldest, bytes: changeLog.sizeBytes } : null,
   }
 }
 
-function membersOf({ raft, log, peers, nowMs }: Counted): MemberFigures[] {
-  const { id: self, peers: followers, lastIndex } = status(raft)
-  const connections = new Map<NodeId, PeerStats>(peers.map((peer) => [peer.id, peer]))
+function membersOf(node: NodeState, log: LogStatus, { peers: followers }: ReplicationFacts): MemberFigures[] {
+  const nowMs = node.nowMs()
+  const connections = new Map<NodeId, PeerStats>(node.ports.network.peerStats.map((peer) => [peer.id, peer]))
   const progress = new Map(followers.map((follower) => [follower.id, follower]))
   return log.members.map(({ id, name, role, leader }) => {
     const connection = connections.get(id)
@@ -210,9 +208,9 @@ function membersOf({ raft, log, peers, nowMs }: Counted): MemberFigures[] {
       id,
       name,
       role,
-      isSelf: id === self,
+      isSelf: id === node.id,
       isLeader: leader,
-      lagEntries: follower === undefined ? null : lastIndex - follower.matchIndex,
+      lagEntries: follower === undefined ? null : log.lastIndex - follower.matchIndex,
       heardAgoMs: follower === undefined ? null : Math.max(0, nowMs - follower.heardAtMs),
       isConnected: connection?.connected ?? null,
       roundTripMs: connection?.rttMs ?? null,

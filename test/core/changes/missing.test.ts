@@ -57,12 +57,12 @@ function asking(node: Kept, others: Readonly<Record<string, Kept | 'off' | 'away
     node.log,
     { call },
     {
-      self: () => 'self',
-      leader: () => 'leader',
-      membership: () => ({ voters, outgoing: [], learners: [], members: {}, removed: [] }),
+      id: 'self',
+      leader: { id: 'leader' },
+      membership: { voters, outgoing: [], learners: [], members: {}, removed: [] },
       nowMs: () => clock.nowMs,
-      refusal: () => undefined,
-      failed: (error) => assert.fail(error),
+      refusal: undefined,
+      fail: (error) => assert.fail(error),
     },
   )
   return { missing, clock, asked }
@@ -70,7 +70,7 @@ function asking(node: Kept, others: Readonly<Record<string, Kept | 'off' | 'away
 
 async function untilDone({ missing, clock }: Asking, node: Kept): Promise<void> {
   for (let round = 0; round < 100 && node.log.gap !== undefined; round++) {
-    missing.consider()
+    missing.maybeFetch()
     await clock.advance(1000)
     await settled()
   }
@@ -114,7 +114,7 @@ test('readers get COMPACTED only after all members have been asked, and none has
   const waiting = rejection(reader.next())
   const others: Record<string, Kept | 'off' | 'away'> = { leader, other: 'away' }
   const asks = asking(node, others)
-  asks.missing.consider()
+  asks.missing.maybeFetch()
   await settled()
   assert.notEqual(node.log.gap, undefined)
   others['other'] = 'off'
@@ -151,7 +151,7 @@ test('blocks that have been received are not fetched again after a lost connecti
   const leader = await member(800, 90)
   install(node, leader)
   const cut = asking(node, goingAway(leader, 3))
-  cut.missing.consider()
+  cut.missing.maybeFetch()
   await settled()
   const through = node.log.gap!.through
   assert.ok(through > 130 && through < 800, `${through}`)
@@ -172,7 +172,7 @@ for (const has of ['all', 'a part'] as const) {
     const leader = await member(800, 90)
     install(node, leader)
     const { missing } = asking(node, goingAway(leader, 3))
-    missing.consider()
+    missing.maybeFetch()
     await settled()
     node.apply(entries.slice(800, 850))
     await node.saved()

@@ -9,7 +9,7 @@ import {
   encodeSpace,
   snapshotSource,
 } from '../../../core/machine/index.ts'
-import type { Driver } from '../../../core/node/node.ts'
+import type { RaftNode } from '../../../core/node/node.ts'
 import { TestClock, heldNode } from './held.ts'
 
 const KEYS = 2000
@@ -35,7 +35,7 @@ class SlowClock extends TestClock {
 test('a node that is still replacing its keys does not count as up to date, whatever messages it receives', async () => {
   const clock = new SlowClock()
   const { driver, failures } = await heldNode({}, 1, clock)
-  const propose = async <R>(encode: Parameters<Driver['propose']>[0]): Promise<R> => {
+  const propose = async <R>(encode: Parameters<RaftNode['propose']>[0]): Promise<R> => {
     const done = driver.propose<R>(encode, { deadlineMs: Infinity })
     await clock.settle()
     return done

@@ -10,9 +10,9 @@ import { outcome } from './outcome.ts'
 
 /** Writes until an index has been compared, and all running nodes have applied the result. */
 async function compared(cluster: TestCluster, leader: TestNode): Promise<number> {
-  const index = (Math.floor(leader.driver.appliedIndex / COMPARE_EVERY) + 1) * COMPARE_EVERY
-  while (leader.driver.appliedIndex < index) {
-    const put = outcome(leader.db.put('k', leader.driver.appliedIndex))
+  const index = (Math.floor(leader.driver.machine.appliedIndex / COMPARE_EVERY) + 1) * COMPARE_EVERY
+  while (leader.driver.machine.appliedIndex < index) {
+    const put = outcome(leader.db.put('k', leader.driver.machine.appliedIndex))
     await cluster.clock.settle()
     assert.ok(put.value)
   }

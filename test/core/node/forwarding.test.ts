@@ -27,11 +27,18 @@ class FollowerNode {
   nowMs = 0
 
   constructor() {
+    const leading = (): string | null => this.leading
     const node = {
       nowMs: () => this.nowMs,
-      leader: () => this.leading,
-      otherLeader: () => (this.leading === 'self' ? null : this.leading),
-      plan: () => this.forwarding.forward(),
+      leader: {
+        get id() {
+          return leading()
+        },
+        get otherId() {
+          return leading() === 'self' ? null : leading()
+        },
+      },
+      schedule: () => this.forwarding.forward(),
     }
     const call = (to: unknown, request: Uint8Array, deadline: CallDeadline): Promise<Uint8Array> =>
       this.#call(to as string, request, deadline)
@@ -55,12 +62,19 @@ class FollowerNode {
     })
   }
 
-  write(command: string, guarded = false): ReturnType<typeof outcome> {
+  write(command: string, hasRequestId = false): ReturnType<typeof outcome> {
     const { writer } = this.proposals
     const start = writer.length
     const done = new Promise((resolve) => {
       writer.bytes(Buffer.from(command))
-      const flags = { guarded, map: undefined, observer: undefined, bytes: 0, placed: false, settled: false }
+      const flags = {
+        hasRequestId,
+        map: undefined,
+        observer: undefined,
+        bytes: 0,
+        placed: false,
+        settled: false,
+      }
       this.proposals.add(start, { resolve, deadlineMs: 60_000, ...flags })
     })
     this.forwarding.forward()
@@ -112,17 +126,17 @@ test('H31: a replaced leader has half a second to respond; commands that it may 
   for (const next of ['b', 'self']) {
     const follower = new FollowerNode()
     const plain = follower.write('1')
-    const guarded = new FollowerNode()
-    const retried = guarded.write('1', true)
+    const hasRequestId = new FollowerNode()
+    const retried = withRequestId.write('1', true)
     const younger = follower.write('2')
-    for (const each of [follower, guarded]) {
+    for (const each of [follower, withRequestId]) {
       each.leading = null
       await each.passes(100)
       each.leading = next
       await each.passes(399)
     }
     assert.deepEqual(plain, {})
-    for (const each of [follower, guarded]) await each.passes(1)
+    for (const each of [follower, withRequestId]) await each.passes(1)
     assert.deepEqual(
       [plain.error?.code, plain.error?.outcome, plain.error?.retryable],
       ['CONNECTION_LOST', 'unknown', false],

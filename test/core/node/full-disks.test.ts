@@ -1,7 +1,7 @@
 /** Full volumes: entries that were appended before the volume was full, and operations that must continue. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { DriverPorts } from '../../../core/node/node-state.ts'
+import type { NodePorts } from '../../../core/node/node-state.ts'
 import { HeldLog, TestClock, heldNode } from './held.ts'
 import { TestCluster, type TestNode } from './nodes.ts'
 import { outcome } from './outcome.ts'
@@ -158,7 +158,7 @@ test('old changes are deleted when the volume is full, not when the process has 
     applied() {},
     freeSpace: () => deletions++,
     async stop() {},
-  } as unknown as DriverPorts['changeLog']
+  } as unknown as NodePorts['changeLog']
   const { clock, driver, spaces } = await heldNode({}, 1, new TestClock(), log, changeLog)
   log.roomBytes = 0
   log.isOutOfFiles = true

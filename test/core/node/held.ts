@@ -9,8 +9,8 @@ import { createHooks } from '../../../core/hooks/hooks.ts'
 import { Kv } from '../../../core/store/kv.ts'
 import { createBudget, createMachine } from '../../../core/machine/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { Driver } from '../../../core/node/node.ts'
-import type { DriverLimits, DriverPorts } from '../../../core/node/node-state.ts'
+import { RaftNode } from '../../../core/node/node.ts'
+import type { NodeLimits, NodePorts } from '../../../core/node/node-state.ts'
 import { noPeers } from '../../../core/node/peers/network.ts'
 import type {
   Clock,
@@ -203,7 +203,7 @@ export interface Held {
   readonly clock: TestClock
   readonly log: HeldLog
   readonly snapshots: HeldSnapshots
-  readonly driver: Driver
+  readonly driver: RaftNode
   readonly db: Kv
   readonly failures: Error[]
   readonly stalls: number[]
@@ -216,11 +216,11 @@ export interface Held {
  * leader. With the log of a stopped node, it continues from there.
  */
 export async function heldNode(
-  limits: Partial<DriverLimits> = {},
+  limits: Partial<NodeLimits> = {},
   voters = 1,
   clock = new TestClock(),
   log = new HeldLog(),
-  changeLog?: DriverPorts['changeLog'],
+  changeLog?: NodePorts['changeLog'],
 ): Promise<Held> {
   const { hardState, entries } = log.read()
   const snapshots = new HeldSnapshots()
@@ -241,8 +241,9 @@ export async function heldNode(
   const failures: Error[] = []
   const stalls: number[] = []
   const spaces: boolean[] = []
-  const driver = new Driver(
-    { raft, machine: createMachine(), slices: [], recoveredIndex: entries.length },
+  const driver = new RaftNode(
+    raft,
+    { machine: createMachine(), slices: [], recoveredIndex: entries.length },
     { clock, telemetry: createTelemetry('n1'), log, snapshots, changeLog, network: noPeers },
     { entryBytes: MIB, queueBytes: 64 * MIB, snapshotLogBytes: 64 * MIB, voters: 1, ...limits },
     {
@@ -282,7 +283,7 @@ export function raftConfig(id: NodeId, seed: number): RaftConfig {
 }
 
 /** The store on a driver, without plugins. */
-export function storeOn(driver: Driver, clock: TestClock): Kv {
+export function storeOn(driver: RaftNode, clock: TestClock): Kv {
   const hooks = createHooks({ nowMs: () => 0, failed: () => {}, slow: () => {} })
   hooks.seal()
   const events = new CallEvents(createTelemetry('n1'), () => clock.nowMs)

@@ -17,7 +17,7 @@ function receiver() {
   const failures: Error[] = []
   const owner = {
     input: (input: Input) => inputs.push(input),
-    failed: (error: Error) => failures.push(error),
+    fail: (error: Error) => failures.push(error),
   }
   const installs = new Installs({ clock, snapshots }, [], owner)
   const come = (data: Uint8Array): void =>

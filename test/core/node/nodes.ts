@@ -2,8 +2,8 @@
 import type { Kv } from '../../../core/store/kv.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { createMachine } from '../../../core/machine/index.ts'
-import { Driver } from '../../../core/node/node.ts'
-import type { DriverLimits } from '../../../core/node/node-state.ts'
+import { RaftNode } from '../../../core/node/node.ts'
+import type { NodeLimits } from '../../../core/node/node-state.ts'
 import type { SettingValues } from '../../../core/node/cluster/member-data.ts'
 import type { Comparison } from '../../../core/node/cluster/divergence.ts'
 import type { Installed } from '../../../core/node/snapshots/installs.ts'
@@ -18,7 +18,7 @@ const MIB = 1024 * 1024
 
 export interface TestNode {
   readonly id: NodeId
-  readonly driver: Driver
+  readonly driver: RaftNode
   readonly db: Kv
   readonly log: HeldLog
   readonly failures: Error[]
@@ -32,7 +32,7 @@ export interface TestNode {
 export interface Options {
   /** The name of a node that may have lost the last entries of its log. */
   readonly inDoubt?: string
-  readonly limits?: Partial<DriverLimits>
+  readonly limits?: Partial<NodeLimits>
   readonly raft?: Partial<RaftConfig>
   /** The settings in the config of each node, by its name. */
   readonly wanted?: Readonly<Record<string, SettingValues>>
@@ -130,9 +130,9 @@ export class TestCluster {
       { monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() },
     )
     const telemetry = createTelemetry(id)
-    const driver = new Driver(
+    const driver = new RaftNode(
+      raft,
       {
-        raft,
         machine: createMachine(),
         slices: [],
         recoveredIndex: 0,

@@ -15,7 +15,7 @@ function desk() {
     const done = new Promise((resolve) => {
       writer.bytes(Buffer.from(command))
       const flags = {
-        guarded: false,
+        hasRequestId: false,
         map: undefined,
         observer: undefined,
         bytes: 0,

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
-import { Reads } from '../../../core/node/read-waiters.ts'
+import { ReadWaiters } from '../../../core/node/read-waiters.ts'
 
 test('H76: a read that waits for a leader leaves nothing behind after its timeout or abort', async () => {
-  const reads = new Reads()
+  const reads = new ReadWaiters()
   const caller = new AbortController()
   const asked = [
     reads.start('leader', { deadlineMs: 10 }),

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'node:test'
 import { createMachine } from '../../../core/machine/index.ts'
-import { driverEvents } from '../../../runtime/open/node-events.ts'
+import { nodeListener } from '../../../runtime/open/node-events.ts'
 import { definePlugin } from '../../../core/plugin.ts'
 import { createTelemetry, type TelemetryEvents, type TelemetryName } from '../../../core/telemetry.ts'
 import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
@@ -151,7 +151,7 @@ test('a leader’s snapshot, a change of role and a full volume are reported', (
   telemetry.on('snapshot.installed', (payload) => heard.push(payload))
   telemetry.on('state.change', (payload) => heard.push(payload))
   telemetry.on('storage.space', (payload) => heard.push(payload))
-  const news = driverEvents({
+  const news = nodeListener({
     id: 'n1/x',
     hooks: {} as never,
     log: { info: () => {}, warn: () => {} } as never,

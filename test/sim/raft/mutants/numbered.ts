@@ -227,8 +227,8 @@ export const nodeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'core/node/apply.ts',
-        find: 'throw unusableStateError(error, `entry ${entry.index}`, this.#ports.dataDir)',
-        put: 'this.machine.appliedTerm = entry.term\n      this.machine.appliedIndex = entry.index\n      return { results: [], changes: [], table: undefined }',
+        find: 'throw unusableStateError(error, `entry ${entry.index}`, ports.dataDir)',
+        put: 'machine.appliedTerm = entry.term\n      machine.appliedIndex = entry.index\n      return { results: [], changes: [], table: undefined }',
       },
     ],
   },
