@@ -51,7 +51,7 @@ export async function* decodeLines(
   yield decoder.end()
 }
 
-/** Of files in which only ASCII counts, such as PEM: other letters are in comments, in any encoding. */
+/** Decodes a file in which only ASCII matters, such as PEM. Its comments may be in any encoding. */
 export const pemText = (bytes: Uint8Array): string => new TextDecoder(encodingOf(bytes)).decode(bytes)
 
 const NEWLINE = 0x0a

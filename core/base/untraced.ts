@@ -9,7 +9,7 @@ export interface TraceContext {
   setValue(key: symbol, value: unknown): TraceContext
 }
 
-/** Each field may be missing. */
+/** The parts of that API object that are used here; any of them may be missing. */
 export interface TraceRegistry {
   readonly context?: {
     active(): TraceContext
@@ -19,7 +19,7 @@ export interface TraceRegistry {
 }
 
 const REGISTRY = Symbol.for('opentelemetry.js.api.1')
-/** Of `@opentelemetry/core`. */
+/** Defined by `@opentelemetry/core`. */
 const SUPPRESSED = Symbol.for('OpenTelemetry SDK Context Key SUPPRESS_TRACING')
 
 export const traceRegistry = (): TraceRegistry | undefined =>

@@ -71,7 +71,7 @@ export class BlockWriter {
   async flush(): Promise<void> {
     const last = this.#waiting.at(-1)
     while (last !== undefined && this.#waiting.includes(last) && this.#failure === undefined) {
-      // No further step begins: awaiting the last one again and again would block the event loop for ever.
+      // No further write begins, and awaiting the last one in a loop would block the event loop forever.
       if (this.#stopped) throw new ConcordError('STOPPED', 'the node stopped before its changes were written')
       await this.#step
     }

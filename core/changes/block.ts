@@ -89,20 +89,20 @@ export class Block implements ChangeBlock {
 
   /**
    * The batch at this index; undefined after the last one. Requires that the block is in memory, and that
-   * `holds(place)`.
+   * `holds(batchIndex)`.
    */
-  at(place: number): RecordedBatch | undefined {
-    while (place >= this.#firstPlace + this.#batches.length) {
+  at(batchIndex: number): RecordedBatch | undefined {
+    while (batchIndex >= this.#firstPlace + this.#batches.length) {
       const batch = this.#decode()
       if (batch === undefined) return undefined
       this.#batches.push(batch)
     }
-    return this.#batches[place - this.#firstPlace]
+    return this.#batches[batchIndex - this.#firstPlace]
   }
 
   /** Whether the batch at this index has not been dropped. */
-  holds(place: number): boolean {
-    return place >= this.#firstPlace
+  holds(batchIndex: number): boolean {
+    return batchIndex >= this.#firstPlace
   }
 
   /** Drops the decoded batches. Readers that arrive later decode the block themselves. */

@@ -1,6 +1,6 @@
 /**
  * Examines each new change once for all readers that have a prefix, and notes for each of them at which revisions
- * there is something to read. Readers whose prefix does not match cost a write nothing.
+ * there is something to read. Readers whose prefix does not match add no cost to a write.
  */
 import type { ChangeBatch, ChangeReading } from './types.ts'
 
@@ -128,7 +128,7 @@ export class Dispatcher {
     reading.whenMore(follow)
   }
 
-  /** An error makes all readers leave: each continues by itself, and gets the error at its own position. */
+  /** An error drops all readers: each continues by itself, and gets the error at its own position. */
   #follow(reading: ChangeReading): void {
     try {
       for (let batch = reading.take(); batch !== undefined; batch = reading.take()) {

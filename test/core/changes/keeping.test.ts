@@ -27,7 +27,7 @@ test('a restarted node reads the same changes, also those before its snapshot', 
   assert.deepEqual((await readTo(kept.log, 0, revision)).map(plainOf), before)
 })
 
-test('after a run without the plugin, a reader gets COMPACTED for the missing changes', async (t) => {
+test('changes made without the plugin are COMPACTED', async (t) => {
   const dir = await temporary(t)
   const kept = keeper()
   const config = { use: [kept.plugin], plugins: { keeper: true } } as never
@@ -49,7 +49,7 @@ test('after a run without the plugin, a reader gets COMPACTED for the missing ch
 })
 
 describe('the change log is bounded', () => {
-  test('the oldest changes are removed first, their readers get COMPACTED, and the rest has no gap', async () => {
+  test('retention drops the oldest changes and leaves no gap', async () => {
     const entries = entriesOf(3000, 1000)
     const kept = await keptOn(new CrashDisk(), entries, { retainBytes: MiB })
     const early = kept.log.read({ after: 0 })[Symbol.asyncIterator]()
@@ -168,7 +168,7 @@ describe('the change log on a disk', () => {
     })
   }
 
-  test('blocks that end before the snapshot leave a gap, even if the log still has their entries', async () => {
+  test('blocks that end before the snapshot leave a gap', async () => {
     const disk = new CrashDisk()
     const entries = entriesOf(300, 100)
     const first = await keptOn(disk, entries)
@@ -183,7 +183,7 @@ describe('the change log on a disk', () => {
     assert.deepEqual(await second.revisions(), upTo(300, 201))
   })
 
-  test('changes of entries that the log has lost are replaced by those of the new entries', async () => {
+  test('changes of lost entries are replaced', async () => {
     const disk = new CrashDisk()
     const entries = entriesOf(300, 1500)
     const first = await keptOn(disk, entries)

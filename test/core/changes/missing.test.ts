@@ -77,7 +77,7 @@ async function untilDone({ missing, clock }: Asking, node: Kept): Promise<void> 
   assert.equal(node.log.gap, undefined)
 }
 
-test('the changes between those of the node and the snapshot are fetched, without a gap or an overlap', async () => {
+test('missing changes are fetched without gap or overlap', async () => {
   const node = await member(130, 70)
   const leader = await member(800, 90)
   const reader = node.log.read({ after: 100 })[Symbol.asyncIterator]()
@@ -93,7 +93,7 @@ test('the changes between those of the node and the snapshot are fetched, withou
   assert.deepEqual(await node.revisions(0), upTo(900))
 })
 
-test('members that lack the missing changes are skipped, and each provides the part that it has', async () => {
+test('each member provides the missing changes it has', async () => {
   const node = await keptOn(new CrashDisk(), [])
   const leader = await member(800, 80, 200_000)
   const second = await member(790, 110)
@@ -106,7 +106,7 @@ test('members that lack the missing changes are skipped, and each provides the p
   assert.deepEqual(await node.revisions(0), upTo(800))
 })
 
-test('readers get COMPACTED only after all members have been asked, and none has the changes', async () => {
+test('COMPACTED comes only after asking every member', async () => {
   const node = await member(130, 70)
   const leader = await member(800, 80, 200_000)
   const reader = node.log.read({ after: 130 })[Symbol.asyncIterator]()
@@ -202,7 +202,7 @@ for (const has of ['all', 'a part'] as const) {
   })
 }
 
-test('if a member divides its blocks anew between two calls, pieces of old and new blocks are never joined', async () => {
+test('pieces of different blocks are never joined', async () => {
   const large = entriesOf(4, 900_000)
   const data = (some: typeof large): Buffer => Buffer.concat(some.map((entry) => entry.data))
   const cutAt = async (place: number): Promise<Kept> => {

@@ -14,7 +14,7 @@ const PREFIXES = ['k1', 'k10', 'k4', 'k49', 'k', 'none', 'k1', 'k2']
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
-test('each reader gets the batches of its prefix once and in order, whatever its speed', async () => {
+test('fast and slow readers get their batches once, in order', async () => {
   for (let seed = 1; seed <= 3; seed++) {
     const chance = random(seed)
     const entries = entriesOf(6000, 20)
@@ -52,7 +52,7 @@ test('each reader gets the batches of its prefix once and in order, whatever its
   }
 })
 
-test('a reader that waits for its prefix ends when it is aborted, returned or stopped', async () => {
+test('a waiting prefix reader ends on abort, return or stop', async () => {
   const entries = entriesOf(100, 20)
   const kept = await keptOn(new CrashDisk(), entries)
   const abort = new AbortController()

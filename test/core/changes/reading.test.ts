@@ -6,7 +6,7 @@ import { definePlugin } from '../../../core/plugin.ts'
 import { memoryNode, rejection } from '../../support/node.ts'
 import { keeper, readTo } from './node.ts'
 
-test('the changes of every write operation are read, each revision once and in order', async (t) => {
+test('every kind of write is read once, in order', async (t) => {
   const kept = keeper()
   const db = await memoryNode(t, { use: [kept.plugin], plugins: { keeper: true } } as never)
   const from = kept.log.range.newest
@@ -44,7 +44,7 @@ test('the changes of every write operation are read, each revision once and in o
   )
 })
 
-test('a reader at the end waits for the next change, until it is aborted or returned, or the node closes', async (t) => {
+test('a reader at the end waits until abort, return or close', async (t) => {
   const kept = keeper()
   const db = await memoryNode(t, { use: [kept.plugin], plugins: { keeper: true } } as never)
   const after = kept.log.range.newest

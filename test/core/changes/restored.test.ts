@@ -9,7 +9,7 @@ import { recoverDirectory } from '../../../runtime/cli/offline/recover-directory
 import { fileNode, rejection, temporary } from '../../support/node.ts'
 import { keeper, plainOf, readTo } from './node.ts'
 
-test('any position from before a restore is COMPACTED, and the new history is read from its start', async (t) => {
+test('positions from before a restore are COMPACTED', async (t) => {
   const dir = await temporary(t)
   const kept = keeper()
   const config = { use: [kept.plugin], plugins: { keeper: true } } as never

@@ -164,7 +164,7 @@ describe('the hash', () => {
     }
   })
 
-  test('is distributed evenly: every bit is set in about half of the hashes, and collisions are rare', () => {
+  test('is distributed evenly, with few collisions', () => {
     for (const hash of [hashOf, hashKey]) {
       const counts = Array.from({ length: 32 }, () => 0)
       const seen = new Set<number>()

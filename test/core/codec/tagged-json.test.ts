@@ -156,7 +156,7 @@ describe('JSON', () => {
     assert.deepEqual(json, toJson(given))
   })
 
-  test('that is nested too deeply is refused without a stack overflow, and the deepest storable value is accepted', () => {
+  test('is refused only beyond the maximum nesting depth', () => {
     for (const depth of [3000, 1_000_000])
       assert.throws(() => parseJson('['.repeat(depth) + ']'.repeat(depth)), /more than 200 nested levels/)
     let deepest: unknown = 1

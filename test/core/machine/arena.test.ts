@@ -114,7 +114,7 @@ describe('the arena', () => {
     assert.equal(model.arena.freeIds.length + living, model.arena.slabs.length, 'slab ids are reused')
   })
 
-  test('needs little more memory than the remaining values after nine in ten values of one size are gone', () => {
+  test('shrinks after most values of one size are deleted', () => {
     const chance = random(5)
     const model = new Model()
     for (let slot = 0; slot < 20_000; slot++) model.put(slot, anyBytes(chance, 200))

@@ -91,7 +91,7 @@ describe('expiry', () => {
     assert.deepEqual(log.one(c.expire(3, keys)), { expired: 1, revision: 2 })
   })
 
-  test('an expire command has the same limits as all others, and does not reach spaces of core', () => {
+  test('an expire command respects limits and spares core spaces', () => {
     const log = new Log()
     log.one(c.settings({ batch: 2 }))
     const keys = ['a', 'b', 'c'].map((key) => ({ space: 0, key }))
@@ -137,7 +137,7 @@ describe('expiry', () => {
     assert.ok(reads <= due.length * 3 + 1, `${reads} deadlines read for ${due.length} due keys`)
   })
 
-  test('the index of deadlines follows every change: touch, put without a TTL, delete, and creation', () => {
+  test('the deadline index follows every kind of change', () => {
     const log = new Log()
     const chance = random(11)
     const due = new Map<string, number>()

@@ -85,7 +85,7 @@ describe('an index finds the same keys as a scan', () => {
   })
 })
 
-test('index keys sort like their values, whatever key follows, and the key can be read back', () => {
+test('index keys sort like their values, whatever key follows', () => {
   const chance = random(9)
   const texts = ['', '\0', '\0\0', 'a', 'a\0', 'a\0b', 'a\u0001', 'ab', '\uffee', '\u{1f600}', '\ud800', 'é']
   const numbers = [0, -0, 1, -1, 0.5, -0.5, 1e300, -1e300, 5e-324, Infinity, -Infinity, NaN, 255, 256]
@@ -133,7 +133,7 @@ describe('a unique index', () => {
     details: { index: 'email', key, other },
   })
 
-  test('refuses a second key with the same value in every kind of write, and changes nothing then', () => {
+  test('refuses a duplicate value in every kind of write', () => {
     const log = withUsers()
     const before = dump(log.machine)
     const ada = { email: 'ada@example.org' }
@@ -189,7 +189,7 @@ describe('a unique index', () => {
     assert.deepEqual(log.one(c.put('users/z', { email: `${long}2` })), taken('users/z', 'users/y'))
   })
 
-  test('is built in steps over existing keys, refuses nothing in the meantime, and names two keys with the same value', () => {
+  test('is built in steps and reports existing duplicates', () => {
     for (const late of ['none', 'before', 'behind', 'mended'] as const) {
       const log = new Log([notes])
       for (let i = 10; i < 50; i++) log.one(c.put(`users/${i}`, { email: i }))
@@ -250,7 +250,7 @@ describe('a unique index', () => {
   })
 })
 
-test('when a slice refuses a change, nothing remains of the command or of what slices have written', () => {
+test('a change that a slice refuses is undone completely', () => {
   const log = new Log([notes])
   log.one(c.sliceRegister('notes', 1))
   log.one(c.put('a', 1))

@@ -113,7 +113,7 @@ describe('the recorded changes of an entry', () => {
     assert.equal(recordAll(log.entries).writer.length, 0)
   })
 
-  test('have the right key even if the bytes before the value look like the length of a shorter one', () => {
+  test('have the right key despite ambiguous length bytes', () => {
     const log = new Log()
     // The character before the last "A"s is their number, and looks like the length of a shorter key.
     const key = `é${String.fromCharCode(66)}${'A'.repeat(65)}`
@@ -132,7 +132,7 @@ describe('the recorded changes of an entry', () => {
     assert.throws(() => (changes as unknown[]).pop(), TypeError)
   })
 
-  test('are abandoned when they exceed the limit of one entry, and the next entry is recorded again', () => {
+  test('are skipped only for an entry over the limit', () => {
     const log = new Log()
     log.commit(c.settings({ valueBytes: 16 * 1024 * 1024 }))
     const large = new Uint8Array(15 * 1024 * 1024)

@@ -101,7 +101,7 @@ describe('requestId', () => {
     assert.equal((log.one(calls[0]!) as { refused: string }).refused, 'REQUEST_ID_REUSED')
   })
 
-  test('is looked up before the call is evaluated, so a condition that no longer holds does not matter', () => {
+  test('is looked up before conditions are evaluated', () => {
     const log = new Log()
     const call = c.txn([{ key: 'a', revision: 0 }], [{ op: 'put', key: 'a', value: 1 }], [], {
       requestId: 'r',
@@ -193,7 +193,7 @@ describe('requestId', () => {
     assert.equal(entries, 7)
   })
 
-  test('ids of the same time are removed in the order of their arrival, also on a restored node', () => {
+  test('simultaneous ids expire in arrival order, also after a snapshot', () => {
     const log = new Log()
     log.one(c.settings({ 'requests.keepMs': 1000 }))
     log.commit(...Array.from({ length: 60 }, (_, i) => c.put('k', i, { requestId: `r${(i * 37) % 60}` })))

@@ -191,7 +191,7 @@ describe('slices', () => {
     assert.deepEqual(log.machine.active.get(16), { name: 'votes', version: 2 })
   })
 
-  test('retiring removes the slice from the state; its keys stay, and a node without the slice can load it', () => {
+  test('a retired slice keeps its keys and is no longer required', () => {
     const log = new Log([votes])
     log.one(c.sliceRegister('votes', 1))
     log.one(c.slice(16, 1, { for: 'tea' }))
@@ -211,7 +211,7 @@ describe('slices', () => {
   const lacks = (name: string) => (error: unknown) =>
     error instanceof UnsupportedByThisNode && error.lack.kind === 'slice' && error.lack.name === name
 
-  test('a node without a required slice stops: at its registration, at its command, and when it loads the state', () => {
+  test('a node without a required slice stops', () => {
     const log = new Log([votes])
     log.one(c.sliceRegister('votes', 1))
     log.one(c.slice(16, 1, { for: 'tea' }))

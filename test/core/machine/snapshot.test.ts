@@ -215,7 +215,7 @@ describe('a malformed snapshot', () => {
     assert.throws(() => load(huge), isTyped)
   })
 
-  test('with records that are out of order, duplicate or of an unknown space is refused, even with a valid hash', () => {
+  test('with misplaced records is refused despite a valid hash', () => {
     const mine = new Log()
     mine.commit(c.put('a', 1), c.put('b', 2))
     const good = snapshotBytes(mine.machine)
