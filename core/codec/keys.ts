@@ -4,7 +4,7 @@
  * JavaScript orders strings by UTF-16 units, which differs where surrogates (U+D800 to U+DFFF, standing for
  * U+10000 and above) are compared with U+E000 to U+FFFF. The order must not depend on a locale either.
  */
-import { isThenable } from '../base/thenable.ts'
+import { isThenable } from '../base/guards.ts'
 import { ConcordError } from '../errors.ts'
 
 const MAX_KEY_BYTES = 1024

@@ -4,7 +4,7 @@
  * count like those of this one.
  */
 import { types } from 'node:util'
-import { isThenable } from '../base/thenable.ts'
+import { isThenable } from '../base/guards.ts'
 
 /**
  * Whether the value is a `Uint8Array` of any realm. Under jsdom, buffers of Node.js are not instances of the global `Uint8Array`.

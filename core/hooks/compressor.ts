@@ -2,8 +2,8 @@
  * Connects a compressing plugin to the store: the plugin selects a compressor for each call that writes, which gets the
  * encoded values that are large enough. Reads do not need the plugin, because core decompresses by itself.
  */
-import { describe } from '../base/describe.ts'
-import { isThenable } from '../base/thenable.ts'
+import { describe } from '../base/arguments.ts'
+import { isThenable } from '../base/guards.ts'
 import { type Compression, type Packed, isCompression, packCompressed } from '../codec/index.ts'
 import type { CallOptions } from '../api/types.ts'
 import { type Tap, type ObserverGuard, refusal } from './taps.ts'

@@ -10,7 +10,7 @@
  */
 import { AsyncSeriesWaterfallHook, SyncBailHook, SyncHook, SyncWaterfallHook } from 'tapable'
 import { ConcordError } from '../errors.ts'
-import { describe } from '../base/describe.ts'
+import { describe } from '../base/arguments.ts'
 import type {
   AppliedBatch,
   CallRequest,
@@ -30,7 +30,7 @@ import {
   watching,
   writing,
 } from './taps.ts'
-import { didYouMean } from '../base/suggest.ts'
+import { didYouMean } from '../base/hints.ts'
 import { type CompressTap, type PackingCompressor, compressing } from './compressor.ts'
 import type { CallOptions } from '../api/types.ts'
 

@@ -4,7 +4,7 @@
  * have no effect.
  */
 import type { Write, WriteRequest } from '../api/hook-events.ts'
-import { MAX_TTL_SECONDS } from '../base/duration.ts'
+import { MAX_TTL_SECONDS } from '../base/time.ts'
 
 /** Undefined if the result is not a valid rewrite. May throw errors of the plugin's getters. */
 export function rewrite(request: WriteRequest, returned: unknown): WriteRequest | undefined {

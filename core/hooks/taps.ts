@@ -3,8 +3,8 @@
  * plugin. A tap that observes changes may throw, return a promise or be slow, and the node continues.
  */
 import { AbortError, ConcordError, messageOf } from '../errors.ts'
-import { describe } from '../base/describe.ts'
-import { isThenable } from '../base/thenable.ts'
+import { describe } from '../base/arguments.ts'
+import { isThenable } from '../base/guards.ts'
 import type { TimedListener } from '../telemetry.ts'
 import type { CallRequest, ReadRequest, TracedCall, WriteRequest } from '../api/hook-events.ts'
 import { rewrite } from './rewrite.ts'

@@ -1,5 +1,5 @@
 /** Errors for invalid definitions of plugins: the field, what was found, what was expected. */
-import { didYouMean } from '../base/suggest.ts'
+import { didYouMean } from '../base/hints.ts'
 import { ConcordError } from '../errors.ts'
 
 export function checkFields(plugin: string, path: string, record: object, known: readonly string[]): void {

@@ -1,6 +1,6 @@
 /** The directories that one plugin has locked. Those that it has not released are released when it has closed. */
 import { isAbsolute } from 'node:path'
-import { describe } from '../base/describe.ts'
+import { describe } from '../base/arguments.ts'
 import { ConcordError } from '../errors.ts'
 import type { LockedDirectory } from './context-types.ts'
 

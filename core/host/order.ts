@@ -4,7 +4,7 @@
  */
 import { ConcordError } from '../errors.ts'
 import type { AnyDefinition } from './definition.ts'
-import { closestTo, didYouMean } from '../base/suggest.ts'
+import { closestTo, didYouMean } from '../base/hints.ts'
 
 interface Ordered {
   readonly definition: AnyDefinition

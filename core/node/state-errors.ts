@@ -5,7 +5,7 @@
 import { MalformedError, NEEDS_NEWER_VERSION, NewerFormatError } from '../codec/bytes.ts'
 import { ConcordError, messageOf } from '../errors.ts'
 import { UnsupportedByThisNode } from '../machine/index.ts'
-import { retireCommand } from '../base/retire-command.ts'
+import { retireCommand } from '../base/hints.ts'
 
 /**
  * @param where what was being read: `snapshot at index 7`, `entry 12`.

@@ -7,7 +7,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { findPackageJSON } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { inShell } from '../../core/base/in-shell.ts'
+import { inShell } from '../../core/base/hints.ts'
 
 const NAME = 'concord-kv'
 

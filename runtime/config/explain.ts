@@ -1,6 +1,6 @@
 /** Explains the value of an option: every layer that sets it, the one that takes precedence, the default. */
 import { ConcordError } from '../../core/errors.ts'
-import { closestTo } from '../../core/base/suggest.ts'
+import { closestTo } from '../../core/base/hints.ts'
 import { sourceOf, valueAt, type Layer, type Tree } from './load/layers.ts'
 import { typeOf, type Option } from './options.ts'
 import { redact } from './redact.ts'

@@ -4,11 +4,11 @@
  * to accept the loss: for one start, never in a config, which would accept it at every later start.
  */
 import { ConcordError } from '../../core/errors.ts'
-import { describe } from '../../core/base/describe.ts'
+import { describe } from '../../core/base/arguments.ts'
 import type { NodeStorage } from './node-storage.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { Term } from '../../core/raft/index.ts'
-import { didYouMean } from '../../core/base/suggest.ts'
+import { didYouMean } from '../../core/base/hints.ts'
 
 /** Options of a single start, which a config cannot contain. */
 export interface StartAct {

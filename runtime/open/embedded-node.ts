@@ -5,7 +5,7 @@
 import { IN_DOUBT } from './accept-loss.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
-import { describe } from '../../core/base/describe.ts'
+import { describe } from '../../core/base/arguments.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { CallEvents } from '../../core/store/call-events.ts'
 import { AccessMonitor } from '../../core/store/access-monitor.ts'

@@ -4,7 +4,7 @@
  * call the store's method, which calls this.
  */
 import { within } from '../../base/deadline.ts'
-import { describe } from '../../base/describe.ts'
+import { describe } from '../../base/arguments.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import { CallRights } from './call-rights.ts'
 import type { Access } from '../../api/hook-events.ts'

@@ -1,11 +1,10 @@
 /** Validates the input of an operation by its declared fields, and converts these to JSON Schema. */
-import { describe } from '../../base/describe.ts'
-import { numberHint } from '../../base/duration.ts'
+import { describe } from '../../base/arguments.ts'
+import { didYouMeanOption, numberHint } from '../../base/hints.ts'
 import { ConcordError } from '../../errors.ts'
 import type { JsonSchema } from '../contract.ts'
 import { type Field, type Fields, type Operation, isRequired } from './operation.ts'
-import { MAX_TTL_SECONDS } from '../../base/duration.ts'
-import { didYouMeanOption } from '../../base/option-names.ts'
+import { MAX_TTL_SECONDS } from '../../base/time.ts'
 
 /**
  * The input with its defaults filled in, read once: later changes to the caller's object have no effect.

@@ -2,7 +2,7 @@
  * Encodes commands (command.ts). Each encoder appends one command to the writer, directly from the caller's arguments; when
  * it throws, the writer is unchanged.
  */
-import { nameKeyIn } from '../../base/key-in-error.ts'
+import { nameKeyIn } from '../../base/arguments.ts'
 import { Writer } from '../../codec/bytes.ts'
 import { encodeValue } from '../../codec/index.ts'
 import {

@@ -2,7 +2,7 @@
  * A slice that observes the changes of the users' keys. What it writes is set aside until all rules have accepted the
  * command, and then becomes part of it.
  */
-import { isThenable } from '../../base/thenable.ts'
+import { isThenable } from '../../base/guards.ts'
 import { type Encoded, checkKey, openEncoded } from '../../codec/index.ts'
 import { find } from '../keyspace/keyspace.ts'
 import type { Keyspace } from '../keyspace/keyspace.ts'

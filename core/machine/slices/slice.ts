@@ -5,7 +5,7 @@
  * A command in which the slice throws is undone and refused (slice-failure.ts). So is one from which it returns before
  * it has finished: its later effects would be outside of the log, and different on every node.
  */
-import { isThenable } from '../../base/thenable.ts'
+import { isThenable } from '../../base/guards.ts'
 import { Writer } from '../../codec/bytes.ts'
 import { encodeValue, openStored } from '../../codec/index.ts'
 import { messageOf } from '../../errors.ts'

@@ -2,7 +2,7 @@
  * Validates conditional calls and transactions: exactly one condition, and well-formed operations. Pure; used by the embedded and the remote store alike.
  */
 import { checkFields, checkTouchTtl, checkTtl, isRevision, refuse } from '../call-options.ts'
-import { describe } from '../../base/describe.ts'
+import { describe } from '../../base/arguments.ts'
 import { checkKey } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Op } from '../../machine/index.ts'

@@ -6,7 +6,7 @@
 import { execFile } from 'node:child_process'
 import path from 'node:path'
 import { promisify } from 'node:util'
-import { inShell } from '../../../core/base/in-shell.ts'
+import { inShell } from '../../../core/base/hints.ts'
 import { messageOf } from '../../../core/errors.ts'
 import { type ResolvedConfig, withOperatorLog } from '../../config/index.ts'
 import type { StartAct } from '../../open/accept-loss.ts'

@@ -2,7 +2,7 @@
  * Splits a config into its options, the sections of its modes and `use`, and determines which plugins are on after
  * merging. Checks the parts that core's schema does not cover.
  */
-import { didYouMean } from '../../../core/base/suggest.ts'
+import { didYouMean } from '../../../core/base/hints.ts'
 import { booleanHint } from '../validate/hints.ts'
 import { isPlainObject, sourceOf, type Merged, type Tree } from './layers.ts'
 import { listed } from '../options.ts'

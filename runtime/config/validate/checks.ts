@@ -1,7 +1,7 @@
 /** Checks that involve several options: bounds between them, names that must match. */
 import { isLoopback, parseAddress } from '../../../core/base/address.ts'
 import type { CoreConfig } from '../types.ts'
-import { isThenable } from '../../../core/base/thenable.ts'
+import { isThenable } from '../../../core/base/guards.ts'
 import type { Layer, Tree } from '../load/layers.ts'
 import { isPlainObject, sourceOf, valueAt } from '../load/layers.ts'
 import type { Option } from '../options.ts'

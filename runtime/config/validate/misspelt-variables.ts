@@ -2,7 +2,7 @@
 import { CLI_VARIABLES, type Environment, strayVariables } from '../load/environment.ts'
 import { optionsOf } from '../options.ts'
 import { configSchema } from '../schema.ts'
-import { closestTo } from '../../../core/base/suggest.ts'
+import { closestTo } from '../../../core/base/hints.ts'
 
 const CONCORD = 'CONCORD_'
 const WORDS = [...CLI_VARIABLES, 'CONCORD_DATA_DIR'].map((name) => name.slice(CONCORD.length))
