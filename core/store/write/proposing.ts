@@ -6,7 +6,7 @@
 import type { Writer } from '../../codec/bytes.ts'
 import { BufferRules } from './buffer-rules.ts'
 import type { Call } from '../call-options.ts'
-import { type BareCommand, type PendingCommand, compressed } from './compressing.ts'
+import { type BareCommand, type PendingCommand, compressed } from './bare-command.ts'
 import type { Admitted, Admission } from '../admission.ts'
 import {
   type EncodeUnder,

@@ -3,7 +3,7 @@
  * not ready yet. proposing.ts then proposes them.
  */
 import type { Call } from '../call-options.ts'
-import type { BareCommand } from './compressing.ts'
+import type { BareCommand } from './bare-command.ts'
 import type { CheckedTxn } from '../txn/conditions.ts'
 import type { Admitted, Admission } from '../admission.ts'
 import { fingerprintOf } from './fingerprint.ts'
