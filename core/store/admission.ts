@@ -1,6 +1,6 @@
 /**
  * Admits calls: runs the taps of plugins that authorize calls, and that rewrite the values of writes and reads.
- * `isOpenIn` and `isOpenOut` say that there are no taps, and the fast paths skip it.
+ * The fast paths skip it when `hasNoWriteTaps` or `hasNoReadTaps` is set.
  */
 import { WriteOrder } from './write/write-order.ts'
 import { Writer } from '../codec/bytes.ts'
@@ -49,20 +49,20 @@ export class Admission {
   /** The order of writes that are not ready yet. */
   readonly writeOrder: WriteOrder
   /** The order of writes that were admitted by rights that may change. */
-  readonly order: GuardedOrder
-  /** Buffer for their commands until it is their turn. */
-  readonly bare = new Writer()
+  readonly guardedOrder: GuardedOrder
+  /** Reused to encode commands without a header. */
+  readonly scratch = new Writer()
   /** A plugin taps `write`. */
-  readonly rewrites: boolean
+  readonly hasWriteHooks: boolean
   /** A plugin taps `trace`. */
   readonly #traces: boolean
   /** A plugin taps `compress`. */
   readonly compresses: boolean
   /** A plugin taps `read`. */
-  readonly rereads: boolean
+  readonly hasReadHooks: boolean
   /** No plugin taps `authorize` or `read`. */
   readonly hasNoReadTaps: boolean
-  /** No plugin taps any of these three. */
+  /** No plugin taps `authorize`, `write` or `read`. */
   readonly hasNoTaps: boolean
   /** The latest guard, and the revision of the store for which it was made: most calls between two changes share it. */
   #latest: Latest | undefined
@@ -78,13 +78,13 @@ export class Admission {
     this.#hooks = hooks
     this.#machine = machine
     this.writeOrder = new WriteOrder(limitBytes)
-    this.order = new GuardedOrder(limitBytes)
+    this.guardedOrder = new GuardedOrder(limitBytes)
     this.authorizes = hooks.authorize.isUsed()
     this.hasNoWriteTaps = !hooks.authorize.isUsed() && !hooks.write.isUsed()
-    this.rewrites = hooks.write.isUsed()
+    this.hasWriteHooks = hooks.write.isUsed()
     this.#traces = hooks.trace.isUsed()
     this.compresses = hooks.compress.isUsed()
-    this.rereads = hooks.read.isUsed()
+    this.hasReadHooks = hooks.read.isUsed()
     this.hasNoReadTaps = !hooks.authorize.isUsed() && !hooks.read.isUsed()
     this.hasNoTaps = this.hasNoWriteTaps && this.hasNoReadTaps
   }
@@ -106,7 +106,7 @@ export class Admission {
 
   /**
    * Like `admit`, for a read that completes within this tick and therefore needs no guard. False: this node's state refuses
-   * it, and `enter` has to check whether that state is current.
+   * it, and `admitOrRefresh` has to check whether that state is current.
    */
   admitsNow(
     operation: string,
@@ -129,7 +129,7 @@ export class Admission {
    * Like `admit`, but if this node's state refuses the call, it is authorized again on a current one: a token may just have
    * been created on another node. For calls whose result waits for such a state anyway.
    */
-  enter(
+  admitOrRefresh(
     log: Pick<ReplicatedLog, 'readPoint'>,
     operation: string,
     access: readonly Access[],
@@ -239,41 +239,44 @@ export class Admission {
   }
 
   /** The writes after the taps of plugins, in the same order; a promise only if a tap is asynchronous. */
-  incoming(request: CallRequest, writes: readonly Write[]): readonly Write[] | Promise<readonly Write[]> {
+  runWriteHooks(
+    request: CallRequest,
+    writes: readonly Write[],
+  ): readonly Write[] | Promise<readonly Write[]> {
     const rewritten = callWrite(this.#hooks, { ...request, writes })
     return rewritten instanceof Promise ? rewritten.then((late) => late.writes) : rewritten.writes
   }
 
   /** The value of a record, after the `read` taps. */
-  outgoing(record: RecordView, request: CallRequest): unknown {
+  runReadHooks(record: RecordView, request: CallRequest): unknown {
     const value = openStored(record.value)
-    if (!this.rereads) return value
+    if (!this.hasReadHooks) return value
     const { key, revision } = record
     return this.#hooks.read.call(value, { ...request, key, revision })
   }
 }
 
 /** Checks a call against a linearizable read of the permissions: for calls that cannot be refused when they are applied. */
-export function admittedNow(
+export function admitLinearizably(
   log: Pick<ReplicatedLog, 'readPoint'>,
   admission: Admission,
   operation: string,
   access: readonly Access[],
   call: Call,
 ): Admitted | Promise<Admitted> {
-  const entered = admission.enter(log, operation, access, call)
-  return !(entered instanceof Promise) && entered.guard === undefined
-    ? entered
-    : upToNow(log, admission, entered, call)
+  const admitting = admission.admitOrRefresh(log, operation, access, call)
+  return !(admitting instanceof Promise) && admitting.guard === undefined
+    ? admitting
+    : recheckAtReadPoint(log, admission, admitting, call)
 }
 
-async function upToNow(
+async function recheckAtReadPoint(
   log: Pick<ReplicatedLog, 'readPoint'>,
   admission: Admission,
-  entered: Admitted | Promise<Admitted>,
+  admitting: Admitted | Promise<Admitted>,
   call: Call,
 ): Promise<Admitted> {
-  const admitted = await entered
+  const admitted = await admitting
   await log.readPoint('strong', 0, call)
   return admission.recheck(admitted)
 }

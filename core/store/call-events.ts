@@ -124,21 +124,21 @@ export class CallEvents {
   }
 
   /** Reports the start of a call; the returned functions report its progress. */
-  begin(record: CallRecord, followed?: FollowedCall): BegunCall {
-    if (followed !== undefined) record.trace = followed.trace
+  begin(record: CallRecord, span?: FollowedCall): BegunCall {
+    if (span !== undefined) record.trace = span.trace
     const startedMs = this.start(record)
     const opened = (): void => {
       if (!this.opened.isWanted) return
       const { call, operation, caller } = record
       this.opened.emit({ call, operation, caller, durationMs: this.nowMs() - startedMs })
     }
-    const run: BegunCall['run'] = (work) => (followed === undefined ? work() : followed.run(work))
+    const run: BegunCall['run'] = (work) => (span === undefined ? work() : span.run(work))
     // The last record of a stream is read in the context of its reader.
     const ended: BegunCall['ended'] = ({ error, revision, records }) =>
       run(() => {
         record.revision = revision
         if (records !== undefined) record.records = records
-        this.end(record, startedMs, error, followed)
+        this.end(record, startedMs, error, span)
         this.flush()
       })
     return { run, opened, ended }
@@ -157,7 +157,7 @@ export class CallEvents {
   }
 
   /** Records the end of a call. `flush` reports it, together with all calls that ended at the same time. */
-  end(record: CallRecord, startedMs: number, error: unknown, followed: FollowedCall | undefined): void {
+  end(record: CallRecord, startedMs: number, error: unknown, span: FollowedCall | undefined): void {
     this.underWay--
     if (this.#ended.length === 0) this.#endedMs = this.nowMs()
     this.#ended.push(record)
@@ -167,7 +167,7 @@ export class CallEvents {
       record.code = codeOf(error) ?? 'ERROR'
       record.outcome = outcomeOf(error)
     }
-    followed?.ended(record)
+    span?.ended(record)
   }
 
   /** Reports the calls that have ended. */

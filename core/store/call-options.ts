@@ -10,7 +10,7 @@ import { describe } from '../base/describe.ts'
 import type { Caller } from '../api/hook-events.ts'
 import type { StoreDefaults } from '../api/store.ts'
 import type { PluginMethod } from './store-methods.ts'
-import { numberHint, secondsIn } from '../base/duration.ts'
+import { MAX_TTL_SECONDS, numberHint, secondsIn } from '../base/duration.ts'
 import { didYouMeanOption, optionElsewhere } from '../base/option-names.ts'
 import type {
   Consistency,
@@ -23,8 +23,6 @@ import type {
   TouchItem,
 } from '../api/types.ts'
 
-/** A hundred years: a longer TTL is certainly a mistake of units. */
-export const MAX_TTL_SECONDS = 3_155_760_000
 const MAX_TIMEOUT_MS = 2 ** 31 - 1
 const MAX_REQUEST_ID_LENGTH = 128
 
@@ -338,3 +336,15 @@ export function checkTouchItem(item: TouchItem, at: string): { key: Key; ttlMs: 
   checkFields(item, ['key', 'ttl'], at)
   return { key: checkKey(item.key), ttlMs: checkTouchTtl(item.ttl) }
 }
+
+/** A read that waits for a leader gets its error within a tick after its deadline; this leaves more time than that. */
+const GRACE_MS = 100
+
+/**
+ * For code that waits around calls with the same deadline: the calls' own errors come first, and are more
+ * precise.
+ */
+export const withGrace = <C extends { readonly deadlineMs: number }>(call: C): C => ({
+  ...call,
+  deadlineMs: call.deadlineMs + GRACE_MS,
+})

@@ -1,27 +1,26 @@
 /** `db.status` and `db.cluster`: the calls about the node and its cluster. Each is authorized first. */
-import { type Call, OPTIONS } from './call-options.ts'
+import { type Call, OPTIONS, withGrace } from './call-options.ts'
 import { describe } from '../base/describe.ts'
-import { type Admitted, admittedNow } from './admission.ts'
+import { type Admitted, admitLinearizably } from './admission.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { type RetireDone, USERS, encodeSliceRetire } from '../machine/index.ts'
 import type { Operated, Operation } from '../node/cluster/admin.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import { restrictedMember, restrictedStatus } from './hidden-keys.ts'
-import { storeOperation, type Paths, type StoreOperation } from './operation.ts'
-import { withGrace } from './promised.ts'
+import { storeOperation, type Backend, type StoreOperation } from './operation.ts'
 
 const ADMIN = [{ permission: 'admin' }] as const
 const READ = [{ permission: 'read' }] as const
 
-const admit = ({ log, admission }: Paths, name: string, call: Call): Admitted | Promise<Admitted> =>
-  admittedNow(log, admission, name, ADMIN, call)
+const admit = ({ log, admission }: Backend, name: string, call: Call): Admitted | Promise<Admitted> =>
+  admitLinearizably(log, admission, name, ADMIN, call)
 
 /** Has the leader carry out an operation, from any node. */
-async function operate(paths: Paths, name: string, change: Operation, call: Call): Promise<Operated> {
-  const { log } = paths
-  const entered = await admit(paths, name, call)
+async function operate(backend: Backend, name: string, change: Operation, call: Call): Promise<Operated> {
+  const { log } = backend
+  const entered = await admit(backend, name, call)
   return continueInBackground(log, call, 'the change of the cluster', () =>
-    withCurrentRights(paths, entered, call, ({ guard }) => log.operate(change, { ...call, guard })),
+    withCurrentRights(backend, entered, call, ({ guard }) => log.operate(change, { ...call, guard })),
   )
 }
 
@@ -40,8 +39,8 @@ const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOpe
     options: OPTIONS.call,
     effect: 'cluster',
     result: 'void',
-    run: async (paths, call, member) =>
-      void (await operate(paths, name, { kind, member: checkMember(member) }, call)),
+    run: async (backend, call, member) =>
+      void (await operate(backend, name, { kind, member: checkMember(member) }, call)),
   })
 
 export const clusterOperations: readonly StoreOperation[] = [
@@ -89,9 +88,9 @@ export const clusterOperations: readonly StoreOperation[] = [
     options: OPTIONS.call,
     effect: 'cluster',
     result: 'data',
-    run: async (paths, call, address) => {
+    run: async (backend, call, address) => {
       const change = { kind: 'add', address: checkAddress(address) } as const
-      const { member } = await operate(paths, 'addMember', change, call)
+      const { member } = await operate(backend, 'addMember', change, call)
       return { member: member! }
     },
   }),
@@ -105,9 +104,9 @@ export const clusterOperations: readonly StoreOperation[] = [
     options: OPTIONS.call,
     effect: 'cluster',
     result: 'data',
-    run: (paths, call, to) => {
+    run: (backend, call, to) => {
       const change = { kind: 'transfer', to: to === undefined ? null : checkMember(to) } as const
-      return operate(paths, 'transferLeadership', change, call)
+      return operate(backend, 'transferLeadership', change, call)
     },
   }),
   storeOperation({
@@ -116,9 +115,9 @@ export const clusterOperations: readonly StoreOperation[] = [
     options: OPTIONS.call,
     effect: 'cluster',
     result: 'data',
-    run: async (paths, call) => {
-      await admit(paths, 'snapshot', call)
-      return continueInBackground(paths.log, call, 'the snapshot', () => paths.log.snapshot())
+    run: async (backend, call) => {
+      await admit(backend, 'snapshot', call)
+      return continueInBackground(backend.log, call, 'the snapshot', () => backend.log.snapshot())
     },
   }),
   storeOperation<string>({
@@ -128,17 +127,17 @@ export const clusterOperations: readonly StoreOperation[] = [
     options: OPTIONS.call,
     effect: 'cluster',
     result: 'data',
-    run: (paths, call, plugin) => {
+    run: (backend, call, plugin) => {
       checkPluginName(plugin)
       const retire = async (admitted: Admitted): Promise<unknown> => {
-        const done = await withCurrentRights(paths, admitted, call, ({ request, guard }) => {
+        const done = await withCurrentRights(backend, admitted, call, ({ request, guard }) => {
           const header = { space: USERS, actor: request.actor, guard }
-          return paths.log.propose<RetireDone>((writer) => encodeSliceRetire(writer, header, plugin), call)
+          return backend.log.propose<RetireDone>((writer) => encodeSliceRetire(writer, header, plugin), call)
         })
-        const pending = await paths.log.confirmRetirement(call)
+        const pending = await backend.log.confirmRetirement(call)
         return pending.length === 0 ? done : { ...done, pending }
       }
-      const entered = admit(paths, 'retire', call)
+      const entered = admit(backend, 'retire', call)
       return entered instanceof Promise ? entered.then(retire) : retire(entered)
     },
   }),
@@ -149,7 +148,7 @@ export const clusterOperations: readonly StoreOperation[] = [
  * authorized again on the current state.
  */
 async function withCurrentRights<R>(
-  { log, admission }: Paths,
+  { log, admission }: Backend,
   entered: Admitted,
   call: Call,
   attempt: (admitted: Admitted) => Promise<R>,

@@ -1,5 +1,5 @@
 /** The store's calls on keys. */
-import { secondsLeft, toIncrement } from './results.ts'
+import { secondsLeft, toIncrement, toMany } from './results.ts'
 import {
   type Call,
   OPTIONS,
@@ -10,9 +10,13 @@ import {
   checkTtl,
 } from './call-options.ts'
 import { checkKey } from '../codec/index.ts'
-import { checkBy, checkCondition, checkTxn } from './txn/conditions.ts'
-import { storeOperation, type StoreOperation } from './operation.ts'
-import { readAccess } from './read.ts'
+import { checkBy, checkTxn } from './txn/conditions.ts'
+import { type OpResult, encodeBatch } from '../machine/index.ts'
+import { type Backend, type StoreOperation, storeOperation } from './operation.ts'
+import { entryOf, readAccess, readMany, readOne, valueOf } from './read.ts'
+import { commitJudged, recall, writeIf } from './txn/conditional.ts'
+import { commitTxn, runTxnFunction } from './txn/txn.ts'
+import type { Write } from '../api/hook-events.ts'
 import type {
   Consistency,
   Key,
@@ -23,7 +27,7 @@ import type {
   TxnOperation,
   TxnRequest,
 } from '../api/types.ts'
-import { encodeOne } from './write/write.ts'
+import { encodeOne, put as runPut, write } from './write/write.ts'
 
 const key = 'data'
 const ofKey = (name: Key): object => ({ key: name })
@@ -43,6 +47,18 @@ const keysIn = (list: readonly unknown[]): readonly Key[] | undefined =>
 const checkKeys = (_: unknown, keys: readonly Key[]): void =>
   void checkList(keys, 'keys', Infinity, (one) => checkKey(one))
 
+/** The cluster's setting, which the machine checks again when it applies the command. */
+const batchLimit = ({ log }: Backend): number => log.machine.settings.batch
+
+/** One command, however many writes it has. The results have their order, duplicates included. */
+const writeBatch = (
+  backend: Backend,
+  name: string,
+  writes: readonly Write[],
+  call: Call,
+): Promise<OpResult[]> =>
+  writes.length === 0 ? Promise.resolve([]) : write(backend, name, writes, call, encodeBatch, toMany)
+
 export const put = storeOperation<Key, unknown>({
   name: 'put',
   keys: keyIn,
@@ -51,12 +67,7 @@ export const put = storeOperation<Key, unknown>({
   effect: 'write',
   result: 'data',
   check: ({ ttl }, name) => void [checkTtl(ttl), checkKey(name)],
-  run: ({ admission, writes }, call, name, value) => {
-    const ttlMs = checkTtl(call.options.ttl)
-    checkKey(name)
-    if (admission.hasNoWriteTaps) return writes.put(name, value, ttlMs, call)
-    return writes.write('put', [{ op: 'put', key: name, value, ttlMs }], call, encodeOne)
-  },
+  run: runPut,
   event: 'api.put',
   describe: (name, { ttl }, _, { compressed }) => ({ key: name, hasTtl: ttl !== undefined, compressed }),
 })
@@ -69,8 +80,7 @@ export const get = storeOperation<Key>({
   effect: 'read',
   result: 'value',
   check: (_, name) => void checkKey(name),
-  run: ({ admission, reads }, call, name) =>
-    reads.one('get', checkKey(name), call, (record, _, request) => admission.outgoing(record, request)),
+  run: (backend, call, name) => readOne(backend, 'get', name, call, valueOf),
   event: 'api.get',
   describe: ofRead,
 })
@@ -83,8 +93,7 @@ export const getEntry = storeOperation<Key>({
   effect: 'read',
   result: 'entry',
   check: (_, name) => void checkKey(name),
-  run: ({ reads }, call, name) =>
-    reads.one('getEntry', checkKey(name), call, (record, now, request) => reads.entry(record, now, request)),
+  run: (backend, call, name) => readOne(backend, 'getEntry', name, call, entryOf),
   event: 'api.get_with_ttl',
   describe: ofRead,
 })
@@ -96,7 +105,7 @@ export const runTxn = storeOperation<(tx: Transaction) => unknown>({
   options: OPTIONS.call,
   effect: 'write',
   result: 'value',
-  run: ({ txns }, call, run) => txns.run(run, call),
+  run: runTxnFunction,
   event: 'api.txn',
   describe: (_, __, ___, { attempts }) => ({ attempts }),
 })
@@ -108,7 +117,7 @@ export const txn = storeOperation<TxnRequest>({
   effect: 'write',
   result: 'txn',
   check: (_, request) => void checkTxn(request, Infinity),
-  run: ({ txns }, call, request) => txns.commit('txn', request, call),
+  run: (backend, call, request) => commitTxn(backend, 'txn', request, call),
   event: 'api.txn',
   describe: () => ({ attempts: 1 }),
 })
@@ -126,8 +135,8 @@ export const keyOperations: readonly StoreOperation[] = [
     effect: 'write',
     result: 'data',
     check: (_, name) => void checkKey(name),
-    run: ({ writes }, call, name) =>
-      writes.write('delete', [{ op: 'delete', key: checkKey(name) }], call, encodeOne),
+    run: (backend, call, name) =>
+      write(backend, 'delete', [{ op: 'delete', key: checkKey(name) }], call, encodeOne),
     event: 'api.delete',
     describe: ofKey,
   }),
@@ -139,13 +148,10 @@ export const keyOperations: readonly StoreOperation[] = [
     effect: 'write',
     result: 'data',
     check: (_, name, ttl) => void [checkTouchTtl(ttl), checkKey(name)],
-    run: ({ writes }, call, name, ttl) =>
-      writes.write(
-        'touch',
-        [{ op: 'touch', key: checkKey(name), ttlMs: checkTouchTtl(ttl) }],
-        call,
-        encodeOne,
-      ),
+    run: (backend, call, name, ttl) => {
+      const touch = { op: 'touch', key: checkKey(name), ttlMs: checkTouchTtl(ttl) } as const
+      return write(backend, 'touch', [touch], call, encodeOne)
+    },
     event: 'api.touch',
     describe: ofKey,
   }),
@@ -157,8 +163,8 @@ export const keyOperations: readonly StoreOperation[] = [
     effect: 'read',
     result: 'ttl',
     check: (_, name) => void checkKey(name),
-    run: ({ reads }, call, name) =>
-      reads.one('ttl', checkKey(name), call, ({ expiresAt }, now) => secondsLeft(expiresAt, now)),
+    run: (backend, call, name) =>
+      readOne(backend, 'ttl', name, call, (_, { expiresAt }, now) => secondsLeft(expiresAt, now)),
     event: 'api.ttl',
     describe: ofRead,
   }),
@@ -170,10 +176,10 @@ export const keyOperations: readonly StoreOperation[] = [
     effect: 'write',
     result: 'increment',
     check: ({ by, ttl }, name) => void [checkBy(by), checkTtl(ttl), checkKey(name)],
-    run: ({ writes }, call, name) => {
+    run: (backend, call, name) => {
       const { by, ttl } = call.options
-      const write = { op: 'increment', key: checkKey(name), by: checkBy(by), ttlMs: checkTtl(ttl) } as const
-      return writes.write('increment', [write], call, encodeOne, toIncrement, [readAccess(name)])
+      const change = { op: 'increment', key: checkKey(name), by: checkBy(by), ttlMs: checkTtl(ttl) } as const
+      return write(backend, 'increment', [change], call, encodeOne, toIncrement, [readAccess(name)])
     },
     event: 'api.increment',
     describe: ofKey,
@@ -185,9 +191,9 @@ export const keyOperations: readonly StoreOperation[] = [
     options: OPTIONS.putIf,
     effect: 'write',
     result: 'conditional',
-    run: ({ conditional }, call, name, value) => {
-      const write = { op: 'put', key: checkKey(name), value, ttlMs: checkTtl(call.options.ttl) } as const
-      return conditional.write('putIf', write, checkCondition(call.options), call)
+    run: (backend, call, name, value) => {
+      const change = { op: 'put', key: checkKey(name), value, ttlMs: checkTtl(call.options.ttl) } as const
+      return writeIf(backend, 'putIf', change, call)
     },
     event: 'api.put_if',
     describe: ofCondition,
@@ -199,13 +205,7 @@ export const keyOperations: readonly StoreOperation[] = [
     options: OPTIONS.deleteIf,
     effect: 'write',
     result: 'conditional',
-    run: ({ conditional }, call, name) =>
-      conditional.write(
-        'deleteIf',
-        { op: 'delete', key: checkKey(name) },
-        checkCondition(call.options),
-        call,
-      ),
+    run: (backend, call, name) => writeIf(backend, 'deleteIf', { op: 'delete', key: checkKey(name) }, call),
     event: 'api.delete_if',
     describe: ofCondition,
   }),
@@ -220,7 +220,15 @@ export const keyOperations: readonly StoreOperation[] = [
       checkTtl(common)
       checkList(items, 'items', Infinity, (item, at) => void checkTtl(checkPutItem(item, at).ttl))
     },
-    run: ({ many }, call, items) => many.put(items, call),
+    run: (backend, call, items) => {
+      const common = checkTtl(call.options.ttl)
+      const writes = checkList(items, 'items', batchLimit(backend), (item, at) => {
+        const { key: name, value, ttl } = checkPutItem(item, at)
+        return { op: 'put', key: name, value, ttlMs: ttl === undefined ? common : checkTtl(ttl) } as const
+      })
+      if (call.record !== undefined) call.record.hasTtl = writes.some(({ ttlMs }) => ttlMs !== undefined)
+      return writeBatch(backend, 'putMany', writes, call)
+    },
     event: 'api.put_many',
     describe: ofList,
   }),
@@ -232,7 +240,10 @@ export const keyOperations: readonly StoreOperation[] = [
     effect: 'read',
     result: 'values',
     check: checkKeys,
-    run: ({ many }, call, keys) => many.get(keys, call),
+    run: (backend, call, keys) => {
+      const checked = checkList(keys, 'keys', batchLimit(backend), (name) => checkKey(name))
+      return readMany(backend, 'getMany', checked, call, valueOf)
+    },
     event: 'api.get_many',
     describe: (keys, _, consistency) => ({ ...ofList(keys), consistency }),
   }),
@@ -244,7 +255,10 @@ export const keyOperations: readonly StoreOperation[] = [
     effect: 'write',
     result: 'data',
     check: checkKeys,
-    run: ({ many }, call, keys) => many.delete(keys, call),
+    run: (backend, call, keys) => {
+      const toDelete = (name: Key): Write => ({ op: 'delete', key: checkKey(name) })
+      return writeBatch(backend, 'deleteMany', checkList(keys, 'keys', batchLimit(backend), toDelete), call)
+    },
     event: 'api.delete_many',
     describe: ofList,
   }),
@@ -256,14 +270,20 @@ export const keyOperations: readonly StoreOperation[] = [
     effect: 'write',
     result: 'data',
     check: (_, items) => void checkList(items, 'items', Infinity, checkTouchItem),
-    run: ({ many }, call, items) => many.touch(items, call),
+    run: (backend, call, items) => {
+      const writes = checkList(items, 'items', batchLimit(backend), (item, at) => {
+        const { key: name, ttlMs } = checkTouchItem(item, at)
+        return { op: 'touch', key: name, ttlMs } as const
+      })
+      return writeBatch(backend, 'touchMany', writes, call)
+    },
     event: 'api.touch_many',
     describe: ofList,
   }),
 ]
 
-const conditionalName = (write: TxnOperation): string =>
-  Object(write)['op'] === 'delete' ? 'deleteIf' : 'putIf'
+const conditionalName = (change: TxnOperation): string =>
+  Object(change)['op'] === 'delete' ? 'deleteIf' : 'putIf'
 
 /**
  * For clients that check the condition of a `putIf` or `deleteIf` themselves; they are not methods of the store. `recall`
@@ -274,23 +294,23 @@ const conditionalName = (write: TxnOperation): string =>
 export const valueConditionOperations: readonly StoreOperation[] = [
   storeOperation<TxnOperation>({
     name: 'recall',
-    keys: (write) => keyIn(Object(write)['key']),
-    reportedAs: (write) => ({ name: conditionalName(write), effect: 'read' }),
+    keys: (change) => keyIn(Object(change)['key']),
+    reportedAs: (change) => ({ name: conditionalName(change), effect: 'read' }),
     params: { operation: 'operation' },
     options: OPTIONS.write,
     effect: 'read',
     result: 'data',
-    run: ({ valueConditions }, call, write) => valueConditions.recordedResult(write, call),
+    run: recall,
   }),
   storeOperation<TxnOperation, Revision>({
     name: 'commitJudged',
-    keys: (write) => keyIn(Object(write)['key']),
-    reportedAs: (write) => ({ name: conditionalName(write), effect: 'write' }),
+    keys: (change) => keyIn(Object(change)['key']),
+    reportedAs: (change) => ({ name: conditionalName(change), effect: 'write' }),
     params: { operation: 'operation', revision: 'data' },
     options: OPTIONS.write,
     effect: 'write',
     result: 'txn',
-    run: ({ valueConditions }, call, write, revision) => valueConditions.commit(write, revision, call),
+    run: commitJudged,
   }),
 ]
 

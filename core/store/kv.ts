@@ -1,48 +1,12 @@
 /**
  * The store over the replicated log of this process. What a call does is declared in key-operations.ts and
- * cluster-operations.ts; this file checks its options and reports its start and end to the hooks.
+ * cluster-operations.ts; this file checks its options and reports its start and end.
  *
- * `put`, `get` and `getEntry` have a fast path for when no plugin checks or rewrites the call: the same steps without an
- * extra promise. While the events of calls have listeners it costs one more object. A call that a tracer follows takes the
- * common path.
+ * `put`, `get` and `getEntry` have a fast path: the same steps as `invoke`, without an extra promise. While the events of calls
+ * have listeners it costs one more object. A traced call takes the general path.
  */
-import type { AccessMonitor } from './access-monitor.ts'
-import { type BegunCall, type CallEvents, type CalledVerb, callRecord } from './call-events.ts'
-import { type CalledOn, ReportedCall, isOfCaller } from './reported-call.ts'
-import {
-  type Call,
-  type CallRules,
-  type ReportedStart,
-  OPTIONS,
-  checkCall,
-  checkDefaults,
-  checkTtl,
-} from './call-options.ts'
-import { nameKeyIn } from '../base/key-in-error.ts'
-import { checkKey } from '../codec/index.ts'
-import type { ConcordError } from '../errors.ts'
-import { ConditionalPath } from './txn/conditional.ts'
-import { type Admitted, type Admission, admittedNow } from './admission.ts'
 import type { Access, Caller } from '../api/hook-events.ts'
-import type { CalledStore, PluginCalls } from './plugin-calls.ts'
-import type { HoldAnswer } from './write/held-answers.ts'
-import { ValueConditionPath } from './txn/value-condition.ts'
-import { get, getEntry, put } from './key-operations.ts'
-import { KeyScan } from './scan/key-scan.ts'
-import type { KeyLocks } from './txn/key-locks.ts'
-import { localReads } from './local-reads.ts'
-import { type Budget, openAt } from '../machine/index.ts'
-import { ManyPath } from './write/many.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import { type ViewRevision, ViewEntries, noteRevision } from './scan/view-revision.ts'
-import type { Paths, StoreOperation } from './operation.ts'
-import { ReadPath, readAccess } from './read.ts'
-import { TxnPath, linearizable } from './txn/txn.ts'
-import { WritePath, encodeOne } from './write/write.ts'
-import { type PluginMethod, StoreMethods } from './store-methods.ts'
 import type { LocalReads, StoreDefaults } from '../api/store.ts'
-import type { CoreEvent } from '../telemetry.ts'
-import type { FollowedCall } from '../tracing.ts'
 import type {
   CallOptions,
   Consistency,
@@ -55,27 +19,47 @@ import type {
   ReadOptions,
   Value,
 } from '../api/types.ts'
+import { nameKeyIn } from '../base/key-in-error.ts'
+import { checkKey } from '../codec/index.ts'
+import type { ConcordError } from '../errors.ts'
+import { openAt } from '../machine/index.ts'
+import type { ReplicatedLog } from '../node/replicated-log.ts'
+import { observe } from '../node/waiters.ts'
+import type { CoreEvent } from '../telemetry.ts'
+import type { FollowedCall } from '../tracing.ts'
+import { type Admission, type Admitted, admitLinearizably } from './admission.ts'
+import { type BegunCall, type CallEvents, type CalledVerb, callRecord } from './call-events.ts'
+import {
+  type Call,
+  type CallRules,
+  OPTIONS,
+  type ReportedStart,
+  checkCall,
+  checkDefaults,
+} from './call-options.ts'
+import { get, getEntry, put } from './key-operations.ts'
+import type { Backend, StoreOperation } from './operation.ts'
+import type { CalledStore, PluginCalls } from './plugin-calls.ts'
+import { ABSENT, entryAt, localReads, readAccess, readEntries, slotNow } from './read.ts'
+import { type CalledOn, ReportedCall, isInvalidCall } from './reported-call.ts'
+import { KeyScan } from './scan/key-scan.ts'
+import { ViewEntries, type ViewRevision, noteRevision } from './scan/view-revision.ts'
+import { type PluginMethod, StoreMethods } from './store-methods.ts'
+import type { KeyLocks } from './txn/key-locks.ts'
+import { linearizable } from './txn/txn.ts'
+import { BufferRules } from './write/buffer-rules.ts'
+import type { HoldAnswer } from './write/held-answers.ts'
+import { put as runPut } from './write/write.ts'
 
-const ABSENT = Promise.resolve(undefined)
 const ENTRIES = { name: 'entries', effect: 'read' } as const
 
-export interface KvParts {
-  readonly log: ReplicatedLog
-  readonly admission: Admission
-  readonly monitor: AccessMonitor
+export interface KvParts extends Omit<Backend, 'buffers'> {
   readonly rules: CallRules
   readonly events: CallEvents
   /** The operations of the plugins of this node. */
   readonly operations: PluginCalls
-  /** The budget of the iterators of all stores on this node. */
-  readonly iterators: Budget
-  /** The queues of the transactions of all stores on this node. */
-  readonly keyLocks: KeyLocks
-  /**
-   * The error for new calls if the node accepts no more from the users of this store; calls in progress are finished.
-   */
+  /** The error for new calls, once the node accepts no more from the users of this store; calls in progress are finished. */
   readonly refusal: () => Error | undefined
-  readonly status: Paths['status']
   /** Delays the results of calls that may write. */
   readonly hold?: HoldAnswer | undefined
   /** For a store that was created for an operation: called when something was written by it, or may have been. */
@@ -84,14 +68,8 @@ export interface KvParts {
   readonly within?: string | undefined
 }
 
-function pathsOf({ log, admission, monitor, iterators, keyLocks, status }: KvParts): Paths {
-  const reads = new ReadPath(log, admission, iterators, monitor)
-  const writes = new WritePath(log, admission)
-  const txns = new TxnPath(log, reads, writes, keyLocks)
-  const valueConditions = new ValueConditionPath(log, admission, txns)
-  const conditional = new ConditionalPath(reads, writes, valueConditions)
-  const many = new ManyPath(log, admission, reads, writes)
-  return { log, admission, reads, writes, txns, valueConditions, conditional, many, status }
+function backendOf({ log, admission, monitor, iterators, keyLocks, status }: KvParts): Backend {
+  return { log, admission, monitor, iterators, keyLocks, status, buffers: new BufferRules(log) }
 }
 
 export class Kv extends StoreMethods {
@@ -99,8 +77,8 @@ export class Kv extends StoreMethods {
   readonly #log: ReplicatedLog
   readonly #admission: Admission
   readonly #events: CallEvents
-  readonly #changed: KvParts['onChange']
-  readonly #paths: Paths
+  readonly #onChange: KvParts['onChange']
+  readonly #backend: Backend
   readonly #defaults: StoreDefaults
   readonly #consistency: Consistency
   /** The parts of a call without options that the admission uses. */
@@ -109,15 +87,15 @@ export class Kv extends StoreMethods {
   #called: CalledStore | undefined
   #calledOn: CalledOn | undefined
 
-  /** @param paths of another store over the same parts: `with` is called for each request of an application. */
-  constructor(parts: KvParts, defaults: StoreDefaults = {}, paths: Paths = pathsOf(parts)) {
+  /** @param backend of another store over the same parts: `with` is called for each request of an application. */
+  constructor(parts: KvParts, defaults: StoreDefaults = {}, backend = backendOf(parts)) {
     super()
     this.#parts = parts
     this.#log = parts.log
     this.#admission = parts.admission
     this.#events = parts.events
-    this.#changed = parts.onChange
-    this.#paths = paths
+    this.#onChange = parts.onChange
+    this.#backend = backend
     this.#defaults = defaults
     this.#consistency = defaults.consistency ?? parts.rules.consistency
     this.#plainCall = { options: defaults as Call['options'], caller: this.#caller, record: undefined }
@@ -130,9 +108,7 @@ export class Kv extends StoreMethods {
 
   get local(): LocalReads {
     this.#local ??= localReads(
-      this.#log,
-      this.#admission,
-      this.#paths.reads,
+      this.#backend,
       () => this.#check(undefined, OPTIONS.read),
       () => this.#parts.refusal() !== undefined,
     )
@@ -142,7 +118,7 @@ export class Kv extends StoreMethods {
   override with(defaults: StoreDefaults): Kv {
     // Frozen, because plugins may cache what they derive from it.
     const merged = Object.freeze({ ...this.#defaults, ...checkDefaults(this.#parts.rules, defaults) })
-    return new Kv(this.#parts, merged, this.#paths)
+    return new Kv(this.#parts, merged, this.#backend)
   }
 
   /**
@@ -158,7 +134,7 @@ export class Kv extends StoreMethods {
     const record = callRecord({ name: operation, effect: 'cluster' }, this.#caller)
     try {
       const call = this.#check(options, OPTIONS.call, { record })
-      const admitted = await admittedNow(this.#log, this.#admission, operation, access, call)
+      const admitted = await admitLinearizably(this.#log, this.#admission, operation, access, call)
       const store = (this.#called ??= this.#asCalled())
       const { operations } = this.#parts
       return { ...admitted, whileAuthorized: (source) => operations.whileAuthorized(source, admitted, store) }
@@ -170,39 +146,28 @@ export class Kv extends StoreMethods {
 
   /** Reports that something other than a store call has been admitted, and has begun. */
   beginOther({ actor, target, ...called }: CalledVerb): BegunCall | undefined {
-    const followed = this.#events.startSpan(called.name, this.#caller, undefined)
-    if (followed === undefined && !this.#events.isWanted()) return undefined
+    const span = this.#events.startSpan(called.name, this.#caller, undefined)
+    if (span === undefined && !this.#events.isWanted()) return undefined
     const record = callRecord(called, this.#caller)
     record.actor = actor
     record.target = target
-    return this.#events.begin(record, followed)
+    return this.#events.begin(record, span)
   }
 
   // ------------------------------------------------------------------------------------ the fast paths
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
-    const followed = this.#follow('put')
-    if (followed !== undefined || this.#changed !== undefined)
-      return this.#call(followed, put, key, value, options) as never
-    const done = this.#put(key, value, options)
-    return this.#parts.hold === undefined ? done : this.#parts.hold(done)
-  }
-
-  #put(key: Key, value: Value, options: PutOptions | undefined): Promise<PutResult> {
+    const span = this.#startSpan('put')
+    if (span !== undefined || this.#onChange !== undefined)
+      return this.#call(span, put, key, value, options) as never
     const report = this.#startReport(put, this.#events.put, key, options)
+    let result: Promise<PutResult>
     try {
-      const call = this.#checkReported(put, options, report)
-      const ttlMs = checkTtl(call.options.ttl)
-      checkKey(key)
-      if (this.#admission.hasNoWriteTaps) return this.#paths.writes.put(key, value, ttlMs, call, report)
-      const write = { op: 'put', key, value, ttlMs } as const
-      const done = this.#paths.writes.write<PutResult>('put', [write], call, encodeOne)
-      return report === undefined ? done : report.follow(done)
+      result = runPut(this.#backend, this.#checkReported(put, options, report), key, value, report)
     } catch (error) {
-      const named = nameKeyIn(error, key)
-      report?.failed(named)
-      return Promise.reject(named)
+      result = rejectCall(error, key, report)
     }
+    return this.#parts.hold === undefined ? result : this.#parts.hold(result)
   }
 
   override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
@@ -219,8 +184,8 @@ export class Kv extends StoreMethods {
     key: Key,
     options: ReadOptions | undefined,
   ): Promise<unknown> {
-    const followed = this.#follow(operation.name)
-    if (followed !== undefined) return this.#call(followed, operation, key, options)
+    const span = this.#startSpan(operation.name)
+    if (span !== undefined) return this.#call(span, operation, key, options)
     const report = this.#startReport(operation, own, key, options)
     try {
       const given =
@@ -235,20 +200,18 @@ export class Kv extends StoreMethods {
         return slot === -1 ? ABSENT : Promise.resolve(answer)
       }
       const call = given ?? this.#check(undefined, OPTIONS.read)
-      const answer = operation.run(this.#paths, call, key as never, undefined as never) as Promise<unknown>
-      return report === undefined ? answer : report.follow(answer)
+      const answer = operation.run(this.#backend, call, key as never, undefined as never) as Promise<unknown>
+      return observe(answer, report)
     } catch (error) {
-      const named = nameKeyIn(error, key)
-      report?.failed(named)
-      return Promise.reject(named)
+      return rejectCall(error, key, report)
     }
   }
 
   #answerAt(operation: StoreOperation, slot: number): unknown {
-    return operation === get ? openAt(this.#log.machine.users, slot) : this.#paths.reads.entryAt(slot)
+    return operation === get ? openAt(this.#log.machine.users, slot) : entryAt(this.#backend, slot)
   }
 
-  // ------------------------------------------------------------------------------------ all others
+  // ------------------------------------------------------------------------------------ the general path
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
     return new ViewEntries((viewRevision) => this.#entries<T>(options, viewRevision))
@@ -259,23 +222,23 @@ export class Kv extends StoreMethods {
     options: EntriesOptions | undefined,
     viewRevision: ViewRevision,
   ): AsyncGenerator<Entry<T>, undefined, undefined> {
-    const followed = this.#follow('entries')
+    const span = this.#startSpan('entries')
     const record = callRecord(ENTRIES, this.#caller, this.#parts.within)
-    const isTold = followed !== undefined || this.#events.isWanted()
-    const begun = isTold ? this.#events.begin(record, followed) : undefined
+    const hasListeners = span !== undefined || this.#events.isWanted()
+    const begun = hasListeners ? this.#events.begin(record, span) : undefined
     let records = 0
     let error: unknown
     try {
       const call = this.#check(options, OPTIONS.entries, { record })
       record.consistency = call.consistency
-      for await (const entry of this.#paths.reads.entries(call, viewRevision)) {
+      for await (const entry of readEntries(this.#backend, call, viewRevision)) {
         records++
         yield entry as Entry<T>
       }
       return undefined
     } catch (thrown) {
       error = thrown
-      if (isTold && isOfCaller(thrown)) record.actor ??= this.#actorOf(record.operation, options)
+      if (hasListeners && isInvalidCall(thrown)) record.actor ??= this.#actorOf(record.operation, options)
       throw thrown
     } finally {
       begun?.ended({ error, revision: viewRevision.revision, records })
@@ -290,27 +253,27 @@ export class Kv extends StoreMethods {
     third?: unknown,
   ): Promise<unknown> {
     const { name } = operation.reportedAs?.(first as never) ?? operation
-    return this.#call(this.#follow(name), operation, first, second, third)
+    return this.#call(this.#startSpan(name), operation, first, second, third)
   }
 
-  #follow(operation: string): FollowedCall | undefined {
+  #startSpan(operation: string): FollowedCall | undefined {
     return this.#events.startSpan(operation, this.#caller, this.#parts.within)
   }
 
   #call(
-    followed: FollowedCall | undefined,
+    span: FollowedCall | undefined,
     operation: StoreOperation,
     first?: unknown,
     second?: unknown,
     third?: unknown,
   ): Promise<unknown> {
     const result =
-      followed === undefined
+      span === undefined
         ? this.#invoke(operation, first, second, third)
-        : followed.run(() => this.#invoke(operation, first, second, third, followed))
+        : span.run(() => this.#invoke(operation, first, second, third, span))
     if (operation.effect === 'read') return result
     const held = this.#parts.hold === undefined ? result : this.#parts.hold(result)
-    return this.#changed === undefined ? held : noticed(held, this.#changed)
+    return this.#onChange === undefined ? held : reportChange(held, this.#onChange)
   }
 
   #invoke(
@@ -318,21 +281,18 @@ export class Kv extends StoreMethods {
     first: unknown,
     second: unknown,
     third: unknown,
-    followed?: FollowedCall,
+    span?: FollowedCall,
   ): Promise<unknown> {
     const { arity } = operation
     const options = (arity === 0 ? first : arity === 1 ? second : third) as object | undefined
     const own = operation.event === undefined ? undefined : this.#events.own(operation.event)
-    const report = this.#startReport(operation, own, first, options, followed)
+    const report = this.#startReport(operation, own, first, options, span)
     try {
       const call = this.#checkReported(operation, options, report)
-      const result = operation.run(this.#paths, call, first as never, second as never)
-      const answer = result instanceof Promise ? result : Promise.resolve(result)
-      return report === undefined ? answer : report.follow(answer)
+      const result = operation.run(this.#backend, call, first as never, second as never)
+      return observe(result instanceof Promise ? result : Promise.resolve(result), report)
     } catch (error) {
-      const named = nameKeyIn(error, operation.keys?.(first as never))
-      report?.failed(named)
-      return Promise.reject(named)
+      return rejectCall(error, operation.keys?.(first as never), report)
     }
   }
 
@@ -342,11 +302,11 @@ export class Kv extends StoreMethods {
     own: CoreEvent<object> | undefined,
     first: unknown,
     options: object | undefined,
-    followed?: FollowedCall,
+    span?: FollowedCall,
   ): ReportedCall | undefined {
-    if (followed === undefined && !this.#events.isWanted(own)) return undefined
+    if (span === undefined && !this.#events.isWanted(own)) return undefined
     this.#calledOn ??= this.#asReported()
-    return new ReportedCall(this.#calledOn, operation, own, first, options, followed)
+    return new ReportedCall(this.#calledOn, operation, own, first, options, span)
   }
 
   /** Separate, because with a closure in `#startReport`, every call would allocate a context for it. */
@@ -371,14 +331,15 @@ export class Kv extends StoreMethods {
       caller: this.#caller,
       rules: this.#parts.rules,
       check: (options, allowed) => this.#check(options, allowed),
-      admit: (operation, access, call) => admittedNow(this.#log, this.#admission, operation, access, call),
+      admit: (operation, access, call) =>
+        admitLinearizably(this.#log, this.#admission, operation, access, call),
       admission: this.#admission,
       monitor: this.#parts.monitor,
       scopedStore: (within, defaults, onChange) => {
         const merged = { ...this.#defaults, ...checkDefaults(this.#parts.rules, defaults) }
-        return new Kv({ ...this.#parts, onChange, within }, merged, this.#paths)
+        return new Kv({ ...this.#parts, onChange, within }, merged, this.#backend)
       },
-      changed: this.#changed,
+      changed: this.#onChange,
       within: this.#parts.within,
       hold: this.#parts.hold,
       actorOf: (operation, options) => this.#actorOf(operation, options),
@@ -391,12 +352,12 @@ export class Kv extends StoreMethods {
           const call = store.#check(undefined, OPTIONS.read)
           return range.linearizable === true ? linearizable(call) : call
         }
-        return new KeyScan({ ...this.#parts, reads: this.#paths.reads, ...parts }, check, range, pick)
+        return new KeyScan({ ...this.#backend, ...parts }, check, range, pick)
       },
     }
   }
 
-  // ------------------------------------------------------------------------------------ small things
+  // ------------------------------------------------------------------------------------ checks
 
   get #caller(): Caller {
     return this.#parts.rules.caller ?? 'application'
@@ -409,7 +370,7 @@ export class Kv extends StoreMethods {
     const given = { ...this.#defaults, ...options }
     try {
       this.#admission.admit(operation, [], { options: given, caller: this.#caller, record })
-    } catch {} // its caller has another error already
+    } catch {} // the call has failed with another error already
     return record.actor
   }
 
@@ -439,20 +400,29 @@ export class Kv extends StoreMethods {
 
   /**
    * The slot of the key, if the read can complete at once: no plugin rewrites values, and there is nothing to wait
-   * for; see `ReadPath.slotNow`. For a call without options no `Call` has to be created.
+   * for; see `slotNow`. For a call without options no `Call` has to be created.
    */
   #slotNow(key: Key, call: Call | undefined): number | undefined {
-    if (this.#admission.rereads || this.#parts.refusal() !== undefined) return undefined
+    if (this.#admission.hasReadHooks || this.#parts.refusal() !== undefined) return undefined
     if (call === undefined)
-      return this.#defaults.signal === undefined
-        ? this.#paths.reads.slotNow(key, this.#consistency)
-        : undefined
+      return this.#defaults.signal === undefined ? slotNow(this.#backend, key, this.#consistency) : undefined
     if (call.signal?.aborted === true || call.minRevision !== 0) return undefined
-    return this.#paths.reads.slotNow(key, call.consistency)
+    return slotNow(this.#backend, key, call.consistency)
   }
 }
 
-async function noticed(result: Promise<unknown>, changed: () => void): Promise<unknown> {
+function rejectCall(
+  error: unknown,
+  keys: Key | readonly Key[] | undefined,
+  report: ReportedCall | undefined,
+): Promise<never> {
+  const named = nameKeyIn(error, keys)
+  report?.failed(named)
+  return Promise.reject(named)
+}
+
+/** Calls `changed` if the call has written something, or may have. */
+async function reportChange(result: Promise<unknown>, changed: () => void): Promise<unknown> {
   try {
     const done = await result
     changed()

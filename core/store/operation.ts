@@ -3,30 +3,28 @@
  * and the events are derived from the declaration; see store-methods.ts. The store's calls on keys are in
  * key-operations.ts, those on the cluster in cluster-operations.ts.
  */
+import type { Effect, StatusReader } from '../api/operations.ts'
+import type { Consistency, Key, Status } from '../api/types.ts'
+import type { Budget } from '../machine/index.ts'
+import type { ReplicatedLog } from '../node/replicated-log.ts'
+import type { TelemetryEvents } from '../telemetry.ts'
+import type { AccessMonitor } from './access-monitor.ts'
+import type { Admission } from './admission.ts'
 import type { CallRecord, Called } from './call-events.ts'
 import type { Call } from './call-options.ts'
-import type { ConditionalPath } from './txn/conditional.ts'
-import type { Admission } from './admission.ts'
-import type { ValueConditionPath } from './txn/value-condition.ts'
-import type { Effect, StatusReader } from '../api/operations.ts'
-import type { ManyPath } from './write/many.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { ReadPath } from './read.ts'
-import type { TelemetryEvents } from '../telemetry.ts'
-import type { TxnPath } from './txn/txn.ts'
-import type { Consistency, Key, Status } from '../api/types.ts'
-import type { WritePath } from './write/write.ts'
+import type { KeyLocks } from './txn/key-locks.ts'
+import type { BufferRules } from './write/buffer-rules.ts'
 
-/** The components that execute the calls on a node, shared by all stores on it. */
-export interface Paths {
+/** What the calls of a store use of their node. Reads, writes and transactions are functions over this record. */
+export interface Backend {
   readonly log: ReplicatedLog
   readonly admission: Admission
-  readonly reads: ReadPath
-  readonly writes: WritePath
-  readonly txns: TxnPath
-  readonly valueConditions: ValueConditionPath
-  readonly conditional: ConditionalPath
-  readonly many: ManyPath
+  readonly monitor: AccessMonitor
+  /** The memory budget of the iterators of all stores on this node. */
+  readonly iterators: Budget
+  /** The queues of the transactions of all stores on this node. */
+  readonly keyLocks: KeyLocks
+  readonly buffers: BufferRules
   readonly status: (reader: StatusReader) => Status
 }
 
@@ -71,7 +69,7 @@ export interface StoreOperation {
   /** Validates the arguments in a client before they are sent; on a node `run` does. Throws if they are invalid. */
   readonly check?: ((options: Call['options'], first: never, second: never) => void) | undefined
   /** Executes the call on a node: validates the parameters, and has the call admitted. May throw. */
-  readonly run: (paths: Paths, call: Call, first: never, second: never) => unknown
+  readonly run: (backend: Backend, call: Call, first: never, second: never) => unknown
   /**
    * The keys of a call, for the events. It runs before the arguments are validated, so it must accept anything. Transactions
    * report their keys later.
@@ -109,7 +107,7 @@ export const storeOperation = <First = undefined, Second = undefined>(
     target?(first: First): string | undefined
     reportedAs?(first: First): Called
     check?(options: Call['options'], first: First, second: Second): void
-    run(paths: Paths, call: Call, first: First, second: Second): unknown
+    run(backend: Backend, call: Call, first: First, second: Second): unknown
     describe?(first: First, options: Call['options'], consistency: Consistency, record: CallRecord): object
   },
 ): StoreOperation => ({

@@ -1,16 +1,14 @@
 /**
- * Executes reads: authorizes them, waits for the read point that their consistency requires, then reads the keys of
+ * The path of a read: authorizes it, waits for the read point that its consistency requires, then reads the keys of
  * this node's machine, all in one tick. If a linearizable read finds a key due, the key is first expired by a
  * change with its own revision; `eventual` reads only hide it.
  */
-import type { AccessMonitor, MonitoredStream } from './access-monitor.ts'
-import { toEntry } from './results.ts'
-import { type Call, refuse } from './call-options.ts'
-import type { Admitted, Admission } from './admission.ts'
 import type { Access, CallRequest } from '../api/hook-events.ts'
+import type { LocalReads } from '../api/store.ts'
+import type { Consistency, Entry, Key } from '../api/types.ts'
 import { checkKey, openStored } from '../codec/index.ts'
+import { ConcordError } from '../errors.ts'
 import {
-  type Budget,
   type RecordView,
   USERS,
   type View,
@@ -19,15 +17,18 @@ import {
   expiresAt,
   find,
   nextDue,
+  openAt,
   openView,
   recordAt,
 } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import { ConcordError } from '../errors.ts'
+import type { MonitoredStream } from './access-monitor.ts'
+import type { Admitted } from './admission.ts'
+import { type Call, refuse } from './call-options.ts'
 import { withCursor } from './hidden-keys.ts'
-import { type ViewRevision, noteRevision } from './scan/view-revision.ts'
+import type { Backend } from './operation.ts'
 import { Pace, needsSteps, readInSteps } from './read-steps.ts'
-import type { Consistency, Entry, Key } from '../api/types.ts'
+import { toEntry } from './results.ts'
+import { type ViewRevision, noteRevision } from './scan/view-revision.ts'
 
 /**
  * Number of entries that are copied from a view at once: few at first, for readers that need no more, then twice as many
@@ -35,258 +36,225 @@ import type { Consistency, Entry, Key } from '../api/types.ts'
  */
 const ENTRIES_STEP = { first: 4, most: 256, bytes: 256 * 1024 } as const
 
-/** Converts a record that exists, at the cluster time of the read. */
-export type Answer<R> = (record: RecordView, clusterTime: number, request: CallRequest) => R
+export const ABSENT = Promise.resolve(undefined)
 
-export class ReadPath {
-  readonly #log: ReplicatedLog
-  readonly #admission: Admission
-  readonly #iterators: Budget
-  readonly #monitor: AccessMonitor
+export const readAccess = (key: Key): Access => ({ permission: 'read', key })
 
-  constructor(log: ReplicatedLog, admission: Admission, iterators: Budget, monitor: AccessMonitor) {
-    this.#monitor = monitor
-    this.#log = log
-    this.#admission = admission
-    this.#iterators = iterators
-  }
+/** Converts a record that exists to the result of a read, at the cluster time of the read. */
+type Convert<R> = (backend: Backend, record: RecordView, clusterTime: number, request: CallRequest) => R
 
-  /**
-   * The slot of a key, if a read of this consistency can complete without waiting: -1 when the key is absent.
-   * Undefined when the read has to wait, or the key is due.
-   */
-  slotNow(key: Key, consistency: Consistency): number | undefined {
-    if (!this.#log.canReadNow(consistency)) return undefined
-    const { users } = this.#log.machine
-    const slot = find(users, key)
-    if (slot === -1 || expiresAt(users, slot) === 0) return slot
-    return dueAt(users, slot, this.#log.clusterTimeNow()) ? undefined : slot
-  }
+export const valueOf: Convert<unknown> = ({ admission }, record, _, request) =>
+  admission.runReadHooks(record, request)
 
-  /** The entry in a slot that `slotNow` has just found, when no plugin taps `read`. */
-  entryAt(slot: number): Entry {
-    const record = recordAt(this.#log.machine.users, slot)
-    return toEntry(record, record.expiresAt === 0 ? 0 : this.#log.clusterTimeNow(), openRecord)
-  }
+export const entryOf: Convert<Entry> = ({ admission }, record, clusterTime, request) =>
+  toEntry(record, clusterTime, admission.runReadHooks(record, request))
 
-  /** Like `many` for one key, and without waiting if possible. Throws the error that refuses the call. */
-  one<R>(operation: string, key: Key, call: Call, answer: Answer<R>): Promise<R | undefined> {
-    const admitted = this.#admitted(operation, [readAccess(key)], call)
-    const isLate = admitted instanceof Promise || call.minRevision > this.#log.machine.revision
-    if (isLate || call.signal?.aborted === true) return this.#first(admitted, key, call, answer)
-    const slot = this.slotNow(key, call.consistency)
-    if (slot === undefined) return this.#first(admitted, key, call, answer)
-    noteRevision(call.options, this.#log.machine.revision)
-    if (slot === -1) return ABSENT
-    const record = recordAt(this.#log.machine.users, slot)
-    const clusterTime = record.expiresAt === 0 ? 0 : this.#log.clusterTimeNow()
-    return Promise.resolve(answer(record, clusterTime, admitted.request))
-  }
+/** An entry in the result of a command, at the cluster time of the machine. */
+export const appliedEntry = (backend: Backend, record: RecordView, request: CallRequest): Entry =>
+  entryOf(backend, record, backend.log.machine.clusterTime, request)
 
-  async #first<R>(
-    admitted: Admitted | Promise<Admitted>,
-    key: Key,
-    call: Call,
-    answer: Answer<R>,
-  ): Promise<R | undefined> {
-    const [result] = await this.#answers(admitted, [key], call, answer)
-    return result
-  }
+/**
+ * The slot of a key, if a read of this consistency can complete without waiting: -1 when the key is absent.
+ * Undefined when the read has to wait, or the key is due.
+ */
+export function slotNow({ log }: Backend, key: Key, consistency: Consistency): number | undefined {
+  if (!log.canReadNow(consistency)) return undefined
+  const { users } = log.machine
+  const slot = find(users, key)
+  if (slot === -1 || expiresAt(users, slot) === 0) return slot
+  return dueAt(users, slot, log.clusterTimeNow()) ? undefined : slot
+}
 
-  /**
-   * All keys in one consistent view, as recent as the consistency requires; `undefined` for absent ones.
-   *
-   * @throws `BATCH_TOO_LARGE` - the values have too many bytes for one result.
-   */
-  async many<R>(
-    operation: string,
-    keys: readonly Key[],
-    call: Call,
-    answer: Answer<R>,
-  ): Promise<(R | undefined)[]> {
-    return this.#answers(this.#admitted(operation, keys.map(readAccess), call), keys, call, answer)
-  }
+/** The entry in a slot that `slotNow` has just found, when no plugin taps `read`. */
+export function entryAt({ log }: Backend, slot: number): Entry {
+  const record = recordAt(log.machine.users, slot)
+  return toEntry(record, record.expiresAt === 0 ? 0 : log.clusterTimeNow(), openStored(record.value))
+}
 
-  async #answers<R>(
-    entering: Admitted | Promise<Admitted>,
-    keys: readonly Key[],
-    call: Call,
-    answer: Answer<R>,
-  ): Promise<(R | undefined)[]> {
-    const admitted = await entering
-    const { clusterTime } = await this.#log.readPoint(call.consistency, call.minRevision, call)
-    if (call.consistency !== 'eventual') await this.#expireDue(keys, clusterTime, call)
-    const { users, revision } = this.#log.machine
-    const isLarge = needsSteps(users, keys)
-    noteRevision(call.options, revision)
-    let { request } = this.#admission.recheck(admitted)
-    if (!isLarge) {
-      return keys.map((key) => {
-        const record = this.visible(key, clusterTime)
-        return record === undefined ? undefined : answer(record, clusterTime, request)
-      })
-    }
-    // The rights of the caller may be revoked meanwhile.
-    const resume = (): void => void ({ request } = this.#admission.recheck(admitted))
-    return readInSteps(this.#log, keys, call, resume, (record) => {
-      const { expiresAt: due } = record
-      return due !== 0 && due <= clusterTime ? undefined : answer(record, clusterTime, request)
+/** Like `readMany` for one key, and without waiting if possible. Throws if the call is invalid or refused. */
+export function readOne<R>(
+  backend: Backend,
+  operation: string,
+  key: Key,
+  call: Call,
+  convert: Convert<R>,
+): Promise<R | undefined> {
+  const { log } = backend
+  const admitted = admitRead(backend, operation, [readAccess(checkKey(key))], call)
+  const isReady =
+    !(admitted instanceof Promise) &&
+    call.minRevision <= log.machine.revision &&
+    call.signal?.aborted !== true
+  const slot = isReady ? slotNow(backend, key, call.consistency) : undefined
+  if (!isReady || slot === undefined) return readAdmitted(backend, admitted, [key], call, convert).then(first)
+  noteRevision(call.options, log.machine.revision)
+  if (slot === -1) return ABSENT
+  const record = recordAt(log.machine.users, slot)
+  const clusterTime = record.expiresAt === 0 ? 0 : log.clusterTimeNow()
+  return Promise.resolve(convert(backend, record, clusterTime, admitted.request))
+}
+
+const first = <R>(results: readonly R[]): R | undefined => results[0]
+
+/**
+ * All keys in one consistent view, as recent as the consistency requires; `undefined` for absent ones.
+ *
+ * @throws `BATCH_TOO_LARGE` - the values have too many bytes for one result.
+ */
+export async function readMany<R>(
+  backend: Backend,
+  operation: string,
+  keys: readonly Key[],
+  call: Call,
+  convert: Convert<R>,
+): Promise<(R | undefined)[]> {
+  return readAdmitted(backend, admitRead(backend, operation, keys.map(readAccess), call), keys, call, convert)
+}
+
+async function readAdmitted<R>(
+  backend: Backend,
+  admitting: Admitted | Promise<Admitted>,
+  keys: readonly Key[],
+  call: Call,
+  convert: Convert<R>,
+): Promise<(R | undefined)[]> {
+  const { log, admission } = backend
+  const admitted = await admitting
+  const { clusterTime } = await log.readPoint(call.consistency, call.minRevision, call)
+  if (call.consistency !== 'eventual') await expireKeys(backend, keys, clusterTime, call)
+  const { users, revision } = log.machine
+  const isLarge = needsSteps(users, keys)
+  noteRevision(call.options, revision)
+  let { request } = admission.recheck(admitted)
+  if (!isLarge) {
+    return keys.map((key) => {
+      const record = liveRecord(backend, key, clusterTime)
+      return record === undefined ? undefined : convert(backend, record, clusterTime, request)
     })
   }
+  // The caller's permissions may be revoked between two steps.
+  const resume = (): void => void ({ request } = admission.recheck(admitted))
+  return readInSteps(log, keys, call, resume, (record) => {
+    const { expiresAt: due } = record
+    return due !== 0 && due <= clusterTime ? undefined : convert(backend, record, clusterTime, request)
+  })
+}
 
-  /** @param call `prefix` and `after` are among its options. */
-  async *entries(call: Call, viewRevision: ViewRevision): AsyncGenerator<Entry, undefined, undefined> {
-    const { prefix = '', after } = call.options
-    if (typeof prefix !== 'string') refuse('prefix', prefix, 'a string')
-    if (after !== undefined) checkKey(after)
-    const { admitted, clusterTime } = await this.enterRange(prefix, call)
-    let still = this.#admission.recheck(admitted)
-    const view = this.#openView(prefix, after, viewRevision)
-    const pace = new Pace(this.#log, call)
-    const reader = new MonitoredView(view)
-    const monitoring = this.#monitor.start(reader, still)
-    let cursor = after
-    try {
-      let step: number = ENTRIES_STEP.first
-      let sincePause = 0
-      for (;;) {
+/** Throws, or rejects with, the error that refuses the read. A read of this node's own state is authorized by that state. */
+export function admitRead(
+  { log, admission }: Backend,
+  operation: string,
+  access: readonly Access[],
+  call: Call,
+): Admitted | Promise<Admitted> {
+  return call.consistency === 'eventual'
+    ? admission.admit(operation, access, call)
+    : admission.admitOrRefresh(log, operation, access, call)
+}
+
+/** Undefined if the key is absent or due. */
+function liveRecord({ log }: Backend, key: Key, clusterTime: number): RecordView | undefined {
+  const { users } = log.machine
+  const slot = find(users, key)
+  return slot === -1 || dueAt(users, slot, clusterTime) ? undefined : recordAt(users, slot)
+}
+
+/**
+ * `db.local`: synchronous reads of this node's applied state. Without taps of plugins, `get` costs one look-up in a map: no
+ * promise, entry or call object is created.
+ *
+ * @param check creates a call without options, or throws the error that refuses it.
+ * @param isRefused whether `check` would throw.
+ */
+export function localReads(backend: Backend, check: () => Call, isRefused: () => boolean): LocalReads {
+  const { log, admission } = backend
+  const getEntry = (key: Key): Entry | undefined => {
+    checkKey(key)
+    const call = check()
+    if (log.isStopped) throw new ConcordError('STOPPED', 'this node has stopped')
+    const now = log.clusterTimeNow()
+    const { request } = admission.admit('get', [readAccess(key)], call)
+    const record = liveRecord(backend, key, now)
+    return record === undefined ? undefined : entryOf(backend, record, now, request)
+  }
+  const get = (key: Key): unknown => {
+    if (!admission.hasNoReadTaps || log.isStopped || isRefused()) return getEntry(key)?.value
+    const { users } = log.machine
+    const slot = find(users, checkKey(key))
+    return slot === -1 || expiresAt(users, slot) !== 0 ? getEntry(key)?.value : openAt(users, slot)
+  }
+  return { get, getEntry } as LocalReads
+}
+
+// ------------------------------------------------------------------------------------ ranges
+
+/** Authorizes a read of the keys with a prefix, or of those that its caller may see, and waits for its read point. */
+export async function admitRange(
+  backend: Backend,
+  prefix: string,
+  call: Call,
+): Promise<{ readonly admitted: Admitted; readonly clusterTime: number }> {
+  const admitted = await admitRead(backend, 'entries', [{ permission: 'read', prefix }], call)
+  const { clusterTime } = await backend.log.readPoint(call.consistency, call.minRevision, call)
+  if (call.consistency !== 'eventual') await expireAll(backend, clusterTime, call)
+  return { admitted, clusterTime }
+}
+
+/** @param call `prefix` and `after` are among its options. */
+export async function* readEntries(
+  backend: Backend,
+  call: Call,
+  viewRevision: ViewRevision,
+): AsyncGenerator<Entry, undefined, undefined> {
+  const { log, admission, monitor } = backend
+  const { prefix = '', after } = call.options
+  if (typeof prefix !== 'string') refuse('prefix', prefix, 'a string')
+  if (after !== undefined) checkKey(after)
+  const { admitted, clusterTime } = await admitRange(backend, prefix, call)
+  let current = admission.recheck(admitted)
+  // No variable holds the machine: this frame would keep it in memory as long as the reader keeps the generator.
+  const view = openRange(backend, prefix, after, viewRevision)
+  const pace = new Pace(log, call)
+  const reader = new MonitoredView(view)
+  const monitoring = monitor.start(reader, current)
+  let cursor = after
+  try {
+    let step: number = ENTRIES_STEP.first
+    let sincePause = 0
+    for (;;) {
+      reader.throwIfRefused()
+      const records = view.next(step, ENTRIES_STEP.bytes)
+      if (records === undefined) break
+      for (const record of records) {
+        // Before each record: the reader may be slow, and its permissions may be revoked meanwhile.
         reader.throwIfRefused()
-        const records = view.next(step, ENTRIES_STEP.bytes)
-        if (records === undefined) break
-        for (const record of records) {
-          // Before each: the reader may be slow, and its rights may be revoked meanwhile.
-          reader.throwIfRefused()
-          still = this.#admission.recheck(still)
-          view.used()
-          if (still.request.visible?.(record.key) === false) continue
-          cursor = record.key
-          if (record.expiresAt === 0 || record.expiresAt > clusterTime)
-            yield this.entry(record, clusterTime, still.request)
-          if (pace.isOver) await pace.pause()
-        }
-        sincePause += step
-        step = Math.min(step * 2, ENTRIES_STEP.most)
-        if (sincePause < ENTRIES_STEP.most) continue
-        await pace.pause()
-        sincePause = 0
+        current = admission.recheck(current)
+        view.used()
+        if (current.request.visible?.(record.key) === false) continue
+        cursor = record.key
+        if (record.expiresAt === 0 || record.expiresAt > clusterTime)
+          yield entryOf(backend, record, clusterTime, current.request)
+        if (pace.isOver) await pace.pause()
       }
-    } catch (error) {
-      throw withCursor(error, cursor)
-    } finally {
-      monitoring.stop()
-      view.close()
+      sincePause += step
+      step = Math.min(step * 2, ENTRIES_STEP.most)
+      if (sincePause < ENTRIES_STEP.most) continue
+      await pace.pause()
+      sincePause = 0
     }
-    return undefined
+  } catch (error) {
+    throw withCursor(error, cursor)
+  } finally {
+    monitoring.stop()
+    view.close()
   }
+  return undefined
+}
 
-  /**
-   * Separate from the generator, whose frame would otherwise keep the machine in memory as long as the reader keeps
-   * the generator.
-   */
-  #openView(prefix: string, after: string | undefined, viewRevision: ViewRevision): View {
-    const { machine } = this.#log
-    viewRevision.revision = machine.revision
-    return openView(machine, { prefix, after, budget: this.#iterators })
-  }
-
-  /**
-   * Authorizes a call that reads all keys with a prefix, or those of them that its caller may see, and waits for its read
-   * point.
-   */
-  async enterRange(
-    prefix: string,
-    call: Call,
-  ): Promise<{ readonly admitted: Admitted; readonly clusterTime: number }> {
-    const admitted = await this.#admitted('entries', [{ permission: 'read', prefix }], call)
-    const { clusterTime } = await this.#log.readPoint(call.consistency, call.minRevision, call)
-    if (call.consistency !== 'eventual') await this.#expireAll(clusterTime, call)
-    return { admitted, clusterTime }
-  }
-
-  /** Authorizes a read of these keys without reading them. Throws, or rejects with, the error that refuses it. */
-  authorize(operation: string, keys: readonly Key[], call: Call): Admitted | Promise<Admitted> {
-    return this.#admitted(operation, keys.map(readAccess), call)
-  }
-
-  /** A read of this node's own state is also authorized by that state. */
-  #admitted(operation: string, access: readonly Access[], call: Call): Admitted | Promise<Admitted> {
-    return call.consistency === 'eventual'
-      ? this.#admission.admit(operation, access, call)
-      : this.#admission.enter(this.#log, operation, access, call)
-  }
-
-  /** Reads this node's current state. */
-  local(key: Key, call: Call): Entry | undefined {
-    if (this.#log.isStopped) throw new ConcordError('STOPPED', 'this node has stopped')
-    const now = this.#log.clusterTimeNow()
-    const { request } = this.#admission.admit('get', [readAccess(key)], call)
-    const record = this.visible(key, now)
-    return record === undefined ? undefined : this.entry(record, now, request)
-  }
-
-  visible(key: Key, clusterTime: number): RecordView | undefined {
-    const { users } = this.#log.machine
-    const slot = find(users, key)
-    if (slot === -1 || dueAt(users, slot, clusterTime)) return undefined
-    return recordAt(users, slot)
-  }
-
-  entry(record: RecordView, clusterTime: number, request: CallRequest): Entry {
-    return toEntry(record, clusterTime, (found) => this.#admission.outgoing(found, request))
-  }
-
-  /** An entry in the result of a command, at the cluster time of the machine. */
-  entryNow(record: RecordView, request: CallRequest): Entry {
-    return this.entry(record, this.#log.machine.clusterTime, request)
-  }
-
-  /**
-   * A key may have been written again while its expiry was awaited, and be due again. It is not hidden before that
-   * expiry is in the log: a later leader, whose time may be a little behind, would show it again.
-   */
-  async #expireDue(keys: readonly Key[], clusterTime: number, call: Call): Promise<void> {
-    for (;;) {
-      const due = this.#dueAt(keys, clusterTime)
-      if (due.length === 0) return
-      await this.#expire(due, call)
-    }
-  }
-
-  /** Expires all due keys before an iterator starts, which would only hide them. */
-  async #expireAll(clusterTime: number, call: Call): Promise<void> {
-    for (;;) {
-      // A restore, or a snapshot of the leader, may have replaced the machine in the meantime.
-      const { machine } = this.#log
-      if (nextDue(machine) > clusterTime) return
-      await this.#expire(collectDue(machine, clusterTime, machine.settings.batch), call)
-    }
-  }
-
-  /** Expires due keys. If that fails with an unknown outcome, the read still has the outcome `not-applied`. */
-  async #expire(due: readonly { readonly space: number; readonly key: Key }[], call: Call): Promise<void> {
-    if (due.length === 0) return
-    try {
-      await this.#log.expireDue(due, call)
-    } catch (error) {
-      if (!ConcordError.is(error) || error.outcome === 'not-applied') throw error
-      const { code, message, details } = error
-      throw new ConcordError(code, `a key is due, and its expiry is not confirmed: ${message}`, {
-        outcome: 'not-applied',
-        retryable: true,
-        cause: error,
-        details,
-      })
-    }
-  }
-
-  #dueAt(keys: readonly Key[], clusterTime: number): { space: number; key: Key }[] {
-    const { users } = this.#log.machine
-    const due = keys.filter((key) => {
-      const slot = find(users, key)
-      return slot !== -1 && dueAt(users, slot, clusterTime)
-    })
-    return [...new Set(due)].map((key) => ({ space: USERS, key }))
-  }
+function openRange(backend: Backend, prefix: string, after: Key | undefined, at: ViewRevision): View {
+  const { machine } = backend.log
+  at.revision = machine.revision
+  return openView(machine, { prefix, after, budget: backend.iterators })
 }
 
 /** Releases the view of an iterator whose caller is refused, and keeps the error for its next read. */
@@ -308,8 +276,59 @@ class MonitoredView implements MonitoredStream {
   }
 }
 
-const ABSENT = Promise.resolve(undefined)
+// ------------------------------------------------------------------------------------ due keys
 
-const openRecord = ({ value }: RecordView): unknown => openStored(value)
+type DueKey = { readonly space: number; readonly key: Key }
 
-export const readAccess = (key: Key): Access => ({ permission: 'read', key })
+/**
+ * A key may have been written again while its expiry was awaited, and be due again. It is not hidden before that
+ * expiry is in the log: a later leader, whose time may be a little behind, would show it again.
+ */
+async function expireKeys(
+  backend: Backend,
+  keys: readonly Key[],
+  clusterTime: number,
+  call: Call,
+): Promise<void> {
+  for (;;) {
+    const due = dueAmong(backend, keys, clusterTime)
+    if (due.length === 0) return
+    await expire(backend, due, call)
+  }
+}
+
+function dueAmong({ log }: Backend, keys: readonly Key[], clusterTime: number): DueKey[] {
+  const { users } = log.machine
+  const due = keys.filter((key) => {
+    const slot = find(users, key)
+    return slot !== -1 && dueAt(users, slot, clusterTime)
+  })
+  return [...new Set(due)].map((key) => ({ space: USERS, key }))
+}
+
+/** Expires all due keys before an iterator starts, which would only hide them. */
+async function expireAll(backend: Backend, clusterTime: number, call: Call): Promise<void> {
+  for (;;) {
+    // A restore, or a snapshot of the leader, may have replaced the machine in the meantime.
+    const { machine } = backend.log
+    if (nextDue(machine) > clusterTime) return
+    await expire(backend, collectDue(machine, clusterTime, machine.settings.batch), call)
+  }
+}
+
+/** If the expiry fails with an unknown outcome, the read still has the outcome `not-applied`. */
+async function expire({ log }: Backend, due: readonly DueKey[], call: Call): Promise<void> {
+  if (due.length === 0) return
+  try {
+    await log.expireDue(due, call)
+  } catch (error) {
+    if (!ConcordError.is(error) || error.outcome === 'not-applied') throw error
+    const { code, message, details } = error
+    throw new ConcordError(code, `a key is due, and its expiry is not confirmed: ${message}`, {
+      outcome: 'not-applied',
+      retryable: true,
+      cause: error,
+      details,
+    })
+  }
+}

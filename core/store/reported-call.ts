@@ -3,7 +3,7 @@
  * end. A single object, because one is created for every call.
  */
 import type { Caller } from '../api/hook-events.ts'
-import { type Observer, observe } from '../node/waiters.ts'
+import type { Observer } from '../node/waiters.ts'
 import type { CoreEvent } from '../telemetry.ts'
 import type { FollowedCall } from '../tracing.ts'
 import { type CallEvents, type CallRecord, callRecord, codeOf, revisionIn } from './call-events.ts'
@@ -31,7 +31,7 @@ export class ReportedCall implements Observer {
   readonly #store: CalledOn
   readonly #first: unknown
   readonly #options: object | undefined
-  readonly #followed: FollowedCall | undefined
+  readonly #span: FollowedCall | undefined
 
   /** Reports the start of the call. */
   constructor(
@@ -40,19 +40,19 @@ export class ReportedCall implements Observer {
     own: CoreEvent<object> | undefined,
     first: unknown,
     options: object | undefined,
-    followed: FollowedCall | undefined,
+    span: FollowedCall | undefined,
   ) {
     const called = operation.reportedAs?.(first as never) ?? operation
     this.record = callRecord(called, store.caller, store.within)
     this.record.keys = operation.keys?.(first as never)
-    if (followed !== undefined) this.record.trace = followed.trace
+    if (span !== undefined) this.record.trace = span.trace
     if (operation.target !== undefined) this.record.target = operation.target(first as never)
     this.#operation = operation
     this.#own = own
     this.#store = store
     this.#first = first
     this.#options = options
-    this.#followed = followed
+    this.#span = span
     this.startedMs = store.events.start(this.record)
   }
 
@@ -65,7 +65,7 @@ export class ReportedCall implements Observer {
 
   failed(error: unknown): void {
     const { record } = this
-    if (isOfCaller(error)) record.actor ??= this.#store.actorOf(record.operation, this.#options)
+    if (isInvalidCall(error)) record.actor ??= this.#store.actorOf(record.operation, this.#options)
     record.revision = undefined
     this.#end(error)
     this.flush()
@@ -75,13 +75,8 @@ export class ReportedCall implements Observer {
     this.#store.events.flush()
   }
 
-  /** For a call whose command it does not observe. Returns the result of the call. */
-  follow<R>(answer: Promise<R>): Promise<R> {
-    return observe(answer, this)
-  }
-
   #end(error: unknown): void {
-    this.#store.events.end(this.record, this.startedMs, error, this.#followed)
+    this.#store.events.end(this.record, this.startedMs, error, this.#span)
     if (this.#own?.isWanted === true) this.#own.emit(this.#ownEvent(error))
   }
 
@@ -97,5 +92,5 @@ export class ReportedCall implements Observer {
 }
 
 /** Whether the arguments are invalid: such a call is refused before it is authorized. */
-export const isOfCaller = (error: unknown): boolean =>
+export const isInvalidCall = (error: unknown): boolean =>
   /^(?:INVALID_|VALUE_TOO_|BATCH_TOO_)/.test(codeOf(error) ?? '')

@@ -20,18 +20,15 @@ import type {
   TxnResult,
 } from '../api/types.ts'
 
-/** Decodes a record's value for the caller, and applies the `read` taps of plugins. */
-export type OpenValue = (record: RecordView) => unknown
-
 /** Seconds left at a cluster time: more than 0 while the key is visible, null for a key that does not expire. */
 export function secondsLeft(expiresAt: number, clusterTime: number): number | null {
   return expiresAt === 0 ? null : Math.max(1, Math.ceil(expiresAt - clusterTime)) / 1000
 }
 
-export function toEntry(record: RecordView, clusterTime: number, open: OpenValue): Entry {
+export function toEntry(record: RecordView, clusterTime: number, value: unknown): Entry {
   return {
     key: record.key,
-    value: open(record),
+    value,
     revision: record.revision,
     createRevision: record.createRevision,
     version: record.version,
@@ -57,7 +54,7 @@ export function toConditional(
 }
 
 export function toTxn(done: TxnDone, entry: (record: RecordView) => Entry): TxnResult {
-  refuseFailed(done)
+  throwIfFailed(done)
   const results = done.results.map((result): TxnOperationResult => {
     if ('entry' in result) return { entry: result.entry === undefined ? undefined : entry(result.entry) }
     return 'ok' in result ? toIncrement(result) : result
@@ -66,13 +63,13 @@ export function toTxn(done: TxnDone, entry: (record: RecordView) => Entry): TxnR
 }
 
 /** The results of a batch, one per item. */
-export function toMany<R extends OpResult>(result: CommandResult): R[] {
+export function toMany(result: CommandResult): OpResult[] {
   const done = result as BatchDone
-  refuseFailed(done)
-  return done.results as R[]
+  throwIfFailed(done)
+  return done.results as OpResult[]
 }
 
-function refuseFailed({ failed }: BatchDone | TxnDone): void {
+function throwIfFailed({ failed }: BatchDone | TxnDone): void {
   if (failed === undefined) return
   const { index, reason } = failed
   throw new ConcordError(

@@ -4,7 +4,7 @@
  */
 import { checkKey } from '../../core/codec/index.ts'
 import { within } from '../../core/base/deadline.ts'
-import type { Call } from '../../core/store/call-options.ts'
+import { type Call, withGrace } from '../../core/store/call-options.ts'
 import { checkCondition, checkTxn } from '../../core/store/txn/conditions.ts'
 import {
   type OptimisticStore,
@@ -21,7 +21,6 @@ import type {
   TxnRequest,
   TxnResult,
 } from '../../core/api/types.ts'
-import { withGrace } from '../../core/store/promised.ts'
 import { type PartOf, type RemoteCalls, withoutOption } from './remote-calls.ts'
 import { type ClientTransaction, operationOut, setAside, withEntryIn } from '../protocol/messages.ts'
 

@@ -284,7 +284,8 @@ export class PluginState implements PluginSpace {
     const space = this.#keyspace()
     const slot = visibleIn(space, key, clusterTime)
     if (space === undefined || slot === -1) return undefined
-    return toEntry(recordAt(space, slot), clusterTime, ({ value }) => openStored(value))
+    const record = recordAt(space, slot)
+    return toEntry(record, clusterTime, openStored(record.value))
   }
 
   *#scanNow<T>(options: ScanOptions): Generator<{ key: Key; value: T }, void, undefined> {

@@ -107,6 +107,6 @@ export class CurrentRecord implements ScannedRecord {
     }
     const record =
       kept === undefined ? recordAt(this.#space!, this.#slot) : { ...kept, value: unpacked(kept.envelope) }
-    return this.#admission.outgoing(record, this.#admitted!.request)
+    return this.#admission.runReadHooks(record, this.#admitted!.request)
   }
 }

@@ -3,13 +3,12 @@
  * yield to other work (scan-step.ts).
  */
 import type { Call } from '../call-options.ts'
-import type { Admitted, Admission } from '../admission.ts'
+import type { Admitted } from '../admission.ts'
 import { AbortError } from '../../errors.ts'
-import { IdleRelease } from './idle-release.ts'
+import { IdleRelease } from './open-readers.ts'
 import type { Clock } from '../../ports.ts'
 import type { KeyRange, Scan, ScannedRecord } from '../../api/operations.ts'
 import {
-  type Budget,
   type FoundEntries,
   type IndexDefinition,
   type FieldIndex,
@@ -19,17 +18,13 @@ import {
   startOfLast,
   indexRanges,
 } from '../../machine/index.ts'
-import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { KeyRuns } from './key-runs.ts'
-import type { ReadPath } from '../read.ts'
+import type { Backend } from '../operation.ts'
+import { admitRange } from '../read.ts'
 import { ScanStep } from './scan-step.ts'
 import type { Key, Revision } from '../../api/types.ts'
 
-export interface ScanParts {
-  readonly log: ReplicatedLog
-  readonly admission: Admission
-  readonly reads: ReadPath
-  readonly iterators: Budget
+export interface ScanParts extends Backend {
   /** The plugin whose indexes may be used. */
   readonly plugin: string
   readonly clock: Clock
@@ -69,7 +64,7 @@ export class KeyScan<T> implements Scan<T> {
   /** Allocates nothing until the first page is requested. */
   async #open(): Promise<{ readonly call: Call; readonly clusterTime: number }> {
     const call = this.#check()
-    const { admitted, clusterTime } = await this.#parts.reads.enterRange(this.#range.prefix ?? '', call)
+    const { admitted, clusterTime } = await admitRange(this.#parts, this.#range.prefix ?? '', call)
     this.#admitted = admitted
     this.#parts.onAdmitted?.(admitted)
     return { call, clusterTime }
@@ -159,8 +154,8 @@ export class KeyScan<T> implements Scan<T> {
     const { log, plugin } = this.#parts
     const { index } = this.#range
     const found = index && indexOf(log.machine, plugin, index.name)
-    const isIt = index?.definition === undefined || isOfSame(index.definition, found?.definition)
-    return isIt && found?.isBuilt === true ? found : undefined
+    const isCurrent = index?.definition === undefined || isSameIndex(index.definition, found?.definition)
+    return isCurrent && found?.isBuilt === true ? found : undefined
   }
 
   #lookUp(index: FieldIndex): FoundEntries | undefined {
@@ -176,7 +171,7 @@ export class KeyScan<T> implements Scan<T> {
 
 type Indexed = Pick<IndexDefinition, 'prefix' | 'paths' | 'multi'>
 
-const isOfSame = (one: Indexed, other: Indexed | undefined): boolean =>
+const isSameIndex = (one: Indexed, other: Indexed | undefined): boolean =>
   other !== undefined &&
   one.prefix === other.prefix &&
   one.multi === other.multi &&

@@ -1,41 +1,124 @@
 /**
- * Executes conditional writes. A condition on the revision, or on absence, is part of the command, and the machine
- * checks it; `expected` and `condition` are checked here first: see value-condition.ts.
+ * Executes `putIf` and `deleteIf`. A condition on the revision, or on absence, is part of the command, and the machine checks
+ * it. A condition on the value (`expected`, `condition`) is checked before the command is proposed: here, or in the client.
+ *
+ * For a retry with a request id, a condition on the value must not be checked again, because the first attempt may have
+ * changed the value: the replicated table of requests is read first. The fingerprint of the id covers the caller's arguments,
+ * since the command itself differs between attempts by the revision that was checked.
  */
-import { toConditional } from '../results.ts'
-import type { Call } from '../call-options.ts'
-import type { CheckedCondition } from './conditions.ts'
 import type { CallRequest, Write } from '../../api/hook-events.ts'
-import type { ValueConditionPath } from './value-condition.ts'
-import type { CommandResult, TxnDone } from '../../machine/index.ts'
-import { type ReadPath, readAccess } from '../read.ts'
-import type { ConditionalResult } from '../../api/types.ts'
-import { type WritePath, encodeCompared } from '../write/write.ts'
+import type {
+  ConditionalResult,
+  PutResult,
+  Revision,
+  TxnOperation,
+  TxnResult,
+  Value,
+} from '../../api/types.ts'
+import { describe } from '../../base/describe.ts'
+import { ConcordError, refusedAs } from '../../errors.ts'
+import { type CommandResult, type TxnDone, USERS, encodeTxn, findRequest } from '../../machine/index.ts'
+import type { Call } from '../call-options.ts'
+import type { Backend } from '../operation.ts'
+import { appliedEntry, readAccess } from '../read.ts'
+import { toConditional } from '../results.ts'
+import type { Encode } from '../write/bare-command.ts'
+import { copyOf, fingerprintOf } from '../write/copied-values.ts'
+import { write, writeAccess } from '../write/write.ts'
+import { type CheckedCondition, checkCondition } from './conditions.ts'
+import { expecting, satisfying, writeIfPermitted } from './optimistic.ts'
+import { commitTxn, optimisticStore } from './txn.ts'
 
-export class ConditionalPath {
-  readonly #reads: ReadPath
-  readonly #writes: WritePath
-  readonly #valueConditions: ValueConditionPath
+type Name = 'putIf' | 'deleteIf'
+type ValueCondition = Exclude<CheckedCondition, { readonly kind: 'revision' }>
 
-  constructor(reads: ReadPath, writes: WritePath, valueConditions: ValueConditionPath) {
-    this.#reads = reads
-    this.#writes = writes
-    this.#valueConditions = valueConditions
+/** Applies a put or delete if the condition among the options of the call holds. */
+export function writeIf(backend: Backend, name: Name, change: Write, call: Call): Promise<ConditionalResult> {
+  const condition = checkCondition(call.options)
+  if (condition.kind !== 'revision') return writeIfValue(backend, name, change, condition, call)
+  const compares = [{ key: change.key, revision: condition.revision }]
+  const encode: Encode = (writer, header, success, maxBytes) =>
+    encodeTxn(writer, header, { compares, success, failure: [] }, maxBytes)
+  const map = (done: CommandResult, request: CallRequest): ConditionalResult =>
+    toConditional(done as TxnDone, condition.absent, (record) => appliedEntry(backend, record, request))
+  // The result reveals whether the condition holds, and the current entry: that needs the permission to read.
+  return write(backend, name, [change], call, encode, map, [readAccess(change.key)])
+}
+
+/** Checks the condition on a linearizable read, and again after a conflicting write. */
+async function writeIfValue(
+  backend: Backend,
+  name: Name,
+  change: Write,
+  condition: ValueCondition,
+  call: Call,
+): Promise<ConditionalResult> {
+  // A caller that may not write must not learn whether the condition holds.
+  const access = [writeAccess(change), readAccess(change.key)]
+  const admitting = backend.admission.admitOrRefresh(backend.log, name, access, call)
+  // Copied now: the caller may change its objects while the condition is checked.
+  const requested = operationOf(change)
+  const precondition =
+    condition.kind === 'expected' ? expecting(copyOf(condition.value)) : satisfying(condition.fn)
+  // Functions cannot be compared: two calls with a `condition` are the same if all other arguments are.
+  const mark = condition.kind === 'expected' ? ['expected', condition.value] : 'condition'
+  const marked = { ...call, fingerprint: fingerprintOf(call, [name, requested, mark]) }
+  await admitting
+  const earlier = await earlierResult(backend, marked)
+  if (earlier !== undefined) return { ok: true, revision: earlier.revision }
+  return writeIfPermitted(optimisticStore(backend, name, marked), change.key, precondition, requested)
+}
+
+/** For a client that checks the condition itself: the result of an earlier attempt that has taken effect. */
+export async function recall(
+  backend: Backend,
+  call: Call,
+  requested: TxnOperation,
+): Promise<PutResult | undefined> {
+  const earlier = await earlierResult(backend, checkedByClient(requested, call).call)
+  return earlier === undefined ? undefined : { revision: earlier.revision }
+}
+
+/** For such a client: writes if the key still has the revision at which the condition held. */
+export function commitJudged(
+  backend: Backend,
+  call: Call,
+  requested: TxnOperation,
+  revision: Revision,
+): Promise<TxnResult> {
+  const checked = checkedByClient(requested, call)
+  const request = { compare: [{ key: requested.key, revision }], success: [requested] }
+  return commitTxn(backend, checked.name, request, checked.call)
+}
+
+function checkedByClient(requested: TxnOperation, call: Call): { readonly name: Name; readonly call: Call } {
+  if (requested.op !== 'put' && requested.op !== 'delete') {
+    throw new ConcordError(
+      'INVALID_ARGUMENT',
+      `op: found ${describe(requested.op)}, expected "put" or "delete": only they have a condition`,
+    )
   }
+  const name = requested.op === 'put' ? 'putIf' : 'deleteIf'
+  return { name, call: { ...call, fingerprint: fingerprintOf(call, [name, requested, 'condition']) } }
+}
 
-  write(
-    operation: 'putIf' | 'deleteIf',
-    write: Write,
-    condition: CheckedCondition,
-    call: Call,
-  ): Promise<ConditionalResult> {
-    if (condition.kind !== 'revision') return this.#valueConditions.write(operation, write, condition, call)
-    const compares = [{ key: write.key, revision: condition.revision }]
-    const map = (done: CommandResult, request: CallRequest): ConditionalResult =>
-      toConditional(done as TxnDone, condition.absent, (record) => this.#reads.entryNow(record, request))
-    // The result reveals whether the condition holds, and the current entry: that needs the permission to read.
-    return this.#writes.write(operation, [write], call, encodeCompared(compares), map, [
-      readAccess(write.key),
-    ])
-  }
+/** The result recorded under the call's request id, if the call took effect before. */
+async function earlierResult({ log, admission }: Backend, call: Call): Promise<TxnDone | undefined> {
+  const { requestId, fingerprint = '' } = call
+  if (requestId === undefined) return undefined
+  const admitted = await admission.admitOrRefresh(log, 'recall', [], call)
+  await log.readPoint('leader', 0, call)
+  const { actor } = admission.recheck(admitted).request
+  const known = findRequest(log.machine, { space: USERS, actor, requestId, call: fingerprint })
+  if (known === undefined) return undefined
+  if (known.call !== fingerprint) throw refusedAs('REQUEST_ID_REUSED', { requestId })
+  return known.result as TxnDone
+}
+
+/** A put or delete as an operation of the public API, with a copy of the value. */
+function operationOf(change: Write): TxnOperation {
+  if (change.op !== 'put') return { op: 'delete', key: change.key }
+  const { key, value, ttlMs } = change
+  const ttl = ttlMs === undefined ? undefined : ttlMs / 1000
+  return { op: 'put', key, value: copyOf(value) as Value, ttl }
 }

@@ -12,8 +12,7 @@
  */
 import { ConcordError } from '../../errors.ts'
 import type { Clock, Timer } from '../../ports.ts'
-import { Readers } from './read-only-txns.ts'
-import type { Key } from '../../api/types.ts'
+import type { Key, Transaction } from '../../api/types.ts'
 
 /**
  * How long a transaction's own code may run between two calls of the store while others wait. It may itself be waiting for
@@ -52,7 +51,7 @@ interface Waiting {
 }
 
 export class KeyLocks {
-  readonly readers = new Readers()
+  readonly readers = new ReadOnlyTxns()
   readonly #clock: Clock
   readonly #queues = new Map<Key, KeyQueue>()
   readonly #maxWaiting: number
@@ -300,3 +299,29 @@ const transactionEnded = (key: Key): ConcordError =>
 
 const tooManyWait = (limit: number): ConcordError =>
   new ConcordError('OVERLOADED', `${limit} transactions already wait for keys that others change`)
+
+/** The function of a transaction. */
+export type TxnFunction<R = unknown> = (tx: Transaction) => R | Promise<R>
+
+/** With more functions than this, learning starts over. */
+const MAX_KNOWN_FUNCTIONS = 1024
+
+/**
+ * Learns which transaction functions only read, and so need no locks. A function is identified by its source text, since each
+ * call creates another closure, and counts as a writer after its first write. A wrong guess costs one more run.
+ */
+export class ReadOnlyTxns {
+  /** By source text. */
+  readonly #hasWritten = new Map<string, boolean>()
+
+  has(run: TxnFunction): boolean {
+    return this.#hasWritten.get(String(run)) === false
+  }
+
+  /** The function has returned. */
+  learn(run: TxnFunction, hasWritten: boolean): void {
+    const text = String(run)
+    if (this.#hasWritten.size >= MAX_KNOWN_FUNCTIONS) this.#hasWritten.clear()
+    this.#hasWritten.set(text, hasWritten || this.#hasWritten.get(text) === true)
+  }
+}

@@ -13,9 +13,8 @@ import { checkKey, deepEqualValues } from '../../codec/index.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../errors.ts'
 import { add } from '../../machine/index.ts'
 import { checkFields } from '../call-options.ts'
-import type { KeyLocks, LockOwner } from './key-locks.ts'
+import type { KeyLocks, LockOwner, TxnFunction } from './key-locks.ts'
 import { copyOf } from '../write/copied-values.ts'
-import type { Run } from './read-only-txns.ts'
 import type {
   ConditionalResult,
   Entry,
@@ -167,7 +166,7 @@ export const conflict = (key: Key, cause?: unknown): ConcordError =>
  */
 export async function runTransaction<R>(
   store: OptimisticStore,
-  run: Run<R>,
+  run: TxnFunction<R>,
   record?: { attempts: number },
 ): Promise<R> {
   return queued(store, async (owner) => {
@@ -190,7 +189,7 @@ export async function runTransaction<R>(
 async function runOnce<R>(
   store: OptimisticStore,
   attempt: Attempt,
-  run: Run<R>,
+  run: TxnFunction<R>,
 ): Promise<{ readonly value: R } | undefined> {
   let value: R
   try {

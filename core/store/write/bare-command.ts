@@ -1,10 +1,26 @@
 /**
- * Has a plugin compress the large values of an encoded command, synchronously or asynchronously.
+ * Encodes commands without their header, for writes that are proposed later or more than once, and has a plugin compress their
+ * large values, synchronously or asynchronously.
  */
-import type { Call } from '../call-options.ts'
+import type { Write } from '../../api/hook-events.ts'
+import type { Writer } from '../../codec/bytes.ts'
 import { type Packed, valueBody } from '../../codec/index.ts'
 import type { PackingCompressor } from '../../hooks/compressor.ts'
-import { bareCommand, callOf, largeValuesIn, withValues } from '../../machine/index.ts'
+import {
+  type Header,
+  bareCommand,
+  callOf,
+  encodeInto,
+  largeValuesIn,
+  withValues,
+} from '../../machine/index.ts'
+import type { Call } from '../call-options.ts'
+import type { Backend } from '../operation.ts'
+import { copyWrites } from './copied-values.ts'
+import { PLAIN_HEADER } from './guarded-write.ts'
+
+/** Encodes the writes of a call as one command. `maxBytes` is the limit of each value. */
+export type Encode = (writer: Writer, header: Header, writes: readonly Write[], maxBytes: number) => void
 
 /** A command without its header, and the call whose header it gets. */
 export interface BareCommand {
@@ -12,12 +28,54 @@ export interface BareCommand {
   readonly call: Call
 }
 
-/** A command whose values are being compressed. */
+/** A command that waits: its values are being compressed, or the members are being asked about `Buffer`s. */
 export interface PendingCommand {
   /** Memory that it uses until then. */
   readonly bytes: number
   /** Never rejects. */
   readonly ready: Promise<BareCommand>
+}
+
+/** Encodes a command without its header, and compresses its large values. */
+export function encodeBare(
+  backend: Backend,
+  writes: readonly Write[],
+  given: Call,
+  encode: Encode,
+): BareCommand | PendingCommand {
+  const { log, admission, buffers } = backend
+  const { scratch } = admission
+  const encodeCommand = (writer: Writer): void =>
+    encode(writer, PLAIN_HEADER, writes, log.machine.settings.valueBytes)
+  encodeInto(scratch, (writer) => {
+    buffers.prepare(writer)
+    encodeCommand(writer)
+  })
+  const command = scratch.take()
+  let call = given
+  if (buffers.mustReencode(scratch, call)) {
+    if (buffers.mustAsk) return encodeAfterAsking(backend, writes, call, encode)
+    // A retry may be encoded differently, on another node or at another time: the fingerprint must not depend on that.
+    encodeInto(scratch, encodeCommand)
+    call = { ...call, fingerprint: callOf(scratch.take()) }
+  }
+  const compressor = admission.compressorOf(call)
+  const smaller = compressor && compressed(command, 0, command.length, compressor, call)
+  return smaller ?? { command, call }
+}
+
+function encodeAfterAsking(
+  backend: Backend,
+  writes: readonly Write[],
+  call: Call,
+  encode: Encode,
+): PendingCommand {
+  const { own, bytes } = copyWrites(writes)
+  const ready = backend.buffers.ask().then(() => {
+    const bare = encodeBare(backend, own, call, encode)
+    return 'ready' in bare ? bare.ready : bare
+  })
+  return { bytes, ready }
 }
 
 /**
@@ -41,7 +99,7 @@ export function compressed(
   const isLarge = ({ length }: Uint8Array): boolean => length >= leastBytes
   const callBytes = bodies.filter(isLarge).reduce((sum, { length }) => sum + length, 0)
   const packed = bodies.map((body) => (isLarge(body) ? compressor.pack(body, callBytes) : undefined))
-  const marked = markedBy(command, call)
+  const marked = withFingerprint(command, call)
   const replaced = (smaller: readonly (Packed | undefined)[]): BareCommand => {
     if (call.record !== undefined) call.record.compressed = smaller.some((one) => one !== undefined)
     return { command: withValues(command, values, smaller), call: marked }
@@ -57,7 +115,7 @@ export function compressed(
  * Takes the fingerprint from the uncompressed command: a retry may be compressed differently, or not at all on
  * another node.
  */
-function markedBy(command: Uint8Array, call: Call): Call {
+function withFingerprint(command: Uint8Array, call: Call): Call {
   if (call.requestId === undefined || call.fingerprint !== undefined) return call
   return { ...call, fingerprint: callOf(command) }
 }

@@ -2,8 +2,10 @@
  * Decides whether a `Buffer` in a value is stored as a `Buffer`, which members of earlier versions cannot read. The first
  * write with one queries all members; while a member lacks support, a `Buffer` is stored as any `Uint8Array`.
  */
+import type { Writer } from '../../codec/bytes.ts'
 import { BUFFER_VERSION } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Call } from '../call-options.ts'
 
 /** The first writes wait for the members' responses no longer than this. */
 const ASK_MS = 1000
@@ -18,13 +20,25 @@ export class BufferRules {
     this.#log = log
   }
 
-  get areKept(): boolean {
+  /** Called before a command is encoded. */
+  prepare(writer: Writer): void {
+    writer.keepsBuffers = this.#areKept
+    writer.metBuffer = false
+  }
+
+  /** Whether the command just encoded has a `Buffer`, and first needs the members' responses or a fingerprint. */
+  mustReencode(writer: Writer, call: Call): boolean {
+    if (!writer.metBuffer) return false
+    return this.mustAsk || (call.requestId !== undefined && call.fingerprint === undefined && this.#areKept)
+  }
+
+  get #areKept(): boolean {
     return this.#log.machine.settings.applyVersion >= BUFFER_VERSION
   }
 
   /** Whether a write with a `Buffer` has to wait for `ask`. */
-  get isOpen(): boolean {
-    return !this.areKept && (this.#asking !== undefined || this.#log.nowMs() >= this.#notBeforeMs)
+  get mustAsk(): boolean {
+    return !this.#areKept && (this.#asking !== undefined || this.#log.nowMs() >= this.#notBeforeMs)
   }
 
   /** Resolves when the members have responded, or at the deadline. */

@@ -1,9 +1,12 @@
-/** Copies the caller's values as the store would return them, so that later changes to the originals have no effect. */
+/** Copies and fingerprints of the caller's arguments, which the caller may change while its call waits. */
+import { createHash } from 'node:crypto'
 import { nameKeyIn } from '../../base/key-in-error.ts'
 import { Writer } from '../../codec/bytes.ts'
 import { decodeValue, encodeValue } from '../../codec/index.ts'
 import type { Write } from '../../api/hook-events.ts'
+import type { Call } from '../call-options.ts'
 
+/** A copy of the value, as the store would return it. */
 export function copyOf(value: unknown): unknown {
   return decodeValue(encoded(value))
 }
@@ -36,4 +39,15 @@ function encoded(value: unknown): Uint8Array {
   writer.keepsBuffers = true
   encodeValue(writer, value)
   return writer.take()
+}
+
+/**
+ * A hash of the caller's arguments, which distinguishes calls with the same request id if their commands do not. Undefined for
+ * a call without a request id.
+ */
+export function fingerprintOf(call: Call, given: unknown): string | undefined {
+  if (call.requestId === undefined) return undefined
+  const writer = new Writer(256)
+  encodeValue(writer, given)
+  return createHash('sha256').update(writer.take()).digest('base64url')
 }

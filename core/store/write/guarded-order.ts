@@ -7,7 +7,7 @@
 import { inMicrotask } from '../../base/deferred.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Guard } from '../../machine/index.ts'
-import { asPromise } from '../promised.ts'
+import { asPromise } from './write-order.ts'
 
 /** Memory of a waiting write, besides its command. */
 const WAITING_BYTES = 512

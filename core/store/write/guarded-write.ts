@@ -28,7 +28,7 @@ export class GuardedWrite<R> implements Observer {
   readonly #call: Call
   readonly #map: MapResult<R> | undefined
   #admitted: Admitted
-  #isUnderWay = false
+  #isInProgress = false
 
   constructor(
     log: ReplicatedLog,
@@ -48,8 +48,8 @@ export class GuardedWrite<R> implements Observer {
 
   /** Called once. The write counts as in progress until it completes. */
   propose(): Promise<R> {
-    this.#admission.order.begin(this.#admitted.guard)
-    this.#isUnderWay = true
+    this.#admission.guardedOrder.begin(this.#admitted.guard)
+    this.#isInProgress = true
     return this.#propose()
   }
 
@@ -98,9 +98,9 @@ export class GuardedWrite<R> implements Observer {
 
   /** Called twice if the result cannot be delivered. */
   #end(): void {
-    if (!this.#isUnderWay) return
-    this.#isUnderWay = false
-    this.#admission.order.end()
+    if (!this.#isInProgress) return
+    this.#isInProgress = false
+    this.#admission.guardedOrder.end()
   }
 }
 

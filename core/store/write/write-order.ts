@@ -5,7 +5,6 @@
  * invalid tokens delays no other client.
  */
 import { ConcordError } from '../../errors.ts'
-import { asPromise } from '../promised.ts'
 import type { Key } from '../../api/types.ts'
 
 /** A write, as far as its order depends on it. */
@@ -65,7 +64,7 @@ export class WriteOrder {
       return { answer: asPromise(() => go(ready)) }
     })()
     this.#hold(bytes, [prepared, gone])
-    this.#follow(lanes, Promise.allSettled([...before, gone]))
+    this.#setLast(lanes, Promise.allSettled([...before, gone]))
     return gone.then(({ answer }) => answer)
   }
 
@@ -74,7 +73,7 @@ export class WriteOrder {
     void Promise.allSettled(until).then(() => (this.#heldBytes -= bytes))
   }
 
-  #follow(lanes: readonly string[], last: Promise<unknown>): void {
+  #setLast(lanes: readonly string[], last: Promise<unknown>): void {
     for (const lane of lanes) this.#last.set(lane, last)
     void last.then(() => {
       for (const lane of lanes) if (this.#last.get(lane) === last) this.#last.delete(lane)
@@ -92,3 +91,12 @@ const tooManyWait = (): ConcordError =>
     'OVERLOADED',
     'too many writes wait for a plugin or for authorization; slow down and try again',
   )
+
+/** Converts a result or an error of `run` to a promise: calls of the store never throw synchronously. */
+export function asPromise<R>(run: () => Promise<R> | R): Promise<R> {
+  try {
+    return Promise.resolve(run())
+  } catch (error) {
+    return Promise.reject(error)
+  }
+}

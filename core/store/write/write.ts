@@ -1,24 +1,103 @@
 /**
- * Prepares writes: authorizes them, has plugins rewrite them, and keeps them behind earlier writes to the same keys that are
- * not ready yet. proposing.ts then proposes them.
+ * The path of a write: `write` authorizes it and runs the hooks of plugins; `propose` builds its header, and encodes the
+ * command once, directly into the log entry that is being filled. `put` is the fast path through both steps.
+ *
+ * A command that cannot be proposed at once is encoded without its header (bare-command.ts), and later writes to its keys
+ * wait for it (write-order.ts). A write whose permissions may change before it is applied has a guard (guarded-write.ts).
  */
-import type { Call } from '../call-options.ts'
-import type { BareCommand } from './bare-command.ts'
-import type { CheckedTxn } from '../txn/conditions.ts'
-import type { Admitted, Admission } from '../admission.ts'
-import { fingerprintOf } from './fingerprint.ts'
-import type { Access, Write } from '../../api/hook-events.ts'
-import { encodeDelete, encodeIncrement, encodePut, encodeTouch, encodeTxn } from '../../machine/index.ts'
-import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
+import type { Key, PutResult } from '../../api/types.ts'
+import type { Writer } from '../../codec/bytes.ts'
+import { checkKey } from '../../codec/index.ts'
+import type { PackingCompressor } from '../../hooks/compressor.ts'
+import {
+  type CommandResult,
+  type Header,
+  encodeDelete,
+  encodeIncrement,
+  encodePut,
+  encodeTouch,
+  encodeUnder,
+} from '../../machine/index.ts'
+import { PostponedProposal } from '../../node/postponed.ts'
 import { type Observer, observe } from '../../node/waiters.ts'
-import { copyWrites } from './copied-values.ts'
-import { withGrace } from '../promised.ts'
-import type { MapResult } from './guarded-write.ts'
-import { type Encode, HELD_CALL_BYTES, Proposing } from './proposing.ts'
-import type { Key } from '../../api/types.ts'
+import type { Admission, Admitted } from '../admission.ts'
+import { type Call, checkTtl, withGrace } from '../call-options.ts'
+import type { Backend } from '../operation.ts'
+import { type BareCommand, type Encode, type PendingCommand, compressed, encodeBare } from './bare-command.ts'
+import { copyWrites, fingerprintOf } from './copied-values.ts'
+import { type EncodeUnder, GuardedWrite, type MapResult, UnguardedWrite, headerOf } from './guarded-write.ts'
+import { asPromise } from './write-order.ts'
 
-/** Memory of each write of a call that waits for admission, besides its key and value. */
+/** Memory of a waiting call, and of each of its writes, besides keys and values. */
+const HELD_CALL_BYTES = 512
 const HELD_WRITE_BYTES = 64
+
+/** Encoded size of the type and the length of a string. */
+const TEXT_HEAD_BYTES = 8
+
+const NO_ACCESS: readonly Access[] = []
+
+/** Checks a put and proposes it. Throws if it is invalid or refused. */
+export function put(
+  backend: Backend,
+  call: Call,
+  key: Key,
+  value: unknown,
+  observer?: Observer,
+): Promise<PutResult> {
+  const ttlMs = checkTtl(call.options.ttl)
+  checkKey(key)
+  const { admission } = backend
+  if (admission.hasNoWriteTaps && admission.writeOrder.isIdle)
+    return proposePut(backend, call, key, value, ttlMs, observer)
+  return observe(write(backend, 'put', [{ op: 'put', key, value, ttlMs }], call, encodeOne), observer)
+}
+
+/** `propose` for one put, without the objects that hooks need. */
+function proposePut(
+  backend: Backend,
+  call: Call,
+  key: Key,
+  value: unknown,
+  ttlMs: number | undefined,
+  observer: Observer | undefined,
+): Promise<PutResult> {
+  const header = headerOf(call, backend.admission.traceOf('put', call))
+  const compressor = backend.admission.compressorOf(call)
+  const encodeCommand = (writer: Writer): void => {
+    const start = writer.length
+    backend.buffers.prepare(writer)
+    encodePut(writer, header, key, value, ttlMs, maxValueBytes(backend))
+    if (isFinal(backend, writer, start, call, compressor)) return
+    const writes = [{ op: 'put', key, value, ttlMs }] as const
+    reencode(backend, { writer, start, header, writes, call, encode: encodeOne, compressor })
+  }
+  return backend.log.propose<PutResult>(encodeCommand, call, undefined, observer)
+}
+
+/**
+ * Authorizes the writes of a call, and proposes them as one command. Throws if the call is refused.
+ *
+ * @param reads permissions to read that the call needs in addition to those of its writes.
+ */
+export function write<R>(
+  backend: Backend,
+  operation: string,
+  writes: readonly Write[],
+  call: Call,
+  encode: Encode,
+  map?: MapResult<R>,
+  reads = NO_ACCESS,
+): Promise<R> {
+  const { log, admission } = backend
+  const access = admission.hasNoTaps ? NO_ACCESS : accessOf(writes, reads)
+  const admitted = admission.admitOrRefresh(log, operation, access, call)
+  const isReady = !admission.hasWriteHooks && !(admitted instanceof Promise)
+  return isReady && admission.writeOrder.isTurnOf(call.options.token, writes)
+    ? propose(backend, admitted, writes, call, encode, map)
+    : writeInOrder(backend, operation, admitted, writes, call, encode, map)
+}
 
 /** A write that is ready to be proposed. */
 interface Prepared {
@@ -28,119 +107,209 @@ interface Prepared {
   readonly bare?: BareCommand | undefined
 }
 
-export class WritePath {
-  readonly #log: ReplicatedLog
-  readonly #admission: Admission
-  readonly #proposing: Proposing
-
-  constructor(log: ReplicatedLog, admission: Admission) {
-    this.#log = log
-    this.#admission = admission
-    this.#proposing = new Proposing(log, admission)
+/** Waits for the authorization, for the `write` hooks, and for earlier writes to the same keys. */
+function writeInOrder<R>(
+  backend: Backend,
+  operation: string,
+  admitting: Admitted | Promise<Admitted>,
+  given: readonly Write[],
+  original: Call,
+  encode: Encode,
+  map: MapResult<R> | undefined,
+): Promise<R> {
+  const { log, admission } = backend
+  // Copied and fingerprinted now: the caller may change its objects later, and a hook may rewrite each attempt differently.
+  const { own, bytes: valueBytes } = copyWrites(given)
+  const call = admission.hasWriteHooks
+    ? { ...original, fingerprint: original.fingerprint ?? fingerprintOf(original, [operation, own]) }
+    : original
+  const keys = own.map(({ key }) => key)
+  const bytes = keys.reduce((sum, key) => sum + HELD_WRITE_BYTES + key.length, HELD_CALL_BYTES + valueBytes)
+  const compress = (admitted: Admitted, writes: readonly Write[]): Prepared | Promise<Prepared> => {
+    if (!admission.compresses) return { admitted, writes }
+    const bare = encodeBare(backend, writes, call, encode)
+    return 'ready' in bare
+      ? bare.ready.then((late) => ({ admitted, writes, bare: late }))
+      : { admitted, writes, bare }
   }
+  const prepare = (admitted: Admitted): Prepared | Promise<Prepared> => {
+    const writes = admission.runWriteHooks(admitted.request, own)
+    return writes instanceof Promise
+      ? writes.then((late) => compress(admitted, late))
+      : compress(admitted, writes)
+  }
+  return admission.writeOrder.inOrder(
+    { token: call.options.token, keys, bytes },
+    () => (admitting instanceof Promise ? admitting.then(prepare) : prepare(admitting)),
+    (turn) => log.within(turn, withGrace(original)),
+    ({ admitted, writes, bare }) =>
+      bare === undefined
+        ? propose(backend, admitted, writes, call, encode, map)
+        : proposeBare(backend, admitted, bare, map),
+  )
+}
 
-  /** @param reads permissions to read that the call needs in addition to those of its writes. */
-  write<R>(
-    operation: string,
-    writes: readonly Write[],
-    call: Call,
-    encode: Encode,
-    map?: MapResult<R>,
-    reads: readonly Access[] = [],
-  ): Promise<R> {
-    const access = this.#admission.hasNoTaps ? NOTHING : accessOf(writes, reads)
-    const admitted = this.#admission.enter(this.#log, operation, access, call)
-    const { writeOrder, rewrites } = this.#admission
-    const { token } = call.options
-    if (!rewrites && !(admitted instanceof Promise) && writeOrder.isTurnOf(token, writes)) {
-      return this.#proposing.propose(admitted, writes, call, encode, map)
+/** Proposes admitted writes as one command. */
+function propose<R>(
+  backend: Backend,
+  admitted: Admitted,
+  writes: readonly Write[],
+  call: Call,
+  encode: Encode,
+  map: MapResult<R> | undefined,
+): Promise<R> {
+  const { log, admission } = backend
+  const { request, guard } = admitted
+  const compressor = admission.compressorOf(call)
+  if (guard === undefined) {
+    const header = headerOf(call, admission.traceOf(request.operation, call), request.actor)
+    const mapped = map && ((done: CommandResult) => map(done, request))
+    const encodeCommand = (writer: Writer): void => {
+      const start = writer.length
+      backend.buffers.prepare(writer)
+      encode(writer, header, writes, maxValueBytes(backend))
+      if (isFinal(backend, writer, start, call, compressor)) return
+      reencode(backend, { writer, start, header, writes, call, encode, compressor, map: mapped, request })
     }
-    // Copied and fingerprinted now: the caller may change its objects afterwards, and a tap may rewrite each attempt differently.
-    const { given, bytes } = captured(writes)
-    const marked = rewrites
-      ? { ...call, fingerprint: call.fingerprint ?? fingerprintOf(call, [operation, given]) }
-      : call
-    const prepare = (late: Admitted): Prepared | Promise<Prepared> =>
-      this.#prepared(late, given, marked, encode)
-    return writeOrder.inOrder(
-      { token, keys: given.map(({ key }) => key), bytes },
-      () => (admitted instanceof Promise ? admitted.then(prepare) : prepare(admitted)),
-      (turn) => this.#log.within(turn, withGrace(call)),
-      ({ admitted: held, writes: ready, bare }) =>
-        bare === undefined
-          ? this.#proposing.propose(held, ready, marked, encode, map)
-          : this.#proposing.proposeBare(held, bare, map),
+    return log.propose<R>(encodeCommand, call, mapped, observerOf(admission, request))
+  }
+  if (admission.guardedOrder.isTurnOf(guard) && writes.every((each) => canEncodeLater(each, compressor))) {
+    const again: EncodeUnder = (writer, header) => encode(writer, header, writes, maxValueBytes(backend))
+    return new GuardedWrite(log, admission, admitted, again, call, map).propose()
+  }
+  // Encoded now, because the caller may change its objects later, and the command may have to be proposed again.
+  return asPromise(() => {
+    const bare = encodeBare(backend, writes, call, encode)
+    return 'ready' in bare
+      ? proposeWhenReady(backend, bare, writes, call, (late) => proposeBare(backend, admitted, late, map))
+      : proposeBare(backend, admitted, bare, map)
+  })
+}
+
+// ------------------------------------------------------------------------------------ bare commands
+
+function proposeBare<R>(
+  { log, admission }: Backend,
+  admitted: Admitted,
+  { command, call }: BareCommand,
+  map: MapResult<R> | undefined,
+): Promise<R> {
+  const { request, guard } = admitted
+  if (guard === undefined) {
+    const header = headerOf(call, admission.traceOf(request.operation, call), request.actor)
+    return log.propose<R>(
+      (writer) => encodeUnder(writer, header, command),
+      call,
+      map && ((done) => map(done, request)),
+      observerOf(admission, request),
     )
   }
+  const again: EncodeUnder = (writer, header) => encodeUnder(writer, header, command)
+  const proposeAs = (current: Admitted): Promise<R> =>
+    new GuardedWrite(log, admission, current, again, call, map).propose()
+  if (admission.guardedOrder.isTurnOf(guard)) return proposeAs(admitted)
+  return admission.guardedOrder.inTurn(
+    command.length,
+    (turn) => log.within(turn, call),
+    () => proposeAs(admission.recheck(admitted)),
+  )
+}
 
-  /** The fast path of a put, when no plugin taps `authorize` or `write`. */
-  put<R>(key: Key, value: unknown, ttlMs: number | undefined, call: Call, observer?: Observer): Promise<R> {
-    // Only a plugin that compresses can make writes wait here.
-    if (this.#admission.writeOrder.isIdle) return this.#proposing.put(key, value, ttlMs, call, observer)
-    return observe(this.write('put', [{ op: 'put', key, value, ttlMs }], call, encodeOne), observer)
+/** Later writes to the same keys wait until the command is ready and proposed. */
+function proposeWhenReady<R>(
+  { log, admission }: Backend,
+  { bytes, ready }: PendingCommand,
+  writes: readonly Write[],
+  call: Call,
+  proposeReady: (bare: BareCommand) => Promise<R>,
+): Promise<R> {
+  const pending = {
+    token: call.options.token,
+    keys: writes.map(({ key }) => key),
+    bytes: HELD_CALL_BYTES + bytes,
   }
+  const deadline = <T>(work: Promise<T>): Promise<T> => log.within(work, withGrace(call))
+  return asPromise(() => admission.writeOrder.inOrder(pending, () => ready, deadline, proposeReady))
+}
 
-  #prepared(
-    admitted: Admitted,
-    given: readonly Write[],
-    call: Call,
-    encode: Encode,
-  ): Prepared | Promise<Prepared> {
-    const writes = this.#admission.incoming(admitted.request, given)
-    const prepare = (ready: readonly Write[]): Prepared | Promise<Prepared> => {
-      if (!this.#admission.compresses) return { admitted, writes: ready }
-      const bare = this.#proposing.bare(ready, call, encode)
-      return 'ready' in bare
-        ? bare.ready.then((late) => ({ admitted, writes: ready, bare: late }))
-        : { admitted, writes: ready, bare }
-    }
-    return writes instanceof Promise ? writes.then(prepare) : prepare(writes)
+/** The last command in `writer`, from `start` on, and the call that it belongs to. */
+interface EncodedCommand {
+  readonly writer: Writer
+  readonly start: number
+  readonly header: Header
+  readonly writes: readonly Write[]
+  readonly call: Call
+  readonly encode: Encode
+  readonly compressor: PackingCompressor | undefined
+  readonly map?: ((done: CommandResult) => unknown) | undefined
+  /** Absent on the fast path, where no plugin authorizes calls. */
+  readonly request?: CallRequest
+}
+
+/** Whether the last command in the writer can be proposed as it is. Its size is known at no cost only after encoding. */
+function isFinal(
+  { buffers }: Backend,
+  writer: Writer,
+  start: number,
+  call: Call,
+  compressor: PackingCompressor | undefined,
+): boolean {
+  if (buffers.mustReencode(writer, call)) return false
+  return compressor === undefined || writer.length - start < compressor.leastBytes
+}
+
+/**
+ * Replaces a command that has a `Buffer`, or large values to compress.
+ *
+ * @throws `PostponedProposal` - the replacement is not ready yet, and is proposed when it is.
+ */
+function reencode(backend: Backend, encoded: EncodedCommand): void {
+  const { writer, start, header, writes, call, encode, compressor, map, request } = encoded
+  const bare = backend.buffers.mustReencode(writer, call)
+    ? encodeBare(backend, writes, call, encode)
+    : compressor && compressed(writer.buffer, start, writer.length, compressor, call)
+  if (bare === undefined) return
+  const append = (to: Writer, { command, call: marked }: BareCommand): void =>
+    encodeUnder(to, marked === call ? header : { ...header, fingerprint: marked.fingerprint }, command)
+  if ('ready' in bare) {
+    const proposeReady = (late: BareCommand): Promise<unknown> =>
+      backend.log.propose((to) => append(to, late), call, map, observerOf(backend.admission, request))
+    throw new PostponedProposal(() => proposeWhenReady(backend, bare, writes, call, proposeReady))
   }
+  writer.truncate(start)
+  append(writer, bare)
 }
 
-/** The command of a call that writes one key. */
-export const encodeOne: Encode = (writer, header, [write], maxBytes) => {
-  if (write === undefined) return
-  if (write.op === 'put') encodePut(writer, header, write.key, write.value, write.ttlMs, maxBytes)
-  else if (write.op === 'delete') encodeDelete(writer, header, write.key)
-  else if (write.op === 'touch') encodeTouch(writer, header, write.key, write.ttlMs)
-  else encodeIncrement(writer, header, write.key, write.by, write.ttlMs)
-}
+// ------------------------------------------------------------------------------------ helpers
 
-/** The writes are applied only if the keys have these revisions. */
-export function encodeCompared(compares: CheckedTxn['compares']): Encode {
-  return (writer, header, success, maxBytes) =>
-    encodeTxn(writer, header, { compares, success, failure: [] }, maxBytes)
-}
-
-/** A transaction whose writes are replaced by the rewritten ones, in order. */
-export function encodeRewritten(txn: CheckedTxn): Encode {
-  return (writer, header, writes, maxBytes) => {
-    let at = 0
-    const next = (op: CheckedTxn['success'][number]): CheckedTxn['success'][number] =>
-      op.op === 'get' ? op : (writes[at++] ?? op)
-    const success = txn.success.map(next)
-    const failure = txn.failure.map(next)
-    encodeTxn(writer, header, { compares: txn.compares, success, failure }, maxBytes)
-  }
-}
-
-/** The permissions of a call are computed only if a plugin taps a hook that runs before calls. */
-const NOTHING: readonly Access[] = []
-
-function accessOf(writes: readonly Write[], reads: readonly Access[]): readonly Access[] {
-  const isOne = writes.length === 1 && reads.length === 0
-  return isOne ? [writeAccess(writes[0]!)] : [...writes.map(writeAccess), ...reads]
-}
-
-/** The writes with copied values, and their approximate memory. */
-function captured(writes: readonly Write[]): { readonly given: readonly Write[]; readonly bytes: number } {
-  const { own, bytes } = copyWrites(writes)
-  const keys = writes.reduce((sum, { key }) => sum + HELD_WRITE_BYTES + key.length, 0)
-  return { given: own, bytes: HELD_CALL_BYTES + keys + bytes }
+/** Encodes the command of a call that writes one key. */
+export const encodeOne: Encode = (writer, header, [only], maxBytes) => {
+  if (only === undefined) return
+  if (only.op === 'put') encodePut(writer, header, only.key, only.value, only.ttlMs, maxBytes)
+  else if (only.op === 'delete') encodeDelete(writer, header, only.key)
+  else if (only.op === 'touch') encodeTouch(writer, header, only.key, only.ttlMs)
+  else encodeIncrement(writer, header, only.key, only.by, only.ttlMs)
 }
 
 export const writeAccess = ({ op, key }: Write): Access => ({
   permission: op === 'delete' ? 'delete' : 'write',
   key,
 })
+
+function accessOf(writes: readonly Write[], reads: readonly Access[]): readonly Access[] {
+  const isOne = writes.length === 1 && reads.length === 0
+  return isOne ? [writeAccess(writes[0]!)] : [...writes.map(writeAccess), ...reads]
+}
+
+/** Whether a write contains no object of the caller, and is too small to be compressed. A character takes up to three bytes. */
+function canEncodeLater(one: Write, compressor: PackingCompressor | undefined): boolean {
+  if (one.op !== 'put') return true
+  const { value } = one
+  if (typeof value !== 'string') return Object(value) !== value
+  return compressor === undefined || 3 * value.length + TEXT_HEAD_BYTES < compressor.leastBytes
+}
+
+const observerOf = (admission: Admission, request: CallRequest | undefined): Observer | undefined =>
+  request !== undefined && admission.authorizes ? new UnguardedWrite(admission, request) : undefined
+
+const maxValueBytes = ({ log }: Backend): number => log.machine.settings.valueBytes

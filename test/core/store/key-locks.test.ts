@@ -4,8 +4,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConcordError } from '../../../runtime/index.ts'
-import { KeyLocks, type LockOwner } from '../../../core/store/txn/key-locks.ts'
-import { Readers, type Run } from '../../../core/store/txn/read-only-txns.ts'
+import {
+  KeyLocks,
+  type LockOwner,
+  ReadOnlyTxns,
+  type TxnFunction,
+} from '../../../core/store/txn/key-locks.ts'
 import { TestClock } from '../node/held.ts'
 
 /** Acquires locks by name, and records the order in which they are granted. */
@@ -181,8 +185,8 @@ test('a slow function does not shorten the locks of others after it has ended', 
 })
 
 test('a function that only reads is recognized by its source text, until it has written once', () => {
-  const readers = new Readers()
-  const made = (): Run => (tx) => tx.get('x')
+  const readers = new ReadOnlyTxns()
+  const made = (): TxnFunction => (tx) => tx.get('x')
   assert.equal(readers.has(made()), false, 'a function counts as read-only only after it has run')
   readers.learn(made(), false)
   assert.equal(readers.has(made()), true)

@@ -16,14 +16,21 @@ const indexer: Slice = {
 
 const scanOf = (log: Pick<Log, 'machine'>, definition?: IndexRange['definition']): KeyScan<string> => {
   const parts = {
-    log: Object.assign(log, { pause: async () => {}, nowMs: () => 0 }),
-    admission: { recheck: (admitted: unknown) => admitted, hasNoReadTaps: true },
-    reads: { enterRange: async () => ({ admitted: { request: {} }, clusterTime: 0 }) },
+    log: Object.assign(log, {
+      pause: async () => {},
+      nowMs: () => 0,
+      readPoint: async () => ({ clusterTime: 0 }),
+    }),
+    admission: {
+      admit: () => ({ request: {} }),
+      recheck: (admitted: unknown) => admitted,
+      hasNoReadTaps: true,
+    },
     iterators: createBudget(1e6),
     plugin: 'indexer',
   } as unknown as ScanParts
   const index = { name: 'm', definition, members: [{ equal: ['it'] }] }
-  const check = () => ({}) as ReturnType<ConstructorParameters<typeof KeyScan>[1]>
+  const check = () => ({ consistency: 'eventual' }) as ReturnType<ConstructorParameters<typeof KeyScan>[1]>
   return new KeyScan(parts, check, { index }, ({ key, value }) =>
     (value as { m: unknown }).m === 'it' ? key : undefined,
   )
