@@ -15,7 +15,7 @@ import type { Keyspace } from './keyspace/keyspace.ts'
 import { dueAt, find, revisionAt } from './keyspace/keyspace.ts'
 import type { Machine } from './machine.ts'
 import { isTooLarge, spaceOf } from './machine.ts'
-import { applyBatch, applyTxn, boundRemembered, increment, checkRules } from './ops.ts'
+import { applyBatch, applyTxn, checkResultSize, increment, checkRules } from './ops.ts'
 import { removeExpired, isFull, findRequest, remember } from './requests.ts'
 import { GROUP, preloadWrites } from './keyspace/preload.ts'
 import type { Recorder } from './recorder.ts'
@@ -149,7 +149,7 @@ function performOnce(run: Run, command: Command): CommandResult {
       : refusal('REQUEST_ID_REUSED', { requestId: header.requestId })
   }
   if (isFull(machine)) return refusal('REQUEST_TABLE_FULL', { max: machine.settings['requests.max'] })
-  const unbounded = boundRemembered(machine, command)
+  const unbounded = checkResultSize(machine, command)
   if (unbounded !== undefined) return unbounded
   const result = perform(run, command)
   if (run.effects > 0) remember(machine, header, result)

@@ -15,7 +15,7 @@ export interface MemoryUse {
   heapBytes: number
 }
 
-/** For each key, outside of the heap: its row, its places in the table and among the deadlines, the head of its cell. */
+/** For each key, outside of the heap: its row, its slots in the table and deadline index, its cell header. */
 const RECORD_BYTES = 72
 /** The objects on the heap behind a value that has memory of its own. */
 const LARGE_VALUE_HEAP_BYTES = 200
@@ -55,7 +55,7 @@ export function memoryUseOfRecord(key: string, valueBytes: number): MemoryUse {
 
 /**
  * What the command would add to the present state; below 0 where it frees more than it adds. For a transaction, that of
- * the branch that adds more. A slice decides what its command stores, so the size of the command stands in.
+ * the branch that adds more. A slice decides what its command stores, so the size of the command is the estimate.
  */
 export function growthBy(machine: Machine, command: Command): MemoryUse {
   const space = spaceOf(machine, command.header.space)

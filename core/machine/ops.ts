@@ -98,7 +98,7 @@ export function increment(
  * A refusal when the result of a command could be larger than the request table should store. Decided before anything
  * is evaluated, by the sizes of all values that its `get`s and its conflict could return.
  */
-export function boundRemembered(machine: Machine, command: Command): Refused | undefined {
+export function checkResultSize(machine: Machine, command: Command): Refused | undefined {
   if (command.kind !== 'txn' && command.kind !== 'batch') return undefined
   const space = spaceOf(machine, command.header.space)
   if (space === undefined) return undefined

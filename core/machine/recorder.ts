@@ -42,7 +42,7 @@ export class Recorder {
   #clusterTime = 0
   /** Start of the entry's records. */
   #start = 0
-  /** Revision of the previous record, or in the entry's head. */
+  /** Revision of the previous record, or in the entry header. */
   #revision = 0
   #hasHead = false
   #hasData = false

@@ -8,7 +8,7 @@
 import type { Stored } from '../codec/index.ts'
 import { UnsupportedByThisNode } from './unsupported.ts'
 
-/** The rules by which a value may hold a `Buffer` as such, and not as other bytes. */
+/** The first apply version in which a `Buffer` keeps its type, instead of becoming a `Uint8Array`. */
 export const BUFFER_VERSION = 4
 
 /**

@@ -97,7 +97,7 @@ export class RecordedHistory implements SliceHistory {
     return this.#ranges.some(([from, through]) => from <= index && index <= through)
   }
 
-  /** Only by the member's own records: a failure on another member alone must not spread. */
+  /** Decided only by the member's own records: a failure on another member alone must not spread. */
   hasFailed(call: SliceCall): boolean {
     return this.#own.size > 0 && this.#own.has(pairOf(call).join('\n'))
   }
@@ -133,7 +133,7 @@ export class RecordedHistory implements SliceHistory {
   }
 }
 
-/** None if the entry cannot be decoded: applying it reports that. */
+/** Empty if the entry cannot be decoded; applying the entry reports that error. */
 function recordsIn({ data }: Entry): HashTable[] {
   try {
     return commandsIn(data, 'hashes')
