@@ -6,12 +6,12 @@
 import type { CallRecord } from './call-events.ts'
 import { checkKey } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
-import { describe } from '../base/describe.ts'
+import { describe } from '../base/arguments.ts'
 import type { Caller } from '../api/hook-events.ts'
 import type { StoreDefaults } from '../api/store.ts'
 import type { PluginMethod } from './store-methods.ts'
-import { MAX_TTL_SECONDS, numberHint, secondsIn } from '../base/duration.ts'
-import { didYouMeanOption, optionElsewhere } from '../base/option-names.ts'
+import { MAX_TTL_SECONDS } from '../base/time.ts'
+import { didYouMeanOption, numberHint, optionElsewhere, secondsIn } from '../base/hints.ts'
 import type {
   Consistency,
   EntriesOptions,

@@ -19,7 +19,7 @@ import type {
   ReadOptions,
   Value,
 } from '../api/types.ts'
-import { nameKeyIn } from '../base/key-in-error.ts'
+import { nameKeyIn } from '../base/arguments.ts'
 import { checkKey } from '../codec/index.ts'
 import type { ConcordError } from '../errors.ts'
 import { openAt } from '../machine/index.ts'

@@ -8,7 +8,7 @@ import { toEntry } from '../../store/results.ts'
 import { checkTxn } from '../../store/txn/conditions.ts'
 import { checkKey, openStored } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
-import { retireCommand } from '../../base/retire-command.ts'
+import { retireCommand } from '../../base/hints.ts'
 import {
   type CommandResult,
   type Header,

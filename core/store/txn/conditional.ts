@@ -15,7 +15,7 @@ import type {
   TxnResult,
   Value,
 } from '../../api/types.ts'
-import { describe } from '../../base/describe.ts'
+import { describe } from '../../base/arguments.ts'
 import { ConcordError, refusedAs } from '../../errors.ts'
 import { type CommandResult, type TxnDone, USERS, encodeTxn, findRequest } from '../../machine/index.ts'
 import type { Call } from '../call-options.ts'

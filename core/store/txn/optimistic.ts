@@ -8,7 +8,7 @@
  *
  * Works with any store, embedded or remote: it only reads and commits data.
  */
-import { nameKeyIn } from '../../base/key-in-error.ts'
+import { nameKeyIn } from '../../base/arguments.ts'
 import { checkKey, deepEqualValues } from '../../codec/index.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../errors.ts'
 import { add } from '../../machine/index.ts'

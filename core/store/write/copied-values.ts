@@ -1,6 +1,6 @@
 /** Copies and fingerprints of the caller's arguments, which the caller may change while its call waits. */
 import { createHash } from 'node:crypto'
-import { nameKeyIn } from '../../base/key-in-error.ts'
+import { nameKeyIn } from '../../base/arguments.ts'
 import { Writer } from '../../codec/bytes.ts'
 import { decodeValue, encodeValue } from '../../codec/index.ts'
 import type { Write } from '../../api/hook-events.ts'
