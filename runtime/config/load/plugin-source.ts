@@ -134,8 +134,8 @@ function locate(specifier: string, place: string, from: string): string {
       invalid(
         specifier,
         `${place}: the package "${specifier}" has no export with the condition "default". Its author should ` +
-          `write "exports": { "..": { "default": "./index.js" } }. Until then, import the plugin in a ` +
-          'concord.config.ts and put what you imported into `use`..',
+          `write "exports": { ".": { "default": "./index.js" } }. Until then, import the plugin in a ` +
+          'concord.config.ts and put what you imported into `use`.',
         error,
       )
     }

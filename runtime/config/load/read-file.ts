@@ -89,7 +89,7 @@ async function importFresh(file: string): Promise<{ readonly value: unknown }> {
 }
 
 /**
- * Unwraps the nested default of a module that was compiled to CommonJS, of `exports.default =` and of `import * as`..
+ * Unwraps the nested default of a module that was compiled to CommonJS, of `exports.default =` and of `import * as`.
  */
 function unwrapped(exported: unknown): unknown {
   let value = exported
