@@ -44,7 +44,7 @@ interface ManyWrites extends Ended {
 
 /**
  * The catalogue. Names of `api.*` are the store's methods in snake case, as in the metrics.
- * A plugin adds its own by `declare module 'concord-kv/plugin' { interface TelemetryEvents { … } }`.
+ * Plugins, the built-in ones too, add their own by `declare module 'concord-kv/plugin' { interface TelemetryEvents { … } }`.
  */
 export interface TelemetryEvents {
   // Two per call of an operation, on the node that receives it: calls of the store, of the cluster, and of plugins.
@@ -276,39 +276,6 @@ export interface TelemetryEvents {
   }
   /** A certificate came into use, at the start or as a replacement. `endsAtMs`: when it expires, in ms since 1970. */
   'certificate.loaded': { readonly use: 'peers' | 'http'; readonly endsAtMs: number }
-  /**
-   * For plugins that make backups: one per run, and at their start one for the last successful backup of each target,
-   * so that its age is known after a restart. `target`: a name from the config, one of a few. `endedAtMs`: in ms
-   * since 1970.
-   */
-  'backup.finished': {
-    readonly target: string
-    readonly result: 'ok' | 'error'
-    readonly endedAtMs: number
-  }
-  /** For plugins that make backups by a schedule: at their start, when the next one is due, in ms since 1970. */
-  'backup.scheduled': { readonly target: string; readonly dueAtMs: number }
-  /** For plugins that make backups: one was read completely and checked. `target`: as in `backup.finished`. */
-  'backup.verified': { readonly target: string; readonly isValid: boolean }
-  /** For plugins that keep an audit log: the number of entries that could not be written and are lost. */
-  'audit.dropped': { readonly entries: number }
-  /**
-   * For plugins that keep an audit log: the log cannot be written, and entries wait in memory; or it can be written
-   * again.
-   */
-  'audit.blocked': { readonly isBlocked: boolean }
-  /**
-   * The application has changed tokens or roles through `db.plugin('auth')`. Calls of `db.tokens` and `db.roles` emit
-   * `call.finished` instead.
-   */
-  'auth.changed': {
-    /** The name of the operation that makes the same change, such as `tokens.revoke`; or `tokens.bootstrap`. */
-    readonly operation: string
-    /** Ids of tokens, names of roles. */
-    readonly target: string
-    /** The user or service that the application names as the origin of the change; undefined when it names none. */
-    readonly by: string | undefined
-  }
   /**
    * A hook, listener or slice of a plugin threw, or one of its lifecycle steps failed. Emitted each time; the log reports
    * the first. For a slice, `hook` is `slice.apply`, `slice.change` or `slice.expire`.

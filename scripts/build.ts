@@ -3,7 +3,7 @@
 // build leaves the old one unchanged.
 
 import { spawnSync } from 'node:child_process'
-import { chmodSync, globSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { appendFileSync, chmodSync, globSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { basename, dirname, join, posix, relative } from 'node:path'
 import { compiledValidators } from './compile-validators.ts'
@@ -60,6 +60,8 @@ try {
     // Replaces the module that would load ajv and compile core's schemas in every process.
     writeFileSync(join(fresh, 'runtime/config/validate/core-validators.js'), compiledValidators())
     rmSync(join(fresh, 'runtime/config/validate/core-validators.js.map'))
+    // A plugin that imports only `concord-kv/plugin` sees the events of the built-in ones, which core may not import.
+    appendFileSync(join(fresh, 'core/plugin.d.ts'), "import '../plugins/index.js';\n")
     const seen = declarationsSeen()
     for (const name of globSync('**/*.d.ts', { cwd: fresh })) if (!seen.has(name)) rmSync(join(fresh, name))
     writeCommonJs(seen)

@@ -35,6 +35,8 @@ export interface KnownOperation {
   readonly plugin: string | undefined
   /** Whether it is a read of the store, which accepts `consistency`. */
   readonly hasConsistency: boolean
+  /** Present if the plugin's declaration of the operation sets it. */
+  readonly isAdminChange?: true | undefined
 }
 
 /** A pino logger. */

@@ -31,7 +31,7 @@ import type { Hold } from '../store/write/held-answers.ts'
 import type { Telemetry } from '../telemetry.ts'
 import type { BegunCall } from '../store/call-events.ts'
 import type { CalledVerb } from '../store/call-events.ts'
-import { type ServiceCall, runAsOperation } from './operations/command-run.ts'
+import { type ServiceCall, reportedRoute, runAsOperation } from './operations/command-run.ts'
 import type { AnyDefinition } from './definition.ts'
 import type { Route, Routes } from './operations/routes.ts'
 import type { PluginIndexes } from './state/slice.ts'
@@ -39,7 +39,6 @@ import type { Handler } from './steps.ts'
 import { LateListener } from './batched-listener.ts'
 import type { LockedDirectories } from './locked-directories.ts'
 import { guarded, type ObserverGuard } from '../hooks/taps.ts'
-import { reportedRoute } from './operations/reported-route.ts'
 
 /** What the node provides to its plugins. The store and the space of a plugin reject until the node runs. */
 export interface HostPorts {

@@ -23,17 +23,23 @@ export type {
 } from './methods.ts'
 export type { Problem } from './chain/verify.ts'
 
-/** Operations that make changes but do not access keys. */
-const CHANGES =
-  /^(?:(?:tokens|roles|indexes)\.(?!list$)|backup[. ]restore$|addMember$|removeMember$|promote$|demote$|retire$)/
+/** The store's own calls that change the cluster without a `write` permission. */
+const MEMBERSHIP_CHANGES = ['addMember', 'removeMember', 'promote', 'demote', 'retire']
+
+/** Their names and those of the plugins' operations with `isAdminChange`, also in the form of a verb: `backup restore`. */
+const adminChangesOf = ({ operations }: Context): ReadonlySet<string> =>
+  new Set([
+    ...MEMBERSHIP_CHANGES,
+    ...operations.flatMap(({ name, isAdminChange }) => (isAdminChange ? [name, name.replace('.', ' ')] : [])),
+  ])
 
 /**
  * Whether `failClosed` refuses this call while the log cannot be written. Reads, and operations that help to fix the
  * problem, remain available, and so do dry runs.
  */
-const isWrite = ({ access, operation, isDryRun }: CallRequest): boolean =>
+const isWrite = ({ access, operation, isDryRun }: CallRequest, adminChanges: ReadonlySet<string>): boolean =>
   isDryRun !== true &&
-  (CHANGES.test(operation) ||
+  (adminChanges.has(operation) ||
     access.some(({ permission }) => permission === 'write' || permission === 'delete'))
 
 /**
@@ -72,9 +78,10 @@ export const auditLog = definePlugin({
     ctx.telemetry.on('auth.changed', (change) => log.changed(change))
     if (config.sync === 'answers') ctx.holdAnswers(() => log.recorder.settled())
     if (config.failClosed) {
+      const adminChanges = adminChangesOf(ctx)
       ctx.hooks.authorize.tap((request) => {
         const { refusal } = log
-        if (refusal !== undefined && isWrite(request)) throw refusal
+        if (refusal !== undefined && isWrite(request, adminChanges)) throw refusal
       })
     }
     ctx.routes.add(exportRoute())
@@ -88,6 +95,12 @@ export const auditLog = definePlugin({
 declare module '../../core/plugin.ts' {
   interface PluginRegistry {
     'audit-log': typeof auditLog
+  }
+  interface TelemetryEvents {
+    /** The number of audit entries that could not be written and are lost. */
+    'audit.dropped': { readonly entries: number }
+    /** The audit log cannot be written, and entries wait in memory; or it can be written again. */
+    'audit.blocked': { readonly isBlocked: boolean }
   }
   interface StoreOperations {
     /** Writes, searches and manages the audit log. */

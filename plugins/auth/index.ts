@@ -211,6 +211,20 @@ declare module '../../core/plugin.ts' {
   interface PluginRegistry {
     auth: typeof auth
   }
+  interface TelemetryEvents {
+    /**
+     * The application has changed tokens or roles through `db.plugin('auth')`. Calls of `db.tokens` and `db.roles` emit
+     * `call.finished` instead.
+     */
+    'auth.changed': {
+      /** The name of the operation that makes the same change, such as `tokens.revoke`; or `tokens.bootstrap`. */
+      readonly operation: string
+      /** Ids of tokens, names of roles. */
+      readonly target: string
+      /** The user or service that the application names as the origin of the change; undefined when it names none. */
+      readonly by: string | undefined
+    }
+  }
   // oxlint-disable-next-line typescript/no-empty-object-type
   interface StoreOperations extends AuthMethods {}
 }

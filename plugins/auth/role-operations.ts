@@ -41,6 +41,7 @@ export const roleOperations = {
     input: { name: { type: 'string', description: 'name of the role' }, grants },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     target: ['name'],
     result: roleSchema,
     verb: {
@@ -72,6 +73,7 @@ export const roleOperations = {
     input: { role, force },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     target: ['role'],
     result: doneSchema('deleted'),
     verb: false, // see commands.ts
@@ -89,6 +91,7 @@ export const roleOperations = {
     input: { role, id },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     target: ['role', 'id'],
     verb: { name: 'role grant' },
     route: {
@@ -105,6 +108,7 @@ export const roleOperations = {
     input: { role, id, force },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     target: ['role', 'id'],
     verb: { name: 'role revoke' },
     route: {

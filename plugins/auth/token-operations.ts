@@ -48,6 +48,7 @@ export const tokenOperations = {
     },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     target: ['name'],
     result: shownOnceSchema,
     verb: false, // see commands.ts: the same verb creates the first token, which no operation does
@@ -86,6 +87,7 @@ export const tokenOperations = {
     input: { id, force },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     target: ['id'],
     result: doneSchema('revoked'),
     verb: {
@@ -118,6 +120,7 @@ export const tokenOperations = {
     },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     target: ['id'],
     result: shownOnceSchema,
     verb: { name: 'token rotate', show: shownOnce },
@@ -134,6 +137,7 @@ export const tokenOperations = {
     input: { id, grants, force },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     target: ['id'],
     verb: {
       name: 'token grant',

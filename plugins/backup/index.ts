@@ -12,7 +12,7 @@ import { type BackupConfig, options } from './options.ts'
 import { placeOf } from './targets/place-of.ts'
 import { routesOf } from './routes.ts'
 import { Schedule } from './schedule.ts'
-import { Backups } from './service.ts'
+import { type BackupService, Backups, serviceOf } from './service.ts'
 
 export type { BackupInfo, BackupMethods, BackupReport, RestoreReport, RestoreRequest } from './methods.ts'
 export type { BackupPlace, KeptFile } from './targets/place.ts'
@@ -27,7 +27,7 @@ export const backup = definePlugin({
   operations,
   commands,
   checks,
-  async setup(ctx: Context, given: BackupConfig): Promise<Backups> {
+  async setup(ctx: Context, given: BackupConfig): Promise<BackupService> {
     const config = await withKey(given, ctx.log)
     const backups = new Backups(ctx, config, await placeOf(ctx, config))
     const schedule = config.schedule === undefined ? undefined : new Schedule(ctx, backups, config)
@@ -50,13 +50,28 @@ export const backup = definePlugin({
       schedule?.close()
       backups.parts.close()
     })
-    return backups
+    return serviceOf(ctx, backups)
   },
 })
 
 declare module '../../core/plugin.ts' {
   interface PluginRegistry {
     backup: typeof backup
+  }
+  interface TelemetryEvents {
+    /**
+     * One per backup run, and at startup one for the last successful backup, so that its age is known after a restart.
+     * `target`: the name of the storage place. `endedAtMs`: in ms since 1970.
+     */
+    'backup.finished': {
+      readonly target: string
+      readonly result: 'ok' | 'error'
+      readonly endedAtMs: number
+    }
+    /** At startup, with a schedule: when the next backup is due, in ms since 1970. */
+    'backup.scheduled': { readonly target: string; readonly dueAtMs: number }
+    /** A backup was read completely and checked. `target`: as in `backup.finished`. */
+    'backup.verified': { readonly target: string; readonly isValid: boolean }
   }
   interface StoreOperations {
     /** Backup and restore of the whole cluster. */

@@ -1,17 +1,19 @@
 /** The operations of `db.backup`, on every interface. All of them need the permission `admin`. */
 import { isUint8Array } from 'node:util/types'
 import { ConcordError, type OperationCall, operation } from '../../core/plugin.ts'
-import { REPORTED } from './caller.ts'
-import type { Backups } from './service.ts'
+import { cleanupText, listText, verifyText } from './cli/text.ts'
+import type { BackupReport } from './methods.ts'
+import type { BackupService } from './service.ts'
 
-type Call = OperationCall<Backups>
+type Call = OperationCall<BackupService>
 
 const admin = [{ permission: 'admin' }] as const
 const tag = 'Backups'
+const EXIT_CORRUPTED = 9
 /** The duration grows with the number of keys and of backups, so the limit is a day. */
 const timeoutMs = 86_400_000
 const name = { type: 'string', minLength: 1, description: 'name of a backup, as in the list' } as const
-export const retention = {
+const retention = {
   keepCount: { type: 'integer', minimum: 1, optional: true, description: 'number of newest backups to keep' },
   keepDays: {
     type: 'number',
@@ -45,16 +47,16 @@ export const operations = {
     timeoutMs,
     access: admin,
     effect: 'cluster',
-    verb: false,
+    verb: false, // see cli/commands.ts
     route: { method: 'POST', path: '/backups', tag },
-    run: ({ service, signal, actor }: Call) => service.create({ signal, actor, ...REPORTED }),
+    run: ({ service, signal, actor }: Call) => service.unreported.create({ signal, actor }),
   }),
   'backup.list': operation({
     summary: 'list the backups, the newest first',
     timeoutMs,
     access: admin,
     effect: 'read',
-    verb: false,
+    verb: { text: listText },
     route: { path: '/backups', tag },
     run: ({ service }: Call) => service.list(),
   }),
@@ -65,7 +67,11 @@ export const operations = {
     access: admin,
     effect: 'read',
     target: ['name'],
-    verb: false,
+    verb: {
+      summary: `read a whole backup, and check it; exits with ${EXIT_CORRUPTED} if it is damaged`,
+      text: verifyText,
+      exitCode: (report) => ((report as BackupReport).isValid ? 0 : EXIT_CORRUPTED),
+    },
     route: { path: '/backups/:name/verify', tag },
     run: ({ service }: Call, given) => service.verify(given.name),
   }),
@@ -75,12 +81,23 @@ export const operations = {
     input: restoreInput,
     access: admin,
     effect: 'cluster',
+    isAdminChange: true,
     strict: true,
     target: ['name'],
-    verb: false,
+    verb: false, // see cli/commands.ts
     route: { method: 'POST', path: '/backups/:name/restore', tag },
     run: ({ service, store, signal, actor, token }: Call, request) =>
-      service.restore(request, store, { signal, actor, token, ...REPORTED }),
+      service.unreported.restore(request, store, { signal, actor, token }),
+  }),
+  'backup.cleanup': operation({
+    summary: 'delete old backups, by the rules for retention',
+    timeoutMs,
+    input: retention,
+    access: admin,
+    effect: 'cluster',
+    verb: { text: cleanupText },
+    route: { method: 'POST', path: '/backups/cleanup', tag },
+    run: ({ service, signal }: Call, given) => service.unreported.cleanup(given, signal),
   }),
   'backup.download': operation({
     summary: 'download the file of a backup',
@@ -89,9 +106,9 @@ export const operations = {
     access: admin,
     effect: 'read',
     target: ['name'],
-    verb: false,
+    verb: false, // see cli/file-commands.ts
     route: false,
-    run: async ({ service }: Call, given) => (await service.contentOf(given.name, REPORTED)).content,
+    run: async ({ service }: Call, given) => (await service.unreported.contentOf(given.name)).content,
   }),
   'backup.upload': operation({
     summary: 'upload a part of a backup file',
@@ -106,22 +123,12 @@ export const operations = {
     effect: 'cluster',
     target: ['name'],
     isPart: ({ isLast }) => !isLast,
-    verb: false,
+    verb: false, // see cli/file-commands.ts
     route: false,
     run: ({ service }: Call, part) => {
       const { bytes } = part
-      if (isUint8Array(bytes)) return service.parts.add({ ...part, bytes })
+      if (isUint8Array(bytes)) return service.unreported.parts.add({ ...part, bytes })
       throw new ConcordError('INVALID_ARGUMENT', `bytes: found ${typeof bytes}, expected a Uint8Array`)
     },
-  }),
-  'backup.cleanup': operation({
-    summary: 'delete old backups, by the rules for retention',
-    timeoutMs,
-    input: retention,
-    access: admin,
-    effect: 'cluster',
-    verb: false,
-    route: { method: 'POST', path: '/backups/cleanup', tag },
-    run: ({ service, signal }: Call, given) => service.cleanup(given, { signal, ...REPORTED }),
   }),
 }

@@ -1,6 +1,5 @@
 /** Routes that transfer a backup as the body of a request or a response. */
 import { type Route, answer } from '../../core/plugin.ts'
-import { REPORTED } from './caller.ts'
 import type { Backups } from './service.ts'
 
 const path = '/backups/:name'
@@ -22,7 +21,7 @@ export const routesOf = (backups: Backups): readonly Route[] => [
     summary: 'Download a backup',
     responses: { 200: { description: 'The file.', raw: 'application/octet-stream' } },
     async handle({ params: { name = '' } }) {
-      const { sizeBytes, content } = await backups.contentOf(name, REPORTED)
+      const { sizeBytes, content } = await backups.contentOf(name)
       return answer({
         headers: { 'content-length': String(sizeBytes), 'content-disposition': 'attachment' },
         raw: { type: 'application/octet-stream', body: content },
@@ -50,6 +49,6 @@ export const routesOf = (backups: Backups): readonly Route[] => [
         },
       },
     },
-    handle: ({ params: { name = '' }, stream, signal }) => backups.receive(name, stream!, signal, REPORTED),
+    handle: ({ params: { name = '' }, stream, signal }) => backups.receive(name, stream!, signal),
   },
 ]

@@ -1,8 +1,8 @@
-/** The backups of one cluster in one storage place; the operations of `db.backup` call it. */
+/** The backups of one cluster in one storage place, and the service that offers them to the application. */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { ConcordError, type Context, type Store, VERSION } from '../../core/plugin.ts'
-import { type CalledBy, type Caller, isCancelled, REPORTED, reported } from './caller.ts'
+import { type Caller, isCancelled } from './caller.ts'
 import { Catalogue, mustFind, nameOf } from './catalogue.ts'
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
@@ -31,6 +31,51 @@ interface CleanupRequest extends Retention {
   readonly cluster?: string | undefined
 }
 
+interface Download {
+  readonly sizeBytes: number
+  readonly content: AsyncIterable<Uint8Array>
+}
+
+export interface Cleaned {
+  readonly removed: readonly string[]
+}
+
+/** What `db.plugin('backup')` returns. Its calls are reported as calls of the operations, so the audit log has them. */
+export interface BackupService extends Pick<Backups, 'place' | 'list' | 'verify' | 'create' | 'restore'> {
+  contentOf(name: string, by?: Pick<Caller, 'actor'>): Promise<Download>
+  receive(
+    name: string,
+    content: AsyncIterable<Uint8Array>,
+    signal: AbortSignal,
+    by?: Pick<Caller, 'actor'>,
+  ): Promise<Received>
+  cleanup(given?: CleanupRequest, by?: Partial<Caller>): Promise<Cleaned>
+  /** For the plugin's operations and verbs, whose calls the host reports. */
+  readonly unreported: Backups
+}
+
+export function serviceOf(ctx: Context, backups: Backups): BackupService {
+  const report = <R>(
+    operation: string,
+    by: Partial<Caller> | undefined,
+    input: { readonly name?: string },
+    work: () => Promise<R>,
+  ): Promise<R> => ctx.asOperation(`backup.${operation}`, { actor: by?.actor, input }, work)
+  return {
+    unreported: backups,
+    place: backups.place,
+    list: () => backups.list(),
+    verify: (name) => backups.verify(name),
+    create: (by) => report('create', by, {}, () => backups.create(by)),
+    restore: (request, store, by) =>
+      report('restore', by, { name: request.name }, () => backups.restore(request, store, by)),
+    contentOf: (name, by) => report('download', by, { name }, () => backups.contentOf(name)),
+    receive: (name, content, signal, by) =>
+      report('upload', by, { name }, () => backups.receive(name, content, signal)),
+    cleanup: (given, by) => report('cleanup', by, {}, () => backups.cleanup(given, by?.signal)),
+  }
+}
+
 export class Backups {
   readonly #ctx: Context
   readonly #config: BackupConfig
@@ -53,7 +98,7 @@ export class Backups {
     this.#journal = new WriteJournal(ctx, place)
     this.#catalogue = new Catalogue(place, this.#keyring, ctx.clock)
     this.#restorer = new Restorer(ctx, this.#keyring)
-    this.parts = new PartUploads(ctx, (name, content) => this.receive(name, content, ctx.signal, REPORTED))
+    this.parts = new PartUploads(ctx, (name, content) => this.receive(name, content, ctx.signal))
     this.outcomes = new Outcomes(ctx, place.name)
   }
 
@@ -75,17 +120,14 @@ export class Backups {
   }
 
   /** @throws `CONFLICT` - another backup is running. */
-  create(caller: Caller): Promise<BackupInfo> {
-    return reported(this.#ctx, 'create', caller, {}, () =>
-      inTurn(this.#ctx, caller.signal, (signal) => this.make({ ...caller, signal })).catch(
-        (error: unknown) => {
-          // The caller gets the error; the log is where an alert sends the operator.
-          if (!isCancelled(caller))
-            this.#ctx.log.warn({ err: error, by: caller.actor }, 'no backup was created')
-          throw error
-        },
-      ),
-    )
+  async create(caller: Caller): Promise<BackupInfo> {
+    try {
+      return await inTurn(this.#ctx, caller.signal, (signal) => this.make({ ...caller, signal }))
+    } catch (error) {
+      // The caller gets the error; the log is where an alert sends the operator.
+      if (!isCancelled(caller)) this.#ctx.log.warn({ err: error, by: caller.actor }, 'no backup was created')
+      throw error
+    }
   }
 
   /** For callers that already have the turn. */
@@ -169,16 +211,14 @@ export class Backups {
   }
 
   /** See `Restorer.restore`. */
-  restore(request: RestoreRequest, store: Store, caller: Caller): Promise<RestoreReport> {
+  async restore(request: RestoreRequest, store: Store, caller: Caller): Promise<RestoreReport> {
     const { name } = request
-    return reported(this.#ctx, 'restore', caller, { name }, async () => {
-      checkRequest(request)
-      await mustFind(this.place, name)
-      return this.spool.with(this.place.read(name), caller.signal, async (file) => {
-        const warnings = await this.#warningsFor(name, file)
-        const report = await this.#restorer.restore(file, request, store, caller)
-        return warnings.length === 0 ? report : { ...report, warnings }
-      })
+    checkRequest(request)
+    await mustFind(this.place, name)
+    return this.spool.with(this.place.read(name), caller.signal, async (file) => {
+      const warnings = await this.#warningsFor(name, file)
+      const report = await this.#restorer.restore(file, request, store, caller)
+      return warnings.length === 0 ? report : { ...report, warnings }
     })
   }
 
@@ -194,38 +234,18 @@ export class Backups {
   }
 
   /** The unchanged bytes of the file. */
-  contentOf(
-    name: string,
-    by: CalledBy = {},
-  ): Promise<{ readonly sizeBytes: number; readonly content: AsyncIterable<Uint8Array> }> {
-    return reported(this.#ctx, 'download', by, { name }, async () => {
-      const { sizeBytes } = await mustFind(this.place, name)
-      return { sizeBytes, content: this.place.read(name) }
-    })
+  async contentOf(name: string): Promise<Download> {
+    const { sizeBytes } = await mustFind(this.place, name)
+    return { sizeBytes, content: this.place.read(name) }
   }
 
   /** See `receive` in transfers.ts. */
-  receive(
-    name: string,
-    content: AsyncIterable<Uint8Array>,
-    signal: AbortSignal,
-    by: CalledBy = {},
-  ): Promise<Received> {
+  receive(name: string, content: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<Received> {
     const to = { place: this.place, journal: this.#journal, spool: this.spool, keyring: this.#keyring }
-    return reported(this.#ctx, 'upload', by, { name }, () => receive(to, name, content, signal))
+    return receive(to, name, content, signal)
   }
 
-  cleanup(
-    given: CleanupRequest = {},
-    by: Partial<Caller> = {},
-  ): Promise<{ readonly removed: readonly string[] }> {
-    return reported(this.#ctx, 'cleanup', by, {}, () => this.#cleanup(given, by.signal ?? this.#ctx.signal))
-  }
-
-  async #cleanup(
-    given: CleanupRequest,
-    signal: AbortSignal,
-  ): Promise<{ readonly removed: readonly string[] }> {
+  async cleanup(given: CleanupRequest = {}, signal: AbortSignal = this.#ctx.signal): Promise<Cleaned> {
     const { store, clock, log } = this.#ctx
     const isGiven = given.keepCount !== undefined || given.keepDays !== undefined
     const rules = isGiven ? given : this.#config
@@ -254,7 +274,7 @@ export class Backups {
 
   /** Runs after each scheduled backup. */
   async tidy(): Promise<void> {
-    if (!this.outcomes.hasFailed) await this.#cleanup({}, this.#ctx.signal)
+    if (!this.outcomes.hasFailed) await this.cleanup()
   }
 
   /** Yields to other work for this many ms. */

@@ -1,10 +1,12 @@
-/** Runs plugin commands and service methods, and reports each as a call of the operation with that name. */
+/** Runs commands, routes and service methods of plugins, and reports each as a call of the operation with that name. */
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import type { BegunCall, CalledVerb } from '../../store/call-events.ts'
 import { revisionIn } from '../../store/call-events.ts'
 import type { Authorization } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
+import { refuse } from '../definition-checks.ts'
 import type { CommandCall, PluginCommand } from './plugin-command.ts'
+import type { Route } from './routes.ts'
 
 /**
  * The verb `backup restore` is reported as the operation `backup.restore`. A verb without an operation may change
@@ -27,22 +29,52 @@ export interface ServiceCall {
   readonly input?: Readonly<Record<string, string>> | undefined
 }
 
+type Begin = (called: CalledVerb) => BegunCall | undefined
+
+/** Runs `work` in the context of the call, and ends the call if `work` fails. */
+async function runReported<R>(begun: BegunCall | undefined, work: () => R): Promise<Awaited<R>> {
+  try {
+    return await (begun === undefined ? work() : begun.run(work))
+  } catch (error) {
+    begun?.ended({ error })
+    throw error
+  }
+}
+
 /** See `Context.asOperation`. */
 export async function runAsOperation<R>(
   definition: Pick<AnyDefinition, 'operations'>,
   name: string,
   { actor, input = {} }: ServiceCall,
-  begin: (called: CalledVerb) => BegunCall | undefined,
+  begin: Begin,
   work: () => Promise<R>,
 ): Promise<R> {
   const begun = begin(operationCalledBy(definition, { name }, { actor, arguments: input }))
-  try {
-    const result = await (begun === undefined ? work() : begun.run(work))
-    begun?.ended({ revision: revisionIn(result) })
-    return result
-  } catch (error) {
-    begun?.ended({ error })
-    throw error
+  const result = await runReported(begun, work)
+  begun?.ended({ revision: revisionIn(result) })
+  return result
+}
+
+/**
+ * The route, with a handler that emits the events of the operation that the route names.
+ *
+ * @throws `PLUGIN_INVALID` - the plugin has no operation of that name.
+ */
+export function reportedRoute(definition: AnyDefinition, route: Route, begin: Begin): Route {
+  const { operation: name, method, path } = route
+  if (name === undefined) return route
+  if (!Object.hasOwn(definition.operations ?? {}, name))
+    refuse(definition.name, `route ${method} ${path}: operation`, name, 'the name of one of its operations')
+  return {
+    ...route,
+    handle: async (call) => {
+      const begun = begin(
+        operationCalledBy(definition, { name }, { actor: call.actor, arguments: call.params }),
+      )
+      const result = await runReported(begun, () => route.handle(call))
+      begun?.ended({})
+      return result
+    },
   }
 }
 
@@ -53,21 +85,17 @@ export async function runCommand(
   begun: BegunCall | undefined,
   whileAuthorized: Authorization['whileAuthorized'],
 ): Promise<unknown> {
-  try {
-    const run = (): unknown => command.run(call)
-    const result: unknown = await (begun === undefined ? run() : begun.run(run))
-    if (isAsyncIterable(result)) {
-      const records = begun === undefined ? result : ofCall(result, begun)
-      // Progress belongs to one action, whose caller must learn the outcome: a restore may end that caller's own token.
-      const stream = command.progress === undefined ? whileAuthorized(records) : records
-      return streamOf(plugin, command.name, stream, begun)
-    }
-    begun?.ended({ error: undefined, revision: revisionIn(result) })
-    return result
-  } catch (error) {
-    begun?.ended({ error })
+  const result = await runReported(begun, () => command.run(call)).catch((error: unknown) => {
     throw commandFailed(plugin, command.name, error)
+  })
+  if (!isAsyncIterable(result)) {
+    begun?.ended({ revision: revisionIn(result) })
+    return result
   }
+  const records = begun === undefined ? result : ofCall(result, begun)
+  // Progress belongs to one action, whose caller must learn the outcome: a restore may end that caller's own token.
+  const stream = command.progress === undefined ? whileAuthorized(records) : records
+  return streamOf(plugin, command.name, stream, begun)
 }
 
 async function* streamOf(

@@ -12,6 +12,7 @@ const FIELDS = [
   'input',
   'access',
   'effect',
+  'isAdminChange',
   'target',
   'isPart',
   'requestId',
@@ -24,7 +25,7 @@ const FIELDS = [
   'route',
   'run',
 ]
-const VERB_FIELDS = ['name', 'arguments', 'input', 'confirm', 'show']
+const VERB_FIELDS = ['name', 'summary', 'arguments', 'input', 'confirm', 'show', 'text', 'exitCode']
 const ROUTE_FIELDS = ['method', 'path', 'query', 'tag', 'responses', 'examples']
 const NAME = /^[a-z][a-zA-Z0-9]*(\.[a-z][a-zA-Z0-9]*)?$/
 const FIELD_NAME = /^[a-z][a-zA-Z0-9]*$/
@@ -175,6 +176,11 @@ function checkVerb(plugin: string, at: string, operation: string, verb: unknown,
   if (verb !== undefined && !isPlainObject(verb))
     refuse(plugin, `${at}.verb`, verb, '{ name, arguments } or false')
   checkFields(plugin, `${at}.verb.`, verb ?? {}, VERB_FIELDS)
+  for (const field of ['text', 'exitCode']) {
+    const found = verb?.[field]
+    if (found !== undefined && typeof found !== 'function')
+      refuse(plugin, `${at}.verb.${field}`, found, 'a function')
+  }
   const required = Object.keys(input).filter((field) => isRequired(input[field]!))
   const { name = operation.toLowerCase(), arguments: placed = required } = (verb ?? {}) as {
     readonly name?: string

@@ -69,7 +69,12 @@ export function knownOperations(ofPlugins: ReadonlyMap<string, Registered>): rea
       hasConsistency: acceptsConsistency,
     })),
     { name: 'entries', plugin: undefined, hasConsistency: true },
-    ...[...ofPlugins.values()].map(({ name, plugin }) => ({ name, plugin, hasConsistency: false })),
+    ...[...ofPlugins.values()].map(({ name, plugin, operation: { isAdminChange } }) => ({
+      name,
+      plugin,
+      hasConsistency: false,
+      ...(isAdminChange && { isAdminChange }),
+    })),
   ])
 }
 

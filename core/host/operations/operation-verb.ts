@@ -9,15 +9,17 @@ import type { AnyDefinition } from '../definition.ts'
 import { type Field, type Operation, isRequired, kebab } from './operation.ts'
 import { addPluginMethod, callPlugin } from '../../store/store-methods.ts'
 
-/** All verbs of a plugin: its commands, and those of its operations. */
-export const commandsOf = ({
+/** All verbs of a plugin, in the order of the help: a command that is named like an operation takes its position. */
+export function commandsOf({
   name,
   commands = [],
   operations = {},
-}: AnyDefinition): readonly PluginCommand[] => [
-  ...commands,
-  ...Object.entries(operations).flatMap(([method, operation]) => verbOf(name, method, operation) ?? []),
-]
+}: AnyDefinition): readonly PluginCommand[] {
+  const names = Object.keys(operations)
+  const written = commands.map((command) => ({ command, at: names.indexOf(command.name.replace(' ', '.')) }))
+  const derived = names.map((method, at) => ({ command: verbOf(name, method, operations[method]!), at }))
+  return [...written, ...derived].sort((a, b) => a.at - b.at).flatMap(({ command }) => command ?? [])
+}
 
 export const verbName = (name: string, { verb }: Operation): string | undefined =>
   verb === false ? undefined : (verb?.name ?? kebab(name).replace('.', ' '))
@@ -41,10 +43,11 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
     typeof one === 'string' ? argumentOf(one, input[one]!, at === first.length - 1) : one,
   )
   const isPlaced = (field: string): boolean => placed.some((argument) => argument.name === kebab(field))
-  const { show } = verb
+  // The rest has the same meaning in a command.
+  const { show, input: convert, ...shared } = verb
   const run = (call: CommandCall): unknown => {
     addPluginMethod(name, { plugin, isStream: stream })
-    const given = { ...inputOf(fields, call), ...verb.input?.(call) }
+    const given = { ...inputOf(fields, call), ...convert?.(call) }
     const result = callPlugin(call.store, name, { ...given, signal: call.signal })
     if (show === undefined) return result
     return stream
@@ -52,9 +55,9 @@ function verbOf(plugin: string, name: string, operation: Operation): PluginComma
       : (result as Promise<unknown>).then((done) => show(done as never, given as never))
   }
   return {
+    ...shared,
     name: verbName(name, operation)!,
-    summary,
-    confirm: verb.confirm,
+    summary: verb.summary ?? summary,
     // The operation checks the permissions that it declares, however it is called.
     permission: operation.access === 'public' ? 'public' : 'store',
     arguments: placed,

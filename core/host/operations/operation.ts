@@ -5,7 +5,7 @@
 import type { Access } from '../../api/hook-events.ts'
 import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { JsonSchema } from '../contract.ts'
-import type { CommandArgument, CommandCall } from './plugin-command.ts'
+import type { CommandArgument, CommandCall, PluginCommand } from './plugin-command.ts'
 import type { RouteExample, RouteResponse } from './routes.ts'
 import type { Effect, KeyRange, Scan, ScannedRecord } from '../../api/operations.ts'
 import type { Store } from '../../api/store.ts'
@@ -144,9 +144,11 @@ export type OperationAccess<Input> =
   | ((input: Input) => readonly Access[])
 
 /** Changes to the verb that is derived from the declaration. */
-export interface OperationVerb {
+export interface OperationVerb extends Pick<PluginCommand, 'confirm' | 'text' | 'exitCode'> {
   /** The words after `concord`. Default: the operation's name, `tokens.create` as `tokens create`. */
   readonly name?: string | undefined
+  /** One line of `--help`. Default: the operation's summary. */
+  readonly summary?: string | undefined
   /**
    * Fields that are positional arguments, in order. Default: the required ones. The others are flags. For a field that has
    * a special form on the command line, declare an argument with the name of the field.
@@ -157,11 +159,6 @@ export interface OperationVerb {
    * as declared. Runs on the node, and may throw a `ConcordError`.
    */
   readonly input?: ((typed: Pick<CommandCall, 'arguments' | 'options'>) => object) | undefined
-  /**
-   * A confirmation question for a destructive verb; asked on a terminal, or answered by `--yes`. Not asked with
-   * `--dry-run`.
-   */
-  readonly confirm?: string | undefined
   /**
    * Selects what the command prints of the result, or of each record of a stream. Default: all of it. Throw a
    * `ConcordError` to make the command fail, for example when there was nothing to remove.
@@ -198,6 +195,11 @@ export interface OperationDeclaration<F extends Fields, Input> {
    * whether a client with several endpoints may retry at another one.
    */
   readonly effect: Effect
+  /**
+   * The operation changes replicated data without a `write` or `delete` permission, as changes of tokens and indexes do.
+   * A policy that refuses writes, such as `failClosed` of the audit log, refuses it too. Default false.
+   */
+  readonly isAdminChange?: true | undefined
   /**
    * The string fields of the input that identify the object of a call: the id of a token, the name of a role. They appear in
    * telemetry and in the audit log, so they must contain neither a value nor a secret. The `id` of the result, if there is

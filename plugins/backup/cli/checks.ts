@@ -8,7 +8,7 @@ import type { CheckResult, ChecksCall } from '../../../core/plugin.ts'
 import type { BackupConfig } from '../options.ts'
 import { directoryOf, placeOf } from '../targets/place-of.ts'
 import type { BackupPlace } from '../targets/place.ts'
-import type { Backups } from '../service.ts'
+import type { BackupService } from '../service.ts'
 import { Spool } from '../spool.ts'
 
 const NEXT = 'check the destination in plugins.backup, and the credentials and permissions of the node for it'
@@ -21,10 +21,10 @@ const destination = (result: CheckResult['result'], found: string): CheckResult 
   next: NEXT,
 })
 
-export async function checks(call: ChecksCall<BackupConfig, Backups>): Promise<CheckResult[]> {
+export async function checks(call: ChecksCall<BackupConfig, BackupService>): Promise<CheckResult[]> {
   const { service, options, node, signal } = call
   try {
-    if (service !== undefined) return [await probe(service.place, service.spool, signal)]
+    if (service !== undefined) return [await probe(service.place, service.unreported.spool, signal)]
     const dir = directoryOf(node, options)
     // A directory that the command creates might belong to another user than the node's.
     if (dir !== undefined && (await writableAncestor(dir)) !== dir)

@@ -9,8 +9,8 @@ import { setTimeout } from 'node:timers/promises'
 import { type ClientCommandCall, ConcordError, type PluginCommand } from '../../../core/plugin.ts'
 import type { Progress } from '../caller.ts'
 import { SUFFIX } from '../catalogue.ts'
-import { progress, sizeText, withProgress } from './progress.ts'
-import type { Backups } from '../service.ts'
+import { progress, withProgress } from './progress.ts'
+import { sizeText } from './text.ts'
 import { isName } from '../transfers.ts'
 
 const PART_BYTES = 256 * 1024
@@ -20,7 +20,7 @@ interface Moved {
   readonly sizeBytes: number
 }
 
-const pause = (ms?: number): Promise<void> => setTimeout(ms)
+const pause = (ms: number): Promise<void> => setTimeout(ms)
 
 /** The file appears under its name only when it is complete. */
 async function download({ store, arguments: given }: ClientCommandCall, report: Progress): Promise<Moved> {
@@ -100,7 +100,7 @@ function ownNameOf(path: string): string {
 const wrongFile = (path: string, why: string): ConcordError =>
   new ConcordError('INVALID_ARGUMENT', `file: ${path}: ${why}`, { details: { field: 'file' } })
 
-export const fileCommands: readonly PluginCommand<Backups>[] = [
+export const fileCommands: readonly PluginCommand[] = [
   {
     name: 'backup download',
     summary: 'download a backup to a local file',

@@ -1,17 +1,9 @@
 /** Reports the progress of long operations on backups to the command line. */
 import type { Progress } from '../caller.ts'
-import type { Backups } from '../service.ts'
+import { sizeText } from './text.ts'
 
 /** Minimum time between two reports. */
 const PROGRESS_MS = 100
-
-const UNITS = ['B', 'KB', 'MB', 'GB', 'TB'] as const
-
-/** Base 1024, with two decimals. */
-export function sizeText(bytes: number): string {
-  const power = bytes < 1024 ? 0 : Math.min(UNITS.length - 1, Math.floor(Math.log2(bytes) / 10))
-  return power === 0 ? `${bytes} B` : `${(bytes / 1024 ** power).toFixed(2)} ${UNITS[power]}`
-}
 
 /** Length of the bar in characters. */
 const BAR = 20
@@ -30,7 +22,7 @@ const reportOf = (bytes: number, share: number): Report => ({
 
 /** Runs an operation as a stream of progress reports, whose last record is the result. */
 export async function* withProgress<T extends object>(
-  pause: Backups['pause'],
+  pause: (ms: number) => Promise<void>,
   work: (progress: Progress) => Promise<T>,
 ): AsyncGenerator<T | Report, void, undefined> {
   let report = reportOf(0, 0)

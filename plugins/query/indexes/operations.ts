@@ -42,6 +42,7 @@ export const operations = {
     },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     strict: true,
     result: createdSchema,
     verb: { arguments: ['name', 'prefix'], input: typed },
@@ -69,6 +70,7 @@ export const operations = {
     input: { name },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     result: droppedSchema,
     verb: {
       confirm:
@@ -85,6 +87,7 @@ export const operations = {
     input: { name },
     access: admin,
     effect: 'write',
+    isAdminChange: true,
     result: rebuiltSchema,
     route: { method: 'POST', path: '/indexes/:name/rebuild', tag },
     run: async (call: Call, input) => ({

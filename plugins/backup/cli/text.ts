@@ -1,0 +1,66 @@
+/** The results of the verbs, formatted for people. */
+import type { BackupInfo, BackupReport, RestoreReport } from '../methods.ts'
+
+const UNITS = ['B', 'KB', 'MB', 'GB', 'TB'] as const
+
+/** Base 1024, with two decimals. */
+export function sizeText(bytes: number): string {
+  const power = bytes < 1024 ? 0 : Math.min(UNITS.length - 1, Math.floor(Math.log2(bytes) / 10))
+  return power === 0 ? `${bytes} B` : `${(bytes / 1024 ** power).toFixed(2)} ${UNITS[power]}`
+}
+
+const backupText = ({
+  name,
+  createdAt,
+  keys,
+  sizeBytes,
+  node,
+  cluster,
+  version,
+  isEncrypted,
+  problem,
+}: BackupInfo): string =>
+  [
+    `Backup: ${name}`,
+    `  Created: ${createdAt}`,
+    ...(keys === null ? [] : [`  Entries: ${keys}`]),
+    `  Size: ${sizeText(sizeBytes)}`,
+    ...(node === null ? [] : [`  Node: ${node}`, `  Version: ${version}`]),
+    // Nodes of earlier versions do not send it.
+    ...(typeof cluster === 'string' ? [`  Cluster: ${cluster}`] : []),
+    ...(isEncrypted ? ['  Encrypted'] : []),
+    ...(problem === null ? [] : [`  ✗ ${problem}`]),
+  ].join('\n')
+
+export const listText = (found: readonly BackupInfo[]): string =>
+  found.length === 0
+    ? 'No backups found.'
+    : [`Found ${found.length} backup(s):`, ...found.map(backupText)].join('\n\n')
+
+export const verifyText = ({ isValid, problem }: BackupReport): string =>
+  isValid ? '✓ Backup is valid' : `✗ Backup is corrupted: ${problem}`
+
+export const cleanupText = ({ removed }: { readonly removed: readonly string[] }): string =>
+  removed.length === 0
+    ? '✓ No backups to delete'
+    : [`✓ Deleted ${removed.length} old backup(s)`, ...removed.map((name) => `  ${name}`)].join('\n')
+
+/** The warnings come last, where they are seen. */
+export const restoreText = (report: RestoreReport): string =>
+  [
+    changesText(report),
+    ...(report.leftOut ?? []).map(({ plugin, message }) => `⚠ Left out, of plugin ${plugin}: ${message}`),
+    ...(report.warnings ?? []).map((warning) => `⚠ ${warning}`),
+  ].join('\n')
+
+function changesText(report: RestoreReport): string {
+  const { name, dryRun, restored, removed, expired, added = 0, changed = 0, endedTokens = [] } = report
+  const late = expired === 0 ? [] : [`  Expired since, and left out: ${expired}`]
+  const tokens = endedTokens.map(({ id, name: named }) => `    ${id} (${named})`)
+  const ends = dryRun ? '  Tokens that would end:' : '  Tokens that ended:'
+  const ended = tokens.length === 0 ? [] : [ends, ...tokens]
+  if (!dryRun)
+    return [`✓ Backup restored successfully!`, `  Entries: ${restored}`, ...late, ...ended].join('\n')
+  const lines = [`  Would be added: ${added}`, `  Would change: ${changed}`, `  Would be deleted: ${removed}`]
+  return [`Restoring ${name} would change:`, ...lines, ...late, ...ended].join('\n')
+}
