@@ -9,8 +9,8 @@ import { dirname, join, resolve } from 'node:path'
 import { type CallRules, checkCall, refuse } from '../core/store/call-options.ts'
 import { describe } from '../core/base/describe.ts'
 import { inShell } from '../core/base/in-shell.ts'
-import { EndpointClient } from './client/client.ts'
-import { type Dialer, dialPath } from './client/dial.ts'
+import { type Dialer, EndpointClient } from './client/client.ts'
+import { dialPath } from './local-socket.ts'
 import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
@@ -20,7 +20,7 @@ import { outside, systemPorts } from './open/system-ports.ts'
 
 /** What `connect` takes. */
 export interface ConnectOptions {
-  /** Who calls, when auth is on; for every call that does not say otherwise. */
+  /** The caller's token, when auth is on; the default for every call. */
   readonly token?: string | undefined
   /** How long the node may take to answer the first time, in ms; default 5000. */
   readonly timeoutMs?: number | undefined
@@ -125,7 +125,7 @@ function holdsCertificate(pem: string): boolean {
 
 /** The directory itself when a node has been in it, else what the config in it names. */
 async function dataDirectory(dir: string, builtins: BuiltinPlugins): Promise<string> {
-  await refuseForbidden(dir)
+  await checkAccess(dir)
   if ((await exists(join(dir, 'identity.json'))) || !(await exists(dir))) return dir
   const { locateConfig } = await import('./config/load/locate.ts')
   const file = await locateConfig(dir)
@@ -162,7 +162,7 @@ async function dial(dir: string): Promise<Socket> {
 
 /** The error says what was looked for, and which part of it exists. */
 async function noNodeAt(dir: string): Promise<ConcordError> {
-  await refuseForbidden(dir)
+  await checkAccess(dir)
   if (!(await exists(dir))) return cannotConnect(dir, `${dir} does not exist`, { isThere: false })
   const isData = await exists(join(dir, 'identity.json'))
   return cannotConnect(
@@ -187,7 +187,7 @@ function cannotConnect(
 }
 
 /** A file that cannot be read would otherwise look like a missing one. */
-async function refuseForbidden(dir: string): Promise<void> {
+async function checkAccess(dir: string): Promise<void> {
   const file = endpointFilePath(dir)
   try {
     await readFile(file)

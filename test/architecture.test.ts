@@ -134,6 +134,12 @@ const floors: readonly Floor[] = [
     allows: ({ target }) => !adapters(target),
   },
   {
+    name: 'runtime/client/ and runtime/server/ do not import each other, and runtime/protocol/ imports neither',
+    holds: under('runtime/client', 'runtime/server', 'runtime/protocol'),
+    allows: ({ target }, file) =>
+      !under('runtime/client', 'runtime/server')(target) || folderOf(target) === folderOf(file),
+  },
+  {
     name: 'nothing else in runtime/ imports runtime/testing/, runtime/dev/, runtime/cli/ or the entry runtime/index.ts',
     holds: (file) => inRuntime(file) && !tools(file),
     allows: ({ target }) => !tools(target) && target !== 'runtime/index.ts',
@@ -141,15 +147,19 @@ const floors: readonly Floor[] = [
   {
     name:
       'only runtime/transport/, runtime/discovery/ and runtime/client/dial-http.ts reach other machines; runtime/client/, ' +
-      'runtime/server/, runtime/protocol/, runtime/connect.ts, runtime/dev/ and the lock of runtime/storage/ use sockets of this one',
+      'runtime/server/, runtime/local-socket.ts, runtime/connect.ts, runtime/dev/ and the lock of runtime/storage/ use sockets of this one',
     holds: (file) => inRuntime(file) && !peers(file),
     allows: ({ target, typeOnly }, file) =>
       typeOnly ||
       !network.has(target.replace(/^node:/, '')) ||
       (file === 'runtime/client/dial-http.ts' && (target === 'node:http' || target === 'node:https')) ||
       (target === 'node:net' &&
-        (under('runtime/client', 'runtime/server', 'runtime/protocol', 'runtime/dev')(file) ||
-          oneOf('runtime/connect.ts', 'runtime/storage/file/lock/socket-lock.ts')(file))),
+        (under('runtime/client', 'runtime/server', 'runtime/dev')(file) ||
+          oneOf(
+            'runtime/connect.ts',
+            'runtime/local-socket.ts',
+            'runtime/storage/file/lock/socket-lock.ts',
+          )(file))),
   },
 ]
 

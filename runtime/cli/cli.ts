@@ -135,7 +135,7 @@ export class Cli {
     this.write(`${text}\n`)
   }
 
-  /** For people: not data, and not printed under `--quiet`. */
+  /** A message on stderr; not printed under `--quiet`. */
   hint(text: string): void {
     if (!this.quiet) process.stderr.write(`${text}\n`)
   }

@@ -137,6 +137,8 @@ export interface Where {
   readonly verb?: string | undefined
   /** The first key argument of the verb, if it takes keys. */
   readonly key?: string | undefined
+  /** The flags that the verb takes, such as `--all`. */
+  readonly flags?: readonly string[] | undefined
   /** The data directory, for a failure of the node or of its files and not of a call. */
   readonly dir?: string | undefined
   /** The flags that selected the node or the config, for the next command. */
@@ -208,7 +210,7 @@ const NEXT: Readonly<Record<string, string | ((again: string) => string)>> = {
   UNAUTHORIZED: '--token-file FILE, or the variable CONCORD_TOKEN',
 }
 
-/** Of `start`, `fsck` and `recover`. */
+/** The next step after a failure of `start`, `fsck` or `recover`. */
 function nextOfNode(code: string, where: Where): string | undefined {
   const { verb, dir = 'DIR', isLoaded = false } = where
   const word = inShell(dir)
@@ -218,7 +220,7 @@ function nextOfNode(code: string, where: Where): string | undefined {
     case 'CORRUPTED':
       return verb === 'fsck' ? undefined : `${COMMAND} fsck ${word}`
     case 'DIVERGED':
-      return afresh(dir, where)
+      return startEmptyCommand(dir, where)
     case 'DIRECTORY_LOCKED':
       return `${COMMAND} status --data ${word}, which shows the node that uses it`
     case 'STORAGE_FAILED':
@@ -229,7 +231,7 @@ function nextOfNode(code: string, where: Where): string | undefined {
 }
 
 /** Keeps the data that was set aside, and starts the node on an empty directory. */
-function afresh(dir: string, { verb, again = '' }: Where): string {
+function startEmptyCommand(dir: string, { verb, again = '' }: Where): string {
   const same = verb === 'start' ? again : ` --data ${inShell(dir)}`
   return `mv ${inShell(dir)} ${inShell(`${dir}.diverged`)} && ${COMMAND} start${same}`
 }
@@ -290,22 +292,30 @@ function nextStep(error: unknown, where: Where): string | undefined {
   return nextOf(code, where) ?? (retryable ? 'run the same command again' : undefined)
 }
 
+/** `dryRun` is `--dry-run`. */
+export const flagFor = (option: string): string => `--${option.replaceAll(/[A-Z]/g, '-$&').toLowerCase()}`
+
+/** `name: true`, except in a config; or quoted text, which may be the user's and is matched only to be skipped. */
+const TRUE_OPTION = /"(?:[^"\\]|\\.)*"|(?<![\w.])([a-z][A-Za-z]*): true\b(?! })/g
+
 /** Replaces options of the API in a message by the flags of the command line. */
-const withFlags = (message: string): string =>
+const withFlags = (message: string, { flags = [] }: Where): string =>
   message
+    .replace(TRUE_OPTION, (text, option?: string) =>
+      option !== undefined && flags.includes(flagFor(option)) ? flagFor(option) : text,
+    )
     .replace(
       'give the certificate of that authority as `ca`, PEM text',
       'give the certificate of that authority by --cacert FILE',
     )
     .replace(/^connect: (?=found)/, '--endpoint: ')
     .replace('`force` does it', '--force does it')
-    .replace('Watch with snapshot: true', 'Watch with --snapshot')
     .replace('. With a requestId, a retry is applied only once', '')
 
 /** `CODE: what happened. Try: what to do.` */
 export function sentenceOf(error: unknown, where: Where = {}): string {
   const code = codeOf(error)
-  const message = withFlags(error instanceof Error ? error.message : String(error))
+  const message = withFlags(error instanceof Error ? error.message : String(error), where)
   const sentence = /[.!?…]$/.test(message) || message.includes('\n') ? message : `${message}.`
   const next = nextStep(error, where)
   return `${code}: ${sentence}${next === undefined ? '' : `${sentence.includes('\n') ? '\n' : ' '}Try: ${next}`}`

@@ -7,7 +7,16 @@ import { optionElsewhere } from '../../core/base/option-names.ts'
 import { closestTo } from '../../core/base/suggest.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { again, Cli, endWithReader, type GlobalFlags } from './cli.ts'
-import { CliError, COMMAND, EXIT, exitCodeOf, isUnexpected, sentenceOf, type Where } from './failure.ts'
+import {
+  CliError,
+  COMMAND,
+  EXIT,
+  exitCodeOf,
+  flagFor,
+  isUnexpected,
+  sentenceOf,
+  type Where,
+} from './failure.ts'
 import type { PluginVerb } from './plugin-verbs.ts'
 import type { Parsed } from './watch/watch.ts'
 import { type Program, createProgram } from './program.ts'
@@ -20,8 +29,7 @@ export async function main(argv: readonly string[]): Promise<number> {
     if (asksForPlugins(program, argv)) await addVerbsForHelp(program, argv)
     return await parse(program, argv.length === 0 ? ['help'] : argv)
   } catch (error) {
-    const flags = program.command.opts<GlobalFlags>()
-    return fail(error, { verb: program.verb(), key: program.key(), again: again(flags) })
+    return fail(error, program)
   }
 }
 
@@ -38,7 +46,7 @@ async function attempt(program: Program, argv: readonly string[]): Promise<numbe
     await program.command.parseAsync(argv, { from: 'user' })
     return program.exitCode()
   } catch (error) {
-    if (!(error instanceof CommanderError)) throw error
+    if (!(error instanceof CommanderError)) return fail(error, program)
     if (error.exitCode === 0) return 0
     return error.code === 'commander.help' ? EXIT.usage : error
   }
@@ -162,9 +170,9 @@ function verbForOption(message: string, { options, registeredArguments }: Comman
   if (found === undefined) return ''
   const argument = registeredArguments.find((each) => each.name().toLowerCase() === found.toLowerCase())
   if (argument !== undefined) return `. ${argument.name()} is an argument: write only its value`
-  const meant = optionElsewhere(found)?.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
-  if (!options.some(({ long }) => long === `--${meant}`)) return ''
-  return `. Did you mean --${meant}${meant === 'ttl' ? ', such as 30s' : ''}?`
+  const meant = optionElsewhere(found)
+  if (meant === undefined || !options.some(({ long }) => long === flagFor(meant))) return ''
+  return `. Did you mean ${flagFor(meant)}${meant === 'ttl' ? ', such as 30s' : ''}?`
 }
 
 function unknownVerb(program: Program, found: string, why = ''): CliError {
@@ -181,7 +189,13 @@ function unknownVerb(program: Program, found: string, why = ''): CliError {
   )
 }
 
-function fail(error: unknown, where: Where): number {
+function fail(error: unknown, program: Program): number {
+  const where: Where = {
+    verb: program.verb(),
+    key: program.key(),
+    flags: program.flags(),
+    again: again(program.command.opts<GlobalFlags>()),
+  }
   const [code = '', ...rest] = sentenceOf(error, where).split(':')
   process.stderr.write(`${red(code, hasColor(process.stderr))}:${rest.join(':')}\n`)
   if (isUnexpected(error) && error instanceof Error) process.stderr.write(`${error.stack}\n`)

@@ -6,10 +6,10 @@ export const SIGNALS = { SIGINT: 2, SIGTERM: 15, SIGHUP: 1 } as const
 export const SAME_SIGNAL_MS = 500
 
 /** How often a process that npm started checks whether npm is still running. */
-const LOOK_MS = 250
+const POLL_MS = 250
 
 /**
- * Calls `gone` when the npm that started this process has exited; keeps the process alive. npm forwards a signal to
+ * Calls `onExit` when the npm that started this process has exited; keeps the process alive. npm forwards a signal to
  * its shell, which dies without forwarding it. When npm itself is killed, its shell survives.
  *
  * @returns a function that stops watching.
@@ -26,7 +26,7 @@ export function watchNpm(onExit: () => void): () => void {
     if (!isStartedByNpm || isReported || !isGone()) return
     isReported = true
     onExit()
-  }, LOOK_MS)
+  }, POLL_MS)
   return () => clearInterval(timer)
 }
 

@@ -15,12 +15,15 @@ export interface Program {
   key(): string | undefined
   /** Its name: `put`, `config print`; undefined for a verb of a plugin. */
   verb(): string | undefined
+  /** The flags that it takes, such as `--all`; also for a verb of a plugin. */
+  flags(): readonly string[]
 }
 
 export function createProgram(): Program {
   let exitCode = 0
   let ran: string | undefined
   let first: unknown
+  let flags: readonly string[] = []
   const program = new Command('concord')
   configure(program)
   /** Runs the action that `load` imports, with the arguments and the flags of the verb. */
@@ -35,6 +38,7 @@ export function createProgram(): Program {
       exitCode = (await action(cli, ...verb.processedArgs, verb.opts())) ?? 0
     }
   program.hook('preAction', async (_, verb) => {
+    flags = verb.options.flatMap(({ long }) => long ?? [])
     const family = verb.parent === program ? verb : verb.parent!
     if (!READ_ALL.has(family.name())) await hintAtVariables(new Cli(program.opts<GlobalFlags>()))
   })
@@ -45,6 +49,7 @@ export function createProgram(): Program {
     exitCode: () => exitCode,
     endWith,
     verb: () => ran,
+    flags: () => flags,
     key: () => first as string | undefined,
   }
 }

@@ -2,6 +2,7 @@
  * Text for terminals: tables, readable values, colours if enabled. Stored data may contain anything, so its control
  * characters are escaped.
  */
+import * as util from 'node:util'
 import { toJson } from '../../core/codec/tagged-json.ts'
 
 const NARROW = 20
@@ -14,8 +15,12 @@ export function hasColor(stream: { readonly isTTY?: boolean | undefined }): bool
   return stream.isTTY === true
 }
 
-export const bold = (text: string, color: boolean): string => (color ? `\u001b[1m${text}\u001b[22m` : text)
-export const red = (text: string, color: boolean): string => (color ? `\u001b[31m${text}\u001b[39m` : text)
+const styled =
+  (format: 'bold' | 'red') =>
+  (text: string, color: boolean): string =>
+    color ? util.styleText(format, text, { validateStream: false }) : text
+export const bold = styled('bold')
+export const red = styled('red')
 
 // oxlint-disable-next-line no-control-regex
 const CONTROL = /[\u0000-\u001f\u007f-\u009f]/

@@ -10,14 +10,32 @@ import type { Link, Links } from './request.ts'
 import { Connection, cannotConnect } from './connection.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import type { NodeHello, RequestHead } from '../protocol/messages.ts'
-import type { Dialer } from './dial.ts'
 
 /** Timeout for the node's hello, when the call itself has no deadline. */
 const HANDSHAKE_MS = 5000
 
+/** Finds the socket and connects to it, or throws `CANNOT_CONNECT`; ends at once when the signal aborts. */
+export type Dial = (signal: AbortSignal) => Promise<Socket>
+
+/** The endpoints of a client, in their order. */
+export interface Dialer {
+  /** The number of endpoints of the cluster. */
+  readonly alternatives: number
+  /**
+   * Whether a silent connection is given up: another attempt may reach a working node, even under the same
+   * name.
+   */
+  readonly endsInSilence: boolean
+  readonly dial: Dial
+  /** The endpoint that was used last; undefined for a node on this machine. */
+  readonly endpoint?: URL | undefined
+  /** The next dial begins with another endpoint, if there is one. */
+  moveOn(): void
+}
+
 export class EndpointClient implements Links {
   readonly clock: Clock
-  /** Of the transactions of this client. */
+  /** Key locks of this client's transactions. */
   readonly locks: KeyLocks
   /**
    * The node queues the transactions of its clients: a transaction waits there once it holds the lock in this
@@ -37,7 +55,7 @@ export class EndpointClient implements Links {
   #refused: unknown
   /** Connections that take no new calls, but still have some in flight. */
   readonly #left = new Set<Connection>()
-  /** From the first node that belonged to a cluster. */
+  /** The cluster id that the first node in a cluster reported. */
   #clusterId: string | undefined
 
   constructor(

@@ -255,7 +255,7 @@ export class Connection implements Link {
       const pending = this.#settle(id)
       pending?.resolve(lateRejection(errorOf(head, pending.request.signal?.reason)))
     } else {
-      throw new MalformedError(`an answer expected, found kind ${kind}`, 0)
+      throw new MalformedError(`expected an answer, found kind ${kind}`, 0)
     }
   }
 
@@ -278,7 +278,7 @@ export class Connection implements Link {
 
 export function cannotConnect(error: Error): ConcordError {
   if (ConcordError.is(error)) return error
-  return new ConcordError('CANNOT_CONNECT', `something listens there, but: ${error.message}`, {
+  return new ConcordError('CANNOT_CONNECT', `connected, but the handshake failed: ${error.message}`, {
     // Another program will not become a node.
     retryable: !(error instanceof MalformedError),
     cause: error,

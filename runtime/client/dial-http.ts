@@ -13,7 +13,7 @@ import { KEEP_ALIVE_MS } from '../protocol/frames.ts'
 import { errorOf } from '../protocol/messages.ts'
 import { outside } from '../open/system-ports.ts'
 import { untraced } from '../../core/base/untraced.ts'
-import type { Dialer } from './dial.ts'
+import type { Dialer } from './client.ts'
 
 const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
   'DEPTH_ZERO_SELF_SIGNED_CERT',

@@ -7,10 +7,10 @@ import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { within } from '../../core/base/deadline.ts'
 import type { ClientRequest, Link, Links, Reply } from './request.ts'
 
-/** Between rounds through all endpoints. */
+/** The pause after all endpoints have failed. */
 const PAUSE_MS = 100
 /** The node cannot serve calls at present; another one may. */
-const USELESS: ReadonlySet<ErrorCode> = new Set(['NO_LEADER', 'NOT_READY', 'STOPPED', 'UNSUPPORTED'])
+const UNAVAILABLE: ReadonlySet<ErrorCode> = new Set(['NO_LEADER', 'NOT_READY', 'STOPPED', 'UNSUPPORTED'])
 /** The call was lost. */
 const LOST: ReadonlySet<ErrorCode> = new Set(['CONNECTION_LOST', 'LEADERSHIP_LOST', 'STOPPED'])
 
@@ -23,7 +23,7 @@ export async function sendWithFailover(links: Links, request: ClientRequest): Pr
       return await link.send(request)
     } catch (error) {
       if (!ConcordError.is(error)) throw isUnknown ? inDoubt(error, request) : error
-      if (link !== undefined && USELESS.has(error.code)) links.leave(link)
+      if (link !== undefined && UNAVAILABLE.has(error.code)) links.leave(link)
       if (!mayContinue(links, request, error, failures)) throw isUnknown ? inDoubt(error, request) : error
       isUnknown ||= error.outcome === 'unknown'
       // Without a link, all endpoints have been tried.
@@ -39,11 +39,11 @@ function mayContinue(links: Links, request: ClientRequest, error: ConcordError, 
   if (links.isClosed || links.alternatives < 2) return false
   if (request.deadlineMs - links.clock.monotonicMs() <= PAUSE_MS) return false
   const { code, outcome, retryable } = error
-  if (outcome === 'unknown') return LOST.has(code) && (!request.isWrite || request.isGuarded === true)
+  if (outcome === 'unknown') return LOST.has(code) && (!request.isWrite || request.hasRequestId === true)
   if (code === 'CANNOT_CONNECT') return retryable
   // Not temporary: each endpoint is tried once.
   if (code === 'UNSUPPORTED') return failures < links.alternatives
-  return USELESS.has(code) || LOST.has(code)
+  return UNAVAILABLE.has(code) || LOST.has(code)
 }
 
 function pause({ clock }: Links, { deadlineMs, signal }: ClientRequest): Promise<void> {

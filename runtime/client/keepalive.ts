@@ -7,14 +7,14 @@
  */
 import type { Clock, Timer } from '../../core/ports.ts'
 
-/** More than the nodes themselves give each other: a leader that is silent for as long has been replaced. */
+/** Longer than the timeout between peers: a leader that is silent for this long has been replaced. */
 export const SILENCE_MS = 3000
 /**
  * Checks in a row that must have the same result. The process that checks may have been paused itself, and
  * its timers run before it reads what has arrived in the meantime: only the next check can tell.
  */
-const LOOKS = 2
-/** The lowest expected speed of data that this side still has to send: the question waits behind it. */
+const CHECKS = 2
+/** The lowest expected speed of data that this side still has to send: the ping waits behind it. */
 const MIN_BYTES_PER_MS = 1024
 /**
  * While a stream is read, which may be quiet for any time, the node gets a ping after this long without a byte.
@@ -26,7 +26,7 @@ const SUSPENDED_MS = 5000
 
 export interface KeepaliveOwner {
   readonly clock: Clock
-  /** Sends the small request. */
+  /** Sends a ping. */
   ask(): void
   unsentBytes(): number
   /**
@@ -89,7 +89,7 @@ export class Keepalive {
     this.#isAsked = true
     const patienceMs = SILENCE_MS + this.#owner.unsentBytes() / MIN_BYTES_PER_MS
     this.#owner.ask()
-    this.#look(patienceMs / LOOKS, LOOKS)
+    this.#scheduleCheck(patienceMs / CHECKS, CHECKS)
   }
 
   /** The connection has ended. */
@@ -99,12 +99,12 @@ export class Keepalive {
     this.#owner.clock.cancel(this.#tick)
   }
 
-  #look(delayMs: number, looks: number): void {
+  #scheduleCheck(delayMs: number, checksLeft: number): void {
     const { clock } = this.#owner
     this.#timer = clock.after(delayMs, () => {
-      if (looks > 1) return this.#look(delayMs, looks - 1)
+      if (checksLeft > 1) return this.#scheduleCheck(delayMs, checksLeft - 1)
       this.#isAsked = false
-      const text = `no data has arrived from the node for ${Math.round(LOOKS * delayMs)} ms, in spite of a ping`
+      const text = `no data has arrived from the node for ${Math.round(CHECKS * delayMs)} ms, in spite of a ping`
       this.#owner.lost(new Error(text))
     })
   }

@@ -54,7 +54,7 @@ export class RemoteCalls {
     const { timeoutMs: _, signal: __, ...options } = call.options
     const head: RequestHead = { ...fields, ...traceFields(), method, options }
     const { deadlineMs, signal, requestId } = call
-    const request = { head, values, isWrite, isGuarded: requestId !== undefined, deadlineMs, signal }
+    const request = { head, values, isWrite, hasRequestId: requestId !== undefined, deadlineMs, signal }
     if (!isBound) return sendWithFailover(this.client, request)
     return (await this.client.link(request)).send(request)
   }

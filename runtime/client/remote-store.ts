@@ -134,7 +134,7 @@ export class RemoteStore extends StoreMethods implements Remote {
       return this.#traced(name, undefined, () => this.#result(name, method, given))
     const calledAt = this.#revisionOf(name, method, given)
     const stream = new OperationStream(async (signal) => {
-      const { sending, call } = this.#asking(name, method, given)
+      const { sending, call } = this.#buildRequest(name, method, given)
       stream.endWith(call.signal)
       if (this.#offered(name, method).isResumable === true) {
         const position = new StreamPosition(sending.values![0] as StreamInput, await calledAt?.take())
@@ -153,7 +153,7 @@ export class RemoteStore extends StoreMethods implements Remote {
   #revisionOf(name: string, method: PluginMethod, given: unknown): CallRevision | undefined {
     if (this.#operations?.[name]?.isResumable !== true) return undefined
     try {
-      const { sending } = this.#asking(name, method, given)
+      const { sending } = this.#buildRequest(name, method, given)
       return beginsAtCall(sending.values![0] as StreamInput)
         ? new CallRevision(this.#calls, sending)
         : undefined
@@ -164,12 +164,12 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   async #result(name: string, method: PluginMethod, given: unknown): Promise<unknown> {
-    const { head, values } = await this.#calls.send(this.#asking(name, method, given).sending)
+    const { head, values } = await this.#calls.send(this.#buildRequest(name, method, given).sending)
     return valueIfAny(values, (head as { readonly result: unknown }).result)
   }
 
   /** The options of the call are given together with the fields of the input, which the node checks. */
-  #asking(
+  #buildRequest(
     name: string,
     method: PluginMethod,
     given: unknown,
@@ -195,11 +195,9 @@ export class RemoteStore extends StoreMethods implements Remote {
     const offered = this.#operations?.[name]
     if (offered !== undefined) return offered
     if (this.#operations !== undefined) throw pluginIsOff(name, method)
-    throw new ConcordError(
-      'UNSUPPORTED',
-      `db.${name}: the node is of a version that has no operations of plugins`,
-      { details: { operation: name } },
-    )
+    throw new ConcordError('UNSUPPORTED', `db.${name}: the node runs a version without plugin operations`, {
+      details: { operation: name },
+    })
   }
 
   #records(first: Reply, call: Call): AsyncIterable<unknown> {

@@ -101,7 +101,7 @@ function optimist(calls: RemoteCalls, call: Call, part: PartOf = {}): RemoteOpti
   const id = client.nextTransactionId()
   const calledMs = client.nowMs()
   const transaction = (): ClientTransaction => ({ id, waitedMs: client.nowMs() - calledMs })
-  /** The node may know this transaction. */
+  /** Whether the node may hold locks for this transaction. */
   let isKnown = false
   const settled = async (commit: Promise<TxnResult>): Promise<TxnResult> => {
     const done = await commit

@@ -16,8 +16,8 @@ export interface ClientRequest {
   readonly values: readonly unknown[]
   /** Whether it may change something. This decides the outcome when it is lost. */
   readonly isWrite: boolean
-  /** A retry is safe: it has a request id. */
-  readonly isGuarded?: boolean | undefined
+  /** With a request id, a retry is safe. */
+  readonly hasRequestId?: boolean | undefined
   /** By the clock of `Links`; infinite without a deadline. */
   readonly deadlineMs: number
   readonly signal?: AbortSignal | undefined
@@ -78,7 +78,7 @@ export const late = (request: ClientRequest, known?: 'not-applied'): ConcordErro
  * @param known the outcome, if the request was certainly not applied.
  */
 function unanswered(
-  { isWrite, isGuarded }: ClientRequest,
+  { isWrite, hasRequestId }: ClientRequest,
   code: ErrorCode,
   message: string,
   doubt: string,
@@ -87,7 +87,7 @@ function unanswered(
   const outcome = known ?? (isWrite ? 'unknown' : 'not-applied')
   return new ConcordError(code, outcome === 'unknown' ? `${message}; ${doubt}` : message, {
     outcome,
-    retryable: outcome === 'not-applied' || isGuarded === true,
+    retryable: outcome === 'not-applied' || hasRequestId === true,
     cause,
   })
 }

@@ -6,6 +6,7 @@
  */
 import type { Revision } from '../../core/api/types.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
+import { Backoff } from '../../core/base/time.ts'
 import { ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import type { Call } from '../../core/store/call-options.ts'
@@ -17,7 +18,7 @@ import type { ResumableRecord, StreamPosition } from './stream-position.ts'
 
 /** A node that has had no leader for this long is left, if there is another endpoint: it gets no changes. */
 const LEADERLESS_MS = 10_000
-const FIRST_PAUSE_MS = 100
+const FIRST_PAUSE_MS = 200
 const MAX_PAUSE_MS = 5000
 /**
  * Errors that may be temporary, or limited to one node: this many in a row, without a record between them,
@@ -39,8 +40,8 @@ export class ResumableStream {
   readonly #position: StreamPosition
   /** The connection over which it was last opened. */
   #link: Link | undefined
-  /** Failures in a row, without progress between them. */
-  #failures = 0
+  /** The pause before the stream is opened again; progress resets it. */
+  readonly #backoff = new Backoff(FIRST_PAUSE_MS, MAX_PAUSE_MS)
   #refusals = 0
 
   /**
@@ -67,12 +68,11 @@ export class ResumableStream {
       try {
         reply ??= await this.#opened(this.#calls.client.nowMs() + this.#timeoutMs)
         yield* this.#until(reply)
-        this.#failures++
       } catch (error) {
         this.#handleFailure(error, reply !== undefined)
       }
       reply = undefined
-      await this.#pause()
+      await this.#calls.client.pause(this.#backoff.next(), this.#call.signal)
     }
   }
 
@@ -111,7 +111,7 @@ export class ResumableStream {
       const { after } = this.#position
       const delivered = this.#position.take(record)
       // The first record only repeats where the stream was resumed.
-      if (!isFirst) this.#failures = 0
+      if (!isFirst) this.#backoff.reset()
       if (this.#position.after !== after) this.#refusals = 0
       isFirst = false
       if (delivered !== undefined) yield delivered
@@ -132,7 +132,6 @@ export class ResumableStream {
     if (isMalformed || isUnknown || isOtherCluster || REFUSING.has(code)) this.#refusals++
     else if (!retryable && !LOST.has(code)) throw this.#located(error)
     if (this.#refusals >= MAX_REFUSALS) throw this.#located(error)
-    this.#failures++
     if (code !== 'CONNECTION_LOST' && this.#link !== undefined) client.leave(this.#link)
   }
 
@@ -145,12 +144,6 @@ export class ResumableStream {
       cause instanceof MalformedError ? `${message}: ${cause.message}` : (tooLarge(error) ?? message)
     const text = `the stream ended after revision ${after}: ${why}`
     return new ConcordError(code, text, { outcome, retryable, details: { ...details, after }, cause })
-  }
-
-  /** Longer after each failure. */
-  #pause(): Promise<void> {
-    const longestMs = Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(this.#failures, 10))
-    return this.#calls.client.pause(longestMs, this.#call.signal)
   }
 }
 

@@ -12,7 +12,7 @@ const MAX_HEARTBEAT_MS = 2 ** 31 - 1
 export interface ResumableRecord {
   readonly revision?: Revision | undefined
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
-  /** Of a heartbeat: for how long the node has had no leader. */
+  /** In a heartbeat: how long the node has had no leader. */
   readonly leaderlessMs?: number | undefined
 }
 
@@ -74,7 +74,7 @@ export class StreamPosition {
       ...(hasHeartbeats && {
         heartbeatMs: this.#beats > 1 ? Math.ceil((heartbeatMs as number) / this.#beats) : heartbeatMs,
       }),
-      // The reader has only some of the keys: another snapshot, and nothing else, has those that it lacks.
+      // The reader has only part of a snapshot: only a new snapshot can deliver the missing keys.
       ...(this.#isInSnapshot ? { snapshot: true } : after !== undefined && { after }),
     }
   }

@@ -37,7 +37,7 @@ const SAMPLED = 1
 const CLIENT = 2
 const ERROR = 2
 const INVALID_TRACE = '0'.repeat(32)
-/** As for the spans of a node. */
+/** Whether to set the old attribute names, by the same rule as for the spans of a node. */
 const hasOldNames = /(?:^|,)\s*database\/dup\s*(?:,|$)/.test(
   process.env['OTEL_SEMCONV_STABILITY_OPT_IN'] ?? '',
 )

@@ -148,7 +148,7 @@ interface Gathered {
   readonly parts: Parts
   readonly known: KnownPlugins
   readonly names: readonly string[]
-  /** Of the plugins that are on. */
+  /** Definitions of the plugins that are on. */
   readonly definitions: ReadonlyMap<string, AnyDefinition>
   /** The plugins that the config turns off. */
   readonly off: readonly string[]

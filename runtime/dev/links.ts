@@ -5,6 +5,7 @@
  * separate two nodes, impair both links.
  */
 import { createServer, connect, type Server, type Socket } from 'node:net'
+import { sleep } from '../../core/base/time.ts'
 import type { Clock } from '../../core/ports.ts'
 import { addressOf, formatAddress } from '../../core/base/address.ts'
 import type { SystemPorts } from '../open/system-ports.ts'
@@ -154,17 +155,17 @@ export class Link {
    * refused.
    */
   #settle(): Promise<void> {
-    if (!this.#wantsToListen) this.#refuse()
+    if (!this.#wantsToListen) this.#stopListening()
     const settled = this.#listening.then(async () => {
       if (this.#server === undefined) await this.#listen()
       // The state may have changed in the meantime; and a link without a target gets a port, too.
-      if (!this.#wantsToListen) this.#refuse()
+      if (!this.#wantsToListen) this.#stopListening()
     })
     this.#listening = settled.catch(() => undefined)
     return settled
   }
 
-  #refuse(): void {
+  #stopListening(): void {
     this.#server?.close()
     this.#server = undefined
   }
@@ -182,12 +183,8 @@ export class Link {
       } catch (error) {
         if (attempt === ATTEMPTS) throw error
       }
-      if (this.#port !== 0) await this.#pause()
+      if (this.#port !== 0) await sleep(this.#clock, RETRY_MS)
     }
-  }
-
-  #pause(): Promise<void> {
-    return new Promise((resolve) => void this.#clock.after(RETRY_MS, resolve, { keepAlive: true }))
   }
 
   // ---------------------------------------------------------------------------------- connections

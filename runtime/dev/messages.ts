@@ -13,9 +13,9 @@ export interface DevNode {
   /** The config that it is made from; undefined for all defaults. */
   readonly file: string | undefined
   readonly mode: string
-  /** By name, the address under which each is known. Nothing listens there. */
+  /** The advertised address of each member, by name. Nothing listens there. */
   readonly members: Readonly<Record<string, string>>
-  /** By that address, where this node dials it. */
+  /** The address of the link through which this node dials each member, by advertised address. */
   readonly dial: Readonly<Record<string, string>>
   /** The shared secret of the nodes of this run. */
   readonly secret: string
@@ -30,7 +30,7 @@ export type ToNode =
 
 /** The state that a node reports. */
 export interface Facts extends Pick<Status, 'role' | 'term' | 'ready' | 'commitIndex' | 'appliedIndex'> {
-  /** Its name. */
+  /** The name of the leader. */
   readonly leader: string | null
   readonly belongs: boolean
 }

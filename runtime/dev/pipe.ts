@@ -112,7 +112,7 @@ export class Pipe {
     this.#target.end()
   }
 
-  /** Whether the next piece goes now; if only time is missing, looks again then. */
+  /** Whether the next piece can be sent now; if it is only too early, sets a timer. */
   #isReady(): boolean {
     const [next] = this.#held
     if (next === undefined || this.#isFull || this.#isStopped || this.#lane.isSilent) return false

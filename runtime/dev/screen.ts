@@ -67,7 +67,7 @@ export const KEYS: readonly string[] = [
 
 const ROLES = { preCandidate: 'pre-candidate' } as const
 
-/** Its state, in a few words. */
+/** The state of a node, in a few words. */
 function stateOf({ state, facts, isCutOff, exitCode }: NodeView): string {
   const cutOff = isCutOff ? ', cut off' : ''
   if (state === 'ended') return `ended with ${exitCode}${cutOff}`

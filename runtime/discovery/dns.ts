@@ -53,7 +53,7 @@ export function dnsDiscovery(
 ): Discovery {
   const { questions } = options
   if (questions.length === 0 || questions.length > QUESTIONS_MAX) {
-    const message = `1 to ${QUESTIONS_MAX} names to look up expected, found ${questions.length}`
+    const message = `expected 1 to ${QUESTIONS_MAX} names to look up, found ${questions.length}`
     throw new ConcordError('INVALID_OPTION', message)
   }
   for (const question of questions) check(question)
@@ -69,7 +69,7 @@ function check(question: DnsQuestion): void {
   const hasPort = 'srv' in question || isAddress(`x:${question.port}`)
   if (/^[^\s:/[\]]{1,253}$/.test(name) && hasPort) return
   const expected = 'srv' in question ? 'the name of a service' : 'a host and a port of 1 to 65535'
-  throw new ConcordError('INVALID_OPTION', `${expected} expected, found ${JSON.stringify(question)}`, {
+  throw new ConcordError('INVALID_OPTION', `expected ${expected}, found ${JSON.stringify(question)}`, {
     details: { found: question, expected },
   })
 }
@@ -79,7 +79,7 @@ function systemResolver(servers: readonly string[] | undefined): DnsResolver {
   try {
     if (servers !== undefined) resolver.setServers(servers)
   } catch (cause) {
-    const message = `addresses of DNS servers expected, found ${servers?.join(', ')}`
+    const message = `expected addresses of DNS servers, found ${servers?.join(', ')}`
     throw new ConcordError('INVALID_OPTION', message, { cause })
   }
   return resolver
@@ -100,7 +100,7 @@ class DnsDiscovery implements Discovery {
   readonly #answers = new Map<DnsQuestion, readonly string[]>()
   readonly #reported = new Set<DnsQuestion>()
   #timer: Timer
-  #asking = false
+  #isQuerying = false
   #stopped = false
 
   constructor(
@@ -136,11 +136,11 @@ class DnsDiscovery implements Discovery {
   }
 
   async #ask(): Promise<void> {
-    if (this.#asking || this.#stopped) return
-    this.#asking = true
+    if (this.#isQuerying || this.#stopped) return
+    this.#isQuerying = true
     this.#resolver = this.#resolverNow()
     await Promise.all(this.#options.questions.map((question) => this.#askOne(question)))
-    this.#asking = false
+    this.#isQuerying = false
     if (this.#stopped) return
     this.#addresses = sorted([...this.#answers.values()].flat())
     const intervalMs = this.#options.intervalMs ?? INTERVAL_MS
@@ -184,7 +184,7 @@ class DnsDiscovery implements Discovery {
   async close(): Promise<void> {
     this.#stopped = true
     this.#clock.cancel(this.#timer)
-    if (this.#asking) this.#resolver.cancel()
+    if (this.#isQuerying) this.#resolver.cancel()
   }
 }
 

@@ -9,7 +9,7 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { isIPv4 } from 'node:net'
 
-import { ConcordError } from '../../core/errors.ts'
+import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Clock, Discovery, Entropy, Timer } from '../../core/ports.ts'
 import { isAddress, sorted } from './addresses.ts'
 import { type Announcement, announcementKey, readAnnouncement, writeAnnouncement } from './announcement.ts'
@@ -58,15 +58,13 @@ export function multicastDiscovery(
 ): Discovery {
   const { group = GROUP, port = PORT, address } = options
   const [first = 0] = group.split('.').map(Number)
-  const wrong = (field: string, found: unknown, expected: string) =>
-    new ConcordError('INVALID_OPTION', `${field}: ${expected} expected, found ${JSON.stringify(found)}`, {
-      details: { field, found, expected },
-    })
-  if (!isIPv4(group) || first < 224 || first > 239) throw wrong('group', group, 'an IPv4 multicast address')
-  if (!isAddress(`x:${port}`)) throw wrong('port', port, 'a port of 1 to 65535')
-  if (!isAddress(address)) throw wrong('address', address, 'host:port')
+  const invalid = (field: string, found: unknown, expected: string) =>
+    invalidArgument(field, found, expected, { code: 'INVALID_OPTION', details: { field, found, expected } })
+  if (!isIPv4(group) || first < 224 || first > 239) throw invalid('group', group, 'an IPv4 multicast address')
+  if (!isAddress(`x:${port}`)) throw invalid('port', port, 'a port of 1 to 65535')
+  if (!isAddress(address)) throw invalid('address', address, 'host:port')
   if (options.interface !== undefined && !isIPv4(options.interface)) {
-    throw wrong('interface', options.interface, 'an IPv4 address of this machine')
+    throw invalid('interface', options.interface, 'an IPv4 address of this machine')
   }
   return new MulticastDiscovery({ ...options, group, port }, system)
 }

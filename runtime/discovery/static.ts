@@ -7,12 +7,12 @@ import { isAddress, MAX_ADDRESSES, sorted } from './addresses.ts'
 export function staticDiscovery(addresses: readonly string[]): Discovery {
   const wrong = addresses.find((address) => !isAddress(address))
   if (wrong !== undefined) {
-    throw new ConcordError('INVALID_OPTION', `host:port expected, found "${wrong}"`, {
+    throw new ConcordError('INVALID_OPTION', `expected host:port, found "${wrong}"`, {
       details: { found: wrong, expected: 'host:port, an IPv6 host in brackets' },
     })
   }
   if (new Set(addresses).size > MAX_ADDRESSES) {
-    const message = `at most ${MAX_ADDRESSES} addresses expected, found ${addresses.length}`
+    const message = `expected at most ${MAX_ADDRESSES} addresses, found ${addresses.length}`
     throw new ConcordError('INVALID_OPTION', message)
   }
   const known = sorted(addresses)

@@ -3,8 +3,7 @@
  * separately from the head of the message, each in bytes of its own; in the head, a number refers to each.
  * The call's declaration says which fields have values.
  */
-import { describe } from '../../core/base/describe.ts'
-import { ConcordError } from '../../core/errors.ts'
+import { invalidArgument } from '../../core/base/arguments.ts'
 import type { ResultKind, ParamKind, StoreOperation } from '../../core/store/operation.ts'
 import type { Entry, PutItem, TxnOperation, TxnResult } from '../../core/api/types.ts'
 import {
@@ -161,12 +160,12 @@ export function decodeResult(kind: ResultKind, { head, values }: Answer): unknow
 
 function list<T>(found: unknown, field: string): readonly T[] {
   if (Array.isArray(found)) return found as T[]
-  throw new ConcordError('INVALID_ARGUMENT', `${field}: found ${describe(found)}, expected an array`)
+  throw invalidArgument(field, found, 'an array', { details: null })
 }
 
 export function record(found: unknown, field: string): Readonly<Record<string, unknown>> {
   if (typeof found === 'object' && found !== null && Object.getPrototypeOf(found) === Object.prototype) {
     return found as Record<string, unknown>
   }
-  throw new ConcordError('INVALID_ARGUMENT', `${field}: found ${describe(found)}, expected an object`)
+  throw invalidArgument(field, found, 'an object', { details: null })
 }

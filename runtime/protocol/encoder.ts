@@ -1,7 +1,7 @@
 /** Encodes everything that one side of a connection sends, in the formats that the other side has announced. */
 import { Writer } from '../../core/codec/bytes.ts'
 import { encodeValue } from '../../core/codec/index.ts'
-import { Encoded, type Message, writeMessage, writeRecord } from './frames.ts'
+import { EncodedValue, type Message, writeMessage, writeRecord } from './frames.ts'
 
 /** What the other side can decode, by its hello. */
 export interface Formats {
@@ -17,11 +17,11 @@ export class MessageEncoder {
   readonly #writer = new Writer(4096)
 
   /** A value of the store. @throws `INVALID_VALUE`, `VALUE_TOO_LARGE` */
-  readonly value = (value: unknown): Encoded => {
-    if (value instanceof Encoded) return value
+  readonly value = (value: unknown): EncodedValue => {
+    if (value instanceof EncodedValue) return value
     const writer = this.#freeWriter()
     encodeValue(writer, value)
-    return new Encoded(writer.take())
+    return new EncodedValue(writer.take())
   }
 
   /**
@@ -29,18 +29,18 @@ export class MessageEncoder {
    *
    * @throws `INVALID_VALUE`, `VALUE_TOO_LARGE`
    */
-  readonly record = (record: unknown): Encoded => {
+  readonly record = (record: unknown): EncodedValue => {
     const { recordBytes } = this.formats
     if (
       recordBytes === undefined ||
       typeof record !== 'object' ||
       record === null ||
-      record instanceof Encoded
+      record instanceof EncodedValue
     )
       return this.value(record)
     const writer = this.#freeWriter()
     writeRecord(writer, record, recordBytes)
-    return new Encoded(writer.take())
+    return new EncodedValue(writer.take())
   }
 
   /** One frame. @throws like `writeMessage`. */

@@ -43,14 +43,14 @@ const KINDS: ReadonlySet<number> = new Set(Object.values(KIND))
 
 export interface Message {
   readonly kind: number
-  /** Chosen by the client, one for each request; its answer has the same. */
+  /** The request id, chosen by the client and repeated in the answer. */
   readonly id: number
   readonly head: unknown
   readonly values: readonly unknown[]
 }
 
 /** A value that is already encoded. */
-export class Encoded {
+export class EncodedValue {
   readonly bytes: Uint8Array
 
   constructor(bytes: Uint8Array) {
@@ -103,7 +103,7 @@ export function writeMessage(writer: Writer, message: Message, maxBytes: number)
 
 function writeEnvelope(writer: Writer, value: unknown): void {
   const start = writer.length
-  if (value instanceof Encoded) writer.bytes(value.bytes)
+  if (value instanceof EncodedValue) writer.bytes(value.bytes)
   else encodeValue(writer, value)
   writer.insertVarint(start, writer.length - start)
 }
@@ -160,7 +160,7 @@ export class FrameReader {
     if (this.#held.length < LENGTH_BYTES) return undefined
     const bytes = this.#held.peek(LENGTH_BYTES).readUInt32LE(0)
     if (bytes > this.maxBytes) {
-      throw new MalformedError(`a frame of at most ${this.maxBytes} bytes expected, found ${bytes}`, 0)
+      throw new MalformedError(`expected a frame of at most ${this.maxBytes} bytes, found ${bytes}`, 0)
     }
     const end = LENGTH_BYTES + bytes
     return this.#held.length < end ? undefined : this.#held.take(end).subarray(LENGTH_BYTES)

@@ -136,7 +136,7 @@ export function valueAt(values: readonly unknown[], place: unknown): unknown {
   if (typeof place === 'number' && Number.isInteger(place) && place >= 0 && place < values.length) {
     return values[place]
   }
-  throw new MalformedError('the place of a value expected', 0)
+  throw new MalformedError('expected the index of a value', 0)
 }
 
 /** For a value that may be absent: `null` is not a position. */

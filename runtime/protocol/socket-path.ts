@@ -9,12 +9,13 @@
  * Code that writes or removes files here holds the directory's lock: what is found was left by a process that is gone.
  */
 import { createHash } from 'node:crypto'
-import { lstat, mkdir, mkdtemp, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises'
-import { connect } from 'node:net'
+import { lstat, mkdir, mkdtemp, readFile, rm, rmdir, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { VERSION } from '../../core/base/version.ts'
+import { isListening } from '../local-socket.ts'
+import { replaceFile } from '../replace-file.ts'
 
 /** The kernel's limit is 103 to 107 bytes; some systems truncate a longer path silently. */
 const MAX_PATH_BYTES = 100
@@ -28,7 +29,7 @@ const NO_PID = 0
 /** The content of `endpoint`, and of `endpoint.json`. */
 export interface EndpointFile {
   readonly format: typeof FORMAT
-  /** Of the socket, or the name of the pipe. */
+  /** The path of the socket, or the name of the pipe. */
   readonly path: string
   /** The node's data directory. Missing in `endpoint.json`, and so in the file of an earlier version. */
   readonly dir?: string
@@ -39,7 +40,7 @@ export interface EndpointFile {
   readonly mode: string | null
 }
 
-/** Of the node that runs. */
+/** The endpoint file of the running node. */
 const currentPath = (dir: string): string => join(dir, 'endpoint')
 /** For clients of earlier versions, or of a node of an earlier version. */
 export const endpointFilePath = (dir: string): string => join(dir, 'endpoint.json')
@@ -62,13 +63,13 @@ export async function* socketPaths(dir: string): AsyncGenerator<string> {
   }
 }
 
-/** The same at every start. */
+/** A name derived from the data directory, the same at every start. */
 async function nameOf(dir: string): Promise<string> {
   const { dev, ino } = await stat(dir)
   return createHash('sha256').update(`${dir} ${dev} ${ino}`).digest('hex').slice(0, 12)
 }
 
-/** False when another user has made it, or could have put something there. */
+/** Creates a private directory. False if another user owns it, or may write to it. */
 async function makePrivate(dir: string): Promise<boolean> {
   try {
     await mkdir(dir, { mode: 0o700 })
@@ -94,14 +95,11 @@ export async function writeEndpointFile(
   await write(currentPath(dir), { format: FORMAT, ...endpoint, dir, pid: process.pid, version: VERSION })
 }
 
-async function write(path: string, content: EndpointFile): Promise<void> {
-  const temp = `${path}.tmp`
-  await rm(temp, { force: true })
-  await writeFile(temp, `${JSON.stringify(content, undefined, 2)}\n`, { mode: 0o600 })
-  await rename(temp, path)
-}
+/** The temporary name is one that the storage deletes after a crash. */
+const write = (path: string, content: EndpointFile): Promise<void> =>
+  replaceFile(path, `${JSON.stringify(content, undefined, 2)}\n`, { mode: 0o600, temp: `${path}.tmp` })
 
-/** Of the node that runs, or was killed; undefined when there is none, or none that can be read. */
+/** The endpoint file of the node that runs, or was killed; undefined when there is none, or none that can be read. */
 export async function readEndpointFile(dir: string): Promise<EndpointFile | undefined> {
   const older = await read(endpointFilePath(dir))
   // A node of an earlier version has started since.
@@ -148,17 +146,12 @@ export async function hasEndpointFiles(dir: string): Promise<boolean> {
 export async function removeEndpoint(dir: string): Promise<void> {
   const endpoint = await readEndpointFile(dir)
   // In a copy of a running node's directory, the file names the socket of that node.
-  if (endpoint !== undefined && !(await isListening(endpoint.path))) await removeSocket(dir, endpoint.path)
+  if (endpoint !== undefined && !(await isInUse(endpoint.path))) await removeSocket(dir, endpoint.path)
   await rm(currentPath(dir), { force: true })
 }
 
-async function isListening(path: string): Promise<boolean> {
-  if (!basename(dirname(path)).startsWith(TEMPORARY)) return false
-  const socket = connect(path)
-  return new Promise<boolean>((resolve) => {
-    socket.once('connect', () => resolve(true)).on('error', () => resolve(false))
-  }).finally(() => socket.destroy())
-}
+const isInUse = async (path: string): Promise<boolean> =>
+  basename(dirname(path)).startsWith(TEMPORARY) && isListening(path, () => false)
 
 /** A path from a file is removed only when it is one that `socketPaths` makes. */
 export async function removeSocket(dir: string, path: string): Promise<void> {

@@ -95,7 +95,7 @@ export class ClientLocks {
 }
 
 export interface CallLimits {
-  /** Undefined: as long as it takes. */
+  /** Undefined: no timeout. */
   readonly timeoutMs: number | undefined
   readonly signal: AbortSignal
 }

@@ -11,9 +11,9 @@ import type { MessageEncoder } from '../protocol/encoder.ts'
 import { type Answer, ITERATOR_IDLE_MS, type Page, setAside } from '../protocol/messages.ts'
 import { PAGE_BYTES, PAGE_RECORDS, ReadAhead } from './read-ahead.ts'
 
-/** Each holds old versions of keys. */
+/** Maximum number of open iterators over entries; each holds old versions of keys. */
 const MAX_ENTRIES = 16
-/** Each holds a page at most, and most of them nothing. */
+/** Maximum number of open streams; each buffers at most one page. */
 const MAX_STREAMS = 128
 
 interface Open {

@@ -4,7 +4,7 @@
  */
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { MessageEncoder } from '../protocol/encoder.ts'
-import type { Encoded } from '../protocol/frames.ts'
+import type { EncodedValue } from '../protocol/frames.ts'
 
 export const PAGE_RECORDS = 256
 export const PAGE_BYTES = 256 * 1024
@@ -13,7 +13,7 @@ export class ReadAhead {
   readonly #source: AsyncIterator<unknown>
   readonly #encoder: MessageEncoder
   /** `null` for a record that is undefined. */
-  #records: (Encoded | null)[] = []
+  #records: (EncodedValue | null)[] = []
   #bytes = 0
   #isReading = false
   #isDone = false
@@ -29,7 +29,7 @@ export class ReadAhead {
    * Returns the available records, at least one unless the stream has ended. An error of the stream is thrown
    * after its last record.
    */
-  async take(): Promise<{ readonly records: readonly (Encoded | null)[]; readonly isLast: boolean }> {
+  async take(): Promise<{ readonly records: readonly (EncodedValue | null)[]; readonly isLast: boolean }> {
     // A slow client must not fetch records long after it has lost its permissions.
     if (this.#source instanceof OperationStream && this.#source.refusal !== undefined)
       throw this.#source.refusal
@@ -75,19 +75,19 @@ export class ReadAhead {
         this.#wake?.()
       }
     } catch (error) {
-      this.#error = error ?? new Error('the stream ended by an error without a value')
+      this.#error = error ?? new Error('the stream threw undefined')
       this.#isDone = true
     }
     this.#isReading = false
     this.#wake?.()
   }
 
-  #encoded(value: unknown): Encoded {
+  #encoded(value: unknown): EncodedValue {
     const encoded = this.#encoder.record(value)
     this.#bytes += encoded.bytes.length
     return encoded
   }
 }
 
-const bytesOf = (records: readonly (Encoded | null)[]): number =>
+const bytesOf = (records: readonly (EncodedValue | null)[]): number =>
   records.reduce((sum, record) => sum + (record?.bytes.length ?? 0), 0)

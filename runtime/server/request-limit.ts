@@ -20,7 +20,7 @@ export class RequestLimit {
     this.#inFlight++
   }
 
-  /** The session that has waited longest continues. One that still cannot registers again by itself. */
+  /** The session that has waited longest continues. If it is still blocked, it registers again. */
   end(): void {
     this.#inFlight--
     for (const onCapacity of this.#waiting) {

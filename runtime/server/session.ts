@@ -4,11 +4,12 @@
  * end at once, and so do all of them when it disconnects. Invalid data ends its connection, and nothing else.
  */
 import type { Socket } from 'node:net'
+import { TimeSlice, withDeadline } from '../../core/base/time.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import {
-  type Encoded,
+  type EncodedValue,
   FrameReader,
   HELLO_BYTES,
   KIND,
@@ -34,8 +35,8 @@ import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import { type EndpointNode, methodOf } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
 
-const STEP_MS = 2
-
+/** Maximum time before the encoding of an answer yields to the event loop. */
+const SLICE_MS = 2
 const MAX_IN_FLIGHT = 256
 /**
  * Most bytes of requests that wait for others to be answered. Until then the node keeps reading, and notices
@@ -52,7 +53,7 @@ const SILENCE_MS = 10_000
 const SIGN_OF_LIFE: Message = { kind: KIND.answer, id: 0, head: null, values: [] }
 const GAVE_UP = new Error('the client has canceled the request, or has disconnected')
 
-export interface SessionOptions {
+export interface ClientSessionOptions {
   readonly node: EndpointNode
   readonly clock: Clock
   readonly hello: NodeHello
@@ -84,9 +85,9 @@ interface Waiting {
   readonly bytes: number
 }
 
-export class Session {
+export class ClientSession {
   readonly #socket: Socket
-  readonly #options: SessionOptions
+  readonly #options: ClientSessionOptions
   readonly #reader = new FrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
   readonly #iterators: Iterators
@@ -102,7 +103,7 @@ export class Session {
   #isOver = false
   #idle: (() => void) | undefined
 
-  constructor(socket: Socket, options: SessionOptions) {
+  constructor(socket: Socket, options: ClientSessionOptions) {
     this.#socket = socket
     this.#options = options
     this.#iterators = new Iterators(this.#encoder, options.clock, options.iteratorIdleMs)
@@ -126,7 +127,7 @@ export class Session {
   }
 
   /**
-   * Answers the requests in flight, but waits no longer than `patienceMs`, and then closes the connection.
+   * Answers the requests in flight, but waits no longer than `timeoutMs`, and then closes the connection.
    */
   async finish(timeoutMs: number): Promise<void> {
     this.#iterators.closeAll()
@@ -135,10 +136,7 @@ export class Session {
     if (this.#inFlight.size > 0) {
       const { promise, resolve } = Promise.withResolvers<void>()
       this.#idle = resolve
-      const { clock } = this.#options
-      const timer = clock.after(timeoutMs, resolve, { keepAlive: true })
-      await promise
-      clock.cancel(timer)
+      await withDeadline(this.#options.clock, timeoutMs, promise, () => undefined)
     }
     this.#end(undefined)
     // In case the client does not read the last answers.
@@ -169,7 +167,7 @@ export class Session {
         this.#take(readMessage(frame), frame.length)
       }
     } catch (error) {
-      this.#refuse(error)
+      this.#endWithError(error)
     }
     if (this.#isOver) return
     if (this.#isBlocked) {
@@ -192,9 +190,9 @@ export class Session {
     if (!this.#isKnown) return this.#receiveHello(message)
     const { kind, id, head, values } = message
     if (kind === KIND.cancel) return this.#cancel(id)
-    if (kind !== KIND.request) throw new MalformedError(`a request expected, found kind ${kind}`, 0)
+    if (kind !== KIND.request) throw new MalformedError(`expected a request, found kind ${kind}`, 0)
     if (this.#inFlight.has(id) || this.#waiting.some((waiting) => waiting.id === id))
-      throw new MalformedError(`request ${id} is under way already`, 1)
+      throw new MalformedError(`request ${id} is already in flight`, 1)
     this.#waiting.push({ id, head: checkHead(head), values, bytes })
     this.#waitingBytes += bytes
     this.#startWaiting()
@@ -221,7 +219,7 @@ export class Session {
   #receiveHello(message: Message): void {
     const { protocols, version, buffers, records } = (message.head ?? {}) as Partial<ClientHello>
     if (message.kind !== KIND.hello || !Array.isArray(protocols))
-      throw new MalformedError('a hello expected', 0)
+      throw new MalformedError('expected a hello', 0)
     if (!protocols.includes(PROTOCOL)) {
       const { version: own } = this.#options.hello
       const text = `the node speaks protocol ${PROTOCOL} (concord-kv ${own}), the client ${protocols.join(', ')} (${version})`
@@ -254,7 +252,7 @@ export class Session {
         (error: unknown) => this.#reportSizes(bytes, this.#fail(id, error)),
       )
       .finally(() => this.#done(id, request))
-      .catch((error: unknown) => this.#refuse(error))
+      .catch((error: unknown) => this.#endWithError(error))
   }
 
   async #run(head: RequestHead, values: readonly unknown[], abort: AbortController): Promise<Answer> {
@@ -327,7 +325,7 @@ export class Session {
     return bytes.length
   }
 
-  #refuse(error: unknown): void {
+  #endWithError(error: unknown): void {
     this.#end(error instanceof Error ? error.message : String(error))
   }
 
@@ -358,7 +356,7 @@ function checkHead(head: unknown): RequestHead {
     typeof method === 'string' &&
     (timeoutMs === undefined || typeof timeoutMs === 'number') &&
     (options === undefined || (typeof options === 'object' && options !== null && !Array.isArray(options)))
-  if (!isSound) throw new MalformedError('the head of a request expected', 1)
+  if (!isSound) throw new MalformedError('expected a request header', 1)
   return head as RequestHead
 }
 
@@ -370,17 +368,15 @@ function checkHead(head: unknown): RequestHead {
  */
 async function encodedAnswer(
   answer: Answer,
-  encode: (value: unknown) => Encoded,
+  encode: (value: unknown) => EncodedValue,
   clock: Clock,
 ): Promise<Answer> {
-  const values: Encoded[] = []
-  let untilMs = clock.monotonicMs() + STEP_MS
+  const values: EncodedValue[] = []
+  const slice = new TimeSlice(clock, SLICE_MS)
   try {
     for (const value of answer.values) {
       values.push(encode(value))
-      if (clock.monotonicMs() < untilMs) continue
-      await new Promise<void>((resolve) => clock.soon(resolve))
-      untilMs = clock.monotonicMs() + STEP_MS
+      if (slice.isOver) await slice.next()
     }
   } catch {
     return answer

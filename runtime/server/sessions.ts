@@ -11,7 +11,7 @@ import type { Tracer } from '../../core/tracing.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import { HELLO_BYTES, KEEP_ALIVE_MS, KIND, PROTOCOL, writeMessage } from '../protocol/frames.ts'
 import type { EndpointNode } from './methods.ts'
-import { Session } from './session.ts'
+import { ClientSession } from './session.ts'
 import { RequestLimit } from './request-limit.ts'
 import { type NodeHello, failureOf } from '../protocol/messages.ts'
 
@@ -39,7 +39,7 @@ export interface SessionsOptions {
 
 export class Sessions {
   readonly #options: SessionsOptions
-  readonly #sessions = new Set<Session>()
+  readonly #sessions = new Set<ClientSession>()
   readonly #requestLimit: RequestLimit
   #isOpen = true
   #warnedAtMs = -Infinity
@@ -66,12 +66,12 @@ export class Sessions {
   accept(socket: Socket, isLocal: boolean): { finish(): Promise<void> } {
     const { refusal } = this
     if (refusal !== undefined) {
-      this.#refuse(socket, refusal)
+      this.#sendRefusal(socket, refusal)
       return { finish: async () => undefined }
     }
     const { node, clock, hello, tracer, telemetry, iteratorIdleMs } = this.#options
     if (!isLocal) socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
-    const session: Session = new Session(socket, {
+    const session: ClientSession = new ClientSession(socket, {
       node,
       clock,
       hello: { protocol: PROTOCOL, turns: true, buffers: true, ...hello },
@@ -96,7 +96,7 @@ export class Sessions {
   }
 
   /** Sends the reason before it closes the connection: one that is only closed looks like a broken node. */
-  #refuse(socket: Socket, refusal: ConcordError): void {
+  #sendRefusal(socket: Socket, refusal: ConcordError): void {
     const writer = new Writer(1024)
     writeMessage(writer, { kind: KIND.failure, id: 0, head: failureOf(refusal), values: [] }, HELLO_BYTES)
     socket.unref().on('error', () => undefined)

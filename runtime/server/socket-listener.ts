@@ -3,10 +3,11 @@
  * may be the socket of another node. This listener deletes only its own.
  */
 import fs from 'node:fs'
-import { chmod, lstat, rename } from 'node:fs/promises'
+import { chmod, lstat } from 'node:fs/promises'
 import { type Server, type Socket, createServer } from 'node:net'
 import { basename, dirname } from 'node:path'
 import { promisify } from 'node:util'
+import { closeKeepingFile } from '../local-socket.ts'
 
 const openFd = promisify(fs.open)
 const closeFd = promisify(fs.close)
@@ -72,13 +73,9 @@ export class SocketListener {
   /** Accepts no more connections, and does not wait for the open ones. */
   async close(): Promise<void> {
     const path = this.#boundPath
-    const aside = `${path}.tmp`
     try {
-      const found = this.#id === undefined ? undefined : await idAt(path)
-      const isForeign = found !== undefined && found !== this.#id
-      if (isForeign) await rename(path, aside)
-      this.#server.close()
-      if (isForeign) await rename(aside, path)
+      const isReplaced = this.#id !== undefined && (await idAt(path)) !== this.#id
+      if (isReplaced) await closeKeepingFile(path, () => this.#server.close())
     } finally {
       // The number of the descriptor must not be reused while the server still has it in its path.
       if (this.#server.listening) this.#server.close()

@@ -28,14 +28,14 @@ export interface EndpointOptions {
 }
 
 export interface Endpoint {
-  /** Of the socket, or the name of the pipe. */
+  /** The path of the socket, or the name of the pipe. */
   readonly path: string
   /** Ends the sessions, and removes socket and file. Never rejects. */
   close(): Promise<void>
 }
 
 export interface RepairableEndpoint extends Endpoint {
-  /** Of its files, for the log. */
+  /** What log messages call the files of the endpoint. */
   readonly name: string
   /** Whether the socket, or a file that names it, was deleted. */
   isDamaged(): Promise<boolean>

@@ -5,7 +5,7 @@
 import type { StartAct } from '../open/accept-loss.ts'
 import { type Config, type ResolvedConfig, resolveConfig } from '../config/index.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { describe } from '../../core/base/describe.ts'
+import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Concord, OpenNode } from '../open/embedded-node.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import { didYouMean } from '../../core/base/suggest.ts'
@@ -40,7 +40,7 @@ export interface TestNode {
 
 /** In simulated time: how long a test waits for a condition, and how often it checks it. */
 const PATIENCE_MS = 60_000
-const LOOK_MS = 10
+const POLL_MS = 10
 /** Small, so that a test of a few hundred writes has more than one. */
 const SEGMENT_BYTES = 256 * 1024
 const FOUNDED_AT = Date.UTC(2026, 0, 1)
@@ -57,10 +57,13 @@ export async function foundCluster(
     throw new ConcordError('INVALID_OPTION', `testCluster has no option ${JSON.stringify(unknown)}.${hint}`)
   }
   if (!Number.isInteger(nodes) || nodes < 1 || nodes > 15) {
-    throw new ConcordError('INVALID_OPTION', `nodes: found ${nodes}, expected an integer from 1 to 15`)
+    throw invalidArgument('nodes', nodes, 'an integer from 1 to 15', {
+      code: 'INVALID_OPTION',
+      details: null,
+    })
   }
   if (!Number.isSafeInteger(seed)) {
-    throw new ConcordError('INVALID_OPTION', `seed: found ${seed}, expected a safe integer`)
+    throw invalidArgument('seed', seed, 'a safe integer', { code: 'INVALID_OPTION', details: null })
   }
   const founders = Array.from({ length: nodes }, (_, at) => `n${at + 1}`)
   const cluster = new TestCluster(seed, founders, config, builtins)
@@ -164,7 +167,7 @@ export class TestCluster implements AsyncDisposable {
     while (!(await this.settle(condition()))) {
       if (this.now >= latest)
         throw new ConcordError('TIMEOUT', `the condition did not hold within ${withinMs} ms`)
-      await this.advance(LOOK_MS)
+      await this.advance(POLL_MS)
     }
   }
 
@@ -365,6 +368,5 @@ const evenClocks = (): Clocks => ({ rate: 1, origin: 0, wallOffset: FOUNDED_AT, 
 /** Refuses durations that would never pass. */
 function checkMs(name: string, found: unknown): void {
   if (typeof found === 'number' && found >= 0 && found < Infinity) return
-  const text = `${name}: found ${describe(found)}, expected a number of milliseconds from 0`
-  throw new ConcordError('INVALID_ARGUMENT', text)
+  throw invalidArgument(name, found, 'a number of milliseconds from 0', { details: null })
 }

@@ -10,7 +10,7 @@ import { filesOf, type NodeStorage, openStorage } from '../open/node-storage.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { type MemoryNetwork, memoryTransport } from '../transport/memory.ts'
 import type { Clocks } from './clocks.ts'
-import { CrashDisk, type Pace, type Work } from './disk.ts'
+import { CrashDisk, type DiskScheduler, type Work } from './disk.ts'
 import { SimulatedProcess } from './process.ts'
 import type { Stream } from './prng.ts'
 import type { Simulation } from './simulation.ts'
@@ -53,11 +53,11 @@ export class Computer {
     this.clocks = clocks
     this.#around = around
     this.#chance = around.simulation.stream(`computer:${name}`)
-    this.disk = new CrashDisk(this.#pace())
+    this.disk = new CrashDisk(this.#scheduler())
   }
 
   /** The disk keeps working while the process is paused; its results are delivered when the process resumes. */
-  #pace(): Pace {
+  #scheduler(): DiskScheduler {
     const { simulation, diskMs } = this.#around
     return {
       later: (run, work) => void simulation.after(diskMs(work), run),
@@ -129,6 +129,6 @@ export class Computer {
 
   /** An empty disk, as on a new machine. */
   replaceDisk(): void {
-    this.disk = new CrashDisk(this.#pace())
+    this.disk = new CrashDisk(this.#scheduler())
   }
 }

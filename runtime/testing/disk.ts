@@ -29,12 +29,12 @@ export interface Faults {
 }
 
 /** When a disk performs an operation, and how it delivers the result. */
-export interface Pace {
+export interface DiskScheduler {
   later(run: () => void, work: Work): void
   hand(answer: () => void): void
 }
 
-const AT_ONCE: Pace = { later: queueMicrotask, hand: (answer) => answer() }
+const AT_ONCE: DiskScheduler = { later: queueMicrotask, hand: (answer) => answer() }
 
 export class CrashDisk implements Disk {
   names = new Map<string, Inode>()
@@ -50,12 +50,12 @@ export class CrashDisk implements Disk {
   totalBytes = 1024 ** 3
   /** Records the operations, for tests of their order; undefined: nothing is recorded. */
   journal: string[] | undefined
-  readonly #pace: Pace
+  readonly #scheduler: DiskScheduler
   /** Operations in progress, each with the part of it that may take effect in a crash. */
   readonly #pending = new Map<() => unknown, () => unknown>()
 
-  constructor(pace: Pace = AT_ONCE) {
-    this.#pace = pace
+  constructor(scheduler: DiskScheduler = AT_ONCE) {
+    this.#scheduler = scheduler
     this.crashed = new Promise((resolve) => (this.#announce = resolve))
   }
 
@@ -101,23 +101,23 @@ export class CrashDisk implements Disk {
     started: () => unknown = operation,
   ): void {
     this.#pending.set(operation, started)
-    this.#pace.later(() => {
+    this.#scheduler.later(() => {
       if (!this.#pending.delete(operation)) return
       let value: T
       try {
         value = operation()
       } catch (error) {
-        this.#pace.hand(() => failed(error as Error))
+        this.#scheduler.hand(() => failed(error as Error))
         return
       }
-      this.#pace.hand(() => done(value))
+      this.#scheduler.hand(() => done(value))
     }, work)
   }
 
   // ----------------------------------------------------------------------------------------- after a crash
 
   processCrash(): CrashDisk {
-    const next = new CrashDisk(this.#pace)
+    const next = new CrashDisk(this.#scheduler)
     next.names = this.names
     next.durableNames = this.durableNames
     next.#dirChanges = this.#dirChanges
@@ -127,7 +127,7 @@ export class CrashDisk implements Disk {
   }
 
   powerLoss(chance: () => number): CrashDisk {
-    const next = new CrashDisk(this.#pace)
+    const next = new CrashDisk(this.#scheduler)
     const names = new Map(this.durableNames)
     for (const { apply } of this.#dirChanges) if (chance() < 0.5) apply(names)
     const kept = new Map<Inode, Inode>()
@@ -327,7 +327,7 @@ export class CrashDisk implements Disk {
 
   /** An independent copy of the current contents, all durable. */
   copy(): CrashDisk {
-    const next = new CrashDisk(this.#pace)
+    const next = new CrashDisk(this.#scheduler)
     for (const dir of this.dirs) next.dirs.add(dir)
     next.totalBytes = this.totalBytes
     for (const [path, inode] of this.names) next.replace(path, inode.live)

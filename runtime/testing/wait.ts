@@ -2,6 +2,7 @@
  * Advances simulated time only while a caller waits: calls on simulated nodes complete, and between its calls a
  * test finds everything unchanged.
  */
+import { sleep } from '../../core/base/time.ts'
 import { systemPorts } from '../open/system-ports.ts'
 import type { Simulation } from './simulation.ts'
 
@@ -78,8 +79,7 @@ export class Waiting {
   }
 }
 
-const outside = (): Promise<void> =>
-  new Promise((resolve) => void systemPorts.clock.after(OUTSIDE_MS, resolve, { keepAlive: true }))
+const outside = (): Promise<void> => sleep(systemPorts.clock, OUTSIDE_MS)
 
 interface Holding {
   readonly waiting: Waiting

@@ -73,7 +73,7 @@ export class Calls {
     const id = reader.varint()
     const at = reader.offset
     const status = reader.u8()
-    if (id > this.#last || status > STATUS.busy) throw new MalformedError('an answer to a call expected', at)
+    if (id > this.#last || status > STATUS.busy) throw new MalformedError('expected an answer to a call', at)
     const pending = this.#pending.get(id)
     if (pending === undefined) return
     pending.end()
@@ -98,7 +98,7 @@ export class Calls {
   }
 }
 
-/** Most calls in flight from one connection, and most bytes of their questions. */
+/** Most calls in flight from one connection, and most bytes of their requests. */
 const SERVED_CALLS = 1024
 const SERVED_BYTES = 32 * 1024 * 1024
 
@@ -129,7 +129,7 @@ export class Answering {
 }
 
 /** Waits for a connection no longer than the caller does; one that arrives too late is ignored. */
-export const withDeadline = <T>(
+export const awaitConnection = <T>(
   clock: Clock,
   what: string,
   deadline: Deadline,

@@ -8,6 +8,7 @@
  * means that.
  */
 import type { Socket } from 'node:net'
+import { Backoff } from '../../core/base/time.ts'
 import { untraced } from '../../core/base/untraced.ts'
 
 import type { ConcordError } from '../../core/errors.ts'
@@ -19,7 +20,7 @@ import { DiallingHandshake, type HandshakeResult } from './handshake.ts'
 import type { Lane } from './hello.ts'
 import type { TransportContext } from './options.ts'
 import type { Secured } from './security.ts'
-import type { Session } from './session.ts'
+import type { PeerSession } from './session.ts'
 import { type Closing, FramedSocket } from './framed-socket.ts'
 
 /** A peer whose process ends may still accept a connection or two and reset them before it refuses. */
@@ -30,8 +31,8 @@ export interface DialledConnectionOwner {
   wants?(): boolean
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']
   /** Called before any data has arrived over it. */
-  up(session: Session): void
-  down(session: Session, closing: Closing): void
+  up(session: PeerSession): void
+  down(session: PeerSession, closing: Closing): void
   lost?(): void
   failed(failure: DialFailure): void
 }
@@ -62,12 +63,12 @@ export class DialledConnection {
   readonly #context: TransportContext
   readonly #secured: Secured
   readonly #owner: DialledConnectionOwner
-  session: Session | undefined
+  session: PeerSession | undefined
   #attempt: Attempt | undefined
   /** Callers that wait for the attempt in progress. */
-  #waiting: { resolve: (session: Session) => void; reject: (error: Error) => void }[] = []
+  #waiting: { resolve: (session: PeerSession) => void; reject: (error: Error) => void }[] = []
   #pause: Timer
-  #backoffMs: number
+  readonly #backoff: Backoff
   #suspectDials = 0
   #upAtMs = 0
   #stopped = false
@@ -77,7 +78,7 @@ export class DialledConnection {
     this.#context = context
     this.#secured = secured
     this.#owner = owner
-    this.#backoffMs = context.settings.minBackoffMs
+    this.#backoff = new Backoff(context.settings.minBackoffMs, context.settings.maxBackoffMs)
   }
 
   /** Times a session was established. */
@@ -92,7 +93,7 @@ export class DialledConnection {
    * The current session, or the one that the attempt in progress may bring; dials if the connection is not
    * kept.
    */
-  reach(): Promise<Session> {
+  reach(): Promise<PeerSession> {
     if (this.session?.isOpen === true) return Promise.resolve(this.session)
     if (this.#attempt === undefined && !this.#goal.isKept) this.dial()
     if (this.#attempt === undefined) {
@@ -118,7 +119,7 @@ export class DialledConnection {
     this.#attempt = attempt
     const to = parseAddress(this.#context.dial(this.#goal.address))
     if (to === undefined) {
-      const message = `host:port expected, found "${this.#goal.address}"`
+      const message = `expected host:port, found "${this.#goal.address}"`
       return this.#context.clock.soon(() => this.#failed(attempt, { kind: 'failed', message }))
     }
     attempt.socket = untraced(() =>
@@ -183,7 +184,7 @@ export class DialledConnection {
     return `it has closed the connection in the handshake${hint}`
   }
 
-  #up(attempt: Attempt, session: Session): void {
+  #up(attempt: Attempt, session: PeerSession): void {
     this.#settle(attempt)
     this.#suspectDials = 0
     this.session = session
@@ -194,12 +195,12 @@ export class DialledConnection {
     for (const { resolve } of this.#waiting.splice(0)) resolve(session)
   }
 
-  #down(session: Session, closing: Closing): void {
+  #down(session: PeerSession, closing: Closing): void {
     this.session = undefined
     const { clock, settings } = this.#context
     // A peer that accepts connections only to close them is not dialled without a pause.
     const hasLived = clock.monotonicMs() - this.#upAtMs >= settings.pingMs
-    if (hasLived) this.#backoffMs = settings.minBackoffMs
+    if (hasLived) this.#backoff.reset()
     this.#owner.down(session, closing)
     if (!this.#goal.isKept || this.#stopped) return
     if (closing.cause === 'reset') this.#suspectDials = SUSPECT_DIALS
@@ -229,9 +230,8 @@ export class DialledConnection {
   }
 
   #dialLater(): void {
-    const { clock, entropy, settings } = this.#context
-    const delayMs = this.#backoffMs * (0.5 + 0.5 * entropy.random())
-    this.#backoffMs = Math.min(2 * this.#backoffMs, settings.maxBackoffMs)
+    const { clock, entropy } = this.#context
+    const delayMs = this.#backoff.next() * (0.5 + 0.5 * entropy.random())
     clock.cancel(this.#pause)
     this.#pause = clock.after(delayMs, () => this.dial())
   }

@@ -96,7 +96,7 @@ export const frameBytesFor = (bytes: number): number => bytes + HEADER_BYTES
 
 /** Splits incoming data into frames. Holds at most one incomplete frame, and what has arrived with it. */
 export class FrameReader {
-  /** Of a frame without its header; raised once the other side is known. */
+  /** Maximum size of a frame without its header; raised once the other side is known. */
   maxPayloadBytes = HANDSHAKE_BYTES
   readonly #checksums: boolean
   readonly #held = new ChunkBuffer()
@@ -118,7 +118,7 @@ export class FrameReader {
     const length = head.readUInt32LE(0)
     if (length > this.maxPayloadBytes) {
       throw new MalformedError(
-        `a frame of at most ${this.maxPayloadBytes} bytes expected, found ${length}`,
+        `expected a frame of at most ${this.maxPayloadBytes} bytes, found ${length}`,
         0,
       )
     }
@@ -126,7 +126,7 @@ export class FrameReader {
     if (this.#held.length < end) return undefined
     const frame = this.#held.take(end)
     const expected = this.#checksums ? crc32(frame.subarray(8), length) : 0
-    if (frame.readUInt32LE(4) !== expected) throw new MalformedError('a frame with another checksum', 4)
+    if (frame.readUInt32LE(4) !== expected) throw new MalformedError('a frame does not match its checksum', 4)
     return { kind: frame[8]!, payload: frame.subarray(HEADER_BYTES) }
   }
 

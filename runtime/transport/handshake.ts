@@ -34,7 +34,7 @@ import {
 } from './hello.ts'
 import type { TransportContext } from './options.ts'
 import { type Credentials, isForNode } from './security.ts'
-import { Session } from './session.ts'
+import { PeerSession } from './session.ts'
 import type { Closing, FramedSocket, FramedSocketOwner } from './framed-socket.ts'
 
 /** Long enough for a refusal to arrive. */
@@ -49,7 +49,7 @@ export interface HandshakeOwner {
 }
 
 export type HandshakeResult =
-  | { readonly session: Session }
+  | { readonly session: PeerSession }
   | {
       readonly kind: 'refused' | 'refusedBy'
       readonly refusal: Refusal
@@ -96,15 +96,16 @@ export class DiallingHandshake implements FramedSocketOwner {
   }
 
   frame(kind: number, payload: Buffer): void {
-    if (kind === KIND.refusal) return refusedBy(this.#wire, this.#owner, payload, this.#expected)
+    if (kind === KIND.refusal) return handleRefusal(this.#wire, this.#owner, payload, this.#expected)
     const reader = new Reader(payload)
     if (this.#welcome === undefined) {
-      if (kind !== KIND.welcome) throw new MalformedError(`a welcome expected, found kind ${kind}`, 0)
+      if (kind !== KIND.welcome)
+        throw new MalformedError(`handshake failed: expected a welcome frame, found kind ${kind}`, 0)
       return this.#welcomed(reader)
     }
     const { helloMessage, result } = this.#welcome
     if (kind !== KIND.ready || readReady(reader).echo !== this.#nonce) {
-      throw new MalformedError('what follows the welcome does not answer this hello', 0)
+      throw new MalformedError('handshake failed: expected a ready frame with our nonce', 0)
     }
     this.#owner.done({
       session: sessionOf(this.#wire, this.#context, this.#owner, helloMessage, result, true),
@@ -114,7 +115,7 @@ export class DiallingHandshake implements FramedSocketOwner {
   #welcomed(reader: Reader): void {
     const welcome = readHelloMessage(reader)
     if (welcome.echo !== this.#nonce || welcome.lane !== this.#lane) {
-      throw new MalformedError('the welcome answers another hello', 0)
+      throw new MalformedError('handshake failed: expected a welcome frame with our nonce and lane', 0)
     }
     const info = handshakeInfoOf(welcome, this.#owner, {
       dialled: true,
@@ -127,7 +128,7 @@ export class DiallingHandshake implements FramedSocketOwner {
       problem === undefined
         ? checkPeer(this.#own, info, welcome.to, this.#context.handlers)
         : { refuse: 'NOT_TRUSTED', message: notTrusted(info.id, idOf(this.#own), problem) }
-    if ('refuse' in result) return refuse(this.#wire, this.#owner, this.#context, info.id, result)
+    if ('refuse' in result) return sendRefusal(this.#wire, this.#owner, this.#context, info.id, result)
     this.#welcome = { helloMessage: welcome, result }
     sendReady(this.#wire, this.#context, welcome.nonce)
   }
@@ -154,22 +155,24 @@ export class ListeningHandshake implements FramedSocketOwner {
     wire.owner = this
     const { problem } = owner.credentials
     if (problem !== undefined) {
-      const message = notTrusted('the node that has dialled', idOf(context.handlers.hello()), problem)
-      refuse(wire, owner, context, undefined, { refuse: 'NOT_TRUSTED', message })
+      const message = notTrusted('the connecting node', idOf(context.handlers.hello()), problem)
+      sendRefusal(wire, owner, context, undefined, { refuse: 'NOT_TRUSTED', message })
     }
   }
 
   frame(kind: number, payload: Buffer): void {
     const reader = new Reader(payload)
     if (this.#welcomed === undefined) {
-      if (kind !== KIND.hello) throw new MalformedError(`a hello expected, found kind ${kind}`, 0)
+      if (kind !== KIND.hello)
+        throw new MalformedError(`handshake failed: expected a hello frame, found kind ${kind}`, 0)
       return this.#hello(reader)
     }
     const { helloMessage, acknowledged } = this.#welcomed
-    if (kind === KIND.refusal) return refusedBy(this.#wire, this.#owner, payload, idOf(helloMessage.hello))
+    if (kind === KIND.refusal)
+      return handleRefusal(this.#wire, this.#owner, payload, idOf(helloMessage.hello))
     const ready = kind === KIND.ready ? readReady(reader) : undefined
     if (ready?.echo !== this.#nonce) {
-      throw new MalformedError('what follows the welcome does not answer it', 0)
+      throw new MalformedError('handshake failed: expected a ready frame with our nonce', 0)
     }
     this.#ready({ ...helloMessage, hello: { ...helloMessage.hello, last: ready.last } }, acknowledged)
   }
@@ -190,7 +193,7 @@ export class ListeningHandshake implements FramedSocketOwner {
     const info = handshakeInfoOf(helloMessage, this.#owner, connection)
     const result = checkPeer(handlers.hello(), info, helloMessage.to, handlers)
     if ('accept' in result) return result
-    refuse(this.#wire, this.#owner, this.#context, info.id, result)
+    sendRefusal(this.#wire, this.#owner, this.#context, info.id, result)
     return undefined
   }
 
@@ -201,7 +204,7 @@ export class ListeningHandshake implements FramedSocketOwner {
     } catch (error) {
       if (!(error instanceof NoCommonVersion)) throw error
       const refusal = { refuse: 'VERSION', message: error.message } as const
-      return refuse(this.#wire, this.#owner, this.#context, error.id, refusal)
+      return sendRefusal(this.#wire, this.#owner, this.#context, error.id, refusal)
     }
     if (this.#checkPeer(helloMessage, undefined) === undefined) return
     const { handlers } = this.#context
@@ -270,19 +273,19 @@ export function checkPeer(
   const ownId = idOf(own)
   const wrong = (message: string): Refused => ({ refuse: 'WRONG_NODE', message })
   const isOther = own.clusterId !== '' && hello.clusterId !== '' && hello.clusterId !== own.clusterId
-  /** If it is of another cluster, that is reported, rather than that it is another node. */
+  /** A wrong cluster is reported in preference to a wrong node. */
   const notExpected = (expectedId: NodeId, found: NodeId): Refused =>
     isOther
       ? {
           refuse: 'WRONG_CLUSTER',
-          message: `another cluster of the same name: ${id} is of ${hello.clusterId}, ${ownId} of ${own.clusterId}`,
+          message: `another cluster of the same name: ${id} belongs to ${hello.clusterId}, but ${ownId} to ${own.clusterId}`,
         }
       : wrong(`expected ${expectedId}, found ${found}`)
   if (hello.clusterName !== own.clusterName) {
-    const message = `${id} is of cluster "${hello.clusterName}", ${ownId} of "${own.clusterName}"`
+    const message = `${id} belongs to cluster "${hello.clusterName}", but ${ownId} to "${own.clusterName}"`
     return { refuse: 'WRONG_CLUSTER', message }
   }
-  if (id === ownId) return wrong(`${id} has reached itself`)
+  if (id === ownId) return wrong(`${id} has connected to itself`)
   if (intendedId !== '' && intendedId !== ownId) return notExpected(intendedId, ownId)
   if (expected !== undefined && id !== expected) return notExpected(expected, id)
   const { certificateNames } = info
@@ -293,7 +296,7 @@ export function checkPeer(
   return handlers.admit(info)
 }
 
-function refuse(
+function sendRefusal(
   wire: FramedSocket,
   owner: HandshakeOwner,
   context: TransportContext,
@@ -306,7 +309,7 @@ function refuse(
   owner.done({ kind: 'refused', refusal, peer })
 }
 
-function refusedBy(
+function handleRefusal(
   wire: FramedSocket,
   owner: HandshakeOwner,
   payload: Buffer,
@@ -330,7 +333,7 @@ function sessionOf(
   { hello, lane, maxPayloadBytes }: HelloMessage,
   { accept }: Accepted,
   dialled: boolean,
-): Session {
+): PeerSession {
   const facts = {
     id: idOf(hello),
     hello,
@@ -340,5 +343,5 @@ function sessionOf(
     address,
     maxPayloadBytes,
   }
-  return new Session(wire, facts, context)
+  return new PeerSession(wire, facts, context)
 }

@@ -79,14 +79,14 @@ export function readHelloMessage(reader: Reader): HelloMessage {
   const name = reader.utf8()
   const incarnation = reader.utf8()
   if (name === '' || incarnation === '' || minVersion > maxVersion) {
-    throw new MalformedError('a name, an incarnation and a range of versions expected', 0)
+    throw new MalformedError('handshake failed: expected a name, an incarnation and a range of versions', 0)
   }
   if (minVersion > WIRE_VERSIONS.max || maxVersion < WIRE_VERSIONS.min) {
     throw new NoCommonVersion(`${name}/${incarnation}`, minVersion, maxVersion)
   }
   const at = reader.offset
   const lane = LANES[reader.u8()]
-  if (lane === undefined) throw new MalformedError('a lane, 0 or 1, expected', at)
+  if (lane === undefined) throw new MalformedError('handshake failed: expected lane 0 or 1', at)
   const hello: Hello = {
     clusterName,
     name,

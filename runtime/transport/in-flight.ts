@@ -14,7 +14,7 @@ interface Sent {
   readonly atMs: number
   /** The last entry that it carries; 0 for none. */
   readonly through: Index
-  /** How often the leader had gone back when this was sent. */
+  /** How many times the leader had rewound its next index when this message was sent. */
   readonly era: number
 }
 
@@ -22,7 +22,7 @@ export class InFlight {
   readonly #sent: Sent[] = []
   #received = 0
   #term: Term = 0
-  /** A contiguous range of entries from this term's leader, all sent since it last went back. */
+  /** A contiguous range of entries from this term's leader, all sent since its last rewind. */
   #from: Index = 0
   #through: Index = 0
   #era = 0
@@ -49,7 +49,7 @@ export class InFlight {
     this.bytes += bytes
   }
 
-  /** A leader goes back when the follower has refused what came after: all of that must be sent again. */
+  /** A leader rewinds when the follower has rejected an append: all later entries must be sent again. */
   #extend(message: AppendEntries): void {
     if (message.term !== this.#term || message.prevIndex !== this.#through) {
       this.#from = message.prevIndex + 1

@@ -13,7 +13,7 @@ import { ListeningHandshake, type HandshakeResult } from './handshake.ts'
 import type { DialFailure } from './dialled-connection.ts'
 import type { TransportContext } from './options.ts'
 import type { Secured } from './security.ts'
-import type { Session } from './session.ts'
+import type { PeerSession } from './session.ts'
 import { FramedSocket } from './framed-socket.ts'
 
 /** Silence after which the kernel begins to probe a connection. */
@@ -21,7 +21,7 @@ const KEEP_ALIVE_MS = 15_000
 
 export interface ListenerOwner {
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']
-  up(session: Session): void
+  up(session: PeerSession): void
   failed(address: string, failure: DialFailure): void
 }
 
@@ -37,7 +37,7 @@ export class Listener {
   readonly #secured: Secured
   readonly #owner: ListenerOwner
   readonly #server: Server
-  /** In the order in which they came. */
+  /** Connections in their handshake, oldest first. */
   readonly #pending = new Set<PendingConnection>()
   evicted = 0
 

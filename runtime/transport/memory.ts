@@ -20,7 +20,7 @@ import type {
 import type { Message } from '../../core/raft/message.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import { idOf } from '../../core/base/address.ts'
-import { Calls, cannotReach, stoppedError, withDeadline } from './calls.ts'
+import { Calls, cannotReach, stoppedError, awaitConnection } from './calls.ts'
 import { dial } from './memory-handshake.ts'
 import { type MemoryNetwork, type MemorySession, otherEnd, type MemoryEndpoint } from './memory-network.ts'
 import { readMessage, writeMessage } from './message-codec.ts'
@@ -29,7 +29,7 @@ import { laneOf } from './peer.ts'
 
 export { MemoryNetwork } from './memory-network.ts'
 
-/** Between two attempts to reach a peer. */
+/** The pause between two attempts to reach a peer. */
 const RETRY_MS = 50
 /** Timeout of a handshake. */
 const HANDSHAKE_MS = 5000
@@ -127,7 +127,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     }
   }
 
-  /** Ends it when no call is under way, or when that takes too long. */
+  /** Ends the session when no call is in flight, or when that takes too long. */
   #retire(session: MemorySession, latestMs: number): void {
     if (!session.isOpen) return
     if (session.calls === 0 || this.#clock.monotonicMs() >= latestMs) return this.#network.end(session)
@@ -165,7 +165,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
       if ('refusal' in found) throw cannotReach(what, found.refusal)
       return found.session
     })
-    return withDeadline(this.#clock, what, deadline, attempt).then((session) => {
+    return awaitConnection(this.#clock, what, deadline, attempt).then((session) => {
       if (!session.isOpen || (expected !== undefined && !this.#keeps(dialled))) {
         this.#network.end(session)
         throw cannotReach(what, 'the connection is gone')
@@ -234,7 +234,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     const what = typeof to === 'string' ? to : to.address
     const session = typeof to === 'string' ? this.#sessionTo(to) : undefined
     return this.#ask(
-      session ?? (await withDeadline(this.#clock, what, deadline, this.#reach(to))),
+      session ?? (await awaitConnection(this.#clock, what, deadline, this.#reach(to))),
       request,
       deadline,
     )

@@ -129,7 +129,7 @@ function writeInstallSnapshot(writer: Writer, message: InstallSnapshot): void {
   const { meta, offset } = message
   writer.varint(offset)
   if ('membership' in meta) {
-    assert(offset === 0, `the facts of a snapshot with its bytes at ${offset}`)
+    assert(offset === 0, `expected snapshot metadata only at offset 0, found it at ${offset}`)
     writeSnapshotMeta(writer, meta)
   } else {
     writer.varint(meta.index)
@@ -147,7 +147,7 @@ function writeInstallSnapshot(writer: Writer, message: InstallSnapshot): void {
 export function readMessage(reader: Reader): Message {
   const at = reader.offset
   const format = reader.u8()
-  if (format !== FORMAT) throw new MalformedError(`message format ${FORMAT} expected, found ${format}`, at)
+  if (format !== FORMAT) throw new MalformedError(`expected message format ${FORMAT}, found ${format}`, at)
   const number = reader.u8()
   const type = TYPE_OF.get(number)
   if (type === undefined) throw new MalformedError(`unknown type of message ${number}`, at + 1)
@@ -186,7 +186,7 @@ function readFields(reader: Reader, type: Message['type'], term: Term): Message 
 function readFlag(reader: Reader): boolean {
   const at = reader.offset
   const flag = reader.u8()
-  if (flag > 1) throw new MalformedError(`0 or 1 expected, found ${flag}`, at)
+  if (flag > 1) throw new MalformedError(`expected 0 or 1, found ${flag}`, at)
   return flag === 1
 }
 
@@ -196,7 +196,7 @@ function readTime(reader: Reader): number {
 }
 
 function finite(time: number, at: number): number {
-  if (!Number.isFinite(time)) throw new MalformedError(`a time expected, found ${time}`, at)
+  if (!Number.isFinite(time)) throw new MalformedError(`expected a time, found ${time}`, at)
   return time
 }
 
@@ -205,7 +205,7 @@ function readCandidate(reader: Reader): Pick<RequestVote, 'lastIndex' | 'lastTer
   const lastTerm = reader.varint()
   const at = reader.offset
   const reason = REASONS[reader.u8()]
-  if (reason === undefined) throw new MalformedError('a reason to campaign, 0 to 2, expected', at)
+  if (reason === undefined) throw new MalformedError('expected a campaign reason from 0 to 2', at)
   return { lastIndex, lastTerm, reason }
 }
 
@@ -241,9 +241,9 @@ function readEntries(reader: Reader, prev: { index: Index; term: Term }, highest
   for (let left = reader.varint(); left > 0; left--) {
     const at = reader.offset
     const entry = readEntry(reader)
-    if (entry.index !== ++index) throw new MalformedError(`entry ${index} expected, found ${entry.index}`, at)
+    if (entry.index !== ++index) throw new MalformedError(`expected entry ${index}, found ${entry.index}`, at)
     if (entry.term < term || entry.term === 0 || entry.term > highestTerm) {
-      throw new MalformedError(`a term of ${term} to ${highestTerm} expected, found ${entry.term}`, at)
+      throw new MalformedError(`expected a term from ${term} to ${highestTerm}, found ${entry.term}`, at)
     }
     finite(entry.clusterTime, at)
     finite(entry.wallTime, at)
@@ -261,7 +261,10 @@ function readAppendResult(reader: Reader, term: Term): AppendEntriesResult {
   const at = reader.offset
   const receivedIndex = reader.varint()
   if (receivedIndex < matchIndex) {
-    throw new MalformedError(`at least ${matchIndex} received expected, found ${receivedIndex}`, at)
+    throw new MalformedError(
+      `expected a received index of at least ${matchIndex}, found ${receivedIndex}`,
+      at,
+    )
   }
   const refusal = readFlag(reader)
     ? { prevIndex: reader.varint(), hintIndex: reader.varint(), hintTerm: reader.varint() }

@@ -41,7 +41,7 @@ export interface TcpOptions {
 }
 
 type Settled = Required<Omit<TcpOptions, 'listen' | 'security' | 'dial'>>
-/** All of them, none undefined. */
+/** The options with their defaults filled in. */
 export type Settings = { readonly [Name in keyof Settled]: number }
 
 const MIB = 1024 * 1024

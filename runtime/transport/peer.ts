@@ -10,15 +10,15 @@ import type { Lane } from './hello.ts'
 import { DialledConnection, type DialFailure, type DialledConnectionOwner } from './dialled-connection.ts'
 import type { TransportContext } from './options.ts'
 import type { Secured } from './security.ts'
-import type { Session } from './session.ts'
+import type { PeerSession } from './session.ts'
 import type { Closing } from './framed-socket.ts'
 
 /** Messages up to this size do not delay a heartbeat. */
 export const SMALL_BYTES = 16 * 1024
 
 export interface PeerOwner extends Pick<DialledConnectionOwner, 'otherRuns'> {
-  up(session: Session): void
-  down(session: Session, closing: Closing): void
+  up(session: PeerSession): void
+  down(session: PeerSession, closing: Closing): void
   lost(): void
   failed(failure: DialFailure): void
 }
@@ -79,18 +79,18 @@ export class Peer {
     this.#control.dial()
   }
 
-  session(lane: Lane): Session | undefined {
+  session(lane: Lane): PeerSession | undefined {
     const { session } = lane === 'control' ? this.#control : this.#bulk
     return session?.isOpen === true ? session : undefined
   }
 
   /** Waits for the connection that the attempt in progress may bring. */
-  async reach(lane: Lane): Promise<Session> {
+  async reach(lane: Lane): Promise<PeerSession> {
     const control = await this.#control.reach()
     return lane === 'control' ? control : this.#bulk.reach()
   }
 
-  #remember({ traffic, dropped }: Session): void {
+  #remember({ traffic, dropped }: PeerSession): void {
     this.#past.sentBytes += traffic.sentBytes
     this.#past.receivedBytes += traffic.receivedBytes
     this.#past.dropped += dropped
@@ -98,7 +98,8 @@ export class Peer {
 
   stats(): PeerStats {
     const open = [this.#control.session, this.#bulk.session].filter((session) => session !== undefined)
-    const sum = (of: (session: Session) => number) => open.reduce((total, session) => total + of(session), 0)
+    const sum = (of: (session: PeerSession) => number) =>
+      open.reduce((total, session) => total + of(session), 0)
     return {
       id: this.id,
       address: this.address,

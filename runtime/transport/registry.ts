@@ -6,14 +6,14 @@ import type { ConcordError } from '../../core/errors.ts'
 import type { Clock, HandshakeInfo } from '../../core/ports.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import type { Lane } from './hello.ts'
-import type { Session } from './session.ts'
+import type { PeerSession } from './session.ts'
 
 export class Registry {
   readonly #clock: Clock
   readonly #maxAccepted: number
-  readonly #sessions = new Map<NodeId, Session[]>()
-  /** In the order in which they came. */
-  readonly #accepted = new Set<Session>()
+  readonly #sessions = new Map<NodeId, PeerSession[]>()
+  /** Sessions that peers have dialled, oldest first. */
+  readonly #accepted = new Set<PeerSession>()
   size = 0
 
   constructor(clock: Clock, maxAccepted: number) {
@@ -22,7 +22,7 @@ export class Registry {
   }
 
   /** An admitted new run of a node ends the connections of the previous one. */
-  add(session: Session): void {
+  add(session: PeerSession): void {
     for (const other of this.#of(session.id)) {
       if (other.hello.runId !== session.hello.runId) other.close('local', new Error('the peer has restarted'))
     }
@@ -30,7 +30,7 @@ export class Registry {
     this.size++
   }
 
-  accepted(session: Session): void {
+  accepted(session: PeerSession): void {
     this.add(session)
     this.#accepted.add(session)
     if (this.#accepted.size > this.#maxAccepted) this.#makeRoom()
@@ -42,7 +42,7 @@ export class Registry {
     victim?.close('local', new Error('too many connections'))
   }
 
-  remove(session: Session): void {
+  remove(session: PeerSession): void {
     const others = this.#of(session.id).filter((other) => other !== session)
     if (others.length === this.#of(session.id).length) return
     if (others.length === 0) this.#sessions.delete(session.id)
@@ -51,7 +51,7 @@ export class Registry {
     this.size--
   }
 
-  #of(id: NodeId): readonly Session[] {
+  #of(id: NodeId): readonly PeerSession[] {
     return this.#sessions.get(id) ?? []
   }
 
@@ -71,7 +71,7 @@ export class Registry {
   }
 
   /** The newest connection that the peer has dialled itself. */
-  acceptedFrom(id: NodeId, lane: Lane): Session | undefined {
+  acceptedFrom(id: NodeId, lane: Lane): PeerSession | undefined {
     return this.#of(id).findLast((session) => session.lane === lane && !session.dialled && session.isOpen)
   }
 

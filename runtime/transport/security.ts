@@ -89,7 +89,8 @@ function withSecret(secret: string, clusterName: string): Secured {
       ...common,
       pskCallback: () => ({ psk, identity }),
       // Only called when the peer has sent a certificate, instead of proving that it has the key.
-      checkServerIdentity: () => new Error('it shows a certificate, and not that it knows cluster.secret'),
+      checkServerIdentity: () =>
+        new Error('it presented a certificate instead of proving that it knows cluster.secret'),
     })),
     credentials: () => ({}),
   }
@@ -135,7 +136,7 @@ function problemWith(socket: tls.TLSSocket, certificate: X509Certificate | undef
   if (purposes === undefined || [SERVER_AUTH, CLIENT_AUTH].every((each) => purposes.includes(each))) {
     return undefined
   }
-  return 'not one of a peer: it must be good for server and for client authentication'
+  return 'not a peer certificate: it must allow both server and client authentication'
 }
 
 /**

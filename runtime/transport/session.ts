@@ -31,7 +31,7 @@ const PROMPT_MS = 20
 const RETIRE_MS = 5000
 const FLUSH_MS = 1000
 
-export interface SessionFacts {
+export interface PeerSessionFacts {
   readonly id: NodeId
   readonly hello: Hello
   readonly lane: Lane
@@ -43,7 +43,7 @@ export interface SessionFacts {
   readonly maxPayloadBytes: number
 }
 
-export class Session implements SessionFacts {
+export class PeerSession implements PeerSessionFacts {
   readonly id: NodeId
   readonly hello: Hello
   readonly lane: Lane
@@ -70,7 +70,7 @@ export class Session implements SessionFacts {
   #silent = 0
   #isRetiring = false
 
-  constructor(wire: FramedSocket, facts: SessionFacts, context: TransportContext) {
+  constructor(wire: FramedSocket, facts: PeerSessionFacts, context: TransportContext) {
     this.id = facts.id
     this.hello = facts.hello
     this.lane = facts.lane
@@ -87,7 +87,7 @@ export class Session implements SessionFacts {
       frame: (kind, payload) => this.#take(kind, payload),
       closed: (closing) => this.#end(closing),
     }
-    this.#look()
+    this.#checkLiveness()
   }
 
   /** Whether it accepts new messages and calls. */
@@ -258,7 +258,8 @@ export class Session implements SessionFacts {
   #wasReceived(reader: Reader): void {
     const count = reader.varint()
     reader.finish()
-    if (!this.#inFlight.received(count)) throw new MalformedError(`${count} messages were never sent`, 0)
+    if (!this.#inFlight.received(count))
+      throw new MalformedError(`the peer acknowledged ${count} messages, more than were sent`, 0)
   }
 
   #serve(reader: Reader): void {
@@ -286,7 +287,7 @@ export class Session implements SessionFacts {
   // ------------------------------------------------------------------------------------ signs of life
 
   /** Checks that data arrives from the peer, and that data for it is sent. Also sends a sign of life. */
-  #look(): void {
+  #checkLiveness(): void {
     const { clock, settings } = this.#context
     const now = clock.monotonicMs()
     if (this.#wire.stalledForMs(now) > settings.stallMs) return this.close('timeout')
@@ -297,7 +298,7 @@ export class Session implements SessionFacts {
     // sent in the meantime (H08).
     else if (this.#silent++ > 0) return this.close('timeout')
     this.#ping(now)
-    this.#timer = clock.after(settings.pingMs, () => this.#look())
+    this.#timer = clock.after(settings.pingMs, () => this.#checkLiveness())
   }
 
   #ping(now: number): void {

@@ -17,7 +17,7 @@ import type {
 import type { Message } from '../../core/raft/message.ts'
 import type { NodeId } from '../../core/raft/types.ts'
 import { addressOf, idOf, isLoopback } from '../../core/base/address.ts'
-import { cannotReach, stoppedError, withDeadline } from './calls.ts'
+import { cannotReach, stoppedError, awaitConnection } from './calls.ts'
 import { FrameWriter } from './frames.ts'
 import { UnidentifiedPeers } from './unidentified-peers.ts'
 import type { Lane } from './hello.ts'
@@ -28,7 +28,7 @@ import { settingsOf, type TcpOptions, type TransportContext } from './options.ts
 import { laneOf, Peer, SMALL_BYTES } from './peer.ts'
 import { Registry } from './registry.ts'
 import { notForNode, type Secured, secure, isForNode } from './security.ts'
-import type { Session } from './session.ts'
+import type { PeerSession } from './session.ts'
 import type { Closing } from './framed-socket.ts'
 
 /**
@@ -164,7 +164,7 @@ class TcpTransport implements Transport {
     })
   }
 
-  #gone(session: Session, closing: Closing): void {
+  #gone(session: PeerSession, closing: Closing): void {
     this.#running?.registry.remove(session)
     if (closing.cause === 'malformed') this.#malformed++
   }
@@ -178,7 +178,7 @@ class TcpTransport implements Transport {
     else if (peer !== undefined) peer.dropped++
   }
 
-  #sessionFor(to: NodeId, peer: Peer | undefined, message: Message): Session | undefined {
+  #sessionFor(to: NodeId, peer: Peer | undefined, message: Message): PeerSession | undefined {
     const lane = laneOf(message)
     const bulk = this.#open(to, peer, 'bulk')
     if (lane === 'bulk') return bulk ?? (isSmall(message) ? this.#open(to, peer, 'control') : undefined)
@@ -189,7 +189,7 @@ class TcpTransport implements Transport {
   }
 
   /** The connection that this node has dialled, or else one that the peer has. */
-  #open(to: NodeId, peer: Peer | undefined, lane: Lane): Session | undefined {
+  #open(to: NodeId, peer: Peer | undefined, lane: Lane): PeerSession | undefined {
     return peer?.session(lane) ?? this.#running?.registry.acceptedFrom(to, lane)
   }
 
@@ -203,17 +203,17 @@ class TcpTransport implements Transport {
     const session = typeof to === 'string' ? this.#toMember(to, request) : this.#toAddress(to.address)
     if (!(session instanceof Promise)) return session.call(request, deadline)
     const what = typeof to === 'string' ? to : to.address
-    return (await withDeadline(this.#clock, what, deadline, session)).call(request, deadline)
+    return (await awaitConnection(this.#clock, what, deadline, session)).call(request, deadline)
   }
 
-  #toMember(id: NodeId, request: Uint8Array): Session | Promise<Session> {
+  #toMember(id: NodeId, request: Uint8Array): PeerSession | Promise<PeerSession> {
     const peer = this.#peers.get(id)
     const lane = request.length > SMALL_BYTES ? 'bulk' : 'control'
     const session = this.#open(id, peer, lane)
     return session ?? peer?.reach(lane) ?? Promise.reject(cannotReach(id, 'it is not a peer of this node'))
   }
 
-  #toAddress(address: string): Session | Promise<Session> {
+  #toAddress(address: string): PeerSession | Promise<PeerSession> {
     const peer = [...this.#peers.values()].find((each) => each.address === address)
     return peer?.session('control') ?? this.#running!.unidentified.reach(address)
   }
@@ -260,7 +260,7 @@ class TcpTransport implements Transport {
   }
 }
 
-/** Small enough for the other connection, while the one for such messages is still being made. */
+/** Whether a bulk message may use the control connection while the bulk connection is being established. */
 function isSmall(message: Message): boolean {
   if (message.type !== 'appendEntries') return false
   return message.entries.reduce((sum, { data }) => sum + data.length + 64, 0) <= SMALL_BYTES

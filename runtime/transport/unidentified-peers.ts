@@ -9,7 +9,7 @@ import { cannotReach } from './calls.ts'
 import { DialledConnection, type DialFailure, type DialledConnectionOwner } from './dialled-connection.ts'
 import type { TransportContext } from './options.ts'
 import type { Secured } from './security.ts'
-import type { Session } from './session.ts'
+import type { PeerSession } from './session.ts'
 
 const MAX_PEERS = 256
 
@@ -36,20 +36,21 @@ export class UnidentifiedPeers {
     this.#owner = owner
   }
 
-  reach(address: string): Promise<Session> {
+  reach(address: string): Promise<PeerSession> {
     if (!this.#peers.has(address) && this.#peers.size >= MAX_PEERS) {
       return Promise.reject(
         new ConcordError('OVERLOADED', `requests to ${MAX_PEERS} other addresses are in progress`),
       )
     }
     const known = this.#peers.get(address)
-    if (known !== undefined && this.#isOutdated(known)) this.#end(address, known, 'it is looked up anew')
+    if (known !== undefined && this.#isOutdated(known))
+      this.#end(address, known, 'the address is being resolved again')
     const peer = this.#peers.get(address) ?? this.#dial(address)
     this.#keep(address, peer)
     return peer.connection.reach()
   }
 
-  /** DNS may have led to another node, which keeps the connection open for as long as it is asked. */
+  /** DNS may have led to another node, which would keep the connection open for as long as it gets requests. */
   #isOutdated({ connection, sinceMs }: UnidentifiedPeer): boolean {
     const { clock, settings } = this.#context
     return connection.isIdle && clock.monotonicMs() - sinceMs > settings.idleMs

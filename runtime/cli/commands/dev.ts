@@ -28,7 +28,7 @@ export async function dev(cli: Cli, options: Options): Promise<number> {
     const dir = resolve(options.dir ?? '.concord-dev')
     directory = await takeDirectory(dir, count, options.fresh === true)
     const file = cli.config === undefined ? await locateConfig(process.cwd()) : resolve(cli.config)
-    return await new Session(cli, directory).run(file)
+    return await new DevSession(cli, directory).run(file)
   } catch (error) {
     process.stderr.write(`${sentenceOf(error, { verb: 'dev' })}\n`)
     return nodeExitCodeOf(error)
@@ -42,10 +42,10 @@ function countOf(text: string): number {
   throw new CliError('USAGE', `--nodes: found ${JSON.stringify(text)}, expected a number from 1 to 9`)
 }
 
-/** The module that a node's process runs: beside this one, and compiled if this one is. */
+/** The entry module of a node's process: `.ts` in the source, `.js` in the build. */
 const MODULE = fileURLToPath(new URL(import.meta.url.replace(/dev(\.[jt]s)$/, 'dev-node$1')))
 
-class Session {
+class DevSession {
   readonly #cli: Cli
   readonly #directory: DevDirectory
   readonly #names: readonly string[]
@@ -168,7 +168,7 @@ class Session {
     else this.#screen.line(text)
   }
 
-  /** For people: not data. */
+  /** A message for the user, separate from the data on stdout. */
   #note(text: string): void {
     if (this.#screen === undefined) this.#cli.hint(text)
     else this.#screen.line(text)

@@ -99,7 +99,7 @@ function writerOf(node: RemoteStore, { overwrite, dryRun }: ImportFlags): Write 
     return async (lines) => {
       if (isFree) return
       const found = await node.getMany(lines.map(({ put }) => put.key))
-      refuseFirst(lines, (at) => found[at] !== undefined)
+      checkNoneExists(lines, (at) => found[at] !== undefined)
     }
   }
   if (isFree) return async (lines) => void (await node.putMany(lines.map(({ put }) => put)))
@@ -110,11 +110,11 @@ function writerOf(node: RemoteStore, { overwrite, dryRun }: ImportFlags): Write 
       failure: lines.map(({ put: { key } }) => ({ op: 'get', key })),
     }
     const { succeeded, results } = await node.txn(request)
-    if (!succeeded) refuseFirst(lines, (at) => 'entry' in results[at]! && results[at].entry !== undefined)
+    if (!succeeded) checkNoneExists(lines, (at) => 'entry' in results[at]! && results[at].entry !== undefined)
   }
 }
 
-function refuseFirst(lines: readonly Line[], isThere: (at: number) => boolean): void {
+function checkNoneExists(lines: readonly Line[], isThere: (at: number) => boolean): void {
   const found = lines.find((_, at) => isThere(at))
   if (found === undefined) return
   throw new CliError(

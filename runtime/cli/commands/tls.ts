@@ -3,12 +3,13 @@
  * the certificates that it signed. Keys are readable by their owner only, and no file is overwritten without
  * confirmation.
  */
-import { X509Certificate, randomUUID } from 'node:crypto'
-import fs, { readFile, rename, stat, writeFile } from 'node:fs/promises'
+import { X509Certificate } from 'node:crypto'
+import fs, { readFile, stat } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
 import { inShell } from '../../../core/base/in-shell.ts'
 import { makeDirectory } from '../../../core/base/make-directory.ts'
 import { systemPorts } from '../../open/system-ports.ts'
+import { replaceFile } from '../../replace-file.ts'
 import { type Cli, whole } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { createAuthority, isAddress, issue as sign, type Issued, type Validity } from './x509.ts'
@@ -104,14 +105,8 @@ async function mayWrite(cli: Cli, files: Issued, loss: string): Promise<void> {
 /** Replaces each file atomically; the key is never readable by other users. */
 async function write(files: Issued, issued: Issued): Promise<void> {
   await makeDirectory(dirname(files.key), fs)
-  for (const [file, text, mode] of [
-    [files.key, issued.key, 0o600],
-    [files.cert, issued.cert, 0o644],
-  ] as const) {
-    const fresh = `${file}.${randomUUID()}.tmp`
-    await writeFile(fresh, text, { mode, flag: 'wx' })
-    await rename(fresh, file)
-  }
+  await replaceFile(files.key, issued.key, { mode: 0o600 })
+  await replaceFile(files.cert, issued.cert, { mode: 0o644 })
 }
 
 function printIssued(cli: Cli, { cert, key }: Issued, { untilMs }: Pick<Validity, 'untilMs'>): void {

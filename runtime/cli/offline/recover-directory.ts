@@ -42,7 +42,7 @@ const buildingDir = (dir: string): string => join(dir, 'recovering')
 const beforeDir = (dir: string, clusterId: string): string => join(dir, `before-${clusterId}`)
 
 /** The end of the log in this directory: position and times of the last entry, and the membership at that point. */
-export function standing({ content, snapshots, log }: Examined): SnapshotMeta {
+export function endOfLog({ content, snapshots, log }: Examined): SnapshotMeta {
   const newest = snapshots.at(-1)
   const { clusterId, founding } = content!.identity
   const start = newest?.meta ?? beginning(clusterId === '' ? null : founding)
@@ -60,7 +60,7 @@ export async function recoverDirectory(dir: string, examined: Examined): Promise
   assert(content !== undefined && log !== undefined, 'identity and log were read before the recovery')
   assert(machine !== undefined && machine !== null, 'the state was read completely before the recovery')
   const building = buildingDir(dir)
-  const old = standing(examined)
+  const old = endOfLog(examined)
   machine.revision += REVISIONS
   const storage = await openFileStorage({ dir: building, name: content.identity.name, ...systemPorts })
   let isWhole = false
@@ -117,7 +117,7 @@ function addressOf({ members }: Membership, name: string): string {
 async function verify(building: string, machine: Machine): Promise<void> {
   const { loaded, problems } = await examine(building, async () => [...machine.slices.values()])
   if (problems[0] !== undefined) throw problems[0]
-  assert(loaded?.state?.hash === stateHash(machine), 'what was written is what was meant')
+  assert(loaded?.state?.hash === stateHash(machine), 'the recovered directory has the intended state')
 }
 
 /** Finishes a recovery that was interrupted after the old identity was moved; undefined when there is none. */
@@ -153,7 +153,7 @@ export function steps(dir: string, before: string): readonly (readonly [from: st
 async function swap(dir: string, slices: readonly Slice[]): Promise<Recovered> {
   const building = buildingDir(dir)
   const fresh = await readIdentity(nodeDisk, building)
-  assert(fresh !== undefined, 'a directory is swapped for one that is whole')
+  assert(fresh !== undefined, 'the replacement directory is complete')
   const { clusterId } = fresh.identity
   const before = beforeDir(dir, clusterId)
   await nodeDisk.makeDir(before)

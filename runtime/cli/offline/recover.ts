@@ -10,7 +10,7 @@ import { onDirectory } from './directory-command.ts'
 import { type Examined, examine, isInDoubt, slicesAt } from './examine.ts'
 import { CliError, COMMAND, EXIT } from '../failure.ts'
 import { checkMembersAreDown } from './recover-peers.ts'
-import { type Recovered, recoverDirectory, resumeRecovery, standing } from './recover-directory.ts'
+import { type Recovered, recoverDirectory, resumeRecovery, endOfLog } from './recover-directory.ts'
 import { facts } from '../text.ts'
 
 export const recover = (
@@ -40,18 +40,18 @@ async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<R
     const why = `its state needs plugin ${plugin} ${found}, which no config here has`
     throw new ConcordError('SLICE_MISSING', why)
   }
-  const last = standing(examined)
-  refuse(dir, examined, last)
+  const last = endOfLog(examined)
+  checkRecoverable(dir, examined, last)
   const others = othersOf(examined, last)
   const silent = await checkMembersAreDown(cli, examined.content!.identity, others, unasked)
-  cli.hint(facts(prospect(dir, examined, last, silent)))
+  cli.hint(facts(recoveryPreview(dir, examined, last, silent)))
   const names = others.map(({ name }) => name).join(', ')
   await cli.confirm(`make ${examined.content!.identity.name} a cluster by itself, without ${names}?`)
   return recoverDirectory(dir, examined)
 }
 
 /** @throws when the directory cannot be recovered, or need not be. */
-function refuse(dir: string, { content }: Examined, { membership }: SnapshotMeta): void {
+function checkRecoverable(dir: string, { content }: Examined, { membership }: SnapshotMeta): void {
   const { name, incarnation, clusterId } = content!.identity
   const id = `${name}/${incarnation}`
   if (clusterId === '')
@@ -74,7 +74,7 @@ const IN_DOUBT =
   'the machine went down with storage.fsync other than "always": writes that this node acknowledged may be missing. ' +
   'If a majority of the voters can run, start them with --accept-loss instead: the cluster goes on, nothing else is lost'
 
-function prospect(
+function recoveryPreview(
   dir: string,
   examined: Examined,
   { index, term, wallTime, membership }: SnapshotMeta,

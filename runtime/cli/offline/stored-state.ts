@@ -128,7 +128,7 @@ function applyAll(
       return { state: before, needs, problems: found, machine: null }
     }
   }
-  const all = [...problems, ...doubled(machine)]
+  const all = [...problems, ...uniqueViolations(machine)]
   return { state: stateOf(machine), needs: null, problems: all, machine: all.length === 0 ? machine : null }
 }
 
@@ -141,7 +141,7 @@ function restoredBy(machine: Machine, entry: Entry, history: SliceHistory): Rest
 }
 
 /** Indexes are built from the keys at load, so the only possible damage is two keys that violate a unique index. */
-const doubled = (machine: Machine): ConcordError[] =>
+const uniqueViolations = (machine: Machine): ConcordError[] =>
   [...duplicateKeys(machine)].map(({ index, keys: [key, other] }) => {
     const text = `${JSON.stringify(key)} and ${JSON.stringify(other)} have the same value, and the index ${JSON.stringify(index)} is unique`
     return new ConcordError('CORRUPTED', text, { details: { index, key, other } })

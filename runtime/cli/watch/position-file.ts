@@ -1,5 +1,6 @@
 /** Stores the position of a watch with `--state` between two runs. */
-import { open, readFile, rename, rm } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
+import { replaceFile } from '../../replace-file.ts'
 import { CliError } from '../failure.ts'
 
 const FORMAT = 'concord-watch/1'
@@ -35,18 +36,9 @@ export async function readPosition(file: string): Promise<Position | undefined> 
 
 /** Replaces the file as a whole: after a crash it has the old position or the new one. */
 export async function writePosition(file: string, position: Position): Promise<void> {
-  const fresh = `${file}.${process.pid}.tmp`
   try {
-    const handle = await open(fresh, 'w')
-    try {
-      await handle.writeFile(`${JSON.stringify({ format: FORMAT, ...position })}\n`)
-      await handle.sync()
-    } finally {
-      await handle.close()
-    }
-    await rename(fresh, file)
+    await replaceFile(file, `${JSON.stringify({ format: FORMAT, ...position })}\n`, { flush: true })
   } catch (error) {
-    await rm(fresh, { force: true }).catch(() => undefined)
     throw new CliError('USAGE', `--state: ${file} cannot be written: ${(error as Error).message}`)
   }
 }

@@ -44,7 +44,7 @@ const isOfKubernetes = (name: string, value: string | undefined) =>
 
 export interface EnvironmentLayers {
   readonly layers: readonly ConfigLayer[]
-  /** Problems of values that are invalid JSON or have duplicate members. */
+  /** Problems of values that are invalid JSON or have duplicate fields. */
   readonly problems: readonly Problem[]
   readonly warnings: readonly string[]
 }

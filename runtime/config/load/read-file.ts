@@ -43,7 +43,7 @@ export async function readConfig(path: string): Promise<Tree> {
   try {
     if (scripts.includes(extension)) ({ value } = await importFresh(file))
     else value = parse(extension, file, text)
-    if (extension === '.json' && basename(file) !== 'package.json') refuseDuplicates(file, text)
+    if (extension === '.json' && basename(file) !== 'package.json') checkNoDuplicates(file, text)
   } catch (cause) {
     throw ConcordError.is(cause) ? cause : notLoaded(file, reasonOf(file, text, cause), cause)
   }
@@ -58,8 +58,8 @@ export async function readConfig(path: string): Promise<Tree> {
 const parse = (extension: string, file: string, text: string): unknown =>
   text.trim() === '' ? undefined : defaultLoaders[extension as '.json'](file, text)
 
-/** Refuses duplicate members, of which JSON.parse keeps the last one. The YAML parser refuses them itself. */
-function refuseDuplicates(file: string, text: string): void {
+/** Refuses duplicate fields, of which JSON.parse keeps the last one. The YAML parser refuses them itself. */
+function checkNoDuplicates(file: string, text: string): void {
   const flaw = duplicateIn(text)
   if (flaw === undefined) return
   const line = text.slice(0, flaw.at).split('\n').length

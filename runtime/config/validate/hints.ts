@@ -76,7 +76,7 @@ export function inObject(data: unknown, schema: Schema): string {
 
 /** For an instance of a class where options are expected: the application's logger is often given as `log`. */
 export const instanceHint = (keys: readonly string[]): string =>
-  keys.join('.') === 'log' ? ' A pino logger belongs into log.logger: { log: { logger } }.' : ''
+  keys.join('.') === 'log' ? ' A pino logger belongs in log.logger: { log: { logger } }.' : ''
 
 /** For a list where an object of named values is expected, such as the addresses of the members. */
 function byName(data: readonly unknown[], schema: Schema): string {

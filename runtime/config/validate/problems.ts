@@ -77,7 +77,7 @@ export function problemsOf(
 }
 
 /**
- * Reduces the errors of one value to those that say most: of an instance, such as a logger, one for all of its members;
+ * Reduces the errors of one value to those that say most: of an instance, such as a logger, one for all of its fields;
  * of an option that has a list of words, the one with the list; of a union that did not match, those of its object
  * branch when an object was given, otherwise a single one for the whole union.
  */

@@ -34,7 +34,7 @@ export async function readHeader(
   const header = await readAt(file, 0, bytes)
   if (header === undefined || !isIntact(header)) return undefined
   const version = header.readUInt32LE(8)
-  if (version > VERSION) throw newerFormat(path, `change log format ${VERSION} expected, found ${version}`)
+  if (version > VERSION) throw newerFormat(path, `expected change log format ${VERSION}, found ${version}`)
   if (version !== VERSION) return undefined
   const reader = new Reader(header, FIXED_HEADER_BYTES)
   return { clusterId: reader.utf8(), incarnation: reader.utf8(), bytes }

@@ -29,7 +29,7 @@ export async function prepareDirectory(disk: Disk, dir: string): Promise<void> {
   const found = octal(mode)
   throw new ConcordError(
     'INVALID_OPTION',
-    `storage.dir ${dir} has mode ${found}, others may write to it; 700 expected`,
+    `storage.dir ${dir} has mode ${found}, others may write to it; expected 700`,
     {
       details: { field: 'storage.dir', found, expected: '700' },
     },
@@ -45,7 +45,7 @@ export async function groupWarning(dir: string): Promise<string | undefined> {
   if ((mode & GROUP_MAY_WRITE) === 0) return undefined
   const isInPod = process.env['KUBERNETES_SERVICE_HOST'] !== undefined
   if (isInPod && (mode & SET_GROUP_ID) !== 0) return undefined
-  return `storage.dir ${dir} has mode ${octal(mode)}, all users of group ${gid} may write to it; 700 expected`
+  return `storage.dir ${dir} has mode ${octal(mode)}, all users of group ${gid} may write to it; expected 700`
 }
 
 /** Creates the subdirectories durably, and deletes files that a crash left incomplete. */
@@ -60,9 +60,9 @@ export async function sweepDirectory(disk: Disk, dir: string): Promise<void> {
 }
 
 /** Refuses the directory of another program before anything is written there. */
-export async function refuseForeignDirectory(disk: Disk, dir: string): Promise<void> {
+export async function checkNotForeign(disk: Disk, dir: string): Promise<void> {
   const names = await disk.list(dir)
-  if (names?.some(isOwn) === false) await refuseForeignFiles(disk, dir)
+  if (names?.some(isOwn) === false) await checkNoForeignFiles(disk, dir)
 }
 
 /**
@@ -80,16 +80,12 @@ export async function identify(
     if (found.identity.quarantine !== undefined) throw quarantined(dir, found.identity.quarantine)
     if (found.identity.name === name) return found
     const theirs = found.identity.name
-    throw new ConcordError(
-      'IDENTITY_MISMATCH',
-      `${dir} is the data of node ${theirs}, this is node ${name}`,
-      {
-        details: { field: 'node.id', found: name, expected: theirs },
-      },
-    )
+    throw new ConcordError('IDENTITY_MISMATCH', `${dir} belongs to node ${theirs}, but node.id is ${name}`, {
+      details: { field: 'node.id', found: name, expected: theirs },
+    })
   }
-  await refuseMissingIdentity(disk, dir)
-  await refuseForeignFiles(disk, dir)
+  await checkNoOrphanedData(disk, dir)
+  await checkNoForeignFiles(disk, dir)
   const identity: Identity = {
     clusterId: '',
     name,
@@ -111,7 +107,7 @@ export function quarantined(dir: string, why: string): ConcordError {
  * Refuses a directory with foreign files, such as a project's own directory. `lost+found` and hidden files are allowed:
  * a new volume may contain them.
  */
-async function refuseForeignFiles(disk: Disk, dir: string): Promise<void> {
+async function checkNoForeignFiles(disk: Disk, dir: string): Promise<void> {
   const found = (await disk.list(dir))?.find((name) => !isOwn(name) && !/^(?:\.|lost\+found$)/.test(name))
   if (found === undefined) return
   if (isBackup(found)) throw noData(dir, found)
@@ -134,7 +130,7 @@ function noData(dir: string, found: string): ConcordError {
 }
 
 /** A log or snapshots without an identity are existing data, not a new directory. */
-async function refuseMissingIdentity(disk: Disk, dir: string): Promise<void> {
+async function checkNoOrphanedData(disk: Disk, dir: string): Promise<void> {
   for (const part of [logDir(dir), snapshotDir(dir)]) {
     const [name] = (await disk.list(part)) ?? []
     if (name === undefined) continue

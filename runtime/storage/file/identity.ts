@@ -20,7 +20,7 @@ export interface Identity {
   readonly incarnation: string
   /** Empty until the node has founded or joined a cluster; then the id of `founding`. */
   readonly clusterId: string
-  /** The founding that this node has accepted, which later is that of its cluster. */
+  /** The founding that this node has accepted; once the cluster is founded, the cluster's own. */
   readonly founding: Founding | null
   /** See `IdentityStore`. */
   readonly clusterName?: string | undefined
@@ -84,26 +84,29 @@ const checksum = (body: string): string => crc32(body).toString(16).padStart(8, 
 
 /** Throws `CORRUPTED`, and `UNSUPPORTED` for a newer format. */
 export function decodeIdentity(bytes: Buffer, path: string): IdentityFile {
-  const refuse = (offset: number, problem: string): ConcordError => corrupted({ file: path, offset, problem })
+  const damageAt = (offset: number, problem: string): ConcordError =>
+    corrupted({ file: path, offset, problem })
   const text = bytes.toString('utf8')
   const split = text.indexOf('\n') + 1
   const body = text.slice(split)
-  if (text.slice(0, split) !== `{"crc32": "${checksum(body)}"}\n`) throw refuse(0, 'the checksum is wrong')
+  if (text.slice(0, split) !== `{"crc32": "${checksum(body)}"}\n`) throw damageAt(0, 'the checksum is wrong')
   let value: unknown
   try {
     value = JSON.parse(body)
   } catch (error) {
-    throw refuse(split, `invalid JSON: ${(error as Error).message}`)
+    throw damageAt(split, `invalid JSON: ${(error as Error).message}`)
   }
   const { format, ...content } = (isObject(value) ? value : {}) as unknown as IdentityFile & {
     format?: unknown
   }
   if (format !== FORMAT) {
-    const problem = `identity format ${FORMAT} expected, found ${String(format)}`
-    throw typeof format === 'number' && format > FORMAT ? newerFormat(path, problem) : refuse(split, problem)
+    const problem = `expected identity format ${FORMAT}, found ${String(format)}`
+    throw typeof format === 'number' && format > FORMAT
+      ? newerFormat(path, problem)
+      : damageAt(split, problem)
   }
   const wrong = wrongField(content)
-  if (wrong !== undefined) throw refuse(split, `${wrong} is missing or invalid`)
+  if (wrong !== undefined) throw damageAt(split, `${wrong} is missing or invalid`)
   return content
 }
 

@@ -2,6 +2,7 @@
  * A disk that waits while the process or the machine has reached its limit of open files. This is temporary: an application
  * may run out of descriptors in a burst of connections. Meanwhile `isWaiting` makes the node refuse new commands.
  */
+import { Backoff } from '../../../core/base/time.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
 import { type Disk, isOutOfDescriptors } from './disk.ts'
 
@@ -44,7 +45,8 @@ export class RetryingDisk implements Disk {
   }
 
   async #retried<R>(act: () => Promise<R>): Promise<R> {
-    for (let delayMs = FIRST_MS; ; delayMs = Math.min(LAST_MS, delayMs * 2)) {
+    const backoff = new Backoff(FIRST_MS, LAST_MS)
+    for (;;) {
       try {
         return await act()
       } catch (error) {
@@ -55,7 +57,7 @@ export class RetryingDisk implements Disk {
           this.#waits.delete(wake)
           resolve()
         }
-        this.#waits.set(wake, this.#clock.after(delayMs, wake))
+        this.#waits.set(wake, this.#clock.after(backoff.next(), wake))
       })
     }
   }

@@ -8,6 +8,7 @@
  */
 import { dirname, join } from 'node:path'
 
+import { Backoff } from '../../../core/base/time.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, LogRoom, Timer } from '../../../core/ports.ts'
 import { type Disk, diskFull, errorCode, isDiskFull, writeAll } from './disk.ts'
@@ -91,7 +92,7 @@ export class Space {
   #closed = false
   #working: Promise<void> | undefined
   #retry: Timer | undefined
-  #retryMs = RETRY_FIRST_MS
+  readonly #backoff = new Backoff(RETRY_FIRST_MS, RETRY_LAST_MS)
   #wake: (() => void) | undefined
   #zeros: Buffer | undefined
 
@@ -388,7 +389,7 @@ export class Space {
         await this.#measure()
       }
       this.#full = false
-      this.#retryMs = RETRY_FIRST_MS
+      this.#backoff.reset()
     } catch (error) {
       if (isDiskFull(error)) {
         this.#full = true
@@ -424,11 +425,10 @@ export class Space {
 
   #retryLater(): void {
     if (this.#closed || this.#retry !== undefined) return
-    this.#retry = this.#options.clock.after(this.#retryMs, () => {
+    this.#retry = this.#options.clock.after(this.#backoff.next(), () => {
       this.#retry = undefined
       this.work()
     })
-    this.#retryMs = Math.min(RETRY_LAST_MS, this.#retryMs * 2)
   }
 
   #cancelRetry(): void {

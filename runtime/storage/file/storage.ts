@@ -14,13 +14,7 @@ import type {
   SnapshotStore,
 } from '../../../core/ports.ts'
 import { bootId } from './boot.ts'
-import {
-  groupWarning,
-  identify,
-  prepareDirectory,
-  refuseForeignDirectory,
-  sweepDirectory,
-} from './directory.ts'
+import { groupWarning, identify, prepareDirectory, checkNotForeign, sweepDirectory } from './directory.ts'
 import { checkChangeFormat } from './change-file.ts'
 import { FileChanges } from './change-store.ts'
 import { type Disk, isDiskFull, nodeDisk, statFile } from './disk.ts'
@@ -125,7 +119,7 @@ export async function openFileStorage(options: FileStorageOptions): Promise<File
   try {
     await host.prepare(options.dir)
     const dir = (await host.realPath?.(options.dir)) ?? options.dir
-    await refuseForeignDirectory(host.disk, dir)
+    await checkNotForeign(host.disk, dir)
     lock = await host.lock(dir)
     const content = await identify(host.disk, dir, options.name, options)
     await checkChangeFormat(host.disk, dir)

@@ -14,7 +14,7 @@ import type { OpenSegment } from './log/open-segment.ts'
 const INTERVAL_MS = 1000
 /** A repair waits this long: new files would make an `rm -r` fail that is still in progress. */
 const REPAIR_DELAY_MS = 250
-/** Of a longer list of files, each check takes the next part. */
+/** Maximum number of files in one check; the next check continues with the rest. */
 const FILES_PER_CHECK = 64
 /** Covers the commit record at the end of a batch, which is never all zeros. */
 const SAMPLE_BYTES = 32

@@ -8,11 +8,12 @@
  */
 import { createHook } from 'node:async_hooks'
 import { pino } from 'pino'
+import { sleep } from '../../../core/base/time.ts'
 import { systemPorts } from '../../open/system-ports.ts'
 
 /** Sockets take a moment to close. */
 const GRACE_MS = 1000
-const LOOK_MS = 10
+const POLL_MS = 10
 const STDERR = 2
 /** Timers are tracked separately; the other two always exist for short times. */
 const NOT_HANDLES: ReadonlySet<string> = new Set(['Timeout', 'Immediate', 'TickObject'])
@@ -48,7 +49,7 @@ export class Inventory {
     const since = systemPorts.clock.monotonicMs()
     let left = this.#difference()
     while (left.length > 0 && systemPorts.clock.monotonicMs() - since < GRACE_MS) {
-      await new Promise<void>((done) => void systemPorts.clock.after(LOOK_MS, done, { keepAlive: true }))
+      await sleep(systemPorts.clock, POLL_MS)
       left = this.#difference()
     }
     this.#hook.disable()

@@ -77,7 +77,7 @@ async function appendTo(
 const NOTHING_OF = Uint8Array.of(5, 1, 1)
 const FROM_THE_FUTURE = Uint8Array.of(3, 99, 1, 0)
 
-test('loads the snapshot and the log behind it: revision, keys and state hash are those of the node', async (t) => {
+test('rebuilds the revision, keys and state hash of the node', async (t) => {
   const cwd = await temporary(t)
   const run = commands(t, cwd)
   const { revision, keys, stateHash, lastIndex } = await filled(t, cwd)
@@ -171,7 +171,7 @@ test('a damaged log is reported with the readable part of each segment', async (
   assert.match(stdout, /^readable +segment-\d+\.log up to entry \d+$/m)
 })
 
-test('every entry that cannot be decoded is reported with its file; the state is the one before the first of them', async (t) => {
+test('reports each undecodable entry with its file', async (t) => {
   const cwd = await temporary(t)
   const run = commands(t, cwd)
   const { lastIndex, revision, stateHash } = await filled(t, cwd)
@@ -193,7 +193,7 @@ test('every entry that cannot be decoded is reported with its file; the state is
   assert.equal((await fsck(run, '--no-load')).code, 0, 'the files themselves are sound')
 })
 
-test('entries of a newer Concord are no damage: the error says what can read them, exit code 2', async (t) => {
+test('entries of a newer version are not damage: exit code 2', async (t) => {
   const cwd = await temporary(t)
   const { lastIndex } = await filled(t, cwd)
   await append(join(cwd, 'data'), lastIndex + 1, FROM_THE_FUTURE)
@@ -208,7 +208,7 @@ test('entries of a newer Concord are no damage: the error says what can read the
   )
 })
 
-test('state that needs a plugin is no damage: it is loaded with a config that has the plugin, or the plugin is named', async (t) => {
+test('a missing plugin is named, not reported as damage', async (t) => {
   const cwd = await temporary(t)
   const run = commands(t, cwd)
   await writeFile(
@@ -244,7 +244,7 @@ test('state that needs a plugin is no damage: it is loaded with a config that ha
   assert.deepEqual([code, report.needs, report.state?.hash], [0, null, hash])
 })
 
-test('a slice that throws is reported as an error of its plugin, with the entry, not as damage', async (t) => {
+test('a throwing slice is a plugin error, not damage', async (t) => {
   const cwd = await temporary(t)
   const module = (body: string): Promise<void> =>
     writeFile(

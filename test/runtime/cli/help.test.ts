@@ -157,6 +157,15 @@ test('errors that name options of the API name the flags here', () => {
   assert.match(sentenceOf(locked, { verb: 'dev' }), /Try: --dir PATH/)
 })
 
+test('`option: true` becomes a flag only if the verb has that flag', () => {
+  const said = (message: string, ...flags: string[]) =>
+    sentenceOf(new ConcordError('INVALID_ARGUMENT', message), { flags }).replace('INVALID_ARGUMENT: ', '')
+  assert.equal(said('use all: true, or dryRun: true', '--all', '--dry-run'), 'use --all, or --dry-run.')
+  for (const text of ['use force: true.', 'found "all: true".', 'write { all: true }.', 'set a.all: true.']) {
+    assert.equal(said(text, '--all'), text)
+  }
+})
+
 test('the advice for diverged data can be run as it is printed', () => {
   const error = new ConcordError('DIVERGED', 'no')
   const where = { verb: 'start', dir: '/srv/my data', again: ' --config c.json' }

@@ -6,7 +6,7 @@ import { systemPorts } from '../../../runtime/open/system-ports.ts'
 import { temporary } from '../../support/node.ts'
 import { commands } from './command.ts'
 
-test('a verb, an option or an endpoint in the words of another tool is refused with the ones here', async (t) => {
+test('names from other tools get a suggestion', async (t) => {
   const run = commands(t, await temporary(t))
   const cases: [args: string[], says: RegExp][] = [
     [['help', 'set'], /^USAGE: unknown verb "set"\. Did you mean "put"\?/],

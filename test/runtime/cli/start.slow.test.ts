@@ -75,7 +75,7 @@ describe('concord start', () => {
     }
   })
 
-  test('with a config for several nodes, --data says which node it is once that has run there', async (t) => {
+  test('--data selects the node of a shared config', async (t) => {
     const cwd = await temporary(t)
     const members = { n1: '127.0.0.1:1', n2: '127.0.0.1:2' }
     const cluster = { name: 'app', members, listen: '127.0.0.1:0', secret: 'sixteen letters!' }
@@ -167,7 +167,7 @@ describe('concord start', () => {
     assert.equal(stderr.match(/SIGINT: the node is finishing/g)?.length, 1)
   })
 
-  test('keeps running when nobody reads its output, and stops on a signal', async (t) => {
+  test('survives a closed stdout, and stops on a signal', async (t) => {
     const cwd = await temporary(t)
     const node = launch(t, ['start'], { cwd })
     node.child.stdout!.destroy()
@@ -237,7 +237,7 @@ describe('concord start', () => {
     await owned.close()
     const foreign = await run(['start'])
     assert.equal(foreign.code, 2)
-    assert.match(foreign.stderr, /IDENTITY_MISMATCH: .*is the data of node other, this is node n1/)
+    assert.match(foreign.stderr, /IDENTITY_MISMATCH: .*belongs to node other, but node\.id is n1/)
   })
 
   test('damage: start and fsck report the place, exit code 3', async (t) => {
@@ -309,7 +309,7 @@ describe('where a node listens', () => {
     assert.equal(existsSync(join(data, 'endpoint')), false)
   })
 
-  test('nowhere else: a node in memory has no socket, and connect() names the config that says so', async (t) => {
+  test('nowhere else: an in-memory node has no socket', async (t) => {
     const cwd = await temporary(t)
     await writeFile(join(cwd, 'concord.config.json'), '{ "storage": "memory" }')
     const error = await rejection(connect(cwd))

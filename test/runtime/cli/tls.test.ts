@@ -94,7 +94,7 @@ describe('certificates', () => {
   })
 })
 
-test('concord tls creates an authority and certificates that a cluster accepts, and overwrites only with --yes', async (t) => {
+test('concord tls issues usable certificates; overwriting needs --yes', async (t) => {
   const cwd = await temporary(t)
   const run = commands(t, cwd)
   const without = await run(['tls', 'issue', 'n1'])

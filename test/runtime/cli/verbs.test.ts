@@ -433,7 +433,7 @@ cliTest('exit codes for errors of the node: 4, 5, 7, 8, 10', async (t) => {
   t.after(() => node.child.kill('SIGCONT'))
   const stopped = await failure(['put', 'k', '3', '--timeout', '100ms'], 5)
   node.child.kill('SIGCONT')
-  assert.match(stopped, /^CANNOT_CONNECT: something listens there, but: the node does not answer/)
+  assert.match(stopped, /^CANNOT_CONNECT: connected, but the handshake failed: the node does not answer/)
 })
 
 cliTest('usage errors: exit code 2, with a suggestion', async () => {

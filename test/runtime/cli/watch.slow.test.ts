@@ -102,7 +102,7 @@ function assertUsage({ code, stderr }: Ran, why: string): void {
 }
 
 describe('concord watch with a command', { concurrency: 2 }, () => {
-  test('runs it for each change, one run at a time and in order, with the changes as its input', async (t) => {
+  test('runs the command for each change, serially and in order', async (t) => {
     const at = await world(t)
     const { db } = at
     await db.put('a/0', 0)
@@ -156,7 +156,7 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
     await stopped(again)
   })
 
-  test('a failed run ends the watch with its exit code, and the next start begins with the same changes', async (t) => {
+  test('a failed run ends the watch, and is repeated after a restart', async (t) => {
     const at = await world(t)
     const flags = ['--state', 'position']
     const first = at.watch(flags, 'fail')

@@ -45,7 +45,7 @@ test('functions of callers on a node and its clients run once each, with few exc
   await until('the locks are released', () => node.keyLocks.size === 0)
 })
 
-test('a client transaction that only reads, that throws, or whose client disconnects, leaves no turn behind', async (t) => {
+test('read-only, failed and disconnected transactions release their locks', async (t) => {
   const { node, client } = await listening(t)
   const db = await client()
   await db.txn((tx) => tx.get('a'))
@@ -137,7 +137,7 @@ test('requests that wait for locks leave capacity for others of their client', a
   client.end()
 })
 
-test('a client of an earlier version does not wait for locks, and neither does one that sends invalid data', async (t) => {
+test('old clients and invalid requests do not wait for locks', async (t) => {
   const { node, endpoint } = await listening(t)
   const { done, end } = await holder(node, 'n')
   const client = new RawClient(t, endpoint.path)
@@ -155,7 +155,7 @@ test('a client of an earlier version does not wait for locks, and neither does o
   await done
 })
 
-test('with a node of an earlier version, the callers of a client still share locks with each other', async (t) => {
+test('callers share client-side locks with an old node', async (t) => {
   const asked: string[] = []
   let revision = 0
   const dir = await fakeNode(t, ({ id, head }: Message, _, say) => {

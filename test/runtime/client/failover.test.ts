@@ -67,7 +67,7 @@ const error = (code: ErrorCode, outcome: Outcome = 'not-applied', retryable = tr
   new ConcordError(code, code, { outcome, retryable })
 
 const write = { isWrite: true }
-const guarded = { isWrite: true, isGuarded: true }
+const guarded = { isWrite: true, hasRequestId: true }
 
 describe('a call is repeated at the next endpoint', () => {
   test('if it was certainly not applied, whatever it is', async () => {

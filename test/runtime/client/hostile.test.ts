@@ -42,11 +42,11 @@ describe('an invalid message ends only its connection', () => {
     [
       'a request before the hello',
       () => [bytesOf({ head: { method: 'get', key: 'k' } })],
-      /a hello expected/,
+      /expected a hello/,
     ],
-    ['a hello without protocols', () => [bytesOf({ kind: KIND.hello, head: {} })], /a hello expected/],
-    ['a hello that is not an object', () => [bytesOf({ kind: KIND.hello, head: 7 })], /a hello expected/],
-    ['two hellos', () => [hello(), hello()], /a request expected/],
+    ['a hello without protocols', () => [bytesOf({ kind: KIND.hello, head: {} })], /expected a hello/],
+    ['a hello that is not an object', () => [bytesOf({ kind: KIND.hello, head: 7 })], /expected a hello/],
+    ['two hellos', () => [hello(), hello()], /expected a request/],
     ['a request without a method', () => [hello(), bytesOf({ head: { key: 'k' } })], /the head of a request/],
     [
       'an invalid reference to a value',
@@ -191,7 +191,7 @@ describe('limits', () => {
     assert.equal((await Promise.all(calls)).length, 2000)
   })
 
-  test('a client that does not read responses gets no more of them, and does not affect others', async (t) => {
+  test('a client that stops reading does not affect others', async (t) => {
     const node = await listening(t)
     const db = await node.client()
     await db.put('large', 'x'.repeat(100_000))

@@ -45,7 +45,7 @@ async function program(t: TestContext, cwd: string, target: string): Promise<Pro
   return running
 }
 
-test('it waits while nothing changes and while the node is away, and ends behind the loop without closing anything', async (t) => {
+test('a watch keeps its process alive until the loop ends', async (t) => {
   const cwd = await temporary(t)
   const dir = join(cwd, 'data')
   const http = { plugins: { 'event-stream': true, http: { port: 0 } } }

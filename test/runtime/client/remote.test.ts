@@ -409,7 +409,7 @@ describe('connect', () => {
     assert.equal(await db.get('k'), 1)
   })
 
-  test('reports what it looked for, and which part of it exists', async (t) => {
+  test('names the missing directory, config or node', async (t) => {
     const dir = await temporary(t)
     const missing = concordError(await rejection(connect(join(dir, 'nowhere'))))
     assert.deepEqual([missing.code, missing.details?.['exists']], ['CANNOT_CONNECT', false])

@@ -27,7 +27,7 @@ const at = (...revisions: readonly number[]): object[] => revisions.map((revisio
 const error = (code: 'STOPPED' | 'NO_LEADER' | 'OVERLOADED' | 'FORBIDDEN' | 'COMPACTED'): ConcordError =>
   new ConcordError(code, code)
 
-test('it continues however the node, the connection or a proxy has ended it, without a gap or a repeat', async (t) => {
+test('resumes without gaps or repeats after any disconnect', async (t) => {
   const node = await ticking(
     t,
     [at(3), 'break'],
@@ -67,7 +67,7 @@ test('an interrupted snapshot begins again, followed only by the changes after t
   )
 })
 
-test('the client leaves a node without a leader for 10 s, and continues at another one from the same position', async (t) => {
+test('resumes at another node after 10 s without a leader', async (t) => {
   const beat = (revision: number, leaderlessMs: number): object => ({ revision, leaderlessMs })
   const cutOff = [at(3, 4), [beat(4, 9999)], [beat(4, 10_000)]]
   const { db, nodes } = await tickingNodes(t, [cutOff], [[at(4, 5)]])
@@ -93,15 +93,15 @@ test('a permanent error is thrown, with the position at which the stream has end
   }
 })
 
-test('a record that is too large for the client is not requested for ever: the error has its size, and the revision before it', async (t) => {
+test('an oversized record ends the stream with its size and revision', async (t) => {
   const node = await ticking(t, [at(8), 'too large'])
   const thrown = (await rejection(readUntil(node, 9))) as ConcordError
   assert.deepEqual([thrown.code, thrown.details?.['after']], ['CONNECTION_LOST', 8])
-  assert.match(thrown.message, /after revision 8.*a frame of at most 1048576 bytes expected, found 10486\d\d/)
+  assert.match(thrown.message, /after revision 8.*expected a frame of at most 1048576 bytes, found 10486\d\d/)
   assert.ok(node.openings.length <= 5, `fetched ${node.openings.length} times`)
 })
 
-test('a node of a version without heartbeats is asked again without them, unless the caller wants them', async (t) => {
+test('omits optional heartbeats for an old node', async (t) => {
   const refusal = new ConcordError('INVALID_ARGUMENT', 'ticks: found "heartbeatMs"', {
     details: { field: 'heartbeatMs' },
   })
@@ -115,7 +115,7 @@ test('a node of a version without heartbeats is asked again without them, unless
   )
 })
 
-test('a node that opens a stream for a request of the current revision gets a request to close that stream', async (t) => {
+test('closes the stream that an old node opens for a probe', async (t) => {
   const node = await ticking(t, ['nothing'], [at(4)])
   const stream = node.db.ticks()
   await until('the stream is requested', () => node.openings.length === 1)

@@ -44,7 +44,7 @@ test('an incomplete snapshot begins again, whether it was requested or not', () 
   assert.deepEqual(position.input(false), { after: 50 })
 })
 
-test('the client consumes heartbeats, unless the caller has requested them; both use the position in them', () => {
+test('heartbeats advance the position, and are delivered only on request', () => {
   const position = new StreamPosition({})
   const beats = [
     { revision: 5, leaderlessMs: 0 },
@@ -57,7 +57,7 @@ test('the client consumes heartbeats, unless the caller has requested them; both
   assert.deepEqual(taken(wanted, ...beats), beats)
 })
 
-test('a reader that requests few heartbeats gets few, and the client still gets as many as it needs', () => {
+test('a reader gets heartbeats at its own interval', () => {
   const position = new StreamPosition({ heartbeatMs: 12_000 })
   assert.equal(position.input()['heartbeatMs'], 4000)
   const beat = (revision: number) => ({ revision, leaderlessMs: 0 })

@@ -72,7 +72,7 @@ test('the loop continues while its node is closed and opened again', async (t) =
   assert.deepEqual(seen, [...keys(0, 20), 'end'])
 })
 
-test('it continues at another node after a cable is cut, or a node is closed: no change is missing or repeated', async (t) => {
+test('resumes at another node after a cut link or a close', async (t) => {
   const { startAll } = await localCluster(t, ['n1', 'n2', 'n3'], {
     plugins: { http: { port: 0 }, 'event-stream': true },
   })
@@ -128,7 +128,7 @@ test('the time limit of calls does not end a watch, but applies to each opening'
   await watch.return?.()
 })
 
-test('it begins at the call, so writes between the call and the loop are included, awaited or not', async (t) => {
+test('includes writes between the call and the loop', async (t) => {
   const dir = join(await temporary(t), 'data')
   const db = await open(config(dir))
   atEnd(t, () => db.close())
@@ -158,7 +158,7 @@ const WATCH = {
   isResumable: true,
 } as const
 
-test('a hundred watches on one connection do not reduce its calls, and one too many is refused', async (t) => {
+test('open watches do not block calls, and their number is limited', async (t) => {
   const { node, client } = await listening(t, {
     config: { plugins: { 'event-stream': true } },
     operations: { watch: WATCH },
@@ -180,7 +180,7 @@ test('a hundred watches on one connection do not reduce its calls, and one too m
   )
 })
 
-test('at a node without records, changes that exceed a message end the loop, with revision and size', async (t) => {
+test('an oversized batch from an old node ends the watch', async (t) => {
   const { node, client } = await listening(t, {
     config: { plugins: { 'event-stream': true } },
     operations: { watch: WATCH },

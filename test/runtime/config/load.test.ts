@@ -385,7 +385,7 @@ describe('a config that fails while it loads', () => {
     })
   }
 
-  test('an ES module in a package as npm init makes it: the error says what to call the file', async (t) => {
+  test('an ES module in a CommonJS package gets a file name hint', async (t) => {
     for (const text of ["import { sep } from 'node:path'\nexport default { sep }", 'export default {}']) {
       for (const kind of ['ts', 'js']) {
         const name = `concord.config.${kind}`

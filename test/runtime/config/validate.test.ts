@@ -99,11 +99,11 @@ describe('single options', () => {
     [{ timeoutMs: '5_000' }, 'timeoutMs: expected integer (milliseconds), found "5_000". Write 5000.'],
     [
       { log: pino({ level: 'silent' }) },
-      'log: expected a plain object of options, found an instance. A pino logger belongs into log.logger: { log: { logger } }.',
+      'log: expected a plain object of options, found an instance. A pino logger belongs in log.logger: { log: { logger } }.',
     ],
     [
       { log: console },
-      'log: expected a plain object of options, found an instance. A pino logger belongs into log.logger: { log: { logger } }.',
+      'log: expected a plain object of options, found an instance. A pino logger belongs in log.logger: { log: { logger } }.',
     ],
     [
       { plugins: { http: new URL('http://127.0.0.1') } },

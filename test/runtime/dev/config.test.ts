@@ -21,7 +21,7 @@ export default {
   env: { test: { storage: 'memory', plugins: { served: { port: 5000, word: 'tested' } }, cluster: { name: 'tested' } } },
 }`
 
-test('a node of concord dev has the user’s config, with its own name, directory, cluster and ports of plugins', async (t) => {
+test('each dev node gets its own name, directory, cluster and ports', async (t) => {
   const dir = await temporary(t)
   const file = join(dir, 'concord.config.mjs')
   writeFileSync(file, CONFIG)

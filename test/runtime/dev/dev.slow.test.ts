@@ -22,7 +22,7 @@ async function nodeAt(t: TestContext, cwd: string, name: string): Promise<Remote
 }
 
 describe('concord dev', { timeout: 120_000 }, () => {
-  test('three nodes go on without a leader that is killed or cut off, get it back, and leave nothing behind', async (t) => {
+  test('three nodes survive a killed or isolated leader, and clean up', async (t) => {
     const cwd = await temporary(t)
     const dev = session(t, cwd, ['dev'])
     await dev.hear(/3 nodes on this machine\n {2}data +\.concord-dev\/n1/)
@@ -101,7 +101,7 @@ describe('concord dev', { timeout: 120_000 }, () => {
     for (const each of again.said.trim().split('\n')) JSON.parse(each)
   })
 
-  test('an error that prevents the nodes from starting is printed once, and sets the exit code', async (t) => {
+  test('a startup error is printed once and sets the exit code', async (t) => {
     const cwd = await temporary(t)
     writeFileSync(join(cwd, 'concord.config.json'), '{ "storage": { "fsync": "sometimes" } }')
     const run = commands(t, cwd)
@@ -115,7 +115,7 @@ describe('concord dev', { timeout: 120_000 }, () => {
     assert.deepEqual(gone, [])
   })
 
-  test('on a terminal: a table that fits, keys without Enter, and the old settings of the terminal at the end', async (t) => {
+  test('on a terminal: the table fits, keys work, settings are restored', async (t) => {
     if (spawnSync('script', ['--version']).status !== 0) return t.skip('there is no script(1) here')
     const cwd = await temporary(t)
     const line = `stty cols 80; stty -g; '${process.execPath}' '${bin}' dev --nodes 1; echo code $?; stty -g`

@@ -104,7 +104,7 @@ describe('a link', () => {
     await until('the bytes arrive', () => there.heard === 'hello')
   })
 
-  test('that is silent forwards nothing and loses nothing, and new connections reach nobody', async (t) => {
+  test('that is silent holds data back and forwards no new connection', async (t) => {
     const { link, guests, dial, meet } = await street(t)
     const [near, far] = await meet()
     const [leaving, left] = await meet()

@@ -40,7 +40,7 @@ test('the pods of a headless service are found by their SRV records, as they com
   await becomes(discovery, [])
 })
 
-test('the A and AAAA records of a name and the records of a service are merged into one list', async (t) => {
+test('merges A, AAAA and SRV records', async (t) => {
   const server = await startDnsServer(t)
   server.records.set(HOST, [
     { type: 'A', address: '10.0.0.2' },
@@ -146,6 +146,6 @@ test('an invalid lookup is refused by name', () => {
   const servers = ['not an address']
   assert.throws(() => dnsDiscovery({ questions: [{ srv: 'x' }], servers }, systemPorts), {
     code: 'INVALID_OPTION',
-    message: /addresses of DNS servers expected/,
+    message: /expected addresses of DNS servers/,
   })
 })

@@ -144,7 +144,7 @@ test('the number of nodes is limited, even if they know the secret', { skip }, a
   assert.equal(a.candidates().length, 256)
 })
 
-test('an announcement is read back as it was written, and refused after a change of any bit', () => {
+test('an announcement round-trips, and any flipped bit is refused', () => {
   const key = announcementKey(SECRET, 'test')
   const announcement = { cluster: 'test', incarnation: 'n1', address: '[::1]:4100', number: 2 ** 50 }
   const bytes = writeAnnouncement(announcement, key)

@@ -16,7 +16,7 @@ test('an invalid address is refused by name', () => {
   for (const wrong of ['', 'n1', 'n1:0', 'n1:65536', ':4100', '::1:4100', 'a b:1']) {
     assert.throws(() => staticDiscovery(['n1:4100', wrong]), {
       code: 'INVALID_OPTION',
-      message: `host:port expected, found "${wrong}"`,
+      message: `expected host:port, found "${wrong}"`,
     })
   }
   const many = Array.from({ length: 257 }, (_, n) => `n${n}:4100`)

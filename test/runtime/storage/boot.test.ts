@@ -56,7 +56,7 @@ test('without a boot id the boot time decides: a killed process is no reboot', (
   )
 })
 
-test('on a machine that reports nothing every start is in doubt, also after runs of earlier versions', () => {
+test('without a boot id every start is in doubt', () => {
   const mute: Moment = { kernelId: () => '', uptimeMs: hidden, wallMs: () => START }
   assert.equal(bootId(mute), '')
   assert.equal(isInDoubt('', bootId(mute)), true)

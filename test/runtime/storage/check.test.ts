@@ -43,7 +43,7 @@ test('a sound directory has no problems, and its contents are reported', async (
   assert.equal(log!.usedTo, log!.last.end, 'there is no torn tail')
 })
 
-test('damage in a segment and in a snapshot is reported with file and offset, and with the readable part of each segment', async () => {
+test('reports damage with file, offset and the readable part', async () => {
   const disk = await someData(true)
   for (const [file, text] of [
     [/segment-0+1\.log/, '3 3 3 '],

@@ -215,7 +215,7 @@ test('H44: a segment of another incarnation, and an identity of another name, ar
   await assert.rejects(recoverOn(other, { seed: 98 }), { code: 'IDENTITY_MISMATCH' })
   await assert.rejects(recoverOn(disk, { name: 'n2' }), {
     code: 'IDENTITY_MISMATCH',
-    message: /node n1, this is node n2/,
+    message: /node n1, but node\.id is n2/,
   })
 })
 

@@ -56,7 +56,7 @@ for (const code of ['EMFILE', 'ENFILE']) {
   })
 }
 
-test('a start without free descriptors is refused with that reason, and a close does not wait for them', async () => {
+test('without free descriptors, start fails and close does not wait', async () => {
   const limited = limitedDisk()
   const clock = new ManualClock()
   const { storage } = await recoverOn(limited.disk, { clock })

@@ -143,7 +143,7 @@ test('modes keep other users out, and a directory that others can write to is re
 
 test('the directory of another node is refused, with both names', async () => {
   await (await open('n1')).close(false)
-  await assert.rejects(open('n2'), { code: 'IDENTITY_MISMATCH', message: /node n1, this is node n2/ })
+  await assert.rejects(open('n2'), { code: 'IDENTITY_MISMATCH', message: /node n1, but node\.id is n2/ })
   assert.match(readFileSync(join(dir, 'identity.json'), 'utf8'), /"name": "n1"/)
 })
 
@@ -169,7 +169,7 @@ test('a path that is a file is refused', async () => {
   })
 })
 
-test('a directory without permission is refused with its owner, its mode and the user of the process', async () => {
+test('a permission error names owner, mode and user', async () => {
   await (await open()).close(true)
   for (const above of [base, join(base, 'a')]) chmodSync(above, 0o755)
   if (process.geteuid?.() !== 0) chmodSync(dir, 0)
@@ -186,7 +186,7 @@ test('a directory without permission is refused with its owner, its mode and the
   await (await open()).close(true)
 })
 
-test('a segment that cannot be read is refused with its path, the system’s error and a remedy', async () => {
+test('an unreadable segment is reported with path, cause and remedy', async () => {
   const before = await open()
   await before.log.recover(0)
   await before.close(true)
@@ -247,7 +247,7 @@ test('a dangling symbolic link is reported as one, at the end of the path and in
   }
 })
 
-test('a directory with another program’s files is refused and left unchanged; hidden files and lost+found are accepted', async () => {
+test('foreign files are refused, except hidden ones and lost+found', async () => {
   mkdirSync(join(dir, 'lost+found'), { recursive: true, mode: 0o700 })
   chmodSync(dir, 0o700)
   writeFileSync(join(dir, '.keep'), '')

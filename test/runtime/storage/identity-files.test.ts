@@ -57,7 +57,7 @@ test('identity.json contains what an earlier version needs: the node, its lease 
   assert.notEqual(last?.id, two.runId, 'members know the runs that continued from it')
 })
 
-test('identity.json counts when the other file is missing, or when an earlier version has run since', async () => {
+test('identity.json wins if identity is missing or outdated', async () => {
   const disk = new CrashDisk()
   const one = await run(disk, 1)
   await one.storage.close(true)

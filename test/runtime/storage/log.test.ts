@@ -175,7 +175,7 @@ describe('H34: after the first disk failure the log accepts no more writes', () 
     })
   })
 
-  test('after a failed fsync and a restart, recovered entries are written again before they count as durable', async () => {
+  test('recovery rewrites entries after a failed fsync', async () => {
     const disk = new CrashDisk()
     const { storage } = await recoverOn(disk)
     await settled()
@@ -377,7 +377,7 @@ describe('relaxed fsync: a log at rest', () => {
     assert.equal((await afterPowerLoss(disk)).storage.dirtyRelaxed, true)
   })
 
-  test('is not at rest after the next write, which is on disk before it is acknowledged; the one after that may be lost', async () => {
+  test('fsyncs the first write after an idle mark, but not the second', async () => {
     for (const more of [1, 2]) {
       const { disk, storage } = await rested()
       for (let index = 2; index < 2 + more; index++) await append(storage, index, 'b')
@@ -422,7 +422,7 @@ describe('relaxed fsync: a log at rest', () => {
     }
   })
 
-  test('comes to rest again after more writes, after a restart, and after a snapshot has replaced it', async () => {
+  test('becomes idle again after writes, a restart or a snapshot', async () => {
     const { disk, clock, storage } = await rested()
     await append(storage, 2, 'b')
     await clock.advance(60)

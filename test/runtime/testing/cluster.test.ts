@@ -74,7 +74,7 @@ describe('a test cluster', () => {
     await cluster.close()
   })
 
-  test('a leader cut off from the others steps down and its callers get an error; the others go on', async () => {
+  test('an isolated leader steps down and the majority continues', async () => {
     const cluster = await testCluster({ seed: 3 })
     const leader = await cluster.leader()
     cluster.partition([leader.name])
@@ -100,7 +100,7 @@ describe('a test cluster', () => {
     await cluster.close()
   })
 
-  test('advance() passes exactly the given time while a call waits, and the call completes when its node resumes', async () => {
+  test('advance() passes the exact time while a call waits', async () => {
     const cluster = await testCluster({ seed: 5 })
     const { db } = cluster.node('n2')
     cluster.pause('n2')

@@ -22,7 +22,7 @@ test('unsynced data is visible, and gone after a power loss', () => {
   assert.equal(text(file), 'abba')
 })
 
-test('the same holds for a file after a power loss, and for one that existed from the beginning', () => {
+test('so does a pre-existing file, and one after a power loss', () => {
   const before = new Inode()
   put(before, 'aaaa', 0)
   before.sync()

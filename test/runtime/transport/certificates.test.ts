@@ -35,7 +35,7 @@ test('valid files are accepted, and the date of expiry is read', async (t) => {
   await read(t, authority.issue('n1', ['server', 'client']), 'n1')
 })
 
-test('the certificate file may include intermediate certificates, and the ca file several authorities', async (t) => {
+test('accepts intermediate certificates and several authorities', async (t) => {
   const own = other.issue('n1')
   await read(t, { ca: `for the cluster:\n${authority.cert}${other.cert}`, ...own })
   await read(t, { cert: own.cert + other.cert, key: own.key, ca: other.cert })
@@ -72,7 +72,7 @@ test('a key of another certificate, and a certificate of another node, are refus
   )
 })
 
-test('a certificate that peers would refuse is refused at the start: another authority, self-signed, or the wrong purpose', async (t) => {
+test('a certificate that peers would refuse prevents the start', async (t) => {
   const why =
     /^cluster\.tls\.cert: peers would refuse \S+cert\.pem: \S+ca\.pem has not signed it \([A-Z_]+\)$/
   await refused(t, other.issue('n1'), why)

@@ -34,7 +34,7 @@ async function pair(t: TestContext, options = {}) {
 const statsOf = (node: TestNode) => node.transport.stats().peers[0]!
 const healthy = (node: TestNode) => until('a ping has come back', () => statsOf(node).rttMs !== null)
 
-test('a peer whose process has ended is reported as lost: its connection is reset and the next one refused', async (t) => {
+test('a reset followed by a refused dial reports the peer as lost', async (t) => {
   const [a, b, c] = [await startNode(t, 'a'), await startNode(t, 'b'), await startNode(t, 'c')]
   introduce(a, b, c)
   await Promise.all([a, c].map((node) => connected(node, b)))
@@ -175,7 +175,7 @@ test('H08: a node that was itself paused does not consider its peers dead', asyn
   for (const node of [a, b]) assert.deepEqual([statsOf(node).reconnects, statsOf(node).connected], [0, true])
 })
 
-test('a peer that accepts connections and closes them at once is dialled less and less often', async (t) => {
+test('backs off from a peer that closes every connection', async (t) => {
   const clock = new ManualClock()
   const { a, b, proxy } = await pair(t, { clock, pingMs: 60_000 })
   for (const full of [50, 100, 200, 400]) {
@@ -234,7 +234,7 @@ test('a connection to an address is not idle while it is being established', asy
   await a.transport.call({ address: proxy.address }, bytes('x'), inTime())
 })
 
-test('a host name is resolved again from time to time, even if its node is called constantly', async (t) => {
+test('host names are resolved again while in use', async (t) => {
   const clock = new ManualClock()
   const [a, b] = [await startNode(t, 'a', { clock, idleMs: 50 }), await startNode(t, 'b')]
   const { lookup } = dns

@@ -82,7 +82,7 @@ test('P03: a length above the limit is refused when the header arrives, before t
     header.writeUInt32LE(length, 0)
     const reader = new FrameReader(true)
     reader.push(Buffer.concat([MAGIC, header]))
-    assert.throws(() => reader.next(), /a frame of at most 4096 bytes expected/)
+    assert.throws(() => reader.next(), /expected a frame of at most 4096 bytes/)
   }
 })
 

@@ -53,7 +53,7 @@ test('each side learns the id, the run and the last log entry of the other', asy
   assert.deepEqual([dialled?.id, dialled?.expected, dialled?.hello], ['a/x', 'a/x', a.hello])
 })
 
-test('a refused node gets the reason, whichever side dialled, and both sides report it once, not at every retry', async (t) => {
+test('both sides report a refusal once, with its reason', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
   b.admit = refuseAs('REGRESSED', 'a/x had acknowledged entry 9, and ends at 7')
   introduce(a, b)
@@ -125,7 +125,7 @@ test('H44: a node that really lacks entries is refused after it was asked again,
   await connected(a, b)
 })
 
-test('a call to a node that refuses the connection is not applied, and its error gives the reason', async (t) => {
+test('a call over a refused connection is not applied', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
   b.admit = refuseAs('NOT_FOUNDED', 'b/x belongs to no cluster yet')
   await assert.rejects(a.transport.call({ address: b.address }, bytes('x'), inTime()), {
@@ -165,7 +165,7 @@ test('H30: a node does not connect to itself, by id or by address', async (t) =>
   assert.deepEqual(a.transport.stats().peers, [])
   await assert.rejects(a.transport.call({ address: a.address }, bytes('x'), inTime()), {
     code: 'CANNOT_CONNECT',
-    message: /a\/x has reached itself/,
+    message: /a\/x has connected to itself/,
   })
   assert.deepEqual(a.handshakes, [])
 })
@@ -182,7 +182,7 @@ test('P04: messages from a guest never reach Raft, but a guest may make calls', 
   assert.equal(Buffer.from(await a.transport.call(b.id, bytes('x'), inTime())).toString(), 'false')
 })
 
-test('a second run of the same incarnation is checked with the first one in view, and can be refused', async (t) => {
+test('admission sees the first run of a duplicate incarnation', async (t) => {
   const b = await startNode(t, 'b')
   const first = await startNode(t, 'a')
   introduce(first, b)
@@ -218,7 +218,7 @@ test('accepting a new run closes the connections of the previous one', async (t)
   )
 })
 
-test('an admission is valid for its connection; after reconnect both sides check again, and no call is interrupted', async (t) => {
+test('reconnect repeats admission without interrupting calls', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
   b.admit = () => ({ accept: 'guest' })
   introduce(a, b)
@@ -285,7 +285,7 @@ function encoded(helloMessage: HelloMessage): Buffer {
   return Buffer.from(writer.take())
 }
 
-test('a hello is read back as written; later fields at its end are skipped, and missing ones are undefined', () => {
+test('a hello round-trips, with extra or missing trailing fields', () => {
   fc.assert(
     fc.property(helloMessages, fc.uint8Array(), (helloMessage, later) => {
       const found = encoded(helloMessage)

@@ -210,7 +210,7 @@ test('a peer that closes during a partition is lost when the partition heals', a
   assert.deepEqual([a.lost, c.lost], [['b/x'], ['b/x']])
 })
 
-test('the handshake works as over TCP: refusals are reported once, guests do not reach Raft, other runs are known', async () => {
+test('the handshake behaves as over TCP', async () => {
   const world = new World()
   const [a, b] = [await world.start('a'), await world.start('b')]
   b.admit = () => ({ refuse: 'REMOVED', message: 'a/x was removed' })

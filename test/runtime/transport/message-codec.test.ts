@@ -59,23 +59,23 @@ const refused = (change: Partial<AppendEntries>, expected: RegExp) => {
 }
 
 test('H20: entries whose indexes are not consecutive are refused', () => {
-  refused({ prevIndex: 4 }, /entry 5 expected, found 6/)
+  refused({ prevIndex: 4 }, /expected entry 5, found 6/)
   const [first, , third] = (entries(5, 3, 4) as AppendEntries).entries
-  refused({ entries: [first!, third!] }, /entry 7 expected, found 8/)
+  refused({ entries: [first!, third!] }, /expected entry 7, found 8/)
 })
 
 test('entries with a decreasing term, a term above the sender’s, or no term are refused', () => {
-  refused({ prevTerm: 4 }, /a term of 4 to 3 expected, found 3/)
-  refused({ term: 2 }, /a term of 3 to 2 expected, found 3/)
+  refused({ prevTerm: 4 }, /expected a term from 4 to 3, found 3/)
+  refused({ term: 2 }, /expected a term from 3 to 2, found 3/)
   const none = (entries(5, 1, 4) as AppendEntries).entries.map((entry) => ({ ...entry, term: 0 }))
-  refused({ entries: none, prevTerm: 0 }, /a term of 0 to 3 expected, found 0/)
+  refused({ entries: none, prevTerm: 0 }, /expected a term from 0 to 3, found 0/)
 })
 
 test('times that are not numbers are refused', () => {
-  refused({ clusterTime: NaN }, /a time expected/)
-  refused({ clusterTime: Infinity }, /a time expected/)
+  refused({ clusterTime: NaN }, /expected a time/)
+  refused({ clusterTime: Infinity }, /expected a time/)
   const never = (entries(5, 1, 4) as AppendEntries).entries.map((entry) => ({ ...entry, wallTime: NaN }))
-  refused({ entries: never }, /a time expected/)
+  refused({ entries: never }, /expected a time/)
 })
 
 test('a count without the data is refused', () => {
@@ -89,7 +89,7 @@ test('H82: an unknown format or type of message is refused, and the error names 
   const bytes = encode({ type: 'timeoutNow', term: 1 })
   assert.throws(
     () => readMessage(new Reader(Uint8Array.from([2, ...bytes.slice(1)]))),
-    /format 1 expected, found 2/,
+    /expected message format 1, found 2/,
   )
   assert.throws(() => readMessage(new Reader(Uint8Array.from([1, 99, 1]))), /unknown type of message 99/)
 })

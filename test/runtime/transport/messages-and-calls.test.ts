@@ -121,7 +121,7 @@ test('H31: a call whose response is lost has an unknown outcome, and is not sent
   assert.equal(asked, 1)
 })
 
-test('a call that ends after it was sent has an unknown outcome; one that was not sent yet is not applied', async (t) => {
+test('the outcome of a call is unknown only after it was sent', async (t) => {
   const clock = new ManualClock()
   const a = await startNode(t, 'a', { clock, controlQueueBytes: 64 * 1024 * 1024 })
   const b = await startNode(t, 'b')
@@ -156,7 +156,7 @@ test('a call that ends after it was sent has an unknown outcome; one that was no
   assert.equal((last as PromiseRejectedResult).reason.outcome, 'not-applied')
 })
 
-test('a response that arrived while this process was blocked until after the deadline of the call is taken', async (t) => {
+test('takes a response that arrived while the process was blocked', async (t) => {
   let expire: (() => void) | undefined
   const after: Clock['after'] = (delayMs, run, options) =>
     delayMs > 40_000 && delayMs <= 50_000 ? void (expire = run) : world.clock.after(delayMs, run, options)
@@ -175,7 +175,7 @@ test('a response that arrived while this process was blocked until after the dea
   assert.ok(expire !== undefined)
 })
 
-test('a failed handler results in an error with an unknown outcome, without internal details', async (t) => {
+test('a failed handler gives an unknown outcome and no details', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
   introduce(a, b)
   await connected(a, b)
@@ -226,7 +226,7 @@ test('close ends calls: those that were sent have an unknown outcome, all others
   assert.equal(a.transport.stats().connections, 0)
 })
 
-test('a message to a node that is not a peer is sent over the connection which that node has dialled', async (t) => {
+test('messages to a non-peer use its inbound connection', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
   a.transport.setPeers([b])
   await connected(a, b)

@@ -16,7 +16,7 @@ function listen() {
   return { clock, reported, notices, report }
 }
 
-test('the same notice about the same peer is given once, and again after another notice or after a success', () => {
+test('repeated notices about a peer are suppressed', () => {
   const { reported, notices, report } = listen()
   for (let n = 0; n < 3; n++) report('b', 'refused')
   report('b', 'silent')

@@ -110,7 +110,7 @@ test('P01: a certificate that this machine trusts does not replace the secret', 
   )
   assert.deepEqual(stdout.trim().split('\n'), [
     'trusted by its certificate',
-    'it shows a certificate, and not that it knows cluster.secret',
+    'it presented a certificate instead of proving that it knows cluster.secret',
   ])
 })
 
@@ -143,7 +143,7 @@ const withCertificate = (certificate = authority.issue('b'), ca = authority.cert
   ca,
 })
 
-test('mutual TLS: nodes with certificates of the same authority connect, and learn the names in them', async (t) => {
+test('mutual TLS: nodes of one authority connect and learn their names', async (t) => {
   const a = await startNode(t, 'a', { security: withCertificate(authority.issue('a', ['server', 'client'])) })
   const b = await startNode(t, 'b', { security: withCertificate(authority.issue('b')) })
   introduce(a, b)
@@ -192,7 +192,7 @@ test('P01: mutual TLS: a node with the certificate of another node is refused, w
   assert.equal(text(await a.transport.call({ address: b.address }, bytes('x'), inTime())), 'x')
 })
 
-test('mutual TLS: a node does not start with the certificate of another node, but accepts a wildcard certificate', async (t) => {
+test('mutual TLS: a node needs its own certificate or a wildcard', async (t) => {
   const wrong = startNode(t, 'c', { security: withCertificate(authority.issue('cc')) })
   await assert.rejects(wrong, {
     code: 'INVALID_OPTION',

@@ -60,7 +60,7 @@ test(
     // It trusts the others, so both logs have to say that it is the one that is not trusted.
     const stranger = await start('n3', other, '-of-another', authority.cert + other.cert)
     await until('the wrong certificate is logged', () =>
-      /n\d\/\S+ does not trust the certificate of the node that has dialled/.test(place.logOf('n3')),
+      /n\d\/\S+ does not trust the certificate of the connecting node/.test(place.logOf('n3')),
     )
     await until('the wrong certificate is logged', () =>
       /does not trust (?:its certificate|the certificate of )/.test(place.logOf('n1')),

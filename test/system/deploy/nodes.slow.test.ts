@@ -197,7 +197,7 @@ describe('three nodes started as in', { concurrency: true, timeout: 240_000 }, (
     assertNoWarnings(node)
     await until('the node logs what it waits for', () => /waits for .*n2.*n3/.test(node.running.stderr()))
     const warnings = node.running.stderr()
-    assert.match(warnings, /data has mode 775, all users of group \d+ may write to it; 700 expected/)
+    assert.match(warnings, /data has mode 775, all users of group \d+ may write to it; expected 700/)
     assert.match(warnings, /memory: .* its heap alone may grow to 1\d{8} MiB/)
   })
 })

@@ -7,10 +7,11 @@
  */
 import { execFile } from 'node:child_process'
 import fs from 'node:fs'
-import { connect, createServer, type Server } from 'node:net'
+import { createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 
+import { closeKeepingFile, isListening } from '../../../local-socket.ts'
 import { errorCode, isOutOfDescriptors, statFile } from '../disk.ts'
 import { DATA_LOCK, type LockFiles, temporary } from '../layout.ts'
 import { readHolder } from './lock-holder.ts'
@@ -78,8 +79,7 @@ function socketFile(path: string): SocketLock {
   const release = async (): Promise<void> => {
     const old = server
     if (old === undefined) return
-    // Closing the server deletes any file at its path, including the socket of another process.
-    await ((await isHeld()) ? closeServer(old) : withAside(path, () => closeServer(old)))
+    await ((await isHeld()) ? closeServer(old) : closeKeepingFile(path, () => closeServer(old)))
     server = id = undefined
   }
   const retake = async (): Promise<boolean> => {
@@ -98,7 +98,7 @@ function socketFile(path: string): SocketLock {
  * have started to listen after the first check.
  */
 async function replaceSocket(path: string): Promise<Server | null | undefined> {
-  if (await isListening(path)) return undefined
+  if (await isListening(path, mayBeListening)) return undefined
   const aside = temporary(path)
   try {
     await fs.promises.rename(path, aside)
@@ -106,7 +106,7 @@ async function replaceSocket(path: string): Promise<Server | null | undefined> {
     if (errorCode(error) !== 'ENOENT') throw error
     return listen(path)
   }
-  if (await isListening(aside)) {
+  if (await isListening(aside, mayBeListening)) {
     await fs.promises.rename(aside, path)
     return undefined
   }
@@ -136,27 +136,10 @@ function closeServer(server: Server | null): Promise<void> {
   })
 }
 
-async function withAside(path: string, work: () => Promise<void>): Promise<void> {
-  const aside = temporary(path)
-  const isThere = (await statFile(path)) !== undefined
-  if (isThere) await fs.promises.rename(path, aside)
-  await work()
-  if (isThere) await fs.promises.rename(aside, path)
-}
-
-/** Whether a running process listens on the socket. After a process was killed, the kernel refuses the connection. */
-function isListening(path: string): Promise<boolean> {
-  return new Promise((resolve, reject) => {
-    const socket = connect(path)
-    socket.once('connect', () => {
-      socket.destroy()
-      resolve(true)
-    })
-    socket.once('error', (error) => {
-      if (isOutOfDescriptors(error)) reject(error)
-      else resolve(!NOT_LISTENING.includes(errorCode(error)))
-    })
-  })
+/** After a process was killed, the kernel refuses the connection. Any other error leaves the socket to its owner. */
+function mayBeListening(error: unknown): boolean {
+  if (isOutOfDescriptors(error)) throw error
+  return !NOT_LISTENING.includes(errorCode(error))
 }
 
 /**

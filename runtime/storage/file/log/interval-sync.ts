@@ -1,6 +1,6 @@
 /**
  * `fsync: 'interval'`: an fsync in the background makes writes durable at most one interval later. If nothing is written for
- * `REST_MS` after that, the log is notified that it is idle. After `settle`, nothing runs in the background, and the file may
+ * `IDLE_MS` after that, the log is notified that it is idle. After `settle`, nothing runs in the background, and the file may
  * be closed.
  */
 import type { Clock, Timer } from '../../../../core/ports.ts'
@@ -12,7 +12,7 @@ const IDLE_MS = 1000
 export interface SyncOwner {
   /** An fsync has failed; the write was acknowledged long before. */
   failed(error: unknown): void
-  /** Everything is on stable storage, and nothing has been written for `REST_MS`. */
+  /** Everything is on stable storage, and nothing has been written for `IDLE_MS`. */
   idle(): void
 }
 
@@ -32,7 +32,7 @@ export class IntervalSync {
   }
 
   /** Schedules an fsync, at most one interval from now. */
-  plan(segment: OpenSegment): void {
+  schedule(segment: OpenSegment): void {
     this.#restartIdleTimer()
     this.#timer ??= this.#clock.after(this.#intervalMs, () => {
       this.#timer = undefined

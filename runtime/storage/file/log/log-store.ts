@@ -69,7 +69,7 @@ export class FileLog implements LogStore {
   #writer = new Writer()
   /** The segment to which batches are appended. */
   #current: OpenSegment | undefined
-  /** The same, but it remains when the log is closed. */
+  /** The current segment, kept after the log is closed. */
   #last: OpenSegment | undefined
   #older: ClosedSegment[] = []
   #hardState: HardState = { term: 0, votedFor: null }
@@ -252,7 +252,7 @@ export class FileLog implements LogStore {
   }
 
   #planSync(): void {
-    if (this.#options.fsync === 'interval') this.#background.plan(this.#current!)
+    if (this.#options.fsync === 'interval') this.#background.schedule(this.#current!)
   }
 
   /** Appends a mark which states that the whole log is on stable storage. The next append waits for it. */

@@ -71,7 +71,7 @@ export class LogImage implements BatchSink {
 
   entry(entry: Entry): void {
     if (entry.index !== this.next) {
-      throw new MalformedError(`entry ${this.next} expected, found entry ${entry.index}`, 0)
+      throw new MalformedError(`expected entry ${this.next}, found entry ${entry.index}`, 0)
     }
     this.entries.push(entry)
     this.next++

@@ -68,7 +68,7 @@ export function decodeSegmentHeader(bytes: Buffer): SegmentHeader {
   if (reader.u32le() !== headerCrc(bytes)) throw new MalformedError("the header's checksum is wrong", CRC_AT)
   if (version !== VERSION) {
     throw unknownFormat(
-      `segment format ${VERSION} expected, found ${version}`,
+      `expected segment format ${VERSION}, found ${version}`,
       MAGIC.length,
       version,
       VERSION,

@@ -77,7 +77,7 @@ export async function openSnapshotFile(disk: Disk, path: string): Promise<Snapsh
       throw corrupted({
         file: path,
         offset: Math.min(size, expected),
-        problem: `${expected} bytes expected, found ${size}`,
+        problem: `expected ${expected} bytes, found ${size}`,
       })
     }
     const owner = { clusterId, incarnation }
@@ -112,7 +112,7 @@ async function readHeader(file: DiskFile, path: string, size: number): Promise<B
   if (!isWhole) throw corrupted({ file: path, offset: 16, problem: "the header's checksum is wrong" })
   const version = header.readUInt32LE(8)
   if (version === VERSION) return header
-  const problem = `snapshot format ${VERSION} expected, found ${version}`
+  const problem = `expected snapshot format ${VERSION}, found ${version}`
   throw version > VERSION ? newerFormat(path, problem) : corrupted({ file: path, offset: 8, problem })
 }
 
