@@ -47,11 +47,11 @@ describe('an invalid message ends only its connection', () => {
     ['a hello without protocols', () => [bytesOf({ kind: KIND.hello, head: {} })], /expected a hello/],
     ['a hello that is not an object', () => [bytesOf({ kind: KIND.hello, head: 7 })], /expected a hello/],
     ['two hellos', () => [hello(), hello()], /expected a request/],
-    ['a request without a method', () => [hello(), bytesOf({ head: { key: 'k' } })], /the head of a request/],
+    ['a request without a method', () => [hello(), bytesOf({ head: { key: 'k' } })], /expected a request header/],
     [
       'an invalid reference to a value',
       () => [hello(), bytesOf({ head: { method: 'put', key: 'k', value: 5 } })],
-      /the place of a value/,
+      /expected the index of a value/,
     ],
     ['a frame above the limit of the node', () => [hello(), Buffer.from('00000070', 'hex')], /at most/],
     [
@@ -76,7 +76,7 @@ describe('an invalid message ends only its connection', () => {
     const node = await listening(t)
     const waiting = { id: 1, head: { method: 'get', key: 'k', options: { minRevision: 9 } } }
     await closedAfter(t, node, hello(), bytesOf(waiting, waiting))
-    assert.match(node.complaints.join(), /under way already/)
+    assert.match(node.complaints.join(), /already in flight/)
   })
 
   test('random bytes, at any point of a connection', async (t) => {

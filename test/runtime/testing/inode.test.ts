@@ -22,7 +22,7 @@ test('unsynced data is visible, and gone after a power loss', () => {
   assert.equal(text(file), 'abba')
 })
 
-test('so does a pre-existing file, and one after a power loss', () => {
+test('unsynced writes to a recovered or pre-existing file are lost too', () => {
   const before = new Inode()
   put(before, 'aaaa', 0)
   before.sync()

@@ -380,5 +380,5 @@ test('P02: a replayed session is closed before any of its calls reaches the node
   await until('b has closed', () => socket.closed)
   assert.ok(b.handshakes.length > before, 'the hello itself is valid')
   assert.equal(asked, 0)
-  assert.match(b.notices.at(-1)!.message, /does not answer it/)
+  assert.match(b.notices.at(-1)!.message, /expected a ready frame with our nonce/)
 })

@@ -166,7 +166,7 @@ test('P01: mutual TLS: a certificate for clients only is refused at the port for
   const a = await startNode(t, 'a', { security: withCertificate(authority.issue('a', ['client'])) })
   const b = await startNode(t, 'b', { security: withCertificate() })
   const call = a.transport.call({ address: b.address }, bytes('x'), inTime())
-  await assert.rejects(call, { code: 'CANNOT_CONNECT', message: /not one of a peer/ })
+  await assert.rejects(call, { code: 'CANNOT_CONNECT', message: /not a peer certificate/ })
   assert.equal(a.notices[0]!.reason, 'NOT_TRUSTED')
   assert.equal(b.notices[0]!.reason, 'NOT_TRUSTED')
   assert.deepEqual(b.handshakes, [])
