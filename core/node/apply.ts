@@ -7,6 +7,7 @@
  * get the state from before it.
  */
 import { assert } from '../base/assert.ts'
+import { TimeSlice } from '../base/time.ts'
 import { apply, kindsIn, restoringIn, tracesIn } from '../machine/index.ts'
 import type { Recorder, Restored, SliceHistory } from '../machine/index.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
@@ -187,8 +188,8 @@ export class Applier {
   #runSlice(): void {
     const node = this.#node
     const generation = this.#generation
-    const endMs = node.nowMs() + SLICE_MS
-    while (node.nowMs() < endMs) {
+    const slice = new TimeSlice(node.ports.clock, SLICE_MS)
+    while (!slice.isOver) {
       if (this.#restore !== undefined) this.#stepRestore(this.#restore)
       else if (this.#backlog.length > 0) this.#takeFromBacklog()
       else break

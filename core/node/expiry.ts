@@ -6,6 +6,7 @@
  * A read that finds a due key waits for the same commands, and its key goes into the next of them: however
  * many reads there are, a due key is proposed once, and the log gets one such command at a time.
  */
+import { sleep } from '../base/time.ts'
 import { collectDue, encodeExpire, nextDue } from '../machine/index.ts'
 import type { ExpireDone } from '../machine/index.ts'
 import type { Writer } from '../codec/bytes.ts'
@@ -17,8 +18,8 @@ import type { NodeState } from './node-state.ts'
 
 /** Timeout of an `expire` command. Reads that wait for it have their own deadlines. */
 const EXPIRE_TIMEOUT_MS = 60_000
-/** Between two attempts of a reader: an election takes longer. */
-const AGAIN_MS = 50
+/** Delay between two attempts of a reader; shorter than an election. */
+const RETRY_MS = 50
 /** Errors that may not occur with another attempt, or another leader. */
 const TRANSIENT: readonly string[] = ['NO_LEADER', 'NOT_LEADER', 'CONNECTION_LOST', 'OVERLOADED']
 
@@ -132,10 +133,10 @@ export async function retryExpiry(
     try {
       return await ask()
     } catch (error) {
-      const isPassing = ConcordError.is(error) && TRANSIENT.includes(error.code)
-      const isLate = clock.monotonicMs() + AGAIN_MS >= deadlineMs || signal?.aborted === true
-      if (!isPassing || isLate) throw error
+      const isTransient = ConcordError.is(error) && TRANSIENT.includes(error.code)
+      const isLate = clock.monotonicMs() + RETRY_MS >= deadlineMs || signal?.aborted === true
+      if (!isTransient || isLate) throw error
     }
-    await new Promise<void>((resolve) => void clock.after(AGAIN_MS, resolve))
+    await sleep(clock, RETRY_MS, { keepAlive: false })
   }
 }

@@ -30,7 +30,7 @@ type Follower = Pick<NodeState, 'nowMs' | 'schedule'> & {
   readonly leader: Pick<LeaderView, 'id' | 'otherId'>
 }
 
-interface UnderWay {
+interface InFlight {
   readonly leader: NodeId
   readonly giveUp: AbortController
   readonly sentMs: number
@@ -43,7 +43,7 @@ export class Forwarding {
   readonly #forwarded: TelemetryEvent<TelemetryEvents['log.forward']>
   /** The leader that has refused, or cannot be reached: tried again when another node leads, or at the next tick. */
   #avoided: NodeId | null = null
-  #underWay: UnderWay | undefined
+  #inFlight: InFlight | undefined
 
   constructor(node: Follower, proposals: Proposals, ports: Pick<NodePorts, 'network' | 'telemetry'>) {
     this.#node = node
@@ -56,14 +56,14 @@ export class Forwarding {
    * A call is in flight. Commands that wait behind it are newer, and must not be placed before it, here or
    * elsewhere.
    */
-  get isUnderWay(): boolean {
-    return this.#underWay !== undefined
+  get isInFlight(): boolean {
+    return this.#inFlight !== undefined
   }
 
   /** Sends the collected commands, if there is a leader. */
   forward(): void {
     const leader = this.#node.leader.otherId
-    if (leader === null || leader === this.#avoided || this.isUnderWay) return
+    if (leader === null || leader === this.#avoided || this.isInFlight) return
     const taken = this.#proposals.take(CALL_BYTES)
     if (taken !== undefined) void this.#send(leader, taken)
   }
@@ -71,7 +71,7 @@ export class Forwarding {
   /** Allows the avoided node to be tried again, and gives up a call to a leader that has been replaced. */
   retry(): void {
     this.#avoided = null
-    const call = this.#underWay
+    const call = this.#inFlight
     if (call === undefined) return
     const leading = this.#node.leader.id
     const isReplaced = leading !== null && leading !== call.leader
@@ -82,7 +82,7 @@ export class Forwarding {
     const proposals = this.#proposals
     const giveUp = new AbortController()
     const sentMs = this.#node.nowMs()
-    this.#underWay = { leader, giveUp, sentMs }
+    this.#inFlight = { leader, giveUp, sentMs }
     let isTaken = false
     try {
       const deadlineMs = sentMs + TIMEOUT_MS
@@ -99,7 +99,7 @@ export class Forwarding {
     } catch (error) {
       this.#failed(leader, taken, error)
     }
-    this.#underWay = undefined
+    this.#inFlight = undefined
     if (this.#forwarded.isWanted) this.#emitForwarded(leader, taken, sentMs, isTaken)
     this.#node.schedule()
   }

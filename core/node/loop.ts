@@ -60,7 +60,7 @@ function appendProposals(node: RaftNode, time: Time): void {
   const { proposals, forwarding, leader } = node
   if (!proposals.hasUnplaced) return
   if (!leader.isHere) return forwarding.forward()
-  if (!leader.isReady || forwarding.isUnderWay) return
+  if (!leader.isReady || forwarding.isInFlight) return
   const taken = proposals.take()
   if (taken === undefined) return
   const ids = propose(node.raft, time, taken.datas)

@@ -42,9 +42,9 @@ const UNEXAMINED_FACTOR = 128
 /** Each plugin may store this share of the quota even when it is reached: revocations and backups need writes. */
 const PLUGIN_RESERVE_SHARE = 1 / 32
 const MIN_PLUGIN_RESERVE_BYTES = 1024 * 1024
-/** Between two requests for the quota of a member. */
+/** Interval between two requests for a member's quota. */
 const POLL_MS = 5000
-/** The same for a member that has not answered yet, and the time that it has for an answer. */
+/** The interval for a member that has not answered yet; also the timeout of a request. */
 const FIRST_POLL_MS = 1000
 
 export const NO_MEMORY_LIMITS: MemoryLimits = {
@@ -55,7 +55,7 @@ export const NO_MEMORY_LIMITS: MemoryLimits = {
 
 interface Peer {
   nextPollMs: number
-  /** Its last report, which also holds while it is down: it has to load the state when it returns. */
+  /** The member's last report, which also holds while it is down: it has to load the state when it returns. */
   limits: MemoryLimits | undefined
 }
 
@@ -208,7 +208,7 @@ export class MemoryQuota {
 
 type Used = Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'>
 
-/** Of the two quotas, the share of the one that is nearer to its end: 1 when it is reached. */
+/** Of the two quotas, the used share of the fuller one: 1 when it is reached. */
 const usedShare = (used: Used, limits: MemoryLimits): number =>
   Math.max(used.usedBytes / limits.quotaBytes, used.heapUsedBytes / limits.heapQuotaBytes)
 
@@ -220,7 +220,7 @@ const inMiB = (bytes: number): string => `${Math.round((bytes / 1024 / 1024) * 1
 const isHeapFuller = (status: MemoryStatus): boolean =>
   status.heapUsedBytes / status.heapQuotaBytes > status.usedBytes / status.quotaBytes
 
-/** `41 MiB of the 48 MiB that n2 has for data`, about the quota that is nearer to its end. */
+/** `41 MiB of the 48 MiB that n2 has for data`, about the fuller of the two quotas. */
 export function describeMemory(status: MemoryStatus): string {
   const { usedBytes, quotaBytes, heapUsedBytes, heapQuotaBytes, limitedBy } = status
   return isHeapFuller(status)

@@ -21,10 +21,9 @@ import type { EntryId, Index, Input, Leadership, Membership, Message } from '../
 import type { NodeId, Raft, SnapshotMeta, Term, Time } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import { Applier } from './apply.ts'
-import type { Operated, Operation } from './cluster/admin.ts'
+import type { AdminResult, AdminRequest } from './cluster/admin.ts'
 import { ClusterChanges } from './cluster/cluster-changes.ts'
 import { MemberQueries } from './cluster/member-queries.ts'
-import { pendingMembers } from './cluster/retirement.ts'
 import { SliceFailures } from './cluster/slice-failures.ts'
 import { Expiry } from './expiry.ts'
 import { Forwarding } from './forward.ts'
@@ -40,10 +39,9 @@ import type { AuthorizedCall, CallDeadline, LogFigures, LogStatus, ManagedLog } 
 import { Installs } from './snapshots/installs.ts'
 import { MissingChanges } from './snapshots/missing-changes.ts'
 import { type SnapshotDone, Snapshots } from './snapshots/snapshots.ts'
-import { CommitTimes } from './status/commit-times.ts'
+import { CommitTimes, ReplicationTimes } from './status/commit-times.ts'
 import { figuresOf } from './status/figures.ts'
 import { type ConsensusView, consensusViewOf, logStatus } from './status/log-status.ts'
-import { ReplicationTimes } from './status/replication-times.ts'
 import { Ticker } from './ticker.ts'
 import type { Observer } from './waiters.ts'
 
@@ -318,7 +316,7 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     return membershipNow(this.raft).membership
   }
 
-  operate(operation: Operation, call: AuthorizedCall): Promise<Operated> {
+  operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
     return this.changes.operate(operation, call)
   }
 
@@ -335,9 +333,7 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
   }
 
   confirmRetirement(deadline: CallDeadline): Promise<string[]> {
-    const { appliedIndex } = this.machine
-    const ask = (bounded: CallDeadline) => this.memberQueries.objectionsToRetirement(appliedIndex, bounded)
-    return this.#keepAlive(deadline, pendingMembers(this.ports.clock, deadline, ask))
+    return this.#keepAlive(deadline, this.memberQueries.confirmRetirement(deadline))
   }
 
   confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {

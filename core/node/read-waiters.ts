@@ -16,7 +16,7 @@ export interface ReadPoint {
 
 const NONE: readonly number[] = []
 
-/** A moment that no state reaches by itself. */
+/** A read point that no state reaches. */
 const NEVER: ReadPoint = { index: Infinity, clusterTime: Infinity }
 
 /** Reads that may wait at once: each holds a few hundred bytes. */
@@ -51,7 +51,7 @@ export class ReadWaiters {
   }
 
   /**
-   * A read that needs a round; the id goes to the core as `{ type: 'read', id }`.
+   * A read that needs a round; the id goes to Raft as `{ type: 'read', id }`.
    *
    * @param isForPeer the point is answered as soon as it is confirmed, whether or not it is applied here.
    */
@@ -119,7 +119,7 @@ export class ReadWaiters {
     return true
   }
 
-  /** The core cannot serve the read because there is no leader: it waits for one, until its deadline. */
+  /** Raft cannot serve the read because there is no leader: it waits for one, until its deadline. */
   hold(id: number): void {
     if (this.#waiting.has(id)) this.#held.add(id)
   }

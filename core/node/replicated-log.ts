@@ -7,7 +7,7 @@ import type { CommandResult, Guard, Machine } from '../machine/index.ts'
 import type { Deadline } from '../ports.ts'
 import type { Consistency, Member, MemberStatus, Status } from '../api/types.ts'
 import type { DueKey } from './expiry.ts'
-import type { Operated, Operation } from './cluster/admin.ts'
+import type { AdminResult, AdminRequest } from './cluster/admin.ts'
 import type { ReadPoint } from './read-waiters.ts'
 import type { NodeFigures } from './status/figures.ts'
 import type { Observer } from './waiters.ts'
@@ -66,7 +66,7 @@ export interface ReplicatedLog {
    *
    * @throws `RIGHTS_CHANGED` - the leader's state is not the one that authorized it.
    */
-  operate(operation: Operation, call: AuthorizedCall): Promise<Operated>
+  operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult>
   /** The status of all members; one that does not answer soon is reported as such. */
   memberStates(deadline: CallDeadline): Promise<MemberStatus[]>
   /**

@@ -31,7 +31,7 @@ export class Ticker {
   #keepsAlive = false
   #running = false
   /** A late tick is pending: it runs after the input that has accumulated. */
-  #isListening = false
+  #isDeferred = false
   #count = 0
   #worstMs = 0
 
@@ -49,9 +49,9 @@ export class Ticker {
     this.#arm(Infinity)
   }
 
-  /** The core's deadline may have come nearer, or a caller has begun to wait. */
+  /** Raft's deadline may have come nearer, or a caller has begun to wait. */
   reschedule(): void {
-    if (!this.#running || this.#isListening) return
+    if (!this.#running || this.#isDeferred) return
     const isSooner = this.#owner.deadlineMs() < this.#dueMs - MIN_TICK_MS
     if (isSooner || (!this.#keepsAlive && this.#owner.isAwaited())) {
       this.#cancel()
@@ -82,7 +82,7 @@ export class Ticker {
       this.#count++
       this.#worstMs = Math.max(this.#worstMs, lateMs)
       // Armed before the owner is notified: a listener may throw, and the ticks go on.
-      this.#listen()
+      this.#deferTick()
       return this.#owner.stall(lateMs)
     }
     this.#tick()
@@ -92,10 +92,10 @@ export class Ticker {
    * Messages that arrived during the stall wait in the sockets, and are better evidence than the clock: one
    * round of the event loop reads them before a timer is checked (H08).
    */
-  #listen(): void {
-    this.#isListening = true
+  #deferTick(): void {
+    this.#isDeferred = true
     this.#clock.soon(() => {
-      this.#isListening = false
+      this.#isDeferred = false
       if (this.#running) this.#tick()
     })
   }

@@ -39,14 +39,14 @@ export interface Waiter {
   readonly deadlineMs: number
   /** A `requestId` makes a retry safe even when the outcome is unknown. */
   readonly hasRequestId: boolean
-  /** From the machine's result to the caller's; absent when they are the same object. */
+  /** Converts the machine's result to the caller's; absent when they are the same object. */
   readonly map: ((result: CommandResult) => unknown) | undefined
   readonly observer: Observer | undefined
-  /** Of the encoded command, its length included. */
+  /** Size of the encoded command, including its length prefix. */
   bytes: number
   /** An entry holds the command: it may take effect even if its caller has given up. */
   placed: boolean
-  /** Answered early, by a deadline or a signal: the result, when it comes, has no taker. */
+  /** Answered early, by a deadline or a signal: the result is discarded when it comes. */
   settled: boolean
 }
 
@@ -78,7 +78,7 @@ export function deliver(waiters: readonly Waiter[], results: readonly CommandRes
     const result = results[at] as CommandResult
     if ('refused' in result) {
       tally.notApplied++
-      refusedBy(waiter, result)
+      handleRefused(waiter, result)
       continue
     }
     tally.applied++
@@ -93,7 +93,7 @@ export function deliver(waiters: readonly Waiter[], results: readonly CommandRes
   lastObserver?.flush?.()
 }
 
-/** Answers with an error. */
+/** Rejects the caller's promise. */
 export function rejectWaiter({ observer, resolve }: Waiter, error: Error): void {
   observer?.failed(error)
   resolve(lateRejection(error))
@@ -101,7 +101,7 @@ export function rejectWaiter({ observer, resolve }: Waiter, error: Error): void 
 
 type Refused = Extract<CommandResult, { readonly refused: ErrorCode }>
 
-function refusedBy(waiter: Waiter, { refused, details }: Refused): void {
+function handleRefused(waiter: Waiter, { refused, details }: Refused): void {
   const instead = waiter.observer?.instead?.(refused, details)
   if (instead === undefined) {
     rejectWaiter(waiter, refusedAs(refused, details))

@@ -7,11 +7,10 @@
  */
 import { addVoterTime, startClock, voterTime } from './clock.ts'
 import type { VoterTime } from './clock.ts'
-import { endTransfer } from './handover.ts'
 import { effectiveMembership, isUpToDate, lastId } from './log.ts'
 import { isSoleVoter, isVoter, memberIds } from './membership.ts'
 import type { CampaignReason, PreVote, PreVoteResult, RequestVote, RequestVoteResult } from './message.ts'
-import { isHardStateDurable, send, setVote } from './outbox.ts'
+import { isHardStateDurable, send, setVote, endTransfer } from './outbox.ts'
 import { outcomeOf } from './quorum.ts'
 import type { RaftState } from './raft.ts'
 import { beginRound } from './read.ts'

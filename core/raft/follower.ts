@@ -7,7 +7,6 @@ import { assert } from '../base/assert.ts'
 import { updateClock } from './clock.ts'
 import { noteLeaderCommit } from './contact.ts'
 import { checkCommitted } from './committed-conflict.ts'
-import { endTransfer } from './handover.ts'
 import {
   append,
   entryBytes,
@@ -20,7 +19,7 @@ import {
 } from './log.ts'
 import { ROOM_MAX_BYTES } from './message.ts'
 import type { AppendEntries, InstallSnapshot, Refusal } from './message.ts'
-import { dropInstall, send } from './outbox.ts'
+import { dropInstall, send, endTransfer } from './outbox.ts'
 import type { RaftState } from './raft.ts'
 import { becomeFollower } from './role.ts'
 import type { Follower } from './role.ts'

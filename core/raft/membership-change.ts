@@ -20,7 +20,7 @@ export type MembershipProposal =
   /** Nothing was appended. */
   | ({ readonly ok: false } & ChangeProblem)
 
-const refuse = (reason: ChangeRefusal, message: string): MembershipProposal => ({
+const refusal = (reason: ChangeRefusal, message: string): MembershipProposal => ({
   ok: false,
   reason,
   message,
@@ -33,14 +33,14 @@ const refuse = (reason: ChangeRefusal, message: string): MembershipProposal => (
  */
 export function proposeMembership(raft: RaftState, change: MembershipChange): MembershipProposal {
   const { role, log } = raft
-  if (role.kind !== 'leader' || role.transfer !== null) return refuse('notLeader', 'this node does not lead')
-  if (!isEstablished(raft)) return refuse('notEstablished', 'no entry of this term is committed yet')
+  if (role.kind !== 'leader' || role.transfer !== null) return refusal('notLeader', 'this node does not lead')
+  if (!isEstablished(raft)) return refusal('notEstablished', 'no entry of this term is committed yet')
   const { index, membership } = effectiveMembership(log)
   if (index > raft.commitIndex || isJoint(membership)) {
-    return refuse('inProgress', `the change at index ${index} is not finished`)
+    return refusal('inProgress', `the change at index ${index} is not finished`)
   }
   if (index !== change.expected) {
-    return refuse('changedMeanwhile', `expected the membership of index ${change.expected}, found ${index}`)
+    return refusal('changedMeanwhile', `expected the membership of index ${change.expected}, found ${index}`)
   }
   const problem = problemWith(membership, change) ?? problemWithPeers(raft, role, membership, change)
   if (problem !== undefined) return { ok: false, ...problem }

@@ -7,6 +7,7 @@ import { assert } from '../base/assert.ts'
 import type { Message } from './message.ts'
 import type { RaftState } from './raft.ts'
 import type { NodeId, Term } from './types.ts'
+import type { TransferOutcome } from './transfer.ts'
 
 export function isHardStateDurable(raft: RaftState): boolean {
   return raft.durable.term === raft.term && raft.durable.votedFor === raft.votedFor
@@ -45,4 +46,11 @@ export function dropInstall(raft: RaftState): void {
 export function setVote(raft: RaftState, candidate: NodeId): void {
   assert(raft.votedFor === null || raft.votedFor === candidate, `second vote in term ${raft.term}`)
   raft.votedFor = candidate
+}
+
+/** Reports the result of a leadership transfer on a node that has stepped down since it started it. */
+export function endTransfer(raft: RaftState, outcome: TransferOutcome): void {
+  if (raft.successor === null) return
+  raft.out.transfersEnded.push({ to: raft.successor, outcome })
+  raft.successor = null
 }

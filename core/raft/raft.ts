@@ -17,7 +17,6 @@ import { draw, seedFor } from './prng.ts'
 import type { Leadership, ReadAnswer, RefusedRead, SnapshotRead, SnapshotWrite } from './ready.ts'
 import type { Removal } from './removal.ts'
 import type { Role } from './role.ts'
-import type { TransferEnd } from './handover.ts'
 import type {
   HardState,
   Index,
@@ -29,6 +28,7 @@ import type {
   Time,
   WallMark,
 } from './types.ts'
+import type { TransferEnd } from './transfer.ts'
 
 /** Output that accumulates for the next `Ready`. */
 export interface Out {

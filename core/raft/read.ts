@@ -11,7 +11,6 @@
  * config says.
  */
 import { clusterTimeNow } from './clock.ts'
-import { countLapse } from './lease-lapse.ts'
 import { effectiveMembership, termAt } from './log.ts'
 import { isSoleVoter } from './membership.ts'
 import type { AppendEntriesResult } from './message.ts'
@@ -19,7 +18,7 @@ import { send } from './outbox.ts'
 import type { Peer } from './progress.ts'
 import { quorumValue } from './quorum.ts'
 import type { RaftState } from './raft.ts'
-import { isEstablished, leaderOf } from './role.ts'
+import { isEstablished, leaderOf, countLapse } from './role.ts'
 import type { Leader } from './role.ts'
 import type { EntryId, Index, NodeId, Time } from './types.ts'
 

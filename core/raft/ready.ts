@@ -20,8 +20,7 @@ import { replicate } from './replication.ts'
 import { isEstablished, leaderOf } from './role.ts'
 import { measureDisk } from './slow-disk.ts'
 import { readChunks } from './snapshot.ts'
-import { completeTransfer } from './transfer.ts'
-import type { TransferEnd } from './handover.ts'
+import { completeTransfer, type TransferEnd } from './transfer.ts'
 import type { Entry, HardState, Index, NodeId, SnapshotMeta, Term } from './types.ts'
 
 /**

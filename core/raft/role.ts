@@ -3,9 +3,8 @@
  * votes, progress, reads and lease end with it.
  */
 import { assert } from '../base/assert.ts'
-import { countLapse } from './lease-lapse.ts'
 import { lastIndex, effectiveMembership } from './log.ts'
-import { memberIds } from './membership.ts'
+import { memberIds, isSoleVoter } from './membership.ts'
 import type { CampaignReason } from './message.ts'
 import { dropInstall, raiseTerm, setVote } from './outbox.ts'
 import { createPeer } from './progress.ts'
@@ -188,4 +187,10 @@ export function becomeLeader(raft: RaftState): Leader {
   }
   raft.role = role
   return role
+}
+
+/** Counts a lease that has expired while its leader still leads. Called before a lease is renewed or dropped. */
+export function countLapse(raft: RaftState, { leaseFrom, leaseMs }: Leader): void {
+  if (leaseFrom === null || raft.time.monotonicMs - leaseFrom.monotonicMs < leaseMs) return
+  if (!isSoleVoter(effectiveMembership(raft.log).membership, raft.config.id)) raft.leaseLapseCount++
 }

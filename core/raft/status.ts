@@ -1,5 +1,5 @@
 /** The state of a core that is visible from outside: numbers and names, copied. */
-import { bytesBetween, effectiveMembership, lastId } from './log.ts'
+import { bytesBetween, effectiveMembership, lastId, termAt } from './log.ts'
 import { nextIndexOf } from './progress.ts'
 import { isAnswering, isCaughtUp } from './promotion.ts'
 import type { RaftState } from './raft.ts'
@@ -7,7 +7,7 @@ import type { Leadership } from './ready.ts'
 import type { Removal } from './removal.ts'
 import { isEstablished, leaderOf } from './role.ts'
 import { uncommittedBytes } from './step.ts'
-import type { Index, Membership, NodeId, Term } from './types.ts'
+import type { Index, Membership, NodeId, Term, EntryId } from './types.ts'
 
 export interface PeerStatus {
   readonly id: NodeId
@@ -93,4 +93,32 @@ export function status(raft: RaftState): Status {
       caughtUp: isCaughtUp(raft, peer),
     })),
   }
+}
+
+/** The last durable entry of this node. */
+export function durableEnd({ log }: RaftState): EntryId {
+  return entryAt({ log }, log.durableIndex) ?? log.base
+}
+
+/**
+ * The last committed entry that each node, this one included, is known to have on disk, by its
+ * acknowledgements to this leader in its term. None of them may ever lack it again. Empty on a node that does
+ * not lead.
+ */
+export function committedOn(raft: RaftState): ReadonlyMap<NodeId, EntryId> {
+  const kept = new Map<NodeId, EntryId>()
+  const { role, log, commitIndex, config } = raft
+  if (role.kind !== 'leader') return kept
+  const note = (id: NodeId, index: Index): void => {
+    const entry = entryAt(raft, Math.min(index, commitIndex))
+    if (entry !== undefined && entry.index > 0) kept.set(id, entry)
+  }
+  note(config.id, log.durableIndex)
+  for (const { id, matchIndex } of role.peers.values()) note(id, matchIndex)
+  return kept
+}
+
+function entryAt({ log }: Pick<RaftState, 'log'>, index: Index): EntryId | undefined {
+  const term = termAt(log, index)
+  return typeof term === 'number' ? { index, term } : undefined
 }

@@ -45,14 +45,14 @@ import type { EntryId, NodeId, Term, Time } from './types.ts'
 const MAX_UNCOMMITTED_BYTES = 64 * 1024 * 1024
 
 export function step(raft: RaftState, time: Time, input: Input): void {
-  if (raft.storageFailed) return refuseLate(raft, input)
+  if (raft.storageFailed) return stepAfterFailure(raft, input)
   advanceTime(raft, time)
   handle(raft, input)
   if (!raft.storageFailed) campaignIfAlone(raft)
 }
 
 /** Reads and transfers are refused explicitly, even though this node sends nothing else any more. */
-function refuseLate(raft: RaftState, input: Input): void {
+function stepAfterFailure(raft: RaftState, input: Input): void {
   if (input.type === 'read') read(raft, input.id)
   else if (input.type === 'transfer') onTransfer(raft, input.to)
   else return

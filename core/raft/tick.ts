@@ -4,12 +4,12 @@
  */
 import { releaseRemoved } from './membership-change.ts'
 import { isAlone, onElectionTimeout } from './election.ts'
-import { endPending } from './handover.ts'
 import type { RaftState } from './raft.ts'
 import { beginRound, voidLease } from './read.ts'
 import { becomeFollower } from './role.ts'
 import type { Leader } from './role.ts'
 import { armElectionTimer, nextDeadline, quorumDeadline } from './timer.ts'
+import { endPending } from './transfer.ts'
 
 export function onTick(raft: RaftState): void {
   const { role, time, config } = raft

@@ -1,23 +1,47 @@
 /**
  * Leadership transfer (3.10): the leader accepts no proposals, lets the successor catch up, and tells it to
  * campaign at once, again with each heartbeat, until another node leads. It gives up after an election
- * timeout; in either case it has no lease for the rest of the term. handover.ts reports the result.
+ * timeout; in either case it has no lease for the rest of the term.
+ *
+ * The result is reported once. A leader that has stepped down in the meantime learns it from the next leader, or from
+ * an election timeout without one (`endTransfer` in outbox.ts).
  */
 import { campaign, canLead } from './election.ts'
-import { endPending, type TransferOutcome } from './handover.ts'
 import { effectiveMembership, lastIndex } from './log.ts'
 import { send } from './outbox.ts'
 import type { Peer } from './progress.ts'
 import { isAnswering, isCaughtUp } from './promotion.ts'
 import type { RaftState } from './raft.ts'
 import { roomOf } from './replication.ts'
-import { becomeFollower, isEstablished } from './role.ts'
+import { becomeFollower, isEstablished, successorOf } from './role.ts'
 import type { Leader, Transfer } from './role.ts'
 import { lateIndex } from './slow-disk.ts'
 import type { Index, NodeId } from './types.ts'
 
 /** A voter that has missed this many heartbeats more than another one may be dead. */
 const MISSED_HEARTBEATS = 3
+
+export interface TransferEnd {
+  /** Null: no successor was named, and none was found. */
+  readonly to: NodeId | null
+  readonly outcome: TransferOutcome
+}
+
+export type TransferOutcome =
+  /** `to` leads. */
+  | 'done'
+  /** A node other than `to` leads. */
+  | 'elsewhere'
+  /** An election timeout has passed. This node still leads, or it knows of no leader. */
+  | 'timedOut'
+  /** Not started: this node does not lead. */
+  | 'notLeader'
+  /** A later request has named another node, or named none while `to` did not respond. */
+  | 'replaced'
+  /** Not started: `to` is not a voter, or only until the pending membership change completes. */
+  | 'notAVoter'
+  /** Not started: no other voter responds. */
+  | 'noTarget'
 
 /** A later request replaces the pending transfer, whose successor may be dead. */
 export function onTransfer(raft: RaftState, named: NodeId | undefined): void {
@@ -162,4 +186,14 @@ export function onTimeoutNow(raft: RaftState, from: NodeId): void {
   if (role.kind !== 'follower' || role.leader !== from || !canLead(raft)) return
   if (time.monotonicMs - raft.resumedAtMs < config.heartbeatMs) return
   campaign(raft, 'transfer')
+}
+
+/**
+ * Ends a pending transfer, if there is one. The leader accepts proposals again, but has no lease for the rest
+ * of the term.
+ */
+export function endPending(raft: RaftState, leader: Leader, outcome: 'timedOut' | 'replaced'): void {
+  const to = successorOf(leader)
+  if (to !== null) raft.out.transfersEnded.push({ to, outcome })
+  leader.transfer = null
 }

@@ -4,7 +4,7 @@ import { describe } from '../base/describe.ts'
 import { type Admitted, admitLinearizably } from './admission.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { type RetireDone, USERS, encodeSliceRetire } from '../machine/index.ts'
-import type { Operated, Operation } from '../node/cluster/admin.ts'
+import type { AdminRequest, AdminResult } from '../node/cluster/admin.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import { restrictedMember, restrictedStatus } from './hidden-keys.ts'
 import { storeOperation, type Backend, type StoreOperation } from './operation.ts'
@@ -16,7 +16,12 @@ const admit = ({ log, admission }: Backend, name: string, call: Call): Admitted 
   admitLinearizably(log, admission, name, ADMIN, call)
 
 /** Has the leader carry out an operation, from any node. */
-async function operate(backend: Backend, name: string, change: Operation, call: Call): Promise<Operated> {
+async function operate(
+  backend: Backend,
+  name: string,
+  change: AdminRequest,
+  call: Call,
+): Promise<AdminResult> {
   const { log } = backend
   const entered = await admit(backend, name, call)
   return continueInBackground(log, call, 'the change of the cluster', () =>

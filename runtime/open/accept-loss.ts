@@ -4,7 +4,7 @@
  * to accept the loss: for one start, never in a config, which would accept it at every later start.
  */
 import { ConcordError } from '../../core/errors.ts'
-import { describe } from '../../core/base/arguments.ts'
+import { invalidArgument } from '../../core/base/arguments.ts'
 import type { NodeStorage } from './node-storage.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { Term } from '../../core/raft/index.ts'
@@ -36,7 +36,7 @@ export function checkAct(act: StartAct): void {
       throw new ConcordError('INVALID_OPTION', message)
     }
     if (value === undefined || typeof value === 'boolean') continue
-    throw new ConcordError('INVALID_OPTION', `acceptLoss: found ${describe(value)}, expected a boolean`)
+    throw invalidArgument('acceptLoss', value, 'a boolean', { code: 'INVALID_OPTION', details: null })
   }
 }
 

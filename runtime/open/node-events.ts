@@ -3,7 +3,6 @@
  */
 import { appliedBatch } from '../../core/hooks/applied.ts'
 import type { Hooks } from '../../core/hooks/hooks.ts'
-import { differingMembers } from './configured-members.ts'
 import type { ReplicatedLog } from '../../core/node/replicated-log.ts'
 import type { NodeListener } from '../../core/node/node-state.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
@@ -12,6 +11,7 @@ import type { OpenNode } from './embedded-node.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { Clock } from '../../core/ports.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
+import type { Membership } from '../../core/raft/index.ts'
 
 /** Between two `cluster.status` events. */
 const STATUS_MS = 10_000
@@ -159,4 +159,28 @@ export function emitStatus(
   }
   let timer = clock.after(STATUS_MS, report)
   void closed.then(() => clock.cancel(timer))
+}
+
+/**
+ * Describes configured nodes that are not members, and members that are not configured. Undefined when there are none,
+ * or when this node itself is not in `membership` yet, which is then an old one.
+ *
+ * @param configured the names in `cluster.members`; undefined when the config has none.
+ */
+function differingMembers(
+  configured: readonly string[] | undefined,
+  { members }: Membership,
+  self: string,
+): string | undefined {
+  if (configured === undefined || !Object.hasOwn(members, self)) return undefined
+  const names = new Set(Object.values(members).map(({ name }) => name))
+  const unknown = configured.filter((name) => !names.has(name))
+  const unnamed = [...names].filter((name) => !configured.includes(name))
+  const differences = [
+    ...(unknown.length > 0 ? [`it has ${unknown.join(', ')}, which are not members`] : []),
+    ...(unnamed.length > 0 ? [`it lacks the members ${unnamed.join(', ')}`] : []),
+  ]
+  return differences.length === 0
+    ? undefined
+    : `cluster.members differs from the cluster, and is used only to find other nodes: ${differences.join('; ')}`
 }

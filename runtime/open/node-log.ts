@@ -14,7 +14,6 @@ import {
   type Logger,
   type LoggerOptions,
 } from 'pino'
-import { textOf } from './log-text.ts'
 
 export interface LogOptions {
   /** The name of the node, for every line. */
@@ -78,7 +77,7 @@ function shielded(log: Logger, about: LogOptions['about']): Logger {
 const LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal'] as const
 
 /**
- * Drops lines that cannot be written: a broken stream, or an error whose members throw, must not make a node fail.
+ * Drops lines that cannot be written: a broken stream, or an error whose getters throw, must not make a node fail.
  * There is no other place to report it.
  */
 function harmless(log: Logger, about: LogOptions['about']): Logger {
@@ -137,3 +136,44 @@ function redactAny(field: unknown, depth: number): unknown {
   if (ArrayBuffer.isView(field) || field instanceof Map || field instanceof Set) return REDACTED
   return Array.isArray(field) ? field.map((item) => redactAny(item, depth - 1)) : redactObject(field, depth)
 }
+
+const LEVEL_NAMES: Readonly<Record<number, string>> = {
+  10: 'trace',
+  20: 'debug',
+  30: 'info',
+  40: 'warn',
+  50: 'error',
+  60: 'fatal',
+}
+
+interface Line {
+  readonly level: number
+  readonly time: number
+  readonly msg?: string
+  readonly node?: string
+  readonly plugin?: string
+  readonly err?: { readonly message?: string; readonly stack?: string }
+}
+
+/** Formats a line of pino's JSON as text: UTC time, level, source, message and fields, with an error's stack below. */
+function textOf(json: string): string {
+  const { level, time, msg = '', node = '', plugin, err, ...fields } = JSON.parse(json) as Line
+  const at = new Date(time).toISOString().slice(11, 23)
+  const source = plugin === undefined ? node : `${node} ${plugin}`
+  const facts = Object.entries(fields).map(([name, field]) => ` ${name}=${oneLine(field)}`)
+  const stack = err === undefined ? '' : `\n${indent(err.stack ?? err.message ?? '')}`
+  return `${at} ${(LEVEL_NAMES[level] ?? String(level)).padEnd(5)} ${source}: ${printable(msg + facts.join(''))}${stack}\n`
+}
+
+const oneLine = (field: unknown): string =>
+  typeof field === 'string' && /^[\w./:@-]+$/.test(field) ? field : JSON.stringify(field)
+
+const indent = (text: string): string =>
+  text
+    .split('\n')
+    .map((line) => `  ${printable(line)}`)
+    .join('\n')
+
+/** Text in a message may come from an untrusted peer: no control character reaches the terminal. */
+// oxlint-disable-next-line no-control-regex
+const printable = (text: string): string => text.replace(/[\u0000-\u001f\u007f-\u009f]/g, ' ')

@@ -25,7 +25,7 @@ export interface NodeStorage extends Partial<Pick<FileStorage, 'dir' | 'verify' 
   readonly tailInDoubt: boolean
   /** A warning for the operator about the directory; undefined if there is none. */
   readonly warning?: string | undefined
-  /** Why the place of the directory endangers its data, for the log and the status; undefined if it does not. */
+  /** Why the location of the directory endangers its data, for the log and the status; undefined if it does not. */
   readonly unsafe?: string | undefined
   readonly log: LogStore
   readonly snapshots: SnapshotStore

@@ -5,7 +5,6 @@
  */
 import { type StartAct, checkAct } from './accept-loss.ts'
 import { idOf } from '../../core/base/address.ts'
-import { checkClusterName, recordClusterName } from './cluster-name.ts'
 import { type Config, type ResolvedConfig, loadConfig, resolveConfig } from '../config/index.ts'
 import { type RepairableEndpoint, openEndpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
@@ -22,7 +21,7 @@ import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.
 import { type Concord, OpenNode } from './embedded-node.ts'
 import { hostPortsOf } from './host-ports.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
-import type { Clock } from '../../core/ports.ts'
+import type { Clock, IdentityStore } from '../../core/ports.ts'
 import type { CallRules } from '../../core/store/call-options.ts'
 import { addMethodsOfOffPlugins } from '../../core/store/store-methods.ts'
 import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
@@ -289,4 +288,27 @@ class NodeBuilder {
     await this.storage?.close(false)
     this.nodeLog.flush()
   }
+}
+
+/**
+ * Clusters with different names cannot talk to each other, so a node with a wrong `cluster.name` would wait forever.
+ *
+ * @throws `IDENTITY_MISMATCH` - the data belongs to a cluster with another name.
+ */
+function checkClusterName({ clusterName }: IdentityStore, { cluster, storage }: ResolvedConfig): void {
+  if (cluster === undefined || clusterName === undefined || clusterName === cluster.name) return
+  const [found, expected] = [cluster.name, clusterName]
+  const dir = storage === 'memory' ? 'the data' : storage.dir
+  const why = `cluster.name: found "${found}", expected "${expected}", the cluster that ${dir} belongs to`
+  throw new ConcordError('IDENTITY_MISMATCH', why, { details: { field: 'cluster.name', found, expected } })
+}
+
+/**
+ * Records the name once a leader is known, which proves it right. Also for data of a version that did not record one.
+ */
+function recordClusterName(identity: IdentityStore, name: string, node: OpenNode): void {
+  if (identity.clusterName !== undefined) return
+  node.on('ready', () => {
+    identity.update({ clusterName: name }).catch((error: Error) => node.stop({ reason: 'failed', error }))
+  })
 }

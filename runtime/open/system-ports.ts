@@ -1,6 +1,6 @@
 /**
  * The clock and the randomness of the system. `open` (open.ts), `connect` (runtime/connect.ts) and the command
- * line use them directly; all other code gets a `World` as an argument, which the simulators replace.
+ * line use them directly; all other code gets `SystemPorts` as an argument, which the simulators replace.
  *
  * The functions are taken when this module is loaded. Fake timers in an application's tests (vitest, jest, sinon) replace
  * the global ones later, and a node whose clock stands still, or goes back to 0, neither elects a leader nor ends a call.

@@ -6,7 +6,7 @@
 import { Writer } from '../../core/codec/bytes.ts'
 import { type CommandResult, type Machine, encodeInto } from '../../core/machine/index.ts'
 import type { DueKey } from '../../core/node/expiry.ts'
-import type { Operated, Operation } from '../../core/node/cluster/admin.ts'
+import type { AdminResult, AdminRequest } from '../../core/node/cluster/admin.ts'
 import type { ReadPoint } from '../../core/node/read-waiters.ts'
 import type {
   AuthorizedCall,
@@ -22,7 +22,7 @@ export class TokenGuardedLog implements ReplicatedLog {
   readonly #log: ReplicatedLog
   readonly #refusal: () => Error | undefined
   readonly #bytes = new Writer()
-  #isSure = false
+  #hasCaughtUp = false
 
   /** @param refusal the error for all calls, according to the current state; undefined: they are permitted. */
   constructor(log: ReplicatedLog, refusal: () => Error | undefined) {
@@ -36,7 +36,7 @@ export class TokenGuardedLog implements ReplicatedLog {
     map?: (result: CommandResult) => R,
     observer?: Observer,
   ): Promise<R> {
-    return this.#isSure
+    return this.#hasCaughtUp
       ? this.#log.propose(encode, deadline, map, observer)
       : this.#proposeLate(encode, deadline, map, observer)
   }
@@ -62,23 +62,23 @@ export class TokenGuardedLog implements ReplicatedLog {
   }
 
   canReadNow(consistency: Consistency): boolean {
-    return (this.#isSure || consistency === 'eventual') && this.#log.canReadNow(consistency)
+    return (this.#hasCaughtUp || consistency === 'eventual') && this.#log.canReadNow(consistency)
   }
 
   async readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
     const point = await this.#log.readPoint(consistency, minRevision, deadline)
-    if (consistency !== 'eventual') this.#isSure = true
+    if (consistency !== 'eventual') this.#hasCaughtUp = true
     const refusal = this.#refusal()
     if (refusal !== undefined) throw refusal
     return point
   }
 
-  async operate(operation: Operation, call: AuthorizedCall): Promise<Operated> {
-    if (!this.#isSure) await this.readPoint('leader', 0, call)
+  async operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
+    if (!this.#hasCaughtUp) await this.readPoint('leader', 0, call)
     return this.#log.operate(operation, call)
   }
 
-  // ------------------------------------------------------------------------------------- as it is
+  // ------------------------------------------------------------------------------------- unchanged
 
   get machine(): Machine {
     return this.#log.machine

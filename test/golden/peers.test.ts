@@ -19,12 +19,12 @@ import {
 } from '../../core/node/peers/join-messages.ts'
 import {
   decodeObjection,
-  decodeOperated,
+  decodeAdminResult,
   decodePlaced,
   decodePoint,
   decodeState,
   encodeObjection,
-  encodeOperated,
+  encodeAdminResult,
   encodePlaced,
   encodePoint,
   encodeState,
@@ -177,8 +177,8 @@ const ANSWERS: Readonly<Record<string, (answer: Uint8Array) => Uint8Array>> = {
   'introduction:accept': (answer) => encodeAnswer(decodeConfirmation(answer) as undefined),
   'introduction:founded': (answer) => encodeAnswer(decodeConfirmation(answer) as undefined),
   operate: (answer) => {
-    const { leader, member } = decodeOperated(answer)
-    return encodeOperated(member === undefined ? { leader } : { leader, member })
+    const { leader, member } = decodeAdminResult(answer)
+    return encodeAdminResult(member === undefined ? { leader } : { leader, member })
   },
   place: (answer) => encodePlaced(decodePlaced(answer)),
   read: (answer) => encodePoint(decodePoint(answer)),

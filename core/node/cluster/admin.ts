@@ -1,6 +1,6 @@
 /**
  * An operator's commands to the cluster. A member is given by its name, or by its whole id where two
- * incarnations have the same name. The leader carries them out.
+ * incarnations have the same name. The leader executes them.
  */
 import { ConcordError } from '../../errors.ts'
 import { demote, promote, remove } from '../../raft/index.ts'
@@ -8,7 +8,7 @@ import type { Membership, NodeId } from '../../raft/index.ts'
 import type { ChangeRequest } from './cluster-changes.ts'
 import type { AuthorizedCall } from '../replicated-log.ts'
 
-export type Operation =
+export type AdminRequest =
   /** Adds the empty node at an address. It need not know where the cluster is. */
   | { readonly kind: 'add'; readonly address: string }
   /** Permanent: its id is never a member again. */
@@ -18,10 +18,10 @@ export type Operation =
   /** Hand leadership over; without `to`, to the voter with the most complete log. */
   | { readonly kind: 'transfer'; readonly to: string | null }
 
-export interface Operated {
+export interface AdminResult {
   /** Who leads afterwards, as far as the node that was asked knows. */
   readonly leader: NodeId | null
-  /** Of the member that was added. */
+  /** ID of the member that was added. */
   readonly member?: NodeId | undefined
 }
 
@@ -35,17 +35,21 @@ export interface Leader {
 }
 
 /** @throws `CHANGE_REFUSED`, `INVALID_ARGUMENT` (no such member) - nothing was done. `TIMEOUT`, `NOT_LEADER`. */
-export async function execute(leader: Leader, operation: Operation, call: AuthorizedCall): Promise<Operated> {
-  if (operation.kind === 'add') {
-    return { member: await leader.invite(operation.address, call), leader: leader.leader() }
+export async function execute(
+  leader: Leader,
+  request: AdminRequest,
+  call: AuthorizedCall,
+): Promise<AdminResult> {
+  if (request.kind === 'add') {
+    return { member: await leader.invite(request.address, call), leader: leader.leader() }
   }
-  if (operation.kind === 'transfer') {
-    const to = operation.to === null ? undefined : memberNamed(leader.membership, operation.to)
+  if (request.kind === 'transfer') {
+    const to = request.to === null ? undefined : memberNamed(leader.membership, request.to)
     return { leader: await leader.handOver(to) }
   }
-  const id = memberNamed(leader.membership, operation.member)
-  if (operation.kind !== 'promote' && id === leader.leader()) await transferAway(leader, id)
-  await leader.change(requestFor(operation.kind, id), call)
+  const id = memberNamed(leader.membership, request.member)
+  if (request.kind !== 'promote' && id === leader.leader()) await transferAway(leader, id)
+  await leader.change(requestFor(request.kind, id), call)
   return { leader: leader.leader() }
 }
 
@@ -91,8 +95,8 @@ function memberNamed({ members }: Membership, name: string): NodeId {
   throw new ConcordError('INVALID_ARGUMENT', why, { details: { field: 'member', found: name } })
 }
 
-/** Checks what came over the wire. */
-export function operationOf(value: unknown): Operation | undefined {
+/** Checks a request from a peer; undefined when it is invalid. */
+export function adminRequestOf(value: unknown): AdminRequest | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { kind, member, to, address } = value as Readonly<Record<string, unknown>>
   if (kind === 'add' && typeof address === 'string') return { kind, address }

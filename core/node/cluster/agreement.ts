@@ -11,7 +11,6 @@ import { ConcordError } from '../../errors.ts'
 import { checkSettings, encodeSettings, USERS } from '../../machine/index.ts'
 import type { Settings } from '../../machine/index.ts'
 import type { SettingValues } from './member-data.ts'
-import type { Network } from '../peers/network.ts'
 import { objections } from './support-check.ts'
 import type { CallDeadline } from '../replicated-log.ts'
 import type { NodeState } from '../node-state.ts'
@@ -21,16 +20,14 @@ const ROUND_MS = 2000
 
 export class SettingsAgreement {
   readonly #node: NodeState
-  readonly #network: Network
   readonly #wanted: SettingValues
   #askedAtMs = -Infinity
   #asking = false
   #reported = ''
 
   /** @param wanted by this node's config. */
-  constructor(node: NodeState, network: Network, wanted: SettingValues) {
+  constructor(node: NodeState, wanted: SettingValues) {
     this.#node = node
-    this.#network = network
     this.#wanted = wanted
   }
 
@@ -55,7 +52,7 @@ export class SettingsAgreement {
   }
 
   async #agree(values: SettingValues): Promise<void> {
-    const [objection] = await objections(this.#node, this.#network, { kind: 'settings', values })
+    const [objection] = await objections(this.#node, { kind: 'settings', values })
     if (objection !== undefined) return this.#report(values, `${objection.member}: ${objection.reason}`)
     this.#reported = ''
     await this.#node.proposeInternal((writer) => encodeSettings(writer, { space: USERS }, values))
@@ -67,7 +64,7 @@ export class SettingsAgreement {
    * @throws `UNSUPPORTED`, `NOT_READY` - the member that the error names does not, or has not answered.
    */
   async confirm(values: SettingValues, deadline: CallDeadline): Promise<void> {
-    const found = await objections(this.#node, this.#network, { kind: 'settings', values }, deadline)
+    const found = await objections(this.#node, { kind: 'settings', values }, deadline)
     const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
     if (objection === undefined) return
     const { member, reason, isAnswer } = objection

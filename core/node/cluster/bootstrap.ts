@@ -20,12 +20,12 @@ import {
 } from '../peers/join-messages.ts'
 import type { CallDeadline } from '../replicated-log.ts'
 
-/** Between two rounds of requests. */
+/** Delay between two rounds of requests. */
 const ROUND_MS = 250
 /** A node that does not answer within this time is taken to be absent. */
 const ANSWER_MS = 1000
 
-/** The founders: these, by name, or the first so many nodes that are found. */
+/** The founders: the nodes with these names, or the first `count` nodes that are found. */
 export type BootstrapPlan =
   | { readonly kind: 'members'; readonly names: readonly string[] }
   | { readonly kind: 'expect'; readonly count: number }
@@ -39,7 +39,7 @@ export interface BootstrapPorts {
   /** Addresses at which other nodes may be found; this node's own may be among them. */
   candidates(): readonly string[]
   call(address: string, request: Uint8Array, deadline: CallDeadline): Promise<Uint8Array>
-  /** What prevents it, in words; called when that changes. */
+  /** Receives the reason why the node belongs to no cluster yet, whenever that reason changes. */
   waitsFor(problem: string): void
   /** The cluster has an active member with this node's name: this node sends no more requests to join. */
   nameTaken(problem: string): void
@@ -59,13 +59,13 @@ const MAX_CAUSES = 3
 export class ClusterBootstrap {
   readonly #parts: BootstrapPorts
   lastSearch: SearchResult = { answered: [], silent: [] }
-  /** Changes of the identity, one after another: an answer and a round must not cross. */
+  /** Serializes changes of the identity, so that an answer and a round do not interleave. */
   #changing: Promise<unknown> = Promise.resolve()
   /** Why this node belongs to no cluster yet, in words that complete "waits for"; undefined before the first round. */
   problem: string | undefined
   /** The errors of the addresses that did not answer in the last round. */
   #errors: readonly string[] = []
-  /** Those that explain the problem. */
+  /** The errors that explain the problem. */
   #causes: readonly string[] = []
   #stopped = false
   /** Another node has this node's name: this node must not take its place while that one restarts. */
@@ -358,8 +358,8 @@ function problemWith(
   }
   if (!isSame(members[0]!, by)) return `${by.name} is not the first of the founders`
   if (plan.kind === 'expect') {
-    return names.length === plan.count ? undefined : `${plan.count} founders expected, found ${names.length}`
+    return names.length === plan.count ? undefined : `expected ${plan.count} founders, found ${names.length}`
   }
   const isOther = names.length !== plan.names.length || plan.names.some((name) => !names.includes(name))
-  return isOther ? `the founders ${plan.names.join(', ')} expected, found ${names.join(', ')}` : undefined
+  return isOther ? `expected the founders ${plan.names.join(', ')}, found ${names.join(', ')}` : undefined
 }

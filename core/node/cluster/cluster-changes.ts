@@ -20,8 +20,8 @@ import type {
   CurrentMembership,
   TransferEnd,
 } from '../../raft/index.ts'
-import { type Leader, type Operated, type Operation, execute } from './admin.ts'
-import { decodeOperated } from '../peers/peer-answers.ts'
+import { type Leader, type AdminResult, type AdminRequest, execute } from './admin.ts'
+import { decodeAdminResult } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
 import { type Guard, guardHolds } from '../../machine/index.ts'
 import type { AuthorizedCall } from '../replicated-log.ts'
@@ -83,7 +83,7 @@ export class ClusterChanges implements Leader {
    * Runs the operation on the leader. While leadership changes hands, it waits for the next leader, as long
    * as the caller does.
    */
-  async operate(operation: Operation, call: AuthorizedCall): Promise<Operated> {
+  async operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
     for (;;) {
       await this.#node.readPoint('strong', 0, call)
       try {
@@ -96,15 +96,15 @@ export class ClusterChanges implements Leader {
     }
   }
 
-  async #operateAtLeader(operation: Operation, call: AuthorizedCall): Promise<Operated> {
+  async #operateAtLeader(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
     const leader = this.leader()
     if (this.#node.leads || leader === null) return this.operateHere(operation, call)
     const request = encodeCall({ kind: 'operate', operation, guard: call.guard })
-    return decodeOperated(await this.#node.ports.network.call(leader, request, call))
+    return decodeAdminResult(await this.#node.ports.network.call(leader, request, call))
   }
 
   /** Runs the operation on this node, if it leads. */
-  async operateHere(operation: Operation, call: AuthorizedCall): Promise<Operated> {
+  async operateHere(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
     await this.#authorized(call)
     return execute(this, operation, call)
   }

@@ -13,7 +13,6 @@ import { encodeHashes, stateHash } from '../../machine/index.ts'
 import type { HashTable } from '../../machine/index.ts'
 import { CommittedConflict } from '../../raft/index.ts'
 import type { Index, NodeId } from '../../raft/index.ts'
-import type { Network } from '../peers/network.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
 import type { NodeState } from '../node-state.ts'
 
@@ -35,7 +34,6 @@ export interface Comparison {
 
 export class Divergence {
   readonly #node: NodeState
-  readonly #network: Network
   /** This node's hashes, by index. */
   readonly #own = new Map<Index, string>()
   /** The hashes that the voters have reported for one index: only the newest one is collected. */
@@ -43,9 +41,8 @@ export class Divergence {
     | { readonly index: Index; readonly sinceMs: number; readonly hashes: Map<NodeId, string> }
     | undefined
 
-  constructor(node: NodeState, network: Network) {
+  constructor(node: NodeState) {
     this.#node = node
-    this.#network = network
   }
 
   /**
@@ -72,7 +69,7 @@ export class Divergence {
     if (leader === null) return
     const request = encodeCall({ kind: 'hash', member: self, index, hash })
     const deadline = { deadlineMs: this.#node.nowMs() + TIMEOUT_MS }
-    void this.#network.call(leader, request, deadline).catch(() => undefined)
+    void this.#node.ports.network.call(leader, request, deadline).catch(() => undefined)
   }
 
   /** On the leader: a voter's hash at an index. */

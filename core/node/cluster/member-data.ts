@@ -21,7 +21,7 @@ export function memberStateOf(value: unknown): MemberState {
     Number.isFinite(found.wallMs) &&
     areTexts(found.urls ?? {}) &&
     (found.memory === undefined || MEMORY_LIMITS.every((name) => isSize(found.memory?.[name])))
-  if (!isState) throw new MalformedError('the state of a member expected', 0)
+  if (!isState) throw new MalformedError('expected the state of a member', 0)
   return found
 }
 
@@ -37,6 +37,6 @@ export type SettingValues = Readonly<Record<string, number>>
 export function settingValuesOf(value: unknown): SettingValues {
   const isRecord = typeof value === 'object' && value !== null && !Array.isArray(value)
   const isSound = isRecord && Object.values(value).every((each) => typeof each === 'number')
-  if (!isSound) throw new MalformedError('values of settings expected', 0)
+  if (!isSound) throw new MalformedError('expected values of settings', 0)
   return value as SettingValues
 }

@@ -1,7 +1,7 @@
 /**
  * What members are known to have had on their disks, so that an older copy of a member's directory is
  * recognized (H44) even after a change of leader: the last committed entry that a member has acknowledged,
- * and which of its runs was started from the data of which earlier one. Both stay true for good. The leader
+ * and which of its runs was started from the data of which earlier one. Both stay true permanently. The leader
  * learns them, and sends them to the others (history-sync.ts).
  */
 import type { Hello, MemberRecord } from '../../ports.ts'
@@ -9,7 +9,7 @@ import type { EntryId, NodeId } from '../../raft/index.ts'
 
 type Run = Pick<Hello, 'runId' | 'previousRunId'>
 
-/** Kept of each member. */
+/** Maximum number of runs that are kept per member. */
 export const MAX_RUNS = 8
 
 export class MemberHistory {
@@ -18,7 +18,7 @@ export class MemberHistory {
   readonly #admitted = new Map<NodeId, Hello>()
   /** The run of each member that was last checked again: once is enough. */
   readonly #doubted = new Map<NodeId, string>()
-  /** Changes with the records. */
+  /** Changes whenever the records change. */
   version = 0
 
   get records(): readonly MemberRecord[] {
@@ -35,12 +35,12 @@ export class MemberHistory {
     return this.#admitted.get(id)?.runId
   }
 
-  /** The run in which a member had the last committed entry that it is known to have had. */
+  /** ID of the run in which the member stored its last known committed entry. */
   ranWith(id: NodeId): string | undefined {
     return this.#records.get(id)?.run
   }
 
-  /** As it is now: the records are never changed, only replaced. */
+  /** A snapshot: records are never changed, only replaced. */
   entries(): ReadonlyMap<NodeId, EntryId> {
     return new Map(this.records.map(({ id, entry }) => [id, entry]))
   }
@@ -49,7 +49,7 @@ export class MemberHistory {
     this.#admitted.set(id, hello)
   }
 
-  /** By the leader: this member has the committed `entry` on its disk. `run`: if it is this node itself. */
+  /** Called by the leader: the member has stored the committed `entry`. `run` is given if the member is this node. */
   had(id: NodeId, entry: EntryId, run: Run | undefined = this.#admitted.get(id)): void {
     if (run === undefined) return
     const { runId, previousRunId } = run
@@ -124,7 +124,7 @@ const isAgain = (known: MemberRecord, update: MemberRecord, runs: MemberRecord['
 /** Whether `run` is `first`, or was started from the data of that run or of one after it. */
 function isSince(runs: MemberRecord['runs'], run: string, first: string): boolean {
   let each: string | undefined = run
-  // Damaged records could form a circle.
+  // Damaged records could form a cycle.
   for (let steps = 0; each !== undefined && steps <= runs.length; steps++) {
     if (each === first) return true
     const current: string = each

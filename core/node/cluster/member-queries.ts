@@ -5,14 +5,20 @@
 import { stateHash } from '../../machine/index.ts'
 import { APPLY_VERSION } from '../../machine/settings.ts'
 import type { MemberState, MemberStatus } from '../../api/types.ts'
+import { retry } from '../../base/retry.ts'
 import { VERSION } from '../../base/version.ts'
 import { SettingsAgreement } from './agreement.ts'
 import { Divergence } from './divergence.ts'
 import type { NodeStart, NodeState } from '../node-state.ts'
-import { memberStates } from './member-states.ts'
-import { type Objection, objections, objectionToSlice, refuseSlice } from './support-check.ts'
+import { decodeState } from '../peers/peer-answers.ts'
+import { encodeCall } from '../peers/peer-calls.ts'
+import { type Objection, objections, objectionToSlice, throwIfSliceMissing } from './support-check.ts'
 import type { CallDeadline } from '../replicated-log.ts'
-import { objectionToRetirement } from './retirement.ts'
+
+/** A member that does not report its status within this time is listed as unreachable. */
+const STATUS_MS = 1000
+/** The share of a call's remaining time that a retirement may wait: the result must reach the caller in time. */
+const RETIREMENT_SHARE = 0.8
 
 export class MemberQueries {
   readonly divergence: Divergence
@@ -23,8 +29,8 @@ export class MemberQueries {
   constructor(node: NodeState, start: NodeStart) {
     this.#node = node
     this.#urls = start.urls
-    this.divergence = new Divergence(node, node.ports.network)
-    this.agreement = new SettingsAgreement(node, node.ports.network, start.wanted ?? {})
+    this.divergence = new Divergence(node)
+    this.agreement = new SettingsAgreement(node, start.wanted ?? {})
   }
 
   /** The state that this node reports to other members on request. */
@@ -51,17 +57,31 @@ export class MemberQueries {
     }
   }
 
-  memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
-    const { state } = this
-    const asker = { self: this.#node.id, state, nowMs: () => this.#node.nowMs() }
-    return memberStates(asker, this.#node.status().members, this.#node.ports.network, deadline)
+  /** Asks all members at the same time. */
+  async memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
+    const node = this.#node
+    const own = this.state
+    const { members } = node.status()
+    const bounded = { ...deadline, deadlineMs: Math.min(deadline.deadlineMs, node.nowMs() + STATUS_MS) }
+    const request = encodeCall({ kind: 'state' })
+    const states = await Promise.all(
+      members.map(async ({ id }) =>
+        id === node.id ? own : node.ports.network.call(id, request, bounded).then(decodeState, () => null),
+      ),
+    )
+    const commitIndex = Math.max(...states.map((state) => state?.commitIndex ?? 0))
+    return members.map((member, at) => {
+      const state = states[at] ?? null
+      const lag = state === null ? null : Math.max(0, commitIndex - state.appliedIndex)
+      return { ...member, reachable: state !== null, lag, state }
+    })
   }
 
   async confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
     // Before the cluster is founded this node knows no members, so none could object.
     await this.#node.readPoint('strong', 0, deadline)
     const call = { kind: 'slice', name, version } as const
-    refuseSlice(name, version, await objections(this.#node, this.#node.ports.network, call, deadline))
+    throwIfSliceMissing(name, version, await objections(this.#node, call, deadline))
   }
 
   async confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
@@ -81,19 +101,35 @@ export class MemberQueries {
     return objectionToSlice(this.#node.machine, name, version)
   }
 
-  /** Why this node still needs the slices that were retired up to `index`; empty when it does not. */
-  objectionToRetirement(index: number): string {
-    return objectionToRetirement(this.#node.machine, this.#node.status().snapshotIndex, index)
+  /**
+   * After a slice is retired, the log still has its commands, which a node can only apply with the plugin. So every
+   * member takes a snapshot when it applies the retirement, and this waits for those of all members that answer.
+   *
+   * @returns the names of the members that may still need a retired slice. Never rejects.
+   */
+  async confirmRetirement({ deadlineMs, signal }: CallDeadline): Promise<string[]> {
+    const { appliedIndex } = this.#node.machine
+    const nowMs = this.#node.nowMs()
+    const deadline = { deadlineMs: nowMs + (deadlineMs - nowMs) * RETIREMENT_SHARE, signal }
+    let found: readonly Objection[] = []
+    const attempt = async (): Promise<void> => {
+      found = await this.#objectionsToRetirement(appliedIndex, deadline)
+      if (found.some(({ isAnswer }) => isAnswer)) throw new Error('a member still needs the slice')
+    }
+    await retry(this.#node.ports.clock, deadline, attempt, () => true).catch(() => undefined)
+    return found.map(({ member }) => member).toSorted()
   }
 
-  /** The same of all members, including this node. */
-  async objectionsToRetirement(index: number, deadline: CallDeadline): Promise<Objection[]> {
-    const others = await objections(
-      this.#node,
-      this.#node.ports.network,
-      { kind: 'retired', index },
-      deadline,
-    )
+  /** Why this node still needs the slices that were retired up to `index`; empty when it does not. */
+  objectionToRetirement(index: number): string {
+    const { machine, snapshotIndex } = this.#node
+    if (machine.appliedIndex < index) return 'it has not applied the retirement yet'
+    return snapshotIndex < machine.retiredIndex ? 'its snapshot is not complete yet' : ''
+  }
+
+  /** The objections of all members, including this node. */
+  async #objectionsToRetirement(index: number, deadline: CallDeadline): Promise<Objection[]> {
+    const others = await objections(this.#node, { kind: 'retired', index }, deadline)
     const reason = this.objectionToRetirement(index)
     const self = this.#node.id
     const member = this.#node.membership.members[self]?.name ?? self

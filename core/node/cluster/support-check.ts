@@ -4,7 +4,6 @@
  */
 import { ConcordError } from '../../errors.ts'
 import type { Machine } from '../../machine/index.ts'
-import type { Network } from '../peers/network.ts'
 import { decodeObjection } from '../peers/peer-answers.ts'
 import { type PeerCall, encodeCall } from '../peers/peer-calls.ts'
 import type { CallDeadline } from '../replicated-log.ts'
@@ -17,24 +16,23 @@ export interface Objection {
   /** The name of the member. */
   readonly member: string
   readonly reason: string
-  /** True: this is its own answer. False: it did not answer. */
+  /** False: the member did not answer, and `reason` is the error of the call. */
   readonly isAnswer: boolean
 }
 
 /** The objections of all other members, learners included. */
 export async function objections(
-  asker: NodeState,
-  network: Network,
+  node: NodeState,
   call: PeerCall,
   deadline: CallDeadline = { deadlineMs: Infinity },
 ): Promise<Objection[]> {
-  const bounded = { ...deadline, deadlineMs: Math.min(deadline.deadlineMs, asker.nowMs() + ANSWER_MS) }
+  const bounded = { ...deadline, deadlineMs: Math.min(deadline.deadlineMs, node.nowMs() + ANSWER_MS) }
   const request = encodeCall(call)
-  const self = asker.id
-  const others = Object.entries(asker.membership.members).filter(([id]) => id !== self)
+  const self = node.id
+  const others = Object.entries(node.membership.members).filter(([id]) => id !== self)
   const all = await Promise.all(
     others.map(([id, { name: member }]) =>
-      network.call(id, request, bounded).then(
+      node.ports.network.call(id, request, bounded).then(
         (answer): Objection => ({ member, reason: decodeObjection(answer), isAnswer: true }),
         (error: Error): Objection => ({ member, reason: error.message, isAnswer: false }),
       ),
@@ -51,7 +49,7 @@ export function objectionToSlice({ slices }: Machine, name: string, version: num
 }
 
 /** @throws `SLICE_MISSING`, `NOT_READY` - a member has objected, or could not be asked. Nothing was done. */
-export function refuseSlice(name: string, version: number, found: readonly Objection[]): void {
+export function throwIfSliceMissing(name: string, version: number, found: readonly Objection[]): void {
   const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
   if (objection === undefined) return
   const { member, reason, isAnswer } = objection

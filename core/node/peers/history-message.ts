@@ -17,7 +17,7 @@ export function encodeHistory(records: readonly MemberRecord[]): Uint8Array {
 /** Throws `MalformedError`. */
 export function decodeHistory(bytes: Uint8Array): readonly MemberRecord[] {
   const value = decodeMessage('history', bytes)
-  if (!isRecords(value)) throw new MalformedError('records of members expected', 1)
+  if (!isRecords(value)) throw new MalformedError('expected records of members', 1)
   return value
 }
 

@@ -49,7 +49,7 @@ export function decodeJoinRequest(bytes: Uint8Array): JoinRequest {
     case 'join':
       return { kind: 'join', node: readDescriptor(value['node']), passedOn: value['passedOn'] === true }
     default:
-      throw new MalformedError('a request that this version knows expected', 0)
+      throw new MalformedError('expected a known request', 0)
   }
 }
 
@@ -59,7 +59,7 @@ export const encodeAnswer = (answer: NodeInfo | JoinAnswer | undefined): Uint8Ar
 
 export const encodeError = (error: unknown): Uint8Array => encodeMessage('join', { no: refusalOf(error) })
 
-/** These three throw the error of a refusal, or `MalformedError`. */
+/** Like the next two decoders, throws the error of a refusal, or `MalformedError`. */
 export function decodeConfirmation(bytes: Uint8Array): void {
   openAnswer(bytes)
 }
@@ -95,12 +95,12 @@ function openAnswer(bytes: Uint8Array): unknown {
 
 function record(value: unknown): Readonly<Record<string, unknown>> {
   if (typeof value === 'object' && value !== null) return value as Readonly<Record<string, unknown>>
-  throw new MalformedError('a record expected', 0)
+  throw new MalformedError('expected a record', 0)
 }
 
 function text(value: unknown): string {
   if (typeof value === 'string' && value.length <= 1024) return value
-  throw new MalformedError('a text of at most 1024 units expected', 0)
+  throw new MalformedError('expected a string of at most 1024 characters', 0)
 }
 
 function readDescriptor(value: unknown): NodeDescriptor {
@@ -112,11 +112,11 @@ function founding(value: unknown): Founding {
   const { id, by, attempt, members, foundedAt } = record(value)
   const { name, incarnation } = record(by)
   if (!Array.isArray(members) || members.length === 0 || members.length > 64) {
-    throw new MalformedError('1 to 64 founders expected', 0)
+    throw new MalformedError('expected 1 to 64 founders', 0)
   }
-  if (!Number.isSafeInteger(attempt)) throw new MalformedError('a count of attempts expected', 0)
+  if (!Number.isSafeInteger(attempt)) throw new MalformedError('expected a count of attempts', 0)
   if (typeof foundedAt !== 'number' || !Number.isFinite(foundedAt))
-    throw new MalformedError('a time expected', 0)
+    throw new MalformedError('expected a time', 0)
   return {
     id: text(id),
     by: { name: text(name), incarnation: text(incarnation) },

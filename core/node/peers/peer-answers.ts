@@ -6,12 +6,12 @@ import type { ChangeBlock } from '../../ports.ts'
 import type { EntryId } from '../../raft/index.ts'
 import type { MemberState } from '../../api/types.ts'
 import { memberStateOf } from '../cluster/member-data.ts'
-import type { Operated } from '../cluster/admin.ts'
+import type { AdminResult } from '../cluster/admin.ts'
 import { CALL_BYTES, MAX_OPERATION_BYTES } from './peer-calls.ts'
 import type { ReadPoint } from '../read-waiters.ts'
 import { errorOf, refusalOf } from './refusal.ts'
 
-/** A piece of a block of the change log, and what the whole block is. */
+/** A piece of a block of the change log, with the description of the whole block. */
 export interface ChangesPiece extends ChangeBlock {
   readonly piece: Uint8Array
 }
@@ -37,10 +37,10 @@ export const encodePoint = ({ index, clusterTime }: ReadPoint): Uint8Array =>
 export const decodePoint = (bytes: Uint8Array): ReadPoint =>
   opened(bytes, (reader) => ({ index: reader.varint(), clusterTime: reader.f64le() }))
 
-export const encodeOperated = (operated: Operated): Uint8Array =>
+export const encodeAdminResult = (operated: AdminResult): Uint8Array =>
   answer((writer) => encodeValue(writer, operated, MAX_OPERATION_BYTES))
 
-export const decodeOperated = (bytes: Uint8Array): Operated =>
+export const decodeAdminResult = (bytes: Uint8Array): AdminResult =>
   opened(bytes, (reader) => {
     const { leader, member } = decodeValue(reader.bytes(reader.remaining)) as Readonly<
       Record<string, unknown>
@@ -100,7 +100,7 @@ function answer(write: (writer: Writer) => void): Uint8Array {
   return writer.take()
 }
 
-/** Throws what the answer says, or `MalformedError`. */
+/** Throws the error in the answer, or `MalformedError`. */
 function opened<T>(bytes: Uint8Array, read: (reader: Reader) => T): T {
   const reader = new Reader(bytes)
   if (reader.u8() === REFUSED) throw readRefusal(reader)

@@ -9,7 +9,7 @@ import { MalformedError, Reader, Writer } from '../../codec/bytes.ts'
 import { decodeValue, encodeValue } from '../../codec/index.ts'
 import type { Guard } from '../../machine/index.ts'
 import type { Index, NodeId } from '../../raft/index.ts'
-import { type Operation, operationOf } from '../cluster/admin.ts'
+import { type AdminRequest, adminRequestOf } from '../cluster/admin.ts'
 import { type SettingValues, settingValuesOf } from '../cluster/member-data.ts'
 
 export type PeerCall =
@@ -19,8 +19,8 @@ export type PeerCall =
   | { readonly kind: 'read'; readonly level: 'leader' | 'strong' }
   /** Expire keys that are due. Answer: `ReadPoint`, at whose index they are deleted. */
   | { readonly kind: 'expire'; readonly keys: readonly { readonly space: number; readonly key: string }[] }
-  /** An operation on the cluster, and the guard that authorized it. Answer: `Operated`. */
-  | { readonly kind: 'operate'; readonly operation: Operation; readonly guard?: Guard | undefined }
+  /** An operation on the cluster, and the guard that authorized it. Answer: `AdminResult`. */
+  | { readonly kind: 'operate'; readonly operation: AdminRequest; readonly guard?: Guard | undefined }
   /** The hash of the state of `member`, a voter, at `index`. Answer: nothing. */
   | { readonly kind: 'hash'; readonly member: NodeId; readonly index: Index; readonly hash: string }
   /** The state of the called node, whether or not it leads. Answer: `MemberState`. */
@@ -49,15 +49,15 @@ const HASH = 5
 const STATE = 6
 const SETTINGS = 7
 const SLICE = 8
-/** A kind of its own: a node that cannot check the guard has to refuse. */
+/** A separate kind, so that a node which cannot check the guard refuses the call. */
 const OPERATE_GUARDED = 9
 const CHANGES = 10
 const RETIRED = 11
 
 const MAX_KEYS = 65_536
-/** Initial buffer size, enough for most questions and answers; a waiting call keeps its buffer. */
+/** Initial buffer size, enough for most requests and answers; a waiting call keeps its buffer. */
 export const CALL_BYTES = 256
-/** Of an operation or its outcome, encoded. */
+/** Maximum encoded size of an admin request or its result. */
 export const MAX_OPERATION_BYTES = 64 * 1024
 const LEVELS = ['leader', 'strong'] as const
 
@@ -125,7 +125,7 @@ export function encodeCall(call: PeerCall): Uint8Array {
 export function decodeCall(bytes: Uint8Array): PeerCall {
   const reader = new Reader(bytes)
   const format = reader.u8()
-  if (format !== FORMAT) throw new MalformedError(`a call of format ${FORMAT} expected, found ${format}`, 0)
+  if (format !== FORMAT) throw new MalformedError(`expected a call of format ${FORMAT}, found ${format}`, 0)
   const call = readCall(reader)
   reader.finish()
   return call
@@ -138,7 +138,7 @@ function readCall(reader: Reader): PeerCall {
       return { kind: 'place', datas: readList(reader, () => reader.bytes(reader.varint())) }
     case READ: {
       const level = LEVELS[reader.u8()]
-      if (level === undefined) throw new MalformedError('a level of reading expected', reader.offset - 1)
+      if (level === undefined) throw new MalformedError('expected a consistency level', reader.offset - 1)
       return { kind: 'read', level }
     }
     case EXPIRE:
@@ -175,11 +175,11 @@ function writeGuard(writer: Writer, { space, key, revision }: Guard): void {
   writer.varint(revision)
 }
 
-function readOperation(reader: Reader): Operation {
+function readOperation(reader: Reader): AdminRequest {
   const { offset } = reader
-  const operation = operationOf(decodeValue(reader.bytes(reader.remaining)))
+  const operation = adminRequestOf(decodeValue(reader.bytes(reader.remaining)))
   if (operation !== undefined) return operation
-  throw new MalformedError('an operation that this version knows expected', offset)
+  throw new MalformedError('expected a known admin request', offset)
 }
 
 /** Each item takes at least one byte, so a count above the remaining bytes is invalid. */

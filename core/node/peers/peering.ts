@@ -1,5 +1,5 @@
 /**
- * The node's side towards its peers: which nodes may connect and in which role, what they may ask, and which
+ * Manages the node's connections: which nodes may connect and in which role, what they may ask, and which
  * members this node keeps connected to. How it gets into a cluster is in cluster/bootstrap.ts; calls between members
  * are in rpc-handlers.ts.
  */
@@ -40,7 +40,7 @@ import type { CallDeadline } from '../replicated-log.ts'
 import { PeerAddresses } from './peer-addresses.ts'
 import { isOfKind } from './value-message.ts'
 
-/** Another run of one incarnation is alive if it was heard within this. */
+/** Another run of the same incarnation counts as alive if it was heard within this time. */
 const ALIVE_MS = 3000
 /** How long a change of a member's address may wait for the log. */
 const READDRESS_MS = 5000
@@ -56,7 +56,7 @@ export interface PeeringNode {
   answer(request: Uint8Array): Promise<Uint8Array>
   status(): { readonly leader: NodeId | null }
   nowMs(): number
-  /** A member reports that this node was removed, for good: it stops. */
+  /** A member reports that this node was removed permanently, so the node stops. */
   wasRemoved(): void
 }
 
@@ -208,23 +208,23 @@ export class Peering implements Network, TransportHandlers {
     const { identity, clusterName } = this.#parts
     const { clusterId } = identity
     if (hello.clusterName !== clusterName) {
-      return refuse('WRONG_CLUSTER', `cluster ${clusterName} expected, found ${hello.clusterName}`)
+      return denial('WRONG_CLUSTER', `expected cluster ${clusterName}, found ${hello.clusterName}`)
     }
     if (clusterId !== '' && hello.clusterId !== '' && hello.clusterId !== clusterId) {
-      const why = `another cluster of the same name: id ${clusterId} expected, found ${hello.clusterId}`
-      return refuse('WRONG_CLUSTER', why)
+      const why = `another cluster of the same name: expected id ${clusterId}, found ${hello.clusterId}`
+      return denial('WRONG_CLUSTER', why)
     }
     if (expected !== undefined && expected !== id)
-      return refuse('WRONG_NODE', `${expected} expected, found ${id}`)
+      return denial('WRONG_NODE', `${expected} expected, found ${id}`)
     const living = otherRuns.find(({ heardAgoMs }) => heardAgoMs < ALIVE_MS)
     if (living !== undefined) {
-      return refuse('SECOND_RUN', `another process runs as ${id}: its data directory is a copy of yours`)
+      return denial('SECOND_RUN', `another process runs as ${id}: its data directory is a copy of yours`)
     }
-    // A node that belongs to a cluster wants members: it dials again, and is checked again.
+    // A node that belongs to a cluster dials its members again, and is then checked again.
     const isBehind = dialled ? hello.clusterId === '' : !this.#begun
     const isAhead = dialled ? this.#begun : hello.clusterId !== ''
     if (isBehind && isAhead && byAddress !== true)
-      return refuse('NOT_FOUNDED', 'one of the two belongs to no cluster yet')
+      return denial('NOT_FOUNDED', 'one of the two belongs to no cluster yet')
     if (!this.#begun || hello.clusterId === '') return { accept: 'guest' }
     const { membership, isSettled } = this.#node.consensus
     const { members, removed } = membership
@@ -233,7 +233,7 @@ export class Peering implements Network, TransportHandlers {
       // "a server accepts AppendEntries requests from a leader that is not part of the server's latest
       // configuration").
       return removed.includes(id) && isSettled
-        ? refuse('REMOVED', `${id} was removed from the cluster`)
+        ? denial('REMOVED', `${id} was removed from the cluster`)
         : { accept: 'member' }
     }
     const refusal = this.#checkData(id, hello, acknowledged)
@@ -351,9 +351,9 @@ export class Peering implements Network, TransportHandlers {
 }
 
 const older = (why: string): AdmissionResult =>
-  refuse('REGRESSED', `${why}: its data is an older copy. Start it on an empty directory`)
+  denial('REGRESSED', `${why}: its data is an older copy. Start it on an empty directory`)
 
-const refuse = (
+const denial = (
   reason: Exclude<AdmissionResult, { readonly accept: unknown }>['refuse'],
   message: string,
 ): AdmissionResult => ({

@@ -8,7 +8,7 @@ import type { EntryId } from '../../raft/index.ts'
 import {
   encodeChanges,
   encodeObjection,
-  encodeOperated,
+  encodeAdminResult,
   encodePlaced,
   encodePoint,
   encodeRefusal,
@@ -78,7 +78,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
       await node.reader.expireHere(call.keys, deadline)
       return encodePoint({ index: node.machine.appliedIndex, clusterTime: node.clusterTimeNow() })
     case 'operate':
-      return encodeOperated(
+      return encodeAdminResult(
         await node.changes.operateHere(call.operation, { ...deadline, guard: call.guard }),
       )
     case 'hash':

@@ -21,6 +21,6 @@ export function encodeMessage(kind: MessageKind, value: unknown): Uint8Array {
 
 /** The value, which the caller has to check. Throws `MalformedError`. */
 export function decodeMessage(kind: MessageKind, bytes: Uint8Array): unknown {
-  if (!isOfKind(kind, bytes)) throw new MalformedError(`a ${kind} message expected`, 0)
+  if (!isOfKind(kind, bytes)) throw new MalformedError(`expected a ${kind} message`, 0)
   return decodeValue(bytes.subarray(1))
 }

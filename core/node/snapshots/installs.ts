@@ -1,5 +1,5 @@
 /**
- * Snapshot transfers between nodes (chapter 5): reads the data that the core requests for a follower, and
+ * Snapshot transfers between nodes (chapter 5): reads the data that Raft requests for a follower, and
  * writes what a leader has sent. An incoming snapshot is loaded into a machine while it is written, so that
  * one that cannot be used never counts as received.
  */
@@ -63,7 +63,7 @@ export class Installs {
     this.#node = node
   }
 
-  /** Returns the snapshot that the core has just installed. */
+  /** Returns the snapshot that Raft has just installed. */
   take({ index }: SnapshotMeta): Installed | undefined {
     const received = this.#received
     this.#received = undefined

@@ -13,7 +13,7 @@ import { decodeChanges } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
 import type { LeaderView, NodeState } from '../node-state.ts'
 
-/** For one answer. */
+/** Timeout of one request. */
 const TIMEOUT_MS = 5000
 /** Pause between two rounds while a member could not be reached. */
 const AGAIN_MS = 1000

@@ -2,6 +2,7 @@
  * Loads the data on disk: the newest snapshot becomes the machine, and the entries after it are returned, to
  * be committed and applied again. In steps, so that a large state does not block the event loop.
  */
+import { TimeSlice } from '../../base/time.ts'
 import type { NodeChangeLog } from '../../changes/change-log.ts'
 import { ConcordError } from '../../errors.ts'
 import { checkSupported, createMachine, snapshotLoader } from '../../machine/index.ts'
@@ -10,8 +11,8 @@ import type { Clock, LogStore, RecoveredLog, SnapshotReader, SnapshotStore } fro
 import type { Entry, SnapshotMeta } from '../../raft/index.ts'
 import { unusableStateError } from '../state-errors.ts'
 
-/** Longest work between two pauses for other tasks. */
-const STEP_MS = 5
+/** Maximum time before yielding to the event loop. */
+const SLICE_MS = 5
 /** Bytes loaded between two checks of the clock: about a millisecond for small records. */
 const PIECE_BYTES = 64 * 1024
 
@@ -72,23 +73,13 @@ function* checkEntries(entries: readonly Entry[], snapshotIndex: number): Genera
   }
 }
 
-/** Returns a function to call between two steps: it pauses when they have taken long enough. */
-function rests(clock: Clock): () => Promise<void> {
-  let sinceMs = clock.monotonicMs()
-  return async () => {
-    if (clock.monotonicMs() - sinceMs < STEP_MS) return
-    await new Promise<void>((resolve) => clock.soon(resolve))
-    sinceMs = clock.monotonicMs()
-  }
-}
-
 /** Runs the steps, and yields to the event loop between them when it is time to. */
 export async function inSteps<R>(steps: Iterator<void, R>, clock: Clock): Promise<R> {
-  const rest = rests(clock)
+  const slice = new TimeSlice(clock, SLICE_MS)
   for (;;) {
     const step = steps.next()
     if (step.done === true) return step.value
-    await rest()
+    if (slice.isOver) await slice.next()
   }
 }
 
@@ -99,11 +90,11 @@ async function load(
 ): Promise<Machine> {
   const loader = snapshotLoader(slices)
   try {
-    const rest = rests(clock)
+    const slice = new TimeSlice(clock, SLICE_MS)
     for await (const chunk of reader.chunks()) {
       for (let at = 0; at < chunk.length; at += PIECE_BYTES) {
         loader.push(chunk.subarray(at, at + PIECE_BYTES))
-        await rest()
+        if (slice.isOver) await slice.next()
       }
     }
     return loader.finish()

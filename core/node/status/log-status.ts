@@ -1,15 +1,15 @@
-/** The state of a node's log that is visible from outside: for users, and to check peers by. */
+/** The state of a node's log that is visible from outside: for users, and for the checks of peers. */
 import { committedOn, durableEnd, isMembershipSettled, membershipNow, status } from '../../raft/index.ts'
 import type { Acknowledged } from '../../ports.ts'
 import type { EntryId, Membership, NodeId, Raft, Status } from '../../raft/index.ts'
 import type { Member } from '../../api/types.ts'
 import type { LogStatus } from '../replicated-log.ts'
 
-/** What peers are checked by. */
+/** The state that peers/peering.ts checks a connecting peer against. */
 export interface ConsensusView {
   /** The members of the cluster, and the nodes that were removed from it. */
   readonly membership: Membership
-  /** It is committed, and not the first half of a change. */
+  /** The membership is committed, and not the first half of a change. */
   readonly isSettled: boolean
   /** The last entry that is durable here. */
   readonly durable: EntryId

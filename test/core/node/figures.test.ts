@@ -162,7 +162,7 @@ test('events are emitted when an entry is on disk, when it is committed, and whe
   await cluster.close()
 })
 
-test('the leader emits how long each follower took for an entry, also for one that was later than the quorum', async () => {
+test('the leader reports the replication time of every follower', async () => {
   const cluster = await testCluster({ config })
   const leader = await cluster.leader()
   const { heard } = leader.db.plugin(gauge)

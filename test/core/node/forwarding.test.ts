@@ -112,9 +112,9 @@ test('a follower that becomes leader appends no newer commands before its pendin
   follower.write('1')
   follower.write('2')
   follower.leading = 'self'
-  assert.ok(follower.forwarding.isUnderWay)
+  assert.ok(follower.forwarding.isInFlight)
   await follower.asked[0]!.refuse('NOT_LEADER')
-  assert.equal(follower.forwarding.isUnderWay, false)
+  assert.equal(follower.forwarding.isInFlight, false)
   const taken = follower.proposals.take()
   assert.deepEqual(
     taken!.datas.map((data) => Buffer.from(data).toString()),
@@ -126,7 +126,7 @@ test('H31: a replaced leader has half a second to respond; commands that it may 
   for (const next of ['b', 'self']) {
     const follower = new FollowerNode()
     const plain = follower.write('1')
-    const hasRequestId = new FollowerNode()
+    const withRequestId = new FollowerNode()
     const retried = withRequestId.write('1', true)
     const younger = follower.write('2')
     for (const each of [follower, withRequestId]) {

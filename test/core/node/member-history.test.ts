@@ -111,7 +111,7 @@ test('a malformed history is refused', () => {
   }
 })
 
-test('the leader sends new history to each member once, and again after a lost message or a restart of the member', async () => {
+test('history is sent once, and again after a loss or restart', async () => {
   const clock = new TestClock()
   const history = new MemberHistory()
   const sent: string[] = []

@@ -14,7 +14,7 @@ function reported(membership: Membership): string[] {
   return members.map(({ id, role, address }) => `${role} ${id} ${address}`)
 }
 
-test('a voter that is replaced is a member until the change is complete, because a quorum still needs it', () => {
+test('a replaced voter is listed until the change completes', () => {
   const before = {
     voters: ['n1/x', 'n2/x', 'n3/x'],
     outgoing: [],

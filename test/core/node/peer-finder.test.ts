@@ -56,7 +56,7 @@ test('H61: a member that responds at a hint is dialled there, until the log has 
   assert.equal(dialled('n3/x'), 'newer3')
 })
 
-test('a member that is not found is dialled at the address that it announced and at the one in the log, in turn', async (t) => {
+test('a missing member is dialled at its two addresses in turn', async (t) => {
   const { clock, addresses, dialled } = looking(t)
   addresses.announced.set('n2/x', 'said2')
   const seen: (string | undefined)[] = []

@@ -54,7 +54,7 @@ test('H76: writes are refused while a snapshot is far behind, and the log since 
   assert.equal(await put(held), 'done')
 })
 
-test('with little memory to spare, writes wait for a snapshot at twice the usual log instead of eight times', async () => {
+test('with little spare memory, writes wait earlier for a snapshot', async () => {
   const accepted = async (capacityBytes: number): Promise<number> => {
     const memory = { quotaBytes: 2 ** 30, heapQuotaBytes: 2 ** 30, capacityBytes }
     const held = await heldNode({ snapshotLogBytes: 4096, memory })

@@ -83,7 +83,7 @@ test('a jump of the wall clock is recorded on disk, once, and a small deviation 
   assert.ok(marks[0]!.hardState?.wallMark && marks[0]!.entries.length === 0)
 })
 
-test('a directory without such a record counts no time for its first restart, and all of it from then on', async () => {
+test('without a clock record, only the first restart counts no downtime', async () => {
   const node = await withTtl(HOUR)
   await node.clock.advance(60_000)
   // As a version without these records has left it.

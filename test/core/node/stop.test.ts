@@ -88,7 +88,7 @@ test('H79: a hanging disk delays the end of a node, but does not prevent it', as
   assert.deepEqual(await node.closed, { reason: 'closed' })
 })
 
-test('parts that fail to close do not keep the node from closing its directory', async () => {
+test('the directory closes even if other parts fail to', async () => {
   let closed = 0
   const { clock, node } = await nodeThat(async () => {
     closed++

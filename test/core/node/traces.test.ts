@@ -50,7 +50,7 @@ declare module '../../../core/plugin.ts' {
 const config = { use: [spans], plugins: { spans: true, 'event-stream': true } }
 const TRACE = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
 
-test('the trace of a write at a follower is in the changes on all nodes, and in the events of its entry', async (t) => {
+test('a follower’s trace reaches the changes and events of all nodes', async (t) => {
   const cluster = await testCluster({ config })
   t.after(() => cluster.close())
   const leader = await cluster.leader()
@@ -74,7 +74,7 @@ test('the trace of a write at a follower is in the changes on all nodes, and in 
   assert.deepEqual(follower!.db.plugin(spans).traces['log.commit'], [])
 })
 
-test('events name a trace whose writes fill several entries once for each write to the disk, and for each call', async (t) => {
+test('a trace spanning several entries is named once per event', async (t) => {
   const cluster = await testCluster({ config: { ...config, limits: { entryBytes: 1024 } } })
   t.after(() => cluster.close())
   const leader = await cluster.leader()
@@ -86,7 +86,7 @@ test('events name a trace whose writes fill several entries once for each write 
   assert.deepEqual(leader.db.plugin(spans).traces['log.append'], [TRACE])
 })
 
-test('the trace hook is called once for every write, in the context of the caller, with the number of the call', async (t) => {
+test('the trace hook runs once per write, in the caller’s context', async (t) => {
   const cluster = await testCluster({ nodes: 1, config })
   t.after(() => cluster.close())
   const { db } = await cluster.leader()
@@ -115,7 +115,7 @@ test('the trace hook is called once for every write, in the context of the calle
   }
 })
 
-test('a trace hook that fails costs the write its trace, and nothing else', async (t) => {
+test('a failing trace hook only drops the trace', async (t) => {
   const cluster = await testCluster({ nodes: 1, config })
   t.after(() => cluster.close())
   const { db } = await cluster.leader()

@@ -115,7 +115,7 @@ describe('truncation lowers all indexes (H16)', () => {
     assert.deepEqual(stage(log, Infinity), { truncateFrom: null, entries: [], last: { index: 3, term: 3 } })
   })
 
-  test('one write has a limited part of the unwritten entries, or one entry, and the next write continues after it', () => {
+  test('unwritten entries are persisted in writes of bounded size', () => {
     const log = logOf([1, 1, 1, 1, 1])
     const two = bytesBetween(log, 0, 2)
     const taken = [two, two, 1, two].map((most) => {

@@ -499,7 +499,7 @@ describe('elections', () => {
     assert.ok(answer?.type === 'requestVoteResult' && answer.granted)
   })
 
-  test('a voter with a current leader also refuses in its own term, which may have risen without a new leader', () => {
+  test('a voter with a leader refuses votes in its own term too', () => {
     const node = new Lone({ term: 1 })
     node.hear('n2', append({ term: 1 }))
     node.hear('n3', matched(2, 0))

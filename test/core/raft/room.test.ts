@@ -32,7 +32,7 @@ test('the only voter, without space for the new membership, abandons its transfe
   assert.deepEqual(all, Array(3).fill(status(cluster.node('n1').raft).lastIndex))
 })
 
-test('the commands of a leader must fit on the disks of a quorum, in both halves of a joint membership', () => {
+test('commands must fit on a quorum’s disks in both joint halves', () => {
   const cluster = new Cluster()
   const all = ['n1', 'n2', 'n3', 'n4', 'n5']
   for (const id of all) cluster.add(id, membership(all))

@@ -6,7 +6,7 @@ import { History, type ReportedChange } from './history.ts'
 import { drawPlan } from './plan.ts'
 import { run } from './run.ts'
 
-test('a seed always has the same trace, and another seed has another one', async () => {
+test('a seed determines the trace', async () => {
   const options = { seed: 2029, nodes: 3, events: 2000 }
   const first = await run(drawPlan(options))
   assert.equal(first.failure, undefined)

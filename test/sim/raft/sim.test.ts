@@ -14,7 +14,7 @@ import { Stream } from '../../../runtime/testing/prng.ts'
 import { run } from './run.ts'
 import { dropByHalves } from './shrink.ts'
 
-test('a seed always has the same trace, and another seed has another one', () => {
+test('a seed determines the trace', () => {
   const options = { seed: 20_240_229, nodes: 5, events: 5000 }
   const first = run(drawPlan(options))
   const second = run(drawPlan(options))
@@ -53,7 +53,7 @@ test('minimizing by halves finds the two items that a failure needs', async () =
   assert.deepEqual(kept, [17, 63])
 })
 
-test('events are processed in the order of time, and those of the same time in the order of their creation', () => {
+test('events run by time, then by order of creation', () => {
   const eventQueue = new EventQueue<{ at: number; sequence: number; name: string }>()
   const stream = new Stream(1, 'agenda')
   const made = Array.from({ length: 500 }, (_, i) => ({ at: stream.below(20), sequence: 0, name: `${i}` }))

@@ -165,7 +165,7 @@ export const coreMutants: readonly Mutant[] = [
     edits: [
       edit(
         'change.ts',
-        "  if (!isEstablished(raft)) return refuse('notEstablished', 'no entry of this term is committed yet')\n",
+        "  if (!isEstablished(raft)) return refusal('notEstablished', 'no entry of this term is committed yet')\n",
         '',
       ),
     ],
