@@ -4,7 +4,7 @@
  * large values are being compressed.
  */
 import * as zlib from 'node:zlib'
-import { compressNow } from '../../plugins/compression/algorithms.ts'
+import { compressSync } from '../../plugins/compression/algorithms.ts'
 import type { Config } from '../../runtime/index.ts'
 import { samples } from '../compression/samples.ts'
 import { type Latency, latencies } from '../latencies.ts'
@@ -75,11 +75,11 @@ function gainAndCost(
   values: readonly Uint8Array[],
   leastMs: number,
 ): Record<string, number> {
-  const small = values.map((value) => compressNow({ algorithm, level }, value))
+  const small = values.map((value) => compressSync({ algorithm, level }, value))
   const before = sum(values)
   const after = sum(small.map((data, at) => data ?? values[at]!))
   const compressMicros = timeOf(leastMs, () => {
-    for (const value of values) compressNow({ algorithm, level }, value)
+    for (const value of values) compressSync({ algorithm, level }, value)
   })
   const packed = small.filter((data) => data !== undefined)
   const readMicros = timeOf(leastMs, () => {

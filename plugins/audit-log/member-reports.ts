@@ -3,7 +3,7 @@
  * one member would be noticed only when its log is needed.
  */
 import type { Context, Timer } from '../../core/plugin.ts'
-import type { Trouble } from './writer/log-queue.ts'
+import type { WriteFailure } from './writer/log-queue.ts'
 
 const PREFIX = 'node/'
 /** Time after which a failed report is repeated, in milliseconds. */
@@ -15,22 +15,22 @@ const TTL_SECONDS = (3 * RENEW_MS) / 1000
 
 export class MemberReports {
   readonly #ctx: Context
-  readonly #trouble: () => Trouble | undefined
-  readonly #first: (trouble: Trouble | undefined) => Promise<void>
+  readonly #failure: () => WriteFailure | undefined
+  readonly #beforeReport: (failure: WriteFailure | undefined) => Promise<void>
   #timer: Timer | undefined
 
   /**
-   * @param trouble returns why this node cannot write its log; undefined if it can.
-   * @param first runs before each report. If it rejects, both are repeated later.
+   * @param failure returns why this node cannot write its log; undefined if it can.
+   * @param beforeReport runs before each report. If it rejects, both are repeated later.
    */
   constructor(
     ctx: Context,
-    trouble: () => Trouble | undefined,
-    first: (trouble: Trouble | undefined) => Promise<void>,
+    failure: () => WriteFailure | undefined,
+    beforeReport: (failure: WriteFailure | undefined) => Promise<void>,
   ) {
     this.#ctx = ctx
-    this.#trouble = trouble
-    this.#first = first
+    this.#failure = failure
+    this.#beforeReport = beforeReport
   }
 
   /** For each member, why it cannot write its log; null if it can. */
@@ -47,9 +47,9 @@ export class MemberReports {
   async report(): Promise<void> {
     const { clock, node, signal, space } = this.#ctx
     clock.cancel(this.#timer)
-    const trouble = this.#trouble()
-    const report = trouble?.message ?? null
-    const isReported = await this.#first(trouble)
+    const failure = this.#failure()
+    const report = failure?.message ?? null
+    const isReported = await this.#beforeReport(failure)
       .then(() => space.put(PREFIX + node.id, report, { ttl: TTL_SECONDS, signal }))
       .then(
         () => true,
@@ -57,7 +57,7 @@ export class MemberReports {
       )
     if (signal.aborted) return
     clock.cancel(this.#timer)
-    const isCurrent = isReported && this.#trouble() === trouble
+    const isCurrent = isReported && this.#failure() === failure
     this.#timer = clock.after(isCurrent ? RENEW_MS : RETRY_MS, () => void this.report())
   }
 

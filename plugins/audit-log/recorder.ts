@@ -76,11 +76,11 @@ export class Recorder {
     this.#options = options
   }
 
-  /** Handles the event of a call that has ended. */
+  /** Records a call that has ended. */
   finished(call: Finished): void {
     // The call has written its entry itself.
     if (call.operation === 'audit.log' && call.code === 'OK') return
-    // The last call has the entry of all of them, or the one that fails.
+    // A call in several parts has one entry: that of its last part, or of the part that fails.
     if (call.isPart === true && call.code === 'OK') return
     let sampled = 1
     if (call.effect === 'read' && !REFUSALS.has(call.code) && !EXPORTS.has(call.operation)) {

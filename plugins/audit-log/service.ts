@@ -7,12 +7,13 @@ import type { Head } from './chain/chain.ts'
 import { Digest } from './chain/digest.ts'
 import { KeyRecord } from './chain/key-record.ts'
 import { verify } from './chain/verify.ts'
-import { TroubleMark } from './failure-flag.ts'
+import { FailureFlag } from './failure-flag.ts'
 import { listFiles } from './files.ts'
 import { MemberReports } from './member-reports.ts'
 import type { AuditEntry, AuditFilter, AuditReport, AuditStats, ManualEntry } from './methods.ts'
 import type { AuditConfig } from './options.ts'
 import { exported, newestFirst } from './reader/read-log.ts'
+import { invalidField } from './reader/selection.ts'
 import { Recorder } from './recorder.ts'
 import { RefusedRequests } from './refused-requests.ts'
 import { jsonOf } from './text.ts'
@@ -45,7 +46,7 @@ export class AuditLog {
   #cleanupTimer: unknown
 
   /**
-   * @param guard of `dir`; undefined on a simulated node.
+   * @param guard holds the lock of `dir`; undefined on a simulated node.
    * @param catchUp see `RecorderOptions`.
    */
   constructor(
@@ -86,19 +87,19 @@ export class AuditLog {
       onChange: () => {
         if (!this.#isReady) return
         this.#emitBlocked()
-        // The next call may never come.
-        if (this.#queue.trouble === undefined) this.recorder.recordLosses()
+        // Do not wait for the next call to record the losses: there may be none.
+        if (this.#queue.failure === undefined) this.recorder.recordLosses()
         void this.#members.report()
       },
       onLost: (count) => {
         this.#losses.add(count)
         // After the writer's answer, which may report that the log cannot be written.
         clock.soon(() => {
-          if (this.#isReady && this.#queue.trouble === undefined) this.recorder.recordLosses()
+          if (this.#isReady && this.#queue.failure === undefined) this.recorder.recordLosses()
         })
       },
     })
-    const mark = new TroubleMark(ctx, (run) => {
+    const flag = new FailureFlag(ctx, (run) => {
       log.error(
         run,
         'the node ended while its audit log could not be written: entries since then may be missing',
@@ -109,9 +110,9 @@ export class AuditLog {
     this.#keys = new KeyRecord(ctx, new Digest(key).keyId)
     this.#members = new MemberReports(
       ctx,
-      () => this.#queue.trouble,
-      async (trouble) => {
-        await mark.set(trouble)
+      () => this.#queue.failure,
+      async (failure) => {
+        await flag.set(failure)
         await this.#keys.keep(this.#queue.end.head.seq)
       },
     )
@@ -133,12 +134,12 @@ export class AuditLog {
 
   /** The error with which `failClosed` refuses writes; undefined while the log can be written. */
   get refusal(): ConcordError | undefined {
-    return this.#queue.trouble !== undefined || this.#queue.isFull ? this.#queue.refusal() : undefined
+    return this.#queue.failure !== undefined || this.#queue.isFull ? this.#queue.refusal() : undefined
   }
 
   /** For `db.status()`. */
   get report(): object {
-    const { end, trouble } = this.#queue
+    const { end, failure } = this.#queue
     const { head, file = null } = end
     this.#catchUp()
     const { total: lost } = this.#losses
@@ -147,7 +148,7 @@ export class AuditLog {
       file,
       head,
       lost,
-      trouble: trouble?.message ?? null,
+      trouble: failure?.message ?? null,
       anchored: this.#anchors.lastSeq ?? null,
       isCut: this.#anchors.isBroken,
       members: this.#members.all,
@@ -156,7 +157,7 @@ export class AuditLog {
 
   /** Checks immediately whether the log can be written. The node starts even if it cannot. */
   async begin(): Promise<void> {
-    await this.#queue.request({ kind: 'retry' }).catch(() => undefined)
+    await this.#queue.request({ kind: 'check' }).catch(() => undefined)
     this.#isReady = true
     this.#emitBlocked()
     void this.#members.report()
@@ -242,7 +243,7 @@ export class AuditLog {
       ),
     )
     this.#catchUp()
-    const { end, trouble } = this.#queue
+    const { end, failure } = this.#queue
     return {
       dir: this.dir,
       file: end.file ?? null,
@@ -250,7 +251,7 @@ export class AuditLog {
       files: files.length,
       bytes: sizes.reduce((sum, size) => sum + size, 0),
       lost: this.#losses.total,
-      trouble: trouble?.message ?? null,
+      trouble: failure?.message ?? null,
     }
   }
 
@@ -273,7 +274,7 @@ export class AuditLog {
 
   #emitBlocked(): void {
     const blocked = this.#ctx.telemetry.event('audit.blocked')
-    if (blocked.isWanted) blocked.emit({ isBlocked: this.#queue.trouble !== undefined })
+    if (blocked.isWanted) blocked.emit({ isBlocked: this.#queue.failure !== undefined })
   }
 
   /** Resolves when all entries so far are in the files, or cannot be written. */
@@ -317,10 +318,8 @@ export function manualEntry(
 function metadataOf(metadata: unknown): string | undefined {
   if (metadata === undefined) return undefined
   const json = jsonIn(metadata)
-  if (json === undefined) {
-    const text = 'metadata: found a value that cannot be converted to JSON, expected plain data'
-    throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'metadata' } })
-  }
+  if (json === undefined)
+    throw invalidField('metadata', 'a value that cannot be converted to JSON', 'plain data')
   checkLength('metadata', json.length, MAX_METADATA, ' as JSON')
   return json
 }
@@ -336,7 +335,5 @@ function jsonIn(value: unknown): string | undefined {
 }
 
 function checkLength(field: string, length: number, max: number, as = ''): void {
-  if (length <= max) return
-  const text = `${field}: found ${length} characters${as}, expected at most ${max}`
-  throw new ConcordError('INVALID_ARGUMENT', text, { details: { field } })
+  if (length > max) throw invalidField(field, `${length} characters${as}`, `at most ${max}`)
 }

@@ -12,12 +12,12 @@ type Done = (error: Error | null, result: Buffer) => void
 
 interface Algorithm {
   /** Lowest, highest and default level. */
-  readonly levels: readonly [least: number, most: number, usual: number]
+  readonly levels: readonly [min: number, max: number, defaultLevel: number]
   /** Values up to this size take at most about 100 microseconds. */
   readonly quickBytes: (level: number) => number
   readonly options: (level: number, bytes: number) => zlib.ZlibOptions | zlib.BrotliOptions | zlib.ZstdOptions
-  readonly now: (data: Uint8Array, options: object) => Buffer
-  readonly later: (data: Uint8Array, options: object, done: Done) => void
+  readonly sync: (data: Uint8Array, options: object) => Buffer
+  readonly async: (data: Uint8Array, options: object, done: Done) => void
 }
 
 const { constants } = zlib
@@ -28,15 +28,15 @@ export const ALGORITHMS: Readonly<Record<Compression, Algorithm>> = {
     levels: [0, 9, 6],
     quickBytes: () => 4 * KIB,
     options: (level) => ({ level }),
-    now: zlib.deflateSync,
-    later: zlib.deflate,
+    sync: zlib.deflateSync,
+    async: zlib.deflate,
   },
   gzip: {
     levels: [0, 9, 6],
     quickBytes: () => 4 * KIB,
     options: (level) => ({ level }),
-    now: zlib.gzipSync,
-    later: zlib.gzip,
+    sync: zlib.gzipSync,
+    async: zlib.gzip,
   },
   brotli: {
     levels: [0, 11, 4],
@@ -44,8 +44,8 @@ export const ALGORITHMS: Readonly<Record<Compression, Algorithm>> = {
     options: (level, bytes) => ({
       params: { [constants.BROTLI_PARAM_QUALITY]: level, [constants.BROTLI_PARAM_SIZE_HINT]: bytes },
     }),
-    now: zlib.brotliCompressSync,
-    later: zlib.brotliCompress,
+    sync: zlib.brotliCompressSync,
+    async: zlib.brotliCompress,
   },
   zstd: {
     levels: [1, 22, 3],
@@ -55,8 +55,8 @@ export const ALGORITHMS: Readonly<Record<Compression, Algorithm>> = {
       params: { [constants.ZSTD_c_compressionLevel]: level },
       pledgedSrcSize: bytes,
     }),
-    now: (data, options) => zlib.zstdCompressSync(data, options),
-    later: (data, options, done) => zlib.zstdCompress(data, options, done),
+    sync: (data, options) => zlib.zstdCompressSync(data, options),
+    async: (data, options, done) => zlib.zstdCompress(data, options, done),
   },
 }
 
@@ -73,23 +73,26 @@ export const isQuick = ({ algorithm, level }: Method, bytes: number): boolean =>
   bytes <= ALGORITHMS[algorithm].quickBytes(level)
 
 /** Undefined if the result would not be smaller. */
-export function compressNow({ algorithm, level }: Method, data: Uint8Array): Buffer | undefined {
-  const { now, options } = ALGORITHMS[algorithm]
+export function compressSync({ algorithm, level }: Method, data: Uint8Array): Buffer | undefined {
+  const { sync, options } = ALGORITHMS[algorithm]
   try {
-    return now(data, { ...options(level, data.length), ...within(data) })
+    return sync(data, { ...options(level, data.length), ...outputLimits(data) })
   } catch (error) {
-    if (isLarger(error)) return undefined
+    if (isOutputTooLarge(error)) return undefined
     throw error
   }
 }
 
-/** Like `compressNow`, in the thread pool of the process. */
-export function compressLater({ algorithm, level }: Method, data: Uint8Array): Promise<Buffer | undefined> {
-  const { later, options } = ALGORITHMS[algorithm]
+/** Like `compressSync`, in the thread pool of the process. */
+export function compressInThread(
+  { algorithm, level }: Method,
+  data: Uint8Array,
+): Promise<Buffer | undefined> {
+  const { async: start, options } = ALGORITHMS[algorithm]
   return new Promise((resolve, reject) => {
-    later(data, { ...options(level, data.length), ...within(data) }, (error, result) => {
+    start(data, { ...options(level, data.length), ...outputLimits(data) }, (error, result) => {
       if (error === null) resolve(result)
-      else if (isLarger(error)) resolve(undefined)
+      else if (isOutputTooLarge(error)) resolve(undefined)
       else reject(error)
     })
   })
@@ -99,10 +102,10 @@ export function compressLater({ algorithm, level }: Method, data: Uint8Array): P
  * The whole result fits in one chunk, so that it is a single job; and compression stops early when the result would
  * become larger than the input.
  */
-const within = ({ length }: Uint8Array): { chunkSize: number; maxOutputLength: number } => ({
+const outputLimits = ({ length }: Uint8Array): { chunkSize: number; maxOutputLength: number } => ({
   chunkSize: Math.max(length, 64),
   maxOutputLength: Math.max(length - 1, 1),
 })
 
-const isLarger = (error: unknown): boolean =>
+const isOutputTooLarge = (error: unknown): boolean =>
   (error as NodeJS.ErrnoException | undefined)?.code === 'ERR_BUFFER_TOO_LARGE'

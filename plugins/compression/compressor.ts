@@ -1,7 +1,7 @@
 /** Compresses the values of writes: small ones on the event loop, large ones in the thread pool. Counts the results. */
 import type { MaybeCompressed, ValueCompressor } from '../../core/plugin.ts'
-import { compressLater, compressNow, isQuick, type Method } from './algorithms.ts'
-import type { ThreadShare } from './threads.ts'
+import { compressInThread, compressSync, isQuick, type Method } from './algorithms.ts'
+import type { ThreadLimiter } from './threads.ts'
 
 /** The report in `db.status()` under `reports.compression`: values written by this node since it started. */
 export interface CompressionReport {
@@ -20,7 +20,7 @@ export interface CompressionReport {
 /** The mutable form of the report. */
 type Figures = { -readonly [F in keyof CompressionReport]: number }
 
-export const NOTHING_YET: CompressionReport = {
+export const EMPTY_REPORT: CompressionReport = {
   compressed: 0,
   originalBytes: 0,
   compressedBytes: 0,
@@ -31,11 +31,11 @@ export const NOTHING_YET: CompressionReport = {
 export class Compressor implements ValueCompressor {
   readonly leastBytes: number
   readonly #method: Method
-  readonly #threads: ThreadShare | undefined
+  readonly #threads: ThreadLimiter | undefined
   readonly #figures: Figures
 
   /** @param threads undefined: all values are compressed on the event loop. */
-  constructor(method: Method, leastBytes: number, threads: ThreadShare | undefined, figures: Figures) {
+  constructor(method: Method, leastBytes: number, threads: ThreadLimiter | undefined, figures: Figures) {
     this.leastBytes = leastBytes
     this.#method = method
     this.#threads = threads
@@ -45,14 +45,14 @@ export class Compressor implements ValueCompressor {
   compress(value: Uint8Array, callBytes: number): MaybeCompressed | Promise<MaybeCompressed> {
     const threads = this.#threads
     if (threads === undefined || isQuick(this.#method, callBytes)) {
-      return this.#done(value, compressNow(this.#method, value))
+      return this.#done(value, compressSync(this.#method, value))
     }
     if (!threads.hasRoom(value.length)) {
       this.#figures.skipped++
       return undefined
     }
     return threads
-      .run(value.length, () => compressLater(this.#method, value))
+      .run(value.length, () => compressInThread(this.#method, value))
       .then((data) => this.#done(value, data))
   }
 

@@ -1,6 +1,6 @@
 /** Stores values compressed. Every node can read them without this plugin. */
-import { ConcordError, type Context, definePlugin } from '../../core/plugin.ts'
-import { Compressor, NOTHING_YET } from './compressor.ts'
+import { definePlugin, invalidArgument, type Context } from '../../core/plugin.ts'
+import { Compressor, EMPTY_REPORT } from './compressor.ts'
 import { type GivenOptions, options, resolve } from './options.ts'
 import { type CompressionService, createService } from './service.ts'
 import { sharedThreads } from './threads.ts'
@@ -26,7 +26,7 @@ export const compression = definePlugin({
   setup(ctx: Context, given: GivenOptions): CompressionService {
     const config = resolve(given)
     const threads = ctx.node.isSimulated === true ? undefined : sharedThreads
-    const figures = { ...NOTHING_YET }
+    const figures = { ...EMPTY_REPORT }
     const automatic = new Compressor(config, config.threshold, threads, figures)
     const forced = new Compressor(config, 0, threads, figures)
     ctx.hooks.compress.tap((call: { readonly compress?: unknown }) => {
@@ -34,8 +34,7 @@ export const compression = definePlugin({
       if (compress === undefined) return automatic
       if (compress === true) return forced
       if (compress === false) return undefined
-      const why = `compress: found ${JSON.stringify(compress)}, expected true or false`
-      throw new ConcordError('INVALID_OPTION', why, { details: { option: 'compress' } })
+      throw invalidArgument('compress', compress, 'true or false', { code: 'INVALID_OPTION' })
     })
     // The figures reveal the sizes of values under all keys.
     ctx.reports(({ mayReadAllKeys }) => (mayReadAllKeys ? { ...figures } : {}))

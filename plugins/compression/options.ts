@@ -1,5 +1,5 @@
 /** Options in the config under `plugins.compression`. */
-import { type Compression, ConcordError, optionsSchema } from '../../core/plugin.ts'
+import { ConcordError, invalidArgument, optionsSchema, type Compression } from '../../core/plugin.ts'
 import { ALGORITHMS, hasZstd, type Method } from './algorithms.ts'
 
 export interface CompressionOptions {
@@ -75,11 +75,8 @@ export const options = optionsSchema<CompressionOptions, GivenOptions>({
 
 /** @throws `CONFIG_INVALID` - the algorithm is not available, or the level is out of its range. */
 export function resolve({ algorithm, level, threshold }: GivenOptions): CompressionConfig {
-  const { algorithm: chosen, level: its } = methodOf('CONFIG_INVALID', 'plugins.compression.', {
-    algorithm,
-    level,
-  })
-  return Object.freeze({ algorithm: chosen, level: its, threshold })
+  const method = methodOf('CONFIG_INVALID', 'plugins.compression.', { algorithm, level })
+  return Object.freeze({ ...method, threshold })
 }
 
 /**
@@ -95,17 +92,17 @@ export function methodOf(
   const algorithm = given.algorithm ?? (hasZstd() ? 'zstd' : 'gzip')
   if (!Object.hasOwn(ALGORITHMS, algorithm)) {
     const all = Object.keys(ALGORITHMS).join(', ')
-    throw new ConcordError(code, `${at}algorithm: found ${JSON.stringify(algorithm)}, expected one of ${all}`)
+    throw invalidArgument(`${at}algorithm`, algorithm, `one of ${all}`, { code, details: null })
   }
   if (algorithm === 'zstd' && !hasZstd()) {
     const why = `${at}algorithm: zstd needs Node.js 22.15 or later, found ${process.version}; choose gzip`
     throw new ConcordError(code, why)
   }
-  const [least, most, usual] = ALGORITHMS[algorithm].levels
-  const { level = usual } = given
-  if (!Number.isInteger(level) || level < least || level > most) {
-    const why = `${at}level: found ${JSON.stringify(level)}, expected a whole number from ${least} to ${most} for ${algorithm}`
-    throw new ConcordError(code, why)
+  const [min, max, defaultLevel] = ALGORITHMS[algorithm].levels
+  const { level = defaultLevel } = given
+  if (!Number.isInteger(level) || level < min || level > max) {
+    const expected = `a whole number from ${min} to ${max} for ${algorithm}`
+    throw invalidArgument(`${at}level`, level, expected, { code, details: null })
   }
   return { algorithm, level }
 }

@@ -1,8 +1,15 @@
 /** The service behind `db.plugin('compression')`: the same compression for the application's own use. */
-import { ConcordError, type Compression, encodeBody, openCompressed } from '../../core/plugin.ts'
-import { compressLater, compressNow, isQuick, type Method } from './algorithms.ts'
+import {
+  checkFields,
+  ConcordError,
+  encodeBody,
+  invalidArgument,
+  openCompressed,
+  type Compression,
+} from '../../core/plugin.ts'
+import { compressInThread, compressSync, isQuick, type Method } from './algorithms.ts'
 import { type CompressionConfig, methodOf } from './options.ts'
-import type { ThreadShare } from './threads.ts'
+import type { ThreadLimiter } from './threads.ts'
 
 /** Options of `compress` and `stats`; the default is the config. */
 export interface MethodOptions {
@@ -79,12 +86,12 @@ export interface CompressionService {
 
 export function createService(
   config: CompressionConfig,
-  threads: ThreadShare | undefined,
+  threads: ThreadLimiter | undefined,
 ): CompressionService {
   const shrink = async (body: Uint8Array, method: Method): Promise<Uint8Array | undefined> =>
     threads === undefined || isQuick(method, body.length)
-      ? compressNow(method, body)
-      : threads.run(body.length, () => compressLater(method, body))
+      ? compressSync(method, body)
+      : threads.run(body.length, () => compressInThread(method, body))
   const methodFor = ({ algorithm = config.algorithm, level }: MethodOptions): Method =>
     methodOf('INVALID_OPTION', '', {
       algorithm,
@@ -128,21 +135,16 @@ export function createService(
 
 /** @throws `INVALID_OPTION` - an option is unknown, or `force` is not a boolean. */
 function check(options: CompressOptions, allowed: readonly (keyof CompressOptions)[]): void {
-  const unknown = Object.keys(options).find((name) => !allowed.some((known) => known === name))
-  if (unknown !== undefined)
-    throw invalid(unknown, `is not an option of this call; it takes ${allowed.join(', ')}`)
+  checkFields(options, allowed, 'options', { code: 'INVALID_OPTION', details: (option) => ({ option }) })
   const { force } = options
   if (force !== undefined && typeof force !== 'boolean')
-    throw invalid('force', `found ${JSON.stringify(force)}, expected true or false`)
+    throw invalidArgument('force', force, 'true or false', { code: 'INVALID_OPTION' })
 }
-
-const invalid = (option: string, why: string): ConcordError =>
-  new ConcordError('INVALID_OPTION', `${option}: ${why}`, { details: { option } })
 
 function thresholdOf({ threshold }: ThresholdOptions, config: CompressionConfig): number {
   if (threshold === undefined) return config.threshold
   if (typeof threshold === 'number' && threshold >= 0) return threshold
-  throw invalid('threshold', `found ${JSON.stringify(threshold)}, expected bytes, 0 or more`)
+  throw invalidArgument('threshold', threshold, 'bytes, 0 or more', { code: 'INVALID_OPTION' })
 }
 
 /** The same rule as for values of the store. */

@@ -8,7 +8,7 @@ import { availableParallelism } from 'node:os'
 /** Maximum size of all values that wait for a thread. */
 const WAITING_BYTES = 32 * 1024 * 1024
 
-export class ThreadShare {
+export class ThreadLimiter {
   /** Maximum number of jobs at the same time. */
   readonly threads: number
   readonly #waitingBytes: number
@@ -58,6 +58,6 @@ export function threadsFor(size: string | undefined, processors: number): number
   return Math.max(1, Math.min(Math.floor(threads / 2), processors - 1))
 }
 
-export const sharedThreads = new ThreadShare(
+export const sharedThreads = new ThreadLimiter(
   threadsFor(process.env['UV_THREADPOOL_SIZE'], availableParallelism()),
 )

@@ -1,5 +1,9 @@
-/** Errors for a watch that cannot continue at its position. */
-import { ConcordError, type Revision } from '../../core/plugin.ts'
+/** Errors for a watch that is invalid, or cannot continue at its position. */
+import { ConcordError, invalidArgument, type Revision } from '../../core/plugin.ts'
+
+/** @param found a description of the value, as `describe` returns it. */
+export const invalidInput = (field: string, found: string, expected: string): ConcordError =>
+  invalidArgument(field, found, expected, { prefix: 'watch', described: true })
 
 export function compacted(after: Revision, oldest: Revision): ConcordError {
   const text = `the changes after revision ${after} are no longer kept, only those after ${oldest}. Watch with snapshot: true to start with the current keys`
@@ -21,7 +25,7 @@ export function tooLarge(after: Revision, revision: Revision, size: BatchSize): 
   return new ConcordError('COMPACTED', text, { details: { after, oldest: revision, ...size } })
 }
 
-export function tooMany(caller: string, count: number): ConcordError {
+export function tooManyWatches(caller: string, count: number): ConcordError {
   const text = `watch: the maximum number of open watches on this node is reached for ${caller}: ${count}. Close those that are no longer needed, or raise plugins.event-stream.watchesPerCaller`
   return new ConcordError('OVERLOADED', text, { details: { caller, count } })
 }

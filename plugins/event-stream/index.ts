@@ -9,7 +9,7 @@ import type { WatchMethod } from './methods.ts'
 import { OpenWatches } from './open-watches.ts'
 import { options, type EventStreamConfig } from './options.ts'
 import { serviceOf, type EventStream } from './service.ts'
-import { SnapshotTurns } from './snapshot.ts'
+import { SnapshotLimiter } from './snapshot.ts'
 import { watch } from './watch.ts'
 import { LeaderContact } from './watching.ts'
 
@@ -24,7 +24,7 @@ export type {
 export type { EventStream, EventStreamStats } from './service.ts'
 export type { Subscription } from './service.ts'
 
-/** The plugin. `plugins['event-stream']` turns it on by its name; applications need not import it. */
+/** The plugin. `plugins['event-stream']` limiter it on by its name; applications need not import it. */
 export const eventStream = definePlugin({
   name: 'event-stream',
   version: '1.0.0',
@@ -46,7 +46,7 @@ export const eventStream = definePlugin({
     const hasAuth = ctx.plugin('auth', { optional: true }) !== undefined
     const tickets = new Tickets(ctx.space, clock)
     for (const route of watchRoutes({ clock, tickets, hasAuth })) ctx.routes.add(route)
-    return serviceOf(ctx.applicationStore, { changes, clock, contact, turns: new SnapshotTurns(), open })
+    return serviceOf(ctx.applicationStore, { changes, clock, contact, limiter: new SnapshotLimiter(), open })
   },
 })
 

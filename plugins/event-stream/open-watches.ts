@@ -4,7 +4,7 @@
  * behind would otherwise notice too late.
  */
 import type { Clock, Context, Log, Revision, Timer } from '../../core/plugin.ts'
-import { tooMany } from './errors.ts'
+import { tooManyWatches } from './errors.ts'
 
 /** Interval between checks for slow watches, in milliseconds. */
 const CHECK_MS = 5000
@@ -66,7 +66,7 @@ export class OpenWatches {
   add(watch: OpenWatch): void {
     const caller = callerOf(watch)
     const count = this.#byCaller.get(caller) ?? 0
-    if (count >= this.#options.maxPerCaller) throw tooMany(caller, count)
+    if (count >= this.#options.maxPerCaller) throw tooManyWatches(caller, count)
     this.#byCaller.set(caller, count + 1)
     this.#open.add(watch)
     if (this.#open.size === 1) this.#scheduleCheck()

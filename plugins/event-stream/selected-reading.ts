@@ -34,7 +34,7 @@ export interface SelectedReadingOptions {
 export class SelectedReading implements BufferedIterator<WatchBatch> {
   readonly #reading: ChangeReading
   readonly #options: SelectedReadingOptions
-  readonly #slice: TimeSlice
+  readonly #slice: SharedTimeSlice
   readonly #changesPerCheck: number
   #untilCheck: number
   /** The batch in which the time ran out. The following fields hold the progress in it. */
@@ -47,7 +47,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   constructor(reading: ChangeReading, options: SelectedReadingOptions) {
     this.#reading = reading
     this.#options = options
-    this.#slice = TimeSlice.of(options.clock)
+    this.#slice = SharedTimeSlice.of(options.clock)
     this.#changesPerCheck = options.selected.hasRegex ? 1 : CHANGES_PER_CHECK
     this.#untilCheck = this.#changesPerCheck
   }
@@ -146,7 +146,7 @@ function watchedChangeOf(
       ? { type, key, value: change.value, createRevision, version }
       : { type, key, createRevision, version }
   const previous: unknown = withPrevious ? change.previous : undefined
-  // Most changes have none of these members, and spreading an object would cost more than all the rest.
+  // Most changes have none of these fields, and spreading an object would cost more than all the rest.
   if (previous !== undefined) result.previous = previous
   if (actor !== undefined) result.actor = actor
   if (requestId !== undefined) result.requestId = requestId
@@ -157,14 +157,14 @@ function watchedChangeOf(
 
 const SLICE_MS = 5
 
-const known = new WeakMap<Clock, TimeSlice>()
+const known = new WeakMap<Clock, SharedTimeSlice>()
 
 /**
  * The time that all watches of a node together spend on matching changes in one turn of the event loop. The change log
  * limits only the number of batches, but a batch may have any number of changes, and a regular expression may take
  * milliseconds for one key.
  */
-class TimeSlice {
+class SharedTimeSlice {
   readonly #clock: Clock
   /** Undefined: no slice has begun in this turn. */
   #untilMs: number | undefined
@@ -174,8 +174,8 @@ class TimeSlice {
     this.#clock = clock
   }
 
-  static of(clock: Clock): TimeSlice {
-    const slice = known.get(clock) ?? new TimeSlice(clock)
+  static of(clock: Clock): SharedTimeSlice {
+    const slice = known.get(clock) ?? new SharedTimeSlice(clock)
     known.set(clock, slice)
     return slice
   }

@@ -1,19 +1,20 @@
 /** Decides which changes a watch delivers, and which of its selections each change matches. */
 import {
-  type Access,
-  type Change,
   compileGlob,
   compileRegex,
-  ConcordError,
+  describe,
+  SELECTOR_LIMITS,
+  type Access,
+  type Change,
   type KeyGlob,
   type KeyRegex,
-  SELECTOR_LIMITS,
 } from '../../core/plugin.ts'
+import { invalidInput } from './errors.ts'
 
 const TYPES: readonly Change['type'][] = ['put', 'delete', 'expire', 'touch']
 const MAX_SELECTIONS = 32
 const MAX_NAME_LENGTH = 64
-const MEMBERS: readonly string[] = ['name', 'prefix', 'glob', 'regex', 'pattern', 'types']
+const FIELDS: readonly string[] = ['name', 'prefix', 'glob', 'regex', 'pattern', 'types']
 /** Steps of all regular expressions of one watch: a key is matched against all of them without a pause. */
 const MAX_REGEX_STEPS = 2 * SELECTOR_LIMITS.regexSteps
 
@@ -82,7 +83,7 @@ export function selectionOf(input: SelectionInput): Selected {
 
 function read({ selections, except, prefix, glob, regex, pattern, types }: SelectionInput): Selected {
   const single = { prefix, glob, regex, pattern, types }
-  if (except !== undefined) textOf('except', except)
+  if (except !== undefined) checkText('except', except)
   const isIncluded = ({ requestId }: Selectable): boolean =>
     except === undefined || requestId === undefined || !requestId.startsWith(except)
   if (selections === undefined) {
@@ -93,7 +94,8 @@ function read({ selections, except, prefix, glob, regex, pattern, types }: Selec
     }
   }
   for (const [field, found] of Object.entries(single)) {
-    if (found !== undefined) refuse(field, 'it together with selections', 'it inside the selections')
+    if (found !== undefined)
+      throw invalidInput(field, 'a value next to selections', 'it inside each selection')
   }
   const all = parseAll(selections)
   return {
@@ -112,7 +114,7 @@ function combined(all: readonly ParsedSelection[]): Omit<Selected, 'match'> {
   const regexes = all.flatMap(({ regex }) => regex ?? [])
   return {
     access: all.map(({ access }) => access),
-    prefix: sharedStart(all.map(({ beginning }) => beginning)),
+    prefix: commonPrefix(all.map(({ beginning }) => beginning)),
     hasRegex: regexes.length > 0,
     compile: (pause) => compileAll(regexes, pause),
   }
@@ -127,13 +129,15 @@ async function compileAll(
     const { field, given } = regex
     regex.compiled = await compileRegex(given, {
       user: 'plugin "event-stream": a regex as text',
-      refuse: (expected) => refuse(field, shown(given), expected),
+      refuse: (expected) => {
+        throw invalidInput(field, describe(given), expected)
+      },
       isLongLived: true,
     })
     steps += regex.compiled.steps
     if (steps > MAX_REGEX_STEPS) {
       const expected = `at most ${MAX_REGEX_STEPS} in all regular expressions of a watch`
-      refuse(field, `${steps} steps up to this one`, expected)
+      throw invalidInput(field, `${steps} steps up to this one`, expected)
     }
     await pause()
   }
@@ -142,29 +146,29 @@ async function compileAll(
 /** All selections, by name. */
 function parseAll(selections: unknown): ReadonlyMap<string, ParsedSelection> {
   if (!Array.isArray(selections) || selections.length === 0 || selections.length > MAX_SELECTIONS) {
-    const found = Array.isArray(selections) ? `${selections.length} selections` : shown(selections)
-    refuse(
+    const found = Array.isArray(selections) ? `${selections.length} selections` : describe(selections)
+    throw invalidInput(
       'selections',
       found,
       `a list of 1 to ${MAX_SELECTIONS} selections: [{ name, prefix, glob, regex, types }]`,
     )
   }
   const all = new Map<string, ParsedSelection>()
-  for (const [place, found] of (selections as readonly unknown[]).entries()) {
-    const at = `selections[${place}]`
+  for (const [index, found] of (selections as readonly unknown[]).entries()) {
+    const at = `selections[${index}]`
     if (typeof found !== 'object' || found === null || Array.isArray(found))
-      refuse(at, shown(found), '{ name, prefix, glob, regex, types }')
+      throw invalidInput(at, describe(found), '{ name, prefix, glob, regex, types }')
     // Read only once: a getter could return another value the second time.
     const copy: Readonly<Record<string, unknown>> = { ...found }
     const { name } = copy
-    for (const [member, value] of Object.entries(copy)) {
-      if (!MEMBERS.includes(member)) refuse(at, shown(member), MEMBERS.join(', '))
+    for (const [field, value] of Object.entries(copy)) {
+      if (!FIELDS.includes(field)) throw invalidInput(at, describe(field), FIELDS.join(', '))
       // If a prefix is undefined by mistake, the selection would contain all keys.
-      if (value === undefined) refuse(`${at}.${member}`, 'undefined', 'a value, or no such field')
+      if (value === undefined) throw invalidInput(`${at}.${field}`, 'undefined', 'a value, or no such field')
     }
     if (typeof name !== 'string' || name === '' || name.length > MAX_NAME_LENGTH)
-      refuse(`${at}.name`, shown(name), `a name of 1 to ${MAX_NAME_LENGTH} characters`)
-    if (all.has(name)) refuse(`${at}.name`, `${shown(name)} again`, 'a unique name')
+      throw invalidInput(`${at}.name`, describe(name), `a name of 1 to ${MAX_NAME_LENGTH} characters`)
+    if (all.has(name)) throw invalidInput(`${at}.name`, `${describe(name)} again`, 'a unique name')
     all.set(name, parseOne(`${at}.`, copy))
   }
   return all
@@ -172,17 +176,17 @@ function parseAll(selections: unknown): ReadonlyMap<string, ParsedSelection> {
 
 function parseOne(at: string, fields: Readonly<Record<string, unknown>>): ParsedSelection {
   const { prefix: given = '' } = fields
-  const prefix = textOf(`${at}prefix`, given)
+  const prefix = checkText(`${at}prefix`, given)
   const wanted = typesOf(`${at}types`, fields['types'])
   const glob = globOf(`${at}glob`, fields['glob'], prefix)
   // A glob narrows the permission that is needed. `pattern` does not, and a regular expression has no fixed start.
-  const readable = longer(prefix, glob?.start)
+  const readable = narrowerPrefix(prefix, glob?.start)
   const pattern = globOf(`${at}pattern`, fields['pattern'], readable)
   const regex: RegexField | undefined =
     fields['regex'] === undefined ? undefined : { field: `${at}regex`, given: fields['regex'] }
   return {
     access: { permission: 'read', prefix: readable },
-    beginning: longer(readable, pattern?.start),
+    beginning: narrowerPrefix(readable, pattern?.start),
     regex,
     matches: ({ key, type }) =>
       key.startsWith(prefix) &&
@@ -193,22 +197,23 @@ function parseOne(at: string, fields: Readonly<Record<string, unknown>>): Parsed
   }
 }
 
-const longer = (prefix: string, start = ''): string => (start.startsWith(prefix) ? start : prefix)
+/** The fixed start of a glob if it extends the prefix; otherwise the prefix. */
+const narrowerPrefix = (prefix: string, start = ''): string => (start.startsWith(prefix) ? start : prefix)
 
-function textOf(field: string, found: unknown): string {
+function checkText(field: string, found: unknown): string {
   const { length } = SELECTOR_LIMITS
-  if (typeof found !== 'string') refuse(field, shown(found), 'a string')
-  if (found.length > length) refuse(field, `${found.length} characters`, `at most ${length}`)
-  if (!found.isWellFormed()) refuse(field, shown(found), 'a string without lone surrogates')
+  if (typeof found !== 'string') throw invalidInput(field, describe(found), 'a string')
+  if (found.length > length) throw invalidInput(field, `${found.length} characters`, `at most ${length}`)
+  if (!found.isWellFormed()) throw invalidInput(field, describe(found), 'a string without lone surrogates')
   return found
 }
 
 function typesOf(field: string, types: unknown = TYPES): ReadonlySet<unknown> {
   const expected = `some of ${TYPES.join(', ')}`
-  if (!Array.isArray(types)) refuse(field, shown(types), expected)
-  if (types.length === 0) refuse(field, 'an empty list', expected)
+  if (!Array.isArray(types)) throw invalidInput(field, describe(types), expected)
+  if (types.length === 0) throw invalidInput(field, 'an empty list', expected)
   for (const type of types as readonly unknown[]) {
-    if (!TYPES.includes(type as Change['type'])) refuse(field, shown(type), expected)
+    if (!TYPES.includes(type as Change['type'])) throw invalidInput(field, describe(type), expected)
   }
   return new Set(types)
 }
@@ -216,31 +221,20 @@ function typesOf(field: string, types: unknown = TYPES): ReadonlySet<unknown> {
 /** Refuses a glob that no key with the prefix can match: the watch would never deliver anything. */
 function globOf(field: string, found: unknown, prefix: string): KeyGlob | undefined {
   if (found === undefined) return undefined
-  const text = textOf(field, found)
-  if (text === '') refuse(field, '""', 'a pattern for the whole key, such as "user:*:name"')
+  const text = checkText(field, found)
+  if (text === '') throw invalidInput(field, '""', 'a pattern for the whole key, such as "user:*:name"')
   const glob = compileGlob(text)
   if (glob.start.startsWith(prefix) || (text.includes('*') && prefix.startsWith(glob.start))) return glob
-  return refuse(
+  throw invalidInput(
     field,
-    shown(text),
-    `a pattern for the whole key, which starts with the prefix ${shown(prefix)}`,
+    describe(text),
+    `a pattern for the whole key, which starts with the prefix ${describe(prefix)}`,
   )
 }
 
-function sharedStart([first = '', ...others]: readonly string[]): string {
+function commonPrefix([first = '', ...others]: readonly string[]): string {
   let length = 0
   while (length < first.length && others.every((other) => other[length] === first[length])) length++
   // Do not split a surrogate pair.
   return first.slice(0, length).isWellFormed() ? first.slice(0, length) : first.slice(0, length - 1)
-}
-
-function shown(found: unknown): string {
-  if (typeof found === 'string') return found.length <= 40 ? JSON.stringify(found) : 'a long string'
-  if (typeof found !== 'object' || found === null) return String(found)
-  return Array.isArray(found) ? 'a list' : 'an object'
-}
-
-function refuse(field: string, found: string, expected: string): never {
-  const text = `watch: ${field}: found ${found}, expected ${expected}`
-  throw new ConcordError('INVALID_ARGUMENT', text, { details: { field, expected } })
 }

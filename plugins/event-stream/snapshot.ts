@@ -5,7 +5,7 @@ import type { Selected } from './selection.ts'
 
 export interface SnapshotParts {
   readonly changes: Context['changes']
-  readonly turns: SnapshotTurns
+  readonly limiter: SnapshotLimiter
 }
 
 /**
@@ -16,7 +16,7 @@ export interface SnapshotParts {
  */
 export async function* snapshot(
   { scan }: Pick<OperationCall, 'scan'>,
-  { changes, turns }: SnapshotParts,
+  { changes, limiter }: SnapshotParts,
   selected: Selected,
   consistency?: Consistency,
 ): AsyncGenerator<WatchBatch, Revision> {
@@ -26,15 +26,15 @@ export async function* snapshot(
     return match && { ...asPut(record.entry()), ...match }
   })
   const pages = found[Symbol.asyncIterator]()
-  const inTurn = turns.begin()
+  const limited = limiter.begin()
   try {
-    let page = await inTurn(() => pages.next())
+    let page = await limited(() => pages.next())
     const revision = found.revision!
     const { clusterTime } = changes.range
     yield { revision, clusterTime, changes: [], snapshot: 'begin' }
     while (page.done !== true) {
       yield { revision, clusterTime, changes: page.value, snapshot: 'part' }
-      page = await inTurn(() => pages.next())
+      page = await limited(() => pages.next())
     }
     yield { revision, clusterTime, changes: [], snapshot: 'end' }
     return revision
@@ -56,7 +56,7 @@ const MAX_SNAPSHOTS = 4
 
 interface Waiting {
   readonly order: number
-  readonly go: () => void
+  readonly resume: () => void
 }
 
 /**
@@ -64,7 +64,7 @@ interface Waiting {
  * whole history, all watches of a node need one at once. A snapshot occupies a slot only while its reader waits for a
  * page, so a reader that stops in the middle does not delay the others.
  */
-export class SnapshotTurns {
+export class SnapshotLimiter {
   #begun = 0
   #running = 0
   /** In the order in which their snapshots began. */
@@ -75,7 +75,7 @@ export class SnapshotTurns {
     const order = this.#begun++
     return async (work) => {
       if (this.#running < MAX_SNAPSHOTS) this.#running++
-      else await this.#turn(order)
+      else await this.#waitForSlot(order)
       try {
         return await work()
       } finally {
@@ -84,16 +84,16 @@ export class SnapshotTurns {
     }
   }
 
-  #turn(order: number): Promise<void> {
-    return new Promise((go) => {
+  #waitForSlot(order: number): Promise<void> {
+    return new Promise((resume) => {
       const before = this.#waiting.findLastIndex((other) => other.order < order)
-      this.#waiting.splice(before + 1, 0, { order, go })
+      this.#waiting.splice(before + 1, 0, { order, resume })
     })
   }
 
   #release(): void {
     const next = this.#waiting.shift()
     if (next === undefined) this.#running--
-    else next.go()
+    else next.resume()
   }
 }

@@ -4,7 +4,7 @@ import type { BufferedIterator, Clock, Timer } from '../../core/plugin.ts'
 export class TimedReader<T> {
   readonly #iterator: BufferedIterator<T>
   readonly #clock: Clock
-  readonly #loops: WaitingLoops
+  readonly #keepAlive: KeepAlive
   #wake: (() => void) | undefined
   #timer: Timer
   /** When the timer fires. */
@@ -13,7 +13,7 @@ export class TimedReader<T> {
   constructor(iterator: BufferedIterator<T>, clock: Clock) {
     this.#iterator = iterator
     this.#clock = clock
-    this.#loops = WaitingLoops.of(clock)
+    this.#keepAlive = KeepAlive.of(clock)
   }
 
   /** The next record, or undefined if there is none by `untilMs` in monotonic time. Rejects like the iterator. */
@@ -30,19 +30,19 @@ export class TimedReader<T> {
 
   /** Like `whenMore` of the iterator, but also calls `fn` at `untilMs`. Only one wait at a time. */
   whenMore(fn: () => void, untilMs: number): (() => void) | undefined {
-    if (this.#iterator.whenMore(this.#come) === undefined) return undefined
-    if (this.#wake === undefined) this.#loops.add()
+    if (this.#iterator.whenMore(this.#wakeUp) === undefined) return undefined
+    if (this.#wake === undefined) this.#keepAlive.add()
     this.#wake = fn
     if (untilMs < this.#timerMs) this.#arm(untilMs)
-    return this.#leave
+    return this.#cancelWait
   }
 
-  readonly #come = (): void => this.#leave()?.()
+  readonly #wakeUp = (): void => this.#cancelWait()?.()
 
   /** Cancels the wait, and returns its callback. */
-  readonly #leave = (): (() => void) | undefined => {
+  readonly #cancelWait = (): (() => void) | undefined => {
     const wake = this.#wake
-    if (wake !== undefined) this.#loops.remove()
+    if (wake !== undefined) this.#keepAlive.remove()
     this.#wake = undefined
     return wake
   }
@@ -51,7 +51,7 @@ export class TimedReader<T> {
   close(): void {
     this.#clock.cancel(this.#timer)
     this.#iterator.return?.().catch(() => undefined)
-    this.#come()
+    this.#wakeUp()
   }
 
   #arm(untilMs: number): void {
@@ -59,55 +59,55 @@ export class TimedReader<T> {
     this.#timerMs = untilMs
     this.#timer = this.#clock.after(Math.max(0, untilMs - this.#clock.monotonicMs()), () => {
       this.#timerMs = Infinity
-      this.#come()
+      this.#wakeUp()
     })
   }
 }
 
 const HOUR_MS = 3_600_000
 
-const known = new WeakMap<Clock, WaitingLoops>()
+const known = new WeakMap<Clock, KeepAlive>()
 
 /**
  * Keeps the process alive while a loop waits for changes. One timer serves all loops: setting and cancelling a timer
  * for each batch would cost more than the batch itself.
  */
-class WaitingLoops {
+class KeepAlive {
   readonly #clock: Clock
   #count = 0
   #timer: Timer
-  #isKept = false
-  #isLooking = false
+  #hasTimer = false
+  #isCheckScheduled = false
 
   private constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  static of(clock: Clock): WaitingLoops {
-    const loops = known.get(clock) ?? new WaitingLoops(clock)
-    known.set(clock, loops)
-    return loops
+  static of(clock: Clock): KeepAlive {
+    const keepAlive = known.get(clock) ?? new KeepAlive(clock)
+    known.set(clock, keepAlive)
+    return keepAlive
   }
 
   add(): void {
     this.#count++
-    if (!this.#isKept) this.#keep()
+    if (!this.#hasTimer) this.#keep()
   }
 
   /** After a batch, a loop usually waits again at once. */
   remove(): void {
-    if (--this.#count > 0 || this.#isLooking) return
-    this.#isLooking = true
+    if (--this.#count > 0 || this.#isCheckScheduled) return
+    this.#isCheckScheduled = true
     this.#clock.soon(() => {
-      this.#isLooking = false
+      this.#isCheckScheduled = false
       if (this.#count > 0) return
       this.#clock.cancel(this.#timer)
-      this.#isKept = false
+      this.#hasTimer = false
     })
   }
 
   #keep(): void {
-    this.#isKept = true
+    this.#hasTimer = true
     this.#timer = this.#clock.after(HOUR_MS, () => this.#keep(), { keepAlive: true })
   }
 }

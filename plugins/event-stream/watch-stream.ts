@@ -106,7 +106,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
         const { done, value } = await this.#beginning.next()
         if (done !== true) return { done: false, value: this.#deliver(value) }
         this.#interrupted = 0
-        this.#follow(value)
+        this.#readChanges(value)
       } catch (error) {
         this.#restart(error)
       }
@@ -120,7 +120,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     return { done: true, value: undefined }
   }
 
-  #follow(after: Revision): void {
+  #readChanges(after: Revision): void {
     const { watching, selected, options, signal } = this.#parts
     const { previous, maxBatchBytes } = options
     this.#delivered = after

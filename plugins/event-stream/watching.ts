@@ -1,13 +1,13 @@
 /** State that all watches of a node share. */
 import type { Clock, Context } from '../../core/plugin.ts'
 import type { OpenWatches } from './open-watches.ts'
-import type { SnapshotTurns } from './snapshot.ts'
+import type { SnapshotLimiter } from './snapshot.ts'
 
 export interface Watching {
   readonly changes: Context['changes']
   readonly clock: Clock
   readonly contact: LeaderContact
-  readonly turns: SnapshotTurns
+  readonly limiter: SnapshotLimiter
   readonly open: OpenWatches
 }
 

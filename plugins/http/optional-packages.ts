@@ -49,7 +49,7 @@ async function loadCors(): Promise<typeof cors> {
   const user = 'plugins.http.corsOrigins'
   try {
     const { default: found } = await import('@fastify/cors')
-    checkMadeFor(user, '@fastify/cors', found)
+    checkFastifyRange(user, '@fastify/cors', found)
     return found
   } catch (error) {
     throw missingPackage(error, user, '@fastify/cors')
@@ -60,7 +60,7 @@ async function loadRateLimit(): Promise<typeof rateLimit> {
   const user = 'plugins.http.rateLimit'
   try {
     const { default: found } = await import('@fastify/rate-limit')
-    checkMadeFor(user, '@fastify/rate-limit', found)
+    checkFastifyRange(user, '@fastify/rate-limit', found)
     return found
   } catch (error) {
     throw missingPackage(error, user, '@fastify/rate-limit')
@@ -72,11 +72,14 @@ export function checkFastify(user: string, version: string): void {
   const [major, minor = 0] = version.split('.').map(Number)
   if (major === FASTIFY.major && minor >= FASTIFY.minor) return
   const wanted = `^${FASTIFY.major}.${FASTIFY.minor}.0`
-  throw unfit(`${user} needs fastify ${wanted}, and ${version} is installed`, `fastify@${FASTIFY.major}`)
+  throw incompatible(
+    `${user} needs fastify ${wanted}, and ${version} is installed`,
+    `fastify@${FASTIFY.major}`,
+  )
 }
 
 /** Plugins of fastify declare the versions that they support, such as `5.x`. */
-function checkMadeFor(user: string, name: string, plugin: object): void {
+function checkFastifyRange(user: string, name: string, plugin: object): void {
   const about = (plugin as Record<symbol, { readonly fastify?: string } | undefined>)[
     Symbol.for('plugin-meta')
   ]
@@ -84,8 +87,8 @@ function checkMadeFor(user: string, name: string, plugin: object): void {
   const major = /^[~^]?(\d+)/.exec(range ?? '')?.[1]
   if (major === undefined || Number(major) === FASTIFY.major) return
   const found = `the one that is installed is for fastify ${range}`
-  throw unfit(`${user} needs an ${name} for fastify ${FASTIFY.major}, and ${found}`, `${name}@latest`)
+  throw incompatible(`${user} needs an ${name} for fastify ${FASTIFY.major}, and ${found}`, `${name}@latest`)
 }
 
-const unfit = (why: string, install: string): ConcordError =>
+const incompatible = (why: string, install: string): ConcordError =>
   new ConcordError('PLUGIN_FAILED', `${why}: npm install ${install}`)

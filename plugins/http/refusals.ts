@@ -23,25 +23,25 @@ export interface RefusalOwner {
   readonly connections: ConnectionLimit
 }
 
-export function refuse(
+export function sendError(
   owner: RefusalOwner,
   error: unknown,
   request: FastifyRequest,
   reply: FastifyReply,
 ): FastifyReply {
-  const problem = explained(owner, error)
-  owner.requestEvents.refused(request, markOf(request)?.name, problem.code)
+  const problem = toClientProblem(owner, error)
+  owner.requestEvents.refused(request, configOf(request)?.name, problem.code)
   const hint = problem.code === 'UNAUTHORIZED' ? authenticationHint(request.headers) : undefined
   const message = hint === undefined ? problem.message : `${problem.message}. ${hint}`
   // While the node closes, the next request of the client should go to another node.
-  if (owner.signal.aborted || isLastOf(request, reply, owner)) closeBehind(request, reply)
+  if (owner.signal.aborted || isLastResponse(request, reply, owner)) closeAfterResponse(request, reply)
   if (isForEvents(request) && problem.status !== 307)
     return sendLastEvent(request, reply, { ...problem, message })
   return sendProblem(request, reply, { ...problem, message })
 }
 
 /** For requests that arrive while the node starts, before it has routes. */
-export function refuseEarly({ headers }: IncomingMessage, response: ServerResponse): void {
+export function sendNotReady({ headers }: IncomingMessage, response: ServerResponse): void {
   if (acceptedOf(headers, [EVENTS]) === undefined) {
     response.writeHead(503, { 'retry-after': '1' }).end()
     return
@@ -58,28 +58,28 @@ function sendLastEvent(request: FastifyRequest, reply: FastifyReply, problem: Pr
 }
 
 /** Data that the server stores with a route. */
-export interface RouteMark {
+export interface RouteConfig {
   readonly hasEvents?: boolean | undefined
   /** Method and path as they are declared; undefined for public ones. */
   readonly name?: string | undefined
 }
 
-/** Undefined: the request is to no route. */
-const markOf = ({ routeOptions }: FastifyRequest): RouteMark | undefined =>
-  routeOptions?.config as RouteMark | undefined
+/** Undefined if the request matches no route. */
+const configOf = ({ routeOptions }: FastifyRequest): RouteConfig | undefined =>
+  routeOptions?.config as RouteConfig | undefined
 
 /** Whether the client gets errors as events: the route streams events, and the client accepts them. */
 export const isForEvents = (request: FastifyRequest): boolean =>
   hasEvents(request) && acceptedOf(request.headers, [EVENTS]) !== undefined
 
-export const hasEvents = (request: FastifyRequest): boolean => markOf(request)?.hasEvents === true
+export const hasEvents = (request: FastifyRequest): boolean => configOf(request)?.hasEvents === true
 
 /** What the client may learn about an error. */
-export const explained = ({ log }: Pick<RefusalOwner, 'log'>, error: unknown): Problem =>
-  problemOf(error instanceof AbortError ? givenUp(error) : error) ?? unexpected(log, error)
+export const toClientProblem = ({ log }: Pick<RefusalOwner, 'log'>, error: unknown): Problem =>
+  problemOf(error instanceof AbortError ? errorOfAbort(error) : error) ?? unexpected(log, error)
 
 /** Either the node is closing or the client has disconnected: nothing else aborts a call over HTTP. */
-function givenUp({ cause, outcome }: AbortError): ConcordError {
+function errorOfAbort({ cause, outcome }: AbortError): ConcordError {
   if (ConcordError.is(cause) && cause.outcome === outcome) return cause
   return new ConcordError('STOPPED', 'the request was canceled before it ended', { outcome })
 }
@@ -100,24 +100,25 @@ function unexpected(log: Log, error: unknown): Problem {
 }
 
 /** Whether the connection is closed after this response. */
-const isLastOf = (
+const isLastResponse = (
   request: FastifyRequest,
   reply: FastifyReply,
   { config, connections }: RefusalOwner,
-): boolean => isStopped(reply.raw) || connections.isExceededBy(request.raw) || isWithoutEnd(request, config)
+): boolean =>
+  isStopped(reply.raw) || connections.isExceededBy(request.raw) || hasLargeUnreadBody(request, config)
 
 /** Called before a response is sent: announces to the client that its connection will be closed. */
 export function announceClose(request: FastifyRequest, reply: FastifyReply, owner: RefusalOwner): void {
-  if (isLastOf(request, reply, owner)) closeBehind(request, reply)
+  if (isLastResponse(request, reply, owner)) closeAfterResponse(request, reply)
 }
 
 /** HTTP/2, which an application's server may use, has no such header, and some browsers refuse a response with it. */
-function closeBehind({ raw }: FastifyRequest, reply: FastifyReply): void {
+function closeAfterResponse({ raw }: FastifyRequest, reply: FastifyReply): void {
   if (raw.httpVersionMajor < 2) reply.header('connection', 'close')
 }
 
 /** A body that no route reads, and that is too long to be discarded: the connection is closed instead. */
-function isWithoutEnd({ raw, headers }: FastifyRequest, { bodyBytes }: HttpConfig): boolean {
+function hasLargeUnreadBody({ raw, headers }: FastifyRequest, { bodyBytes }: HttpConfig): boolean {
   if (raw.complete) return false
   return headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > bodyBytes
 }

@@ -1,4 +1,4 @@
-/** The telemetry events of requests: those that were refused before they were calls, and how many bytes all took. */
+/** Telemetry of requests: their spans, their sizes, and refusals before they became calls of the store. */
 import type { FastifyReply, FastifyRequest, onRequestHookHandler, onResponseHookHandler } from 'fastify'
 import type {
   ErrorCode,
@@ -17,8 +17,8 @@ const REQUEST_CODES: Readonly<Record<RequestCode, true>> = {
   PAYLOAD_TOO_LARGE: true,
   UNSUPPORTED_MEDIA_TYPE: true,
 }
-/** Of the store's own words, those for what a caller has given. */
-const OF_INPUT = /^(?:INVALID_|VALUE_TOO_|BATCH_TOO_)/
+/** The store's error codes for invalid input. */
+const INPUT_CODES = /^(?:INVALID_|VALUE_TOO_|BATCH_TOO_)/
 
 export class RequestEvents {
   readonly #limited: TelemetryEvent<TelemetryEvents['request.limited']>
@@ -26,7 +26,7 @@ export class RequestEvents {
   readonly #refused: TelemetryEvent<TelemetryEvents['request.refused']>
   readonly #streams = new WeakSet<FastifyReply['raw']>()
   readonly #idOf: TokenIdOf | undefined
-  /** Requests whose calls of the store have events, if they make any. */
+  /** Requests that reached their route. Their calls of the store emit their own events. */
   readonly #calls = new WeakMap<FastifyRequest, Call>()
 
   /** @param idOf undefined: the plugin `auth` is off. */
@@ -41,12 +41,12 @@ export class RequestEvents {
     if (this.#limited.isWanted) this.#limited.emit({ reason })
   }
 
-  /** The function of a route gets this request. Not for routes whose own work has the events of a call. */
+  /** Notes that the request reached its route. Not for routes of operations, which emit call events themselves. */
   handled(request: FastifyRequest, call: Call): void {
     if (this.#refused.isWanted) this.#calls.set(request, call)
   }
 
-  /** @param route undefined: the request is to none, or to a public one. */
+  /** @param route undefined: the request matches no route, or a public one. */
   refused(request: FastifyRequest, route: string | undefined, code: string): void {
     if (route === undefined || !this.#refused.isWanted || !this.#isBeforeCall(request, code)) return
     const token = this.#idOf && tokenOf(request.headers)
@@ -58,10 +58,10 @@ export class RequestEvents {
   /** The events of calls report what the store refuses, and a token that is refused before the route's function runs. */
   #isBeforeCall(request: FastifyRequest, code: string): boolean {
     if (Object.hasOwn(REQUEST_CODES, code)) return true
-    return OF_INPUT.test(code) && this.#calls.get(request)?.hasStore === false
+    return INPUT_CODES.test(code) && this.#calls.get(request)?.hasStore === false
   }
 
-  /** This request is answered by a stream: nothing says its length before it ends, and the client may be what ends it. */
+  /** Measures a streaming response when it closes: its length is unknown before, and the client may end it. */
   stream({ body, raw: { socket } }: FastifyRequest, { raw }: FastifyReply): void {
     if (!this.#answered.isWanted) return
     const before = socket.bytesWritten
@@ -85,7 +85,7 @@ const lengthOf = (body: unknown): number => (Buffer.isBuffer(body) ? body.length
 /**
  * Traces HTTP requests: from their headers to the end of the response, or to its first byte for a streaming response.
  */
-export class FollowedRequests {
+export class RequestSpans {
   readonly #tracer: Tracer | undefined
   readonly #requests = new WeakMap<FastifyRequest, FollowedRequest>()
 
@@ -101,10 +101,10 @@ export class FollowedRequests {
       (request, reply, done) => {
         const { method, headers, ip: clientAddress, protocol: scheme, socket } = request
         const port = socket.localPort
-        const followed = tracer.request({ method, route, headers, scheme, clientAddress, port })
-        if (followed !== undefined) {
-          this.#requests.set(request, followed)
-          void reply.headers(followed.headers)
+        const span = tracer.request({ method, route, headers, scheme, clientAddress, port })
+        if (span !== undefined) {
+          this.#requests.set(request, span)
+          void reply.headers(span.headers)
           const { raw } = reply
           raw.once('close', () => this.end(request, raw.headersSent ? raw.statusCode : undefined))
         }
@@ -115,13 +115,13 @@ export class FollowedRequests {
 
   /** The body of a request arrives outside of the async context in which the request began. */
   run<R>(request: FastifyRequest, work: () => R): R {
-    const followed = this.#requests.get(request)
-    return followed === undefined ? work() : followed.run(work)
+    const span = this.#requests.get(request)
+    return span === undefined ? work() : span.run(work)
   }
 
   end(request: FastifyRequest, status: number | undefined): void {
-    const followed = this.#requests.get(request)
+    const span = this.#requests.get(request)
     this.#requests.delete(request)
-    followed?.ended(status)
+    span?.ended(status)
   }
 }

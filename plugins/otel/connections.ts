@@ -6,7 +6,7 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { Agent as HttpAgent, type ClientRequest } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import type { Socket } from 'node:net'
-import type { Clock, Timer } from '../../core/plugin.ts'
+import { withDeadline, type Clock } from '../../core/plugin.ts'
 import type { Api } from './packages.ts'
 
 /** Time after which an export request is aborted, in milliseconds; the same as in the OTLP exporters. */
@@ -72,21 +72,21 @@ export class Connections {
    *
    * @param what Zipkin shares its sockets with the application, so only its requests are aborted.
    */
-  follow<E extends Exporting>(
+  track<E extends Exporting>(
     exporter: E,
     what: 'requests' | 'sockets',
     { context, createContextKey }: Api,
   ): E {
     const key = createContextKey('concord.otel.exporter')
     const channel = what === 'requests' ? 'http.client.request.created' : 'net.client.socket'
-    const track = (message: unknown): void => {
+    const onCreated = (message: unknown): void => {
       if (context.active().getValue(key) !== this) return
       const { request, socket } = message as Created
       request?.setTimeout(TIMEOUT_MS, () => request.destroy(new Error(`no response within ${TIMEOUT_MS} ms`)))
       this.#register(request ?? socket!)
     }
-    subscribe(channel, track)
-    this.#unsubscribe = () => unsubscribe(channel, track)
+    subscribe(channel, onCreated)
+    this.#unsubscribe = () => unsubscribe(channel, onCreated)
     const send = exporter.export.bind(exporter)
     exporter.export = (batch, done) =>
       context.with(context.active().setValue(key, this), () => send(batch, done))
@@ -96,7 +96,7 @@ export class Connections {
   #register(one: Destroyable): void {
     this.#open.add(one)
     one.once('close', () => this.#open.delete(one))
-    // Its user may have removed its own listener by then.
+    // The exporter may have removed its own listener before `end` destroys this.
     one.on('error', () => undefined)
   }
 }
@@ -114,12 +114,7 @@ export async function shutDown(
   connections: Connections,
   clock: Clock,
 ): Promise<void> {
-  let timer: Timer
-  const late = new Promise<void>((resolve) => {
-    timer = clock.after(SHUTDOWN_MS, resolve, { keepAlive: true })
-  })
   connections.close()
-  await Promise.race([work().catch(() => undefined), late])
-  clock.cancel(timer)
+  await withDeadline(clock, SHUTDOWN_MS, work(), () => undefined).catch(() => undefined)
   connections.end()
 }

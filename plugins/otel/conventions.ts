@@ -10,10 +10,10 @@ import type { RequestStart, TelemetryEvents } from '../../core/plugin.ts'
 import type { OtelConfig } from './options.ts'
 
 export interface Conventions {
-  ofCall(how: TelemetryEvents['call.finished']): Attributes
-  ofRequest(request: RequestStart): Attributes
+  callAttributes(call: TelemetryEvents['call.finished']): Attributes
+  requestAttributes(request: RequestStart): Attributes
   /** @param status undefined: the client disconnected before the response. */
-  ofAnswer(status: number | undefined): Attributes
+  responseAttributes(status: number | undefined): Attributes
 }
 
 /** @param optIn value of `OTEL_SEMCONV_STABILITY_OPT_IN`. */
@@ -22,16 +22,16 @@ export function conventionsFor(keys: OtelConfig['keys'], optIn = ''): Convention
   const hasOldDatabase = wanted.has('database/dup')
   const hasOldHttp = wanted.has('http/dup')
   return {
-    ofCall: (how) => ({
-      ...ofDatabase(how),
-      ...(hasOldDatabase && { 'db.system': 'concord', 'db.operation': operationName(how) }),
-      ...ofConcord(how, keys),
+    callAttributes: (call) => ({
+      ...databaseAttributes(call),
+      ...(hasOldDatabase && { 'db.system': 'concord', 'db.operation': operationName(call) }),
+      ...concordAttributes(call, keys),
     }),
-    ofRequest: (request) => ({
-      ...ofHttp(request),
-      ...(hasOldHttp && ofOldHttp(request)),
+    requestAttributes: (request) => ({
+      ...httpAttributes(request),
+      ...(hasOldHttp && oldHttpAttributes(request)),
     }),
-    ofAnswer: (status) =>
+    responseAttributes: (status) =>
       status === undefined
         ? { 'error.type': 'aborted' }
         : {
@@ -50,18 +50,18 @@ export function operationName({ operation }: { readonly operation: string }): st
   return one === undefined ? operation : `BATCH ${one}`
 }
 
-function ofDatabase(how: TelemetryEvents['call.finished']): Attributes {
-  const { code, keys } = how
+function databaseAttributes(call: TelemetryEvents['call.finished']): Attributes {
+  const { code, keys } = call
   return {
     'db.system.name': 'concord',
-    'db.operation.name': operationName(how),
+    'db.operation.name': operationName(call),
     ...(Array.isArray(keys) && keys.length > 1 && { 'db.operation.batch.size': keys.length }),
     ...(code !== 'OK' && { 'db.response.status_code': code, 'error.type': code }),
   }
 }
 
-function ofConcord(how: TelemetryEvents['call.finished'], allowed: OtelConfig['keys']): Attributes {
-  const { operation, code, consistency, hasTtl, revision, records, keys } = how
+function concordAttributes(call: TelemetryEvents['call.finished'], allowed: OtelConfig['keys']): Attributes {
+  const { operation, code, consistency, hasTtl, revision, records, keys } = call
   return {
     'concord.operation': operation,
     'concord.result': code === 'OK' ? 'ok' : 'error',
@@ -77,7 +77,7 @@ const keyAs = (allowed: 'hash' | 'plain', key: string): string =>
   allowed === 'plain' ? key : `sha256:${createHash('sha256').update(key).digest('hex')}`
 
 /** The path contains the key, so the attribute has the route instead. */
-function ofHttp({ method, route, scheme, headers, clientAddress, port }: RequestStart): Attributes {
+function httpAttributes({ method, route, scheme, headers, clientAddress, port }: RequestStart): Attributes {
   const agent = headers['user-agent']
   return {
     'http.request.method': method,
@@ -86,19 +86,19 @@ function ofHttp({ method, route, scheme, headers, clientAddress, port }: Request
     'url.path': route,
     ...(typeof agent === 'string' && { 'user_agent.original': agent }),
     ...(clientAddress !== undefined && { 'client.address': clientAddress }),
-    ...ofServer(scheme, headers['host'], port),
+    ...serverAttributes(scheme, headers['host'], port),
   }
 }
 
 /** The address that the client used: behind a proxy, the server's own port is not meaningful. */
-function ofServer(scheme: string, host: unknown, port: number | undefined): Attributes {
+function serverAttributes(scheme: string, host: unknown, port: number | undefined): Attributes {
   const address = typeof host === 'string' ? URL.parse(`${scheme}://${host}`) : null
   if (address === null) return port === undefined ? {} : { 'server.port': port }
   const defaultPort = scheme === 'https' ? 443 : 80
   return { 'server.address': address.hostname, 'server.port': Number(address.port) || defaultPort }
 }
 
-function ofOldHttp({ method, route, scheme, headers, clientAddress }: RequestStart): Attributes {
+function oldHttpAttributes({ method, route, scheme, headers, clientAddress }: RequestStart): Attributes {
   const agent = headers['user-agent']
   return {
     'http.method': method,

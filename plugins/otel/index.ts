@@ -37,13 +37,13 @@ export const otel = definePlugin({
     const selection = new TraceSelection(config, ctx.clock)
     const calls = new CallSpans(api, tracer, conventions, node, selection)
     const requests = new RequestSpans(api, tracer, conventions, node, selection)
-    let request: Tracer['request'] = (start) => requests.follow(start)
+    let request: Tracer['request'] = (start) => requests.startSpan(start)
     if (config.metrics) {
       ctx.onClose(await oneAtATime(() => meterProviderFor(api, config, ctx)))
       request = timed(request, recordMetrics(api, ctx, VERSION), ctx.clock)
     }
     ctx.telemetry.trace({
-      call: calls.follow,
+      call: calls.startSpan,
       request,
       within: (caller, work) => withinTrace(api, caller, work),
       logFields: calls.logFields,

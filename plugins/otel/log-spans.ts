@@ -36,7 +36,7 @@ interface Step {
   /** True if each write gets a span for this step in its own trace. */
   readonly isInEachTrace: boolean
   /** Called with the span context when the span has been created. */
-  readonly made?: (span: SpanContext) => void
+  readonly onSpan?: (span: SpanContext) => void
 }
 
 /** In whole microseconds: Zipkin rejects a whole report if one time has a fraction. */
@@ -90,7 +90,7 @@ export class LogSpans {
         traces,
         attributes,
         isInEachTrace: true,
-        made: (batch) => this.#replication.committed(index, batch),
+        onSpan: (batch) => this.#replication.committed(index, batch),
       })
     })
     telemetry.on('log.replicate', (event) => {
@@ -133,7 +133,7 @@ export class LogSpans {
     this.#deferred.add(() => this.#createSpans(step, endTime))
   }
 
-  #createSpans({ name, durationMs, traces, attributes, isInEachTrace, made }: Step, endTime: number): void {
+  #createSpans({ name, durationMs, traces, attributes, isInEachTrace, onSpan }: Step, endTime: number): void {
     const writes = traces.flatMap((trace) => parseTraceparent(trace) ?? [])
     const [first, ...others] = writes
     if (first === undefined) return
@@ -141,7 +141,7 @@ export class LogSpans {
     const about = { ...attributes, 'concord.writes': writes.length, 'concord.node': this.#node.name }
     const links = writes.slice(0, MAX_LINKS).map((context) => ({ context }))
     const span = this.#span(name, first, { startTime, endTime, links, attributes: about })
-    made?.(span)
+    onSpan?.(span)
     if (!isInEachTrace) return
     for (const other of others) {
       this.#span(name, other, { startTime, endTime, links: [{ context: span }], attributes: about })
@@ -220,8 +220,8 @@ class ReplicationSpans {
 
 /** Maximum time for which work waits, in milliseconds. */
 const GATHER_MS = 100
-/** Maximum number of pieces of work in a burst. */
-const MAX_PIECES = 512
+/** Maximum number of tasks in a burst. */
+const MAX_TASKS = 512
 
 /**
  * Collects work that can wait, and runs it in bursts: creating a span takes several times as long between other work
@@ -239,7 +239,7 @@ class DeferredWork {
   /** Runs the work in the order in which it was added. */
   add(work: () => void): void {
     this.#waiting.push(work)
-    if (this.#waiting.length >= MAX_PIECES) this.flush()
+    if (this.#waiting.length >= MAX_TASKS) this.flush()
     else this.#timer ??= this.#clock.after(GATHER_MS, this.flush)
   }
 

@@ -31,11 +31,11 @@ export async function meterProviderFor(
   if (!('metrics' in api)) {
     throw new ConcordError('PLUGIN_FAILED', 'plugins.otel.metrics needs @opentelemetry/api 1.3 or later')
   }
-  const isThere = (): boolean => api.metrics.getMeter('concord-kv') !== api.createNoopMeter()
-  if (exporter === 'none' || exporter === 'zipkin' || (isThere() && shared === undefined)) {
+  const hasMeterProvider = (): boolean => api.metrics.getMeter('concord-kv') !== api.createNoopMeter()
+  if (exporter === 'none' || exporter === 'zipkin' || (hasMeterProvider() && shared === undefined)) {
     // The application may register its own provider after it has opened the store.
     onReady(() => {
-      if (!isThere()) log.warn(NO_PROVIDER)
+      if (!hasMeterProvider()) log.warn(NO_PROVIDER)
     })
     return async () => {}
   }
@@ -49,7 +49,7 @@ export async function meterProviderFor(
       found === undefined
         ? new sdk.ConsoleMetricExporter()
         : new OTLPMetricExporter(await exportOptions(config, 'metrics', connections))
-    if (exporter === 'otlp-grpc') connections.follow(sender, 'sockets', api)
+    if (exporter === 'otlp-grpc') connections.track(sender, 'sockets', api)
     const readers = [new sdk.PeriodicExportingMetricReader({ exporter: sender })]
     const provider = new sdk.MeterProvider({ resource: resourceOf(resources, config), readers })
     api.metrics.setGlobalMeterProvider(provider)

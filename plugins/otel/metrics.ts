@@ -90,15 +90,15 @@ export function recordMetrics(api: Api, ctx: Context, version: string): RecordRe
 
 /** Measures all requests, including those without a span. */
 export const timed =
-  (follow: Tracer['request'], record: RecordRequest, clock: Clock): Tracer['request'] =>
+  (startSpan: Tracer['request'], record: RecordRequest, clock: Clock): Tracer['request'] =>
   (request) => {
     const startedMs = clock.monotonicMs()
-    const followed = follow(request)
+    const span = startSpan(request)
     return {
-      headers: followed?.headers ?? {},
-      run: (work) => (followed === undefined ? work() : followed.run(work)),
+      headers: span?.headers ?? {},
+      run: (work) => (span === undefined ? work() : span.run(work)),
       ended: (status) => {
-        followed?.ended(status)
+        span?.ended(status)
         record(request, status, clock.monotonicMs() - startedMs)
       },
     }

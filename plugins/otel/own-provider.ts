@@ -12,7 +12,7 @@ const EXPORT_INTERVAL_MS = 1000
 const MAX_QUEUED_SPANS = 8192
 
 /** Marks spans that the plugin itself has selected for recording. */
-export const DECIDED = Symbol.for('concord.otel.decided')
+export const PRESELECTED = Symbol.for('concord.otel.decided')
 
 export interface OwnProvider {
   readonly provider: TracerProvider
@@ -35,7 +35,7 @@ export async function createProvider(
   const ratio = new sdk.TraceIdRatioBasedSampler(config.sampleRatio)
   const root: Sampler = {
     shouldSample: (context, traceId) =>
-      context.getValue(DECIDED) === true
+      context.getValue(PRESELECTED) === true
         ? { decision: sdk.SamplingDecision.RECORD_AND_SAMPLED }
         : ratio.shouldSample(context, traceId),
     toString: () => `ConcordSampler{${config.sampleRatio}}`,
@@ -45,7 +45,7 @@ export async function createProvider(
     sampler: new sdk.ParentBasedSampler({ root }),
     spanProcessors: [
       new sdk.BatchSpanProcessor({
-        exporter: withWarnings(spans, api, ctx),
+        exporter: withLossWarnings(spans, api, ctx),
         scheduledDelayMillis: EXPORT_INTERVAL_MS,
         maxQueueSize: MAX_QUEUED_SPANS,
       }),
@@ -64,9 +64,9 @@ async function exporterOf(
 ): Promise<SpanExporter> {
   const options = await exportOptions(config, 'traces', connections)
   if (config.exporter === 'zipkin')
-    return connections.follow(new found.ZipkinExporter(options), 'requests', api)
+    return connections.track(new found.ZipkinExporter(options), 'requests', api)
   const exporter = new found.OTLPTraceExporter(options)
-  return config.exporter === 'otlp' ? exporter : connections.follow(exporter, 'sockets', api)
+  return config.exporter === 'otlp' ? exporter : connections.track(exporter, 'sockets', api)
 }
 
 /**
@@ -74,7 +74,7 @@ async function exporterOf(
  *
  * Wraps an exporter, and logs at most one warning a minute.
  */
-function withWarnings(
+function withLossWarnings(
   exporter: SpanExporter,
   { context, ROOT_CONTEXT }: Pick<Api, 'context' | 'ROOT_CONTEXT'>,
   { clock, log }: Pick<Context, 'clock' | 'log'>,

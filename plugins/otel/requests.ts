@@ -5,7 +5,7 @@
 import type { Context as TraceContext, Span, SpanContext, Tracer as ApiTracer } from '@opentelemetry/api'
 import type { FollowedRequest, RequestStart } from '../../core/plugin.ts'
 import type { Conventions } from './conventions.ts'
-import { DECIDED } from './own-provider.ts'
+import { PRESELECTED } from './own-provider.ts'
 import type { Api } from './packages.ts'
 import { contextIn, traceparentOf, unrecorded } from './propagation.ts'
 import { hasProvider } from './provider.ts'
@@ -18,14 +18,14 @@ export class RequestSpans {
   readonly #tracer: ApiTracer
   readonly #conventions: Conventions
   readonly #node: { readonly name: string }
-  readonly #selection: Pick<TraceSelection, 'takes'>
+  readonly #selection: Pick<TraceSelection, 'shouldRecord'>
 
   constructor(
     api: Api,
     tracer: ApiTracer,
     conventions: Conventions,
     node: { readonly name: string },
-    selection: Pick<TraceSelection, 'takes'>,
+    selection: Pick<TraceSelection, 'shouldRecord'>,
   ) {
     this.#api = api
     this.#tracer = tracer
@@ -34,17 +34,17 @@ export class RequestSpans {
     this.#selection = selection
   }
 
-  follow(request: RequestStart): FollowedRequest | undefined {
+  startSpan(request: RequestStart): FollowedRequest | undefined {
     const { context, trace, SpanKind } = this.#api
     const active = context.active()
     const outer = trace.getSpan(active)
     if (outer !== undefined) return this.#within(outer, active, request)
     if (!hasProvider(this.#api)) return undefined
     const caller = contextIn(this.#api, request.headers)
-    if (caller === undefined && !this.#selection.takes()) return this.#unrecorded(active)
+    if (caller === undefined && !this.#selection.shouldRecord()) return this.#unrecorded(active)
     const parent =
-      caller === undefined ? active.setValue(DECIDED, true) : trace.setSpanContext(active, caller)
-    const attributes = { ...this.#conventions.ofRequest(request), 'concord.node': this.#node.name }
+      caller === undefined ? active.setValue(PRESELECTED, true) : trace.setSpanContext(active, caller)
+    const attributes = { ...this.#conventions.requestAttributes(request), 'concord.node': this.#node.name }
     const span = this.#tracer.startSpan(
       `${request.method} ${request.route}`,
       { kind: SpanKind.SERVER, attributes },
@@ -77,7 +77,7 @@ export class RequestSpans {
   }
 
   #end(span: Span, status: number | undefined): void {
-    span.setAttributes(this.#conventions.ofAnswer(status))
+    span.setAttributes(this.#conventions.responseAttributes(status))
     if (status === undefined || status >= FIRST_SERVER_ERROR) {
       span.setStatus({ code: this.#api.SpanStatusCode.ERROR })
     }

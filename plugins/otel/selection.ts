@@ -16,7 +16,7 @@ export class TraceSelection {
   /** Number of traces to leave out before the next one. Drawn once, which takes less time than a draw for each call. */
   #skip: number
   /** Number of traces that may still be recorded now. */
-  #left: number
+  #budget: number
   #refilledMs: number
   /** Whether the maximum is reached. A timer ends it, because reading the clock for each call would slow down a put. */
   #isPaused = false
@@ -29,27 +29,27 @@ export class TraceSelection {
     this.#maxPerSecond = tracesPerSecond
     this.#clock = clock
     this.#skip = this.#nextSkip()
-    this.#left = tracesPerSecond
+    this.#budget = tracesPerSecond
     this.#refilledMs = clock.monotonicMs()
   }
 
   /** Whether to record the next trace. */
-  takes(): boolean {
+  shouldRecord(): boolean {
     if (this.#isPaused) return false
     if (this.#skip > 0) {
       this.#skip--
       return false
     }
     this.#skip = this.#nextSkip()
-    if (this.#left < 1) this.#refill()
-    if (this.#left < 1) {
+    if (this.#budget < 1) this.#refill()
+    if (this.#budget < 1) {
       this.#isPaused = true
       this.#clock.after(CHECK_MS, () => {
         this.#isPaused = false
       })
       return false
     }
-    this.#left--
+    this.#budget--
     return true
   }
 
@@ -64,7 +64,7 @@ export class TraceSelection {
     const nowMs = this.#clock.monotonicMs()
     const earned = ((nowMs - this.#refilledMs) / 1000) * this.#maxPerSecond
     if (earned < 1) return
-    this.#left = Math.min(this.#maxPerSecond, this.#left + earned)
+    this.#budget = Math.min(this.#maxPerSecond, this.#budget + earned)
     this.#refilledMs = nowMs
   }
 }

@@ -8,7 +8,7 @@ import type { FollowedCall, TelemetryEvents, Tracer } from '../../core/plugin.ts
 import type { Conventions } from './conventions.ts'
 import type { Api } from './packages.ts'
 import { SAMPLED, traceparentOf } from './propagation.ts'
-import { DECIDED } from './own-provider.ts'
+import { PRESELECTED } from './own-provider.ts'
 import { hasProvider } from './provider.ts'
 import type { TraceSelection } from './selection.ts'
 
@@ -21,7 +21,7 @@ export class CallSpans {
   readonly #tracer: ApiTracer
   readonly #conventions: Conventions
   readonly #node: { readonly name: string }
-  readonly #selection: Pick<TraceSelection, 'takes'>
+  readonly #selection: Pick<TraceSelection, 'shouldRecord'>
   /** Whether there is a tracer provider. The application may register its own after it has opened the store. */
   #hasProvider = false
   readonly #names = new Map<string, string>()
@@ -31,7 +31,7 @@ export class CallSpans {
     tracer: ApiTracer,
     conventions: Conventions,
     node: { readonly name: string },
-    selection: Pick<TraceSelection, 'takes'>,
+    selection: Pick<TraceSelection, 'shouldRecord'>,
   ) {
     this.#api = api
     this.#tracer = tracer
@@ -40,7 +40,7 @@ export class CallSpans {
     this.#selection = selection
   }
 
-  readonly follow: Tracer['call'] = (operation, caller, within) => {
+  readonly startSpan: Tracer['call'] = (operation, caller, within) => {
     if (!this.#hasProvider && !(this.#hasProvider = hasProvider(this.#api))) return undefined
     const { context, trace, ROOT_CONTEXT } = this.#api
     const active = context.active()
@@ -52,28 +52,28 @@ export class CallSpans {
     }
     if (within !== undefined || caller === 'plugin') return undefined
     // Decided here, because the SDK needs about a third of the time of a put to find out that a span is not recorded.
-    if (!this.#selection.takes()) return undefined
-    return this.#start(operation, active.setValue(DECIDED, true), caller === 'client')
+    if (!this.#selection.shouldRecord()) return undefined
+    return this.#start(operation, active.setValue(PRESELECTED, true), caller === 'client')
   }
 
-  /** @param isServed true if the call comes from another process, and no request span surrounds it. */
-  #start(operation: string, parent: TraceContext, isServed: boolean): FollowedCall | undefined {
+  /** @param isRemote true if the call comes from another process, and no request span surrounds it. */
+  #start(operation: string, parent: TraceContext, isRemote: boolean): FollowedCall | undefined {
     const { context, trace, SpanKind } = this.#api
-    const options = isServed ? { kind: SpanKind.SERVER } : undefined
+    const options = isRemote ? { kind: SpanKind.SERVER } : undefined
     const span = this.#tracer.startSpan(this.#nameOf(operation), options, parent)
     if (!span.isRecording()) return undefined
     const inside = trace.setSpan(parent, span)
     return {
       trace: traceparentOf(span.spanContext()),
       run: (work) => context.with(inside, work),
-      ended: (how) => this.#end(span, how),
+      ended: (call) => this.#end(span, call),
     }
   }
 
-  #end(span: Span, how: TelemetryEvents['call.finished']): void {
-    span.setAttributes({ ...this.#conventions.ofCall(how), 'concord.node': this.#node.name })
+  #end(span: Span, call: TelemetryEvents['call.finished']): void {
+    span.setAttributes({ ...this.#conventions.callAttributes(call), 'concord.node': this.#node.name })
     // Only the code: error messages contain keys.
-    if (how.code !== 'OK') span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message: how.code })
+    if (call.code !== 'OK') span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message: call.code })
     span.end()
   }
 

@@ -5,7 +5,7 @@ import type { Clients } from './clients.ts'
 import { calls as callNames, disk, members, node, raft, safety, store } from './current-names.ts'
 import { ERROR_TYPES } from './error-types.ts'
 import { onePerName, type MemberMetrics } from './member-states.ts'
-import type { NodeEvents, Safety } from './node-events.ts'
+import type { NodeEvents, PluginEvents } from './node-events.ts'
 import { labelled, type Page } from './page.ts'
 import type { Timings } from './timings.ts'
 
@@ -17,7 +17,7 @@ export interface Sources {
   readonly inFlight: number
   readonly clients: Clients
   readonly events: NodeEvents
-  readonly safety: Safety
+  readonly safety: PluginEvents
   readonly members: readonly MemberMetrics[]
   readonly eventLoop: readonly (readonly [quantile: number, seconds: number])[]
   readonly watches: {

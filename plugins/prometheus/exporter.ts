@@ -8,11 +8,11 @@ import { Calls } from './calls.ts'
 import { Clients } from './clients.ts'
 import { type Sources, writeCurrent } from './current-page.ts'
 import { MemberStates } from './member-states.ts'
-import { NodeEvents, Safety } from './node-events.ts'
+import { NodeEvents, PluginEvents } from './node-events.ts'
 import type { Names, PrometheusConfig } from './options.ts'
 import { Page, type Format } from './page.ts'
-import { EventLoopDelay, ProcessMetrics, TURN_MS } from './process-metrics.ts'
-import { Recent, WINDOW_MS } from './recent.ts'
+import { EventLoopDelay, ProcessMetrics, ROTATE_MS } from './process-metrics.ts'
+import { RecentQuantiles, WINDOW_MS } from './recent.ts'
 import { writeSeed } from './seed-page.ts'
 
 /** Interval for polling figures that take too long for a scrape. */
@@ -32,8 +32,8 @@ export class Exporter {
   readonly #calls: Calls
   readonly #clients: Clients
   readonly #events: NodeEvents
-  readonly #safety: Safety
-  readonly #recent: Recent
+  readonly #safety: PluginEvents
+  readonly #recent: RecentQuantiles
   readonly #members: MemberStates
   readonly #process = new ProcessMetrics()
   readonly #eventLoop = new EventLoopDelay()
@@ -48,9 +48,9 @@ export class Exporter {
     this.#clients = new Clients(ctx)
     this.#calls = new Calls(ctx, (code) => this.#clients.watchEnded(code))
     this.#events = new NodeEvents(ctx, config.names !== 'current')
-    this.#safety = new Safety(ctx)
+    this.#safety = new PluginEvents(ctx)
     this.#members = new MemberStates(ctx)
-    this.#recent = new Recent([
+    this.#recent = new RecentQuantiles([
       ...this.#calls.all.flatMap(({ ok, error }) => [ok, error]),
       ...this.#events.applied.values(),
     ])
@@ -66,8 +66,8 @@ export class Exporter {
     this.#ctx.telemetry.on('state.change', ({ leader }) => {
       if (leader !== null) this.#pollSoon()
     })
-    this.#every(TURN_MS, () => this.#eventLoop.turn())
-    this.#every(WINDOW_MS, () => this.#recent.turn())
+    this.#every(ROTATE_MS, () => this.#eventLoop.rotate())
+    this.#every(WINDOW_MS, () => this.#recent.rotate())
   }
 
   stop(): void {
@@ -83,7 +83,7 @@ export class Exporter {
     const sources: Sources = {
       figures,
       calls: this.#calls,
-      // Now, because a poll may begin or end while the page is written.
+      // Computed here, because a poll may begin or end while the page is written.
       inFlight: figures.calls.underWay - this.#calls.ownPending,
       clients: this.#clients,
       events: this.#events,
@@ -95,14 +95,14 @@ export class Exporter {
       about: { version, clusterId, nodeId: this.#ctx.node.id },
     }
     const page = new Page(format)
-    if (names !== 'seed') await this.#inSteps(page, writeCurrent(page, sources))
-    if (names !== 'current') await this.#inSteps(page, writeSeed(page, sources, this.#recent))
+    if (names !== 'seed') await this.#writeInSteps(page, writeCurrent(page, sources))
+    if (names !== 'current') await this.#writeInSteps(page, writeSeed(page, sources, this.#recent))
     if (this.#config.process) this.#process.write(page)
     return page.end()
   }
 
   /** Writing a large page at once would block the event loop, and the other nodes could elect a new leader. */
-  async #inSteps(page: Page, writing: Generator<void>): Promise<void> {
+  async #writeInSteps(page: Page, writing: Generator<void>): Promise<void> {
     let written = page.samples
     for (const _ of writing) {
       if (page.samples - written < SAMPLES_PER_TURN) continue
@@ -131,7 +131,7 @@ export class Exporter {
     this.#calls.excludeNext('cluster.status')
     await Promise.all([
       store.cluster.status().then(
-        (members) => this.#members.take(members),
+        (members) => this.#members.update(members),
         // The node refuses calls now: keep the last reports of the members.
         () => undefined,
       ),

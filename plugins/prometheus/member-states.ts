@@ -16,8 +16,8 @@ export interface MemberMetrics {
   readonly clockSkewMs: number
 }
 
-interface Answer {
-  /** At the time of the report: the index in it is outdated by now. */
+interface MemberReport {
+  /** Lag at the time of the report; computing it later from `appliedIndex` would overstate it. */
   readonly lagEntries: number
   readonly appliedIndex: number
   readonly clockSkewMs: number
@@ -27,7 +27,7 @@ interface Answer {
 export class MemberStates {
   readonly #ctx: Pick<Context, 'figures'>
   /** The last report of each member, by its id. */
-  readonly #answers = new Map<string, Answer>()
+  readonly #reports = new Map<string, MemberReport>()
   /** By id, for the members that the last reports include. */
   #reachable: ReadonlyMap<string, boolean> = new Map()
 
@@ -36,7 +36,7 @@ export class MemberStates {
   }
 
   /** Stores new reports of all members. */
-  take(members: readonly MemberStatus[]): void {
+  update(members: readonly MemberStatus[]): void {
     const { members: connections } = this.#ctx.figures()
     const roundTrips = new Map(connections.map(({ id, roundTripMs }) => [id, roundTripMs ?? 0]))
     const self = connections.find(({ isSelf }) => isSelf)?.id
@@ -47,15 +47,15 @@ export class MemberStates {
       const { appliedIndex, wallMs } = state
       const roundTripMs = roundTrips.get(id) ?? 0
       const clockSkewMs = askedAtMs === undefined ? 0 : wallMs - askedAtMs - roundTripMs / 2
-      this.#answers.set(id, {
+      this.#reports.set(id, {
         lagEntries: lag ?? 0,
         appliedIndex,
         clockSkewMs: id === self ? 0 : clockSkewMs,
         roundTripMs,
       })
     }
-    for (const id of this.#answers.keys()) {
-      if (!members.some((member) => member.id === id)) this.#answers.delete(id)
+    for (const id of this.#reports.keys()) {
+      if (!members.some((member) => member.id === id)) this.#reports.delete(id)
     }
     this.#reachable = new Map(members.map(({ id, reachable }) => [id, reachable]))
   }
@@ -63,17 +63,17 @@ export class MemberStates {
   metrics({ members, raft }: NodeFigures): readonly MemberMetrics[] {
     const { commitIndex } = raft
     return members.map(({ id, name, role, isSelf, isConnected, roundTripMs }) => {
-      const answer = this.#answers.get(id)
+      const report = this.#reports.get(id)
       const isReachable = isSelf || (this.#reachable.get(id) ?? isConnected === true)
-      const lagNow = commitIndex - (isSelf ? raft.appliedIndex : (answer?.appliedIndex ?? commitIndex))
+      const lagNow = commitIndex - (isSelf ? raft.appliedIndex : (report?.appliedIndex ?? commitIndex))
       return {
         name,
         role,
         isReachable,
-        lagEntries: isReachable && !isSelf ? (answer?.lagEntries ?? 0) : Math.max(0, lagNow),
+        lagEntries: isReachable && !isSelf ? (report?.lagEntries ?? 0) : Math.max(0, lagNow),
         // Without a connection, the last one that was measured: 0 would look like the fastest member.
-        roundTripMs: roundTripMs ?? answer?.roundTripMs ?? 0,
-        clockSkewMs: answer?.clockSkewMs ?? 0,
+        roundTripMs: roundTripMs ?? report?.roundTripMs ?? 0,
+        clockSkewMs: report?.clockSkewMs ?? 0,
       }
     })
   }

@@ -1,4 +1,4 @@
-/** Counts telemetry events of the node. */
+/** Counts telemetry events of the node and of other plugins. */
 import type { Context } from '../../core/plugin.ts'
 import { Timings } from './timings.ts'
 
@@ -58,7 +58,7 @@ export class NodeEvents {
 const MAX_TARGETS = 20
 
 /** Collects events of other plugins about backups, certificates and the audit log. */
-export class Safety {
+export class PluginEvents {
   /** When the last successful backup to each target was completed, in ms since 1970. */
   readonly backups = new Map<string, number>()
   /** When the first scheduled backup to each target was or is due since the node started, in ms since 1970. */

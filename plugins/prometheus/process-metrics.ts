@@ -51,7 +51,7 @@ export class ProcessMetrics {
 }
 
 /** Time after which the older monitor is replaced. */
-export const TURN_MS = 60_000
+export const ROTATE_MS = 60_000
 
 /** Resolution of the monitor's timer, which every measurement includes. */
 const RESOLUTION_MS = 10
@@ -67,7 +67,7 @@ export class EventLoopDelay {
   #older = startMonitor()
   #newer = startMonitor()
 
-  turn(): void {
+  rotate(): void {
     this.#older.disable()
     this.#older = this.#newer
     this.#newer = startMonitor()

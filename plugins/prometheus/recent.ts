@@ -11,9 +11,9 @@ export const WINDOW_MS = 300_000
 
 const QUANTILES = [0.5, 0.9, 0.99] as const
 
-const NOTHING = QUANTILES.map((quantile) => [quantile, NaN] as const)
+const NO_QUANTILES = QUANTILES.map((quantile) => [quantile, NaN] as const)
 
-export class Recent {
+export class RecentQuantiles {
   /** The counts at the beginning of the previous window. */
   #before = new Map<Timings, Float64Array>()
   #now = new Map<Timings, Float64Array>()
@@ -30,7 +30,7 @@ export class Recent {
   }
 
   /** Begins a window. */
-  turn(): void {
+  rotate(): void {
     this.#before = this.#now
     this.#now = new Map(
       this.#all.flatMap((timings) =>
@@ -41,7 +41,7 @@ export class Recent {
 
   /** In milliseconds; NaN if there were no observations in that time. */
   quantiles(timings: Timings): readonly (readonly [quantile: number, ms: number])[] {
-    if (timings.total === 0) return NOTHING
+    if (timings.total === 0) return NO_QUANTILES
     const histogram = this.#histogram
     histogram.reset()
     const earlier = this.#before.get(timings)
@@ -49,7 +49,7 @@ export class Recent {
       const since = count - (earlier?.[slot] ?? 0)
       if (since > 0) histogram.recordValueWithCount(Math.max(1, middleOf(slot)), since)
     })
-    if (histogram.totalCount === 0) return NOTHING
+    if (histogram.totalCount === 0) return NO_QUANTILES
     return QUANTILES.map((quantile) => [quantile, histogram.getValueAtPercentile(quantile * 100) / 1000])
   }
 }

@@ -2,12 +2,12 @@
 import type { CallKind } from './calls.ts'
 import type { Sources } from './current-page.ts'
 import { labelled, type Page } from './page.ts'
-import type { Recent } from './recent.ts'
+import type { RecentQuantiles } from './recent.ts'
 import { seed, seedCounts, seedDurations } from './seed-names.ts'
 import type { Timings } from './timings.ts'
 
 /** Yields like `writeCurrent`. */
-export function* writeSeed(page: Page, sources: Sources, recent: Recent): Generator<void> {
+export function* writeSeed(page: Page, sources: Sources, recent: RecentQuantiles): Generator<void> {
   const { figures, events, calls, about } = sources
   for (const [operation, family] of Object.entries(seedDurations)) {
     page.family(family)
@@ -48,7 +48,7 @@ function seriesOf(kinds: readonly CallKind[]): readonly (readonly [labels: strin
   )
 }
 
-function summary(page: Page, timings: Timings, recent: Recent, labels: string): void {
+function summary(page: Page, timings: Timings, recent: RecentQuantiles, labels: string): void {
   page.quantiles(recent.quantiles(timings), labels)
   page.totals(timings.sumMs, timings.total, labels)
 }

@@ -33,7 +33,7 @@ export interface AccessPath {
 }
 
 /**
- * Initial number of candidates for each requested match, if the order is that of a member. It grows if too few match.
+ * Initial number of candidates for each requested match, if the order is that of a field. It grows if too few match.
  */
 const FIRST_CANDIDATES = 4
 /** Minimum number of candidates. */

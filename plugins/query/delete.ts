@@ -4,6 +4,7 @@
  */
 import {
   ConcordError,
+  invalidArgument,
   SELECTOR_LIMITS,
   type Key,
   type OperationCall,
@@ -11,14 +12,13 @@ import {
   type Store,
 } from '../../core/plugin.ts'
 import { accessPathOf } from './access-path.ts'
-import { refuse, refuseDescribed } from './refuse.ts'
 import { searchFor, type Call } from './search.ts'
 import {
   boundsOf,
-  isEvidentlyGlob,
+  looksLikeGlob,
   matchesEveryKey,
   readRegex,
-  startOf,
+  fixedPrefixOf,
   type SelectionInput,
 } from './selection.ts'
 
@@ -71,7 +71,7 @@ async function checkIsIntended(input: DeletionInput): Promise<void> {
   const hasPattern = [glob, regex, pattern].some((one) => one !== undefined)
   if (input.all) {
     if (isNarrowed && !hasPattern)
-      refuse('all', true, 'no `all` together with a prefix, suffix, contains or range')
+      throw invalidArgument('all', true, 'no `all` together with a prefix, suffix, contains or range')
     return
   }
   if (pattern !== undefined) return checkPattern(pattern)
@@ -79,23 +79,32 @@ async function checkIsIntended(input: DeletionInput): Promise<void> {
   if (regex !== undefined && !matchesEveryKey(regex, await readRegex(regex, 'regex'))) return
   if (hasPattern) {
     const field = regex === undefined ? 'glob' : 'regex'
-    refuse(field, input[field], 'one that does not match every key, or all: true for all keys')
+    throw invalidArgument(field, input[field], 'one that does not match every key, or all: true for all keys')
   }
   const expected =
     'a prefix, suffix, contains, glob, regex or range that is not empty, or all: true for all keys'
-  refuseDescribed('deleteWhere', input.where === undefined ? 'no selection' : 'only `where`', expected)
+  throw invalidArgument(
+    'deleteWhere',
+    input.where === undefined ? 'no selection' : 'only `where`',
+    expected,
+    { described: true },
+  )
 }
 
 /** `pattern` is a glob in a watch, but a regular expression here, where `t*` matches every key. */
 async function checkPattern(pattern: unknown): Promise<void> {
-  if (
-    typeof pattern === 'string' &&
-    pattern.length <= SELECTOR_LIMITS.regexLength &&
-    isEvidentlyGlob(pattern)
-  )
-    refuse('pattern', pattern, `a regular expression, but this looks like a glob: use ${GLOB_OR_REGEX}`)
+  if (typeof pattern === 'string' && pattern.length <= SELECTOR_LIMITS.regexLength && looksLikeGlob(pattern))
+    throw invalidArgument(
+      'pattern',
+      pattern,
+      `a regular expression, but this looks like a glob: use ${GLOB_OR_REGEX}`,
+    )
   if (matchesEveryKey(pattern, await readRegex(pattern, 'pattern')))
-    refuse('pattern', pattern, `a regular expression that does not match every key: use ${GLOB_OR_REGEX}`)
+    throw invalidArgument(
+      'pattern',
+      pattern,
+      `a regular expression that does not match every key: use ${GLOB_OR_REGEX}`,
+    )
 }
 
 export async function deleteWhere(
@@ -105,7 +114,7 @@ export async function deleteWhere(
   await checkIsIntended(input)
   const { limit, offset, dryRun } = input
   const search = await searchFor(call, input, { isForWrite: true })
-  const report = new Report(startOf(input))
+  const report = new Report(fixedPrefixOf(input))
   const batches = new Batches(call.store, (batch) => unchanged(call, input, batch))
   const scan = search.scan(limit, ({ key, revision }): Candidate | undefined =>
     search.matches > offset ? { key, revision } : undefined,

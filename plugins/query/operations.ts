@@ -63,7 +63,7 @@ const whole = {
     type: 'value',
     schema: orderSchema,
     optional: true,
-    description: 'ascending, descending, or {"by":"age"} for a member of the values',
+    description: 'ascending, descending, or {"by":"age"} for a field of the values',
   },
   limit,
   after: { type: 'string', optional: true, description: 'only keys after this one' },
@@ -74,11 +74,11 @@ const whole = {
 const strict = { except: ['order', 'limit', 'after', 'values'] } as const
 
 /** A regular expression is text, even if it looks like JSON. */
-const typed = ({ options }: { readonly options: Readonly<Record<string, unknown>> }): object =>
+const textOptions = ({ options }: { readonly options: Readonly<Record<string, unknown>> }): object =>
   Object.fromEntries(
     ['regex', 'pattern'].flatMap((name) => (options[name] === undefined ? [] : [[name, options[name]]])),
   )
-const verb = { arguments: ['prefix'], input: typed }
+const verb = { arguments: ['prefix'], input: textOptions }
 
 /** With `values: false`, the undefined value is not printed. */
 const shownEntry = (entry: Entry): object => {
@@ -86,7 +86,7 @@ const shownEntry = (entry: Entry): object => {
   return value === undefined ? rest : entry
 }
 
-const toDelete = (input: SelectionInput): readonly Access[] => [
+const deleteAccess = (input: SelectionInput): readonly Access[] => [
   { permission: 'delete', prefix: boundsOf(input).prefix },
 ]
 
@@ -95,7 +95,7 @@ const access = 'store'
 
 type PluginCall = OperationCall<QueryService>
 
-const searching = (call: PluginCall): Call => ({
+const searchCallOf = (call: PluginCall): Call => ({
   scan: (range, pick) => call.scan(range, pick),
   pause: () => call.pause(),
   mayRead: (keys) => call.mayRead(keys),
@@ -113,7 +113,7 @@ export const operations = {
     result: entrySchema,
     verb: { ...verb, show: shownEntry },
     route: { examples: [{ summary: 'Two entries below a prefix', body: { prefix: 'app/', limit: 2 } }] },
-    run: (call: PluginCall, input) => query(searching(call), input),
+    run: (call: PluginCall, input) => query(searchCallOf(call), input),
   }),
 
   queryPage: operation({
@@ -125,7 +125,7 @@ export const operations = {
     result: pageSchema,
     verb: { ...verb, show: (page: Page) => ({ ...page, entries: page.entries.map(shownEntry) }) },
     route: { examples: [{ summary: 'The first two', body: { prefix: 'app/', limit: 2 } }] },
-    run: (call: PluginCall, input) => queryPage(searching(call), input),
+    run: (call: PluginCall, input) => queryPage(searchCallOf(call), input),
   }),
 
   count: operation({
@@ -137,7 +137,7 @@ export const operations = {
     result: { type: 'integer', minimum: 0 },
     verb,
     route: { examples: [{ summary: 'All keys below a prefix', body: { prefix: 'app/' } }] },
-    run: (call: PluginCall, input) => count(searching(call), input),
+    run: (call: PluginCall, input) => count(searchCallOf(call), input),
   }),
 
   explain: operation({
@@ -149,7 +149,7 @@ export const operations = {
     result: explanationSchema,
     verb,
     route: { examples: [{ summary: 'A condition', body: { where: { path: 'age', gte: 18 } } }] },
-    run: (call: PluginCall, input) => explain(searching(call), input),
+    run: (call: PluginCall, input) => explain(searchCallOf(call), input),
   }),
 
   deleteWhere: operation({
@@ -165,7 +165,7 @@ export const operations = {
       limit,
       offset: { type: 'integer', minimum: 0, default: 0, description: 'skip this many matches' },
     },
-    access: toDelete,
+    access: deleteAccess,
     effect: 'write',
     strict: true,
     result: deletionSchema,
@@ -173,6 +173,6 @@ export const operations = {
     route: {
       examples: [{ summary: 'What would be deleted', body: { prefix: 'tmp/', dryRun: true } }],
     },
-    run: (call: PluginCall, input) => deleteWhere({ ...searching(call), store: call.store }, input),
+    run: (call: PluginCall, input) => deleteWhere({ ...searchCallOf(call), store: call.store }, input),
   }),
 } satisfies { readonly [N in keyof QueryMethods]: Operation<never, unknown, QueryService> }

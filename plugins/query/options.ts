@@ -22,7 +22,7 @@ export const options = optionsSchema<QueryPluginOptions, QueryConfig>({
     indexes: {
       type: 'array',
       description:
-        'Indexes of members of the values, created if they are missing. Removing one from the config does not delete it: drop it.',
+        'Indexes of fields of the values, created if they are missing. Removing one from the config does not delete it: drop it.',
       default: [],
       items: {
         type: 'object',
@@ -33,17 +33,17 @@ export const options = optionsSchema<QueryPluginOptions, QueryConfig>({
           prefix: { type: 'string', description: 'Only keys that start with this.' },
           path: {
             ...path,
-            description: 'The indexed member of the values: address.city, or a list of names.',
+            description: 'The indexed field of the values: address.city, or a list of names.',
           },
           paths: {
             type: 'array',
             minItems: 1,
             maxItems: 8,
             items: path,
-            description: 'Several indexed members, instead of path.',
+            description: 'Several indexed fields, instead of path.',
           },
           unique: { type: 'boolean', description: 'No two keys may have the same value in this index.' },
-          multi: { type: 'boolean', description: 'The member is a list, and each of its items is indexed.' },
+          multi: { type: 'boolean', description: 'The field is a list, and each of its items is indexed.' },
         },
       },
     },

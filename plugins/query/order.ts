@@ -1,10 +1,17 @@
 /** The order of a query, and positions in it, from which another query can continue. */
-import { compareKeys, fromJson, readJson, toJson, type Entry, type Key } from '../../core/plugin.ts'
-import { refuse } from './refuse.ts'
-import { compareValues, memberAt, namesIn, type Path, type ValueType, typeOf } from './values.ts'
+import {
+  compareKeys,
+  fromJson,
+  invalidArgument,
+  readJson,
+  toJson,
+  type Entry,
+  type Key,
+} from '../../core/plugin.ts'
+import { compareValues, fieldAt, namesIn, type Path, type ValueType, typeOf } from './values.ts'
 
 /**
- * `descending` means by key. For an order by a member of the values, missing members come first, followed by the
+ * `descending` means by key. For an order by a field of the values, missing fields come first, followed by the
  * values grouped by type; text is sorted by its UTF-8 bytes, and equal values by their keys.
  */
 export type Order =
@@ -14,14 +21,14 @@ export type Order =
 
 /** What determines the place of an entry in the order. */
 export interface SortPosition {
-  /** The member; undefined if it is missing, and in an order by key. */
+  /** The field; undefined if it is missing, and in an order by key. */
   readonly by: unknown
   readonly key: Key
 }
 
 /** Any order except that of the scan. */
 export interface Sorting {
-  /** The path of a member; undefined: sort by key. */
+  /** The path of a field; undefined: sort by key. */
   readonly names: readonly string[] | undefined
   readonly isDescending: boolean
   /** Only entries after this place; undefined: all. */
@@ -42,11 +49,12 @@ export function readOrder(order: unknown, after?: string): Sorting | undefined {
     const start = after === undefined ? undefined : { by: undefined, key: after }
     return { names: undefined, isDescending: true, start }
   }
-  if (typeof order !== 'object' || order === null || !('by' in order)) return refuse('order', order, FORMS)
+  if (typeof order !== 'object' || order === null || !('by' in order))
+    throw invalidArgument('order', order, FORMS)
   const { by, direction = 'ascending', ...others } = order as Readonly<Record<string, unknown>>
-  for (const name of Object.keys(others)) refuse('order', name, FORMS)
+  for (const name of Object.keys(others)) throw invalidArgument('order', name, FORMS)
   if (direction !== 'ascending' && direction !== 'descending') {
-    return refuse('order.direction', direction, '"ascending" or "descending"')
+    throw invalidArgument('order.direction', direction, '"ascending" or "descending"')
   }
   const names = namesIn(by, 'order.by')
   return {
@@ -70,17 +78,21 @@ const EMPTY: Readonly<Partial<Record<ValueType, unknown>>> = {
   object: {},
 }
 
-/** The position after an entry, as text that every interface can pass on: its key, or JSON that also has the member. */
+/** The position after an entry, as text that every interface can pass on: its key, or JSON that also has the field. */
 export function positionOf({ key, value }: Entry, sorting: Sorting | undefined): string {
   if (sorting?.names === undefined) return key
-  const by = memberAt(value, sorting.names)
+  const by = fieldAt(value, sorting.names)
   return JSON.stringify(toJson({ by: EMPTY[typeOf(by)!] ?? by, key }))
 }
 
 function parsePosition(position: string): SortPosition {
   const { by, key } = Object(jsonIn(position)) as { readonly by?: unknown; readonly key?: unknown }
   if (typeof key !== 'string') {
-    return refuse('after', position, '`next` of the previous page, because the order is not that of the keys')
+    throw invalidArgument(
+      'after',
+      position,
+      '`next` of the previous page, because the order is not that of the keys',
+    )
   }
   return { by, key }
 }

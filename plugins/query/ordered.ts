@@ -5,14 +5,14 @@
 import { isMap, isSet } from 'node:util/types'
 import { ConcordError, type Entry, type OperationCall, type ScannedRecord } from '../../core/plugin.ts'
 import { comparePositions, type Sorting, type SortPosition } from './order.ts'
-import { memberAt } from './values.ts'
+import { fieldAt } from './values.ts'
 
 /** Maximum size of the matches that one query keeps at the same time. */
 export const MAX_KEPT_BYTES = 32 * 1024 * 1024
 /** Memory for a match in addition to its key and value. */
 const OVERHEAD_BYTES = 200
 
-interface Kept extends SortPosition {
+interface HeapItem extends SortPosition {
   readonly entry: Entry
   readonly bytes: number
 }
@@ -20,7 +20,7 @@ interface Kept extends SortPosition {
 export class OrderedEntries {
   readonly #sorting: Sorting
   readonly #limit: number
-  readonly #heap: Kept[] = []
+  readonly #heap: HeapItem[] = []
   #bytes = 0
 
   constructor(sorting: Sorting, limit = Infinity) {
@@ -37,7 +37,7 @@ export class OrderedEntries {
   add(record: ScannedRecord, values: boolean): void {
     const { names } = this.#sorting
     const { key } = record
-    const by = names === undefined ? undefined : memberAt(record.value, names)
+    const by = names === undefined ? undefined : fieldAt(record.value, names)
     if (this.#heap.length >= this.#limit) {
       if (this.#limit === 0 || this.#compare({ by, key }, this.#heap[0]!) >= 0) return
       this.#pop()
@@ -68,7 +68,7 @@ export class OrderedEntries {
     return comparePositions(this.#sorting, a, b)
   }
 
-  #push(kept: Kept): void {
+  #push(kept: HeapItem): void {
     const heap = this.#heap
     this.#bytes += kept.bytes
     let at = heap.push(kept) - 1
@@ -82,7 +82,7 @@ export class OrderedEntries {
   }
 
   /** Removes the last entry in the order. */
-  #pop(): Kept {
+  #pop(): HeapItem {
     const heap = this.#heap
     const top = heap[0]!
     const moved = heap.pop()!

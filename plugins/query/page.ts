@@ -23,7 +23,7 @@ export async function queryPage(
   { limit = DEFAULT_LIMIT, values = true, ...input }: QueryInput,
 ): Promise<Page> {
   const sorting = readOrder(input.order, input.after)
-  // The position after an entry contains the member by which it is sorted.
+  // The position after an entry contains the field by which it is sorted.
   const reads = { values: values || sorting?.names !== undefined, limit: limit + 1 }
   const entries: Entry[] = []
   let last: Entry | undefined

@@ -5,7 +5,7 @@ const text = { type: 'string' } as const
 const number = { type: 'integer', minimum: 0 } as const
 const textOrNull = { type: ['string', 'null'] } as const
 
-/** An object with exactly these members, all of them required. */
+/** An object with exactly these fields, all of them required. */
 export const object = (properties: Record<string, JsonSchema>): JsonSchema => ({
   type: 'object',
   additionalProperties: false,

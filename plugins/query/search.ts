@@ -13,7 +13,7 @@ import { accessPathOf, type AccessPath } from './access-path.ts'
 import { comparePositions, readOrder, type Sorting } from './order.ts'
 import { OrderedEntries } from './ordered.ts'
 import { boundsOf, readSelection, type KeyBounds, type SelectionInput } from './selection.ts'
-import { memberAt } from './values.ts'
+import { fieldAt } from './values.ts'
 import type { Observations } from './where.ts'
 
 export interface Call extends Pick<OperationCall, 'scan' | 'pause' | 'mayRead'> {
@@ -130,7 +130,7 @@ function followsStart(sorting: Sorting | undefined): (record: ScannedRecord) => 
   const { names, start } = sorting
   // In an order by key, the value is not decoded.
   return (record) =>
-    comparePositions(sorting, { by: names && memberAt(record.value, names), key: record.key }, start) > 0
+    comparePositions(sorting, { by: names && fieldAt(record.value, names), key: record.key }, start) > 0
 }
 
 /** The entries in their order. An invalid or forbidden call rejects before the first entry. */

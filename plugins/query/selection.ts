@@ -1,12 +1,19 @@
 /** Validates a selection, and converts it to a range of keys and a test for records. */
 import { isPromise, isRegExp } from 'node:util/types'
-import { compareKeys, compileGlob, compileRegex, ConcordError, SELECTOR_LIMITS } from '../../core/plugin.ts'
+import {
+  compareKeys,
+  compileGlob,
+  compileRegex,
+  ConcordError,
+  describe,
+  invalidArgument,
+  SELECTOR_LIMITS,
+} from '../../core/plugin.ts'
 import type { Entry, Key, ScannedRecord } from '../../core/plugin.ts'
-import { refuse, refuseDescribed } from './refuse.ts'
 import { readFilter, type Filter, type Matcher, type Observations } from './where.ts'
 
 /**
- * Selects keys. A key matches if all given members apply; without any, all keys match. Each text has at most 2048
+ * Selects keys. A key matches if all given fields apply; without any, all keys match. Each text has at most 2048
  * characters.
  */
 export interface Selection<T = unknown> {
@@ -62,16 +69,16 @@ export interface SelectionInput {
 export function boundsOf(input: SelectionInput): KeyBounds {
   checkLengths(input)
   const { range } = input
-  const prefix = startOf(input)
+  const prefix = fixedPrefixOf(input)
   if (range === undefined) return { prefix, from: undefined, to: undefined }
-  if (range.length !== 2) refuse('range', range, 'two keys, the first and the last')
+  if (range.length !== 2) throw invalidArgument('range', range, 'two keys, the first and the last')
   const [from, to] = range as readonly [string, string]
-  const shared = sharedStart(from, to)
+  const shared = commonPrefix(from, to)
   return { prefix: shared.startsWith(prefix) ? shared : prefix, from, to }
 }
 
 /** The prefix, or the longer fixed start of the glob. */
-export function startOf({ prefix = '', glob = '' }: SelectionInput): string {
+export function fixedPrefixOf({ prefix = '', glob = '' }: SelectionInput): string {
   const { start } = compileGlob(glob)
   return start.startsWith(prefix) ? start : prefix
 }
@@ -80,7 +87,8 @@ function checkLengths({ prefix, suffix, contains, glob, range = [] }: SelectionI
   const { length } = SELECTOR_LIMITS
   const texts = { prefix, suffix, contains, glob, 'range[0]': range[0], 'range[1]': range[1] }
   for (const [field, text = ''] of Object.entries(texts)) {
-    if (text.length > length) refuseDescribed(field, `${text.length} characters`, `at most ${length}`)
+    if (text.length > length)
+      throw invalidArgument(field, `${text.length} characters`, `at most ${length}`, { described: true })
   }
 }
 
@@ -91,7 +99,7 @@ export async function readSelection(input: SelectionInput): Promise<Selected> {
   const keyTests: KeyTest[] = []
   if (suffix !== '') keyTests.push((key) => key.endsWith(suffix))
   if (contains !== '') keyTests.push((key) => key.includes(contains))
-  if (glob === '') refuse('glob', glob, 'a pattern for the whole key, such as "user:*:name"')
+  if (glob === '') throw invalidArgument('glob', glob, 'a pattern for the whole key, such as "user:*:name"')
   const compiled = glob === undefined ? undefined : compileGlob(glob)
   if (compiled !== undefined) keyTests.push((key) => compiled.matches(key))
   if (regex !== undefined) keyTests.push(await readRegex(regex, 'regex'))
@@ -118,7 +126,10 @@ function satisfies(where: Predicate, record: ScannedRecord): boolean {
   const result = call(where, entry)
   if (typeof result === 'boolean') return result
   if (isPromise(result)) result.catch(() => undefined)
-  return refuse(`where, for the key ${JSON.stringify(entry.key)}`, result, 'true or false, and not a promise')
+  // `describe` would suggest `await`, which cannot help here.
+  const found = isPromise(result) ? 'a promise' : describe(result)
+  const at = `where, for the key ${JSON.stringify(entry.key)}`
+  throw invalidArgument(at, found, 'true or false, and not a promise', { described: true })
 }
 
 function call(where: Predicate, entry: Entry): unknown {
@@ -134,7 +145,7 @@ function call(where: Predicate, entry: Entry): unknown {
 }
 
 /** The common prefix of both, which every key between them also has. */
-function sharedStart(from: Key, to: Key): string {
+function commonPrefix(from: Key, to: Key): string {
   if (compareKeys(from, to) > 0) return ''
   let length = 0
   while (length < from.length && from[length] === to[length]) length++
@@ -150,7 +161,9 @@ type KeyTest = (key: string) => boolean
 export async function readRegex(regex: unknown, field: 'pattern' | 'regex'): Promise<KeyTest> {
   const compiled = await compileRegex(regex, {
     user: `plugin "query": a ${field} as text`,
-    refuse: (expected) => refuse(field, regex, expected),
+    refuse: (expected) => {
+      throw invalidArgument(field, regex, expected)
+    },
   })
   return (key) => compiled.matches(key)
 }
@@ -159,7 +172,7 @@ export async function readRegex(regex: unknown, field: 'pattern' | 'regex'): Pro
  * Whether text that is read as a regular expression was evidently written as a glob, such as `tmp/*`: it has no anchor,
  * escape, group, alternative or `+`, and a `*` that repeats a single literal character, or nothing.
  */
-export function isEvidentlyGlob(pattern: string): boolean {
+export function looksLikeGlob(pattern: string): boolean {
   const withoutClasses = pattern.replaceAll(/\[[^\]]*\]/g, '.')
   return !/[$()+\\^|]/.test(withoutClasses) && /(?:^|[^.])\*/.test(withoutClasses)
 }

@@ -4,6 +4,7 @@
  */
 import {
   ConcordError,
+  invalidArgument,
   type CallOptions,
   type Consistency,
   type Entry,
@@ -12,7 +13,6 @@ import {
 } from '../../core/plugin.ts'
 import type { DeleteSelection } from './methods.ts'
 import { MAX_KEPT_BYTES, sizeOfEntry } from './ordered.ts'
-import { refuse } from './refuse.ts'
 import type { Selection } from './selection.ts'
 
 /** Options of the service's calls. */
@@ -80,11 +80,13 @@ export function serviceOf(store: Store): QueryService {
 
 function checked<T extends object>(selection: T): T {
   const isObject = typeof selection === 'object' && selection !== null && !Array.isArray(selection)
-  return isObject ? selection : refuse('selection', selection, 'an object')
+  if (isObject) return selection
+  throw invalidArgument('selection', selection, 'an object')
 }
 
 function checkPart(name: keyof Part, found: unknown): void {
-  if (!Number.isSafeInteger(found) || (found as number) < 0) refuse(name, found, 'a whole number from 0')
+  if (!Number.isSafeInteger(found) || (found as number) < 0)
+    throw invalidArgument(name, found, 'a whole number from 0')
 }
 
 const tooLarge = (): ConcordError =>

@@ -3,10 +3,9 @@
  * types, and none of them are equal.
  */
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
-import { compareKeys, deepEqualValues } from '../../core/plugin.ts'
-import { refuse } from './refuse.ts'
+import { compareKeys, deepEqualValues, invalidArgument } from '../../core/plugin.ts'
 
-/** The path to a member of a value: names separated by dots, or a list of names; `[]` is the value itself. */
+/** The path to a field of a value: names separated by dots, or a list of names; `[]` is the value itself. */
 export type Path = string | readonly string[]
 
 /** @param at position of the path in the input, for the error. */
@@ -14,7 +13,7 @@ export function namesIn(path: unknown, at: string): readonly string[] {
   const names = typeof path === 'string' ? path.split('.') : path
   const isList = Array.isArray(names) && names.every((name) => typeof name === 'string')
   if (!isList || (typeof path === 'string' && names.includes(''))) {
-    refuse(
+    throw invalidArgument(
       at,
       path,
       "names separated by dots, such as 'address.city', or a list of names; [] is the value itself",
@@ -26,12 +25,12 @@ export function namesIn(path: unknown, at: string): readonly string[] {
 export const isSamePath = (a: readonly string[], b: readonly string[]): boolean =>
   a.length === b.length && a.every((name, at) => name === b[at])
 
-/** Undefined if the member is missing. Members of arrays are addressed by their index. */
-export function memberAt(value: unknown, names: readonly string[]): unknown {
+/** Undefined if the field is missing. Fields of arrays are addressed by their index. */
+export function fieldAt(value: unknown, names: readonly string[]): unknown {
   let found = value
   for (const name of names) {
     if (typeof found !== 'object' || found === null || ArrayBuffer.isView(found)) return undefined
-    // The property `length` of an array is not a member.
+    // The property `length` of an array is not a field.
     if (Array.isArray(found) ? !ARRAY_INDEX.test(name) : !Object.hasOwn(found, name)) return undefined
     found = (found as Readonly<Record<string, unknown>>)[name]
   }

@@ -2,27 +2,27 @@
  * Conditions on values as data, for callers that cannot pass a function. They are converted once to a function of the
  * value. Unknown names are refused, because ignoring a condition would select more keys.
  */
-import { refuse, refuseDescribed } from './refuse.ts'
+import { invalidArgument } from '../../core/plugin.ts'
 import {
   compareValues,
   isEqual,
   isOrdered,
-  memberAt,
+  fieldAt,
   namesIn,
   type Path,
   type ValueType,
   typeOf,
 } from './values.ts'
 
-/** A condition on one member of a value. All given operators must apply; at least one is required. */
+/** A condition on one field of a value. All given operators must apply; at least one is required. */
 export interface Comparison {
-  /** The path of the member. */
+  /** The path of the field. */
   readonly path: Path
-  /** The member exists and equals this value of any type. */
+  /** The field exists and equals this value of any type. */
   readonly eq?: unknown
-  /** The member exists and does not equal this value. */
+  /** The field exists and does not equal this value. */
   readonly ne?: unknown
-  /** The member is less than this number, bigint, text, date or bytes, and of the same type. */
+  /** The field is less than this number, bigint, text, date or bytes, and of the same type. */
   readonly lt?: Ordered
   /** Less than or equal. */
   readonly lte?: Ordered
@@ -30,13 +30,13 @@ export interface Comparison {
   readonly gt?: Ordered
   /** Greater than or equal. */
   readonly gte?: Ordered
-  /** The member equals one of these values; an empty list matches nothing. */
+  /** The field equals one of these values; an empty list matches nothing. */
   readonly in?: readonly unknown[]
-  /** The member is text that starts with this. */
+  /** The field is text that starts with this. */
   readonly startsWith?: string
-  /** The member is a list that contains this item. */
+  /** The field is a list that contains this item. */
   readonly has?: unknown
-  /** True: the member exists, even if it is null. False: it is missing. */
+  /** True: the field exists, even if it is null. False: it is missing. */
   readonly exists?: boolean
 }
 
@@ -79,15 +79,16 @@ interface Budget {
 const FORMS = '{ path, and an operator }, { and: […] }, { or: […] } or { not: … }'
 
 function read(filter: unknown, at: string, budget: Budget): Matcher {
-  if (!isRecord(filter)) return refuse(at, filter, typeof filter === 'string' ? `${FORMS}, as JSON` : FORMS)
-  if (--budget.left < 0) return refuse(at, filter, `at most ${MAX_CONDITIONS} conditions`)
+  if (!isRecord(filter))
+    throw invalidArgument(at, filter, typeof filter === 'string' ? `${FORMS}, as JSON` : FORMS)
+  if (--budget.left < 0) throw invalidArgument(at, filter, `at most ${MAX_CONDITIONS} conditions`)
   if ('path' in filter) return readComparison(filter, at)
   const [name, ...others] = Object.keys(filter)
   if (others.length > 0 || !(name === 'and' || name === 'or' || name === 'not')) {
     const names = Object.keys(filter).join(', ').slice(0, 100)
-    return names === '' ? refuse(at, filter, FORMS) : refuseDescribed(at, `{ ${names} }`, FORMS)
+    throw invalidArgument(at, names === '' ? 'an object' : `{ ${names} }`, FORMS, { described: true })
   }
-  if (++budget.depth > MAX_DEPTH) return refuse(at, filter, `at most ${MAX_DEPTH} levels`)
+  if (++budget.depth > MAX_DEPTH) throw invalidArgument(at, filter, `at most ${MAX_DEPTH} levels`)
   const matcher =
     name === 'not' ? not(read(filter[name], `${at}.not`, budget)) : group(name, filter[name], at, budget)
   budget.depth--
@@ -100,25 +101,26 @@ const not =
     !inner(value, observed)
 
 function group(name: 'and' | 'or', list: unknown, at: string, budget: Budget): Matcher {
-  if (!Array.isArray(list)) return refuse(`${at}.${name}`, list, 'a list of conditions')
+  if (!Array.isArray(list)) throw invalidArgument(`${at}.${name}`, list, 'a list of conditions')
   // An empty `and` would match all values: a list that has lost its conditions by mistake would select everything.
-  if (name === 'and' && list.length === 0) return refuse(`${at}.and`, list, 'at least one condition')
+  if (name === 'and' && list.length === 0)
+    throw invalidArgument(`${at}.and`, 'an empty list', 'at least one condition', { described: true })
   const inner = list.map((one, place) => read(one, `${at}.${name}[${place}]`, budget))
   return name === 'and'
     ? (value, observed) => inner.every((matches) => matches(value, observed))
     : (value, observed) => inner.some((matches) => matches(value, observed))
 }
 
-/** A test for a member that exists. */
-type Test = (member: unknown, observed: Observations) => boolean
+/** A test for a field that exists. */
+type Test = (field: unknown, observed: Observations) => boolean
 
 const OPERATORS: Readonly<
   Record<Exclude<keyof Comparison, 'path' | 'exists'>, (operand: unknown, at: string) => Test>
 > = {
-  eq: (operand, at) => ofType(typeIn(operand, at), (member) => isEqual(member, operand)),
+  eq: (operand, at) => ofType(typeIn(operand, at), (field) => isEqual(field, operand)),
   ne: (operand, at) => {
     const type = typeIn(operand, at)
-    return (member) => typeOf(member) !== type || !isEqual(member, operand)
+    return (field) => typeOf(field) !== type || !isEqual(field, operand)
   },
   lt: ordered((order) => order < 0),
   lte: ordered((order) => order <= 0),
@@ -126,13 +128,13 @@ const OPERATORS: Readonly<
   gte: ordered((order) => order >= 0),
   in: oneOf,
   startsWith: (operand, at) => {
-    if (typeof operand !== 'string') return refuse(at, operand, 'text')
-    return ofType('text', (member) => (member as string).startsWith(operand))
+    if (typeof operand !== 'string') throw invalidArgument(at, operand, 'text')
+    return ofType('text', (field) => (field as string).startsWith(operand))
   },
   has: (operand, at) => {
     const type = typeIn(operand, at)
-    return ofType('array', (member) =>
-      (member as readonly unknown[]).some((item) => typeOf(item) === type && isEqual(item, operand)),
+    return ofType('array', (field) =>
+      (field as readonly unknown[]).some((item) => typeOf(item) === type && isEqual(item, operand)),
     )
   },
 }
@@ -142,24 +144,26 @@ function readComparison(filter: Readonly<Record<string, unknown>>, at: string): 
   const { path, exists, ...operators } = filter
   const names = namesIn(path, `${at}.path`)
   const tests = Object.entries(operators).map(([name, operand]) => {
-    if (!Object.hasOwn(OPERATORS, name)) return refuse(at, name, `path and one of ${NAMES.join(', ')}`)
+    if (!Object.hasOwn(OPERATORS, name))
+      throw invalidArgument(at, name, `path and one of ${NAMES.join(', ')}`)
     return OPERATORS[name as keyof typeof OPERATORS](operand, `${at}.${name}`)
   })
-  if ('exists' in filter && typeof exists !== 'boolean') refuse(`${at}.exists`, exists, 'true or false')
+  if ('exists' in filter && typeof exists !== 'boolean')
+    throw invalidArgument(`${at}.exists`, exists, 'true or false')
   if (tests.length === 0 && !('exists' in filter))
-    refuseDescribed(at, 'only `path`', `also an operator: ${NAMES.join(', ')}`)
+    throw invalidArgument(at, 'only `path`', `also an operator: ${NAMES.join(', ')}`, { described: true })
   return (value, observed) => {
-    const member = memberAt(value, names)
-    if (member === undefined) return exists === false && tests.length === 0
-    return exists !== false && tests.every((test) => test(member, observed))
+    const field = fieldAt(value, names)
+    if (field === undefined) return exists === false && tests.length === 0
+    return exists !== false && tests.every((test) => test(field, observed))
   }
 }
 
 function typeIn(operand: unknown, at: string): ValueType {
   const type = typeOf(operand)
-  return type === undefined || type === 'missing' || (type === 'object' && !isPlain(operand as object))
-    ? refuse(at, operand, 'a value that the store supports')
-    : type
+  if (type === undefined || type === 'missing' || (type === 'object' && !isPlain(operand as object)))
+    throw invalidArgument(at, operand, 'a value that the store supports')
+  return type
 }
 
 /** A RegExp or an instance of a class equals nothing in the store, so `ne` would match everything. */
@@ -168,35 +172,35 @@ function isPlain(operand: object): boolean {
   return prototype === null || Object.getPrototypeOf(prototype) === null
 }
 
-/** Matches only members of this type. Null means that there is no value, so it does not count as another type. */
+/** Matches only fields of this type. Null means that there is no value, so it does not count as another type. */
 const ofType =
-  (type: ValueType, test: (member: unknown) => boolean): Test =>
-  (member, observed) => {
-    if (typeOf(member) === type) return test(member)
-    if (member !== null) observed.otherType = true
+  (type: ValueType, test: (field: unknown) => boolean): Test =>
+  (field, observed) => {
+    if (typeOf(field) === type) return test(field)
+    if (field !== null) observed.otherType = true
     return false
   }
 
 function ordered(holds: (order: number) => boolean): (operand: unknown, at: string) => Test {
   return (operand, at) => {
-    if (!isOrdered(operand)) return refuse(at, operand, 'a number, a bigint, text, a date or bytes')
-    return ofType(typeOf(operand)!, (member) => isOrdered(member) && holds(compareValues(member, operand)))
+    if (!isOrdered(operand)) throw invalidArgument(at, operand, 'a number, a bigint, text, a date or bytes')
+    return ofType(typeOf(operand)!, (field) => isOrdered(field) && holds(compareValues(field, operand)))
   }
 }
 
 function oneOf(operand: unknown, at: string): Test {
-  if (!Array.isArray(operand)) return refuse(at, operand, 'a list')
+  if (!Array.isArray(operand)) throw invalidArgument(at, operand, 'a list')
   const types = new Set(operand.map((one, place) => typeIn(one, `${at}[${place}]`)))
   // A set finds plain values quickly, and compares them like `eq`: NaN equals itself, -0 equals 0, 1 does not equal
   // 1n.
   const plain = new Set<unknown>(operand.filter((one) => typeof one !== 'object' || one === null))
   const others = operand.filter((one) => typeof one === 'object' && one !== null)
-  if (others.length > MAX_CONDITIONS) return refuse(at, operand, `at most ${MAX_CONDITIONS} objects`)
-  return (member, observed) => {
-    if (plain.has(member)) return true
-    const type = typeOf(member)!
-    if (member !== null && types.size > 0 && !types.has(type)) observed.otherType = true
-    return others.some((one) => typeOf(one) === type && isEqual(member, one))
+  if (others.length > MAX_CONDITIONS) throw invalidArgument(at, operand, `at most ${MAX_CONDITIONS} objects`)
+  return (field, observed) => {
+    if (plain.has(field)) return true
+    const type = typeOf(field)!
+    if (field !== null && types.size > 0 && !types.has(type)) observed.otherType = true
+    return others.some((one) => typeOf(one) === type && isEqual(field, one))
   }
 }
 

@@ -33,7 +33,7 @@ const LAST_LENGTH = 75
 export const VERSION = '1'
 
 /** The fields at the start of a line, which may be incomplete; undefined if it has no such start. */
-export function startOf(text: string): Pick<Link, 'seq' | 'prev'> | undefined {
+export function linkAtStart(text: string): Pick<Link, 'seq' | 'prev'> | undefined {
   const [, version, seq, prev] = FIRST.exec(text) ?? []
   return version === VERSION ? { seq: Number(seq), prev: prev! } : undefined
 }

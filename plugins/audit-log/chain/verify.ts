@@ -1,16 +1,19 @@
 /** Verifies the chain across all files, one line at a time. */
-import { ConcordError } from '../../../core/plugin.ts'
 import { listFiles } from '../files.ts'
 import type { LogFile } from '../files.ts'
 import type { AuditReport } from '../methods.ts'
 import { linesOf } from '../reader/read-lines.ts'
-import { entryIn } from '../reader/selection.ts'
+import { entryIn, invalidField } from '../reader/selection.ts'
 import { linkOf, START, type Head } from './chain.ts'
 import { Digest } from './digest.ts'
 import type { KeyUse } from './key-record.ts'
 
 /** @param keys the keys that may have signed entries. */
-export async function verify(dir: string, keys: readonly string[], known: Known = {}): Promise<AuditReport> {
+export async function verify(
+  dir: string,
+  keys: readonly string[],
+  known: VerifyReferences = {},
+): Promise<AuditReport> {
   const check = new ChainCheck(keys, known)
   let rest = ''
   for (const file of await listFiles(dir)) {
@@ -69,7 +72,7 @@ interface Gap {
 }
 
 /** Reference data that is stored outside of the log. */
-export interface Known {
+export interface VerifyReferences {
   /** The head of this log at an earlier time. */
   readonly anchor?: Head | undefined
   /** From which entry on each key signs. */
@@ -103,7 +106,7 @@ class ChainCheck {
     | undefined
   #lastTime: string | null = null
 
-  constructor(keys: readonly string[], { anchor, keyUses = [] }: Known) {
+  constructor(keys: readonly string[], { anchor, keyUses = [] }: VerifyReferences) {
     const signed = keys.map((key) => new Digest(key))
     this.#digests = new Map([
       [undefined, new Digest()],
@@ -262,9 +265,5 @@ export function headIn(text: string | undefined): Head | undefined {
   if (text === undefined) return undefined
   const [, seq, hash] = /^(\d+):([0-9a-f]{64})$/.exec(text) ?? []
   if (hash !== undefined) return { seq: Number(seq), hash }
-  throw new ConcordError(
-    'INVALID_ARGUMENT',
-    `head: found ${JSON.stringify(text)}, expected SEQ:HASH, from the head that an earlier verify printed`,
-    { details: { field: 'head' } },
-  )
+  throw invalidField('head', JSON.stringify(text), 'SEQ:HASH, from the head that an earlier verify printed')
 }

@@ -2,7 +2,7 @@
 import { type FileHandle, open } from 'node:fs/promises'
 
 /** Size of a read, in bytes. */
-const PIECE_BYTES = 262_144
+const CHUNK_BYTES = 262_144
 const NEWLINE = 10
 /**
  * Maximum length of a line in bytes, which no entry exceeds. Of a longer line, only parts are returned, so that it is
@@ -11,7 +11,7 @@ const NEWLINE = 10
 const MAX_LINE_BYTES = 16 * 1024 * 1024
 
 /** The lines of one chunk. */
-export interface Piece {
+export interface Chunk {
   readonly lines: readonly string[]
   /** An incomplete entry after the last line end. Only in the last chunk. */
   readonly rest: string
@@ -30,16 +30,16 @@ async function opened(path: string): Promise<FileHandle | undefined> {
 }
 
 /** @param from offset of the first line, in bytes. */
-export async function* linesOf(path: string, from = 0): AsyncGenerator<Piece & { readonly end: number }> {
+export async function* linesOf(path: string, from = 0): AsyncGenerator<Chunk & { readonly end: number }> {
   const file = await opened(path)
   if (file === undefined) return
   try {
-    const buffer = Buffer.allocUnsafe(PIECE_BYTES)
+    const buffer = Buffer.allocUnsafe(CHUNK_BYTES)
     let rest: Buffer = EMPTY
     let at = from
     let end = from
     for (;;) {
-      const { bytesRead } = await file.read(buffer, 0, PIECE_BYTES, at)
+      const { bytesRead } = await file.read(buffer, 0, CHUNK_BYTES, at)
       if (bytesRead === 0) break
       at += bytesRead
       const found = Buffer.concat([rest, buffer.subarray(0, bytesRead)])
@@ -49,7 +49,7 @@ export async function* linesOf(path: string, from = 0): AsyncGenerator<Piece & {
         end = at - rest.length
         yield { lines: linesIn(found.subarray(0, whole)), rest: '', end }
       }
-      if (rest.length > MAX_LINE_BYTES) rest = rest.subarray(0, PIECE_BYTES)
+      if (rest.length > MAX_LINE_BYTES) rest = rest.subarray(0, CHUNK_BYTES)
     }
     if (rest.length > 0) yield { lines: [], rest: rest.toString('utf8'), end }
   } finally {
@@ -70,7 +70,7 @@ export async function* linesFromEnd(path: string, to = Infinity): AsyncGenerator
     let rest: Buffer = EMPTY
     let isAtEnd = true
     while (at > 0) {
-      const length = Math.min(PIECE_BYTES, at)
+      const length = Math.min(CHUNK_BYTES, at)
       const piece = Buffer.allocUnsafe(length)
       at -= length
       await file.read(piece, 0, length, at)

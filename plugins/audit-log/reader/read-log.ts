@@ -34,7 +34,7 @@ export async function* newestFirst(
       }
     }
   }
-  if (left === limit) selection.checkNothing()
+  if (left === limit) selection.checkNoMatches()
 }
 
 /** Oldest entry first, in one array per chunk of a file. */
@@ -52,11 +52,11 @@ export async function* oldestFirst(dir: string, filter: AuditFilter): AsyncGener
       yield found
     }
   }
-  if (!hasFound) selection.checkNothing()
+  if (!hasFound) selection.checkNoMatches()
 }
 
 /**
- * Whether the log still contains the entry that was its newest one at this place. This usually reads only the end of
+ * Whether the log still contains the entry `head`, which ended `file` at the offset `bytes`. This usually reads only the end of
  * that file.
  */
 export async function containsEnd(dir: string, { head, file, bytes }: LogEnd): Promise<boolean> {

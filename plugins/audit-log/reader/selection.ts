@@ -1,5 +1,5 @@
 /** Applies the filters of `query` and `export`. */
-import { ConcordError, dateIn } from '../../../core/plugin.ts'
+import { ConcordError, dateIn, invalidArgument } from '../../../core/plugin.ts'
 import { type LogFile, dayOf } from '../files.ts'
 import type { AuditEntry, AuditFilter } from '../methods.ts'
 import { PSEUDONYM_KEY, type Pseudonyms } from '../pseudonyms.ts'
@@ -17,7 +17,7 @@ export interface Selection {
    *
    * @throws `INVALID_ARGUMENT` - the reason may be that the key of the pseudonyms is missing.
    */
-  checkNothing(): void
+  checkNoMatches(): void
 }
 
 /**
@@ -65,7 +65,7 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
       const entry = entryIn(line)
       return entry !== undefined && isWanted(entry) ? entry : undefined
     },
-    checkNothing: () => {
+    checkNoMatches: () => {
       if (hidden === undefined) return
       const text = `${hidden}: the log contains pseudonyms, and the file ${PSEUDONYM_KEY}, which is needed to search for them, is missing`
       throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: hidden } })
@@ -74,6 +74,10 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
 }
 
 type Texts = readonly (string | undefined)[]
+
+/** @param found a description of the value. The audit log's errors have only the field in their details. */
+export const invalidField = (field: string, found: string, expected: string): ConcordError =>
+  invalidArgument(field, found, expected, { described: true, details: { field } })
 
 export function entryIn(line: string): AuditEntry | undefined {
   try {
@@ -92,11 +96,7 @@ function timeOf(field: string, text: string | undefined, none: number): number {
   const [, day, time = '00:00', offset = 'Z'] = TIME.exec(text) ?? []
   const at = dateIn(`${day}T${time}${offset}`)
   if (at !== undefined) return at.getTime()
-  throw new ConcordError(
-    'INVALID_ARGUMENT',
-    `${field}: found ${JSON.stringify(text.slice(0, 64))}, expected a time such as 2026-01-31T09:00:00Z`,
-    { details: { field } },
-  )
+  throw invalidField(field, JSON.stringify(text.slice(0, 64)), 'a time such as 2026-01-31T09:00:00Z')
 }
 
 /**
@@ -112,9 +112,5 @@ export function checkPeriod(filter: AuditFilter): void {
   const isDay = !text.includes(':')
   if (from < to || (from === to && !isDay)) return
   const meant = isDay ? ', the start of that day' : ''
-  throw new ConcordError(
-    'INVALID_ARGUMENT',
-    `to: found ${JSON.stringify(text)}${meant}, expected a time after ${new Date(from).toISOString()}`,
-    { details: { field: 'to' } },
-  )
+  throw invalidField('to', JSON.stringify(text) + meant, `a time after ${new Date(from).toISOString()}`)
 }

@@ -127,7 +127,7 @@ export class BatchBuilder {
     return this.#keyText.length + this.#otherKeyBytes
   }
 
-  /** Adds an entry. The parameters are the members of `Entry`; long keys are shortened. */
+  /** Adds an entry. The parameters are the fields of `Entry`; long keys are shortened. */
   add(kind: Kind, atMs: number, revision: number, keys: Keys, extra: Extra | undefined): void {
     const at = this.#length++
     const last = this.#last

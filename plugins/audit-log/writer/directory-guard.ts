@@ -4,8 +4,14 @@
  */
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ConcordError, type Context, type LockedDirectory, type Timer } from '../../../core/plugin.ts'
-import type { LockState } from './log-writer.ts'
+import {
+  ConcordError,
+  withDeadline,
+  type Context,
+  type LockedDirectory,
+  type Timer,
+} from '../../../core/plugin.ts'
+import type { LockResult } from './log-writer.ts'
 import { isMissing } from './open-file.ts'
 import type { LogEnd } from './writer-messages.ts'
 
@@ -14,13 +20,13 @@ const CHECK_MS = 1000
 export class DirectoryGuard {
   readonly #ctx: Context
   #lock: LockedDirectory | undefined
-  #renewing: Promise<LockState> | undefined
+  #renewing: Promise<LockResult> | undefined
   #timer: Timer | undefined
   /** The names in the directory at the last check. */
   #names = ''
   /** The real path, if the directory could be locked at the start. */
   path: string
-  state: LockState = { error: 'the disk has not responded', code: undefined }
+  state: LockResult = { error: 'the disk has not responded', code: undefined }
 
   constructor(ctx: Context, dir: string) {
     this.#ctx = ctx
@@ -33,11 +39,7 @@ export class DirectoryGuard {
    * @throws `DIRECTORY_LOCKED` - another node writes its log there.
    */
   async open(deadlineMs: number): Promise<void> {
-    const { clock } = this.#ctx
-    const overdue = Promise.withResolvers<void>()
-    const timer = clock.after(deadlineMs, overdue.resolve)
-    await Promise.race([this.renew(), overdue.promise])
-    clock.cancel(timer)
+    await withDeadline(this.#ctx.clock, deadlineMs, this.renew(), () => undefined, { keepAlive: false })
     this.path = this.#lock?.path ?? this.path
     if (this.state.code !== 'DIRECTORY_LOCKED') return
     const message = `the audit log needs a directory of its own (plugins.audit-log.dir): ${this.state.error}`
@@ -45,13 +47,13 @@ export class DirectoryGuard {
   }
 
   /** Creates and locks the directory again, unless its lock is held. Never rejects. */
-  async renew(): Promise<LockState> {
+  async renew(): Promise<LockResult> {
     // An attempt in progress may have begun before the cause of the failure was removed.
     if (this.#renewing !== undefined) await this.#renewing
     return (this.#renewing ??= this.#renew().finally(() => (this.#renewing = undefined)))
   }
 
-  async #renew(): Promise<LockState> {
+  async #renew(): Promise<LockResult> {
     try {
       if (this.#lock === undefined || !(await this.#lock.isHeld())) {
         await this.#lock?.release()

@@ -1,5 +1,5 @@
 /**
- * Converts entries to JSON, without the braces. The field names are those of the Elixir library that Concord descends
+ * Converts entries to the lines of the log. The field names are those of the Elixir library that Concord descends
  * from.
  */
 import { randomUUID } from 'node:crypto'
@@ -14,6 +14,7 @@ const ID_DIGITS = 12
 /** The last two of them. */
 const LAST_DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, '0'))
 
+/** Converts entries to JSON, without the braces. */
 export class EntryJson {
   readonly #node: string
   /** Undefined: keys and users are written in plain text. */
@@ -58,7 +59,7 @@ export class EntryJson {
     if (json !== undefined) return json
     const { operation, code, outcome, user, via, within, target, hasTtl } = kind
     const isOk = code === 'OK'
-    const members = {
+    const fields = {
       result: isOk ? 'ok' : 'error',
       code: isOk ? undefined : code,
       outcome,
@@ -68,35 +69,35 @@ export class EntryJson {
       target,
     }
     const ttl = hasTtl === true ? ',"has_ttl":true' : ''
-    json = jsonOf(operation) + membersOf(members) + ttl + `,"node":${this.#node}`
+    json = jsonOf(operation) + optionalFields(fields) + ttl + `,"node":${this.#node}`
     this.#kindJson.set(kind, json)
     return json
   }
 
   #keys(keys: Keys): string {
     if (keys === undefined) return ''
-    const hide = this.#pseudonyms
+    const pseudonyms = this.#pseudonyms
     if (typeof keys === 'string')
-      return hide === undefined ? `,"key":${jsonOf(keys)}` : `,"key_hash":"${hide.of(keys)}"`
-    return hide === undefined
+      return pseudonyms === undefined ? `,"key":${jsonOf(keys)}` : `,"key_hash":"${pseudonyms.of(keys)}"`
+    return pseudonyms === undefined
       ? `,"keys":${jsonOf(keys)}`
-      : `,"key_hashes":${JSON.stringify(keys.map((key) => hide.of(key)))}`
+      : `,"key_hashes":${JSON.stringify(keys.map((key) => pseudonyms.of(key)))}`
   }
 
   #extra({ trace, onBehalfOf, metadata }: Extra): string {
-    const hide = this.#pseudonyms
+    const pseudonyms = this.#pseudonyms
     const person =
-      onBehalfOf === undefined || hide === undefined
+      onBehalfOf === undefined || pseudonyms === undefined
         ? { on_behalf_of: onBehalfOf }
-        : { on_behalf_of_hash: hide.of(onBehalfOf) }
-    const members = membersOf({ ...person, trace_id: trace?.trace_id, span_id: trace?.span_id })
-    return metadata === undefined ? members : `${members},"metadata":${metadata}`
+        : { on_behalf_of_hash: pseudonyms.of(onBehalfOf) }
+    const fields = optionalFields({ ...person, trace_id: trace?.trace_id, span_id: trace?.span_id })
+    return metadata === undefined ? fields : `${fields},"metadata":${metadata}`
   }
 }
 
-/** `,"name":"text"` for each member that is not undefined. */
-const membersOf = (members: Readonly<Record<string, string | undefined>>): string =>
-  Object.entries(members)
+/** `,"name":"text"` for each field that is not undefined. */
+const optionalFields = (fields: Readonly<Record<string, string | undefined>>): string =>
+  Object.entries(fields)
     .map(([name, text]) => (text === undefined ? '' : `,"${name}":${jsonOf(text)}`))
     .join('')
 

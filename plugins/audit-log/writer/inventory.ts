@@ -3,7 +3,7 @@
  * their entries count as lost if another process removes them.
  */
 import { lstatSync } from 'node:fs'
-import { type Head, startOf } from '../chain/chain.ts'
+import { type Head, linkAtStart } from '../chain/chain.ts'
 import type { LogFile } from '../files.ts'
 import { firstBytesOf, lastBytesOf, tailOf } from './tail.ts'
 
@@ -21,7 +21,7 @@ interface Span {
 function spanOf(file: LogFile): Span | undefined {
   try {
     const stats = lstatSync(file.path)
-    const first = stats.isFile() && stats.size > 0 ? startOf(firstBytesOf(file)) : undefined
+    const first = stats.isFile() && stats.size > 0 ? linkAtStart(firstBytesOf(file)) : undefined
     if (first === undefined) return undefined
     const { head: last, line } = tailOf(file)
     if (line === undefined) return undefined

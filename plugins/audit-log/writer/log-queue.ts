@@ -31,7 +31,7 @@ export interface QueueOptions {
 }
 
 /** Why the log cannot be written, and since when. */
-export interface Trouble {
+export interface WriteFailure {
   readonly message: string
   /** Milliseconds since 1970. */
   readonly since: number
@@ -57,7 +57,7 @@ export class LogQueue {
   #unwrittenBytes = 0
   #ids = 0
   #timer: Timer | undefined
-  #trouble: Trouble | undefined
+  #failure: WriteFailure | undefined
   readonly #throttle: LogThrottle
   #isClosed = false
   #isRetrying = false
@@ -68,7 +68,7 @@ export class LogQueue {
   constructor(options: QueueOptions) {
     this.#options = options
     this.#throttle = new LogThrottle(options.clock)
-    const onAnswer = (answer: FromWriter): void => this.#answered(answer)
+    const onAnswer = (answer: FromWriter): void => this.#onAnswer(answer)
     this.#writer = new RestartingWriter(options.start, options.clock, { onAnswer, onLost: options.onLost })
     if (!this.#writer.isThread)
       options.log.warn(
@@ -76,8 +76,8 @@ export class LogQueue {
       )
   }
 
-  get trouble(): Trouble | undefined {
-    return this.#trouble
+  get failure(): WriteFailure | undefined {
+    return this.#failure
   }
 
   /** Approximate size of all unwritten entries, in bytes. */
@@ -99,7 +99,7 @@ export class LogQueue {
    * still too full to write. Rejects if the writer reports an error, or does not answer within the deadline.
    */
   request(message: Exclude<Message, { kind: 'entries' }>): Promise<FromWriter> {
-    return this.#awaited((resolve, reject) => {
+    return this.#keepingAlive((resolve, reject) => {
       const timer = this.#options.clock.after(this.#options.deadlineMs, () => reject(this.refusal()))
       const post = (): void =>
         this.#post(message, 0, (answer) => {
@@ -107,14 +107,14 @@ export class LogQueue {
           if (answer.error === undefined || answer.removed !== undefined) resolve(answer)
           else reject(this.refusal())
         })
-      if (this.#trouble === undefined || this.#options.guard === undefined) post()
+      if (this.#failure === undefined || this.#options.guard === undefined) post()
       else void this.#retry().then(post)
     })
   }
 
-  /** Lets the writer check its files. While the log cannot be written, it does so anyway. */
+  /** Makes the writer check its files. After a failure, the retries do that already. */
   check(): void {
-    if (this.#trouble === undefined) this.#post({ kind: 'retry', lock: this.#options.guard?.state }, 0)
+    if (this.#failure === undefined) this.#post({ kind: 'check', lock: this.#options.guard?.state }, 0)
   }
 
   /** Locks the directory again if that is necessary, then lets the writer try again. */
@@ -123,17 +123,17 @@ export class LogQueue {
     this.#isRetrying = true
     const lock = guard && (await guard.renew())
     this.#isRetrying = false
-    this.#post({ kind: 'retry', lock }, 0)
+    this.#post({ kind: 'check', lock }, 0)
   }
 
   /** Resolves when everything sent so far is written, or cannot be written. */
   written(): Promise<void> {
-    if (this.#pending.length === 0 || this.#trouble !== undefined) return Promise.resolve()
-    return this.#awaited((resolve) => void this.#waiting.push({ id: this.#ids, resolve }))
+    if (this.#pending.length === 0 || this.#failure !== undefined) return Promise.resolve()
+    return this.#keepingAlive((resolve) => void this.#waiting.push({ id: this.#ids, resolve }))
   }
 
   /** Keeps the process alive until the promise is settled. */
-  async #awaited<T>(
+  async #keepingAlive<T>(
     start: (resolve: (value: T) => void, reject: (error: Error) => void) => void,
   ): Promise<T> {
     if (++this.#callers === 1) this.#writer.wait(true)
@@ -147,7 +147,7 @@ export class LogQueue {
   /** The error for calls that need the log. */
   refusal(): ConcordError {
     const { dir } = this.#options.start
-    const why = this.#trouble?.message ?? 'the writer did not respond in time'
+    const why = this.#failure?.message ?? 'the writer did not respond in time'
     return new ConcordError('NOT_READY', `the audit log in ${dir} cannot be written: ${why}`, {
       details: { dir },
     })
@@ -179,7 +179,7 @@ export class LogQueue {
     this.#watch()
   }
 
-  #answered(answer: FromWriter): void {
+  #onAnswer(answer: FromWriter): void {
     const first = this.#pending[0]?.id === answer.id ? this.#pending.shift() : undefined
     const { bytes = 0, onAnswer } = first ?? {}
     this.#bytes -= bytes
@@ -209,14 +209,14 @@ export class LogQueue {
         this.#fail(`the disk has not responded for ${deadlineMs} ms`)
       }
       if (oldest !== undefined) this.#watch()
-      else if (this.#trouble !== undefined && !this.#isClosed && !this.#isRetrying) void this.#retry()
+      else if (this.#failure !== undefined && !this.#isClosed && !this.#isRetrying) void this.#retry()
     })
   }
 
   #fail(message: string): void {
     const { clock, log, onChange } = this.#options
-    if (this.#trouble?.message !== message) {
-      this.#trouble = { message, since: this.#trouble?.since ?? clock.wallMs() }
+    if (this.#failure?.message !== message) {
+      this.#failure = { message, since: this.#failure?.since ?? clock.wallMs() }
       onChange()
     }
     this.#release()
@@ -226,10 +226,10 @@ export class LogQueue {
   }
 
   #recover(): void {
-    if (this.#trouble === undefined) return
+    if (this.#failure === undefined) return
     const { clock, log } = this.#options
-    log.info({ afterMs: clock.wallMs() - this.#trouble.since }, 'the audit log can be written again')
-    this.#trouble = undefined
+    log.info({ afterMs: clock.wallMs() - this.#failure.since }, 'the audit log can be written again')
+    this.#failure = undefined
     this.#throttle.reset()
     this.#options.onChange()
   }

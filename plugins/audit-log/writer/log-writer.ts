@@ -14,15 +14,15 @@ import { Inventory, ownFiles } from './inventory.ts'
 import { isMissing, makeLogDirectory, OpenFile, type WriteSync } from './open-file.ts'
 import { isContinuable, newestHead, tailOf } from './tail.ts'
 
-/** Device and inode of the directory that the node has locked, or why it holds no lock. */
-export type LockState =
+/** Result of the node's last attempt to lock the directory: its device and inode as `id`, or the error. */
+export type LockResult =
   | { readonly id: string; readonly error?: undefined; readonly code?: undefined }
   | { readonly id?: undefined; readonly error: string; readonly code: string | undefined }
 
 export interface WriterOptions {
   readonly dir: string
   /** Undefined on a simulated node, which locks nothing: the writer then creates the directory itself. */
-  readonly lock?: LockState | undefined
+  readonly lock?: LockResult | undefined
   readonly node: string
   readonly rotateBytes: number
   readonly retentionDays: number
@@ -58,7 +58,7 @@ export class LogWriter {
   /** The newest file, even if opening its successor failed. */
   #last: LogFile | undefined
   readonly #inventory = new Inventory()
-  #lock: LockState | undefined
+  #lock: LockResult | undefined
   /** Id of the directory in which the log was last continued. */
   #directoryId: string | undefined
   /** Entries that are not written yet. Of the first list, those before index `#from` are. */
@@ -97,7 +97,7 @@ export class LogWriter {
   }
 
   /** Counts the entries of files that are gone. Throws if the current file is affected; `append` then starts a new one. */
-  check(lock: LockState | undefined = this.#lock): void {
+  check(lock: LockResult | undefined = this.#lock): void {
     this.#lock = lock
     if (this.#json === undefined) return
     this.#checkOpenFile()
@@ -291,7 +291,7 @@ export class LogWriter {
     this.#open = undefined
     try {
       open.close()
-    } catch {} // the error below includes it
+    } catch {} // the error below is the more useful one
     this.#inventory.recount(open.file)
     this.#inventory.compare(this.#files())
     throw new Error(
@@ -300,7 +300,7 @@ export class LogWriter {
   }
 }
 
-const lockError = ({ error, code }: LockState): Error => Object.assign(new Error(error), { code })
+const lockError = ({ error, code }: LockResult): Error => Object.assign(new Error(error), { code })
 
 /** An entry that the log writes about itself. */
 export function ownEntry(operation: string, atMs: number, extra: Extra): Entry {

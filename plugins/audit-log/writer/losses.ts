@@ -1,6 +1,6 @@
 /**
- * Counts lost entries, which did not fit into the queue, or whose file was removed. They are logged once a minute at most, and reported by
- * one entry in the audit log when there is room again.
+ * Counts lost entries: those that did not fit into the queue, or whose file was removed. Losses appear in the node's
+ * log at most once a minute, and as one entry in the audit log when the queue has room again.
  */
 import {
   type Clock,
@@ -12,7 +12,7 @@ import {
   type Timer,
 } from '../../../core/plugin.ts'
 
-/** Losses after a log line are logged this much later, in milliseconds, unless another line has included them. */
+/** Delay after which losses that the throttle held back are logged, in milliseconds. */
 const REST_MS = 60_000
 
 export class Losses {

@@ -24,7 +24,7 @@ import { endOf, fileOf, type LogFile } from '../files.ts'
 
 export type WriteSync = typeof writeSync
 
-const PIECE_BYTES = 256 * 1024
+const CHUNK_BYTES = 256 * 1024
 
 export class OpenFile {
   readonly file: LogFile
@@ -132,10 +132,10 @@ export class OpenFile {
 
   /** If the kernel has dropped the pages by now, the file is truncated to its durable part, and `isOwn` becomes false. */
   #rewrite(fd: number): void {
-    const buffer = Buffer.allocUnsafe(PIECE_BYTES)
+    const buffer = Buffer.allocUnsafe(CHUNK_BYTES)
     let crc = 0
     for (let at = this.#syncedBytes; at < this.#bytes;) {
-      const read = readSync(fd, buffer, 0, Math.min(PIECE_BYTES, this.#bytes - at), at)
+      const read = readSync(fd, buffer, 0, Math.min(CHUNK_BYTES, this.#bytes - at), at)
       const written = writeSync(fd, buffer, 0, read, at)
       if (written === 0) break
       crc = zlib.crc32(buffer.subarray(0, written), crc)
@@ -214,7 +214,7 @@ function syncDirectory(dir: string): void {
  * Creates the directory of the log. Like `makeDirectory` for plugins, but synchronous, and without loading core in the
  * writer thread.
  *
- * Level by level: the option `recursive` of Node.js loops forever where no directory can be created, as in /proc.
+ * It creates one level at a time: the option `recursive` of Node.js loops forever where no directory can be created, as in /proc.
  */
 export function makeLogDirectory(dir: string): void {
   if (isDirectory(dir)) return

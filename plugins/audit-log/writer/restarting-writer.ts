@@ -3,21 +3,19 @@
  * failure. The new thread receives the messages that its predecessor had not written. Entries are dropped and counted
  * if two threads in a row ended before writing them.
  */
-import type { Clock, Timer } from '../../../core/plugin.ts'
+import { Backoff, type Clock, type Timer } from '../../../core/plugin.ts'
 import { START } from '../chain/chain.ts'
 import type { Resumption } from './log-writer.ts'
-import type { FromWriter, ToWriter, WriterStart } from './writer-messages.ts'
+import { NO_MESSAGE_ID, type FromWriter, type ToWriter, type WriterStart } from './writer-messages.ts'
 import { openWriter, type WriterPort } from './writer-port.ts'
 
 /** Pause before a thread is replaced for the first time, in milliseconds. */
 const FIRST_PAUSE_MS = 100
 /** Maximum pause, in milliseconds. After a thread that has run longer than this, the pause is short again. */
 const MAX_PAUSE_MS = 60_000
-/** Id of the message that tests a new thread before it receives any other, and of answers that belong to no message. */
-const PROBE_ID = 0
 
 interface WriterCallbacks {
-  /** Also called for answers that belong to no message; their id is 0. */
+  /** Also called for answers that belong to no message; their id is `NO_MESSAGE_ID`. */
   readonly onAnswer: (answer: FromWriter) => void
   readonly onLost: (entries: number) => void
 }
@@ -28,7 +26,7 @@ export class RestartingWriter {
   readonly #callbacks: WriterCallbacks
   readonly #open: typeof openWriter
   #port: WriterPort | undefined
-  /** Whether the thread has answered the probe. Until then, messages wait in `#held`. */
+  /** Whether the thread has answered its first `check`. Until then, messages wait in `#held`. */
   #isReady = false
   #held: ToWriter[] = []
   /** Ids of the messages that the thread has not answered. */
@@ -37,12 +35,12 @@ export class RestartingWriter {
   #unwritten: ToWriter[] = []
   #last: FromWriter | undefined
   #resumption: Resumption | undefined
-  /** Sequence number of the newest entry at that time. */
+  /** Sequence number of the newest entry at the last confirmation. */
   #confirmedSeq: number | undefined
   /** Whether the current thread has confirmed that everything is written. */
   #hasConfirmed = false
   #isAwaited = false
-  #pauseMs = 0
+  readonly #backoff = new Backoff(FIRST_PAUSE_MS, MAX_PAUSE_MS)
   #timer: Timer | undefined
   #startedMs = Infinity
 
@@ -69,7 +67,7 @@ export class RestartingWriter {
   }
 
   post(message: ToWriter): void {
-    if (message.kind === 'retry' && message.lock !== undefined)
+    if (message.kind === 'check' && message.lock !== undefined)
       this.#start = { ...this.#start, lock: message.lock }
     if (this.#isReady) {
       this.#send(message)
@@ -77,7 +75,7 @@ export class RestartingWriter {
     }
     this.#held.push(message)
     if (this.#port !== undefined) {
-      if (this.#held.length === 1) this.#probe()
+      if (this.#held.length === 1) this.#checkNewThread()
     } else if (message.kind === 'close') {
       // This is the last chance to write the waiting entries, so do not wait for the end of the pause.
       this.#clock.cancel(this.#timer)
@@ -102,16 +100,16 @@ export class RestartingWriter {
     this.#hasConfirmed = false
     const start = { ...this.#start, nowMs: this.#clock.wallMs(), resumption: this.#resumption }
     this.#port = this.#open(start, {
-      onAnswer: (answer) => this.#answered(answer),
-      onFailure: (error) => this.#ended(error),
+      onAnswer: (answer) => this.#onAnswer(answer),
+      onFailure: (error) => this.#onThreadEnd(error),
     })
     if (this.#isAwaited) this.#port.wait(true)
-    if (this.#held.length > 0) this.#probe()
+    if (this.#held.length > 0) this.#checkNewThread()
   }
 
   /** Called only when there is something to write: a node that fails to start leaves no entry. */
-  #probe(): void {
-    this.#port!.post({ kind: 'retry', id: PROBE_ID })
+  #checkNewThread(): void {
+    this.#port!.post({ kind: 'check', id: NO_MESSAGE_ID })
   }
 
   #send(message: ToWriter): void {
@@ -120,9 +118,9 @@ export class RestartingWriter {
     this.#port!.post(message)
   }
 
-  #answered(answer: FromWriter): void {
+  #onAnswer(answer: FromWriter): void {
     this.#last = answer
-    if (answer.id !== PROBE_ID) this.#unanswered.shift()
+    if (answer.id !== NO_MESSAGE_ID) this.#unanswered.shift()
     if (answer.error === undefined) {
       this.#confirmedSeq = answer.head.seq
       this.#hasConfirmed = true
@@ -131,18 +129,17 @@ export class RestartingWriter {
     }
     if (answer.lost !== undefined && answer.lost > 0) this.#callbacks.onLost(answer.lost)
     this.#callbacks.onAnswer(answer)
-    if (answer.id !== PROBE_ID) return
+    if (answer.id !== NO_MESSAGE_ID) return
     this.#isReady = true
     for (const message of this.#held.splice(0)) this.#send(message)
   }
 
-  #ended({ message: why }: Error): void {
-    const hasLasted = this.#clock.monotonicMs() - this.#startedMs > MAX_PAUSE_MS
-    this.#pauseMs = hasLasted ? FIRST_PAUSE_MS : Math.min(2 * this.#pauseMs || FIRST_PAUSE_MS, MAX_PAUSE_MS)
+  #onThreadEnd({ message: why }: Error): void {
+    if (this.#clock.monotonicMs() - this.#startedMs > MAX_PAUSE_MS) this.#backoff.reset()
     this.#port = undefined
     this.#isReady = false
     this.#startedMs = Infinity
-    this.#timer = this.#clock.after(this.#pauseMs, () => this.#begin())
+    this.#timer = this.#clock.after(this.#backoff.next(), () => this.#begin())
 
     const lost = this.#resumption?.batches.reduce((sum, { revisions }) => sum + revisions.length, 0) ?? 0
     const unwritten = this.#unwritten
@@ -156,7 +153,7 @@ export class RestartingWriter {
     if (lost > 0) this.#callbacks.onLost(lost)
     const { head = START, file, bytes = 0 } = this.#last ?? {}
     const error = { message: `the thread that writes the log ended: ${why}`, code: undefined }
-    for (const id of [PROBE_ID, ...this.#unanswered.splice(0)])
+    for (const id of [NO_MESSAGE_ID, ...this.#unanswered.splice(0)])
       this.#callbacks.onAnswer({ id, error, head, file, bytes, removed: undefined })
   }
 }

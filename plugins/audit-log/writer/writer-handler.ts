@@ -1,7 +1,7 @@
 /** Handles the messages to the writer thread. */
 import { entriesIn } from './batch.ts'
 import { LogWriter, type Removed } from './log-writer.ts'
-import type { FromWriter, ToWriter, WriterStart } from './writer-messages.ts'
+import { NO_MESSAGE_ID, type FromWriter, type ToWriter, type WriterStart } from './writer-messages.ts'
 
 function errorOf(thrown: unknown): FromWriter['error'] {
   const { message, code } = thrown as NodeJS.ErrnoException
@@ -43,7 +43,7 @@ export class WriterHandler {
 
   #process(message: ToWriter): void {
     const writer = this.#writer
-    if (message.kind === 'retry') writer.check(message.lock)
+    if (message.kind === 'check') writer.check(message.lock)
     if (message.kind === 'entries')
       writer.append(entriesIn(message.batch), message.isBehind ? undefined : this.#pause)
     else writer.append()
@@ -69,7 +69,7 @@ export class WriterHandler {
         try {
           this.#writer.sync()
         } catch (thrown) {
-          this.#report(0, errorOf(thrown))
+          this.#report(NO_MESSAGE_ID, errorOf(thrown))
         }
       }, sync)
     }

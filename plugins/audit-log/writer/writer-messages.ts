@@ -1,7 +1,13 @@
 /** The messages between the node and the writer thread. */
 import type { Batch } from './batch.ts'
 import type { Head } from '../chain/chain.ts'
-import type { LockState, Removed, WriterOptions } from './log-writer.ts'
+import type { LockResult, Removed, WriterOptions } from './log-writer.ts'
+
+/**
+ * Id of the answers that belong to no message of the queue: the answer to the first `check` of a new thread, and the
+ * report of a failed fsync in the background.
+ */
+export const NO_MESSAGE_ID = 0
 
 /** The data with which the thread is started. */
 export interface WriterStart extends WriterOptions {
@@ -21,7 +27,7 @@ export type ToWriter =
       readonly isBehind: boolean
     }
   /** Checks the files, and tries again to write the entries that could not be written. `lock` replaces the earlier state. */
-  | { readonly kind: 'retry'; readonly id: number; readonly lock?: LockState | undefined }
+  | { readonly kind: 'check'; readonly id: number; readonly lock?: LockResult | undefined }
   | { readonly kind: 'rotate'; readonly id: number; readonly nowMs: number }
   | { readonly kind: 'cleanup'; readonly id: number; readonly nowMs: number }
   | { readonly kind: 'close'; readonly id: number }
@@ -35,7 +41,7 @@ export interface LogEnd {
   readonly bytes: number
 }
 
-/** The answer to a message, in the order of the messages; or, with the id 0, a failed fsync in the background. */
+/** The answer to a message, in the order of the messages; or one with `NO_MESSAGE_ID`. */
 export interface FromWriter extends LogEnd {
   readonly id: number
   /** Undefined if everything up to this message is written. */

@@ -12,7 +12,7 @@ const PAUSE_MS = 0.01
 const port = parentPort!
 const start = workerData as WriterStart
 // If calls wait for this thread, it must not fall behind.
-const pause = start.sync === 'always' ? undefined : yielding()
+const pause = start.sync === 'always' ? undefined : lowerPriority()
 const handler = new WriterHandler(start, (answer) => port.postMessage(answer), pause)
 port.on('message', (message: ToWriter) => {
   handler.handle(message)
@@ -20,14 +20,14 @@ port.on('message', (message: ToWriter) => {
 })
 
 /**
- * Lets the node go first where both need the same core. That takes a low priority and pauses: even a thread of a higher
+ * Gives the node's thread precedence when both need the same core. That takes a low priority and pauses: even a thread of a higher
  * priority that becomes ready, such as the one that has just synced the node's own log, may have to wait for
  * milliseconds until this one is interrupted.
  *
  * Returns a function that pauses. Returns undefined except on Linux: elsewhere, the priority would apply to the whole
  * process, and the shortest pause can take many milliseconds.
  */
-function yielding(): (() => void) | undefined {
+function lowerPriority(): (() => void) | undefined {
   if (process.platform !== 'linux') return undefined
   try {
     setPriority(0, Math.min(getPriority() + NICER_BY, constants.priority.PRIORITY_LOW))

@@ -10,7 +10,7 @@ import {
 } from '../../../core/plugin.ts'
 import type { WatchBatch, WatchOptions } from '../methods.ts'
 import { requestOf, selectedBy } from './input.ts'
-import { answerForm, poll, POSITION_MS } from './long-poll.ts'
+import { snapshotFormatter, poll, POSITION_MS } from './long-poll.ts'
 import type { Admission, Tickets } from './tickets.ts'
 
 export const EVENTS = 'text/event-stream'
@@ -46,16 +46,16 @@ export async function answerWatch(
   const { value: first } = await stream.next()
   if (first === undefined) throw new ConcordError('STOPPED', 'the watch has ended', { retryable: true })
   if (waitMs === undefined) {
-    const form = type === EVENTS ? eventForm() : lineOf
+    const form = type === EVENTS ? eventFormatter() : lineOf
     const body = bodyOf(first, stream, (batch) => {
-      admission?.stillRead()
+      admission?.renewIfDue()
       return form(batch)
     })
     return answer({ headers: HEADERS, raw: { type, body, reader: admission?.id } })
   }
   const found = first.snapshot === undefined ? await poll(first, stream, owner.clock, waitMs) : first
   if ('batches' in found) return answer({ headers: HEADERS, data: toJson(found) })
-  const body = bodyOf(found, stream, answerForm(), ({ snapshot }) => snapshot === 'end')
+  const body = bodyOf(found, stream, snapshotFormatter(), ({ snapshot }) => snapshot === 'end')
   return answer({ headers: HEADERS, raw: { type: JSON_TYPE, body, reader: admission?.id } })
 }
 
@@ -94,7 +94,7 @@ const bodyOf = (
  * For one stream. Batches have no event name, because a page's `onmessage` receives only unnamed events; heartbeats
  * have a name, and no id.
  */
-function eventForm(): (batch: WatchBatch) => string {
+function eventFormatter(): (batch: WatchBatch) => string {
   let position: Revision | undefined
   return ({ leaderlessMs, ...batch }) => {
     const { revision, snapshot } = batch

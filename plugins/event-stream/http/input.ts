@@ -1,11 +1,13 @@
 /** Reads the options of a watch over HTTP: from a JSON body, or from a query, in which lists are text. */
 import {
   ConcordError,
-  type JsonSchema,
+  describe,
   readJson,
+  type JsonSchema,
   type Revision,
   type RouteCall,
 } from '../../../core/plugin.ts'
+import { invalidInput } from '../errors.ts'
 import type { WatchOptions } from '../methods.ts'
 import { watch } from '../watch.ts'
 
@@ -64,9 +66,9 @@ export function requestOf(
   from: 'query' | 'body',
   call: Pick<RouteCall, 'query' | 'body' | 'headers'>,
 ): WatchRequest {
-  if (from === 'body') refuseOptionsIn(call)
+  if (from === 'body') checkNoOptionsInQuery(call)
   const given = Object.entries((call[from] ?? {}) as Readonly<Record<string, unknown>>)
-  const own = Object.fromEntries(given.filter(([name]) => from === 'body' || !OF_EVERY_CALL.has(name)))
+  const own = Object.fromEntries(given.filter(([name]) => from === 'body' || !CALL_OPTIONS.has(name)))
   const { types, selections, wait: waits, lastEventId, ticket, ...rest } = own
   const after = positionOf((call.headers['last-event-id'] ?? lastEventId) as string | undefined)
   return {
@@ -91,12 +93,12 @@ export function selectedBy(options: WatchOptions): string {
 }
 
 /** Options that HTTP validates and passes to the store with every call. */
-const OF_EVERY_CALL: ReadonlySet<string> = new Set(['timeout_ms', 'consistency', 'forward'])
+const CALL_OPTIONS: ReadonlySet<string> = new Set(['timeout_ms', 'consistency', 'forward'])
 
 /** Ignoring one of these would change the watch. */
 const OPTIONS: readonly string[] = [...Object.keys(watch.input ?? {}), 'wait', 'lastEventId']
 
-function refuseOptionsIn({ query, body }: Pick<RouteCall, 'query' | 'body'>): void {
+function checkNoOptionsInQuery({ query, body }: Pick<RouteCall, 'query' | 'body'>): void {
   const inBody = (body ?? {}) as Readonly<Record<string, unknown>>
   const option = OPTIONS.find((name) => query[name] !== undefined && inBody[name] === undefined)
   if (option === undefined) return
@@ -109,7 +111,7 @@ function positionOf(id: string | undefined): Revision | undefined {
   if (id === undefined || id === '') return undefined
   const position = /^\d{1,16}$/.test(id) ? Number(id) : NaN
   if (Number.isSafeInteger(position)) return position
-  return refuse('Last-Event-ID', id, 'the id of an event of this stream, which is a revision')
+  throw invalidInput('Last-Event-ID', describe(id), 'the id of an event of this stream, which is a revision')
 }
 
 function selectionsOf(given: unknown): unknown {
@@ -117,7 +119,7 @@ function selectionsOf(given: unknown): unknown {
   try {
     return readJson(given)
   } catch {
-    return refuse('selections', given, 'JSON: [{"name":"flags","prefix":"flags/"}]')
+    throw invalidInput('selections', describe(given), 'JSON: [{"name":"flags","prefix":"flags/"}]')
   }
 }
 
@@ -126,12 +128,6 @@ const UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000 }
 function durationOf(given: string): number {
   const [, count, unit] = /^(\d{1,9})(ms|s|m)$/.exec(given) ?? []
   const ms = Number(count) * (UNITS[unit ?? ''] ?? NaN)
-  return ms <= MAX_WAIT_MS ? ms : refuse('wait', given, 'a time such as 500ms or 30s, at most 5m')
-}
-
-function refuse(field: string, found: unknown, expected: string): never {
-  const shown = JSON.stringify(String(found).slice(0, 40))
-  throw new ConcordError('INVALID_ARGUMENT', `watch: ${field}: found ${shown}, expected ${expected}`, {
-    details: { field, expected },
-  })
+  if (ms <= MAX_WAIT_MS) return ms
+  throw invalidInput('wait', describe(given), 'a time such as 500ms or 30s, at most 5m')
 }

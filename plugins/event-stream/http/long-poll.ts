@@ -2,7 +2,7 @@
  * Watches for clients that cannot read a stream: each response has the changes so far, or none after a timeout. Every
  * response has the revision to pass as `after`, which advances even if no selected key has changed.
  */
-import { type Clock, ConcordError, type Revision, toJson } from '../../../core/plugin.ts'
+import { ConcordError, toJson, withDeadline, type Clock, type Revision } from '../../../core/plugin.ts'
 import type { WatchBatch } from '../methods.ts'
 
 /**
@@ -39,17 +39,15 @@ export async function poll(
   let changes = 0
   let length = 0
   const untilMs = clock.monotonicMs() + waitMs
-  let hasBegun = false
+  let isSnapshot = false
   try {
     while (batches.length < MAX_BATCHES && changes < MAX_CHANGES && length < MAX_LENGTH) {
       const leftMs = untilMs - clock.monotonicMs()
-      const batch = await within(
-        clock,
-        batches.length === 0 ? Math.max(leftMs, MORE_MS) : MORE_MS,
-        stream.next(),
-      )
-      hasBegun = batch?.snapshot !== undefined && batches.length === 0
-      if (hasBegun) return batch!
+      const limitMs = batches.length === 0 ? Math.max(leftMs, MORE_MS) : MORE_MS
+      const next = await withDeadline(clock, limitMs, stream.next(), () => undefined)
+      const batch = next?.done === true ? undefined : next?.value
+      isSnapshot = batch?.snapshot !== undefined && batches.length === 0
+      if (isSnapshot) return batch!
       if (batch === undefined || batch.snapshot !== undefined) break
       ;({ revision } = batch)
       changes += batch.changes.length
@@ -61,7 +59,7 @@ export async function poll(
     // The node is closing: the client continues at this position at another node.
     if (!isStopped(error)) throw error
   } finally {
-    if (!hasBegun) await stream.return?.()
+    if (!isSnapshot) await stream.return?.()
   }
   return { batches, revision }
 }
@@ -71,26 +69,10 @@ const isStopped = (error: unknown): boolean => {
   return [error, cause].some((one) => ConcordError.is(one) && one.code === 'STOPPED')
 }
 
-/** Undefined after the timeout, or at the end of the stream. */
-async function within(
-  clock: Clock,
-  ms: number,
-  next: Promise<IteratorResult<WatchBatch>>,
-): Promise<WatchBatch | undefined> {
-  const late = Promise.withResolvers<undefined>()
-  const timer = clock.after(ms, () => late.resolve(undefined), { keepAlive: true })
-  try {
-    const result = await Promise.race([next, late.promise])
-    return result?.done === true ? undefined : result?.value
-  } finally {
-    clock.cancel(timer)
-  }
-}
-
 /**
  * Formats a snapshot as a single response while it is read: it may be larger than the node's memory, and may restart.
  */
-export function answerForm(): (batch: WatchBatch) => string {
+export function snapshotFormatter(): (batch: WatchBatch) => string {
   let before = '{"status":"ok","data":{"batches":['
   return (batch) => {
     const text = before + JSON.stringify(toJson(batch))

@@ -9,8 +9,8 @@ export function watchRoutes(owner: WatchOwner): readonly Route[] {
   const derived = operationRoute('event-stream', 'watch', watch)
   const { body, ...route } = { ...derived, ...shared }
   const { properties: inBody } = body as { readonly properties: object }
-  const { properties: ofEveryCall } = derived.query as { readonly properties: object }
-  const query = { ...inQuery(body!), wait, ...ofEveryCall }
+  const { properties: callOptions } = derived.query as { readonly properties: object }
+  const query = { ...inQuery(body!), wait, ...callOptions }
   return [
     {
       ...route,
@@ -54,7 +54,9 @@ const shared: Pick<Route, 'description' | 'responses'> = {
       streams: [EVENTS, LINES],
     },
     409: { description: 'The store has never had the revision from which to watch.' },
-    410: { description: 'The changes after that revision are no longer kept: watch with `snapshot`.' },
+    410: {
+      description: 'The changes after that revision are no longer kept: watch with `snapshot`.',
+    },
   },
 }
 

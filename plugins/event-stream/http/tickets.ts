@@ -25,7 +25,7 @@ const RECOUNT_AFTER = 1024
 /** Number of owners whose counts are cached. */
 const MAX_COUNTED_OWNERS = 1024
 
-interface Kept {
+interface StoredTicket {
   /** The encrypted token; undefined if `auth` is off. */
   readonly sealed?: Uint8Array | undefined
   /** Hash of the stream's selection; undefined before the first stream. */
@@ -38,7 +38,7 @@ export interface Admission {
   /** Identifies the ticket; not secret. */
   readonly id: string
   /** Call this regularly while the stream is open. */
-  stillRead(): void
+  renewIfDue(): void
 }
 
 export class Tickets {
@@ -58,7 +58,7 @@ export class Tickets {
     this.#reserve(owner)
     const id = randomBytes(12).toString('base64url')
     const key = randomBytes(32)
-    const kept: Kept = token === undefined ? {} : { sealed: seal(token, key) }
+    const kept: StoredTicket = token === undefined ? {} : { sealed: encrypt(token, key) }
     await this.#space.put(keyOf(owner, id), kept, { ttl: FIRST_SECONDS })
     return { ticket: `${owner}.${id}.${key.toString('base64url')}`, expiresIn: FIRST_SECONDS }
   }
@@ -87,29 +87,29 @@ export class Tickets {
    */
   async admit(ticket: string, stream: string): Promise<Admission> {
     const [, owner, id, secret] = TICKET_FORMAT.exec(ticket) ?? []
-    if (owner === undefined) refuse(`ticket: it has an invalid format. ${NEW_TICKET}`)
+    if (owner === undefined) throw invalidTicket(`ticket: it has an invalid format. ${NEW_TICKET}`)
     const key = keyOf(owner, id!)
-    const found = await this.#space.getEntry<Kept>(key)
-    const token = found && unseal(found.value.sealed, Buffer.from(secret!, 'base64url'))
-    if (found === undefined || token === null) refuse(UNKNOWN)
+    const found = await this.#space.getEntry<StoredTicket>(key)
+    const token = found && decrypt(found.value.sealed, Buffer.from(secret!, 'base64url'))
+    if (found === undefined || token === null) throw invalidTicket(UNKNOWN)
     const kept = { ...found.value, stream: digest(stream) }
     const isFirst = found.value.stream === undefined
-    if (!isFirst && found.value.stream !== kept.stream) refuse(OTHER_STREAM)
+    if (!isFirst && found.value.stream !== kept.stream) throw invalidTicket(OTHER_STREAM)
     const isKept = !isFirst && (found.ttl ?? 0) > KEPT_SECONDS - RENEW_MS / 1000
     // A concurrent request may have opened a stream with this ticket first: its selection then counts.
     if (!isKept && !(await this.#keep(key, kept, found.revision))) return this.admit(ticket, stream)
     let keptMs = this.#clock.monotonicMs()
-    const stillRead = (): void => {
+    const renewIfDue = (): void => {
       if (this.#clock.monotonicMs() - keptMs < RENEW_MS) return
       keptMs = this.#clock.monotonicMs()
       // Without a leader the renewal fails; the next one is soon enough.
       this.#keep(key, kept, this.#space.local.revision(key)).catch(() => undefined)
     }
-    return { token, id: `ticket ${id}`, stillRead }
+    return { token, id: `ticket ${id}`, renewIfDue }
   }
 
   /** False if the ticket has changed since this revision. */
-  async #keep(key: string, kept: Kept, revision: number): Promise<boolean> {
+  async #keep(key: string, kept: StoredTicket, revision: number): Promise<boolean> {
     const success = [{ op: 'put', key, value: kept as Value, ttl: KEPT_SECONDS }] as const
     return (await this.#space.txn({ compare: [{ key, revision }], success })).succeeded
   }
@@ -119,9 +119,8 @@ const NEW_TICKET = 'Create a new one with POST /api/v1/watch/tickets'
 const UNKNOWN = `ticket: it does not exist or has expired; a ticket must open its first stream within ${FIRST_SECONDS} s. ${NEW_TICKET}`
 const OTHER_STREAM = `ticket: it can only reopen its first stream, which has another selection. ${NEW_TICKET}`
 
-function refuse(text: string): never {
-  throw new ConcordError('FORBIDDEN', text, { details: { field: 'ticket' } })
-}
+const invalidTicket = (text: string): ConcordError =>
+  new ConcordError('FORBIDDEN', text, { details: { field: 'ticket' } })
 
 const keyOf = (owner: string, id: string): string => `${TICKETS}${owner}/${id}`
 
@@ -130,7 +129,7 @@ const digest = (text: string): string => createHash('sha256').update(text).diges
 const IV_BYTES = 12
 const TAG_BYTES = 16
 
-function seal(token: string, key: Uint8Array): Uint8Array {
+function encrypt(token: string, key: Uint8Array): Uint8Array {
   const iv = randomBytes(IV_BYTES)
   const cipher = createCipheriv('aes-256-gcm', key, iv)
   const text = Buffer.concat([cipher.update(token, 'utf8'), cipher.final()])
@@ -138,7 +137,7 @@ function seal(token: string, key: Uint8Array): Uint8Array {
 }
 
 /** Null: the key is wrong. Undefined: there was no token. */
-function unseal(sealed: Uint8Array | undefined, key: Uint8Array): string | undefined | null {
+function decrypt(sealed: Uint8Array | undefined, key: Uint8Array): string | undefined | null {
   if (sealed === undefined) return undefined
   const decipher = createDecipheriv('aes-256-gcm', key, sealed.subarray(0, IV_BYTES), {
     authTagLength: TAG_BYTES,

@@ -19,7 +19,7 @@ const DATE = /^\d{4}-\d\d-\d\d$/
 const DATE_TIME =
   /^(\d{4}-\d\d-\d\d)T([01]\d|2[0-3]):[0-5]\d:([0-5]\d|60)(\.\d+)?(Z|[+-]([01]\d|2[0-3]):[0-5]\d)$/i
 
-/** A day that the month has: `Date` takes the 30th of February for the 1st or 2nd of March. */
+/** Whether the date exists: `Date` takes the 30th of February for the 1st or 2nd of March. */
 function isDate(text: string): boolean {
   if (!DATE.test(text)) return false
   const date = new Date(`${text}T00:00:00Z`)
@@ -43,7 +43,7 @@ const FORMATS: Readonly<Record<string, Format>> = {
   uuid: /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i,
   int32: { type: 'number', validate: isInteger(32) },
   int64: { type: 'number', validate: isInteger(64) },
-  // They say how a value is stored or shown, and exclude none.
+  // These formats are annotations: every value passes.
   float: true,
   double: true,
   byte: true,
@@ -51,12 +51,12 @@ const FORMATS: Readonly<Record<string, Format>> = {
   password: true,
 }
 
-/** Keywords of OpenAPI that describe a value, and exclude none. */
-const DESCRIBING = ['example', 'externalDocs', 'xml']
+/** OpenAPI keywords that only annotate a schema. */
+const ANNOTATIONS = ['example', 'externalDocs', 'xml']
 
 const rules = {
   formats: FORMATS,
-  keywords: DESCRIBING,
+  keywords: ANNOTATIONS,
   strict: true,
   strictTypes: false,
   allErrors: false,
@@ -171,13 +171,13 @@ function compileOnUse(ajv: Ajv2020, schema: JsonSchema | undefined, part: string
     if (validate(given)) return
     const error = mostSpecificError(validate.errors ?? [])
     const at = part + pathOf(error.instancePath)
-    throw new HttpError('INVALID_REQUEST', `${at}: ${wordsOf(error, given)}`, { details: { field: at } })
+    throw new HttpError('INVALID_REQUEST', `${at}: ${messageOf(error, given)}`, { details: { field: at } })
   }
 }
 
 /**
  * The first error; for objects of several kinds, such as the operations of a transaction, the first one about the kind
- * that was sent, which one of their members names.
+ * that was sent, which one of their fields names.
  */
 function mostSpecificError(errors: readonly ErrorObject[]): ErrorObject {
   const [first] = errors
@@ -209,7 +209,7 @@ function pathOf(pointer: string): string {
     .join('')
 }
 
-function wordsOf(error: ErrorObject, given: unknown): string {
+function messageOf(error: ErrorObject, given: unknown): string {
   const { keyword, params, message, instancePath, parentSchema } = error
   if (keyword === 'required') return `"${String(params['missingProperty'])}" is missing`
   if (keyword === 'additionalProperties') {
@@ -222,7 +222,7 @@ function wordsOf(error: ErrorObject, given: unknown): string {
   const found = foundAt(given, instancePath)
   const unit = /ms$/i.test(instancePath) ? 'milliseconds' : 'seconds'
   const isNumeric = /number|integer/.test(String(params['type']))
-  // One letter makes `get` of `set`: a short word is not corrected.
+  // No suggestion for short words: `get` and `set` differ by only one letter.
   const isWord = keyword === 'enum' && String(found).length > 3
   const words = isWord ? (params['allowedValues'] as readonly unknown[]).map(String) : []
   const hint = isNumeric ? numberHint(found, unit) : didYouMeanOption(String(found), words)

@@ -13,7 +13,7 @@ import {
   ttlOrNone,
   writing,
 } from './schemas.ts'
-import { jsonMembers, jsonObject } from './value-body.ts'
+import { jsonFields, jsonObject } from './value-body.ts'
 
 const TAG = 'Bulk Operations'
 
@@ -42,10 +42,10 @@ async function bulkTouch(call: RouteCall): Promise<unknown> {
   const { operations } = call.body as { operations: readonly { key: string; ttl: number }[] }
   notEmpty(operations, 'Operations')
   const results = await call.store.touchMany(operations, { requestId: requestIdOf(call) })
-  const members = operations.map(
+  const fields = operations.map(
     ({ key: at }, place) => [at, results[place]!.touched ? '"ok"' : '"not_found"'] as const,
   )
-  return answer({ json: jsonObject(new Map(members)) })
+  return answer({ json: jsonObject(new Map(fields)) })
 }
 
 async function bulkGet(call: RouteCall): Promise<unknown> {
@@ -58,7 +58,7 @@ async function bulkGet(call: RouteCall): Promise<unknown> {
   )
   return answer({
     headers: { 'concord-revision': String(readAt) },
-    json: jsonMembers(entries, (entry) => foundText(entry, withTtl)),
+    json: jsonFields(entries, (entry) => foundText(entry, withTtl)),
   })
 }
 

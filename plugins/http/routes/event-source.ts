@@ -34,13 +34,13 @@ export const hasReceivedEnd = ({ headers }: Pick<RouteCall, 'headers'>): boolean
 export function lastEventOf(problem: Problem): string {
   const { code, status } = problem
   const data = `data: ${JSON.stringify(errorOf(problem))}\n\n`
-  if (!isPassing(status))
+  if (!isTemporary(status))
     return `event: ${code === 'COMPACTED' ? 'compacted' : 'refused'}\nid: ${ENDED}\n${data}`
   return `${retryAfter(status === 429 ? RETRY_LIMITED_MS : RETRY_MS)}event: bye\n${data}`
 }
 
 /** Errors after which a retry may succeed, possibly at another node. */
-const isPassing = (status: number): boolean => status >= 500 || status === 408 || status === 429
+const isTemporary = (status: number): boolean => status >= 500 || status === 408 || status === 429
 
 /** How the streams of a media type begin, and how they report an error at the end. */
 const FORMS: Readonly<

@@ -24,15 +24,15 @@ const requestIdOf = ({ headers }: RouteCall): string | undefined => {
 }
 
 export async function put(call: RouteCall): Promise<unknown> {
-  const at = keyOf(call)
+  const key = keyOf(call)
   const { value, ttl: seconds } = readPutBody(call)
   const options = { ttl: seconds, requestId: requestIdOf(call), ...compressOf(call) }
   const condition = writeCondition(call)
-  const made =
+  const revision =
     condition === undefined
-      ? (await call.store.put(at, value, options)).revision
-      : revisionOrThrow(await call.store.putIf(at, value, { ...options, ...condition }), at, call)
-  return writtenAt(made)
+      ? (await call.store.put(key, value, options)).revision
+      : revisionOrThrow(await call.store.putIf(key, value, { ...options, ...condition }), key, call)
+  return writtenAt(revision)
 }
 
 /** The option of the plugin `compression`; the store refuses it while that plugin is off. */
@@ -41,17 +41,17 @@ function compressOf({ query }: RouteCall): object {
 }
 
 export async function remove(call: RouteCall): Promise<unknown> {
-  const at = keyOf(call)
+  const key = keyOf(call)
   const requestId = requestIdOf(call)
   const condition = writeCondition(call)
   if (condition === undefined) {
-    const { deleted, revision: made } = await call.store.delete(at, { requestId })
-    return answer({ headers: { 'concord-revision': String(made) }, data: { deleted, revision: made } })
+    const { deleted, revision } = await call.store.delete(key, { requestId })
+    return answer({ headers: { 'concord-revision': String(revision) }, data: { deleted, revision } })
   }
   if ('ifAbsent' in condition)
     throw new HttpError('INVALID_REQUEST', 'DELETE does not accept If-None-Match; use If-Match')
-  const made = revisionOrThrow(await call.store.deleteIf(at, { requestId, ...condition }), at, call)
-  return answer({ headers: { 'concord-revision': String(made) }, data: { deleted: true, revision: made } })
+  const revision = revisionOrThrow(await call.store.deleteIf(key, { requestId, ...condition }), key, call)
+  return answer({ headers: { 'concord-revision': String(revision) }, data: { deleted: true, revision } })
 }
 
 export async function get(call: RouteCall): Promise<unknown> {
@@ -91,11 +91,11 @@ async function found(call: RouteCall): Promise<Found> {
 
 export async function touch(call: RouteCall): Promise<unknown> {
   const { ttl: seconds } = call.body as { ttl: number }
-  const { touched, revision: made } = await call.store.touch(keyOf(call), seconds, {
+  const { touched, revision } = await call.store.touch(keyOf(call), seconds, {
     requestId: requestIdOf(call),
   })
   if (!touched) throw new HttpError('NOT_FOUND', 'Failed to extend TTL: the key is absent, or has expired')
-  return writtenAt(made)
+  return writtenAt(revision)
 }
 
 export async function ttlOf(call: RouteCall): Promise<unknown> {
@@ -103,5 +103,5 @@ export async function ttlOf(call: RouteCall): Promise<unknown> {
   return answer({ headers, data: { ttl: entry.ttl } })
 }
 
-const writtenAt = (made: number) =>
-  answer({ headers: { etag: etagOf(made), 'concord-revision': String(made) }, data: { revision: made } })
+const writtenAt = (revision: number) =>
+  answer({ headers: { etag: etagOf(revision), 'concord-revision': String(revision) }, data: { revision } })

@@ -25,12 +25,12 @@ export class LeaderRedirect {
    * @throws HttpError `NOT_LEADER` - 307, with `Location`. `NOT_LEADER`, `NO_LEADER` - 503: the leader or its URL is
    *   not known.
    */
-  async refuse(path: string): Promise<void> {
+  async redirectUnlessLeader(path: string): Promise<void> {
     const { role, term, leader, members } = await this.#store.status()
     if (role === 'leader') return
     const name = members.find(({ id }) => id === leader)?.name
     if (leader === null || name === undefined) throw new ConcordError('NO_LEADER', 'no leader is known')
-    const url = this.#known?.term === term ? this.#known.url : await this.#ask(leader, term)
+    const url = this.#known?.term === term ? this.#known.url : await this.#fetchLeaderUrl(leader, term)
     const details = { leader: name }
     if (url === undefined) {
       const why = `${name} is the leader, and the URL of its HTTP API is not known: set plugins.http.advertise on that node`
@@ -43,7 +43,7 @@ export class LeaderRedirect {
     })
   }
 
-  async #ask(leader: string, term: number): Promise<string | undefined> {
+  async #fetchLeaderUrl(leader: string, term: number): Promise<string | undefined> {
     const found = (await this.#store.cluster.status()).find(({ id }) => id === leader)
     const url = found && reachableAt(found.state?.urls?.['http'], found.address)
     if (url !== undefined) this.#known = { term, url }

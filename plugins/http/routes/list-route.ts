@@ -18,10 +18,10 @@ type Shape = (entry: Entry) => string
 async function list(call: RouteCall): Promise<unknown> {
   const { query } = call
   if (query['key'] !== undefined) {
-    refuseBeside('key', call, ['prefix', 'limit', 'cursor', 'keys_only'])
+    checkNotCombined('key', call, ['prefix', 'limit', 'cursor', 'keys_only'])
     return get(call)
   }
-  if (query['keys_only'] === true) refuseBeside('keys_only', call, ['with_ttl'])
+  if (query['keys_only'] === true) checkNotCombined('keys_only', call, ['with_ttl'])
   const { prefix = '', cursor, limit = LIMIT_MAX, keys_only: keysOnly, with_ttl: withTtl } = query
   const minRevision = query['min_revision'] as number | undefined
   const after = cursor === undefined ? undefined : keyIn(cursor as string)
@@ -48,7 +48,7 @@ async function list(call: RouteCall): Promise<unknown> {
 }
 
 /** Parameters that have no effect here are refused instead of ignored. */
-function refuseBeside(name: string, { query }: RouteCall, others: readonly string[]): void {
+function checkNotCombined(name: string, { query }: RouteCall, others: readonly string[]): void {
   const found = others.find((other) => query[other] !== undefined && query[other] !== false)
   if (found !== undefined)
     throw new HttpError('INVALID_REQUEST', `query: ${found} cannot be combined with ${name}`)
@@ -86,7 +86,7 @@ function linkTo({ query }: RouteCall, next: string | null): Record<string, strin
  * Clients that append `Link` to the origin of the server, as was possible while it was an absolute path, come to the root
  * path. They are redirected to the list.
  */
-export const listAt = ({
+export const listRedirect = ({
   method,
   url,
 }: {
@@ -116,7 +116,7 @@ export const listRoute: Route = {
   permission: 'store',
   summary: 'List keys, or read one whose key is in the query',
   description:
-    'Members are in the order of the bytes of their keys. `page`, next to `data`, has the revision of this page, and shows whether there are more.',
+    'Keys are in the order of their bytes. `page`, next to `data`, has the revision of this page, and shows whether there are more.',
   query,
   headers: {
     'if-none-match': { description: 'With `key`: as for GET /kv/{key}.', schema: { type: 'string' } },

@@ -7,10 +7,12 @@ import { envelopeOf, problemJson, PROBLEM_JSON, type Problem } from '../problem.
 export const JSON_TYPE = 'application/json; charset=utf-8'
 
 /** A streaming response. */
-export type Endless = NonNullable<RouteAnswer['raw']> & { readonly body: AsyncIterable<string | Uint8Array> }
+export type StreamingAnswer = NonNullable<RouteAnswer['raw']> & {
+  readonly body: AsyncIterable<string | Uint8Array>
+}
 
 /** Opens the stream that is sent. */
-export type OpenStream = (answer: Endless) => NodeJS.ReadableStream
+export type OpenStream = (answer: StreamingAnswer) => NodeJS.ReadableStream
 
 /** Opens the stream for the parts of a large response. */
 export type OpenParts = (parts: Iterable<string>) => NodeJS.ReadableStream
@@ -71,21 +73,21 @@ export function closeSource(source: AsyncIterable<unknown>): void {
     .catch(() => undefined)
 }
 
-type ExtraMembers = Readonly<Record<string, unknown>> | undefined
+type ExtraFields = Readonly<Record<string, unknown>> | undefined
 
-function envelope(data: string | undefined, extra?: ExtraMembers): string {
+function envelope(data: string | undefined, extra?: ExtraFields): string {
   return data === undefined ? `{"status":"ok"${endOf(extra)}` : [...envelopeParts([data], extra)].join('')
 }
 
-function* envelopeParts(data: Iterable<string>, extra: ExtraMembers): Generator<string> {
+function* envelopeParts(data: Iterable<string>, extra: ExtraFields): Generator<string> {
   yield '{"status":"ok","data":'
   yield* data
   yield endOf(extra)
 }
 
-function endOf(extra: ExtraMembers = {}): string {
-  const members = Object.entries(extra).map(([name, value]) => `,"${name}":${JSON.stringify(value)}`)
-  return `${members.join('')}}`
+function endOf(extra: ExtraFields = {}): string {
+  const fields = Object.entries(extra).map(([name, value]) => `,"${name}":${JSON.stringify(value)}`)
+  return `${fields.join('')}}`
 }
 
 /** A value of the store as JSON text. */

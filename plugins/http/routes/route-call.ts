@@ -53,17 +53,17 @@ export class Call implements RouteCall {
     this.#response = response
   }
 
-  /** Whether the route's function has taken the store. */
+  /** Whether the route's function has accessed `store`. */
   get hasStore(): boolean {
     return this.#store !== undefined
   }
 
   get store(): Store {
-    this.#store ??= this.#ofItsDefaults()
+    this.#store ??= this.#storeWithDefaults()
     return this.#store
   }
 
-  #ofItsDefaults(): Store {
+  #storeWithDefaults(): Store {
     const { store, hasAuth } = this.#owner
     const { consistency, timeout_ms: timeoutMs } = this.query
     if (!hasAuth && consistency === undefined && timeoutMs === undefined) return store
@@ -75,7 +75,7 @@ export class Call implements RouteCall {
   }
 
   get signal(): AbortSignal {
-    this.#signal ??= AbortSignal.any([this.#owner.signal, goneSignal(this.#response)])
+    this.#signal ??= AbortSignal.any([this.#owner.signal, disconnectSignal(this.#response)])
     return this.#signal
   }
 
@@ -97,7 +97,7 @@ export function acceptedOf(headers: RouteCall['headers'], types: readonly string
 }
 
 /** For this request only; its connection may have others. */
-function goneSignal(response: ServerResponse): AbortSignal {
+function disconnectSignal(response: ServerResponse): AbortSignal {
   const abort = new AbortController()
   const gone = (): void => {
     if (!response.writableFinished) abort.abort(new Error('the client has gone'))

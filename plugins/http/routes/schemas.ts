@@ -17,7 +17,7 @@ export const ttl = {
   description: 'Seconds until the key expires; fractions are allowed.',
 } as const
 
-/** In the body of a write: what a read has answered can be sent back. */
+/** For the body of a write: accepts null, so that the TTL from a read can be written back. */
 export const ttlOrNone = {
   type: ['number', 'null'],
   exclusiveMinimum: 0,

@@ -5,7 +5,7 @@
 import type { ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
-import { derivedStream, type Clock } from '../../../core/plugin.ts'
+import { derivedStream, TimeSlice, type Clock } from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
 import { isStopped } from '../server/stopped-servers.ts'
 import { closeSource } from './reply.ts'
@@ -14,17 +14,17 @@ import { closeSource } from './reply.ts'
 const KEEP_ALIVE_MS = 30_000
 
 export class Streams {
-  readonly #mostEach: number
+  readonly #maxPerClient: number
   readonly #limited: (reason: 'streams') => void
   readonly #clock: Clock
   readonly #open = new Map<string, number>()
 
   /**
-   * @param mostEach maximum for one client at the same time.
+   * @param maxPerClient maximum for one client at the same time.
    * @param limited called for each refused request.
    */
-  constructor(mostEach: number, limited: (reason: 'streams') => void, clock: Clock) {
-    this.#mostEach = mostEach
+  constructor(maxPerClient: number, limited: (reason: 'streams') => void, clock: Clock) {
+    this.#maxPerClient = maxPerClient
     this.#limited = limited
     this.#clock = clock
   }
@@ -32,10 +32,10 @@ export class Streams {
   /** @throws HttpError `RATE_LIMITED` - the client has reached its limit; `source` is closed. */
   open(client: string, source: AsyncIterable<string | Uint8Array>, reply: FastifyReply): Readable {
     const count = this.#open.get(client) ?? 0
-    if (count >= this.#mostEach) {
+    if (count >= this.#maxPerClient) {
       closeSource(source)
       this.#limited('streams')
-      const why = `this client already reads ${this.#mostEach} streams (plugins.http.streams); close one`
+      const why = `this client already reads ${this.#maxPerClient} streams (plugins.http.streams); close one`
       throw new HttpError('RATE_LIMITED', why, { headers: { 'retry-after': '1' } })
     }
     this.#open.set(client, count + 1)
@@ -72,23 +72,21 @@ function flushed(
   })
 }
 
-/** Parts are made for this long without a pause. */
+/** Maximum time before yielding to the event loop, in milliseconds. */
 const STEP_MS = 2
 
 /**
- * Sends a large response in parts, each of which is made when the client has read the one before. Between them the node
- * does its other work: a leader that writes JSON for too long loses its leadership.
+ * Sends a large response in parts, each generated when the client has read the previous one. It yields to the event
+ * loop between them: a leader that blocks on writing JSON loses its leadership.
  */
 export function partsStream(parts: Iterable<string>, clock: Clock): Readable {
-  return Readable.from(inSteps(parts, clock), { objectMode: false })
+  return Readable.from(inTimeSlices(parts, clock), { objectMode: false })
 }
 
-async function* inSteps(parts: Iterable<string>, clock: Clock): AsyncGenerator<string> {
-  let untilMs = clock.monotonicMs() + STEP_MS
+async function* inTimeSlices(parts: Iterable<string>, clock: Clock): AsyncGenerator<string> {
+  const slice = new TimeSlice(clock, STEP_MS)
   for (const part of parts) {
     yield part
-    if (clock.monotonicMs() < untilMs) continue
-    await new Promise<void>((resolve) => clock.soon(resolve))
-    untilMs = clock.monotonicMs() + STEP_MS
+    if (slice.isOver) await slice.next()
   }
 }

@@ -79,20 +79,20 @@ function wellFormed(text: string): string {
   )
 }
 
-/** JSON text of an object that keeps the order of its members: JavaScript objects put numeric names first. */
-export function jsonObject(members: Iterable<readonly [name: string, text: string]>): string {
+/** JSON text of an object that keeps the order of its fields: JavaScript objects put numeric names first. */
+export function jsonObject(fields: Iterable<readonly [name: string, text: string]>): string {
   const parts: string[] = []
-  for (const [name, text] of members) parts.push(`${JSON.stringify(name)}:${text}`)
+  for (const [name, text] of fields) parts.push(`${JSON.stringify(name)}:${text}`)
   return `{${parts.join(',')}}`
 }
 
-/** The same in parts, one for each member. `textOf` is called when its part is needed. */
-export function* jsonMembers<T>(
-  members: Iterable<readonly [string, T]>,
+/** The same in parts, one for each field. `textOf` is called when its part is needed. */
+export function* jsonFields<T>(
+  fields: Iterable<readonly [string, T]>,
   textOf: (value: T) => string,
 ): Generator<string> {
   let before = '{'
-  for (const [name, value] of members) {
+  for (const [name, value] of fields) {
     yield `${before}${JSON.stringify(name)}:${textOf(value)}`
     before = ','
   }

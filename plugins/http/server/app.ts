@@ -24,17 +24,17 @@ import type { Peers } from '../optional-packages.ts'
 import { HttpError, type Problem } from '../problem.ts'
 import {
   announceClose,
-  explained,
+  toClientProblem,
   hasEvents,
   isForEvents,
-  refuse,
+  sendError,
   type RefusalOwner,
-  type RouteMark,
+  type RouteConfig,
 } from '../refusals.ts'
-import { FollowedRequests } from '../request-events.ts'
+import { RequestSpans } from '../request-events.ts'
 import { EVENTS, hasReceivedEnd, withErrorEvents } from '../routes/event-source.ts'
 import { isForLeader } from '../routes/leader-redirect.ts'
-import { listAt } from '../routes/list-route.ts'
+import { listRedirect } from '../routes/list-route.ts'
 import { sendResult, type OpenStream } from '../routes/reply.ts'
 import { Call, mediaType, tokenOf, type CallOwner } from '../routes/route-call.ts'
 import { partsStream, Streams } from '../routes/streams.ts'
@@ -42,9 +42,9 @@ import { parseBody } from '../routes/value-body.ts'
 import { clientKeyBy, type TokenIdOf } from './client-key.ts'
 import type { Listeners } from './listeners.ts'
 import { notFoundIn, urlOf } from './not-found.ts'
-import { addExtras } from './optional-extras.ts'
+import { addCorsAndRateLimit } from './optional-extras.ts'
 import type { PendingResponses } from './pending-responses.ts'
-import { answerInTurn } from './pipelining.ts'
+import { answerInOrder } from './pipelining.ts'
 import { limitRequests, watchRequests } from './request-checks.ts'
 import { takeStreams, uploadOf } from './uploads.ts'
 
@@ -73,7 +73,7 @@ function serverOptions(owner: AppOwner): FastifyServerOptions {
     return503OnClosing: false,
     // Each server of the node has its own handler: see listeners.ts.
     clientErrorHandler: () => undefined,
-    frameworkErrors: (error, request, reply) => void refuse(owner, error, request, reply),
+    frameworkErrors: (error, request, reply) => void sendError(owner, error, request, reply),
   }
 }
 
@@ -88,35 +88,35 @@ export async function createApp(owner: AppOwner, offered: readonly OfferedRoute[
   for (const type of bodyTypes(offered)) {
     app.addContentTypeParser(type, { parseAs: 'buffer' }, (_request, body, done) => done(null, body))
   }
-  const followed = new FollowedRequests(owner.tracer)
+  const spans = new RequestSpans(owner.tracer)
   app.setErrorHandler((error: unknown, request, reply) =>
-    followed.run(request, () => refuse(owner, error, request, reply)),
+    spans.run(request, () => sendError(owner, error, request, reply)),
   )
-  answerInTurn(app, config.requests)
+  answerInOrder(app, config.requests)
   watchRequests(app, owner)
   const clientKey = clientKeyBy(owner.idOf)
-  await addExtras(app, owner, offered, clientKey)
+  await addCorsAndRateLimit(app, owner, offered, clientKey)
   const notFound = notFoundIn(offered)
   const limited = peers.rateLimit === undefined ? {} : { preHandler: app.rateLimit() }
   app.setNotFoundHandler(limited, (request, reply) => {
-    const list = listAt(request)
+    const list = listRedirect(request)
     if (list !== undefined) return void reply.redirect(list, 307)
-    refuse(owner, notFound(request.method, request.url), request, reply)
+    sendError(owner, notFound(request.method, request.url), request, reply)
   })
   const limit = limitRequests(owner)
   const streams = new Streams(config.streams, owner.requestEvents.limited, owner.clock)
   const openStream = (request: FastifyRequest, reply: FastifyReply): OpenStream => {
     return ({ type, body, reader }) => {
-      const explain = (error: unknown): Problem => explained(owner, error)
+      const explain = (error: unknown): Problem => toClientProblem(owner, error)
       const source = hasEvents(request) ? withErrorEvents(type, body, explain) : body
       const stream = streams.open(reader ?? clientKey(request), source, reply)
       owner.pendingResponses.uncount(reply.raw)
-      followed.end(request, reply.statusCode)
+      spans.end(request, reply.statusCode)
       owner.requestEvents.stream(request, reply)
       return stream
     }
   }
-  const serving = { limit, openStream, followed }
+  const serving = { limit, openStream, spans }
   for (const { route } of offered) if (route.hasStream !== true) addRoute(app, owner, route, serving)
   const addUploads = async (uploads: FastifyInstance): Promise<void> => {
     takeStreams(uploads)
@@ -133,7 +133,7 @@ function bodyTypes(offered: readonly OfferedRoute[]): Set<string> {
 
 interface Serving {
   readonly limit: onRequestHookHandler
-  readonly followed: FollowedRequests
+  readonly spans: RequestSpans
   readonly openStream: (request: FastifyRequest, reply: FastifyReply) => OpenStream
 }
 
@@ -141,7 +141,7 @@ function addRoute(
   app: FastifyInstance,
   owner: AppOwner,
   route: Route,
-  { limit, openStream, followed }: Serving,
+  { limit, openStream, spans }: Serving,
 ): void {
   const validator = validatorFor(route)
   const url = urlOf(route)
@@ -170,13 +170,13 @@ function addRoute(
   app.route({
     method: route.method,
     url,
-    onRequest: route.permission === 'public' ? [] : [...followed.begin(url), limit],
+    onRequest: route.permission === 'public' ? [] : [...spans.begin(url), limit],
     ...(route.permission !== 'public' && { onResponse: owner.requestEvents.answered }),
     config: {
       hasEvents: route.responses[200]?.streams?.includes(EVENTS),
       name: route.permission === 'public' ? undefined : `${route.method} ${route.path}`,
-    } satisfies RouteMark as object,
-    handler: (request, reply) => followed.run(request, () => answer(request, reply)),
+    } satisfies RouteConfig as object,
+    handler: (request, reply) => spans.run(request, () => answer(request, reply)),
   })
 }
 

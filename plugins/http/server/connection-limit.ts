@@ -1,12 +1,12 @@
 /**
- * The limit on open connections. One past the limit is accepted, so that its client gets an HTTP response and not a
+ * The limit on open connections. A connection past the limit is accepted, so that its client gets an HTTP response and not a
  * reset: its first request is refused with 503, unless it is a probe, and then the connection is closed.
  */
 import type { IncomingMessage, Server } from 'node:http'
 import type { Socket } from 'node:net'
 import { type Clock, ConcordError, type Timer } from '../../../core/plugin.ts'
 
-/** As many connections past the limit at once get a response; further ones are closed immediately. */
+/** Maximum number of connections past the limit that get a response; further ones are closed immediately. */
 const REFUSED_AT_ONCE = 1024
 /** A refused connection is closed if no request has arrived by then. */
 const REQUEST_MS = 2000
@@ -35,7 +35,7 @@ export class ConnectionLimit {
   }
 
   #opened(socket: Socket): void {
-    // A connection comes twice if its upgrade was declined: see `declineUpgrade`.
+    // The event fires twice for a connection if its upgrade was declined: see `declineUpgrade`.
     if (this.#known.has(socket)) return
     this.#known.add(socket)
     if (this.#open >= this.#limit) return this.#exceed(socket)

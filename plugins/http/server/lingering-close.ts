@@ -9,7 +9,7 @@ import type { Clock } from '../../../core/plugin.ts'
 
 /** A client that sends nothing for this long has read the response. */
 const SILENCE_MS = 5000
-/** No client is read for longer, however much it sends. */
+/** Maximum time for discarding data, however much the client sends. */
 const LINGER_MS = 30_000
 
 const lingering = new WeakSet<Socket>()
@@ -17,7 +17,7 @@ const lingering = new WeakSet<Socket>()
 /** Whether what arrives on this connection is discarded. */
 export const isLingering = (socket: Socket): boolean => lingering.has(socket)
 
-/** For every response: if the server closes the connection after it, it does so gently. */
+/** Called for every response: if the server closes the connection after it, the close lingers. */
 export function lingerAfter(request: IncomingMessage, response: ServerResponse, clock: Clock): void {
   if (request.httpVersionMajor >= 2) return
   response.once('prefinish', () => {

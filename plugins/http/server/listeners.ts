@@ -15,19 +15,19 @@ import { JSON_TYPE } from '../routes/reply.ts'
 import type { ConnectionLimit } from './connection-limit.ts'
 import { isLingering, linger } from './lingering-close.ts'
 import { readTls, type TlsOptions } from './tls.ts'
-import { isForConnections } from './upgrade.ts'
+import { isConnectUpgrade } from './upgrade.ts'
 
 const HEADER_BYTES = 8 * 1024
 /** A request must arrive completely within these limits; they are checked every second. */
 const HEADERS_MS = 10_000
 const REQUEST_MS = 30_000
 
-const LIMITS: ServerOptions & { readonly shouldUpgradeCallback: typeof isForConnections } = {
+const LIMITS: ServerOptions & { readonly shouldUpgradeCallback: typeof isConnectUpgrade } = {
   maxHeaderSize: HEADER_BYTES,
   headersTimeout: HEADERS_MS,
   requestTimeout: REQUEST_MS,
   connectionsCheckingInterval: 1000,
-  shouldUpgradeCallback: isForConnections,
+  shouldUpgradeCallback: isConnectUpgrade,
 }
 
 export interface ListenersOwner {

@@ -9,15 +9,16 @@ import { HttpError } from '../problem.ts'
 export function notFoundIn(
   offered: readonly OfferedRoute[],
 ): (method: string, url: string) => HttpError | ConcordError {
-  const places = placesOf(offered)
+  const patterns = patternsOf(offered)
   return (method, url) => {
     const [path] = url.split('?', 1)
     const hint = hasSlashInKey(path!) ? SLASH : mayHaveLostDots(path!) ? DOTS : ''
-    const allowed = places.filter(({ pattern }) => pattern.test(path!)).flatMap(({ methods }) => methods)
+    const allowed = patterns.filter(({ pattern }) => pattern.test(path!)).flatMap(({ methods }) => methods)
     if (allowed.length === 0) {
       const plugin = ownerOf(path!)
-      if (plugin !== undefined && !offered.some((one) => one.plugin === plugin)) return isOff(path!, plugin)
-      return new HttpError('NOT_FOUND', `API endpoint not found${hint || placeFor(path!, places)}`)
+      if (plugin !== undefined && !offered.some((one) => one.plugin === plugin))
+        return pluginNotEnabled(path!, plugin)
+      return new HttpError('NOT_FOUND', `API endpoint not found${hint || pathHint(path!, patterns)}`)
     }
     const allow = [...new Set(allowed)].sort().join(', ')
     const message = `${method}: this path accepts only ${allow}${hint}`
@@ -46,23 +47,23 @@ function ownerOf(path: string): string | undefined {
   return Object.hasOwn(OWNERS, step) ? OWNERS[step] : undefined
 }
 
-const isOff = (path: string, plugin: string): ConcordError =>
+const pluginNotEnabled = (path: string, plugin: string): ConcordError =>
   new ConcordError(
     'PLUGIN_NOT_ENABLED',
     `${path} belongs to the plugin "${plugin}", which is not on at this node. Turn it on: plugins: { ${JSON.stringify(plugin)}: true }`,
     { details: { plugin } },
   )
 
-/** For a path without its beginning, with a doubled slash or in capitals: the path of the route. */
-function placeFor(path: string, places: readonly Place[]): string {
+/** Suggests the route for a path that lacks its prefix, has a doubled slash, or is in upper case. */
+function pathHint(path: string, patterns: readonly RoutePattern[]): string {
   const [, first = '', rest = ''] = /^\/*(?:api\/+)?(?:v1\/+)?([^/]*)(.*)$/i.exec(path) ?? []
   const meant = `${API_BASE}/${first.toLowerCase()}${rest}`
   if (/^\/*(?:api\/*)?(?:v1\/*)?$/i.test(path))
     return `; the API is below ${API_BASE}, and described by ${API_BASE}/openapi.json`
-  return places.some(({ pattern }) => pattern.test(meant)) ? `; did you mean ${meant}?` : ''
+  return patterns.some(({ pattern }) => pattern.test(meant)) ? `; did you mean ${meant}?` : ''
 }
 
-interface Place {
+interface RoutePattern {
   readonly pattern: RegExp
   readonly methods: readonly string[]
 }
@@ -70,7 +71,7 @@ interface Place {
 /** The path of a route on the server. */
 export const urlOf = ({ path, atRoot }: Route): string => (atRoot === true ? path : API_BASE + path)
 
-function placesOf(offered: readonly OfferedRoute[]): Place[] {
+function patternsOf(offered: readonly OfferedRoute[]): RoutePattern[] {
   return offered.map(({ route }) => {
     const steps = urlOf(route).replaceAll('.', '\\.').replaceAll(/:\w+/g, '[^/]*')
     return {

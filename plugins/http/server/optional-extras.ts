@@ -1,11 +1,11 @@
-/** What the config turns on, each by a package of its own: access for pages of other origins, and a limit on requests. */
+/** CORS and the rate limit. Each needs its own optional package. */
 import type { FastifyInstance } from 'fastify'
 import type { OfferedRoute } from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
 import type { AppOwner } from './app.ts'
 import type { ClientKey } from './client-key.ts'
 
-export async function addExtras(
+export async function addCorsAndRateLimit(
   app: FastifyInstance,
   { config, peers, requestEvents, tracer }: AppOwner,
   offered: readonly OfferedRoute[],
@@ -13,7 +13,7 @@ export async function addExtras(
 ): Promise<void> {
   const { corsOrigins, rateLimit, rateWindowMs } = config
   if (peers.cors !== undefined) {
-    // As browsers write it: in small letters, and without the usual port.
+    // Normalized as browsers send it: lower case, and without the default port.
     const origin = corsOrigins.includes('*')
       ? '*'
       : corsOrigins.map((each) => URL.parse(each)?.origin ?? each)
@@ -39,10 +39,10 @@ export async function addExtras(
   }
 }
 
-const OF_ERRORS = ['allow', 'location', 'retry-after', 'www-authenticate']
+const ERROR_HEADERS = ['allow', 'location', 'retry-after', 'www-authenticate']
 /** Of `@fastify/rate-limit`. */
-const OF_RATE_LIMIT = ['x-ratelimit-limit', 'x-ratelimit-remaining', 'x-ratelimit-reset']
-const OF_TRACES = ['traceparent', 'tracestate']
+const RATE_LIMIT_HEADERS = ['x-ratelimit-limit', 'x-ratelimit-remaining', 'x-ratelimit-reset']
+const TRACE_HEADERS = ['traceparent', 'tracestate']
 
 /**
  * The response headers that a page of another origin may read: those that the routes declare, and those that any response
@@ -55,8 +55,8 @@ function exposedHeaders(
   const declared = offered.flatMap(({ route }) =>
     Object.values(route.responses).flatMap(({ headers }) => Object.keys(headers ?? {})),
   )
-  const all = [...declared, ...OF_ERRORS]
-  if (hasRateLimit) all.push(...OF_RATE_LIMIT)
-  if (hasTraces) all.push(...OF_TRACES)
+  const all = [...declared, ...ERROR_HEADERS]
+  if (hasRateLimit) all.push(...RATE_LIMIT_HEADERS)
+  if (hasTraces) all.push(...TRACE_HEADERS)
   return [...new Set(all.map((name) => name.toLowerCase()))].sort()
 }

@@ -6,7 +6,7 @@
 import type { ServerResponse } from 'node:http'
 
 /** A closing node does not wait for a client that reads nothing of its response for this long. */
-const TAKE_MS = 2000
+const READ_TIMEOUT_MS = 2000
 
 export class PendingResponses {
   /** The value is true if `count` was called for the response. */
@@ -55,7 +55,7 @@ export class PendingResponses {
 
 /** The timeout restarts with every chunk that the client reads; it does not apply before there is a response. */
 function limitReadTime(response: ServerResponse): void {
-  response.setTimeout(TAKE_MS, () => {
+  response.setTimeout(READ_TIMEOUT_MS, () => {
     if (response.writableEnded) response.destroy()
   })
 }

@@ -13,44 +13,44 @@ import type { FastifyInstance } from 'fastify'
 /** Limit for one connection. */
 const MAX_WAITING = 256
 
-interface Line {
+interface Pipeline {
   last: ServerResponse
   waiting: number
 }
 
 /** @param maxWaiting limit for all connections together. */
-export function answerInTurn(app: FastifyInstance, maxWaiting: number): void {
-  const lines = new WeakMap<Socket, Line>()
+export function answerInOrder(app: FastifyInstance, maxWaiting: number): void {
+  const pipelines = new WeakMap<Socket, Pipeline>()
   let allWaiting = 0
 
-  const leave = (line: Line, how: number): void => {
-    line.waiting -= how
-    allWaiting -= how
+  const leave = (pipeline: Pipeline, count: number): void => {
+    pipeline.waiting -= count
+    allWaiting -= count
   }
   const begin = (socket: Socket, last: ServerResponse): void => {
-    const line = { last, waiting: 0 }
-    lines.set(socket, line)
+    const pipeline = { last, waiting: 0 }
+    pipelines.set(socket, pipeline)
     // Under Node.js 22, responses that are not written yet get no `close` event.
-    socket.once('close', () => leave(line, line.waiting))
+    socket.once('close', () => leave(pipeline, pipeline.waiting))
   }
 
   app.addHook('onRequest', ({ raw: { socket } }, reply, done) => {
-    const line = lines.get(socket)
-    if (line === undefined) {
+    const pipeline = pipelines.get(socket)
+    if (pipeline === undefined) {
       begin(socket, reply.raw)
       return done()
     }
-    const before = line.last
-    line.last = reply.raw
+    const before = pipeline.last
+    pipeline.last = reply.raw
     if (isEnded(socket)) return
-    // One that is written, but not closed yet, may still close the connection.
+    // A response that is written, but not closed yet, may still close the connection.
     if (before.destroyed) return done()
-    if (line.waiting >= MAX_WAITING || allWaiting >= maxWaiting) return void socket.destroy()
-    line.waiting++
+    if (pipeline.waiting >= MAX_WAITING || allWaiting >= maxWaiting) return void socket.destroy()
+    pipeline.waiting++
     allWaiting++
     before.once('close', () => {
       if (isEnded(socket)) return
-      leave(line, 1)
+      leave(pipeline, 1)
       done()
     })
   })

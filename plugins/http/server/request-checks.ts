@@ -55,7 +55,7 @@ function isReadAlready({ raw, headers }: FastifyRequest): boolean {
 
 const QUERY_NOT_ENCODED = 'the query is not percent-encoded UTF-8; a % itself is written %25'
 
-/** The parser would take what it cannot decode as it stands there: for another key. */
+/** The query parser keeps invalid escapes as literal text, which would address another key. */
 function isQueryEncoded(url: string): boolean {
   const at = url.indexOf('?')
   if (at < 0 || !url.includes('%', at)) return true

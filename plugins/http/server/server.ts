@@ -20,7 +20,7 @@ import { docsRoutes, hasPage } from '../openapi/docs-routes.ts'
 import { openapi } from '../openapi/openapi.ts'
 import type { Peers } from '../optional-packages.ts'
 import type { HttpConfig } from '../options.ts'
-import { refuseEarly } from '../refusals.ts'
+import { sendNotReady } from '../refusals.ts'
 import { RequestEvents } from '../request-events.ts'
 import { bulkRoutes } from '../routes/bulk-routes.ts'
 import { clusterRoutes } from '../routes/cluster-routes.ts'
@@ -37,7 +37,7 @@ import { PendingResponses } from './pending-responses.ts'
 import { StoppedServers } from './stopped-servers.ts'
 import { readTls, stampOf, type TlsOptions } from './tls.ts'
 import { connectRoute, Upgrades } from './upgrade.ts'
-import { isUploadInTime } from './uploads.ts'
+import { isTimeoutOfUpload } from './uploads.ts'
 
 const TLS_CHECK_MS = 2000
 
@@ -92,7 +92,7 @@ export class Server {
       connections: this.#connections,
       upgrade: this.service.upgrade,
       unreadable: (error, socket) => {
-        if (!isUploadInTime(error, socket)) answerUnreadable(error, socket, ctx.clock)
+        if (!isTimeoutOfUpload(error, socket)) answerUnreadable(error, socket, ctx.clock)
       },
     })
     this.#upgrades = new Upgrades({
@@ -166,7 +166,7 @@ export class Server {
     const leaderRedirect = new LeaderRedirect(store)
     const sendToLeader = async ({ method, path: name }: Route, token: string | undefined, path: string) => {
       await this.#ctx.authorize(`${method} ${name}`, [], token)
-      return leaderRedirect.refuse(path)
+      return leaderRedirect.redirectUnlessLeader(path)
     }
     const owner = {
       log,
@@ -209,7 +209,7 @@ export class Server {
     this.#renew(config.tls, stampOf(config.tls))
   }
 
-  /** A store without peers shares its data with no other, and must not share its port either. */
+  /** A node without peers must not share its port: another process on it would serve different data. */
   async #hasPeers(): Promise<boolean> {
     // A node that refuses all calls, because its config lacks auth, serves no data at all.
     const status = await this.#ctx.store.status().catch(() => undefined)
@@ -241,7 +241,7 @@ export class Server {
   }
 
   #answer(request: IncomingMessage, response: ServerResponse): void {
-    if (this.#app === undefined) refuseEarly(request, response)
+    if (this.#app === undefined) sendNotReady(request, response)
     else this.#app.routing(request, response)
   }
 

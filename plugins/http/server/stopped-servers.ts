@@ -7,7 +7,7 @@ import type { ServerResponse } from 'node:http'
 import type { Server as Listener } from 'node:net'
 import { type Clock, ConcordError, type Timer } from '../../../core/plugin.ts'
 
-const LOOK_MS = 1000
+const CHECK_MS = 1000
 
 /**
  * Servers that have listened. One that gets its connections from another server never listens, and does not count as
@@ -38,7 +38,7 @@ export class StoppedServers {
     if (response.closed) return abort.signal
     this.#answers.set(response, abort)
     response.once('close', () => this.#forget(response))
-    this.#look()
+    this.#check()
     return abort.signal
   }
 
@@ -49,14 +49,14 @@ export class StoppedServers {
     this.#timer = undefined
   }
 
-  #look(): void {
+  #check(): void {
     for (const [response, abort] of this.#answers) {
       if (abort.signal.aborted || !isStopped(response)) continue
       abort.abort(new ConcordError('STOPPED', 'the HTTP server is closing'))
     }
-    this.#timer ??= this.#clock.after(LOOK_MS, () => {
+    this.#timer ??= this.#clock.after(CHECK_MS, () => {
       this.#timer = undefined
-      this.#look()
+      this.#check()
     })
   }
 }

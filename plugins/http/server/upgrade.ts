@@ -11,6 +11,7 @@ import {
   ConcordError,
   CONNECT_PATH,
   CONNECT_PROTOCOL,
+  withDeadline,
   type Clock,
   type EndpointPort,
   type Log,
@@ -72,7 +73,7 @@ export interface UpgradesOwner {
 }
 
 /** A request for another protocol, such as HTTP/2, is handled as an ordinary request. */
-export const isForConnections = ({ headers }: IncomingMessage): boolean =>
+export const isConnectUpgrade = ({ headers }: IncomingMessage): boolean =>
   headers.upgrade?.toLowerCase() === CONNECT_PROTOCOL
 
 interface UpgradedConnection {
@@ -94,7 +95,7 @@ export class Upgrades {
   /** For the `upgrade` event of a server. Never rejects. */
   async take(request: IncomingMessage, socket: Socket, head: Buffer): Promise<void> {
     // In the application's own server, another listener may handle this upgrade.
-    if (!isForConnections(request) && isHeardByOthers(socket)) return
+    if (!isConnectUpgrade(request) && hasOtherListeners(socket)) return
     const destroy = (): void => void socket.destroy()
     socket.on('error', destroy)
     // Removes the keep-alive timeout that the HTTP server has set.
@@ -102,7 +103,7 @@ export class Upgrades {
     try {
       this.#authorizing.add(socket)
       const isFirst = await earlierResponses(socket)
-      if (!isForConnections(request) && declineUpgrade(request, socket, head)) {
+      if (!isConnectUpgrade(request) && declineUpgrade(request, socket, head)) {
         socket.removeListener('error', destroy)
         return
       }
@@ -115,7 +116,7 @@ export class Upgrades {
       const known = problemOf(error)
       if (known === undefined)
         this.#owner.log.error({ err: error }, 'unhandled error on an upgraded connection')
-      refuse(socket, known ?? { ...UNEXPECTED, headers: {} })
+      sendError(socket, known ?? { ...UNEXPECTED, headers: {} })
     } finally {
       this.#authorizing.delete(socket)
     }
@@ -138,7 +139,7 @@ export class Upgrades {
   async #authorize(request: IncomingMessage): Promise<void> {
     const { method, url = '', headers } = request
     const { signal } = this.#owner
-    const isOurs = isForConnections(request) && url.split('?', 1)[0] === CONNECT_PATH
+    const isOurs = isConnectUpgrade(request) && url.split('?', 1)[0] === CONNECT_PATH
     if (!isOurs || method !== 'GET') {
       const text = `Upgrade: expected ${CONNECT_PROTOCOL}, with GET ${CONNECT_PATH}`
       throw new HttpError('INVALID_REQUEST', text)
@@ -151,7 +152,7 @@ export class Upgrades {
     if (signal.aborted) throw new ConcordError('STOPPED', 'this node is being stopped')
     if (this.#owner.connections?.isExceededBy(request) === true) throw this.#owner.connections.error()
     this.#checkLimit()
-    await this.#inTime(url, this.#owner.authorize(tokenOf(headers)))
+    await this.#withClientTimeout(url, this.#owner.authorize(tokenOf(headers)))
     if (signal.aborted) throw new ConcordError('STOPPED', 'this node is being stopped')
     this.#checkLimit()
   }
@@ -165,13 +166,13 @@ export class Upgrades {
   }
 
   /** Applies the client's `timeout_ms` to the checks before the upgrade. */
-  async #inTime(url: string, authorized: Promise<unknown>): Promise<void> {
+  async #withClientTimeout(url: string, authorized: Promise<unknown>): Promise<void> {
     const ms = Number(new URLSearchParams(url.split('?', 2)[1]).get('timeout_ms') ?? NaN)
     if (!(ms > 0 && ms <= ANSWER_MS)) return void (await authorized)
-    const { clock } = this.#owner
-    const late = Promise.withResolvers<never>()
-    const timer = clock.after(ms, () => late.reject(new ConcordError('NOT_READY', NOT_AUTHORIZED_IN_TIME)))
-    await Promise.race([authorized, late.promise]).finally(() => clock.cancel(timer))
+    const onTimeout = (): never => {
+      throw new ConcordError('NOT_READY', NOT_AUTHORIZED_IN_TIME)
+    }
+    await withDeadline(this.#owner.clock, ms, authorized, onTimeout, { keepAlive: false })
   }
 
   #open(socket: Socket, head: Buffer): void {
@@ -203,18 +204,22 @@ export class Upgrades {
 const NOT_AUTHORIZED_IN_TIME = 'this node waits for a leader to check the token'
 
 /** Node.js has no public API for the response that currently uses a socket. */
-const OPEN_ANSWER = '_httpMessage'
+const CURRENT_RESPONSE = '_httpMessage'
 
-/** The client would take a 101 between responses for one of them, and the bytes after it for its body. */
+/** The client would mistake a 101 for a pending response, and the bytes after it for its body. */
 const NOT_FIRST = 'Upgrade: expected on a connection that does not wait for an earlier response'
 
 /** Waits until the responses to earlier requests on this connection are sent. Resolves with whether there were none. */
 async function earlierResponses(
-  socket: Socket & { [OPEN_ANSWER]?: ServerResponse | null },
+  socket: Socket & { [CURRENT_RESPONSE]?: ServerResponse | null },
 ): Promise<boolean> {
-  if (socket[OPEN_ANSWER] == null) return true
+  if (socket[CURRENT_RESPONSE] == null) return true
   const closed = new Promise<void>((resolve) => socket.once('close', () => resolve()))
-  for (let open = socket[OPEN_ANSWER]; open != null && !socket.destroyed; open = socket[OPEN_ANSWER]) {
+  for (
+    let open = socket[CURRENT_RESPONSE];
+    open != null && !socket.destroyed;
+    open = socket[CURRENT_RESPONSE]
+  ) {
     const { promise: finished, resolve } = Promise.withResolvers<void>()
     open.once('finish', resolve)
     await Promise.race([closed, finished])
@@ -222,10 +227,10 @@ async function earlierResponses(
   return false
 }
 
-const isHeardByOthers = (socket: Socket & { readonly server?: EventEmitter }): boolean =>
+const hasOtherListeners = (socket: Socket & { readonly server?: EventEmitter }): boolean =>
   (socket.server?.listenerCount('upgrade') ?? 0) > 1
 
-function refuse(socket: Socket, problem: Problem): void {
+function sendError(socket: Socket, problem: Problem): void {
   if (!socket.writable) return void socket.destroy()
   const { status, body } = problemJson(problem, CONNECT_PATH)
   const text = JSON.stringify(body)
@@ -243,13 +248,13 @@ function refuse(socket: Socket, problem: Problem): void {
   )
 }
 
-/** Headers for the connection itself, which name the protocol that is not used. */
+/** Hop-by-hop headers that offer the declined protocol. */
 const OFFER = new Set(['upgrade', 'connection', 'http2-settings'])
 
 /**
- * A server may ignore an upgrade (RFC 9110, 7.8): it then handles the request as an ordinary one, as clients expect that
- * offer HTTP/2 with every request. Node.js lets a server choose only since 24.9 and 22.21, and otherwise has left the
- * connection to the listeners of `upgrade`. This gives it back: the same request arrives again, without its `Upgrade`.
+ * A server may ignore an upgrade (RFC 9110, 7.8): it then handles the request as an ordinary one, which clients that
+ * offer HTTP/2 with every request rely on. Before 24.9 and 22.21, Node.js always hands such a connection to the
+ * `upgrade` listeners. This returns it to the server, which reads the same request again without `Upgrade`.
  *
  * @returns false if the server of the connection is not known.
  */

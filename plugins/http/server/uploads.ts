@@ -9,7 +9,7 @@ import { HttpError } from '../problem.ts'
 
 const SILENCE_MS = 30_000
 
-const underWay = new WeakSet<Socket>()
+const uploading = new WeakSet<Socket>()
 
 /** Leaves bodies of any type unread, for the routes in this scope of the server. */
 export function takeStreams(app: FastifyInstance): void {
@@ -40,17 +40,17 @@ export async function* uploadOf(
       clock.cancel(timer)
     }
   }
-  underWay.add(socket)
+  uploading.add(socket)
   try {
     for (let found = await next(); found.done !== true; found = await next()) yield found.value
     reply.removeHeader('connection')
   } finally {
-    underWay.delete(socket)
+    uploading.delete(socket)
     // The rest can be discarded only if nothing else reads the request.
     await chunks.return?.()
   }
 }
 
 /** Whether this error is the server's time limit for a request, reached by a running upload. */
-export const isUploadInTime = ({ code }: NodeJS.ErrnoException, socket: Socket): boolean =>
-  code === 'ERR_HTTP_REQUEST_TIMEOUT' && underWay.has(socket)
+export const isTimeoutOfUpload = ({ code }: NodeJS.ErrnoException, socket: Socket): boolean =>
+  code === 'ERR_HTTP_REQUEST_TIMEOUT' && uploading.has(socket)

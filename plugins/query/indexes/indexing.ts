@@ -228,13 +228,13 @@ const notUnique = (keys: string, name: string): string =>
 
 const PERMANENT: ReadonlySet<ErrorCode> = new Set(['INVALID_ARGUMENT', 'NOT_UNIQUE'])
 
-/** Internal objects for the plugin's operations, which are not part of the service for applications. */
-const engines = new WeakMap<QueryService, Indexing>()
+/** The indexes behind each service: operations need them, and applications must not see them. */
+const indexings = new WeakMap<QueryService, Indexing>()
 
 /** Connects the indexes of a node with its service. */
 export function withIndexing(service: QueryService, indexing: Indexing): QueryService {
-  engines.set(service, indexing)
+  indexings.set(service, indexing)
   return service
 }
 
-export const indexingOf = (service: QueryService): Indexing => engines.get(service)!
+export const indexingOf = (service: QueryService): Indexing => indexings.get(service)!

@@ -37,7 +37,7 @@ export function cheapest(indexes: Indexes, { where, prefix, keys }: IndexNeeds):
   let best: IndexRange | undefined
   let least = keys
   for (const index of indexes.list()) {
-    const members = isUsable(index, prefix) ? membersFor(index, conditions) : undefined
+    const members = isUsable(index, prefix) ? rangesFor(index, conditions) : undefined
     if (members === undefined) continue
     const range = { name: index.name, definition: index, members }
     const count = indexes.count(range)
@@ -49,7 +49,7 @@ export function cheapest(indexes: Indexes, { where, prefix, keys }: IndexNeeds):
 }
 
 /**
- * An index whose order returns the first matches: the conditions fix all members before that of the order, which comes
+ * An index whose order returns the first matches: the conditions fix all fields before that of the order, which comes
  * next.
  */
 export function inOrder(
@@ -60,12 +60,12 @@ export function inOrder(
   const conditions = conditionsOf(where)
   for (const index of indexes.list()) {
     const at = index.paths.findIndex((path) => isSamePath(path, by))
-    // Keys with equal members are in key order only if `by` is the last member of the index.
+    // Keys with equal fields are in key order only if `by` is the last field of the index.
     if (at < 0 || at < index.paths.length - 1 || index.multi || !isUsable(index, prefix)) continue
-    const before = membersFor({ ...index, paths: index.paths.slice(0, at) }, conditions) ?? [{}]
+    const before = rangesFor({ ...index, paths: index.paths.slice(0, at) }, conditions) ?? [{}]
     const [only] = before
     if (only === undefined || before.length > 1 || (only.equal?.length ?? 0) !== at) continue
-    const [bounds = {}] = membersFor({ ...index, paths: [by] }, conditions) ?? []
+    const [bounds = {}] = rangesFor({ ...index, paths: [by] }, conditions) ?? []
     const { least, most, startsWith } = bounds
     const first = start && { member: start.by, isFromEnd: isDescending }
     const members = [{ ...only, least, most, startsWith, start: first }]
@@ -87,8 +87,8 @@ function conditionsOf(where: unknown): readonly Condition[] {
   return [{ names: namesIn(filter.path, 'where.path'), comparison: filter }]
 }
 
-/** Undefined if there is no condition on the first member. */
-function membersFor(
+/** Undefined if there is no condition on the first field. */
+function rangesFor(
   { paths, multi }: Pick<SliceIndex, 'paths' | 'multi'>,
   conditions: readonly Condition[],
 ): readonly MemberRange[] | undefined {
@@ -108,7 +108,7 @@ function membersFor(
   return first !== undefined && Object.keys(first).length === 0 ? undefined : ranges
 }
 
-/** The values of which the member must have one. */
+/** The values of which the field must have one. */
 function valuesOf(comparisons: readonly Comparison[], multi: boolean): readonly unknown[] | undefined {
   for (const comparison of comparisons) {
     const { has, exists } = comparison

@@ -7,7 +7,7 @@ export interface IndexInfo {
   readonly name: string
   /** Only keys that start with this are indexed. */
   readonly prefix: string
-  /** The indexed members; each path is a list of names. */
+  /** The indexed fields; each path is a list of names. */
   readonly paths: readonly (readonly string[])[]
   readonly unique: boolean
   readonly multi: boolean
@@ -18,7 +18,7 @@ export interface IndexInfo {
 /** `db.indexes`. */
 export interface IndexMethods {
   /**
-   * Creates an index of a member of the values, which queries then use automatically. Existing keys are indexed while
+   * Creates an index of a field of the values, which queries then use automatically. Existing keys are indexed while
    * writes continue. Resolves when this node can use the index; `created` is false if an identical index existed. If
    * the call times out (`timeoutMs`, default 5000), the nodes complete the index nevertheless; repeat the call to
    * wait for it.

@@ -7,7 +7,7 @@ import { createMachine, duplicateKeys, dueAt, find, pluginSpace, scan } from '..
 import type { IndexDefinition, Machine } from '../../../core/machine/index.ts'
 import { beginningWith } from '../../../core/machine/keyspace/order.ts'
 import { between, keyStart, indexKeyOf } from '../../../core/machine/indexes/index-keys.ts'
-import { compareValues, memberAt } from '../../../plugins/query/values.ts'
+import { compareValues, fieldAt } from '../../../plugins/query/values.ts'
 import { Log, c, contents, dump, load, pick, random, replay, snapshotBytes } from './harness.ts'
 import { anyIndex, anyValue, commitAny, notes } from './workload.ts'
 
@@ -18,7 +18,7 @@ import { anyIndex, anyValue, commitAny, notes } from './workload.ts'
 function naive({ users }: Machine, { prefix, paths, multi }: IndexDefinition): string[] {
   const found: { key: string; indexKeys: string }[] = []
   for (const { key, value } of scan(users, { prefix })) {
-    const members = paths.map((path) => memberAt(openStored(value), path))
+    const members = paths.map((path) => fieldAt(openStored(value), path))
     const [only] = members
     const lists =
       multi && Array.isArray(only)

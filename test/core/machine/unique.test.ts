@@ -14,7 +14,7 @@ import {
 } from '../../../core/codec/index.ts'
 import { collectDue, createMachine, duplicateKeys, scan } from '../../../core/machine/index.ts'
 import type { CommandResult, IndexDefinition, Machine, Op, Slice } from '../../../core/machine/index.ts'
-import { compareValues, memberAt } from '../../../plugins/query/values.ts'
+import { compareValues, fieldAt } from '../../../plugins/query/values.ts'
 import { Log, type Random, c, dump, load, pick, plain, random, replay, snapshotBytes } from './harness.ts'
 
 const INDEXES: Readonly<Record<string, IndexDefinition>> = {
@@ -86,7 +86,7 @@ function hasTwoAlike(held: ReadonlyMap<string, unknown>, { prefix, paths, multi 
   const seen: (readonly unknown[])[] = []
   for (const [key, value] of held) {
     if (!key.startsWith(prefix)) continue
-    const members = paths.map((path) => memberAt(value, path))
+    const members = paths.map((path) => fieldAt(value, path))
     const [only] = members
     const its = multi && Array.isArray(only) ? only.map((item: unknown) => [item]) : [members]
     const whole = its.filter((list) => list.every(counts))

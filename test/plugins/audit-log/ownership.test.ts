@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { suite, test, type TestContext } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
-import type { LockState } from '../../../plugins/audit-log/writer/log-writer.ts'
+import type { LockResult } from '../../../plugins/audit-log/writer/log-writer.ts'
 import { verify } from '../../../plugins/audit-log/chain/verify.ts'
 import { WriterHandler } from '../../../plugins/audit-log/writer/writer-handler.ts'
 import type { FromWriter } from '../../../plugins/audit-log/writer/writer-messages.ts'
@@ -35,7 +35,7 @@ function replace<K extends 'fdatasyncSync' | 'ftruncateSync' | 'openSync'>(
   })
 }
 
-function lockOf(dir: string): LockState {
+function lockOf(dir: string): LockResult {
   const { dev, ino } = fs.statSync(dir, { bigint: true })
   return { id: `${dev}:${ino}` }
 }
@@ -108,7 +108,7 @@ suite('a failed fsync', () => {
     const handler = new WriterHandler({ ...start, nowMs: NOON, sync: 1 }, (answer) => answers.push(answer))
     handler.handle({ kind: 'entries', id: 1, batch: batchOf(puts(['a'])), isBehind: false })
     await until('the fsync has failed', () => answers.length === 2)
-    handler.handle({ kind: 'retry', id: 2 })
+    handler.handle({ kind: 'check', id: 2 })
     handler.handle({ kind: 'close', id: 3 })
     assert.deepEqual(
       answers.map(({ id, error }) => `${id} ${error?.code}`),

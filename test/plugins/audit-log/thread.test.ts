@@ -152,7 +152,7 @@ describe('the next thread', () => {
   test('starts after a growing delay, and gets the waiting entries only after a successful attempt', async () => {
     const { clock, threads, given, writer, last } = lasting()
     assert.deepEqual(last().ids, [], 'a node that does not start leaves the log alone')
-    writer.post({ kind: 'retry', id: 1 })
+    writer.post({ kind: 'check', id: 1 })
     assert.deepEqual(last().ids, [0, 1])
     given.answers = false
     last().end()

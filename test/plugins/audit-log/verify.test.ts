@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { type Head, type Link, START, linkOf } from '../../../plugins/audit-log/chain/chain.ts'
 import { Digest } from '../../../plugins/audit-log/chain/digest.ts'
-import type { Known } from '../../../plugins/audit-log/chain/verify.ts'
+import type { VerifyReferences } from '../../../plugins/audit-log/chain/verify.ts'
 import { LineBuffer } from '../../../plugins/audit-log/writer/entry-json.ts'
 import { verify } from '../../../plugins/audit-log/chain/verify.ts'
 import { manualEntry } from '../../../plugins/audit-log/service.ts'
@@ -39,7 +39,7 @@ async function threeFiles(t: TestContext, key?: string): Promise<string> {
 }
 
 /** The result and the problems, such as `altered 3` or `missing 6-8`. */
-async function found(dir: string, keys: readonly string[] = [], known?: Known) {
+async function found(dir: string, keys: readonly string[] = [], known?: VerifyReferences) {
   const { result, problems } = await verify(dir, keys, known)
   return [
     result,

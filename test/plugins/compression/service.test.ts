@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { describe, test } from 'node:test'
 import { promisify } from 'node:util'
-import { ThreadShare, threadsFor } from '../../../plugins/compression/threads.ts'
+import { ThreadLimiter, threadsFor } from '../../../plugins/compression/threads.ts'
 import { open } from '../../../runtime/index.ts'
 import { memoryNode, rejection } from '../../support/node.ts'
 import { LARGE, MEDIUM, noise } from './values.ts'
@@ -77,10 +77,7 @@ describe('the service', () => {
       [{ level: '6' }, /^level: found "6", expected a whole number/],
       [{ threshold: -1 }, /^threshold: found -1, expected bytes, 0 or more$/],
       [{ force: 'yes' }, /^force: found "yes", expected true or false$/],
-      [
-        { forced: true },
-        /^forced: is not an option of this call; it takes algorithm, level, threshold, force$/,
-      ],
+      [{ forced: true }, /^options: found "forced", expected only algorithm, level, threshold, force\. /],
     ] as const
     for (const [options, text] of refusals) {
       const error = await rejection(compression.compress(MEDIUM, options as never))
@@ -165,7 +162,7 @@ describe('threads', () => {
   })
 
   test('jobs run in order, as many at a time as there are threads, also after one that fails', async () => {
-    const share = new ThreadShare(2, 100)
+    const share = new ThreadLimiter(2, 100)
     const jobs = Array.from({ length: 5 }, () => Promise.withResolvers<number>())
     const begun: number[] = []
     const results = jobs.map(({ promise }, at) =>

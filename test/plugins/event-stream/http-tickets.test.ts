@@ -129,9 +129,9 @@ test('a ticket is extended to three days in each hour in which its stream is rea
   } as unknown as PluginSpace
   const tickets = new Tickets(space, clock)
   const { ticket } = await tickets.issue('sk_one')
-  const { stillRead } = await tickets.admit(ticket, 'all')
+  const { renewIfDue } = await tickets.admit(ticket, 'all')
   for (let minutes = 0; minutes < 150; minutes++) {
-    stillRead()
+    renewIfDue()
     clock.nowMs += 60_000
   }
   assert.deepEqual(ttls, [259_200, 259_200, 259_200], 'at its first stream, and after each hour')

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { ChangeBatch, ChangeReading } from '../../../core/plugin.ts'
 import { OpenWatches } from '../../../plugins/event-stream/open-watches.ts'
 import { selectionOf } from '../../../plugins/event-stream/selection.ts'
-import { SnapshotTurns } from '../../../plugins/event-stream/snapshot.ts'
+import { SnapshotLimiter } from '../../../plugins/event-stream/snapshot.ts'
 import { type Beginning, WatchStream } from '../../../plugins/event-stream/watch-stream.ts'
 import { ManualClock } from '../../runtime/storage/fixtures.ts'
 
@@ -64,7 +64,7 @@ function streamOf(keyOf: (revision: number) => string): WatchStream {
       changes,
       clock,
       contact: { leaderlessMs: 0 } as never,
-      turns: new SnapshotTurns(),
+      limiter: new SnapshotLimiter(),
       open: new OpenWatches({ changes, clock, log: undefined as never, maxPerCaller: 1 }),
     },
     selected: selectionOf({ pattern: '*mine' }),

@@ -109,7 +109,7 @@ test('an empty selection, or one that is wider than intended, is refused, and th
     { selections: [{ name, types: ['del'] }] },
     /selections\[0\]\.types: found "del", expected some/,
   )
-  await refused({ selections: [{ name }], prefix: 'a' }, /prefix: found it together with selections/)
+  await refused({ selections: [{ name }], prefix: 'a' }, /prefix: found a value next to selections/)
 })
 
 test('each prefix of a selection needs a permission', async (t) => {

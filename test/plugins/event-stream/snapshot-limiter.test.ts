@@ -4,22 +4,22 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SnapshotTurns } from '../../../plugins/event-stream/snapshot.ts'
+import { SnapshotLimiter } from '../../../plugins/event-stream/snapshot.ts'
 import { memoryNode } from '../../support/node.ts'
 
 const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 test('four snapshots are read at a time, the earliest first', async () => {
-  const turns = new SnapshotTurns()
+  const limiter = new SnapshotLimiter()
   const ends: (() => void)[] = []
   const order: string[] = []
-  const page = (snapshot: number, name: string, inTurn: ReturnType<SnapshotTurns['begin']>): void =>
-    void inTurn(() => {
+  const page = (snapshot: number, name: string, limited: ReturnType<SnapshotLimiter['begin']>): void =>
+    void limited(() => {
       order.push(`${snapshot} ${name}`)
       return new Promise<void>((resolve) => ends.push(resolve))
     })
-  const snapshots = Array.from({ length: 7 }, () => turns.begin())
-  for (const [at, inTurn] of snapshots.entries()) page(at, 'first', inTurn)
+  const snapshots = Array.from({ length: 7 }, () => limiter.begin())
+  for (const [at, limited] of snapshots.entries()) page(at, 'first', limited)
   assert.deepEqual(order, ['0 first', '1 first', '2 first', '3 first'])
   ends[0]!()
   await settled()

@@ -4,7 +4,7 @@ import { type IncomingMessage, createServer, request } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import { type TestContext, suite, test } from 'node:test'
 
-import { isUploadInTime, uploadOf } from '../../../plugins/http/server/uploads.ts'
+import { isTimeoutOfUpload, uploadOf } from '../../../plugins/http/server/uploads.ts'
 import { ManualClock } from '../../core/host/host-fixture.ts'
 
 const reply = { removeHeader() {} }
@@ -29,7 +29,7 @@ async function uploading(t: TestContext, clock: ManualClock) {
     )
   })
   server.on('clientError', (error, socket) => {
-    if (isUploadInTime(error, socket as Socket)) late.resolve()
+    if (isTimeoutOfUpload(error, socket as Socket)) late.resolve()
     else socket.destroy()
   })
   await new Promise<void>((resolve) => void server.listen(0, '127.0.0.1', resolve))

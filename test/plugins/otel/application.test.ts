@@ -163,11 +163,11 @@ test('a request has failed if the server is at fault, or has sent no response', 
     tracer,
     conventionsFor('none'),
     { name: 'n1' },
-    { takes: () => true },
+    { shouldRecord: () => true },
   )
   for (const status of [200, 404, 503, undefined]) {
     const route = `/${status}`
-    requests.follow({ method: 'GET', route, scheme: 'http', headers: {} } as RequestStart)!.ended(status)
+    requests.startSpan({ method: 'GET', route, scheme: 'http', headers: {} } as RequestStart)!.ended(status)
   }
   assert.deepEqual(
     exporter.getFinishedSpans().map(({ name, status }) => [name, status.code]),

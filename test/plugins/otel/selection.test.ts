@@ -19,7 +19,7 @@ function wait(ms: number) {
 
 const takenOf = (selection: TraceSelection, calls: number): number => {
   let taken = 0
-  for (let i = 0; i < calls; i++) if (selection.takes()) taken++
+  for (let i = 0; i < calls; i++) if (selection.shouldRecord()) taken++
   return taken
 }
 

@@ -219,9 +219,9 @@ test('attributes of older conventions are added if the variable requests them', 
   const namesOf = (optIn?: string) => {
     const conventions = conventionsFor('none', optIn)
     return Object.keys({
-      ...conventions.ofCall(call),
-      ...conventions.ofRequest(request),
-      ...conventions.ofAnswer(200),
+      ...conventions.callAttributes(call),
+      ...conventions.requestAttributes(request),
+      ...conventions.responseAttributes(200),
     })
   }
   const now = namesOf()

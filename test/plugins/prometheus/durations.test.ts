@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Recent } from '../../../plugins/prometheus/recent.ts'
+import { RecentQuantiles } from '../../../plugins/prometheus/recent.ts'
 import { BOUNDS, ENDS, middleOf, slotOf, SLOTS, Timings } from '../../../plugins/prometheus/timings.ts'
 
 test('a duration is counted in the bucket whose bound it does not exceed, to the microsecond', () => {
@@ -33,16 +33,16 @@ test('slots have no gaps between them, and are within 2 % of the durations that 
 
 test('quantiles cover the current window and the one before it', () => {
   const timings = new Timings()
-  const recent = new Recent([timings])
+  const recent = new RecentQuantiles([timings])
   const medianMs = (): number => recent.quantiles(timings)[0]![1]
   assert.ok(Number.isNaN(medianMs()))
   for (let i = 0; i < 10; i++) timings.observe(100)
-  recent.turn()
+  recent.rotate()
   for (let i = 0; i < 5; i++) timings.observe(1)
   assert.ok(Math.abs(medianMs() - 100) < 2)
-  recent.turn()
+  recent.rotate()
   assert.ok(Math.abs(medianMs() - 1) < 0.02)
-  recent.turn()
+  recent.rotate()
   assert.ok(Number.isNaN(medianMs()))
   assert.deepEqual([timings.total, timings.sumMs], [15, 1005])
 })

@@ -17,7 +17,7 @@ test('an idle process has under 2 ms; a block is shown at once, and no longer af
   await until('the median is low', () => {
     const median = quantile(0.5)
     // Other processes have delayed this one: what comes next is measured anew.
-    if (median >= 0.002) delay.turn()
+    if (median >= 0.002) delay.rotate()
     return median > 0 && median < 0.002
   })
 
@@ -25,9 +25,9 @@ test('an idle process has under 2 ms; a block is shown at once, and no longer af
   await until('the stall is measured', () => quantile(1) > 0.28)
   const later = monitorEventLoopDelay({ resolution: 10 })
   later.enable()
-  delay.turn()
+  delay.rotate()
   assert.ok(quantile(1) > 0.28, 'a second scraper sees it, too')
-  delay.turn()
+  delay.rotate()
   await sleep(30)
   later.disable()
   // Other processes may have delayed this one for as long since then.

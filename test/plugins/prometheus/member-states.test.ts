@@ -30,7 +30,7 @@ const self = figure('n1/a', { isSelf: true, isConnected: null, roundTripMs: null
 test('the clock of a member is compared at the time of its response, half a round trip ago', () => {
   const now = figures([self, figure('n2/b')])
   const states = new MemberStates({ figures: () => now })
-  states.take([answer('n1/a', 0, 100, 1_000_000), answer('n2/b', 3, 97, 1_005_010)])
+  states.update([answer('n1/a', 0, 100, 1_000_000), answer('n2/b', 3, 97, 1_005_010)])
   const [own, other] = states.metrics(now)
   assert.deepEqual([own!.clockSkewMs, other!.clockSkewMs], [0, 5000])
   assert.deepEqual([own!.lagEntries, other!.lagEntries], [0, 3])
@@ -39,8 +39,8 @@ test('the clock of a member is compared at the time of its response, half a roun
 test('the lag of a member that does not respond grows with the log', () => {
   const now = figures([self, figure('n2/b')])
   const states = new MemberStates({ figures: () => now })
-  states.take([answer('n1/a', 0, 100, 0), answer('n2/b', 0, 100, 0)])
-  states.take([answer('n1/a', 0, 100, 0), silent('n2/b')])
+  states.update([answer('n1/a', 0, 100, 0), answer('n2/b', 0, 100, 0)])
+  states.update([answer('n1/a', 0, 100, 0), silent('n2/b')])
   const later = states.metrics(figures([self, figure('n2/b')], 150))
   assert.deepEqual([later[1]!.isReachable, later[1]!.lagEntries], [false, 50])
 })
@@ -48,9 +48,9 @@ test('the lag of a member that does not respond grows with the log', () => {
 test('a member without a connection keeps the last round trip that was measured', () => {
   let now = figures([self, figure('n2/b')])
   const states = new MemberStates({ figures: () => now })
-  states.take([answer('n1/a', 0, 100, 0), answer('n2/b', 0, 100, 0)])
+  states.update([answer('n1/a', 0, 100, 0), answer('n2/b', 0, 100, 0)])
   now = figures([self, figure('n2/b', { isConnected: false, roundTripMs: null })])
-  states.take([answer('n1/a', 0, 100, 0), silent('n2/b')])
+  states.update([answer('n1/a', 0, 100, 0), silent('n2/b')])
   assert.deepEqual(
     states.metrics(now).map(({ roundTripMs }) => roundTripMs),
     [0, 20],
@@ -60,7 +60,7 @@ test('a member without a connection keeps the last round trip that was measured'
 test('a member that joined after the last reports is reachable if it is connected', () => {
   const now = figures([self, figure('n2/b'), figure('n3/c', { isConnected: false })])
   const states = new MemberStates({ figures: () => now })
-  states.take([answer('n1/a', 0, 100, 0)])
+  states.update([answer('n1/a', 0, 100, 0)])
   assert.deepEqual(
     states.metrics(now).map(({ isReachable }) => isReachable),
     [true, true, false],

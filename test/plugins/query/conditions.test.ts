@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
-import { memberAt, namesIn } from '../../../plugins/query/values.ts'
+import { fieldAt, namesIn } from '../../../plugins/query/values.ts'
 import { type Filter, readFilter } from '../../../plugins/query/where.ts'
 import { memoryNode } from '../../support/node.ts'
 
@@ -106,7 +106,7 @@ test('values are not converted between types, and each type has its own order', 
 
 test('a path leads through objects and arrays, only to their own members', () => {
   const value = { a: [{ b: 1 }], 'report.txt': 2, length: 3, date: new Date(0), map: new Map([['x', 1]]) }
-  const at = (path: string | string[]): unknown => memberAt(value, namesIn(path, 'path'))
+  const at = (path: string | string[]): unknown => fieldAt(value, namesIn(path, 'path'))
   assert.deepEqual(['a.0.b', ['report.txt'], 'length'].map(at), [1, 2, 3])
   assert.equal(at([]), value)
   const missing = [
@@ -135,7 +135,7 @@ describe('invalid conditions are refused', () => {
     [{ path: 'a' }, /^where: found only `path`, expected also an operator: eq, ne/],
     [{ path: 'a', equals: 1 }, /^where: found "equals", expected path and one of eq, ne/],
     [{ path: 'a..b', eq: 1 }, /^where\.path: found "a\.\.b", expected names/],
-    [{ path: ['a', 1], eq: 1 }, /^where\.path: found a list/],
+    [{ path: ['a', 1], eq: 1 }, /^where\.path: found an array/],
     [
       {
         or: [
@@ -156,7 +156,7 @@ describe('invalid conditions are refused', () => {
     [{ path: 'a', startsWith: 5 }, /^where\.startsWith: found 5, expected text/],
     [{ path: 'a', exists: 'no' }, /^where\.exists: found "no", expected true or false/],
     [{ and: [] }, /^where\.and: found an empty list, expected at least one condition/],
-    [{ not: [] }, /^where\.not: found an empty list/],
+    [{ not: [] }, /^where\.not: found an array/],
     [{ or: Array.from({ length: 1000 }, () => ({ path: 'a', eq: 1 })) }, /at most 1000 conditions/],
     [
       Array.from({ length: 40 }).reduce((inner: object) => ({ not: inner }), { path: 'a', eq: 1 }),

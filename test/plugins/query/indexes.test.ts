@@ -146,13 +146,13 @@ test('creating the same index again succeeds; another one with its name fails, s
 test('an invalid index is refused, and the error names the field', async (t) => {
   const db = await memoryNode(t, on)
   const cases: readonly (readonly [object, RegExp])[] = [
-    [{ name: 'a' }, /path: found neither `path` nor `paths`, expected the member/],
+    [{ name: 'a' }, /path: found neither `path` nor `paths`, expected the field/],
     [{ name: 'a', path: 'a', paths: ['b'] }, /path: found both `path` and `paths`, expected/],
     [{ name: 'a', path: 'a..b' }, /path: found "a\.\.b", expected names separated by dots/],
-    [{ name: 'a', paths: [] }, /paths: found an empty list, expected 1 to 8 paths/],
+    [{ name: 'a', paths: [] }, /paths: found 0 paths, expected 1 to 8 paths/],
     [{ name: 'a', paths: ['a', ['a']] }, /paths\[1\].*a path that is not in the list yet/],
     [{ name: 'a', paths: ['a', 'b'], multi: true }, /multi: found true, expected false with several paths/],
-    [{ name: 'a'.repeat(101), path: 'a' }, /name: found a long text, expected 1 to 100 characters/],
+    [{ name: 'a'.repeat(101), path: 'a' }, /name: found 101 characters, expected 1 to 100 characters/],
     [{ name: 'a', path: 'a', uniqe: true }, /uniqe/],
   ]
   for (const [index, message] of cases) {

@@ -218,7 +218,7 @@ describe('a selection never becomes wider by mistake', () => {
     ],
     [{ prefix: 'n/', where: () => undefined }, /^where, for the key "n\/0000": found undefined/],
     [{ prefix: 'n/', all: true }, /^all: found true/],
-    [{ range: ['n/'] }, /^range: found a list, expected two keys/],
+    [{ range: ['n/'] }, /^range: found an array, expected two keys/],
     [{ pattern: '' }, /^pattern: found ""/],
     [{ pattern: '(?=n)' }, /^pattern: found "\(\?=n\)", expected an RE2 pattern/],
     [{ pattern: '(a{30}){30}' }, /expected a simpler pattern: this one has \d+ steps, the maximum is 600/],
