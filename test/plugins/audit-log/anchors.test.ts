@@ -21,7 +21,7 @@ interface Report {
 
 const reportOf = async (db: Concord): Promise<Report> => (await db.status()).reports['audit-log'] as Report
 
-test('a log that was truncated at the end of a line is detected at the next start, until an operator accepts it', async (t) => {
+test('truncation is reported at each start until accepted', async (t) => {
   const dir = await temporary(t)
   const options = { anchorMs: 10, plainKeys: true }
   const { db, log } = await reopened(t, dir, options)
@@ -83,7 +83,7 @@ test('a restore does not change the anchor, and the log is still intact', async 
   assert.equal((await again.db.audit.verify()).result, 'intact')
 })
 
-test('a log that is truncated while the node writes it is detected before the next anchor', async (t) => {
+test('truncation of the open log blocks the next anchor', async (t) => {
   const { db, log } = await reopened(t, await temporary(t), { anchorMs: 10, plainKeys: true })
   await db.put('a', 1)
   const { head } = await db.audit.verify()
@@ -95,7 +95,7 @@ test('a log that is truncated while the node writes it is detected before the ne
   assert.equal((await db.audit.verify()).result, 'altered')
 })
 
-test('a node that closes while it reads its anchor does not try again', async () => {
+test('closing cancels the retry of an anchor read', async () => {
   const ctx = {
     node: { id: 'n1' },
     space: { get: () => Promise.reject(new Error('stopped')) },

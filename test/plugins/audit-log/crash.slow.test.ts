@@ -52,7 +52,7 @@ for (const sync of ['answers', 'interval'] as const) {
   })
 }
 
-test('a process may exit while the log of a node without a disk is being written', async (t) => {
+test('an in-memory node may exit while writing its log', async (t) => {
   const program = fileURLToPath(new URL('exits-while-writing.ts', import.meta.url))
   const env = { ...process.env, TMPDIR: await temporary(t) }
   const { status, stderr } = spawnSync(process.execPath, [program], { env, encoding: 'utf8' })

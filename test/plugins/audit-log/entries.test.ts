@@ -281,7 +281,7 @@ describe('entries', () => {
     assert.deepEqual(await all(db.audit.query({ user: 'token:none' })), [])
   })
 
-  test('do not reveal persons after the key of the pseudonyms is destroyed, and can still be verified', async (t) => {
+  test('stay verifiable but anonymous without the pseudonym key', async (t) => {
     const { db, dir, log } = await audited(t)
     await db.put('users/zoe@example.com', 1)
     await db.close()

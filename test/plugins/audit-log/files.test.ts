@@ -25,7 +25,7 @@ const logsIn = async (dir: string): Promise<string[]> =>
   (await readdir(dir)).filter((name) => name.endsWith('.jsonl')).sort()
 
 describe('the files of the log', () => {
-  test('have the date of their entries in their names, in UTC, and are never renamed', async (t) => {
+  test('are named by UTC date and never renamed', async (t) => {
     const dir = await temporary(t)
     const writer = writerFor(dir)
     const midnight = NOON + DAY_MS / 2
@@ -109,7 +109,7 @@ describe('the files of the log', () => {
     assert.ok(forth.every(({ line }) => text.includes(line)))
   })
 
-  test('contain a batch completely or not at all when the disk is full, and get it later', async (t) => {
+  test('get a batch atomically, and later if the disk is full', async (t) => {
     const dir = await temporary(t)
     let left = Infinity
     const write = ((fd: number, bytes: Buffer, at: number, length: number): number => {
@@ -133,7 +133,7 @@ describe('the files of the log', () => {
     writer.close()
   })
 
-  test('contain no part of a batch after a disk error, even if it cannot be removed at first', async (t) => {
+  test('keep no torn batch, even if truncation fails at first', async (t) => {
     const dir = await temporary(t)
     let isBroken = false
     const write = ((fd: number, bytes: Buffer, at: number, length: number): number => {
@@ -163,7 +163,7 @@ describe('the files of the log', () => {
     assert.deepEqual([result, entries], ['intact', 5])
   })
 
-  test('that another process also writes to are left to it, and the error says what to do', async (t) => {
+  test('are abandoned with advice when another process writes to them', async (t) => {
     const dir = await temporary(t)
     const writer = writerFor(dir)
     writer.append(puts(['a']))
@@ -254,7 +254,7 @@ describe('the files of the log', () => {
     for (const [at, key] of keys.entries()) assert.equal(pseudonyms.of(key), first[at])
   })
 
-  test('that were moved or removed are not written to any more, and the log continues in new ones', async (t) => {
+  test('are replaced by new ones after a move or removal', async (t) => {
     const dir = join(await temporary(t), 'log')
     const writer = writerFor(dir, { plainKeys: false })
     writer.append(puts(['a']))
@@ -332,7 +332,7 @@ describe('the files of the log', () => {
     assert.deepEqual(await syncsAt(0), [0, 1], 'with the closing of the file')
   })
 
-  test('leave the processor to the node from time to time, unless too many of them wait', async (t) => {
+  test('are written with pauses unless the writer is behind', async (t) => {
     const dir = await temporary(t)
     const start = { dir, node: 'n1', rotateBytes: 1e9, retentionDays: 90, plainKeys: true, key: undefined }
     let pauses = 0
@@ -349,7 +349,7 @@ describe('the files of the log', () => {
     handler.handle({ kind: 'close', id: 3 })
   })
 
-  test('are removed even if there is no space to log that first, because that frees space', async (t) => {
+  test('are removed on a full disk before the removal is logged', async (t) => {
     const dir = await temporary(t)
     const old = join(dir, 'audit_2026-01-31.jsonl')
     const later = NOON + 91 * DAY_MS
@@ -373,7 +373,7 @@ describe('the files of the log', () => {
     writer.close()
   })
 
-  test('are removed when they are too old, oldest first, after an entry about it', async (t) => {
+  test('expire oldest first, after an entry records it', async (t) => {
     const dir = await temporary(t)
     const writer = writerFor(dir, { retentionDays: 2 })
     for (const day of [0, 1, 2, 3]) writer.append(puts([`day ${day}`], NOON + day * DAY_MS))
@@ -387,7 +387,7 @@ describe('the files of the log', () => {
   })
 })
 
-test('a time without an offset is UTC, whatever the time zone of the node', async (t) => {
+test('a time without an offset is UTC', async (t) => {
   const zone = process.env['TZ']
   t.after(() => (zone === undefined ? delete process.env['TZ'] : (process.env['TZ'] = zone)))
   process.env['TZ'] = 'Asia/Tokyo'
@@ -418,7 +418,7 @@ test('a row for a spreadsheet contains no formula, and numbers are unchanged', (
   assert.equal(cells.split('\n').length, 2)
 })
 
-test('a spreadsheet converts no text to a number or a date, and shows all characters', () => {
+test('CSV prevents number and date conversion in spreadsheets', () => {
   const keyIn = (key: string): string => csvOf({ key } as unknown as AuditEntry).replace(/^,*|[,\r\n]*$/g, '')
   // Gnumeric and Excel convert each of these.
   const converted =

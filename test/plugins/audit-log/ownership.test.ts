@@ -161,7 +161,7 @@ suite('the writer', () => {
     assert.equal(after.get('audit_2026-01-30.jsonl'), before.get('audit_2026-01-30.jsonl')!)
   })
 
-  test('removes its files from before a change of the node id, and from before a gap', async (t) => {
+  test('removes own files across node id changes and gaps', async (t) => {
     const dir = await temporary(t)
     for (const [day, node] of ['old', 'old', 'old', 'new'].entries()) {
       const writer = writerFor(dir, { node, nowMs: NOON + day * DAY_MS })
@@ -178,7 +178,7 @@ suite('the writer', () => {
     writer.close()
   })
 
-  test('removes the files in which a second start of the node, without a lock, has forked the chain', async (t) => {
+  test('removes files of a chain forked by an unlocked start', async (t) => {
     const dir = await temporary(t)
     const writer = writerFor(dir, { retentionDays: 1 })
     const startAgain = (nowMs: number): void => {
@@ -223,7 +223,7 @@ suite('the writer', () => {
     writer.close()
   })
 
-  test('writes neither to a directory that is not locked, nor into another log', POSIX, async (t) => {
+  test('never writes to an unlocked directory or another log', POSIX, async (t) => {
     const dir = join(await temporary(t), 'log')
     fs.mkdirSync(dir)
     const writer = writerFor(dir, { lock: lockOf(dir), plainKeys: false })
@@ -248,7 +248,7 @@ suite('a node', { ...POSIX, concurrency: true }, () => {
   const reportOf = async (db: Concord) =>
     (await db.status()).reports['audit-log'] as { trouble: string | null; lost: number }
 
-  test('is the only writer: a second start on its data or its log is refused', async (t) => {
+  test('refuses a second start on its data or log', async (t) => {
     const { db, dir, log } = await audited(t)
     await db.put('a', 1)
     assert.equal((await rejection(reopened(t, dir))).code, 'DIRECTORY_LOCKED')
@@ -264,7 +264,7 @@ suite('a node', { ...POSIX, concurrency: true }, () => {
     await reopened(t, other, { dir: log })
   })
 
-  test('reports the loss of its log while idle, refuses writes meanwhile, and continues', async (t) => {
+  test('detects a lost log while idle, refuses writes, and recovers', async (t) => {
     const config = { plugins: { prometheus: { listen: false } } } as const
     const { db, log } = await audited(t, { failClosed: true, plainKeys: true }, config)
     await db.put('a', 1)

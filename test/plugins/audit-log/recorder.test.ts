@@ -60,7 +60,7 @@ test('entries that the full queue refuses leave nothing in memory', () => {
   )
 })
 
-test('the number of lost entries is not lost itself if waiting calls fill the queue again', () => {
+test('the loss count survives a queue that fills again', () => {
   const { recorder, queue, losses, waiting, entries } = recording()
   losses.add(7)
   waiting.push(call('put', 'a'))
@@ -94,7 +94,7 @@ test('a batch that becomes full while calls wait loses none of them', () => {
   )
 })
 
-test('long lists of keys do not wait together: a batch exceeds its maximum size by one entry at most', () => {
+test('a batch exceeds its size limit by one entry at most', () => {
   const { recorder, sent, entries } = recording()
   const keys = Array.from({ length: 1024 }, (_, at) => `${at}`.padEnd(512, 'k'))
   for (let n = 0; n < 100; n++) recorder.finished({ ...call(n % 2 === 0 ? 'putMany' : 'acme.take'), keys })
@@ -104,7 +104,7 @@ test('long lists of keys do not wait together: a batch exceeds its maximum size 
   assert.ok(largest < 2 * 1024 * 1024, `${largest} bytes`)
 })
 
-test('the time of an entry is when the call ended, however late it is recorded', () => {
+test('an entry has the end time of its call', () => {
   const { recorder, clock, entries } = recording()
   const end = (endedMs: number): void => recorder.finished(call('put', 'a', endedMs))
   clock.nowMs = 5000

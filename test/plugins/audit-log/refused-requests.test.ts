@@ -13,7 +13,7 @@ import { audited, entriesOf, filesOf, inWords } from './log.ts'
 const CANARY = 'canary-93d1'
 const KEY = `/api/v1/kv/${CANARY}`
 
-test('a request that its route refuses has an entry and counts as an error, once', async (t) => {
+test('a refused request is logged and counted once', async (t) => {
   const plugins = { auth: true, http: { port: 0, bodyBytes: 1024 }, prometheus: { listen: false } } as const
   const { db, log } = await audited(t, { plainKeys: true }, { plugins })
   const { token, id } = await db.plugin('auth').bootstrap()
@@ -63,7 +63,7 @@ test('a request that its route refuses has an entry and counts as an error, once
     assert.equal(valueOf(metrics, 'concord_request_errors_total', { code, type: 'client' }), count, code)
 })
 
-test('of many refusals in a second the first have their own entries, and the others share one', () => {
+test('refusals above the rate limit share one entry', () => {
   const clock = new ManualClock()
   const entries: string[] = []
   const add = ({ operation }: Kind, _keys: unknown, extra?: { readonly metadata?: string | undefined }) =>

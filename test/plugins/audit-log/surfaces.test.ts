@@ -56,7 +56,7 @@ const CONDITIONAL: readonly ((db: Store) => Promise<unknown>)[] = [
   (db) => db.deleteIf('k', { condition: () => true }),
 ]
 
-test('an entry has the name of the operation that was called, wherever its condition is evaluated', async (t) => {
+test('conditional writes are logged under the called operation', async (t) => {
   const { db, dir } = await audited(t, { plainKeys: true }, { plugins: { http: { port: 0 } } })
   const { url } = db.plugin('http')
   const clients = await Promise.all([connect(`${dir}/data`), connect(url!)])
@@ -87,7 +87,7 @@ test('an entry has the name of the operation that was called, wherever its condi
   ])
 })
 
-test('a verb that a plugin implements itself has the entry of the operation', async (t) => {
+test('a custom plugin command is logged as its operation', async (t) => {
   const { db, dir } = await audited(t, { plainKeys: true }, { plugins: { backup: true } })
   await db.put('k', 1)
   const run = commands(t, dir)
@@ -156,7 +156,7 @@ test('entries have the trace of their call', async (t) => {
   ])
 })
 
-test('a download or an upload of a backup has an entry, over HTTP and through a client', async (t) => {
+test('backup transfers are logged over HTTP and connect()', async (t) => {
   const config = { plugins: { auth: true, backup: true, http: { port: 0 } } } as const
   const { db, dir } = await audited(t, { plainKeys: true }, config)
   const { token, id } = await db.plugin('auth').bootstrap()
@@ -191,7 +191,7 @@ test('a download or an upload of a backup has an entry, over HTTP and through a 
   ])
 })
 
-test('calls of the backup service by the application have the entries of the operations', async (t) => {
+test('backup service calls are logged as their operations', async (t) => {
   const { db } = await audited(t, {}, { plugins: { backup: true } })
   const service = db.plugin('backup')
   const caller = { signal: new AbortController().signal, actor: 'zoe' }

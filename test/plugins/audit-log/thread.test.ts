@@ -81,7 +81,7 @@ describe('a thread that ends', () => {
     assert.equal((await db.audit.verify()).result, 'intact')
   })
 
-  test('loses no entries: the next one writes those that are not on disk yet, once', async (t) => {
+  test('is replaced without losing or repeating entries', async (t) => {
     const { db } = await audited(t, { plainKeys: true })
     let made = 0
     for (let round = 0; round < 3; round++) {
@@ -149,7 +149,7 @@ test('the thread gets the entries as they were recorded', () => {
 })
 
 describe('the next thread', () => {
-  test('starts after a growing delay, and gets the waiting entries only after a successful attempt', async () => {
+  test('restarts with backoff, and gets entries after a successful check', async () => {
     const { clock, threads, given, writer, last } = lasting()
     assert.deepEqual(last().ids, [], 'a node that does not start leaves the log alone')
     writer.post({ kind: 'check', id: 1 })
@@ -177,7 +177,7 @@ describe('the next thread', () => {
     assert.deepEqual(last().ids, [0, 3], 'what is left is written before the node ends')
   })
 
-  test('gets the unwritten entries of the last one, but not those over which two threads have ended', async () => {
+  test('inherits unwritten entries, unless two threads died on them', async () => {
     const { clock, heard, given, writer, last } = lasting()
     given.seq = 7
     writer.post(entries(1, 5))

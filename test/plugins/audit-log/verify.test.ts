@@ -127,7 +127,7 @@ describe('verify', () => {
     assert.deepEqual((await verify(dir, [])).problems, [{ kind: 'altered', file: SECOND, line: 2, seq: 7 }])
   })
 
-  test('distinguishes an entry that a crash has cut from an altered one; the next start continues the log', async (t) => {
+  test('tells a torn entry from an altered one; a restart continues', async (t) => {
     const dir = await threeFiles(t)
     const { length } = await readFile(join(dir, THIRD))
     await truncate(join(dir, THIRD), length - 30)
@@ -155,7 +155,7 @@ describe('verify', () => {
     assert.deepEqual(await found(dir, [OTHER, KEY]), ['altered', 'unsigned 11'])
   })
 
-  test('accepts neither a replaced key nor a log without signatures when it knows which key signs', async (t) => {
+  test('rejects old keys and missing signatures given the key record', async (t) => {
     const [old, current] = [KEY, OTHER].map((key) => new Digest(key).keyId!) as [string, string]
     const keyUses = [
       { keyId: old, from: 1 },
@@ -213,7 +213,7 @@ describe('verify', () => {
     assert.deepEqual(await found(dir), ['altered', 'missing 1-14'])
   })
 
-  test('detects a log that was rewritten completely, or truncated at the end of a line, by a head that is kept elsewhere', async (t) => {
+  test('detects a rewrite or truncation given an external head', async (t) => {
     const dir = await threeFiles(t)
     const { head } = await verify(dir, [])
     // An older head, which a restore of the store may bring back, is also in the log.
@@ -240,7 +240,7 @@ describe('verify', () => {
     assert.deepEqual(await found(dir, ['the key of the released files']), ['altered', 'unknown-version -'])
   })
 
-  test('relies on a hash that any tool can check: SHA-256 of the line up to the hash', () => {
+  test('uses plain SHA-256 of the line up to its hash', () => {
     const [covered, hash] = lineAfter(START, '"operation":"é"').split(',"hash":"')
     assert.equal(createHash('sha256').update(covered!).digest('hex'), hash!.slice(0, 64))
   })

@@ -48,7 +48,7 @@ async function blocked(t: TestContext, options: object = {}, config: Config = {}
 }
 
 describe('a log that cannot be written', () => {
-  test('is reported at the start, to every member, and delays no call; later it is complete', async (t) => {
+  test('is reported to all members, delays no call, and catches up', async (t) => {
     const { db, log } = await blocked(t)
     await db.put('a', 1)
     const { trouble } = await reportOf(db)
@@ -83,7 +83,7 @@ describe('a log that cannot be written', () => {
     await until('the gauge is 0', async () => (await gauge()) === '0')
   })
 
-  test('has a gap when the node ends meanwhile, which the next run logs once', async (t) => {
+  test('has a gap after a crash, which the next run logs once', async (t) => {
     const { db, log } = await blocked(t)
     const dir = dirname(log)
     await db.put('a', 1)
@@ -122,7 +122,7 @@ describe('a log that cannot be written', () => {
     }
   })
 
-  test('loses entries beyond its queue, counts them, and logs their number when there is space again', async (t) => {
+  test('drops entries beyond its queue, and logs the count later', async (t) => {
     const lines: string[] = []
     const dir = await temporary(t)
     const log = join(dir, 'log')
@@ -147,7 +147,7 @@ describe('a log that cannot be written', () => {
     assert.equal((await db.audit.verify()).result, 'intact')
   })
 
-  test('refuses writes if the config says so, but nothing that helps to repair it', async (t) => {
+  test('refuses writes with failClosed, but allows repairs', async (t) => {
     const { db, log } = await blocked(t, { failClosed: true }, { plugins: { query: true } })
     const error = await rejection(db.put('a', 1))
     assert.equal(error.code, 'NOT_READY')

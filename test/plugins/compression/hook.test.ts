@@ -70,7 +70,7 @@ test('the first tap that returns a compressor is used, synchronous or not', asyn
   ])
 })
 
-test('a compressor that throws, rejects or returns a larger value leaves the value unchanged', async (t) => {
+test('a failing or inflating compressor leaves the value unchanged', async (t) => {
   const ways: ValueCompressor['compress'][] = [
     () => {
       throw new Error('at once')
@@ -92,7 +92,7 @@ test('a compressor that throws, rejects or returns a larger value leaves the val
   }
 })
 
-test('a tap that throws, or returns something else, refuses the call, and the error names the plugin', async (t) => {
+test('a faulty tap fails the call and names its plugin', async (t) => {
   const taps: readonly unknown[] = [
     () => {
       throw new Error('no')

@@ -26,7 +26,7 @@ async function all<T>(records: AsyncIterable<T>): Promise<T[]> {
   return found
 }
 
-test('values of every algorithm are read from the log and from a snapshot, by a node without the plugin', async (t) => {
+test('a node without the plugin reads all algorithms from log and snapshot', async (t) => {
   const dir = await temporary(t)
   for (const compression of ALGORITHMS) {
     const { bytes, config } = measured(compression)
@@ -45,7 +45,7 @@ test('values of every algorithm are read from the log and from a snapshot, by a 
   assert.deepEqual(plain.local.get('zstd/large'), LARGE)
 })
 
-test('conditions, indexes, unique ones too, and queries can use members of compressed values', async (t) => {
+test('conditions, indexes and queries see fields of compressed values', async (t) => {
   const { bytes, config } = measured(true, {
     plugins: { query: { indexes: [{ name: 'by-city', path: 'address.city' }] } },
   })

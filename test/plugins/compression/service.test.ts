@@ -27,7 +27,7 @@ describe('the service', () => {
     }
   })
 
-  test('does not change small values, numbers, and values that would not become smaller; `force` overrides only the size limit', async (t) => {
+  test('skips small, scalar and incompressible values; `force` lifts only the threshold', async (t) => {
     const compression = await service(t)
     const small = 'small '.repeat(20)
     assert.equal(await compression.compress(small), small)
@@ -114,7 +114,7 @@ describe('options', () => {
     assert.match(await refused({ threshold: 0 }), /compression\.threshold: expected at least 1 bytes/)
   })
 
-  test('without zstd in the runtime, the default is gzip, zstd is refused, and reading it fails with the required version', async () => {
+  test('without zstd, gzip is the default and zstd fails clearly', async () => {
     // In a process of its own, in which zlib lacks the functions that such a runtime does not have.
     const script = `
       import zlib from 'node:zlib'
@@ -149,7 +149,7 @@ describe('options', () => {
 })
 
 describe('threads', () => {
-  test('at most half of them, at most one less than the processors, and at least one', () => {
+  test('are half the pool, leave one processor free, and are at least one', () => {
     const sizes = [undefined, '', '1', '2', '8', '9', '0', 'x', '5000']
     assert.deepEqual(
       sizes.map((size) => threadsFor(size, 1024)),
@@ -161,7 +161,7 @@ describe('threads', () => {
     )
   })
 
-  test('jobs run in order, as many at a time as there are threads, also after one that fails', async () => {
+  test('jobs run in order within the limit, also after a failure', async () => {
     const share = new ThreadLimiter(2, 100)
     const jobs = Array.from({ length: 5 }, () => Promise.withResolvers<number>())
     const begun: number[] = []

@@ -147,7 +147,7 @@ describe('values are stored unchanged', () => {
 })
 
 describe('while a large value is being compressed', () => {
-  test('later writes to its key come after it, and those to other keys do not wait', async (t) => {
+  test('orders later writes to its key, and delays no other key', async (t) => {
     const db = await memoryNode(t, { plugins: { compression: true } })
     const calls = [
       db.put('a', LARGE),

@@ -36,7 +36,7 @@ test('a position is valid for every selection', async (t) => {
   await second.return?.()
 })
 
-test('a position that the store has never reached is refused, also if the caller may read only a part of the keys', async (t) => {
+test('a future revision is refused, also with partial read access', async (t) => {
   const db = await memoryNode(t, { plugins: { ...plugins, auth: true } })
   const auth = db.plugin('auth')
   await auth.bootstrap()

@@ -72,7 +72,7 @@ test('a watch that falls behind the kept changes continues with another snapshot
   assert.deepEqual(copy.state, await stateOf(db), 'what was deleted in the gap is gone')
 })
 
-test('the error COMPACTED says how to continue, which leads to the state of the store', async (t) => {
+test('following the advice in COMPACTED recovers the state', async (t) => {
   const db = await nodeWithLittle(t)
   const copy = new Copy()
   await db.put('old', 1)
@@ -102,7 +102,7 @@ test('the error COMPACTED says how to continue, which leads to the state of the 
   assert.deepEqual(copy.state, await stateOf(db))
 })
 
-test('a batch that exceeds the limit of a watch is replaced by a snapshot', async (t) => {
+test('an oversized batch is replaced by a snapshot', async (t) => {
   const db = await memoryNode(t, { plugins: { 'event-stream': true } })
   const copy = new Copy()
   const watch = db.watch({ snapshot: true, maxBatchBytes: 10_000 })
@@ -136,7 +136,7 @@ test('a batch that exceeds the limit of a watch is replaced by a snapshot', asyn
   await other.return?.()
 })
 
-test('a snapshot that is not read for minutes retains no old state, and begins again', async (t) => {
+test('an idle snapshot releases old state and restarts', async (t) => {
   const cluster = await testCluster({
     nodes: 1,
     config: { plugins: { 'event-stream': true }, limits: { batch: 500 } },

@@ -36,7 +36,7 @@ test('every batch has the cluster time at which its changes were committed', asy
   assert.ok(times[1]! <= times[2]! && times[2]! <= times[0]!, `found ${times.join(', ')}`)
 })
 
-test('changes that arrive after a heartbeat, before the next request, are delivered in order', async (t) => {
+test('changes right after a heartbeat arrive in order', async (t) => {
   const db = await memoryNode(t, { plugins })
   const watch = db.watch({ heartbeatMs: 100 })
   await watch.next()

@@ -22,7 +22,7 @@ const watching = (t: TestContext, options: object = true as never, http: object 
 const firstOf = ({ batches }: EventSourceClient): SentBatch =>
   batches.find(({ changes }) => changes.length > 0)!
 
-test('a message has the changes of one revision, which is its id, and a reconnect continues from there', async (t) => {
+test('the event id is the revision, and a reconnect resumes there', async (t) => {
   const { db, url } = await watching(t)
   const source = new EventSourceClient(t, `${url}/api/v1/watch?prefix=app/`)
   await until('the stream is open', () => source.marks.length === 1)
@@ -70,7 +70,7 @@ test('Last-Event-ID takes precedence over `after` and `snapshot` in the URL', as
   assert.deepEqual(source.keys, ['k4'])
 })
 
-test('a page that reconnects during a snapshot gets it again from the start', async (t) => {
+test('reconnecting during a snapshot restarts it', async (t) => {
   const { db, url } = await watching(t)
   const value = 'x'.repeat(4000)
   for (let i = 0; i < 2000; i += 100)
@@ -108,7 +108,7 @@ test('heartbeats have a name and no id, and an empty message advances the positi
   assert.ok(source.messages.every(({ type, hasId }) => hasId === (type === 'message')))
 })
 
-test('a permanent error is sent as an event, and the next connection ends the EventSource', async (t) => {
+test('a permanent error is an event, then 204 ends the EventSource', async (t) => {
   const { db, url } = await watching(t, { retainBytes: 65_536, retainMs: 0 })
   for (let i = 0; i < 40; i++) await db.put(`k${i % 4}`, `${i}`.padEnd(50_000, 'x'))
   for (const [query, type, code] of [
@@ -138,7 +138,7 @@ test('a permanent error is sent as an event, and the next connection ends the Ev
   await until('the snapshot ends', () => source.batches.some(({ snapshot }) => snapshot === 'end'))
 })
 
-test('at the limit, new streams are asked to return later, and open ones continue', async (t) => {
+test('at the limit, new streams retry and open ones continue', async (t) => {
   const { db, url } = await watching(t, true as never, { streams: 2 })
   const opened = [1, 2].map(() => new EventSourceClient(t, `${url}/api/v1/watch`))
   await until('all streams are open', () => opened.every(({ messages }) => messages.length > 0))
@@ -158,7 +158,7 @@ test('at the limit, new streams are asked to return later, and open ones continu
   await until('both sources get the key', () => late.keys.length === 1 && opened[1]!.keys.length === 1)
 })
 
-test('a node that is starting asks an EventSource to return, and refuses others with a status', async (t) => {
+test('a starting node tells an EventSource to retry, others 503', async (t) => {
   const found: unknown[] = []
   const early = definePlugin({
     name: 'early',
@@ -184,7 +184,7 @@ test('a node that is starting asks an EventSource to return, and refuses others 
   assert.deepEqual(others, [503, ''])
 })
 
-test('a node without a leader also counts as a break, and its heartbeats say how long it has been cut off', async (t) => {
+test('a leaderless node breaks the stream; heartbeats say for how long', async (t) => {
   const cluster = await localCluster(t, ['a', 'b', 'c'], {
     plugins: { http: { port: 0 }, 'event-stream': true },
   })
@@ -199,7 +199,7 @@ test('a node without a leader also counts as a break, and its heartbeats say how
   assert.ok(leaderless()[0]! > 0 && leaderless()[2]! > leaderless()[0]!)
 })
 
-test('a restart of the node is a break like any other: no gap, no repeat', async (t) => {
+test('a restart causes no gap and no repeat', async (t) => {
   const dir = await temporary(t)
   const start = (port: number): Promise<Concord> =>
     open({

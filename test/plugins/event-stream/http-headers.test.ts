@@ -15,7 +15,7 @@ const EVENTS = { accept: 'text/event-stream', origin: ORIGIN }
 
 const portOf = (server: { address(): unknown }): number => (server.address() as AddressInfo).port
 
-test('a stream has the CORS and rate headers of all routes, also when a client returns', async (t) => {
+test('streams have CORS and rate headers, also on reconnect', async (t) => {
   const options = { corsOrigins: [ORIGIN], rateLimit: 1000 }
   const { url } = await api(t, options, { plugins: { 'event-stream': true } })
   const namesOf = async (path: string, headers: Record<string, string>): Promise<string[]> => {

@@ -56,7 +56,7 @@ for (const order of ['the server first', 'the store first'] as const) {
   })
 }
 
-test('time limits of a call apply until its stream is open, and not to its lifetime', async (t) => {
+test('timeouts apply only until the stream opens', async (t) => {
   const { db, server, url } = await mounted(t)
   server.requestTimeout = 300
   const source = new EventSourceClient(t, `${url}/api/v1/watch?timeout_ms=300&heartbeatMs=100`)
@@ -69,7 +69,7 @@ test('time limits of a call apply until its stream is open, and not to its lifet
   assert.equal(source.connections.length, length)
 })
 
-test('the latency of a stream is the time to its first record, and is reported apart from its lifetime', async (t) => {
+test('stream latency is the time to the first record', async (t) => {
   const { url } = await mounted(t)
   const opened: TelemetryEvents['call.opened'][] = []
   const finished: TelemetryEvents['call.finished'][] = []
@@ -90,7 +90,7 @@ test('the latency of a stream is the time to its first record, and is reported a
   assert.ok(finished[0]!.durationMs > opened[0]!.durationMs + 400)
 })
 
-test('open streams do not count towards the limit of requests, and end with their clients', async (t) => {
+test('streams are exempt from the request limit, and end with their clients', async (t) => {
   const { db, url } = await api(t, { requests: 2 }, { plugins: { 'event-stream': true } })
   const sources = [1, 2, 3, 4].map(() => new EventSourceClient(t, `${url}/api/v1/watch`))
   await until('all streams are open', () => sources.every(({ marks }) => marks.length > 0))
@@ -101,7 +101,7 @@ test('open streams do not count towards the limit of requests, and end with thei
   await until('no watch is open', () => stats().watches === 0)
 })
 
-test('records that a client does not read are not created, and delay no writer', async (t) => {
+test('a slow client gets backpressure and delays no writer', async (t) => {
   const { db, url } = await mounted(t)
   const { hostname, port } = new URL(url)
   const socket = connect(Number(port), hostname)

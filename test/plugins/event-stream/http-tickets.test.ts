@@ -34,7 +34,7 @@ async function ticketOf(db: Concord, token: string): Promise<string> {
 const refusal = (source: EventSourceClient): string =>
   (source.named('refused')[0] as { readonly message: string }).message
 
-test('a ticket reopens its first stream, also after a restart, and opens no other', async (t) => {
+test('a ticket reopens only its first stream, across restarts', async (t) => {
   const dir = await temporary(t)
   let db = await start(t, dir)
   const { token } = await db.plugin('auth').bootstrap()
@@ -101,7 +101,7 @@ test('a ticket has the permissions of its token, and an invalid one is refused',
   assert.equal((await call('GET', '/api/v1/kv/app%2Fa', { headers: { 'x-api-key': ticket } })).status, 401)
 })
 
-test('pages with tickets of the same token are counted separately, and one ticket cannot open more streams than a client', async (t) => {
+test('the stream limit applies to each ticket separately', async (t) => {
   const { db, url } = await api(t, { streams: 1 }, { plugins: { auth: true, 'event-stream': true } })
   const { token } = await db.plugin('auth').bootstrap()
   const pageOf = (ticket: string): EventSourceClient =>
@@ -114,7 +114,7 @@ test('pages with tickets of the same token are counted separately, and one ticke
   assert.equal((again.named('bye')[0] as { readonly code: string }).code, 'RATE_LIMITED')
 })
 
-test('a ticket is extended to three days in each hour in which its stream is read', async () => {
+test('an open stream renews its ticket hourly for three days', async () => {
   const clock = new ManualClock()
   const ttls: unknown[] = []
   let value: unknown
@@ -137,7 +137,7 @@ test('a ticket is extended to three days in each hour in which its stream is rea
   assert.deepEqual(ttls, [259_200, 259_200, 259_200], 'at its first stream, and after each hour')
 })
 
-test('the number of tickets for one token is limited, without affecting other tokens', async () => {
+test('tickets are limited per token', async () => {
   let kept = 65_534
   let counted = 0
   const space = {
@@ -159,7 +159,7 @@ test('the number of tickets for one token is limited, without affecting other to
   await tickets.issue('sk_other')
 })
 
-test('neither a ticket nor its token is in the log or in the files of the node', async (t) => {
+test('tickets and tokens never reach logs or files', async (t) => {
   const dir = await temporary(t)
   let log = ''
   const db = await open({

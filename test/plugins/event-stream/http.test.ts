@@ -44,7 +44,7 @@ async function linesOf(t: TestContext, url: string, init: RequestInit = {}): Pro
   return [response, batches]
 }
 
-test('a request without a specific Accept gets lines of JSON, with GET and with POST', async (t) => {
+test('GET and POST default to JSON lines', async (t) => {
   const { db, url } = await watching(t)
   await db.putMany([
     { key: 'app/a', value: new Date(0) },
@@ -96,7 +96,7 @@ test('one stream can have several selections, as JSON in the query', async (t) =
   )
 })
 
-test('refusals of a watch have the same status as elsewhere, and the message names the field', async (t) => {
+test('watch errors have the usual status and name the field', async (t) => {
   const { db, call } = await watching(t, { retainBytes: 65_536, retainMs: 0 })
   for (let i = 0; i < 40; i++) await db.put(`k${i % 4}`, `${i}`.padEnd(50_000, 'x'))
   const cases: [query: string, status: number, message: RegExp][] = [
@@ -176,7 +176,7 @@ test('a long poll may begin with a snapshot, which is complete', async (t) => {
   assert.equal(keysOf(batches).length, 900)
 })
 
-test('a long poll ends before a snapshot that its watch had to begin', async () => {
+test('a long poll returns its changes before a snapshot begins', async () => {
   const batch = (revision: number, more: object = {}): WatchBatch => ({
     revision,
     clusterTime: 0,

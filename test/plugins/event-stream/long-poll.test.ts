@@ -8,7 +8,7 @@ interface Answer {
   readonly data: { readonly batches: readonly WatchBatch[]; readonly revision: number }
 }
 
-test('a batch that exceeds the limit of the watch is replaced by a snapshot, and the position advances', async (t) => {
+test('an oversized batch becomes a snapshot, and the position advances', async (t) => {
   const { db, call } = await api(t, {}, { plugins: { 'event-stream': true } })
   const { revision: before } = await db.put('before', 1)
   await db.putMany(Array.from({ length: 20 }, (_, i) => ({ key: `k${i}`, value: 'x'.repeat(1000) })))

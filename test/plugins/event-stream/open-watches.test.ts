@@ -11,7 +11,7 @@ import { ManualClock } from '../../runtime/storage/fixtures.ts'
 import { until } from '../../support/until.ts'
 import { config } from './store.ts'
 
-test('the number of watches of one caller is limited, and the refusal names the limit', async (t) => {
+test('watches are limited per caller; the error names the limit', async (t) => {
   const db = await memoryNode(t, { plugins: { 'event-stream': { watchesPerCaller: 3 } } })
   const watches = [db.watch({ prefix: 'a/' }), db.watch({ prefix: 'a/' }), db.watch()]
   for (const watch of watches) await watch.next()
@@ -46,7 +46,7 @@ test('each token has its own limit', async (t) => {
   for (const watch of watches) await watch.return?.()
 })
 
-test('the status of a node shows how much of the history remains for the slowest watch', async (t) => {
+test('status shows the history left for the slowest watch', async (t) => {
   const db = await open(config(await temporary(t), { retainBytes: 1_400_000, retainMs: 0 }))
   atEnd(t, () => db.close())
   const left = async (): Promise<number> => {
@@ -73,7 +73,7 @@ test('the status of a node shows how much of the history remains for the slowest
   for (const watch of [slow, fast]) await watch.return?.()
 })
 
-test('the log warns once when less than a fifth of the history remains for a watch', async () => {
+test('one warning is logged below 20% of history left', async () => {
   const clock = new ManualClock()
   const lines: object[] = []
   let left = 1
@@ -100,7 +100,7 @@ test('the log warns once when less than a fifth of the history remains for a wat
   assert.equal(lines.length, 2)
 })
 
-test('a watch that the application has dropped without closing it is no longer open', async (t) => {
+test('a garbage-collected watch is closed', async (t) => {
   const db = await memoryNode(t, { plugins: { 'event-stream': true } })
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void

@@ -10,7 +10,7 @@ import { untilEnd } from './store.ts'
 
 const plugins = { 'event-stream': true } as const
 
-test('one stream can have several selections, and each change names those that include it', async (t) => {
+test('each change names the selections that it matches', async (t) => {
   const dir = await temporary(t)
   const db = await fileNode(t, dir, { plugins })
   await db.put('flags/a', 1)
@@ -73,7 +73,7 @@ test('an application can exclude its own writes from its watch', async (t) => {
   )
 })
 
-test('an empty selection, or one that is wider than intended, is refused, and the error names the field', async (t) => {
+test('empty or accidentally wide selections are refused by field', async (t) => {
   const db = await memoryNode(t, { plugins })
   const refused = async (options: object, text: RegExp): Promise<void> => {
     const error = await rejection(db.watch(options).next())

@@ -22,7 +22,7 @@ ${text}`
   return { output: `${stdout}${stderr}`.trim().split('\n'), status }
 }
 
-test('each subscriber gets all matching changes, and the next batch after it has processed the last one', async (t) => {
+test('subscribers get all matching batches, one at a time', async (t) => {
   const db = await memoryNode(t, { plugins })
   const events = db.plugin('event-stream')
   assert.equal(events.enabled, true)

@@ -6,7 +6,7 @@ import { memoryNode, rejection } from '../../support/node.ts'
 
 const plugins = { 'event-stream': true, query: true } as const
 
-test('a call has one listener on the signal of its caller, and none after it has ended', async (t) => {
+test('a call adds one abort listener and removes it', async (t) => {
   const db = await memoryNode(t, { plugins })
   await db.put('a', 1)
   const warnings: Error[] = []

@@ -48,7 +48,7 @@ test('the time limit of calls does not end a watch', async (t) => {
   await watch.return?.()
 })
 
-test('when the node closes, a loop ends with an error, not as if it were complete', async (t) => {
+test('closing the node ends a loop with an error', async (t) => {
   const db = await memoryNode(t, { plugins })
   const watch = db.watch()
   await watch.next()

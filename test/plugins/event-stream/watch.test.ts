@@ -21,7 +21,7 @@ async function untilEnd(db: Store, options?: WatchOptions): Promise<WatchBatch[]
 const short = (batches: readonly WatchBatch[]): string[] =>
   batches.flatMap(({ revision, changes }) => changes.map(({ type, key }) => `${revision} ${type} ${key}`))
 
-test('the changes of every write operation are delivered, one batch for each revision', async (t) => {
+test('every write is delivered, one batch per revision', async (t) => {
   const db = await open(config(await temporary(t)))
   atEnd(t, () => db.close())
   await db.put('a', 1)

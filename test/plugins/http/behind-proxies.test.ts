@@ -55,7 +55,7 @@ describe('below a path', () => {
     }
   })
 
-  test('a client that appends Link to the origin of the server is redirected to the page', async (t) => {
+  test('a Link resolved against the origin is redirected', async (t) => {
     const { db, url } = await api(t)
     await db.putMany(['a', 'b', 'c'].map((key) => ({ key, value: 1 })))
     const { headers } = await fetch(`${url}/api/v1/kv?limit=2&keys_only=true`)
@@ -84,7 +84,7 @@ describe('a cache', () => {
     assert.equal(put.status, 200, 'each of them stands for the revision')
   })
 
-  test('makes an ETag weak when it compresses: the error for If-Match says that such a tag never matches', async (t) => {
+  test('weakens ETags by compressing, and the If-Match error explains it', async (t) => {
     const { call, db } = await api(t)
     await db.put('k', { colour: 'red' })
     const lost = await call('PUT', '/api/v1/kv/k', json({ value: 1 }, { 'if-match': 'W/"1"' }))
@@ -93,7 +93,7 @@ describe('a cache', () => {
   })
 })
 
-test('responses contain the revision of the store and of each entry, and the current value when a condition fails', async (t) => {
+test('responses carry revisions, and the value if a condition fails', async (t) => {
   const { call, db } = await api(t)
   await db.put('k', new Date(0), { ttl: 60 })
   await db.put('other', 1)
@@ -158,14 +158,14 @@ describe('connections', () => {
   const get = (path: string, ...headers: string[]): string =>
     `GET ${path} HTTP/1.1\r\nHost: x\r\n${headers.map((line) => `${line}\r\n`).join('')}\r\n`
 
-  test('are kept alive for longer than load balancers keep them, or as configured', async (t) => {
+  test('outlast the idle timeout of load balancers by default, or as configured', async (t) => {
     const { url } = await api(t)
     assert.match((await fetch(`${url}/livez`)).headers.get('keep-alive')!, /timeout=75/)
     const other = await api(t, { keepAliveMs: 610_000 })
     assert.match((await fetch(`${other.url}/livez`)).headers.get('keep-alive')!, /timeout=610/)
   })
 
-  test('above the limit get a 503, except for probes, and are closed; then there is room again', async (t) => {
+  test('above the limit get 503 and are closed; probes pass', async (t) => {
     const { url, db } = await api(t, { connections: 2 })
     const port = Number(new URL(url).port)
     const held = [connect(port, '127.0.0.1'), connect(port, '127.0.0.1')]
@@ -189,7 +189,7 @@ describe('connections', () => {
     await db.close()
   })
 
-  test('with an offer of another protocol get an ordinary HTTP response, and stay open', async (t) => {
+  test('ignore an upgrade to another protocol and stay open', async (t) => {
     const { url, db } = await api(t)
     const body = '{"value":"by a client that prefers HTTP/2"}'
     const offer = ['Connection: Upgrade, HTTP2-Settings', 'Upgrade: h2c', 'HTTP2-Settings: AAMAAABkAAQAAP__']
@@ -248,7 +248,7 @@ describe('connections', () => {
 })
 
 describe('keys that a path cannot carry', () => {
-  test('. and .. are sent in the query, and the error for a path with them says so', async (t) => {
+  test('. and .. work in the query; the path error says so', async (t) => {
     const { url, db } = await api(t)
     const body = '{"value":1}'
     const headers = { 'content-type': 'application/json' }

@@ -87,7 +87,7 @@ describe('the same store in another process, by URL', () => {
     assert.equal(await db.get('a'), 1)
   })
 
-  test('the upgrade handler of the service ignores other upgrades in the server of an application', async (t) => {
+  test('the mounted upgrade handler ignores other protocols', async (t) => {
     const { db } = await api(t, { listen: false })
     const service = db.plugin('http')
     const server = createServer(service.handler).on('upgrade', service.upgrade)
@@ -106,7 +106,7 @@ describe('the same store in another process, by URL', () => {
     await remote.put('a', 1)
   })
 
-  test('without the upgrade handler the response and the error of connect() say what is missing', async (t) => {
+  test('a missing upgrade handler is named in the error', async (t) => {
     const { db, call } = await api(t)
     const plain = await call('GET', '/api/v1/connect?timeout_ms=100')
     assert.deepEqual([plain.status, plain.body.error.code], [426, 'UPGRADE_REQUIRED'])
@@ -117,7 +117,7 @@ describe('the same store in another process, by URL', () => {
     assert.match(error.message, /server\.on\("upgrade", http\.upgrade\), and a proxy/)
   })
 
-  test('an endpoint that accepts connections and never responds is given up for the next one', async (t) => {
+  test('a silent endpoint is skipped for the next one', async (t) => {
     const mute = createServer().on('upgrade', (_request, socket) => {
       socket.write(
         'HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: concord-endpoint\r\n\r\n',
@@ -195,7 +195,7 @@ describe('refused clients', () => {
     assert.match(said, /application\/problem\+json/)
   })
 
-  test('a call with an empty token does not use the token of its connection', async (t) => {
+  test("an empty token overrides the connection's token", async (t) => {
     const { url, admin } = await withAuth(t)
     const remote = await reached(t, url, { token: admin })
     await remote.put('a', 1)
@@ -242,7 +242,7 @@ describe('refused clients', () => {
     assert.equal(await db.get('a'), 4)
   })
 
-  test('a node whose config lacks auth refuses all clients of a cluster with tokens, and they use the next endpoint', async (t) => {
+  test("clients skip a node whose config lacks the cluster's auth", async (t) => {
     const dir = await temporary(t)
     const guarded = await fileNode(t, dir, { plugins: { auth: true } })
     await guarded.plugin('auth').bootstrap()
@@ -273,7 +273,7 @@ describe('refused clients', () => {
     assert.match(said, /does not wait for an earlier response/)
   })
 
-  test('a client that sends timeout_ms is told the reason for a wait before that time is over', async (t) => {
+  test('the reason for a wait arrives within timeout_ms', async (t) => {
     const clock = new TestClock()
     const authorizing = Promise.withResolvers<void>()
     const upgrades = new Upgrades({
@@ -294,7 +294,7 @@ describe('refused clients', () => {
     assert.match(await said, /^HTTP\/1\.1 503 [^]*"detail":"this node waits for a leader[^]*NOT_READY/)
   })
 
-  test('an idle client is disconnected when its token is revoked, but not while the token cannot be checked', async (t) => {
+  test('revocation disconnects an idle client; a failed check does not', async (t) => {
     const clock = new TestClock()
     const verdicts: (ConcordError | undefined)[] = [
       undefined,
@@ -334,7 +334,7 @@ describe('refused clients', () => {
     assert.equal(verdicts.length, 0)
   })
 
-  test('an upgrade to another protocol, or at another path, gets a response and is closed', async (t) => {
+  test('an invalid upgrade gets a response and is closed', async (t) => {
     const { url } = await api(t)
     const other = 'GET /livez HTTP/1.1\r\nHost: x\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\n\r\n'
     assert.match(await responsesTo(t, url, other), /^HTTP\/1\.1 200 /)
@@ -356,7 +356,7 @@ describe('refused clients', () => {
     assert.match(error.message, /no node with plugins\.http/)
   })
 
-  test('a URL with more than scheme, host and port is refused before anything is sent', async () => {
+  test('a URL with extra parts is refused before connecting', async () => {
     for (const url of ['http://u:p@127.0.0.1:1', 'http://127.0.0.1:1/x', 'http://127.0.0.1:1/?a']) {
       assert.equal((await rejection(connect(url))).code, 'INVALID_ARGUMENT')
     }

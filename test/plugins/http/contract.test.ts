@@ -134,7 +134,7 @@ test('a text is returned as text/*, and an Authorization header of another schem
   assert.equal(both.status, 404, 'known by its other header')
 })
 
-test('without a quorum a node is live and started, but neither ready nor healthy, and writes say what was not done', async (t) => {
+test('without a quorum a node is live but not ready; writes report their outcome', async (t) => {
   const { startAll } = await localCluster(t, ['n1', 'n2'], { plugins: { http: { port: 0 } } })
   const [one, other] = await startAll()
   const { call } = apiOf(one!)

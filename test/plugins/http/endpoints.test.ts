@@ -324,7 +324,7 @@ test('a transaction compares and changes several keys atomically', async (t) => 
 })
 
 describe('conditions', () => {
-  test('If-Match is compare-and-swap, and the response to a failed one has the current revision', async (t) => {
+  test('If-Match is compare-and-swap; a failure returns the current revision', async (t) => {
     const { call } = await api(t)
     const { headers } = await call('PUT', '/api/v1/kv/k', json({ value: 1 }))
     const tag = headers.get('etag')!
@@ -353,7 +353,7 @@ describe('conditions', () => {
     )
   })
 
-  test('If-None-Match creates a key only if it is absent, and saves a client the transfer of an unchanged value', async (t) => {
+  test('If-None-Match guards creation and skips unchanged values', async (t) => {
     const { call } = await api(t)
     const once = { body: { value: 1 }, headers: { 'if-none-match': '*' } }
     assert.equal((await call('PUT', '/api/v1/kv/lock', once)).status, 200)

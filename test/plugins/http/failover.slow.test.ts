@@ -59,7 +59,7 @@ class Gate {
 }
 
 describe('a client of three nodes', () => {
-  test('continues reads, and writes with request ids, without an error while the leader that it uses closes', async (t) => {
+  test('fails over reads and idempotent writes when the leader closes', async (t) => {
     const nodes = await three(t)
     const remote = await reached(t, nodes.map(urlOf))
     let isOver = false
@@ -100,7 +100,7 @@ describe('a client of three nodes', () => {
     assert.equal(await nodes[1]!.get('count', LONG_TIMEOUT), 50)
   })
 
-  test('never repeats a write without a request id that was under way when the connection was cut', async (t) => {
+  test('never repeats an interrupted write without a request id', async (t) => {
     const gate = new Gate()
     const { url } = await api(t, {}, gate.config)
     const way = await cuttableProxy(t, url)
@@ -115,7 +115,7 @@ describe('a client of three nodes', () => {
     assert.equal(gate.writes, 2, 'it, and the one after it')
   })
 
-  test('repeats a write that a plugin holds on a closing node at the next one, before the node has closed', async (t) => {
+  test('retries a held write elsewhere before the node has closed', async (t) => {
     const gate = new Gate()
     const { start } = await localCluster(t, ['n1', 'n2', 'n3'], { plugins: { http: { port: 0 } } })
     const { use, plugins } = gate.config
@@ -139,7 +139,7 @@ describe('a client of three nodes', () => {
 
 // In parallel: one of them waits for a timeout of the server.
 describe('a client of one node or two', { concurrency: true }, () => {
-  test('gets the pages of an iterator from one node, and a cursor to continue from when that fails', async (t) => {
+  test('pins an iterator to one node, with a cursor on failure', async (t) => {
     const { db, url } = await api(t)
     const keys = Array.from({ length: 400 }, (_, at) => at)
     await db.putMany(keys.map((at) => ({ key: `k/${at}`, value: at })))

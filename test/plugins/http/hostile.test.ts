@@ -68,7 +68,7 @@ describe('a body', () => {
     await works(node)
   })
 
-  test('without an end is read only until its response is there, whatever that is', async (t) => {
+  test('without an end is read only until the response is sent', async (t) => {
     const node = await api(t, { bodyBytes: 64 * 1024 })
     const [json, chunked] = ['Content-Type: application/json', 'Transfer-Encoding: chunked']
     const endless: readonly (readonly [string, number])[] = [
@@ -102,7 +102,7 @@ describe('a body', () => {
     await works(node)
   })
 
-  test('that is nested too deeply, too long or ambiguous gets a 4xx, and unusual valid ones are accepted', async (t) => {
+  test('gets 4xx if too deep, long or ambiguous; an unusual valid one passes', async (t) => {
     const node = await api(t)
     const deep = (depth: number) => `{"value":${'['.repeat(depth)}${']'.repeat(depth)}}`
     const many = `{"value":{${Array.from({ length: 130_000 }, (_, at) => `"k${at}":0`).join()}}}`
@@ -244,7 +244,7 @@ describe('a request', () => {
     assert.deepEqual(await node.db.getMany(['one', 'two']), [1, 1])
   })
 
-  test('with too many others pipelined behind it loses its connection, and no other is affected', async (t) => {
+  test('with too deep a pipeline loses only its own connection', async (t) => {
     const released = Promise.withResolvers<object>()
     let held = 0
     const handle = (): Promise<object> => {
@@ -298,7 +298,7 @@ describe('a request', () => {
 })
 
 describe('connections', () => {
-  test('that send nothing, or half a request, leave room for others, even a thousand of them', async (t) => {
+  test('that stall leave room for others, even a thousand', async (t) => {
     const node = await api(t, { connections: 1200 })
     const sockets: Socket[] = []
     t.after(() => sockets.forEach((socket) => socket.destroy()))
@@ -332,7 +332,7 @@ describe('connections', () => {
     )
   })
 
-  test('that send many requests and read nothing hold one response each: the next is not built before it is read', async (t) => {
+  test('that never read hold one response each', async (t) => {
     let made = 0
     // Larger than all buffers on the way: a client that does not read never gets all of it.
     const large = Buffer.alloc(128 * 1024 * 1024)

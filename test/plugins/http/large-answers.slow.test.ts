@@ -41,7 +41,7 @@ test('a large response is written in parts, and other requests are served in bet
   assert.ok(probes > 5, `${probes} probes`)
 })
 
-test('a result that is too large for one response is 413 with the limit; a list comes in pages', async (t) => {
+test('an oversized result is 413; a list is paginated', async (t) => {
   const { call, db } = await api(t)
   const keys = Array.from({ length: 70 }, (_, at) => `k${String(at).padStart(2, '0')}`)
   for (const key of keys) await db.put(key, 'x'.repeat(1_000_000))

@@ -108,7 +108,7 @@ describe('forward=never', () => {
     assert.deepEqual(lost.body.error.details, { leader: 'n2' })
   })
 
-  test('tells no client without a token where the leader is, at the URL that its config advertises', async (t) => {
+  test('reveals the advertised leader URL only with a token', async (t) => {
     const advertise = 'https://example.com/concord/n1'
     const plugins = { http: { port: 0, advertise }, auth: true } as const
     const [one, other] = (await (await localCluster(t, ['n1', 'n2'], { plugins })).startAll()) as [
@@ -128,7 +128,7 @@ describe('forward=never', () => {
   })
 })
 
-test('the URL of a node that listens on all addresses has the host that its peers use; one on loopback has none', () => {
+test('a wildcard host becomes the peer host; loopback has no URL', () => {
   const at = (said: string | undefined, peer = '10.0.0.7:7001') => reachableAt(said, peer)
   assert.equal(at('http://0.0.0.0:4000'), 'http://10.0.0.7:4000')
   assert.equal(at('https://[::]:4000', 'n1.example.com:7001'), 'https://n1.example.com:4000')

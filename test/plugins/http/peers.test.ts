@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { checkFastify } from '../../../plugins/http/optional-packages.ts'
 
-test('fastify 5 is accepted from the first version that has what the plugin needs', () => {
+test('fastify is accepted from 5.5, within major 5', () => {
   for (const version of ['5.5.0', '5.12.10', '5.13.0-beta.1']) checkFastify('HTTP', version)
 })
 

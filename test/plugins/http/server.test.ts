@@ -37,7 +37,7 @@ describe('the handler', () => {
     server.closeAllConnections()
   })
 
-  test('works in express, at its root and below a path, and refuses a body that has already been read', async (t) => {
+  test('mounts in express at any path, and refuses a consumed body', async (t) => {
     const { db } = await api(t, { listen: false })
     const app = express()
     app.get('/mine', (_request, response) => void response.send('mine'))
@@ -311,7 +311,7 @@ describe('TLS', () => {
     assert.equal(await ask(ca.issue('client')), 200)
   })
 
-  test('with a file that is missing, unreadable or of another pair does not start, and names the file', async (t) => {
+  test('fails to start on a bad file, and names it', async (t) => {
     const { ca, dir, files } = await filesOf(t)
     const other = join(dir, 'other.key')
     writeFileSync(other, ca.issue('n2').key)
@@ -350,7 +350,7 @@ test('a request under way when the node closes is completed; later ones are refu
   await closed
 })
 
-test('a response that is ready when the node closes is sent completely; a client that does not read it delays nothing', async (t) => {
+test('closing flushes responses, but does not wait for stalled readers', async (t) => {
   // More than all buffers on the way.
   const large = Buffer.alloc(32 * 1024 * 1024)
   let made = 0
@@ -398,7 +398,7 @@ test('a port that is in use is reported as such', async (t) => {
   })
 })
 
-test('workers of node:cluster do not share the port of separate stores: a client would reach one or the other', async (t) => {
+test('separate stores in node:cluster workers do not share a port', async (t) => {
   const file = join(await temporary(t), 'app.mjs')
   writeFileSync(
     file,

@@ -41,7 +41,7 @@ test('an error code of a later version is 500', () => {
   assert.equal(problemOf(later)?.status, 500)
 })
 
-test('a request whose client disconnects before it is counted is not waited for', async () => {
+test('a request that disconnects before being counted is not awaited', async () => {
   const pendingResponses = new PendingResponses()
   const response = new EventEmitter() as ServerResponse
   pendingResponses.begin(response)

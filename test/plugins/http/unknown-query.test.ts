@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { api } from './api.ts'
 
-test('routes without query fields of their own ignore unknown ones, which never become input', async (t) => {
+test('routes without query fields ignore unknown parameters', async (t) => {
   const { db, call } = await api(t, {}, { plugins: { auth: true, query: true } })
   const { id, token } = await db.plugin('auth').bootstrap()
   const headers = { authorization: `Bearer ${token}` }

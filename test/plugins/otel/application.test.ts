@@ -32,7 +32,7 @@ const inSpan = <R>(name: string, work: () => Promise<R>): Promise<R> =>
 
 beforeEach(() => exporter.reset())
 
-test('the log names the provider once, whatever exporter is configured, and the provider still works after the node has closed', async (t) => {
+test("the application's provider is logged once and survives close", async (t) => {
   const { db, lines } = await tracedNode(t, { exporter: 'otlp' })
   const said = lines.filter(({ msg }) => /tracer provider/.test(String(msg)))
   assert.deepEqual(
@@ -50,7 +50,7 @@ test('the log names the provider once, whatever exporter is configured, and the 
   assert.equal(ended('after').length, 1)
 })
 
-test('a call is a child of the current span, with its code as the status, and no attribute contains a key or a value', async (t) => {
+test('a call span has its parent and status, but no keys or values', async (t) => {
   const { db } = await tracedNode(t)
   await inSpan('outer', () => db.put('CANARY', 'CANARY', { ttl: 60 }))
   await rejection(db.put('CANARY', () => 'CANARY'))
@@ -91,7 +91,7 @@ test('the key is an attribute if the config allows it', async (t) => {
   assert.deepEqual(keys, ['a', 'sha256:ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb'])
 })
 
-test('writes that are committed together share one batch, in the trace of the first one, with links to all', async (t) => {
+test('batched writes share one span that links to all', async (t) => {
   const { db } = await tracedNode(t)
   exporter.reset()
   await Promise.all(['a', 'b', 'c'].map((key) => db.put(key, 1)))
@@ -157,7 +157,7 @@ async function openWith(t: TestContext, plugin: unknown) {
   return { db: await memoryNode(t, { use: [plugin], plugins: { otel: true, beat: true } } as never) }
 }
 
-test('a request has failed if the server is at fault, or has sent no response', () => {
+test('a request span fails on 5xx or without a response', () => {
   const requests = new RequestSpans(
     api,
     tracer,
@@ -180,7 +180,7 @@ test('a request has failed if the server is at fault, or has sent no response', 
   )
 })
 
-test('a request has the attributes of the conventions, with its route instead of its path', async (t) => {
+test('a request span has conventional attributes, with route for path', async (t) => {
   const { db } = await tracedNode(t, true, { http: { port: 0 } })
   const url = new URL(db.plugin('http').url!)
   await fetch(`${url.origin}/api/v1/kv/CANARY`, { headers: { 'user-agent': 'a test' } })

@@ -97,7 +97,7 @@ test('a call over HTTP has the address of the endpoint, and a failed one its cod
   assert.equal(failed?.attributes['error.type'], error.code)
 })
 
-test('a transaction function is one span of the client, with its calls of the node as children', async (t) => {
+test('a transaction function is one client span with child calls', async (t) => {
   const { dir } = await tracedNode(t)
   const remote = await clientOf(t, dir)
   await inSpan(() => remote.txn(async (tx) => tx.put('a', [await tx.get('b')])))
@@ -106,7 +106,7 @@ test('a transaction function is one span of the client, with its calls of the no
   for (const server of ended('concord.api.txn')) assert.equal(parentOf(server), client?.spanContext().spanId)
 })
 
-test('a command of a plugin, and a call of its service, have a span, with the calls that they make as children', async (t) => {
+test('plugin commands and service calls parent their nested calls', async (t) => {
   const trade = definePlugin({
     name: 'trade',
     version: '1.0.0',

@@ -14,7 +14,7 @@ import { tracedNode } from './node.ts'
 const exporter = new InMemoryMetricExporter(AggregationTemporality.CUMULATIVE)
 const reader = new PeriodicExportingMetricReader({ exporter })
 
-test('a provider that is registered after the store was opened gets each call of the application once', async (t) => {
+test('a provider registered after open counts each call once', async (t) => {
   const { db, lines } = await tracedNode(t, { metrics: true }, { query: true })
   const said = lines.filter(({ msg }) => /no meter provider answers/.test(String(msg)))
   assert.equal(said.length, 1)

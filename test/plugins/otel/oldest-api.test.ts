@@ -16,7 +16,7 @@ registerHooks({
 const api = await import('@opentelemetry/api')
 const { AsyncLocalStorageContextManager } = await import('@opentelemetry/context-async-hooks')
 
-test('the spans of Concord are children of those of the application, and changes have their trace', async (t) => {
+test("spans nest under the application's, and changes carry the trace", async (t) => {
   assert.equal('metrics' in api, false, 'this is the oldest')
   const ended: { name: string; parent: string | undefined; context: SpanContext }[] = []
   const tracer = {

@@ -32,7 +32,7 @@ test('the error for a missing package names all packages that the exporter needs
   )
 })
 
-test('there is one warning when no provider responds, and calls work as usual', async (t) => {
+test('a missing provider causes one warning, and calls still work', async (t) => {
   const { db, warnings } = await tracedNode(t)
   await db.put('a', 1)
   const otel = db.plugin('otel')
@@ -45,7 +45,7 @@ test('there is one warning when no provider responds, and calls work as usual', 
   assert.match(said!, /no tracer provider answers.*same copy of @opentelemetry\/api/)
 })
 
-test('nodes of one process share an exporter; the last one sends the remaining spans, and a later one starts anew', async (t) => {
+test('nodes share an exporter, which the last flushes and a later one recreates', async (t) => {
   const to = await receiver(t)
   const otel = { exporter: 'otlp', endpoint: to.http, metrics: true, serviceName: 'shop' } as const
   const { db: one } = await tracedNode(t, otel)
@@ -130,7 +130,7 @@ test('an option that the exporter does not use is named', async (t) => {
   )
 })
 
-test('a sample ratio of 0 records nothing that begins here, and everything that a caller records', async (t) => {
+test('sampleRatio 0 records only traces that callers sample', async (t) => {
   const to = await receiver(t)
   const otel = { exporter: 'otlp-grpc', endpoint: to.grpc, sampleRatio: 0 } as const
   const { db } = await tracedNode(t, otel, { http: { port: 0 } })

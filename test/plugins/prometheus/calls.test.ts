@@ -59,7 +59,7 @@ test('calls are counted by operation, outcome and consistency, and failures by c
   assert.ok(valueOf(metrics, 'concord_api_put_duration_milliseconds', quantile) > 0)
 })
 
-test('a poll of the plugin that begins while a page is written is not a call in progress', async (t) => {
+test('a poll during a scrape does not count as in flight', async (t) => {
   let page: Promise<string> | undefined
   const observer = definePlugin({
     name: 'observer',
@@ -88,7 +88,7 @@ test('a poll of the plugin that begins while a page is written is not a call in 
   assert.equal(valueOf(read((await page)!), 'concord_requests_in_flight'), 0)
 })
 
-test('a call of another plugin that ended before a poll is not taken for that poll', () => {
+test("another plugin's earlier call is not mistaken for a poll", () => {
   const waiting: object[] = []
   const telemetry = {
     on: () => undefined,
@@ -136,7 +136,7 @@ test('an operation of a plugin counts as one call, also if the plugin is off', a
   assert.equal(valueOf(metrics, 'concord_batch_operations_bucket', { ...batch, le: '5' }), 1)
 })
 
-test('an open stream counts as in flight, and as a call from its first record on', async (t) => {
+test('a stream is in flight while open, and counted at its first record', async (t) => {
   const { db, scrape } = await scraped(t, {}, { plugins: { 'event-stream': true } })
   const watch = db.watch()
   await watch.next()

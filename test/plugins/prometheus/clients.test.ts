@@ -13,7 +13,7 @@ const prometheus = { listen: false, names: 'current' } as const
 
 const isDirection = (direction: string) => ({ direction })
 
-test('bodies over HTTP and messages of connected clients are counted in both directions, but probes are not', async (t) => {
+test('bytes of HTTP and connect() are counted, except probes', async (t) => {
   const dir = await temporary(t)
   const { db, call, url } = await api(
     t,
@@ -86,7 +86,7 @@ test('clients that a limit refuses are counted by limit', async (t) => {
   assert.equal(await limited('requests'), 0)
 })
 
-test('the metrics of watches have their events, their lag, and the reasons for their ends', async (t) => {
+test('watch metrics show events, lag and close reasons', async (t) => {
   const plugins = { 'event-stream': { retainBytes: 65_536, retainMs: 0 } } as const
   const { db, scrape } = await scraped(t, { names: 'current' }, { plugins })
   const closed = async (reason: string): Promise<number> =>

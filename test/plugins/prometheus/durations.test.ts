@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { RecentQuantiles } from '../../../plugins/prometheus/recent.ts'
 import { BOUNDS, ENDS, middleOf, slotOf, SLOTS, Timings } from '../../../plugins/prometheus/timings.ts'
 
-test('a duration is counted in the bucket whose bound it does not exceed, to the microsecond', () => {
+test('bucket bounds are inclusive, to the microsecond', () => {
   for (const [at, seconds] of BOUNDS.entries()) {
     const ms = seconds * 1000
     for (const [observed, bucket] of [
@@ -19,7 +19,7 @@ test('a duration is counted in the bucket whose bound it does not exceed, to the
   }
 })
 
-test('slots have no gaps between them, and are within 2 % of the durations that they count', () => {
+test('slots are contiguous and accurate to 2%', () => {
   let last = 0
   for (let us = 0; us < 3_000_000; us += us < 5000 ? 1 : 7) {
     const slot = slotOf(us / 1000)

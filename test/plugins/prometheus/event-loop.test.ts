@@ -9,7 +9,7 @@ import { EventLoopDelay } from '../../../plugins/prometheus/process-metrics.ts'
 import { until } from '../../support/until.ts'
 import { read, valueOf } from './page.ts'
 
-test('an idle process has under 2 ms; a block is shown at once, and no longer after two windows', async (t) => {
+test('idle delay is under 2 ms; a stall shows for two windows', async (t) => {
   const delay = new EventLoopDelay()
   t.after(() => delay.stop())
   const quantile = (wanted: number): number => delay.quantiles.find(([one]) => one === wanted)![1]
@@ -34,7 +34,7 @@ test('an idle process has under 2 ms; a block is shown at once, and no longer af
   assert.ok(quantile(1) < 0.28 || later.max / 1e6 > 270, `${quantile(1)} s`)
 })
 
-test('the page after a block shows it, and the one a few minutes later does not', async (t) => {
+test('a stall appears in the next scrape, then ages out', async (t) => {
   const cluster = await testCluster({ nodes: 1, config: { plugins: { prometheus: { listen: false } } } })
   t.after(() => cluster.close())
   const { db } = await cluster.leader()

@@ -6,7 +6,7 @@ import { scraped } from './node.ts'
 import { read } from './page.ts'
 import { recordTraces } from './traces.ts'
 
-test('a bucket has the last recorded call in it as an exemplar, only for clients that request OpenMetrics', async (t) => {
+test('OpenMetrics buckets carry their last traced call as exemplar', async (t) => {
   const exporter = recordTraces()
   const { db } = await scraped(t, { listen: true, port: 0 }, { plugins: { otel: true } })
   await db.put('a', 1)

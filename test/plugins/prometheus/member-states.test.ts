@@ -27,7 +27,7 @@ const figures = (members: readonly MemberFigures[], commitIndex = 100) =>
 
 const self = figure('n1/a', { isSelf: true, isConnected: null, roundTripMs: null })
 
-test('the clock of a member is compared at the time of its response, half a round trip ago', () => {
+test('clock skew is corrected by half a round trip', () => {
   const now = figures([self, figure('n2/b')])
   const states = new MemberStates({ figures: () => now })
   states.update([answer('n1/a', 0, 100, 1_000_000), answer('n2/b', 3, 97, 1_005_010)])
@@ -45,7 +45,7 @@ test('the lag of a member that does not respond grows with the log', () => {
   assert.deepEqual([later[1]!.isReachable, later[1]!.lagEntries], [false, 50])
 })
 
-test('a member without a connection keeps the last round trip that was measured', () => {
+test('a disconnected member keeps its last round trip', () => {
   let now = figures([self, figure('n2/b')])
   const states = new MemberStates({ figures: () => now })
   states.update([answer('n1/a', 0, 100, 0), answer('n2/b', 0, 100, 0)])
@@ -57,7 +57,7 @@ test('a member without a connection keeps the last round trip that was measured'
   )
 })
 
-test('a member that joined after the last reports is reachable if it is connected', () => {
+test('a new member is reachable if connected', () => {
   const now = figures([self, figure('n2/b'), figure('n3/c', { isConnected: false })])
   const states = new MemberStates({ figures: () => now })
   states.update([answer('n1/a', 0, 100, 0)])

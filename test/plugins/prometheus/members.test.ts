@@ -51,7 +51,7 @@ test('every member exports every series, and all others show a lost one', async 
   }
 })
 
-test('a node shows the other members as reachable soon after its start, and after the founding', async (t) => {
+test('members show as reachable soon after start and bootstrap', async (t) => {
   const cluster = await testCluster({ nodes: 3, config: { plugins: { prometheus: { listen: false } } } })
   t.after(() => cluster.close())
   t.diagnostic(`seed ${cluster.seed}`)
@@ -73,7 +73,7 @@ test('a node shows the other members as reachable soon after its start, and afte
   await check(cluster.nodes.find((node) => node.name === name)!)
 })
 
-test('a page does not wait for a member that hangs, and shows it as unreachable', async (t) => {
+test('a hanging member is unreachable and delays no scrape', async (t) => {
   const cluster = await testCluster({ config: { plugins: { prometheus: { listen: false } } } })
   t.after(() => cluster.close())
   const leader = await cluster.leader()

@@ -28,7 +28,7 @@ const MOVE_AT_START = new Set([
   'concord_wal_fsync_duration_seconds',
 ])
 
-test('the first page has every family, with type, help and labels as documented, and counters at 0', async (t) => {
+test('the first scrape has all documented families, counters at 0', async (t) => {
   const { scrape } = await scraped(t)
   const metrics = await scrape()
   const known = [...families.current, ...families.seed, ...families.process]
@@ -55,7 +55,7 @@ test('the first page has every family, with type, help and labels as documented,
   assert.equal(valueOf(metrics, 'concord_request_errors_total', { code: 'STORAGE_FULL', type: 'server' }), 0)
 })
 
-test('calls, failures and streams create no new series, and none of their data is on the page', async (t) => {
+test('traffic adds no series and leaks no data', async (t) => {
   const canary = 'c4n4ry'
   const plugins = { auth: true, 'event-stream': true, query: true } as const
   const { db: strange, scrape } = await scraped(t, {}, { plugins })
@@ -121,7 +121,7 @@ test('if the package is loaded twice, each copy counts the calls of its own node
   assert.deepEqual(await Promise.all(counts), [3, 1])
 })
 
-test('options select the current names, the original ones or both, and exclude the metrics of the process', async (t) => {
+test('options select name sets and exclude process metrics', async (t) => {
   const { db, scrape } = await scraped(t, { names: 'current', process: false })
   const names = (set: keyof typeof families): Set<string> => new Set(families[set].map(({ name }) => name))
   assert.deepEqual(new Set((await scrape()).keys()), names('current'))

@@ -73,7 +73,7 @@ test('errors while accepting connections do not end the process', async (t) => {
   assert.equal((await fetch(db.plugin('prometheus').url!)).status, 200)
 })
 
-test('OpenMetrics is sent only to a client that names it, and does not prefer the text format', () => {
+test('OpenMetrics is sent only when Accept prefers it', () => {
   for (const [accept, format] of [
     [undefined, 'text'],
     ['*/*', 'text'],

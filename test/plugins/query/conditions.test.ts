@@ -104,7 +104,7 @@ test('values are not converted between types, and each type has its own order', 
   }
 })
 
-test('a path leads through objects and arrays, only to their own members', () => {
+test('a path leads through objects and arrays, only to their own fields', () => {
   const value = { a: [{ b: 1 }], 'report.txt': 2, length: 3, date: new Date(0), map: new Map([['x', 1]]) }
   const at = (path: string | string[]): unknown => fieldAt(value, namesIn(path, 'path'))
   assert.deepEqual(['a.0.b', ['report.txt'], 'length'].map(at), [1, 2, 3])

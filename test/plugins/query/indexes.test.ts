@@ -72,7 +72,7 @@ test('queries use an index automatically, and have the same results as without i
 })
 
 describe('a unique index', () => {
-  test('refuses a second key with the same value in every write operation, and changes nothing then', async (t) => {
+  test('refuses duplicates in every write operation, atomically', async (t) => {
     const db = await memoryNode(t, on)
     await db.putMany(users(3))
     await db.indexes.create(EMAIL)
@@ -105,7 +105,7 @@ describe('a unique index', () => {
     assert.equal((await db.getEntry('sum'))!.revision, revision)
   })
 
-  test('allows missing values and null, the same key again, a value that is free again, and an exchange in one command', async (t) => {
+  test('allows missing, null, rewritten, freed and swapped values', async (t) => {
     const db = await memoryNode(t, on)
     await db.indexes.create(EMAIL)
     for (const [at, value] of [{}, {}, { email: null }, { email: null }].entries())
@@ -122,7 +122,7 @@ describe('a unique index', () => {
     await db.put('elsewhere', { email: 'b' })
   })
 
-  test('over keys with the same value is not created, names two of them, and refuses nothing', async (t) => {
+  test('is not created over duplicates, and names two of them', async (t) => {
     const db = await memoryNode(t, on)
     await db.putMany([...users(400), { key: 'user/other', value: { email: '7@example.org' } }])
     const error = await rejection(db.indexes.create(EMAIL))
@@ -133,7 +133,7 @@ describe('a unique index', () => {
   })
 })
 
-test('creating the same index again succeeds; another one with its name fails, shows both, and leaves the old one', async (t) => {
+test('create is idempotent; a conflicting definition fails and shows both', async (t) => {
   const db = await memoryNode(t, on)
   const all = await Promise.all([1, 2, 3].map(() => db.indexes.create(EMAIL)))
   assert.deepEqual(all.filter(({ created }) => created).length, 1)
@@ -162,7 +162,7 @@ test('an invalid index is refused, and the error names the field', async (t) => 
   }
 })
 
-test('indexes in the config are created, remain after a restart, and are in snapshots', async (t) => {
+test('configured indexes are created and survive restart and snapshot', async (t) => {
   const dir = await temporary(t)
   const config = { plugins: { query: { indexes: [EMAIL] } } }
   const first = await fileNode(t, dir, config)
@@ -195,7 +195,7 @@ test(
   },
 )
 
-test('an index in the config that cannot be built is in the status, and an invalid one prevents the start', async (t) => {
+test('an unbuildable configured index is in the status; an invalid one fails the start', async (t) => {
   const dir = await temporary(t)
   const first = await fileNode(t, dir, on)
   const other = { name: 'other', path: 'other' }
@@ -231,7 +231,7 @@ test('an index in the config that cannot be built is in the status, and an inval
 })
 
 // Another node finds it unfinished.
-test('a unique index is completed when the node that created it is gone, and every node has it', async (t) => {
+test('other nodes complete a unique index after its creator is gone', async (t) => {
   const cluster = await testCluster({ config: on })
   t.after(() => cluster.close())
   const { name, db } = await cluster.leader()

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { Indexing } from '../../../plugins/query/indexes/indexing.ts'
 import { cheapest, inOrder } from '../../../plugins/query/indexes/look-up.ts'
 
-test('an index that replaces one under construction is waited for until it is in force', async () => {
+test('create waits for an index that replaces the one being built', async () => {
   const index = { name: 'mail', prefix: '', paths: [['mail']], unique: false, multi: false, isReady: true }
   let all = [index]
   const building = Promise.withResolvers<void>()
@@ -36,7 +36,7 @@ test('an index that replaces one under construction is waited for until it is in
   assert.equal(all[0]!.isReady, true)
 })
 
-test('a look-up names the index that it is meant for, because another one may have the name by then', () => {
+test('a look-up carries the definition, since names can be reused', () => {
   const index = { name: 'mail', prefix: '', paths: [['mail']], unique: false, multi: false, isReady: true }
   const indexes = { list: () => [index], count: () => 1, countKeys: () => 9, build: async () => {} }
   const wanted = { where: { path: 'mail', eq: 'it' }, prefix: '', keys: 9 }

@@ -10,7 +10,7 @@ import { random } from '../../core/machine/harness.ts'
 
 const COUNT = 20_000
 
-test('only matches that are kept are made into entries, and the sort can pause after each step', async () => {
+test('only kept matches are decoded, and sorting can pause', async () => {
   const chance = random(1)
   const numbers = Array.from({ length: COUNT }, () => chance(1e9))
   let made = 0

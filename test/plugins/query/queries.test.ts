@@ -35,7 +35,7 @@ async function numbered(db: Concord, count: number): Promise<string[]> {
 }
 
 describe('a result', () => {
-  test('has any number of matches as entries, in order, and its limit counts matches', async (t) => {
+  test('streams all matches in order; limit counts matches', async (t) => {
     const db = await on(t)
     const keys = await numbered(db, 1700)
     assert.deepEqual(await keysOf(db), keys)
@@ -73,7 +73,7 @@ describe('a result', () => {
     assert.equal((await db.queryPage({ limit: 200, values: false })).entries.length, 200)
   })
 
-  test('in descending key order reads only the last keys of the range, as far as necessary', async (t) => {
+  test('in descending order reads only the end of the range', async (t) => {
     const db = await on(t)
     const keys = await numbered(db, 1700)
     await db.putMany(['a', 'n', 'n0', '\uff5e', '\u{1f600}'].map((key) => ({ key, value: 1 })))
@@ -98,7 +98,7 @@ describe('a result', () => {
     }
   })
 
-  test('can be in the order of a member, with and without a limit, with equal values in key order', async (t) => {
+  test('sorts by a field, with ties in key order', async (t) => {
     const db = await on(t)
     const values = { a: 3, b: 10, c: null, d: '2', e: 3, f: undefined, g: -1, h: 2n }
     await db.putMany(Object.entries(values).map(([key, by]) => ({ key, value: { in: { by } } })))
@@ -121,7 +121,7 @@ describe('a result', () => {
     )
   })
 
-  test('that must be sorted is limited in bytes, and one in key order is not', async (t) => {
+  test('has a byte limit only when it must be sorted', async (t) => {
     const db = await on(t)
     const value = 'x'.repeat(1_000_000)
     for (let i = 0; i < 34; i++) await db.put(`k${i}`, value)
@@ -145,7 +145,7 @@ describe('a result', () => {
     assert.equal(await db.count(), 1)
   })
 
-  test('leaves time for other work, however slow the function of the caller is', async (t) => {
+  test('yields to the event loop during a slow predicate', async (t) => {
     const db = await on(t)
     await numbered(db, 300)
     let turns = 0
@@ -349,7 +349,7 @@ describe('deleteWhere', () => {
   })
 })
 
-test('a deletion never selects keys by the state of a node that is cut off', async (t) => {
+test("a deletion never selects from a partitioned node's state", async (t) => {
   const cluster = await testCluster({ config: { plugins: { query: true } } })
   t.after(() => cluster.close())
   const leader = await cluster.leader()
@@ -363,7 +363,7 @@ test('a deletion never selects keys by the state of a node that is cut off', asy
   await assert.rejects(stale.deleteWhere({ prefix: 'k/', dryRun: true }), ConcordError)
 })
 
-test('a caller finds the keys that it may read, and deletes only where it may delete all', async (t) => {
+test('queries skip unreadable keys; deletion needs the whole prefix', async (t) => {
   const db = await on(t, { plugins: { auth: true } })
   const auth = db.plugin('auth')
   const { token: admin } = await auth.bootstrap()

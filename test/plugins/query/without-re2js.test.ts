@@ -13,7 +13,7 @@ registerHooks({
   },
 })
 
-test('the error for a pattern as text says what to install, and everything else works', async (t) => {
+test('without re2js only text patterns fail, with an install hint', async (t) => {
   const db = await memoryNode(t, { plugins: { query: true } })
   await db.put('a1', 1)
   await assert.rejects(db.count({ pattern: 'a' }), {
