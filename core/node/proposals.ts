@@ -12,8 +12,7 @@ import { AbortError, ConcordError } from '../errors.ts'
 import { type CommandResult, encodeInto } from '../machine/index.ts'
 import type { EntryId, Index, Term } from '../raft/index.ts'
 import type { NodeState } from './node-state.ts'
-import { PostponedProposal } from './postponed.ts'
-import type { CallDeadline } from './replicated-log.ts'
+import { type CallDeadline, PostponedProposal } from './replicated-log.ts'
 import {
   type Awaiting,
   type Observer,

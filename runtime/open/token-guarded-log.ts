@@ -8,13 +8,13 @@ import { type CommandResult, type Machine, encodeInto } from '../../core/machine
 import type { DueKey } from '../../core/node/expiry.ts'
 import type { AdminResult, AdminRequest } from '../../core/node/cluster/admin.ts'
 import type { ReadPoint } from '../../core/node/read-waiters.ts'
-import type {
-  AuthorizedCall,
-  LogStatus,
-  CallDeadline,
-  ReplicatedLog,
+import {
+  type AuthorizedCall,
+  type LogStatus,
+  type CallDeadline,
+  type ReplicatedLog,
+  PostponedProposal,
 } from '../../core/node/replicated-log.ts'
-import { PostponedProposal } from '../../core/node/postponed.ts'
 import { type Observer, observe } from '../../core/node/waiters.ts'
 import type { Consistency, MemberStatus } from '../../core/api/types.ts'
 

@@ -19,7 +19,6 @@ import {
   encodeTouch,
   encodeUnder,
 } from '../../machine/index.ts'
-import { PostponedProposal } from '../../node/postponed.ts'
 import { type Observer, observe } from '../../node/waiters.ts'
 import type { Admission, Admitted } from '../admission.ts'
 import { type Call, checkTtl, withGrace } from '../call-options.ts'
@@ -28,6 +27,7 @@ import { type BareCommand, type Encode, type PendingCommand, compressed, encodeB
 import { copyWrites, fingerprintOf } from './copied-values.ts'
 import { type EncodeUnder, GuardedWrite, type MapResult, UnguardedWrite, headerOf } from './guarded-write.ts'
 import { asPromise } from './write-order.ts'
+import { PostponedProposal } from '../../node/replicated-log.ts'
 
 /** Memory of a waiting call, and of each of its writes, besides keys and values. */
 const HELD_CALL_BYTES = 512
