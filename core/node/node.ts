@@ -39,7 +39,7 @@ import type { AuthorizedCall, CallDeadline, LogFigures, LogStatus, ManagedLog } 
 import { Installs } from './snapshots/installs.ts'
 import { MissingChanges } from './snapshots/missing-changes.ts'
 import { type SnapshotDone, Snapshots } from './snapshots/snapshots.ts'
-import { CommitTimes, ReplicationTimes } from './status/commit-times.ts'
+import { CommitTimes, ReplicationTimes } from './status/entry-times.ts'
 import { figuresOf } from './status/figures.ts'
 import { type ConsensusView, consensusViewOf, logStatus } from './status/log-status.ts'
 import { Ticker } from './ticker.ts'
