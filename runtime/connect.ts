@@ -6,7 +6,7 @@ import { X509Certificate } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { dirname, join, resolve } from 'node:path'
-import { type CallRules, checkCall, refuse } from '../core/store/call-options.ts'
+import { type CallRules, checkCall, invalidOption } from '../core/store/call-options.ts'
 import { describe } from '../core/base/describe.ts'
 import { inShell } from '../core/base/in-shell.ts'
 import { type Dialer, EndpointClient } from './client/client.ts'
@@ -100,12 +100,14 @@ async function storeOver(
 /** A copy, checked as the options of a call are. */
 function checkOptions(options: ConnectOptions): ConnectOptions {
   const { token, timeoutMs, ca } = checkCall(RULES, {}, options, OPTIONS).options
-  if (token !== undefined && typeof token !== 'string') refuse('token', token, 'a string')
-  if (token !== undefined && /[^\x20-\x7e]/.test(token)) refuse('token', 'another text', 'one line of ASCII')
+  if (token !== undefined && typeof token !== 'string') throw invalidOption('token', token, 'a string')
+  if (token !== undefined && /[^\x20-\x7e]/.test(token))
+    throw invalidOption('token', 'another text', 'one line of ASCII')
   if (token !== undefined && /^bearer\s/i.test(token))
-    refuse('token', 'the value of a header', 'only the token, without "Bearer "')
-  if (ca !== undefined && typeof ca !== 'string') refuse('ca', ca, 'PEM text')
-  if (ca !== undefined && !holdsCertificate(ca)) refuse('ca', shown(ca), 'the PEM text of a certificate')
+    throw invalidOption('token', 'the value of a header', 'only the token, without "Bearer "')
+  if (ca !== undefined && typeof ca !== 'string') throw invalidOption('ca', ca, 'PEM text')
+  if (ca !== undefined && !holdsCertificate(ca))
+    throw invalidOption('ca', shown(ca), 'the PEM text of a certificate')
   return { token, timeoutMs, ca }
 }
 

@@ -50,13 +50,13 @@ export interface IndexRange {
    * replaced since, the whole range is read.
    */
   readonly definition?: Pick<IndexDefinition, 'prefix' | 'paths' | 'multi'> | undefined
-  /** Only keys whose values have members in one of these ranges. */
+  /** Only keys whose indexed fields are in one of these ranges. */
   readonly members: readonly MemberRange[]
-  /** Only about `max` of these keys: the first in the order of their members, or the last. */
+  /** Only about `max` of these keys: the first in the order of their indexed fields, or the last. */
   readonly some?: { readonly max: number; readonly isFromEnd: boolean } | undefined
 }
 
-/** A record during a scan. Valid until `pick` returns: keep the values of its members, not the record. */
+/** A record during a scan. Valid until `pick` returns: keep the values of its fields, not the record. */
 export interface ScannedRecord {
   /** The key as it was written. */
   readonly key: Key

@@ -75,7 +75,7 @@ export interface Store extends StoreOperations {
    * if it did before.
    *
    * @param key 1 to 1024 bytes of UTF-8.
-   * @param value what JSON has, and Date, Uint8Array, Map, Set, bigint; at most `limits.valueBytes`
+   * @param value a JSON value, or Date, Uint8Array, Map, Set, bigint; at most `limits.valueBytes`
    *   (1 MiB) encoded, and 64 levels deep.
    * @returns the store's revision of this change.
    */
@@ -99,7 +99,7 @@ export interface Store extends StoreOperations {
   /**
    * Sets `key` if its condition holds; exactly one of `ifRevision`, `ifAbsent`, `expected`,
    * `condition`. A condition that does not hold is a result, not an error: look at its `ok`, since the result itself is
-   * always true. `expected` and `condition` are evaluated here on a linearizable read, and the write is
+   * always truthy. `expected` and `condition` are evaluated here on a linearizable read, and the write is
    * committed only if the revision is unchanged.
    */
   putIf<T = unknown>(key: Key, value: Value, options: PutIfOptions<T>): Promise<ConditionalResult<T>>

@@ -270,9 +270,9 @@ export interface Member {
 
 /** What a member reports about itself to another one. */
 export interface MemberState {
-  /** What it is in Raft now; `stopped` when its node has ended. */
+  /** Its current Raft role; `stopped` when its node has ended. */
   readonly role: Status['role']
-  /** The term of Raft that it is in. */
+  /** Its current Raft term. */
   readonly term: number
   /** Like `db.ready()`: a leader is known, and the node has applied everything that it had when it started. */
   readonly ready: boolean
@@ -342,9 +342,9 @@ export interface Status {
   readonly waitsFor: string | null
   /** Its version of Concord. */
   readonly version: string
-  /** What it is in Raft now; `stopped` when its node has ended. */
+  /** Its current Raft role; `stopped` when its node has ended. */
   readonly role: 'follower' | 'preCandidate' | 'candidate' | 'leader' | 'stopped'
-  /** The term of Raft that it is in. */
+  /** Its current Raft term. */
   readonly term: number
   /** The leader's id, as in `Member`; null when none is known. */
   readonly leader: string | null

@@ -45,7 +45,7 @@ export interface PackingCompressor {
 }
 
 /** Wraps the tap and validates the compressor that it returns, once as long as it returns the same one. */
-export function compressing(
+export function wrapCompress(
   tap: Tap,
   guard: ObserverGuard,
 ): (options: CallOptions) => PackingCompressor | undefined {

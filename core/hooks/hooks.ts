@@ -24,17 +24,17 @@ import {
   type AnyFunction,
   type Tap,
   type ObserverGuard,
-  authorizing,
-  reading,
-  tracing,
-  watching,
-  writing,
+  wrapAuthorize,
+  wrapRead,
+  wrapTrace,
+  wrapObserver,
+  wrapWrite,
 } from './taps.ts'
 import { didYouMean } from '../base/hints.ts'
-import { type CompressTap, type PackingCompressor, compressing } from './compressor.ts'
+import { type CompressTap, type PackingCompressor, wrapCompress } from './compressor.ts'
 import type { CallOptions } from '../api/types.ts'
 
-/** The place of a tap among the others. */
+/** The position of a tap among the others. */
 export interface TapOptions {
   /**
    * Whole number, default 0. Taps run from low to high, so a high stage is closer to the store; `read`
@@ -150,7 +150,7 @@ export interface HookSet {
 }
 
 type HookName = keyof Hooks
-/** A tap with its place among the others. */
+/** A tap with its position among the others. */
 interface PlacedTap extends Tap {
   readonly hook: HookName
   readonly stage: number
@@ -186,19 +186,20 @@ function openTaps(plugin: string, all: PlacedTap[][]): PluginTaps {
   all.push(own)
   let open = true
   const add = (hook: HookName, fn: AnyFunction, options: TapOptions = {}): void => {
-    if (!open) misuse(plugin, hook, 'was tapped too late; tap it during setup')
-    if (typeof fn !== 'function') misuse(plugin, hook, `found ${describe(fn)}, expected a function`)
+    if (!open) throw invalidTap(plugin, hook, 'was tapped too late; tap it during setup')
+    if (typeof fn !== 'function') throw invalidTap(plugin, hook, `found ${describe(fn)}, expected a function`)
     const { stage = 0, ...rest } = options
     const [unknown] = Object.keys(rest)
-    if (unknown !== undefined) misuse(plugin, hook, `unknown option "${unknown}"; there is only "stage"`)
+    if (unknown !== undefined)
+      throw invalidTap(plugin, hook, `unknown option "${unknown}"; there is only "stage"`)
     if (!Number.isSafeInteger(stage))
-      misuse(plugin, hook, `stage: found ${describe(stage)}, expected a whole number`)
+      throw invalidTap(plugin, hook, `stage: found ${describe(stage)}, expected a whole number`)
     own.push({ plugin, hook, stage, fn })
   }
   const handle = <F extends AnyFunction>(hook: HookName): HookHandle<F> =>
     Object.freeze({ tap: (fn: F, options?: TapOptions) => add(hook, fn, options) })
   return {
-    hooks: named(plugin, {
+    hooks: withUnknownHookError(plugin, {
       authorize: handle<AuthorizeTap>('authorize'),
       write: handle<WriteTap>('write'),
       read: handle<ReadTap>('read'),
@@ -207,7 +208,7 @@ function openTaps(plugin: string, all: PlacedTap[][]): PluginTaps {
       applied: handle<AppliedTap>('applied'),
     }),
     on: (event, fn) => {
-      if (!EVENTS.has(event)) misuse(plugin, event, `there are ${[...EVENTS].join(', ')}`)
+      if (!EVENTS.has(event)) throw invalidTap(plugin, event, `there are ${[...EVENTS].join(', ')}`)
       add(event, fn)
     },
     close: () => {
@@ -220,14 +221,14 @@ function openTaps(plugin: string, all: PlacedTap[][]): PluginTaps {
  * A hook that does not exist, as untyped code may ask for, is reported by name, not as "cannot read
  * properties of undefined".
  */
-function named(plugin: string, hooks: PluginHooks): PluginHooks {
+function withUnknownHookError(plugin: string, hooks: PluginHooks): PluginHooks {
   return new Proxy(Object.freeze(hooks), {
     get(target, hook, receiver) {
       if (typeof hook === 'symbol' || hook in target || hook === 'then' || hook === 'toJSON') {
         return Reflect.get(target, hook, receiver)
       }
       const all = Object.keys(target)
-      return misuse(
+      throw invalidTap(
         plugin,
         hook,
         `there is no such hook.${didYouMean(hook, all)} There are ${all.join(', ')}`,
@@ -238,18 +239,18 @@ function named(plugin: string, hooks: PluginHooks): PluginHooks {
 
 const EVENTS: ReadonlySet<string> = new Set<keyof NodeEvents>(['started', 'leader', 'stall', 'stopped'])
 
-function misuse(plugin: string, hook: string, why: string): never {
-  throw new ConcordError('PLUGIN_INVALID', `plugin "${plugin}" at hook "${hook}": ${why}`, {
+function invalidTap(plugin: string, hook: string, why: string): ConcordError {
+  return new ConcordError('PLUGIN_INVALID', `plugin "${plugin}" at hook "${hook}": ${why}`, {
     details: { plugin, hook },
   })
 }
 
 function insert(hooks: Hooks, tap: PlacedTap, guard: ObserverGuard): void {
   const { plugin, hook } = tap
-  if (hook === 'authorize') hooks.authorize.tap(plugin, authorizing(tap))
-  else if (hook === 'write') hooks.write.tapAsync(plugin, writing(tap))
-  else if (hook === 'read') hooks.read.tap(plugin, reading(tap))
-  else if (hook === 'trace') hooks.trace.tap(plugin, tracing(tap, guard))
-  else if (hook === 'compress') hooks.compress.tap(plugin, compressing(tap, guard))
-  else (hooks[hook] as SyncHook<[unknown]>).tap(plugin, watching(tap, guard))
+  if (hook === 'authorize') hooks.authorize.tap(plugin, wrapAuthorize(tap))
+  else if (hook === 'write') hooks.write.tapAsync(plugin, wrapWrite(tap))
+  else if (hook === 'read') hooks.read.tap(plugin, wrapRead(tap))
+  else if (hook === 'trace') hooks.trace.tap(plugin, wrapTrace(tap, guard))
+  else if (hook === 'compress') hooks.compress.tap(plugin, wrapCompress(tap, guard))
+  else (hooks[hook] as SyncHook<[unknown]>).tap(plugin, wrapObserver(tap, guard))
 }

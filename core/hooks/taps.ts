@@ -2,12 +2,13 @@
  * Wraps the taps of plugins. If a tap that runs before a call throws, the call is refused with an error that names the
  * plugin. A tap that observes changes may throw, return a promise or be slow, and the node continues.
  */
+import type { Logger } from 'pino'
 import { AbortError, ConcordError, messageOf } from '../errors.ts'
 import { describe } from '../base/arguments.ts'
 import { isThenable } from '../base/guards.ts'
-import type { TimedListener } from '../telemetry.ts'
-import type { CallRequest, ReadRequest, TracedCall, WriteRequest } from '../api/hook-events.ts'
-import { rewrite } from './rewrite.ts'
+import { type Clock, MAX_TTL_SECONDS } from '../base/time.ts'
+import type { Telemetry, TimedListener } from '../telemetry.ts'
+import type { CallRequest, ReadRequest, TracedCall, Write, WriteRequest } from '../api/hook-events.ts'
 
 export type AnyFunction = (...args: never[]) => unknown
 
@@ -20,7 +21,7 @@ export interface Tap {
 
 // ----------------------------------------------------------------------------------- taps before a call
 
-export function authorizing(tap: Tap): (request: CallRequest) => void {
+export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
   const fn = tap.fn as (request: CallRequest) => unknown
   return (request) => {
     try {
@@ -35,7 +36,7 @@ export function authorizing(tap: Tap): (request: CallRequest) => void {
   }
 }
 
-export function reading(tap: Tap): (value: unknown, request: ReadRequest) => unknown {
+export function wrapRead(tap: Tap): (value: unknown, request: ReadRequest) => unknown {
   const fn = tap.fn as (value: unknown, request: ReadRequest) => unknown
   return (value, request) => {
     try {
@@ -50,36 +51,79 @@ export function reading(tap: Tap): (value: unknown, request: ReadRequest) => unk
 
 type Done = (error?: Error | null | false, result?: WriteRequest) => void
 
-export function writing(tap: Tap): (request: WriteRequest, done: Done) => void {
+export function wrapWrite(tap: Tap): (request: WriteRequest, done: Done) => void {
   const fn = tap.fn as (request: WriteRequest) => unknown
   return (request, done) => {
-    const refuse = (error: unknown): void => done(refusal(tap, error))
+    const fail = (error: unknown): void => done(refusal(tap, error))
     // `done` is called outside the `try`: an error that it throws is not a refusal by the tap.
     const settle = (returned: unknown): void => {
       let rewritten: WriteRequest | undefined
       try {
         rewritten = returned === undefined ? request : rewrite(request, returned)
       } catch (error) {
-        return refuse(error)
+        return fail(error)
       }
-      if (rewritten === undefined) refuse(new Error(NOT_A_REWRITE))
+      if (rewritten === undefined) fail(new Error(NOT_A_REWRITE))
       else done(null, rewritten)
     }
     let returned: unknown
-    let isLater: boolean
+    let isAsync: boolean
     try {
       returned = fn(request)
-      isLater = isThenable(returned)
+      isAsync = isThenable(returned)
     } catch (error) {
-      return refuse(error)
+      return fail(error)
     }
-    if (isLater) Promise.resolve(returned).then(settle, refuse)
+    if (isAsync) Promise.resolve(returned).then(settle, fail)
     else settle(returned)
   }
 }
 
 const NOT_A_REWRITE =
   'it returned something else than { writes } with the same operations on the same keys in the same order, and TTLs from 1 ms to 100 years'
+
+/**
+ * Validates the result of a `write` tap: it must have the authorized operations on the same keys in the same order, and may have
+ * other values and TTLs. Each known field is read once, so that later changes to the plugin's objects have no effect.
+ * Undefined if the result is invalid. May throw errors of the plugin's getters.
+ */
+function rewrite(request: WriteRequest, returned: unknown): WriteRequest | undefined {
+  if (returned === request) return request
+  const found = (returned as Partial<WriteRequest> | null)?.writes
+  if (!Array.isArray(found) || found.length !== request.writes.length) return undefined
+  const writes: Write[] = []
+  for (const [at, before] of request.writes.entries()) {
+    const write = rewriteOne(before, found[at] as Partial<Write> | null | undefined)
+    if (write === undefined) return undefined
+    writes.push(write)
+  }
+  return { ...request, writes }
+}
+
+function rewriteOne(before: Write, after: Partial<Write> | null | undefined): Write | undefined {
+  if (after?.op !== before.op || after.key !== before.key) return undefined
+  if (before.op === 'delete') return before
+  const given = 'ttlMs' in after ? after.ttlMs : undefined
+  const ttlMs = given === undefined ? undefined : ttlOf(given)
+  if (ttlMs === undefined && (given !== undefined || before.op === 'touch')) return undefined
+  const { key } = before
+  switch (before.op) {
+    case 'put': {
+      const { value } = after as { readonly value?: unknown }
+      return ttlMs === undefined ? { op: 'put', key, value } : { op: 'put', key, value, ttlMs }
+    }
+    case 'touch':
+      return { op: 'touch', key, ttlMs: ttlMs as number }
+    case 'increment':
+      return { op: 'increment', key, by: before.by, ttlMs }
+  }
+}
+
+/** The same bounds as for the TTL of a call: at least a millisecond, and at most a hundred years. */
+function ttlOf(found: unknown): number | undefined {
+  const isTtl = typeof found === 'number' && found > 0 && found <= MAX_TTL_SECONDS * 1000
+  return isTtl ? Math.max(1, Math.round(found)) : undefined
+}
 
 /** The error for the caller: that of the tap if it is one of Concord's, else `PLUGIN_FAILED`. */
 export function refusal(tap: Tap, error: unknown): Error {
@@ -118,10 +162,49 @@ export interface ObserverGuard {
   slow(plugin: string, hook: string, durationMs: number): void
 }
 
+/** Counts every failure and delay of observing taps, and logs the first of each kind per plugin (H67). */
+export function observerGuard(
+  clock: Clock,
+  log: Logger,
+  telemetry: Telemetry,
+  failures: Map<string, number>,
+): ObserverGuard {
+  const failed = telemetry.event('plugin.failed')
+  const slow = telemetry.event('plugin.slow')
+  const reportedSlow = new Set<string>()
+  let isReporting = false // a listener of these two events may fail as well
+  const emitSafely = (emit: () => void) => {
+    if (isReporting) return
+    isReporting = true
+    try {
+      emit()
+    } finally {
+      isReporting = false
+    }
+  }
+  return {
+    nowMs: () => clock.monotonicMs(),
+    failed: (plugin, hook, error) => {
+      const count = (failures.get(plugin) ?? 0) + 1
+      failures.set(plugin, count)
+      const text = `plugin "${plugin}" failed at hook "${hook}"; further failures are counted, not logged`
+      if (count === 1) log.error({ plugin, hook, err: error }, text)
+      const message = messageOf(error)
+      if (failed.isWanted) emitSafely(() => failed.emit({ plugin, hook, message }))
+    },
+    slow: (plugin, hook, durationMs) => {
+      const text = `plugin "${plugin}" blocked this node for ${durationMs.toFixed(0)} ms at hook "${hook}"; further delays are not logged`
+      if (!reportedSlow.has(plugin)) log.warn({ plugin, hook, durationMs }, text)
+      reportedSlow.add(plugin)
+      if (slow.isWanted) emitSafely(() => slow.emit({ plugin, hook, durationMs }))
+    },
+  }
+}
+
 /** An observing tap that blocks the event loop longer than this is reported. It cannot be stopped. */
 export const OBSERVER_BUDGET_MS = 50
 
-export function watching({ plugin, hook, fn }: Tap, guard: ObserverGuard): (event: unknown) => void {
+export function wrapObserver({ plugin, hook, fn }: Tap, guard: ObserverGuard): (event: unknown) => void {
   const timed = guarded(plugin, hook, fn as (event: unknown) => unknown, guard)
   return (event) => void timed([event], NaN)
 }
@@ -130,7 +213,7 @@ export function watching({ plugin, hook, fn }: Tap, guard: ObserverGuard): (even
 const MAX_TRACE_LENGTH = 128
 
 /** The trace is stored with the write in the log; if the tap fails, the write continues without one. */
-export function tracing(
+export function wrapTrace(
   { plugin, hook, fn }: Tap,
   guard: ObserverGuard,
 ): (call: TracedCall) => string | undefined {

@@ -40,7 +40,7 @@ export interface Admitted {
 export class Admission {
   readonly #hooks: Hooks
   readonly #machine: () => Machine
-  /** Refusals that are based on the applied state: a more recent one may lead to another decision. */
+  /** Refusals that are based on the applied state: a more recent state may lead to another decision. */
   readonly #byState = new WeakSet<object>()
   /** A plugin taps `authorize`. */
   readonly authorizes: boolean

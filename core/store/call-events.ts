@@ -18,7 +18,7 @@ type Finished = TelemetryEvents['call.finished']
  */
 export type CallRecord = { -readonly [N in keyof Finished]: Finished[N] }
 
-/** Which operation it is. */
+/** The operation of a call. */
 export interface Called {
   readonly name: string
   readonly effect: Effect
@@ -30,11 +30,11 @@ export interface CalledVerb extends Called {
   readonly target: string | undefined
 }
 
-/** Members that few calls have. */
+/** Fields that few calls have. */
 type Rare = 'within' | 'target' | 'outcome' | 'records' | 'trace' | 'isPart'
 
 /**
- * Members that few calls have are added only when they are set, because the time to create a record depends on its size.
+ * Fields that few calls have are added only when they are set, because the time to create a record depends on its size.
  * Until then they are absent, which a listener reads as undefined.
  *
  * @param within as in `call.finished`.
@@ -104,12 +104,12 @@ export class CallEvents {
     this.getEntry = this.own('api.get_with_ttl')
   }
 
-  /** Starts the trace of a call; called once for each. Undefined: no tracer follows it. */
+  /** Starts the span of a call; called once for each. Undefined if the call is not traced. */
   startSpan(operation: string, caller: Caller, within: string | undefined): FollowedCall | undefined {
     return this.#telemetry.tracer?.call(operation, caller, within)
   }
 
-  /** @param own a third event that a call of this kind has. */
+  /** Whether any event of a call has listeners. @param own the specific event of its operation. */
   isWanted(own?: CoreEvent<object>): boolean {
     return this.#started.isWanted || this.#finished.isWanted || own?.isWanted === true
   }
@@ -188,7 +188,7 @@ export function codeOf(error: unknown): ErrorCode | 'ABORT_ERR' | undefined {
 const outcomeOf = (error: unknown): Outcome | undefined =>
   ConcordError.is(error) || error instanceof AbortError ? error.outcome : undefined
 
-/** Members of the results of writes. */
+/** Fields of the results of writes. */
 interface Done {
   readonly revision?: unknown
   readonly deleted?: unknown

@@ -5,8 +5,8 @@
  */
 import type { CallRecord } from './call-events.ts'
 import { checkKey } from '../codec/index.ts'
-import { ConcordError } from '../errors.ts'
-import { describe } from '../base/arguments.ts'
+import { AbortError, ConcordError } from '../errors.ts'
+import { checkFields, describe, invalidArgument } from '../base/arguments.ts'
 import type { Caller } from '../api/hook-events.ts'
 import type { StoreDefaults } from '../api/store.ts'
 import type { PluginMethod } from './store-methods.ts'
@@ -106,18 +106,18 @@ export function checkCall(
   defaults: StoreDefaults,
   options: object | undefined,
   allowed: ReadonlySet<string>,
-  noted?: ReportedStart,
+  start?: ReportedStart,
 ): Call {
-  if (options !== undefined) return checkGiven(rules, defaults, copyOf(options, allowed), allowed, noted)
+  if (options !== undefined) return checkGiven(rules, defaults, copyOf(options, allowed), allowed, start)
   return {
-    deadlineMs: (noted?.startedMs ?? rules.nowMs()) + (defaults.timeoutMs ?? rules.timeoutMs),
+    deadlineMs: (start?.startedMs ?? rules.nowMs()) + (defaults.timeoutMs ?? rules.timeoutMs),
     signal: defaults.signal,
     consistency: defaults.consistency ?? rules.consistency,
     minRevision: 0,
     requestId: undefined,
     caller: rules.caller ?? 'application',
     options: defaults as CopiedOptions,
-    record: noted?.record,
+    record: start?.record,
   }
 }
 
@@ -126,10 +126,10 @@ function checkGiven(
   defaults: StoreDefaults,
   given: CopiedOptions,
   allowed: ReadonlySet<string>,
-  noted: ReportedStart | undefined,
+  start: ReportedStart | undefined,
 ): Call {
   for (const name of Object.keys(given)) {
-    if (!allowed.has(name) && !rules.pluginOptions.has(name)) refuseName(name, allowed, rules.off)
+    if (!allowed.has(name) && !rules.pluginOptions.has(name)) throw unknownOption(name, allowed, rules.off)
   }
   const { minRevision = 0, requestId, signal = defaults.signal } = given
   const timeoutMs = given.timeoutMs ?? defaults.timeoutMs ?? rules.timeoutMs
@@ -138,14 +138,14 @@ function checkGiven(
   const options: CopiedOptions = { ...defaults, ...given }
   const caller = rules.caller ?? 'application'
   return {
-    deadlineMs: (noted?.startedMs ?? rules.nowMs()) + timeoutMs,
+    deadlineMs: (start?.startedMs ?? rules.nowMs()) + timeoutMs,
     signal,
     consistency,
     minRevision,
     requestId,
     caller,
     options,
-    record: noted?.record,
+    record: start?.record,
   }
 }
 
@@ -155,7 +155,7 @@ function copyOf(options: object, allowed: ReadonlySet<string>): CopiedOptions {
   throw new ConcordError('INVALID_OPTION', `options: found ${describe(options)}, expected an object${advice}`)
 }
 
-/** Other stores take the ttl, the amount or the prefix without its name, and Redis `'EX', 60`. */
+/** A hint for a positional ttl, amount or prefix, as other stores take them, and for Redis's `'EX', 60`. */
 function asOption(given: unknown, allowed: ReadonlySet<string>): string {
   if (typeof given === 'number') {
     const meant = ['by', 'ttl'].find((name) => allowed.has(name))
@@ -167,12 +167,16 @@ function asOption(given: unknown, allowed: ReadonlySet<string>): string {
   return isTtl ? ` Write { ttl: ${secondsIn(given) ?? 'SECONDS'} }` : ''
 }
 
-function refuseName(name: string, allowed: ReadonlySet<string>, off: OffPlugins | undefined): never {
+function unknownOption(
+  name: string,
+  allowed: ReadonlySet<string>,
+  off: OffPlugins | undefined,
+): ConcordError {
   const owner = ownerOf(name, off)
   const option = `option ${JSON.stringify(name)}`
   if (owner !== undefined) {
     const advice = `Turn it on: plugins: { ${JSON.stringify(owner)}: true }`
-    throw new ConcordError(
+    return new ConcordError(
       'INVALID_OPTION',
       `${option} belongs to the plugin ${owner}, which is not on here. ${advice}`,
       { details: { option: name, plugin: owner } },
@@ -181,7 +185,7 @@ function refuseName(name: string, allowed: ReadonlySet<string>, off: OffPlugins 
   const silent = off?.silent ?? []
   const perhaps =
     silent.length === 0 ? '' : `. It may belong to a plugin that is off here: ${silent.join(', ')}`
-  throw new ConcordError(
+  return new ConcordError(
     'INVALID_OPTION',
     `${option} is not an option of this call; it takes ${[...allowed].join(', ')}${perhaps || dot(didYouMeanOption(name, allowed)) || ofConditionalWrite(name, allowed)}`,
     { details: { option: name } },
@@ -207,30 +211,27 @@ function checkTypes(given: Readonly<Record<string, unknown>>): void {
   const { timeoutMs, consistency, minRevision, requestId, signal } = given
   if (!(typeof timeoutMs === 'number' && timeoutMs >= 1 && timeoutMs <= MAX_TIMEOUT_MS)) {
     const hint = dot(numberHint(timeoutMs, 'milliseconds'))
-    refuse('timeoutMs', timeoutMs, `a number from 1 to ${MAX_TIMEOUT_MS}${hint}`)
+    throw invalidOption('timeoutMs', timeoutMs, `a number from 1 to ${MAX_TIMEOUT_MS}${hint}`)
   }
-  if (consistency !== 'leader' && consistency !== 'strong' && consistency !== 'eventual') {
-    refuse('consistency', consistency, '"leader", "strong" or "eventual"')
-  }
-  if (!isRevision(minRevision)) refuse('minRevision', minRevision, 'a revision')
-  if (requestId !== undefined && !isRequestId(requestId)) {
-    refuse('requestId', requestId, `a string of 1 to ${MAX_REQUEST_ID_LENGTH} characters`)
-  }
-  if (signal !== undefined && !isSignal(signal)) refuse('signal', signal, 'an AbortSignal')
+  if (consistency !== 'leader' && consistency !== 'strong' && consistency !== 'eventual')
+    throw invalidOption('consistency', consistency, '"leader", "strong" or "eventual"')
+  if (!isRevision(minRevision)) throw invalidOption('minRevision', minRevision, 'a revision')
+  if (requestId !== undefined && !isRequestId(requestId))
+    throw invalidOption('requestId', requestId, `a string of 1 to ${MAX_REQUEST_ID_LENGTH} characters`)
+  if (signal !== undefined && !isSignal(signal)) throw invalidOption('signal', signal, 'an AbortSignal')
 }
 
-/** Checks the members, not the class, because jsdom has its own `AbortSignal`. */
+/** Checks the fields, not the class, because jsdom has its own `AbortSignal`. */
 function isSignal(given: unknown): boolean {
   const { aborted, addEventListener } = Object(given) as Partial<AbortSignal>
   return typeof aborted === 'boolean' && typeof addEventListener === 'function'
 }
 
-/** Throws `INVALID_OPTION` naming the option, what was found and what was expected. */
-export function refuse(option: string, found: unknown, expected: string): never {
-  throw new ConcordError('INVALID_OPTION', `${option}: found ${describe(found)}, expected ${expected}`, {
-    details: { option },
-  })
-}
+export const invalidOption = (option: string, found: unknown, expected: string): ConcordError =>
+  invalidArgument(option, found, expected, { code: 'INVALID_OPTION' })
+
+/** For `invalidArgument` and `checkFields`: the errors about the store's arguments have no details of their own. */
+export const NO_DETAILS = { details: null } as const
 
 /** Defaults of `with`, copied and checked once, as the options of a call are. */
 export function checkDefaults(rules: CallRules, defaults: StoreDefaults): StoreDefaults {
@@ -241,23 +242,22 @@ export function checkDefaults(rules: CallRules, defaults: StoreDefaults): StoreD
 export function checkTtl(ttl: unknown): number | undefined {
   if (ttl === undefined || ttl === null || ttl === Infinity) return undefined
   if (typeof ttl === 'number' && ttl > 0 && ttl <= MAX_TTL_SECONDS) return Math.max(1, Math.round(ttl * 1000))
-  return refuseTtl(ttl)
+  throw invalidTtl(ttl)
 }
 
 /** Like `checkTtl`, but a TTL is required. */
 export function checkTouchTtl(ttl: unknown): number {
-  return checkTtl(ttl) ?? refuseTtl(ttl)
+  const ttlMs = checkTtl(ttl)
+  if (ttlMs === undefined) throw invalidTtl(ttl)
+  return ttlMs
 }
 
-function refuseTtl(ttl: unknown): never {
+function invalidTtl(ttl: unknown): ConcordError {
   // `put` takes an object, `touch` does not.
   const inside = (ttl as { readonly ttl?: unknown } | null | undefined)?.ttl
   const hint = typeof inside === 'number' ? ` Write ${inside}.` : numberHint(ttl, 'seconds')
-  throw new ConcordError(
-    'INVALID_TTL',
-    `ttl: found ${describe(ttl)}, expected seconds, more than 0 and at most ${MAX_TTL_SECONDS}${dot(hint)}`,
-    { details: { option: 'ttl' } },
-  )
+  const expected = `seconds, more than 0 and at most ${MAX_TTL_SECONDS}`
+  return invalidArgument('ttl', ttl, expected, { code: 'INVALID_TTL', hint, details: { option: 'ttl' } })
 }
 
 export function isRevision(value: unknown): value is number {
@@ -280,9 +280,7 @@ export function checkList<Item, Out>(
   limit: number,
   check: (item: Item, at: string) => Out,
 ): Out[] {
-  if (!Array.isArray(list)) {
-    throw new ConcordError('INVALID_ARGUMENT', `${what}: found ${describe(list)}, expected an array`)
-  }
+  if (!Array.isArray(list)) throw invalidArgument(what, list, 'an array', NO_DETAILS)
   if (list.length > limit) {
     throw new ConcordError(
       'BATCH_TOO_LARGE',
@@ -307,33 +305,17 @@ function atItem(error: ConcordError, index: number, what: string): ConcordError 
   return new ConcordError(error.code, message, { details: { ...error.details, index } })
 }
 
-/** Refuses misspelt fields: a key whose time to live was ignored would never expire. */
-export function checkFields(record: object, known: readonly string[], at: string): void {
-  for (const name of Object.keys(record)) {
-    if (known.includes(name)) continue
-    throw new ConcordError(
-      'INVALID_ARGUMENT',
-      `${at}: found "${name}", expected only ${known.join(', ')}.${didYouMeanOption(name, known)}`,
-    )
-  }
-}
-
+/** Refuses misspelt fields, too: a key whose time to live was ignored would never expire. */
 export function checkPutItem(item: PutItem, at: string): { key: Key; value: unknown; ttl: unknown } {
-  if (typeof item !== 'object' || item === null || !('key' in item) || !('value' in item)) {
-    throw new ConcordError(
-      'INVALID_ARGUMENT',
-      `${at}: found ${describe(item)}, expected { key, value, ttl? }`,
-    )
-  }
-  checkFields(item, ['key', 'value', 'ttl'], at)
+  if (typeof item !== 'object' || item === null || !('key' in item) || !('value' in item))
+    throw invalidArgument(at, item, '{ key, value, ttl? }', NO_DETAILS)
+  checkFields(item, ['key', 'value', 'ttl'], at, NO_DETAILS)
   return { key: checkKey(item.key), value: item.value, ttl: item.ttl }
 }
 
 export function checkTouchItem(item: TouchItem, at: string): { key: Key; ttlMs: number } {
-  if (typeof item !== 'object' || item === null) {
-    throw new ConcordError('INVALID_ARGUMENT', `${at}: found ${describe(item)}, expected { key, ttl }`)
-  }
-  checkFields(item, ['key', 'ttl'], at)
+  if (typeof item !== 'object' || item === null) throw invalidArgument(at, item, '{ key, ttl }', NO_DETAILS)
+  checkFields(item, ['key', 'ttl'], at, NO_DETAILS)
   return { key: checkKey(item.key), ttlMs: checkTouchTtl(item.ttl) }
 }
 
@@ -348,3 +330,8 @@ export const withGrace = <C extends { readonly deadlineMs: number }>(call: C): C
   ...call,
   deadlineMs: call.deadlineMs + GRACE_MS,
 })
+
+/** For calls that do not wait on the log, which would notice their signal. */
+export function throwIfAborted({ signal }: Pick<Call, 'signal'>): void {
+  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+}

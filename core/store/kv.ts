@@ -68,8 +68,8 @@ export interface KvParts extends Omit<Backend, 'buffers'> {
   readonly within?: string | undefined
 }
 
-function backendOf({ log, admission, monitor, iterators, keyLocks, status }: KvParts): Backend {
-  return { log, admission, monitor, iterators, keyLocks, status, buffers: new BufferRules(log) }
+function backendOf({ log, clock, admission, monitor, iterators, keyLocks, status }: KvParts): Backend {
+  return { log, clock, admission, monitor, iterators, keyLocks, status, buffers: new BufferRules(log) }
 }
 
 export class Kv extends StoreMethods {
@@ -296,7 +296,7 @@ export class Kv extends StoreMethods {
     }
   }
 
-  /** Reports the start of a call, if its events have listeners or a tracer follows it. */
+  /** Reports the start of a call, if its events have listeners or it is traced. */
   #startReport(
     operation: StoreOperation,
     own: CoreEvent<object> | undefined,

@@ -5,6 +5,7 @@
  */
 import type { Effect, StatusReader } from '../api/operations.ts'
 import type { Consistency, Key, Status } from '../api/types.ts'
+import type { Clock } from '../base/time.ts'
 import type { Budget } from '../machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import type { TelemetryEvents } from '../telemetry.ts'
@@ -18,6 +19,7 @@ import type { BufferRules } from './write/buffer-rules.ts'
 /** What the calls of a store use of their node. Reads, writes and transactions are functions over this record. */
 export interface Backend {
   readonly log: ReplicatedLog
+  readonly clock: Clock
   readonly admission: Admission
   readonly monitor: AccessMonitor
   /** The memory budget of the iterators of all stores on this node. */

@@ -2,8 +2,9 @@
  * Reads of many or large values: a bound on the bytes of one result, checked before any value is decoded, and steps of a
  * few milliseconds that yield to other work of the node. All values still belong to one consistent view.
  */
+import { TimeSlice } from '../base/time.ts'
 import { compareKeys } from '../codec/index.ts'
-import { AbortError, ConcordError } from '../errors.ts'
+import { ConcordError } from '../errors.ts'
 import {
   type Keyspace,
   type RecordView,
@@ -14,15 +15,16 @@ import {
   recordAt,
   recordOf,
 } from '../machine/index.ts'
-import type { ReplicatedLog } from '../node/replicated-log.ts'
-import type { Call } from './call-options.ts'
+import { type Call, throwIfAborted } from './call-options.ts'
+import type { Backend } from './operation.ts'
 import type { Key } from '../api/types.ts'
 
 /** The most bytes of values, encoded but not compressed, that one call returns. */
 export const MAX_ANSWER_BYTES = 64 * 1024 * 1024
 /** Values up to this total size are decoded at once. */
 const STEP_BYTES = 256 * 1024
-const STEP_MS = 2
+/** Maximum time before a read or a scan yields to the event loop. */
+export const STEP_MS = 2
 
 /**
  * Whether the values of these keys are decoded in steps.
@@ -45,31 +47,6 @@ export function needsSteps(users: Keyspace, keys: readonly Key[]): boolean {
   )
 }
 
-/** Measures when a read has to yield to other work of the node. */
-export class Pace {
-  readonly #log: ReplicatedLog
-  readonly #call: Call
-  #untilMs: number
-
-  constructor(log: ReplicatedLog, call: Call) {
-    this.#log = log
-    this.#call = call
-    this.#untilMs = log.nowMs() + STEP_MS
-  }
-
-  get isOver(): boolean {
-    return this.#log.nowMs() >= this.#untilMs
-  }
-
-  /** @throws AbortError - the caller has aborted the call meanwhile. */
-  async pause(): Promise<void> {
-    await this.#log.pause()
-    const { signal } = this.#call
-    if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
-    this.#untilMs = this.#log.nowMs() + STEP_MS
-  }
-}
-
 /**
  * The result of `answer` for each key, in the order of `keys`; undefined for absent ones. Changes of the keys meanwhile do
  * not affect the result.
@@ -77,23 +54,23 @@ export class Pace {
  * @param resume called before each step.
  */
 export async function readInSteps<R>(
-  log: ReplicatedLog,
+  { log, clock }: Backend,
   keys: readonly Key[],
   call: Call,
   resume: () => void,
   answer: (record: RecordView) => R | undefined,
 ): Promise<(R | undefined)[]> {
-  const places = new Map<Key, number[]>()
-  for (const [place, key] of keys.entries()) {
-    const known = places.get(key)
-    if (known === undefined) places.set(key, [place])
-    else known.push(place)
+  const positions = new Map<Key, number[]>()
+  for (const [position, key] of keys.entries()) {
+    const known = positions.get(key)
+    if (known === undefined) positions.set(key, [position])
+    else known.push(position)
   }
   const { users } = log.machine
   const answers = Array.from<R | undefined>({ length: keys.length })
   // Each duplicate of a key gets its own copy of the value.
   const take = (record: RecordView): void => {
-    for (const place of places.get(record.key)!) answers[place] = answer(record)
+    for (const position of positions.get(record.key)!) answers[position] = answer(record)
   }
   const sink = {
     hasRoom: true,
@@ -102,11 +79,12 @@ export async function readInSteps<R>(
   }
   // A separate budget, so that changes during these milliseconds do not cost an iterator its view.
   const view = openView(log.machine, { budget: createBudget(MAX_ANSWER_BYTES) })
-  const pace = new Pace(log, call)
+  const slice = new TimeSlice(clock, STEP_MS)
   try {
-    for (const key of [...places.keys()].sort(compareKeys)) {
-      if (pace.isOver) {
-        await pace.pause()
+    for (const key of [...positions.keys()].sort(compareKeys)) {
+      if (slice.isOver) {
+        await slice.next()
+        throwIfAborted(call)
         resume()
       }
       view.readKey(key, sink)

@@ -6,6 +6,7 @@
 import type { Access, CallRequest } from '../api/hook-events.ts'
 import type { LocalReads } from '../api/store.ts'
 import type { Consistency, Entry, Key } from '../api/types.ts'
+import { TimeSlice } from '../base/time.ts'
 import { checkKey, openStored } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
 import {
@@ -23,10 +24,10 @@ import {
 } from '../machine/index.ts'
 import type { MonitoredStream } from './access-monitor.ts'
 import type { Admitted } from './admission.ts'
-import { type Call, refuse } from './call-options.ts'
+import { type Call, invalidOption, throwIfAborted } from './call-options.ts'
 import { withCursor } from './hidden-keys.ts'
 import type { Backend } from './operation.ts'
-import { Pace, needsSteps, readInSteps } from './read-steps.ts'
+import { STEP_MS, needsSteps, readInSteps } from './read-steps.ts'
 import { toEntry } from './results.ts'
 import { type ViewRevision, noteRevision } from './scan/view-revision.ts'
 
@@ -134,7 +135,7 @@ async function readAdmitted<R>(
   }
   // The caller's permissions may be revoked between two steps.
   const resume = (): void => void ({ request } = admission.recheck(admitted))
-  return readInSteps(log, keys, call, resume, (record) => {
+  return readInSteps(backend, keys, call, resume, (record) => {
     const { expiresAt: due } = record
     return due !== 0 && due <= clusterTime ? undefined : convert(backend, record, clusterTime, request)
   })
@@ -206,15 +207,16 @@ export async function* readEntries(
   call: Call,
   viewRevision: ViewRevision,
 ): AsyncGenerator<Entry, undefined, undefined> {
-  const { log, admission, monitor } = backend
+  const { clock, admission, monitor } = backend
   const { prefix = '', after } = call.options
-  if (typeof prefix !== 'string') refuse('prefix', prefix, 'a string')
+  if (typeof prefix !== 'string') throw invalidOption('prefix', prefix, 'a string')
   if (after !== undefined) checkKey(after)
   const { admitted, clusterTime } = await admitRange(backend, prefix, call)
   let current = admission.recheck(admitted)
   // No variable holds the machine: this frame would keep it in memory as long as the reader keeps the generator.
   const view = openRange(backend, prefix, after, viewRevision)
-  const pace = new Pace(log, call)
+  const slice = new TimeSlice(clock, STEP_MS)
+  const pause = (): Promise<void> => slice.next().then(() => throwIfAborted(call))
   const reader = new MonitoredView(view)
   const monitoring = monitor.start(reader, current)
   let cursor = after
@@ -234,12 +236,12 @@ export async function* readEntries(
         cursor = record.key
         if (record.expiresAt === 0 || record.expiresAt > clusterTime)
           yield entryOf(backend, record, clusterTime, current.request)
-        if (pace.isOver) await pace.pause()
+        if (slice.isOver) await pause()
       }
       sincePause += step
       step = Math.min(step * 2, ENTRIES_STEP.most)
       if (sincePause < ENTRIES_STEP.most) continue
-      await pace.pause()
+      await pause()
       sincePause = 0
     }
   } catch (error) {

@@ -57,7 +57,7 @@ export class ReportedCall implements Observer {
   }
 
   done(result: unknown): void {
-    // The user's value may have a member `revision`; transaction functions report the revision themselves.
+    // The user's value may have a field `revision`; transaction functions report the revision themselves.
     const isOfUser = this.#operation.result === 'value' || this.#operation.result === 'values'
     if (!isOfUser) this.record.revision = revisionIn(result)
     this.#end(undefined)

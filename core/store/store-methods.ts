@@ -89,7 +89,7 @@ define('txn', function (this: Methods, what, options) {
 export const StoreMethods = Methods as unknown as abstract new () => Methods & Store
 
 /**
- * Names that no operation of a plugin may have: members of stores, nodes and clients, including internal ones, and those
+ * Names that no operation of a plugin may have: properties of stores, nodes and clients, including internal ones, and those
  * that would make an object a promise.
  */
 export const ownNames: ReadonlySet<string> = new Set([
@@ -107,7 +107,7 @@ export const ownNames: ReadonlySet<string> = new Set([
 const ofPlugins = new Map<string, PluginMethod>()
 
 /**
- * Adds an operation of a plugin to all stores. It never replaces a member of the store: names also come from packages whose
+ * Adds an operation of a plugin to all stores. It never replaces a property of the store: names also come from packages whose
  * code is not loaded, and from nodes of other versions.
  */
 export function addPluginMethod(name: string, method: PluginMethod): void {

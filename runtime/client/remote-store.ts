@@ -12,7 +12,7 @@ import { ConcordError } from '../../core/errors.ts'
 import { BESIDE_INPUT, splitGiven, withTimeOf } from '../../core/host/operations/operation-calls.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { CommandCall } from '../../core/plugin.ts'
-import { type Call, OPTIONS, checkDefaults, checkTtl, refuse } from '../../core/store/call-options.ts'
+import { type Call, OPTIONS, checkDefaults, checkTtl, invalidOption } from '../../core/store/call-options.ts'
 import { runTxn } from '../../core/store/key-operations.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type ViewRevision, ViewEntries } from '../../core/store/scan/view-revision.ts'
@@ -121,7 +121,7 @@ export class RemoteStore extends StoreMethods implements Remote {
   ): AsyncGenerator<Entry<T>, undefined, undefined> {
     const call = this.#calls.check(options, OPTIONS.entries)
     const { prefix } = options ?? {}
-    if (prefix !== undefined && typeof prefix !== 'string') refuse('prefix', prefix, 'a string')
+    if (prefix !== undefined && typeof prefix !== 'string') throw invalidOption('prefix', prefix, 'a string')
     if (options?.after !== undefined) checkKey(options.after)
     return yield* remoteEntries(this.#calls, call, moment) as AsyncGenerator<Entry<T>, undefined, undefined>
   }

@@ -118,6 +118,7 @@ export class OpenNode extends Kv implements Concord {
     const admission = new Admission(host.hooks, () => replicatedLog.machine, config.limits.queueBytes)
     const shared = {
       log: unguarded === undefined ? replicatedLog : new TokenGuardedLog(replicatedLog, unguarded),
+      clock: parts.clock,
       admission,
       monitor: new AccessMonitor(parts.clock, admission, unguarded),
       rules,

@@ -2,11 +2,11 @@
  * Scans a consistent view of the keys for operations that read many and return few, in steps of a few milliseconds that
  * yield to other work (scan-step.ts).
  */
-import type { Call } from '../call-options.ts'
+import { TimeSlice } from '../../base/time.ts'
+import { STEP_MS } from '../read-steps.ts'
+import { type Call, throwIfAborted } from '../call-options.ts'
 import type { Admitted } from '../admission.ts'
-import { AbortError } from '../../errors.ts'
 import { IdleRelease } from './open-readers.ts'
-import type { Clock } from '../../ports.ts'
 import type { KeyRange, Scan, ScannedRecord } from '../../api/operations.ts'
 import {
   type FoundEntries,
@@ -27,7 +27,6 @@ import type { Key, Revision } from '../../api/types.ts'
 export interface ScanParts extends Backend {
   /** The plugin whose indexes may be used. */
   readonly plugin: string
-  readonly clock: Clock
   /** Called when the caller is admitted to the range. */
   readonly onAdmitted?: (admitted: Admitted) => void
 }
@@ -82,11 +81,9 @@ export class KeyScan<T> implements Scan<T> {
     const { releaseIdle } = this.#range
     this.#opening ??= this.#open()
     const { call, clusterTime } = await this.#opening
-    const pause = async (): Promise<void> => {
-      await log.pause()
-      if (call.signal?.aborted === true) throw new AbortError(call.signal.reason, 'not-applied')
-    }
-    const begun = await this.#begin(clusterTime, pause)
+    const slice = new TimeSlice(clock, STEP_MS)
+    const pause = (): Promise<void> => slice.next().then(() => throwIfAborted(call))
+    const begun = await this.#begin(clusterTime, slice, pause)
     if (begun === undefined) return undefined
     const { view, step } = begun
     try {
@@ -116,6 +113,7 @@ export class KeyScan<T> implements Scan<T> {
    */
   async #begin(
     clusterTime: number,
+    slice: TimeSlice,
     pause: () => Promise<void>,
   ): Promise<{ readonly view: View; readonly step: ScanStep<T> } | undefined> {
     const { log, admission, iterators } = this.#parts
@@ -133,7 +131,7 @@ export class KeyScan<T> implements Scan<T> {
     const view = openView(log.machine, { prefix, from: start ?? from, after, budget: iterators })
     try {
       const keys = found && (await KeyRuns.of(index!, found.entries, pause))
-      return { view, step: new ScanStep(log, admission, this.#range, this.#pick, clusterTime, keys) }
+      return { view, step: new ScanStep(slice, admission, this.#range, this.#pick, clusterTime, keys) }
     } catch (error) {
       view.close()
       throw error
@@ -149,7 +147,7 @@ export class KeyScan<T> implements Scan<T> {
     return start
   }
 
-  /** Undefined if there is no index, if it is not built here, and if another one has its name by now. */
+  /** Undefined if the index does not exist, is not built on this node, or has been replaced. */
   #index(): FieldIndex | undefined {
     const { log, plugin } = this.#parts
     const { index } = this.#range

@@ -1,16 +1,14 @@
 /** One step of a scan (key-scan.ts): a page of records, and when to yield to other work. */
+import type { TimeSlice } from '../../base/time.ts'
 import type { Admitted, Admission } from '../admission.ts'
 import { compareKeys } from '../../codec/index.ts'
 import type { KeyRange, ScannedRecord } from '../../api/operations.ts'
 import type { RawRecord, RecordSink, View } from '../../machine/index.ts'
-import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { KeyRuns } from './key-runs.ts'
 import { CurrentRecord } from './current-record.ts'
 import { withCursor } from '../hidden-keys.ts'
 import type { Key } from '../../api/types.ts'
 
-/** Short enough that a step and the processing of its page together do not delay other calls noticeably. */
-const STEP_MS = 2
 /** Keys that are read from the sorted order at once. */
 const READ_KEYS = 256
 /** The clock is read after this many records, or this many bytes of values. */
@@ -25,7 +23,7 @@ const PAGE_BYTES = 1024 * 1024
 
 /** Reads records from a view until its time is used up, and passes each to `pick`. */
 export class ScanStep<T> implements RecordSink {
-  readonly #log: ReplicatedLog
+  readonly #slice: TimeSlice
   readonly #keys: KeyRuns | undefined
   readonly #to: string | undefined
   readonly #pick: (record: ScannedRecord) => T | undefined
@@ -34,7 +32,6 @@ export class ScanStep<T> implements RecordSink {
   #left: number
   #page: T[] = []
   #admitted: Admitted | undefined
-  #untilMs = 0
   #sinceClock = 0
   /** The last processed key that the caller may see. */
   #last: Key | undefined
@@ -43,14 +40,14 @@ export class ScanStep<T> implements RecordSink {
   isLast = false
 
   constructor(
-    log: ReplicatedLog,
+    slice: TimeSlice,
     admission: Admission,
     { to, limit = Infinity }: KeyRange,
     pick: (record: ScannedRecord) => T | undefined,
     clusterTime: number,
     keys: KeyRuns | undefined,
   ) {
-    this.#log = log
+    this.#slice = slice
     this.#keys = keys
     this.#to = to
     this.#pick = pick
@@ -63,7 +60,7 @@ export class ScanStep<T> implements RecordSink {
     this.#page = []
     this.#admitted = admitted
     this.#record.begin(admitted, view.space)
-    this.#untilMs = this.#log.nowMs() + STEP_MS
+    this.#slice.restart()
     this.hasRoom = true
     try {
       while (this.hasRoom && !this.isLast) {
@@ -84,21 +81,21 @@ export class ScanStep<T> implements RecordSink {
       if (key === undefined) this.isLast = true
       else view.readKey(key, this)
     }
-    // Keys outside the range do not reach `#show`, which checks the time otherwise.
-    if (this.#log.nowMs() >= this.#untilMs) this.hasRoom = false
+    // Keys outside the range do not reach `#visit`, which checks the time otherwise.
+    if (this.#slice.isOver) this.hasRoom = false
   }
 
   slot(slot: number): void {
     this.#record.atSlot(slot)
-    this.#show()
+    this.#visit()
   }
 
   kept(record: RawRecord): void {
     this.#record.asKept(record)
-    this.#show()
+    this.#visit()
   }
 
-  #show(): void {
+  #visit(): void {
     const record = this.#record
     const { key } = record
     if (this.#to !== undefined && compareKeys(key, this.#to) > 0) {
@@ -118,7 +115,7 @@ export class ScanStep<T> implements RecordSink {
     const isSmall = record.openedBytes < CLOCK_BYTES && key.length < CLOCK_KEY_LENGTH
     if (++this.#sinceClock < CLOCK_RECORDS && isSmall) return
     this.#sinceClock = 0
-    if (record.takeOpenedBytes() >= PAGE_BYTES || this.#log.nowMs() >= this.#untilMs) this.hasRoom = false
+    if (record.takeOpenedBytes() >= PAGE_BYTES || this.#slice.isOver) this.hasRoom = false
   }
 
   #end(): void {

@@ -15,10 +15,10 @@ import type {
   TxnResult,
   Value,
 } from '../../api/types.ts'
-import { describe } from '../../base/arguments.ts'
-import { ConcordError, refusedAs } from '../../errors.ts'
+import { invalidArgument } from '../../base/arguments.ts'
+import { refusedAs } from '../../errors.ts'
 import { type CommandResult, type TxnDone, USERS, encodeTxn, findRequest } from '../../machine/index.ts'
-import type { Call } from '../call-options.ts'
+import { type Call, NO_DETAILS } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
 import { appliedEntry, readAccess } from '../read.ts'
 import { toConditional } from '../results.ts'
@@ -92,12 +92,8 @@ export function commitJudged(
 }
 
 function checkedByClient(requested: TxnOperation, call: Call): { readonly name: Name; readonly call: Call } {
-  if (requested.op !== 'put' && requested.op !== 'delete') {
-    throw new ConcordError(
-      'INVALID_ARGUMENT',
-      `op: found ${describe(requested.op)}, expected "put" or "delete": only they have a condition`,
-    )
-  }
+  if (requested.op !== 'put' && requested.op !== 'delete')
+    throw invalidArgument('op', requested.op, '"put" or "delete": only they have a condition', NO_DETAILS)
   const name = requested.op === 'put' ? 'putIf' : 'deleteIf'
   return { name, call: { ...call, fingerprint: fingerprintOf(call, [name, requested, 'condition']) } }
 }

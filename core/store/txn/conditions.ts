@@ -1,8 +1,8 @@
 /**
  * Validates conditional calls and transactions: exactly one condition, and well-formed operations. Pure; used by the embedded and the remote store alike.
  */
-import { checkFields, checkTouchTtl, checkTtl, isRevision, refuse } from '../call-options.ts'
-import { describe } from '../../base/arguments.ts'
+import { NO_DETAILS, checkTouchTtl, checkTtl, isRevision, invalidOption } from '../call-options.ts'
+import { checkFields, describe, invalidArgument } from '../../base/arguments.ts'
 import { checkKey } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Op } from '../../machine/index.ts'
@@ -31,14 +31,14 @@ export function checkCondition(options: Readonly<Record<string, unknown>>): Chec
   const value = given[name]
   if (name === 'expected') return { kind: 'expected', value }
   if (name === 'condition') {
-    if (typeof value !== 'function') refuse(name, value, 'a function of the current value')
+    if (typeof value !== 'function') throw invalidOption(name, value, 'a function of the current value')
     return { kind: 'condition', fn: value as (value: never, entry: never) => boolean }
   }
   if (name === 'ifAbsent') {
-    if (value !== true) refuse(name, value, 'true')
+    if (value !== true) throw invalidOption(name, value, 'true')
     return { kind: 'revision', revision: 0, absent: true }
   }
-  if (!isRevision(value)) refuse(name, value, 'a revision: an integer from 0')
+  if (!isRevision(value)) throw invalidOption(name, value, 'a revision: an integer from 0')
   return { kind: 'revision', revision: value, absent: value === 0 }
 }
 
@@ -48,14 +48,10 @@ export interface CheckedTxn {
   readonly failure: readonly Op<unknown>[]
 }
 
-/** Throws `INVALID_ARGUMENT`, `INVALID_KEY`, `INVALID_TTL` or `BATCH_TOO_LARGE`, naming the place. */
+/** Throws `INVALID_ARGUMENT`, `INVALID_KEY`, `INVALID_TTL` or `BATCH_TOO_LARGE`, naming the field and index. */
 export function checkTxn(request: TxnRequest, limit: number): CheckedTxn {
-  if (typeof request !== 'object' || request === null) {
-    throw new ConcordError(
-      'INVALID_ARGUMENT',
-      `txn: found ${describe(request)}, expected a function or { compare?, success, failure? }`,
-    )
-  }
+  if (typeof request !== 'object' || request === null)
+    throw invalidArgument('txn', request, 'a function or { compare?, success, failure? }', NO_DETAILS)
   for (const name of Object.keys(request)) {
     if (name !== 'compare' && name !== 'success' && name !== 'failure') {
       throw new ConcordError(
@@ -85,9 +81,7 @@ export function isReadOnly({ success, failure }: CheckedTxn): boolean {
 }
 
 function eachOf<Item, Out>(list: readonly Item[], field: string, check: (item: Item) => Out): Out[] {
-  if (!Array.isArray(list)) {
-    throw new ConcordError('INVALID_ARGUMENT', `txn.${field}: found ${describe(list)}, expected an array`)
-  }
+  if (!Array.isArray(list)) throw invalidArgument(`txn.${field}`, list, 'an array', NO_DETAILS)
   return list.map((item, index) => {
     try {
       if (typeof item !== 'object' || item === null) {
@@ -108,13 +102,8 @@ function checkCompare(compare: { readonly key: Key; readonly revision: number })
   revision: number
 } {
   const { key, revision } = compare
-  checkFields(compare, ['key', 'revision'], 'compare')
-  if (!isRevision(revision)) {
-    throw new ConcordError(
-      'INVALID_ARGUMENT',
-      `revision: found ${describe(revision)}, expected an integer from 0`,
-    )
-  }
+  checkFields(compare, ['key', 'revision'], 'compare', NO_DETAILS)
+  if (!isRevision(revision)) throw invalidArgument('revision', revision, 'an integer from 0', NO_DETAILS)
   return { key: checkKey(key), revision }
 }
 
@@ -129,7 +118,8 @@ const FIELDS: Readonly<Record<TxnOperation['op'], readonly string[]>> = {
 
 function checkOperation(operation: TxnOperation): Op<unknown> {
   const key = checkKey(operation.key)
-  if (Object.hasOwn(FIELDS, operation.op)) checkFields(operation, FIELDS[operation.op], operation.op)
+  if (Object.hasOwn(FIELDS, operation.op))
+    checkFields(operation, FIELDS[operation.op], operation.op, NO_DETAILS)
   switch (operation.op) {
     case 'get':
     case 'delete':
@@ -142,10 +132,7 @@ function checkOperation(operation: TxnOperation): Op<unknown> {
       return { op: 'increment', key, by: checkBy(operation.by), ttlMs: checkTtl(operation.ttl) }
     default: {
       const { op } = operation as { readonly op: unknown }
-      throw new ConcordError(
-        'INVALID_ARGUMENT',
-        `op: found ${describe(op)}, expected get, put, delete, touch or increment`,
-      )
+      throw invalidArgument('op', op, 'get, put, delete, touch or increment', NO_DETAILS)
     }
   }
 }
@@ -153,5 +140,5 @@ function checkOperation(operation: TxnOperation): Op<unknown> {
 export function checkBy(by: unknown): number | bigint {
   if (by === undefined) return 1
   if (typeof by === 'bigint' || (typeof by === 'number' && Number.isFinite(by))) return by
-  return refuse('by', by, 'a finite number or a bigint')
+  throw invalidOption('by', by, 'a finite number or a bigint')
 }

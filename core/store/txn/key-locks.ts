@@ -189,7 +189,7 @@ export class KeyLocks {
     const holder = queue.holder!
     const nowMs = this.#clock.monotonicMs()
     const isOwnCode = !holder.isBusy && holder.waitsIn === undefined
-    // As `#watch` computes it: another order of the terms may round to a time that never comes.
+    // As `#watch` computes it: another order of the additions may round to a later time, and the timer would never expire.
     if (isOwnCode && nowMs >= holder.ownSinceMs + this.#holdMs) {
       holder.held.delete(queue.key)
       this.#overdue.add(holder)
@@ -250,7 +250,7 @@ export class LockOwner {
     return undefined
   }
 
-  /** It has waited for the lock of `key`. */
+  /** Called when the transaction gets the lock of `key` after waiting for it. */
   granted(key: Key): void {
     this.waitsIn = undefined
     this.#waitedFor = key
@@ -272,7 +272,7 @@ export class LockOwner {
   conflicted(key: Key): void {
     this.#changed = key
     this.isReader = false
-    // It was this transaction that failed there, and none from another node.
+    // The failure on these keys was that of this transaction, not of one from another node.
     for (const queue of this.held.values()) queue.hasFailedElsewhere = false
   }
 
@@ -282,7 +282,7 @@ export class LockOwner {
   }
 }
 
-/** Whether the holder of the queue is `place` itself, or waits for it, directly or through others. */
+/** Whether the holder of the queue is `owner` itself, or waits for it, directly or through others. */
 function isDeadlock(owner: LockOwner, queue: KeyQueue): boolean {
   for (let at: KeyQueue | undefined = queue; at !== undefined; at = at.holder?.waitsIn) {
     if (at.holder === owner) return true

@@ -12,7 +12,8 @@ import { nameKeyIn } from '../../base/arguments.ts'
 import { checkKey, deepEqualValues } from '../../codec/index.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../errors.ts'
 import { add } from '../../machine/index.ts'
-import { checkFields } from '../call-options.ts'
+import { checkFields } from '../../base/arguments.ts'
+import { NO_DETAILS } from '../call-options.ts'
 import type { KeyLocks, LockOwner, TxnFunction } from './key-locks.ts'
 import { copyOf } from '../write/copied-values.ts'
 import type {
@@ -27,7 +28,7 @@ import type {
   Value,
 } from '../../api/types.ts'
 
-/** What this needs of a store; the implementation knows the call's deadline, signal and token. */
+/** What optimistic calls need of a store; the implementation knows the call's deadline, signal and token. */
 export interface OptimisticStore {
   /**
    * Linearizable, all at one moment, in the order of `keys`.
@@ -40,7 +41,7 @@ export interface OptimisticStore {
   within<R>(work: PromiseLike<R>): Promise<R>
   /** Waits for a lock, outside of that function: until the deadline, to the millisecond. */
   untilLocked(lock: Promise<void>): Promise<void>
-  /** Until the deadline. */
+  /** Milliseconds until the deadline. */
   leftMs(): number
   /** The reason, other than contention, why a call does not end in time, if there is one: a missing leader. */
   obstacle(error: ConcordError): Promise<unknown>
@@ -104,13 +105,13 @@ export async function writeIfPermitted(
   })
 }
 
-/** Carries out a call on one key while it holds the lock of that key. */
+/** Runs a call on one key while it holds the lock of that key. */
 export function withLock<R>(
   store: Pick<OptimisticStore, 'locks' | 'untilLocked' | 'leftMs' | 'obstacle' | 'ended'>,
   key: Key,
   call: (owner: LockOwner) => Promise<R>,
 ): Promise<R> {
-  return queued(store, async (owner) => {
+  return withLockOwner(store, async (owner) => {
     const lock = owner.acquire([key])
     if (lock !== undefined) {
       await store.untilLocked(lock)
@@ -121,7 +122,7 @@ export function withLock<R>(
 }
 
 /** Runs a call as an owner of locks, and releases them at its end. Throws `CONFLICT` when contention made it miss its deadline. */
-async function queued<R>(
+async function withLockOwner<R>(
   store: Pick<OptimisticStore, 'locks' | 'obstacle' | 'ended'>,
   call: (owner: LockOwner) => Promise<R>,
 ): Promise<R> {
@@ -130,7 +131,7 @@ async function queued<R>(
     return await call(owner)
   } catch (error) {
     const key = owner.contended
-    if (key === undefined || !isTooLate(error)) throw error
+    if (key === undefined || !isMissedDeadline(error)) throw error
     throw (await store.obstacle(error)) ?? (error.code === 'CONFLICT' ? error : conflict(key, error))
   } finally {
     owner.release()
@@ -141,16 +142,16 @@ async function queued<R>(
 /** A commit that begins with less time left would probably end with an unknown outcome. */
 const MIN_COMMIT_MS = 10
 
-/** For a call that has waited for a lock, or had a conflict. */
+/** Throws `CONFLICT` if contention has left the call too little time to commit. */
 function checkTime(store: Pick<OptimisticStore, 'leftMs'>, owner: LockOwner): void {
   if (store.leftMs() < MIN_COMMIT_MS && owner.contended !== undefined) throw conflict(owner.contended)
 }
 
-/** A read on a follower that ends by its deadline has heard no leader by then. */
-const ENDS_LATE: ReadonlySet<ErrorCode> = new Set(['TIMEOUT', 'NO_LEADER', 'CONFLICT'])
+/** Codes of a missed deadline. A read on a follower that misses it fails with `NO_LEADER`. */
+const DEADLINE_CODES: ReadonlySet<ErrorCode> = new Set(['TIMEOUT', 'NO_LEADER', 'CONFLICT'])
 
-const isTooLate = (error: unknown): error is ConcordError =>
-  ConcordError.is(error) && error.outcome === 'not-applied' && ENDS_LATE.has(error.code)
+const isMissedDeadline = (error: unknown): error is ConcordError =>
+  ConcordError.is(error) && error.outcome === 'not-applied' && DEADLINE_CODES.has(error.code)
 
 export const conflict = (key: Key, cause?: unknown): ConcordError =>
   new ConcordError(
@@ -169,7 +170,7 @@ export async function runTransaction<R>(
   run: TxnFunction<R>,
   record?: { attempts: number },
 ): Promise<R> {
-  return queued(store, async (owner) => {
+  return withLockOwner(store, async (owner) => {
     owner.isReader = store.locks.readers.has(run)
     for (;;) {
       if (record !== undefined) record.attempts++
@@ -196,15 +197,15 @@ async function runOnce<R>(
     value = await store.within(Promise.resolve(run(attempt)))
   } catch (error) {
     attempt.end()
-    if (attempt.isStale && !isGivingUp(error)) return undefined
+    if (attempt.isStale && !endsCall(error)) return undefined
     throw error
   }
   store.locks.readers.learn(run, attempt.hasWritten)
   return !attempt.isStale && (await attempt.commit()) ? { value } : undefined
 }
 
-/** The call has ended, even if the attempt is stale. */
-const isGivingUp = (error: unknown): boolean =>
+/** Whether the error ends the call even if the attempt is stale. */
+const endsCall = (error: unknown): boolean =>
   error instanceof AbortError || (ConcordError.is(error) && error.code === 'TIMEOUT')
 
 /** Thrown into the transaction function when what it read has changed: it runs again from the start. */
@@ -243,14 +244,14 @@ class Attempt implements Transaction {
   async getMany<T = unknown>(keys: readonly Key[]): Promise<(T | undefined)[]> {
     this.#checkOpen()
     await this.#readInTurn(keys.map(checkKey))
-    return keys.map((key) => this.#see(key) as T | undefined)
+    return keys.map((key) => this.#valueOf(key) as T | undefined)
   }
 
   put(key: Key, value: Value, options: { readonly ttl?: number | undefined } = {}): void {
     this.#checkOpen()
     checkKey(key)
-    checkFields(options, ['ttl'], 'tx.put')
-    const kept = keptOf(key, value)
+    checkFields(options, ['ttl'], 'tx.put', NO_DETAILS)
+    const kept = copyFor(key, value)
     this.#written.set(key, kept)
     this.#writes.push({ op: 'put', key, value: kept, ttl: options.ttl })
   }
@@ -267,7 +268,7 @@ class Attempt implements Transaction {
   async increment(key: Key, options: Pick<IncrementOptions, 'by' | 'ttl'> = {}): Promise<number | bigint> {
     this.#checkOpen()
     await this.#readInTurn([checkKey(key)])
-    const sum = sumOf(key, this.#see(key), options.by ?? 1)
+    const sum = sumOf(key, this.#valueOf(key), options.by ?? 1)
     this.#written.set(key, sum)
     this.#writes.push({ op: 'increment', key, by: options.by, ttl: options.ttl })
     return sum
@@ -316,7 +317,7 @@ class Attempt implements Transaction {
     for (const [at, key] of fresh.entries()) this.#read.set(key, entries[earlier.length + at])
   }
 
-  #see(key: Key): unknown {
+  #valueOf(key: Key): unknown {
     if (!this.#written.has(key)) return this.#read.get(key)?.value
     const written = this.#written.get(key)
     return written === undefined ? undefined : copyOf(written)
@@ -333,7 +334,7 @@ class Attempt implements Transaction {
   }
 }
 
-function keptOf(key: Key, value: Value): Value {
+function copyFor(key: Key, value: Value): Value {
   try {
     return copyOf(value) as Value
   } catch (error) {

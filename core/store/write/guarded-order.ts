@@ -16,7 +16,7 @@ export class GuardedOrder {
   readonly #limitBytes: number
   /** The guard that admitted the writes in progress. */
   #guard: Guard | undefined
-  #underWay = 0
+  #inProgress = 0
   #waiting = new Set<() => void>()
   #waitingBytes = 0
 
@@ -27,13 +27,13 @@ export class GuardedOrder {
 
   /** Whether no earlier call would be overtaken. */
   isTurnOf(guard: Guard | undefined): boolean {
-    return this.#waiting.size === 0 && (this.#underWay === 0 || same(guard, this.#guard))
+    return this.#waiting.size === 0 && (this.#inProgress === 0 || same(guard, this.#guard))
   }
 
   /** Counts a write as in progress, until `end`. */
   begin(guard: Guard | undefined): void {
     this.#guard = guard
-    this.#underWay++
+    this.#inProgress++
   }
 
   /**
@@ -70,7 +70,7 @@ export class GuardedOrder {
 
   /** A write has completed. Called while results are delivered, when nothing may be proposed. */
   end(): void {
-    if (--this.#underWay === 0 && this.#waiting.size > 0) inMicrotask(() => this.#beginWaiting())
+    if (--this.#inProgress === 0 && this.#waiting.size > 0) inMicrotask(() => this.#beginWaiting())
   }
 
   /** Starts all waiting writes in order: the same state authorizes them. */

@@ -8,7 +8,7 @@ export type Hold = () => Promise<void>
 
 export type HoldAnswer = <R>(result: Promise<R>) => Promise<R>
 
-/** Undefined when no plugin delays results. */
+/** Combines the holds of all plugins; undefined if there are none. */
 export function holdingAnswers(holds: readonly Hold[]): HoldAnswer | undefined {
   if (holds.length === 0) return undefined
   return async (result) => {

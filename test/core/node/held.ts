@@ -290,6 +290,7 @@ export function storeOn(driver: RaftNode, clock: TestClock): Kv {
   const admission = new Admission(hooks.hooks, () => driver.machine)
   return new Kv({
     log: driver,
+    clock,
     admission,
     monitor: new AccessMonitor(clock, admission),
     rules: { nowMs: () => clock.nowMs, timeoutMs: 5000, consistency: 'leader', pluginOptions: new Map() },

@@ -51,7 +51,7 @@ test('a Buffer is returned as a Buffer, from any place in a value and by any rea
   for await (const { value } of remote.entries({ prefix: 'remote' })) assertNested(value)
 })
 
-test('a retry with the same request id counts as the same call, before and after all members support Buffers', async (t) => {
+test('a request id survives the upgrade to Buffer support', async (t) => {
   const db = await memoryNode(t)
   const options = { requestId: 'one' }
   const { revision } = await db.put('k', given(), options)
@@ -98,7 +98,7 @@ test('a client of an earlier version gets plain bytes', async (t) => {
   assert.deepStrictEqual(list, [PLAIN, PLAIN])
 })
 
-test('with a member of an earlier version a Buffer is stored as plain bytes; once all support it, as a Buffer', async (t) => {
+test('Buffers are plain bytes until all members support them', async (t) => {
   const cluster = new TestCluster(3)
   atEnd(t, () => cluster.stop())
   const leader = await cluster.elect()

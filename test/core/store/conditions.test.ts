@@ -231,7 +231,7 @@ test('two concurrent reads of a transaction return one consistent state', async 
   assert.ok((a === undefined && b === 'old') || (a === 'new' && b === 'new'), `${String(a)} and ${String(b)}`)
 })
 
-test('txn ends at its deadline or on abort although its function has not returned; nothing is written', async (t) => {
+test('a hanging txn function ends on deadline or abort', async (t) => {
   const db = await memoryNode(t)
   const never = new Promise<never>(() => {})
   const late = await rejection(db.txn(() => never, { timeoutMs: 30 }))
@@ -293,7 +293,7 @@ test('a condition that returns a promise is refused: it would always hold', asyn
   assert.equal(await db.get('a'), 1)
 })
 
-test('a conditional write uses its arguments as they were at the call, even if the caller changes them afterwards', async (t) => {
+test('a conditional write copies its arguments', async (t) => {
   const db = await memoryNode(t)
   await db.put('a', { n: 0 })
   const value = { n: 1 }

@@ -136,7 +136,7 @@ test('a transaction function that never returns loses its lock after a quarter o
   }
 })
 
-test('callers on all three nodes get their locks, and their transactions run three times on average at most', async () => {
+test('transactions from three nodes average at most three runs', async () => {
   const t = await testCluster({ seed: 5 })
   try {
     const leader = (await t.leader()).name

@@ -49,7 +49,7 @@ test('a store opens where setTimeout returns a number, as in jsdom', async (t) =
   await db.put('a', 1)
 })
 
-test('dates created under fake timers are stored as dates, while the timers are replaced and afterwards', async (t) => {
+test('dates from fake timers are stored as dates', async (t) => {
   const db = await memoryNode(t)
   const RealDate = Date
   class ClockDate extends RealDate {
@@ -81,7 +81,7 @@ test('a signal that is no instance of the global AbortSignal, as in jsdom, abort
   )
 })
 
-test('timers that run only after many rounds of I/O, as in a server with busy sockets, are not taken for fake ones', async () => {
+test('timers delayed by I/O are not reported as fake', async () => {
   const afterFileAccesses = (left: number, done: () => void): void =>
     left === 0 ? done() : stat('.', () => afterFileAccesses(left - 1, done))
   await checkTimers({ ...systemPorts.clock, soon: (done) => afterFileAccesses(48, done) }, true)

@@ -37,7 +37,7 @@ class Callers {
   }
 }
 
-test('the lock of a key is granted to one transaction at a time, in the order in which the transactions were called', async () => {
+test('a key lock is exclusive, and granted in call order', async () => {
   const callers = new Callers()
   const [a, b, c] = [callers.call(), callers.call(), callers.call()]
   callers.take('a', a, 'x')
@@ -73,7 +73,7 @@ test('a transaction whose wait would cause a deadlock proceeds without a turn', 
   assert.equal(callers.locks.size, 0)
 })
 
-test('a slow transaction function holds a key for a quarter of a second, and many of them for half a second together', async () => {
+test('slow holders block a key 250 ms each, 500 ms together', async () => {
   const callers = new Callers()
   const slow = Array.from({ length: 12 }, () => callers.call())
   const quick = callers.call()
@@ -142,7 +142,7 @@ test('the number of waiting transactions is bounded', () => {
   assert.ok(locks.newOwner().acquire(['x']) instanceof Promise)
 })
 
-test('after a conflict with a transaction on another node the next turn waits as long as that one needs to run again', async () => {
+test('the queue yields to a conflicting remote transaction', async () => {
   const callers = new Callers()
   const owners = Array.from({ length: 4 }, () => callers.call())
   for (const [at, owner] of owners.entries()) callers.take(`${at}`, owner, 'x')
@@ -184,7 +184,7 @@ test('a slow function does not shorten the locks of others after it has ended', 
   assert.deepEqual(await callers.next(), ['a'])
 })
 
-test('a function that only reads is recognized by its source text, until it has written once', () => {
+test('a function counts as read-only until it writes', () => {
   const readers = new ReadOnlyTxns()
   const made = (): TxnFunction => (tx) => tx.get('x')
   assert.equal(readers.has(made()), false, 'a function counts as read-only only after it has run')

@@ -17,10 +17,9 @@ const indexer: Slice = {
 const scanOf = (log: Pick<Log, 'machine'>, definition?: IndexRange['definition']): KeyScan<string> => {
   const parts = {
     log: Object.assign(log, {
-      pause: async () => {},
-      nowMs: () => 0,
       readPoint: async () => ({ clusterTime: 0 }),
     }),
+    clock: { monotonicMs: () => 0, soon: queueMicrotask },
     admission: {
       admit: () => ({ request: {} }),
       recheck: (admitted: unknown) => admitted,
@@ -64,7 +63,7 @@ test('a value that moves from one key to another during a scan is found exactly 
   }
 })
 
-test('when a leader’s snapshot replaces the state during a scan, the scan reads the old state or the new one, never a mix', async () => {
+test('a scan stays consistent across a snapshot install', async () => {
   const withKeys = (...keys: readonly string[]): Log['machine'] => {
     const log = new Log([indexer])
     log.one(c.sliceRegister('indexer', 1))

@@ -20,7 +20,7 @@ async function turnsDuring(work: Promise<unknown>): Promise<number> {
   return turns
 }
 
-test('many large values are read from one consistent state, while others write and the event loop keeps turning', async (t) => {
+test('large reads are consistent, and yield to the event loop', async (t) => {
   const db = await memoryNode(t)
   const keys = keysTo(30)
   const large = (stamp: number) => ({ stamp, rows: Array.from({ length: 20_000 }, (_, id) => ({ id })) })
@@ -48,7 +48,7 @@ test('many large values are read from one consistent state, while others write a
   assert.ok(turns > 10, `${turns} turns`)
 })
 
-test('a read that is too large for one response is refused before any value is decoded, even if the values compress well', async (t) => {
+test('an oversized read is refused before decoding, compressed or not', async (t) => {
   const db = await memoryNode(t, { plugins: { compression: true } })
   const keys = keysTo(70)
   for (const key of keys) await db.put(key, 'x'.repeat(MB))
@@ -81,7 +81,7 @@ test('reading the first entries copies only those, not the ones behind them', as
   assert.ok(copied < 8 * MB, `${copied} bytes were copied for one entry`)
 })
 
-test('a client in another process reads many large values, while the node’s event loop keeps turning', async (t) => {
+test('large remote reads yield to the event loop', async (t) => {
   const dir = await temporary(t)
   const db = await memoryNode(t, { storage: { dir } })
   const keys = keysTo(30)

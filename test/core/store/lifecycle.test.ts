@@ -178,7 +178,7 @@ test('H61: a directory that belongs to another node is refused', async (t) => {
   assert.match(error.message, /n1/)
 })
 
-test('a call rejects with the reason of its signal, and sends nothing when the signal was already aborted', async (t) => {
+test('an aborted call rejects with the reason, and sends nothing', async (t) => {
   const db = await memoryNode(t)
   const reason = new Error('not needed any more')
   const aborted = await rejection(db.put('a', 1, { signal: AbortSignal.abort(reason) }))
@@ -282,7 +282,7 @@ test('a healthy node logs nothing by default', async () => {
   assert.match(await logOutput({ log: { level: 'info' } }), /"msg":"leadership"/)
 })
 
-test('a directory can be opened again as soon as close() has resolved, even with little time for calls', async (t) => {
+test('a directory reopens immediately after close()', async (t) => {
   const dir = await temporary(t)
   for (let n = 0; n < 5; n++) {
     const db = await fileNode(t, dir, { shutdownMs: 0 })

@@ -173,7 +173,7 @@ test('a slice that has filled the quota can still delete by commands that say so
   await slice.propose({ key: 'second', value: VALUE })
 })
 
-test('a restore is refused before anything is staged if its result exceeds the quota, and not otherwise', async (t) => {
+test('a restore over the quota is refused before staging', async (t) => {
   const dir = await temporary(t)
   const plugins = { backup: true }
   const before = await fileNode(t, dir, { plugins })

@@ -142,7 +142,7 @@ test('data of a newer version is unsupported, not damaged', async (t) => {
   }
 })
 
-test('a state with a newer format or kind of frame is unsupported, also as the content of a backup', () => {
+test('newer state formats are unsupported, in backups too', () => {
   const bytes = snapshotBytes(new Log().machine)
   const newerFormat = Buffer.from(bytes).fill(2, 9, 10)
   const newerFrame = Buffer.concat([Uint8Array.of(1, 0, 0, 0, 9), bytes])

@@ -90,7 +90,7 @@ test('a node without a slice that only the log contains refuses to start as well
   assert.equal((await (back.plugin('counter' as never) as Counter).add(1)).sum, 2, 'the state is unchanged')
 })
 
-test('a command behind the retirement of its slice is refused, and a second call activates the slice again', async (t) => {
+test('a command after retirement is refused; a retry reactivates the slice', async (t) => {
   const db = await memoryNode(t, withPlugin(counter()))
   const service = db.plugin('counter' as never) as Counter
   await service.add(1)
@@ -168,7 +168,7 @@ test('an asynchronous tap delays only its own call', async (t) => {
   assert.deepEqual(order, ['quick', 'slow'])
 })
 
-test('writes that a tap holds are applied to each key in the order of the calls, also when one of them times out', async (t) => {
+test('writes delayed by a tap keep per-key order despite timeouts', async (t) => {
   const gates = new Map<unknown, () => void>()
   const slow = definePlugin({
     name: 'slow',

@@ -37,7 +37,7 @@ async function openOn(t: TestContext, clock: TestClock, id: string, config: Conf
   return node
 }
 
-test('two nodes on one test clock: a TTL of 30 s expires when that clock says so, and no real time passes', async (t) => {
+test('TTLs on two nodes follow a shared test clock', async (t) => {
   const clock = new TestClock()
   t.mock.method(globalThis, 'setTimeout', () => assert.fail('a timer of the system was set'))
   const nodes = [await openOn(t, clock, 'n1'), await openOn(t, clock, 'n2')]

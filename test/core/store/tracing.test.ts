@@ -114,7 +114,7 @@ test('calls that an operation of a plugin makes run in the context of that opera
   )
 })
 
-test('the event of a call has its trace, its target, its number of records and the operation that made it', async (t) => {
+test('call events carry trace, target, record count and parent operation', async (t) => {
   const events: TelemetryEvents['call.finished'][] = []
   const db = await nodeWith(t, (ctx) => {
     ctx.telemetry.trace(sameTrace('get'))
@@ -166,7 +166,7 @@ test('changes carry the trace that the tracer returns, unless a tap returns anot
   ])
 })
 
-test('the AsyncLocalStorage context of a request is released when it ends, although the request opened the store', async (t) => {
+test('open() does not retain the AsyncLocalStorage context', async (t) => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
   const requests = new AsyncLocalStorage<object>()
