@@ -7,28 +7,26 @@ import type { Access, Caller } from '../api/hook-events.ts'
 import type { PluginTaps } from '../hooks/hooks.ts'
 import { changesFor, checkRetention } from './kept-changes.ts'
 import type { CallerState, WriteAuthority } from './state/space.ts'
+import type { StatusReader } from '../api/operations.ts'
+import type { Store } from '../api/store.ts'
+import type { ChangeLog, ChangeRetention } from '../changes/types.ts'
+import type { PluginTelemetry, Telemetry } from '../telemetry.ts'
 import type {
   Authorization,
-  ChangeLog,
-  ChangeRetention,
   Context,
   EndpointPort,
   KnownOperation,
   LockedDirectory,
   Log,
   NodeOfPlugins,
-  Plugin,
   PluginSpace,
   ProposeOptions,
-  PluginTelemetry,
-  StatusReader,
-  Store,
-  WholeState,
-} from '../plugin.ts'
+} from './context-types.ts'
+import type { Plugin } from './contract.ts'
+import type { WholeState } from './state/whole-state-types.ts'
 import type { NodeFigures } from '../node/status/figures.ts'
 import type { Clock } from '../ports.ts'
 import type { Hold } from '../store/write/held-answers.ts'
-import type { Telemetry } from '../telemetry.ts'
 import type { BegunCall } from '../store/call-events.ts'
 import type { CalledVerb } from '../store/call-events.ts'
 import { type ServiceCall, reportedRoute, runAsOperation } from './operations/command-run.ts'

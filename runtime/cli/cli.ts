@@ -2,10 +2,8 @@
  * One run of the command: its global flags, its input and its output. Data goes to stdout, everything else to
  * stderr. Flags win over environment variables, variables over the config.
  */
-import { secondsIn } from '../../core/base/duration.ts'
-import { inShell } from '../../core/base/in-shell.ts'
+import { didYouMean, inShell, secondsIn } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { didYouMean } from '../../core/base/suggest.ts'
 import { pemText } from '../../core/base/text.ts'
 import type { Consistency } from '../../core/api/types.ts'
 import { oddPath } from '../config/validate/odd-paths.ts'

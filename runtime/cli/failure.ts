@@ -2,7 +2,7 @@
  * How the command line reports a failure: a code, a sentence and a next step on stderr, and an exit code that is part
  * of the stable interface (docs/cli.md).
  */
-import { inShell } from '../../core/base/in-shell.ts'
+import { inShell } from '../../core/base/hints.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
 
 /** Works in every project that has the package installed, and in the package itself. */

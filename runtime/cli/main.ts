@@ -3,8 +3,7 @@
  * verb that is not built in may be a plugin's: only then, and for help, is the config loaded.
  */
 import { type Command, CommanderError } from 'commander'
-import { optionElsewhere } from '../../core/base/option-names.ts'
-import { closestTo } from '../../core/base/suggest.ts'
+import { closestTo, optionElsewhere } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { again, Cli, endWithReader, type GlobalFlags } from './cli.ts'
 import {

@@ -3,6 +3,7 @@
  * an array of records, or a stream of records.
  */
 import { type Command, InvalidArgumentError, Option } from 'commander'
+import { isAsyncIterable } from '../../core/base/guards.ts'
 import type { CommandArgument, CommandOption, PluginCommand } from '../../core/plugin.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
@@ -217,9 +218,6 @@ function columnsOf(
     flexible: at === names.length - 1,
   }))
 }
-
-const isAsyncIterable = (found: unknown): found is AsyncIterable<unknown> =>
-  typeof found === 'object' && found !== null && Symbol.asyncIterator in found
 
 const isRecord = (found: unknown): found is Readonly<Record<string, unknown>> =>
   typeof found === 'object' && found !== null && Object.getPrototypeOf(found) === Object.prototype

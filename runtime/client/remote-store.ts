@@ -4,7 +4,7 @@
  * here as on a node, so that invalid ones are not sent.
  */
 import { isRegExp } from 'node:util/types'
-import { nameKeyIn } from '../../core/base/key-in-error.ts'
+import { nameKeyIn } from '../../core/base/arguments.ts'
 import { fromCaller } from '../../core/base/late-rejection.ts'
 import { Writer } from '../../core/codec/bytes.ts'
 import { checkKey, encodeValue } from '../../core/codec/index.ts'

@@ -6,7 +6,7 @@ import { isAbsolute, resolve } from 'node:path'
 import type { Logger } from 'pino'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
-import { didYouMean } from '../../core/base/suggest.ts'
+import { didYouMean } from '../../core/base/hints.ts'
 import {
   type ConfigLayer,
   copyPlain,

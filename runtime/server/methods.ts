@@ -2,6 +2,7 @@
  * The requests that a client may send: operations of the store and of plugins, and a few for iterators. Only
  * declared names can be called.
  */
+import { isAsyncIterable } from '../../core/base/guards.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
@@ -174,6 +175,3 @@ function found(result: unknown): Answer {
   const values: unknown[] = []
   return data({ result: setAsideIfAny(values, result) }, values)
 }
-
-const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> =>
-  typeof value === 'object' && value !== null && Symbol.asyncIterator in value

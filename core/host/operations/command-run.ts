@@ -1,4 +1,5 @@
 /** Runs commands, routes and service methods of plugins, and reports each as a call of the operation with that name. */
+import { isAsyncIterable } from '../../base/guards.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
 import type { BegunCall, CalledVerb } from '../../store/call-events.ts'
 import { revisionIn } from '../../store/call-events.ts'
@@ -126,9 +127,6 @@ const ofCall = (stream: AsyncIterable<unknown>, { run }: BegunCall): AsyncIterab
     }
   },
 })
-
-const isAsyncIterable = (found: unknown): found is AsyncIterable<unknown> =>
-  typeof found === 'object' && found !== null && Symbol.asyncIterator in found
 
 /** Concord's own errors are passed on unchanged. After any other error the outcome of the command is unknown. */
 function commandFailed(plugin: string, command: string, error: unknown): unknown {

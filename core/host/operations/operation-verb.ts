@@ -2,7 +2,7 @@
  * Derives the verb of an operation from its declaration: required fields are positional arguments, the others are flags.
  * The verb is an ordinary command that calls the method of the store, so command lines of other versions can run it too.
  */
-import { secondsIn } from '../../base/duration.ts'
+import { secondsIn } from '../../base/hints.ts'
 import { parseJson } from '../../codec/tagged-json.ts'
 import type { CommandArgument, CommandCall, CommandOption, PluginCommand } from './plugin-command.ts'
 import type { AnyDefinition } from '../definition.ts'

@@ -6,7 +6,7 @@
 import { X509Certificate } from 'node:crypto'
 import fs, { readFile, stat } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
-import { inShell } from '../../../core/base/in-shell.ts'
+import { inShell } from '../../../core/base/hints.ts'
 import { makeDirectory } from '../../../core/base/make-directory.ts'
 import { systemPorts } from '../../open/system-ports.ts'
 import { replaceFile } from '../../replace-file.ts'

@@ -10,7 +10,7 @@ import { isPlainObject, mergeLayers, treeOf, valueAt, type ConfigLayer, type Lay
 import type { Option, Schema } from '../options.ts'
 import { isQuoted } from '../validate/odd-paths.ts'
 import { placeOf, type Problem } from '../validate/problems.ts'
-import { didYouMean } from '../../../core/base/suggest.ts'
+import { didYouMean } from '../../../core/base/hints.ts'
 import { readJson } from '../../../core/codec/tagged-json.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>

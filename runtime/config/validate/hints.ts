@@ -1,6 +1,5 @@
 /** Corrections for common mistakes in a config, as sentences for the end of a message. */
-import { numberHint } from '../../../core/base/duration.ts'
-import { didYouMean } from '../../../core/base/suggest.ts'
+import { didYouMean, numberHint } from '../../../core/base/hints.ts'
 import { isQuoted } from './odd-paths.ts'
 import { optionsOf, type Schema } from '../options.ts'
 import { configSchema } from '../schema.ts'

@@ -4,12 +4,12 @@
  */
 import type { ErrorObject } from 'ajv'
 import { ConcordError } from '../../../core/errors.ts'
-import { isThenable } from '../../../core/base/thenable.ts'
+import { isThenable } from '../../../core/base/guards.ts'
 import { isPlainObject, sourceOf, type Layer } from '../load/layers.ts'
 import { listed, typeOf, type Schema } from '../options.ts'
 import { inObject, instanceHint, placeElsewhere, rewritten, wordFor } from './hints.ts'
 import { looksSecret } from '../redact.ts'
-import { didYouMean } from '../../../core/base/suggest.ts'
+import { didYouMean } from '../../../core/base/hints.ts'
 
 export interface Problem {
   /** Where to look: `storage.fsync`, `env.production.storage.fsync`, `CONCORD_STORAGE_FSYNC (storage.fsync)`. */

@@ -5,7 +5,7 @@
 import fs from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 
-import { inShell } from '../../../core/base/in-shell.ts'
+import { inShell } from '../../../core/base/hints.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock, Entropy } from '../../../core/ports.ts'
 import type { Disk } from './disk.ts'
