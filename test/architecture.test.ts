@@ -11,8 +11,11 @@ import { isBuiltin, stripTypeScriptTypes } from 'node:module'
 import { posix } from 'node:path'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { type Comment, type Node, Visitor, parseSync } from 'oxc-parser'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
+const found = (pattern: string) => globSync(pattern, { cwd: root }).map((path) => path.replaceAll('\\', '/'))
+const read = (file: string) => readFileSync(root + file, 'utf8')
 
 interface Import {
   readonly line: number
@@ -24,7 +27,7 @@ interface Import {
   readonly typeOnly: boolean
 }
 
-interface Floor {
+interface Rule {
   readonly name: string
   readonly holds: (file: string) => boolean
   /** True when the import is allowed. */
@@ -53,6 +56,7 @@ const inRuntime = under('runtime')
 const raft = under('core/raft')
 const machine = under('core/machine')
 const ports = (path: string) => path === 'core/ports.ts' || under('core/ports')(path)
+const typesOnly = (path: string) => ports(path) || under('core/api')(path)
 const adapters = under('runtime/storage', 'runtime/transport', 'runtime/discovery')
 const tools = under('runtime/cli', 'runtime/dev', 'runtime/testing')
 const folderOf = (path: string) => path.split('/').slice(0, 2).join('/')
@@ -71,7 +75,21 @@ const peers = under('runtime/transport', 'runtime/discovery')
 const isWorld = (target: string) =>
   target === 'nanoid' || (isBuiltin(target) && world.has(target.replace(/^node:/, '')))
 
-const floors: readonly Floor[] = [
+/** The parts of core/, lowest first. A part imports only itself and those before it, types included. */
+const coreOrder =
+  'errors base raft codec ports machine api telemetry changes hooks node store host plugin'.split(' ')
+/** The types of core/tracing.ts and core/telemetry.ts refer to each other, so the two are one part. */
+const rankOf = (path: string) =>
+  coreOrder.indexOf(path.split('/')[1]!.replace(/\.ts$/, '').replace('tracing', 'telemetry'))
+
+const pluginNames = new Set(found('plugins/*/index.ts').map((path) => path.split('/')[1]!))
+
+const rules: readonly Rule[] = [
+  {
+    name: `the order in core/ is ${coreOrder.join(' < ')}`,
+    holds: inCore,
+    allows: ({ target }, file) => !inCore(target) || (rankOf(target) >= 0 && rankOf(target) <= rankOf(file)),
+  },
   {
     name: 'core/ imports neither runtime/ nor plugins/',
     holds: inCore,
@@ -111,8 +129,8 @@ const floors: readonly Floor[] = [
       (typeOnly && raft(target)),
   },
   {
-    name: 'core/ports.ts and core/ports/ are types only',
-    holds: ports,
+    name: 'core/api/, core/ports.ts and core/ports/ are types only',
+    holds: typesOnly,
     allows: ({ typeOnly }) => typeOnly,
   },
   {
@@ -237,121 +255,47 @@ const bans: readonly Ban[] = [
 interface Text {
   /** The source with comments and the insides of strings blanked; offsets and lines are kept. */
   readonly code: string
-  /** Strings by the offset of their opening quote. */
-  readonly strings: ReadonlyMap<number, string>
-  /** Comments by the offset at which they begin. */
-  readonly comments: ReadonlyMap<number, string>
+  readonly imports: readonly Import[]
+  /** String literals that exist at run time. */
+  readonly strings: readonly { readonly start: number; readonly value: string }[]
+  readonly comments: readonly Comment[]
 }
 
-/** Enough of a scanner to tell code from comments, strings, templates and regular expressions. */
-function blank(source: string): Text {
-  const out = source.split('')
-  const strings = new Map<number, string>()
-  const comments = new Map<number, string>()
-  const braces: number[] = [] // for each open `${`, the depth of braces inside it
-  let at = 0
-  const hide = (from: number, to: number) => {
-    for (let i = from; i < to; i++) if (out[i] !== '\n') out[i] = ' '
+function parse(file: string, source: string): Text {
+  const { program, comments, errors } = parseSync(file, source)
+  assert.deepEqual(errors, [], `${file} cannot be parsed`)
+  const code = source.split('')
+  const imports: Import[] = []
+  const strings: Text['strings'][number][] = []
+  const typeLiterals = new Set<number>()
+  const blank = (start: number, end: number): void => {
+    for (let at = start; at < end; at++) if (code[at] !== '\n') code[at] = ' '
   }
-  const comment = (to: number) => {
-    comments.set(at, source.slice(at, to))
-    hide(at, to)
-    at = to
+  const addImport = (node: Node | null | undefined, typeOnly: boolean): void => {
+    if (node?.type !== 'Literal' || typeof node.value !== 'string') return
+    const specifier = node.value
+    const target = specifier.startsWith('.') ? posix.join(posix.dirname(file), specifier) : specifier
+    imports.push({ line: lineOf(source, node.start), specifier, target, typeOnly })
   }
-  const template = () => {
-    const from = at
-    while (at < source.length && source[at] !== '`') {
-      if (source[at] === '\\') at++
-      else if (source.startsWith('${', at)) {
-        hide(from, at)
-        at += 2
-        braces.push(0)
-        return
-      }
-      at++
-    }
-    hide(from, at)
-    at++
-  }
-  while (at < source.length) {
-    const char = source[at]!
-    if (source.startsWith('//', at)) {
-      const end = source.indexOf('\n', at)
-      comment(end < 0 ? source.length : end)
-    } else if (source.startsWith('/*', at)) {
-      const end = source.indexOf('*/', at + 2)
-      comment(end < 0 ? source.length : end + 2)
-    } else if (char === '"' || char === "'") {
-      const from = at++
-      while (at < source.length && source[at] !== char && source[at] !== '\n')
-        at += source[at] === '\\' ? 2 : 1
-      strings.set(from, source.slice(from + 1, at))
-      hide(from + 1, at)
-      at++
-    } else if (char === '`') {
-      at++
-      template()
-    } else if (char === '/' && startsRegExp(out, at)) {
-      const from = at++
-      let inClass = false
-      while (at < source.length && source[at] !== '\n' && (inClass || source[at] !== '/')) {
-        if (source[at] === '\\') at++
-        else if (source[at] === '[') inClass = true
-        else if (source[at] === ']') inClass = false
-        at++
-      }
-      hide(from + 1, at)
-      at++
-    } else if (char === '{' && braces.length > 0) {
-      braces[braces.length - 1]!++
-      at++
-    } else if (char === '}' && braces.length > 0) {
-      at++
-      if (braces.at(-1) === 0) {
-        braces.pop()
-        template()
-      } else braces[braces.length - 1]!--
-    } else at++
-  }
-  return { code: out.join(''), strings, comments }
-}
-
-function startsRegExp(out: readonly string[], at: number): boolean {
-  let i = at - 1
-  while (i >= 0 && /\s/.test(out[i]!)) i--
-  if (i < 0) return true
-  if (/[\w$]/.test(out[i]!)) {
-    let word = ''
-    while (i >= 0 && /[\w$]/.test(out[i]!)) word = out[i--]! + word
-    return /^(?:return|typeof|case|in|of|do|else|throw|void|delete|yield|await)$/.test(word)
-  }
-  return !/[)\]}'"`]/.test(out[i]!)
-}
-
-/** Every way TypeScript has to name another module; the string's own offset ends the match. */
-const importForms: readonly { form: RegExp; typeOnly: boolean }[] = [
-  { form: /\b(?:import|export)\s+type\b[^'";()]*?\bfrom\s*(?=['"])/g, typeOnly: true },
-  { form: /\bimport\s+(?!type\s+[\w{*])[^'";()]*?\bfrom\s*(?=['"])/g, typeOnly: false },
-  { form: /\bexport\s+(?:\*|\{)[^'";()]*?\bfrom\s*(?=['"])/g, typeOnly: false },
-  { form: /\bimport\s*(?=['"])/g, typeOnly: false },
-  { form: /(?<!\btypeof\s)\bimport\s*\(\s*(?=['"])/g, typeOnly: false },
-  { form: /\btypeof\s+import\s*\(\s*(?=['"])/g, typeOnly: true },
-  { form: /\brequire\s*\(\s*(?=['"])/g, typeOnly: false },
-  { form: /\bdeclare\s+module\s+(?=['"])/g, typeOnly: true },
-]
-
-function importsOf(file: string, { code, strings }: Text): Import[] {
-  const found: Import[] = []
-  for (const { form, typeOnly } of importForms) {
-    for (const match of code.matchAll(form)) {
-      const at = match.index + match[0].length
-      const specifier = strings.get(at)
-      if (specifier === undefined) continue
-      const target = specifier.startsWith('.') ? posix.join(posix.dirname(file), specifier) : specifier
-      found.push({ line: lineOf(code, at), specifier, target, typeOnly })
-    }
-  }
-  return found.sort((a, b) => a.line - b.line)
+  new Visitor({
+    ImportDeclaration: (node) => addImport(node.source, node.importKind === 'type'),
+    ExportNamedDeclaration: (node) => addImport(node.source, node.exportKind === 'type'),
+    ExportAllDeclaration: (node) => addImport(node.source, node.exportKind === 'type'),
+    ImportExpression: (node) => addImport(node.source, false),
+    TSImportType: (node) => addImport(node.source, true),
+    TSModuleDeclaration: (node) => addImport(node.id, true),
+    CallExpression({ callee, arguments: [first] }) {
+      if (callee.type === 'Identifier' && callee.name === 'require') addImport(first, false)
+    },
+    TSLiteralType: ({ start }) => void typeLiterals.add(start),
+    Literal({ start, end, value }) {
+      if (typeof value === 'string' && !typeLiterals.has(start)) strings.push({ start, value })
+      if (typeof value === 'string' || source[start] === '/') blank(start + 1, end - 1)
+    },
+    TemplateElement: ({ start, end }) => blank(start, end),
+  }).visit(program)
+  for (const { start, end } of comments) blank(start, end)
+  return { code: code.join(''), imports, strings, comments }
 }
 
 const lineOf = (text: string, at: number) => text.slice(0, at).split('\n').length
@@ -359,12 +303,12 @@ const lineOf = (text: string, at: number) => text.slice(0, at).split('\n').lengt
 /** What is wrong with one file, a line each. */
 function violations(file: string, source: string): string[] {
   const wrong: string[] = []
-  const text = blank(source)
-  for (const to of importsOf(file, text)) {
-    for (const floor of floors) {
-      if (floor.holds(file) && !floor.allows(to, file)) {
+  const text = parse(file, source)
+  for (const to of text.imports) {
+    for (const rule of rules) {
+      if (rule.holds(file) && !rule.allows(to, file)) {
         const how = to.typeOnly ? 'imports the types of' : 'imports'
-        wrong.push(`${file}:${to.line} ${how} '${to.specifier}', but ${floor.name}`)
+        wrong.push(`${file}:${to.line} ${how} '${to.specifier}', but ${rule.name}`)
       }
     }
   }
@@ -377,6 +321,13 @@ function violations(file: string, source: string): string[] {
       }
     })
   }
+  for (const { start, value } of inCore(file) ? text.strings : []) {
+    // `query` is also a field of a route.
+    if (value === 'query' || !pluginNames.has(value.split('.')[0]!)) continue
+    wrong.push(
+      `${file}:${lineOf(source, start)} says '${value}', but core/ decides nothing by a plugin's name`,
+    )
+  }
   for (const [, name] of text.code.matchAll(/\bnew (TextDecoder|TextEncoder)\b/g)) {
     if (new RegExp(`\\bimport\\s*\\{[^}]*\\b${name}\\b`).test(text.code)) continue
     wrong.push(`${file} takes ${name} from the globals, which jsdom has not: import it from node:util`)
@@ -385,45 +336,88 @@ function violations(file: string, source: string): string[] {
 }
 
 /** Files that comments name and that are not there: beside the file that names them, nor above it. */
-function gone(file: string, source: string, all: ReadonlySet<string>): string[] {
+function missingFiles(file: string, source: string, all: ReadonlySet<string>): string[] {
   const isThere = (name: string) => {
     for (let folder = posix.dirname(file); ; folder = posix.dirname(folder)) {
       if (all.has(posix.join(folder, name))) return true
       if (folder === '.') return false
     }
   }
-  return [...blank(source).comments].flatMap(([at, text]) =>
+  return parseSync(file, source).comments.flatMap(({ start, value: text }) =>
     [...text.matchAll(/[\w./-]*[\w-]\.ts\b/g)]
       // After a `*` it is the end of a pattern.
       .filter(({ 0: name, index }) => text[index - 1] !== '*' && !isThere(name))
-      .map(({ 0: name, index }) => `${file}:${lineOf(source, at + index)} names ${name}, which is not there`),
+      .map(
+        ({ 0: name, index }) =>
+          `${file}:${lineOf(source, start + 2 + index)} names ${name}, which is not there`,
+      ),
   )
 }
 
+/** The words of a file outside its comments: identifiers, and the words in strings. */
+function wordsIn(file: string, source: string): string[] {
+  let code = ''
+  let at = 0
+  for (const { start, end } of parseSync(file, source).comments) {
+    code += `${source.slice(at, start)} `
+    at = end
+  }
+  return (code + source.slice(at)).match(/\w+/g) ?? []
+}
+
+/** Identifiers that comments cite in backticks, alone or as in `a.b()`, and that no code contains. */
+function missingIdentifiers(file: string, source: string, known: ReadonlySet<string>): string[] {
+  return parseSync(file, source).comments.flatMap(({ start, value }) =>
+    [...value.replaceAll(/```[^]*?```/g, (example) => example.replaceAll('`', ' ')).matchAll(/`([^`]*)`/g)]
+      .filter(([, cited]) => /^[#\w.]+(?:\(\))?$/.test(cited!))
+      .flatMap(({ 1: cited, index }) =>
+        (cited!.match(/\w+/g) ?? [])
+          .filter((name) => IDENTIFIER.test(name) && !known.has(name))
+          .map(
+            (name) => `${file}:${lineOf(source, start + 2 + index)} cites ${name}, which is not in the code`,
+          ),
+      ),
+  )
+}
+
+/** `camelCase`, `PascalCase` or `UPPER_CASE`. A word in small letters may be an example, a key or a command. */
+const IDENTIFIER = /^(?:[a-z][a-z\d]*[A-Z][A-Za-z\d]*|[A-Z][a-z][A-Za-z\d]*|[A-Z][A-Z\d]*_[A-Z\d_]+)$/
+
+/** Names of other software and of examples, which only comments mention. */
+const foreignNames =
+  `ExportResultCode GLACIER_IR GetObject Hmac Knowledge OTEL_RESOURCE_ATTRIBUTES fsGroup perMinute trustProxy`.split(
+    /\s+/,
+  )
+
 // ------------------------------------------------------------------------------------------------ the tests
 
-const found = (pattern: string) => globSync(pattern, { cwd: root }).map((path) => path.replaceAll('\\', '/'))
 const files = found('{core,plugins,runtime}/**/*.ts')
+const allFiles = [...files, ...found('{test,bench,scripts,docs/examples}/**/*.ts'), ...found('*.ts')]
 
 describe('architecture', () => {
   test('every import and every word follows the rules of its layer', () => {
     assert.ok(files.length > 0, 'no sources found')
-    const wrong = files.flatMap((file) => violations(file, readFileSync(root + file, 'utf8')))
+    const wrong = files.flatMap((file) => violations(file, read(file)))
     assert.deepEqual(wrong, [], `\n${wrong.join('\n')}\n`)
   })
 
   test('every file that a comment names exists', () => {
-    const named = [...files, ...found('{test,bench,scripts,docs/examples}/**/*.ts'), ...found('*.ts')]
-    const all = new Set(named)
-    const wrong = named.flatMap((file) => gone(file, readFileSync(root + file, 'utf8'), all))
+    const all = new Set(allFiles)
+    const wrong = allFiles.flatMap((file) => missingFiles(file, read(file), all))
     assert.deepEqual(wrong, [], `\n${wrong.join('\n')}\n`)
   })
 
-  test('core/ports.ts and core/ports/ are types only', (t) => {
+  test('every identifier that a comment cites exists', () => {
+    const known = new Set([...foreignNames, ...files.flatMap((file) => wordsIn(file, read(file)))])
+    const wrong = files.flatMap((file) => missingIdentifiers(file, read(file), known))
+    assert.deepEqual(wrong, [], `\n${wrong.join('\n')}\n`)
+  })
+
+  test('core/api/ and the ports are types only', (t) => {
     t.mock.method(process, 'emitWarning', () => {}) // the function is experimental, and says so
-    for (const file of files.filter(ports)) {
-      const left = stripTypeScriptTypes(readFileSync(root + file, 'utf8'))
-      const code = blank(left).code.replace(/\bexport\s*\{\s*\}/g, '')
+    for (const file of files.filter(typesOnly)) {
+      const left = stripTypeScriptTypes(read(file))
+      const code = parse(file, left).code.replace(/\bexport\s*\{\s*\}/g, '')
       assert.equal(code.trim(), '', `something is left of ${file} when its types are stripped`)
     }
   })
@@ -486,6 +480,12 @@ describe('architecture', () => {
       ['plugins/http/a.ts', `setImmediate(f)`, /take time from ctx\.clock/],
       ['plugins/http/a.ts', `const nowMs = Date.now()`, /take time from ctx\.clock/],
       ['core/ports.ts', `import { x } from './raft/types.ts'`, /types only/],
+      ['core/api/a.ts', `import { x } from '../base/time.ts'`, /types only/],
+      ['core/node/a.ts', `import type { Kv } from '../store/kv.ts'`, /the order in core/],
+      ['core/base/a.ts', `type C = import('../ports.ts').Clock`, /the order in core/],
+      ['core/host/a.ts', `import { x } from '../unlisted/a.ts'`, /the order in core/],
+      ['core/host/a.ts', `if (plugin === 'auth') f()`, /by a plugin's name/],
+      ['core/telemetry.ts', `publish('backup.done')`, /by a plugin's name/],
       ['core/ports/a.ts', `import { x } from '../raft/types.ts'`, /types only/],
       ['plugins/http/a.ts', `import { open } from '../../runtime/open/open.ts'`, /nothing of runtime/],
       [
@@ -508,7 +508,14 @@ describe('architecture', () => {
     test('a comment that names a file of another folder', () => {
       const all = new Set(['core/a.ts', 'core/b.ts', 'core/raft/c.ts'])
       const source = `/**\n * See b.ts, and c.ts.\n */\nconst x = 'd.ts' // raft/c.ts, core/a.ts`
-      assert.deepEqual(gone('core/a.ts', source, all), ['core/a.ts:2 names c.ts, which is not there'])
+      assert.deepEqual(missingFiles('core/a.ts', source, all), ['core/a.ts:2 names c.ts, which is not there'])
+    })
+
+    test('a comment that cites a missing identifier', () => {
+      const source = `// \`isOpen\` and \`key\`\n/** See \`Store.putBack()\`. */\nconst isOpen = new Store()`
+      assert.deepEqual(missingIdentifiers('core/a.ts', source, new Set(wordsIn('core/a.ts', source))), [
+        'core/a.ts:2 cites putBack, which is not in the code',
+      ])
     })
 
     const good: readonly (readonly [file: string, source: string])[] = [
