@@ -1,2 +1,0 @@
-/** Moved: import from hints.ts. */
-export { numberHint, secondsIn } from './hints.ts'

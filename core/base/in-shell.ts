@@ -1,2 +1,0 @@
-/** Moved: import from hints.ts. */
-export { inShell } from './hints.ts'

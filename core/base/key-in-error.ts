@@ -1,2 +1,0 @@
-/** Moved: import from arguments.ts. */
-export { nameKeyIn } from './arguments.ts'

@@ -1,2 +1,0 @@
-/** Moved: import from hints.ts. */
-export { didYouMeanOption, optionElsewhere } from './hints.ts'

@@ -1,2 +1,0 @@
-/** Moved: import from hints.ts. */
-export { closestTo, didYouMean, typingErrors } from './hints.ts'

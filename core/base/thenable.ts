@@ -1,2 +1,0 @@
-/** Moved: import from guards.ts. */
-export { isThenable } from './guards.ts'
