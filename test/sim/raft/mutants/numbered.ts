@@ -46,7 +46,7 @@ export const coreMutants: readonly Mutant[] = [
     name: 'applies the commit index of its leader to entries that may differ from the leader’s',
     edits: [
       edit(
-        'following.ts',
+        'follower.ts',
         'Math.min(message.commitIndex, role.receivedIndex)',
         'Math.min(message.commitIndex, lastIndex(raft.log))',
       ),
@@ -57,11 +57,11 @@ export const coreMutants: readonly Mutant[] = [
     name: 'truncates on every AppendEntries',
     edits: [
       edit(
-        'following.ts',
+        'follower.ts',
         'while (at < entries.length && termAt(log, entries[at]!.index) === entries[at]!.term) at++',
         '',
       ),
-      edit('following.ts', 'checkCommitted(raft, leader, next)\n', '\n'),
+      edit('follower.ts', 'checkCommitted(raft, leader, next)\n', '\n'),
     ],
   },
   {
@@ -164,7 +164,7 @@ export const coreMutants: readonly Mutant[] = [
     starred: true,
     edits: [
       edit(
-        'change.ts',
+        'membership-change.ts',
         "  if (!isEstablished(raft)) return refusal('notEstablished', 'no entry of this term is committed yet')\n",
         '',
       ),

@@ -38,7 +38,7 @@ export const otherMutants: readonly Mutant[] = [
     name: 'acknowledges entries before they are durable',
     edits: [
       edit(
-        'following.ts',
+        'follower.ts',
         'matchIndex: Math.min(receivedIndex, raft.log.durableIndex)',
         'matchIndex: receivedIndex',
       ),
@@ -129,7 +129,7 @@ export const otherMutants: readonly Mutant[] = [
     name: 'changes the membership in one step',
     edits: [
       edit(
-        'change.ts',
+        'membership-change.ts',
         'membership: enterJoint(membership, change)',
         'membership: leaveJoint(enterJoint(membership, change))',
       ),
@@ -206,12 +206,12 @@ export const otherMutants: readonly Mutant[] = [
     name: 'drops entries that the disk has no space for even while it is leader',
     edits: [
       edit(
-        'following.ts',
+        'follower.ts',
         "room.entryBytes === Infinity || role.kind !== 'follower' || persisting !== null",
         'room.entryBytes === Infinity || persisting !== null',
       ),
       edit(
-        'following.ts',
+        'follower.ts',
         '  role.receivedIndex = Math.min(role.receivedIndex, kept)\n',
         "  if (role.kind === 'follower') role.receivedIndex = Math.min(role.receivedIndex, kept)\n",
       ),
@@ -222,7 +222,7 @@ export const otherMutants: readonly Mutant[] = [
     name: 'drops committed entries that the disk has no space for',
     edits: [
       edit(
-        'following.ts',
+        'follower.ts',
         '    lastWithin(log, room.entryBytes),\n    raft.commitIndex,\n',
         '    lastWithin(log, room.entryBytes),\n',
       ),
@@ -278,7 +278,7 @@ export const otherMutants: readonly Mutant[] = [
     directed: 'blind-leader',
     edits: [
       edit(
-        'following.ts',
+        'follower.ts',
         '!raft.tailInDoubt || termAt(log, leaderCommit) !== term',
         '!raft.tailInDoubt || term < 0',
       ),
