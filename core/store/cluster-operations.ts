@@ -1,6 +1,6 @@
 /** `db.status` and `db.cluster`: the calls about the node and its cluster. Each is authorized first. */
-import { type Call, OPTIONS, withGrace } from './call-options.ts'
-import { describe } from '../base/describe.ts'
+import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
+import { describe, invalidArgument } from '../base/arguments.ts'
 import { type Admitted, admitLinearizably } from './admission.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { type RetireDone, USERS, encodeSliceRetire } from '../machine/index.ts'
@@ -23,15 +23,10 @@ async function operate(
   call: Call,
 ): Promise<AdminResult> {
   const { log } = backend
-  const entered = await admit(backend, name, call)
+  const admitted = await admit(backend, name, call)
   return continueInBackground(log, call, 'the change of the cluster', () =>
-    withCurrentRights(backend, entered, call, ({ guard }) => log.operate(change, { ...call, guard })),
+    withCurrentRights(backend, admitted, call, ({ guard }) => log.operate(change, { ...call, guard })),
   )
-}
-
-/** For calls that never wait, and so would not notice their signal. */
-function throwIfAborted({ signal }: Call): void {
-  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
 }
 
 const named = (found: unknown): string | undefined => (typeof found === 'string' ? found : undefined)
@@ -142,8 +137,8 @@ export const clusterOperations: readonly StoreOperation[] = [
         const pending = await backend.log.confirmRetirement(call)
         return pending.length === 0 ? done : { ...done, pending }
       }
-      const entered = admit(backend, 'retire', call)
-      return entered instanceof Promise ? entered.then(retire) : retire(entered)
+      const admitting = admit(backend, 'retire', call)
+      return admitting instanceof Promise ? admitting.then(retire) : retire(admitting)
     },
   }),
 ]
@@ -154,11 +149,11 @@ export const clusterOperations: readonly StoreOperation[] = [
  */
 async function withCurrentRights<R>(
   { log, admission }: Backend,
-  entered: Admitted,
+  first: Admitted,
   call: Call,
   attempt: (admitted: Admitted) => Promise<R>,
 ): Promise<R> {
-  for (let admitted = entered; ; admitted = admission.recheck(admitted)) {
+  for (let admitted = first; ; admitted = admission.recheck(admitted)) {
     try {
       return await attempt(admitted)
     } catch (error) {
@@ -179,8 +174,7 @@ async function continueInBackground<R>(
   what: string,
   work: () => Promise<R>,
 ): Promise<R> {
-  const { signal } = call
-  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+  throwIfAborted(call)
   try {
     return await log.within(work(), withGrace(call))
   } catch (error) {
@@ -210,8 +204,5 @@ function checkAddress(address: unknown): string {
 
 function checkPluginName(plugin: unknown): void {
   if (typeof plugin === 'string' && plugin !== '' && plugin.isWellFormed()) return
-  throw new ConcordError(
-    'INVALID_ARGUMENT',
-    `retire: found ${describe(plugin)}, expected the name of a plugin`,
-  )
+  throw invalidArgument('retire', plugin, 'the name of a plugin', NO_DETAILS)
 }
