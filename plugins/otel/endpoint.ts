@@ -4,8 +4,7 @@ import type { Resource, ResourceDetector } from '@opentelemetry/resources'
 import { ConcordError } from '../../core/plugin.ts'
 import type { Connections } from './connections.ts'
 import type { Exporter, OtelConfig } from './options.ts'
-import { loadGrpc } from './packages.ts'
-import type { TracePackages } from './packages.ts'
+import { loadGrpc, type TracePackages } from './packages.ts'
 
 /**
  * Completes a URL such as `http://collector:4318`: OTLP over HTTP has a path for each signal, Zipkin has one path.

@@ -8,8 +8,10 @@ import {
   describe,
   invalidArgument,
   SELECTOR_LIMITS,
+  type Entry,
+  type Key,
+  type ScannedRecord,
 } from '../../core/plugin.ts'
-import type { Entry, Key, ScannedRecord } from '../../core/plugin.ts'
 import { readFilter, type Filter, type Matcher, type Observations } from './where.ts'
 
 /**

@@ -1,6 +1,5 @@
 /** Verifies the chain across all files, one line at a time. */
-import { listFiles } from '../files.ts'
-import type { LogFile } from '../files.ts'
+import { listFiles, type LogFile } from '../files.ts'
 import type { AuditReport } from '../methods.ts'
 import { linesOf } from '../reader/read-lines.ts'
 import { entryIn, invalidField } from '../reader/selection.ts'
@@ -21,9 +20,9 @@ export async function verify(
     if (rest !== '') check.take(rest)
     rest = ''
     check.enter(file)
-    for await (const piece of linesOf(file.path)) {
-      for (const line of piece.lines) check.take(line)
-      ;({ rest } = piece)
+    for await (const chunk of linesOf(file.path)) {
+      for (const line of chunk.lines) check.take(line)
+      ;({ rest } = chunk)
     }
   }
   return check.report(rest)

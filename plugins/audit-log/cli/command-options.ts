@@ -1,7 +1,7 @@
 /** Checks the options of `concord audit …`. */
 import { type CommandCall, ConcordError } from '../../../core/plugin.ts'
 import type { AuditFilter } from '../methods.ts'
-import { checkPeriod } from '../reader/selection.ts'
+import { checkPeriod, invalidField } from '../reader/selection.ts'
 
 export type GivenOptions = Pick<CommandCall, 'options'>
 
@@ -11,7 +11,7 @@ export const invalid = (field: string, text: string): ConcordError =>
 export function filterOf({ options }: GivenOptions): AuditFilter {
   const { operation, from, to, since, user, result, key } = options as AuditFilter & { since?: number }
   if (result !== undefined && result !== 'ok' && result !== 'error')
-    throw invalid('result', `found ${JSON.stringify(result)}, expected ok or error`)
+    throw invalidField('result', JSON.stringify(result), 'ok or error')
   if (since !== undefined && from !== undefined)
     throw invalid('since', 'found together with from, expected only one of them')
   const start = since === undefined ? from : new Date(Date.now() - since * 1000).toISOString()
@@ -23,17 +23,17 @@ export function filterOf({ options }: GivenOptions): AuditFilter {
 export function limitOf({ options }: GivenOptions): number {
   const found = options['limit'] as number
   if (Number.isSafeInteger(found) && found > 0) return found
-  throw invalid('limit', `found ${found}, expected a whole number from 1`)
+  throw invalidField('limit', String(found), 'a whole number from 1')
 }
 
 export const formatOf = ({ options }: GivenOptions): 'jsonl' | 'csv' => {
   const { format } = options
   if (format === 'jsonl' || format === 'csv') return format
-  throw invalid('format', `found ${JSON.stringify(format)}, expected jsonl or csv`)
+  throw invalidField('format', JSON.stringify(format), 'jsonl or csv')
 }
 
-/** A node reads its own log, with the keys in its own config. */
-export function refuseHere({ options }: GivenOptions, ...names: readonly string[]): void {
+/** Refuses options that apply only without `--endpoint`: a node reads its own log, with its own keys. */
+export function checkNoLocalOptions({ options }: GivenOptions, ...names: readonly string[]): void {
   const found = names.find((name) => options[name] !== undefined)
   if (found !== undefined)
     throw invalid(

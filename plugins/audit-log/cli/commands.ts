@@ -3,13 +3,13 @@
  * directly, whether or not the node is running. From elsewhere, they call the node.
  */
 import type { CommandOption, PluginCommand } from '../../../core/plugin.ts'
-import { filterOf, formatOf, limitOf, refuseHere } from './command-options.ts'
-import { entryLine } from './entry-line.ts'
-import { exportFiles, reversed, searchFiles, tailFiles, verifyFiles } from './file-commands.ts'
-import { tail } from '../reader/follow.ts'
-import type { AuditReport } from '../methods.ts'
+import type { AuditEntry, AuditReport } from '../methods.ts'
 import { filter } from '../operations.ts'
+import { tail } from '../reader/follow.ts'
 import type { AuditLog } from '../service.ts'
+import { onOneLine } from '../text.ts'
+import { filterOf, formatOf, limitOf, checkNoLocalOptions } from './command-options.ts'
+import { exportFiles, reversed, searchFiles, tailFiles, verifyFiles } from './file-commands.ts'
 
 /** Exit codes of `verify`. */
 const EXIT = { intact: 0, incomplete: 8, altered: 9 } as const
@@ -31,7 +31,7 @@ export const commands: readonly PluginCommand<AuditLog>[] = [
     options: { ...filterFlags, limit: limit(100), dir },
     text: entryLine,
     run: (call) => {
-      refuseHere(call, 'dir')
+      checkNoLocalOptions(call, 'dir')
       return call.store.audit.query({ ...filterOf(call), limit: limitOf(call) })
     },
     runHere: searchFiles,
@@ -52,7 +52,7 @@ export const commands: readonly PluginCommand<AuditLog>[] = [
     },
     text: entryLine,
     run: async (call) => {
-      refuseHere(call, 'dir')
+      checkNoLocalOptions(call, 'dir')
       const { store, service } = call
       const wanted = filterOf(call)
       const newest = reversed(store.audit.query({ ...wanted, limit: limitOf(call) }))
@@ -68,7 +68,7 @@ export const commands: readonly PluginCommand<AuditLog>[] = [
     options: { ...filterFlags, format: { type: 'string', summary: 'jsonl or csv', default: 'jsonl' }, dir },
     isText: true,
     run: (call) => {
-      refuseHere(call, 'dir')
+      checkNoLocalOptions(call, 'dir')
       return call.store.audit.export({ ...filterOf(call), format: formatOf(call) })
     },
     runHere: exportFiles,
@@ -88,9 +88,33 @@ export const commands: readonly PluginCommand<AuditLog>[] = [
     },
     exitCode: (report) => EXIT[(report as AuditReport).result],
     run: (call) => {
-      refuseHere(call, 'dir', 'key-file')
+      checkNoLocalOptions(call, 'dir', 'key-file')
       return call.store.audit.verify({ head: call.options['head'] as string | undefined })
     },
     runHere: verifyFiles,
   },
 ]
+
+/** Column widths in characters, which fit most operation names and error codes. */
+const OPERATION_WIDTH = 12
+const RESULT_WIDTH = 9
+
+/** Formats an entry as one line for a terminal: time, result, what was done, by whom, and where. */
+function entryLine(entry: AuditEntry): string {
+  const { timestamp, operation, result, code, user, via, node, revision, has_ttl: hasTtl } = entry
+  const actors = [user, entry.on_behalf_of ?? entry.on_behalf_of_hash].filter((one) => one !== undefined)
+  const what = [entry.key, entry.key_hash, entry.keys?.join(','), entry.key_hashes?.join(','), entry.target]
+  return onOneLine(
+    [
+      timestamp,
+      (code ?? result).padEnd(RESULT_WIDTH),
+      operation.padEnd(OPERATION_WIDTH),
+      ...what.filter((one) => one !== undefined),
+      `by ${actors.length === 0 ? '-' : actors.join(' for ')}`,
+      `via ${via ?? entry.within ?? '-'}`,
+      `at ${node}`,
+      ...(revision === undefined ? [] : [`revision ${revision}`]),
+      ...(hasTtl === undefined ? [] : ['has a ttl']),
+    ].join('  '),
+  )
+}

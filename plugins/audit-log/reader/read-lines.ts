@@ -71,10 +71,10 @@ export async function* linesFromEnd(path: string, to = Infinity): AsyncGenerator
     let isAtEnd = true
     while (at > 0) {
       const length = Math.min(CHUNK_BYTES, at)
-      const piece = Buffer.allocUnsafe(length)
+      const chunk = Buffer.allocUnsafe(length)
       at -= length
-      await file.read(piece, 0, length, at)
-      let found = Buffer.concat([piece, rest])
+      await file.read(chunk, 0, length, at)
+      let found = Buffer.concat([chunk, rest])
       if (isAtEnd) {
         found = found.subarray(0, found.lastIndexOf(NEWLINE) + 1)
         isAtEnd = found.length === 0

@@ -12,8 +12,8 @@ const admin = [{ permission: 'admin' }] as const
 const tag = 'Indexes'
 const name = { type: 'string', minLength: 1, description: 'name of the index' } as const satisfies Field
 
-/** The name of a member is text, even if it looks like a number; a JSON list is a list of names. */
-function typed({ options: { path } }: { readonly options: Readonly<Record<string, unknown>> }): object {
+/** The name of a field is text, even if it looks like a number; a JSON list is a list of names. */
+function textOptions({ options: { path } }: { readonly options: Readonly<Record<string, unknown>> }): object {
   if (path === undefined) return {}
   const isList = typeof path === 'string' && path.startsWith('[')
   return isList ? {} : { path }
@@ -21,7 +21,7 @@ function typed({ options: { path } }: { readonly options: Readonly<Record<string
 
 export const operations = {
   'indexes.create': operation({
-    summary: 'index a member of the values, for faster queries',
+    summary: 'index a field of the values, for faster queries',
     input: {
       name,
       prefix: { type: 'string', default: '', description: 'only keys that start with this' },
@@ -29,23 +29,23 @@ export const operations = {
         type: 'value',
         schema: pathSchema,
         optional: true,
-        description: 'the member, such as email or address.city',
+        description: 'the field, such as email or address.city',
       },
       paths: {
         type: 'value',
         schema: { type: 'array', minItems: 1, maxItems: 8, items: pathSchema },
         optional: true,
-        description: 'several members, as a JSON list, instead of one',
+        description: 'several fields, as a JSON list, instead of one',
       },
       unique: { type: 'boolean', default: false, description: 'refuse a second key with the same value' },
-      multi: { type: 'boolean', default: false, description: 'the member is a list: index each item' },
+      multi: { type: 'boolean', default: false, description: 'the field is a list: index each item' },
     },
     access: admin,
     effect: 'write',
     isAdminChange: true,
     strict: true,
     result: createdSchema,
-    verb: { arguments: ['name', 'prefix'], input: typed },
+    verb: { arguments: ['name', 'prefix'], input: textOptions },
     route: {
       path: '/indexes',
       tag,
