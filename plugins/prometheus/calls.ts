@@ -4,7 +4,7 @@
  */
 import type { Context, KnownOperation, TelemetryEvents } from '../../core/plugin.ts'
 import { ERROR_TYPES, type FailureCode } from './error-types.ts'
-import { Exemplars, Sizes, Timings } from './timings.ts'
+import { Exemplars, Sizes, Timings } from './histograms.ts'
 
 /** Number of operations with their own series; all others are counted as `OTHER`. */
 export const MAX_OPERATIONS = 150

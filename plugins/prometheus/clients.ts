@@ -1,7 +1,7 @@
 /** Counts the bytes of requests and responses, refusals because of limits, and the reasons for which watches end. */
 import type { Context, TelemetryEvents } from '../../core/plugin.ts'
 import type { FailureCode } from './error-types.ts'
-import { Sizes } from './timings.ts'
+import { Sizes } from './histograms.ts'
 
 /** Upper bounds of the buckets for body sizes, in bytes. */
 export const BODY_BOUNDS = [100, 1000, 10_000, 100_000, 1_000_000, 10_000_000] as const

@@ -7,7 +7,7 @@ import { ERROR_TYPES } from './error-types.ts'
 import { onePerName, type MemberMetrics } from './member-states.ts'
 import type { NodeEvents, PluginEvents } from './node-events.ts'
 import { labelled, type Page } from './page.ts'
-import type { Timings } from './timings.ts'
+import type { Timings } from './histograms.ts'
 
 /** The data for a page, all from one moment. */
 export interface Sources {

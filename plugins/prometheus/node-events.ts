@@ -1,6 +1,6 @@
 /** Counts telemetry events of the node and of other plugins. */
 import type { Context } from '../../core/plugin.ts'
-import { Timings } from './timings.ts'
+import { Timings } from './histograms.ts'
 
 /** Kinds of commands with their own series. */
 const COMMANDS = ['put', 'delete', 'touch', 'increment', 'batch', 'txn', 'expire', 'slice', 'other'] as const

@@ -3,7 +3,7 @@
  * names of counters in comments, in the format of bounds, and in the last line.
  */
 import type { Family } from './family.ts'
-import { BOUNDS, ENDS, type Exemplar, type Exemplars, type Sizes, type Timings } from './timings.ts'
+import { BOUNDS, ENDS, type Exemplar, type Exemplars, type Sizes, type Timings } from './histograms.ts'
 
 export type Format = 'text' | 'openmetrics'
 

@@ -3,7 +3,7 @@
  * of a window are stored and subtracted.
  */
 import { build } from 'hdr-histogram-js'
-import { middleOf, type Timings } from './timings.ts'
+import { middleOf, type Timings } from './histograms.ts'
 
 /** Duration of a window; quantiles cover the current and the previous one. */
 export const WINDOW_MS = 300_000

@@ -4,7 +4,7 @@ import type { Sources } from './current-page.ts'
 import { labelled, type Page } from './page.ts'
 import type { RecentQuantiles } from './recent.ts'
 import { seed, seedCounts, seedDurations } from './seed-names.ts'
-import type { Timings } from './timings.ts'
+import type { Timings } from './histograms.ts'
 
 /** Yields like `writeCurrent`. */
 export function* writeSeed(page: Page, sources: Sources, recent: RecentQuantiles): Generator<void> {

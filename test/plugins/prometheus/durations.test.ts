@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RecentQuantiles } from '../../../plugins/prometheus/recent.ts'
-import { BOUNDS, ENDS, middleOf, slotOf, SLOTS, Timings } from '../../../plugins/prometheus/timings.ts'
+import { BOUNDS, ENDS, middleOf, slotOf, SLOTS, Timings } from '../../../plugins/prometheus/histograms.ts'
 
 test('bucket bounds are inclusive, to the microsecond', () => {
   for (const [at, seconds] of BOUNDS.entries()) {
