@@ -1,6 +1,6 @@
 /** The audit log of one node, on which the operations of `db.audit` work. */
 import { stat } from 'node:fs/promises'
-import { ConcordError, toJson, type Context, type TelemetryEvents } from '../../core/plugin.ts'
+import { toJson, type ConcordError, type Context, type TelemetryEvents } from '../../core/plugin.ts'
 import { Anchors } from './chain/anchors.ts'
 import type { Head } from './chain/chain.ts'
 import { Digest } from './chain/digest.ts'

@@ -19,7 +19,7 @@ function plainSlot(us: number): number {
 }
 
 const PLAIN = plainSlot(MAX_US) + 1
-const bounds = BOUNDS.map((seconds) => Math.round(seconds * 1e6))
+const BOUNDS_US = BOUNDS.map((seconds) => Math.round(seconds * 1e6))
 
 /** For each slot before the splits: its number after the splits, and the last microsecond of its first part. */
 const first = new Int32Array(PLAIN)
@@ -32,7 +32,7 @@ for (let plain = 0, from = 0; plain < PLAIN; plain++) {
   const octave = Math.max(0, (plain >> FINE_BITS) - 1)
   to = from + (1 << octave) - 1
   first[plain] = ranges.length
-  const bound = bounds.find((us) => us >= from && us < to)
+  const bound = BOUNDS_US.find((us) => us >= from && us < to)
   if (bound === undefined) ranges.push({ from, to })
   else {
     last[plain] = bound
@@ -61,7 +61,7 @@ export const middleOf = (slot: number): number => {
 }
 
 /** For each exported bucket, the slot after its last one. */
-export const ENDS: readonly number[] = bounds.map((us) => ranges.findIndex(({ from }) => from > us))
+export const ENDS: readonly number[] = BOUNDS_US.map((us) => ranges.findIndex(({ from }) => from > us))
 
 /** Durations of one kind, from which a histogram and a summary are written. */
 export class Timings {
