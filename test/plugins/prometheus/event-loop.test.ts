@@ -21,7 +21,7 @@ test('idle delay is under 2 ms; a stall shows for two windows', async (t) => {
     return median > 0 && median < 0.002
   })
 
-  block(300)
+  await block(300)
   await until('the stall is measured', () => quantile(1) > 0.28)
   const later = monitorEventLoopDelay({ resolution: 10 })
   later.enable()
@@ -42,7 +42,7 @@ test('a stall appears in the next scrape, then ages out', async (t) => {
     const metrics = read(await cluster.settle(db.plugin('prometheus').text({ names: 'current' })))
     return valueOf(metrics, 'concord_event_loop_delay_seconds', { quantile: '1' })
   }
-  block(300)
+  await block(300)
   // The timer of the monitor detects the block in the next turn.
   await sleep(30)
   assert.ok((await longest()) > 0.28)
@@ -53,7 +53,12 @@ test('a stall appears in the next scrape, then ages out', async (t) => {
   })
 })
 
-function block(ms: number): void {
+/** A monitor measures from its first tick on, so this waits until those that have started before have had theirs. */
+async function block(ms: number): Promise<void> {
+  const latest = monitorEventLoopDelay({ resolution: 10 })
+  latest.enable()
+  await until('a new monitor has measured', () => latest.count > 0)
+  latest.disable()
   const end = performance.now() + ms
   while (performance.now() < end);
 }
