@@ -30,6 +30,7 @@ export const TOGETHER: readonly string[] = [
   'runtime/cli',
   'runtime/client',
   'runtime/config',
+  'runtime/server',
   'runtime/storage',
   'runtime/testing',
   'runtime/transport',

@@ -27,7 +27,7 @@ import {
   stateHash,
 } from '../../../core/machine/index.ts'
 import type { Entry } from '../../../core/raft/types.ts'
-import { extremeKeys, extremeValues, unexpectedCommands } from './extreme-writes.ts'
+import { extremeKeys, extremeValues, unexpectedCommands } from './slice-inputs.ts'
 import type { Findings } from './findings.ts'
 
 const FIRST_DATE = Date.UTC(2001, 0, 1)

@@ -144,7 +144,7 @@ describe('variables', () => {
     if (schema.type !== 'integer') return 'text'
     return (
       { 'cluster.voters': '3', 'raft.heartbeatMs': '60', 'raft.leaseMs': '200' }[path] ??
-      String(schema.default ?? schema.minimum)
+      JSON.stringify(schema.default ?? schema.minimum)
     )
   }
 

@@ -12,7 +12,7 @@ import { TestClock } from '../../core/node/held.ts'
 import { rejection } from '../../support/node.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
-import { RawClient, clientOf, fakeNode, listening } from './endpoint.ts'
+import { RawClient, clientOf, fakeNode, listening } from '../client/endpoint.ts'
 
 const add = async (tx: Transaction, key: string): Promise<void> =>
   tx.put(key, ((await tx.get<number>(key)) ?? 0) + 1)

@@ -9,7 +9,7 @@ import { definePlugin } from '../../../core/plugin.ts'
 import { type Config, ConcordError, connect } from '../../../runtime/index.ts'
 import { rejection } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { type Listening, RawClient, bytesOf, helloOf, listening } from './endpoint.ts'
+import { type Listening, RawClient, bytesOf, helloOf, listening } from '../client/endpoint.ts'
 
 /** Sends bytes on a separate connection; resolves when the node has closed it. */
 async function closedAfter(
@@ -47,7 +47,11 @@ describe('an invalid message ends only its connection', () => {
     ['a hello without protocols', () => [bytesOf({ kind: KIND.hello, head: {} })], /expected a hello/],
     ['a hello that is not an object', () => [bytesOf({ kind: KIND.hello, head: 7 })], /expected a hello/],
     ['two hellos', () => [hello(), hello()], /expected a request/],
-    ['a request without a method', () => [hello(), bytesOf({ head: { key: 'k' } })], /expected a request header/],
+    [
+      'a request without a method',
+      () => [hello(), bytesOf({ head: { key: 'k' } })],
+      /expected a request header/,
+    ],
     [
       'an invalid reference to a value',
       () => [hello(), bytesOf({ head: { method: 'put', key: 'k', value: 5 } })],

@@ -176,12 +176,12 @@ suite('nodes of earlier versions', { skip: process.platform !== 'linux' }, () =>
 
   test('keep a directory that they took at the same moment', async () => {
     const lock = await lockDirectory(dir)
-    await lock.confirm!()
+    await lock.confirm()
     const path = join(dir, 'lock.sock')
     rmSync(path)
     const server = createServer().listen(path)
     await once(server, 'listening')
-    await assert.rejects(lock.confirm!(), { code: 'DIRECTORY_LOCKED' })
+    await assert.rejects(lock.confirm(), { code: 'DIRECTORY_LOCKED' })
     await lock.release()
     await assert.rejects(lockDirectory(dir), { code: 'DIRECTORY_LOCKED' })
     server.close()
