@@ -385,7 +385,7 @@ const IDENTIFIER = /^(?:[a-z][a-z\d]*[A-Z][A-Za-z\d]*|[A-Z][a-z][A-Za-z\d]*|[A-Z
 
 /** Names of other software and of examples, which only comments mention. */
 const foreignNames =
-  `ExportResultCode GLACIER_IR GetObject Hmac Knowledge OTEL_RESOURCE_ATTRIBUTES fsGroup perMinute trustProxy`.split(
+  `ExportResultCode GLACIER_IR GetObject Hmac OTEL_RESOURCE_ATTRIBUTES fsGroup perMinute trustProxy`.split(
     /\s+/,
   )
 

@@ -1,2 +1,0 @@
-/** Moved: import from arguments.ts. */
-export { describe } from './arguments.ts'
