@@ -17,7 +17,7 @@ export interface HistorySyncParts {
   readonly history: MemberHistory
   readonly self: NodeId
   readonly run: { readonly runId: string; readonly previousRunId: string }
-  /** See `Knowledge.committedOn`: empty on a node that does not lead. */
+  /** See `ConsensusView.committedOn`: empty on a node that does not lead. */
   readonly committedOn: () => ReadonlyMap<NodeId, EntryId>
   readonly send: (to: NodeId, news: Uint8Array, deadline: CallDeadline) => Promise<unknown>
 }

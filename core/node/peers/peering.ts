@@ -191,7 +191,7 @@ export class Peering implements Network, TransportHandlers {
     return { ...this.#node.consensus.acknowledged(), committed: this.history.entries() }
   }
 
-  /** See `Knowledge.committedOn`. */
+  /** See `ConsensusView.committedOn`. */
   committedOn(): ReturnType<ConsensusView['committedOn']> {
     return this.#node.consensus.committedOn()
   }
@@ -215,7 +215,7 @@ export class Peering implements Network, TransportHandlers {
       return denial('WRONG_CLUSTER', why)
     }
     if (expected !== undefined && expected !== id)
-      return denial('WRONG_NODE', `${expected} expected, found ${id}`)
+      return denial('WRONG_NODE', `expected ${expected}, found ${id}`)
     const living = otherRuns.find(({ heardAgoMs }) => heardAgoMs < ALIVE_MS)
     if (living !== undefined) {
       return denial('SECOND_RUN', `another process runs as ${id}: its data directory is a copy of yours`)

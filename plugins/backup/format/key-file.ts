@@ -22,7 +22,7 @@ export async function withKey(
   // Windows has no such modes.
   if (process.platform !== 'win32' && (mode & OTHERS_MAY_READ) !== 0)
     log.warn(
-      `plugins.backup.keyFile: ${keyFile} has mode ${(mode & 0o777).toString(8)}: every user of this machine may read the key; 600 or 640 expected`,
+      `plugins.backup.keyFile: ${keyFile} has mode ${(mode & 0o777).toString(8)}: every user of this machine may read the key; expected 600 or 640`,
     )
   const text = textOf(bytes)
   const found = text.trim()
