@@ -27,10 +27,12 @@ export type { Problem } from './chain/verify.ts'
 const MEMBERSHIP_CHANGES = ['addMember', 'removeMember', 'promote', 'demote', 'retire']
 
 /** Their names and those of the plugins' operations with `isAdminChange`, also in the form of a verb: `backup restore`. */
-const adminChangesOf = ({ operations }: Context): ReadonlySet<string> =>
+const adminChangesOf = (ctx: Context): ReadonlySet<string> =>
   new Set([
     ...MEMBERSHIP_CHANGES,
-    ...operations.flatMap(({ name, isAdminChange }) => (isAdminChange ? [name, name.replace('.', ' ')] : [])),
+    ...ctx.operations.flatMap(({ name, isAdminChange }) =>
+      isAdminChange ? [name, name.replace('.', ' ')] : [],
+    ),
   ])
 
 /**
