@@ -1,10 +1,10 @@
 /** Creates the storage place that the config selects. */
 import { join } from 'node:path'
 import type { Context } from '../../../core/plugin.ts'
-import { type Lifetime, withDeadlines } from './deadlines.ts'
+import { type Lifetime, withDeadlines } from './timeouts.ts'
 import { directoryPlace } from './directory-place.ts'
 import { type BackupConfig, invalidOption } from '../options.ts'
-import { ownPlace } from './own-place.ts'
+import { ownPlace } from './custom-place.ts'
 import type { BackupPlace } from './place.ts'
 import { s3Place } from './s3-place.ts'
 

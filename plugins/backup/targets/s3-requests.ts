@@ -4,7 +4,7 @@ import { isUint8Array } from 'node:util/types'
 import type * as OfS3 from '@aws-sdk/client-s3'
 import type * as OfUpload from '@aws-sdk/lib-storage'
 import { type Clock, ConcordError, missingPackage } from '../../../core/plugin.ts'
-import { Deadlines, type Lifetime, MIB } from './deadlines.ts'
+import { Deadlines, type Lifetime, MIB } from './timeouts.ts'
 import { invalidOption, type S3Options } from '../options.ts'
 import { addContentMd5 } from './s3-md5.ts'
 

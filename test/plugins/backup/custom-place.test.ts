@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { suite, test, type TestContext } from 'node:test'
 
-import { withDeadlines } from '../../../plugins/backup/targets/deadlines.ts'
+import { withDeadlines } from '../../../plugins/backup/targets/timeouts.ts'
 import type { BackupPlace } from '../../../plugins/backup/targets/place.ts'
 import { pino } from 'pino'
 import { type Concord, open } from '../../../runtime/index.ts'
