@@ -1,6 +1,6 @@
 /**
- * All that a plugin may import: `concord-kv/plugin`. Types, `definePlugin`, and the few values that a
- * plugin needs at run time. No state, no behaviour of the host.
+ * All that a plugin may import: `concord-kv/plugin`. First `definePlugin`, then the contract between a plugin and
+ * its node, then helpers that a plugin may use or ignore.
  *
  * A plugin extends a node in up to four places, which its definition shows: before a call and after a change, through
  * the hooks that it taps in `setup`; in the state machine, through its `slice`; and outside, through the service that it
@@ -10,102 +10,6 @@ import './base/supported-node.cts'
 import { checkDefinition } from './host/definition.ts'
 import type { CallRequest } from './api/hook-events.ts'
 import type { NoOptions, JsonSchema, OptionsSchema, Plugin, PluginDefinition } from './host/contract.ts'
-
-export { VERSION } from './base/version.ts'
-export { ConcordError, AbortError } from './errors.ts'
-export { untraced } from './base/untraced.ts'
-export type { ErrorCode, ErrorOptions, Outcome } from './errors.ts'
-export type * from './host/contract.ts'
-export type * from './host/context-types.ts'
-export type * from './host/state/whole-state-types.ts'
-export type * from './base/buffered-iterator.ts'
-export type * from './host/operations/plugin-command.ts'
-export type { CheckResult, ChecksCall } from './host/operations/plugin-checks.ts'
-export type * from './changes/types.ts'
-export { operation } from './host/operations/operation.ts'
-export { operationRoute } from './host/operations/operation-route.ts'
-export type * from './host/operations/operation.ts'
-export type * from './host/state/slice.ts'
-export type { MemberRange, RestoreDone, StateRecord } from './machine/index.ts'
-export { StateParser } from './machine/index.ts'
-export {
-  API_BASE,
-  CONNECT_PATH,
-  CONNECT_PROTOCOL,
-  accessFor,
-  answer,
-  isAnswer,
-} from './host/operations/routes.ts'
-export type {
-  AnswerParts,
-  OfferedRoute,
-  Route,
-  RouteAnswer,
-  RouteCall,
-  RouteExample,
-  RouteHeader,
-  RoutePermission,
-  RouteResponse,
-} from './host/operations/routes.ts'
-export { fromJson, readJson, toJson } from './codec/tagged-json.ts'
-export { compareKeys, deepEqualValues, encodeBody, openCompressed } from './codec/index.ts'
-export type { Compression } from './codec/index.ts'
-export type { CompressTap, CompressedBytes, MaybeCompressed, ValueCompressor } from './hooks/compressor.ts'
-export { derivedStream } from './base/derived-stream.ts'
-export { LogThrottle } from './base/log-throttle.ts'
-export { makeDirectory } from './base/make-directory.ts'
-export type { DirectoryFunctions } from './base/make-directory.ts'
-export { didYouMeanOption, inShell, numberHint } from './base/hints.ts'
-export { missingPackage } from './base/optional-package.ts'
-export { SELECTOR_LIMITS, compileGlob, compileRegex } from './base/key-patterns.ts'
-export type { KeyGlob, KeyRegex, KeyRegexOptions } from './base/key-patterns.ts'
-export { checkFields, describe, invalidArgument } from './base/arguments.ts'
-export type { CheckFieldsOptions, InvalidArgumentOptions } from './base/arguments.ts'
-export { Backoff, TimeSlice, sleep, withDeadline } from './base/time.ts'
-export type { WaitOptions } from './base/time.ts'
-export { decodeText, pemText, UndecodableText } from './base/text.ts'
-export { dateIn } from './codec/iso-date.ts'
-export type {
-  AppliedTap,
-  AuthorizeTap,
-  HookHandle,
-  PluginHooks,
-  ReadTap,
-  Rewritten,
-  TapOptions,
-  TraceTap,
-  WriteTap,
-} from './hooks/hooks.ts'
-export type {
-  Access,
-  AppliedBatch,
-  Change,
-  CallRequest,
-  NodeEvents,
-  Permission,
-  ReadRequest,
-  TracedCall,
-  Write,
-  WriteRequest,
-} from './api/hook-events.ts'
-export type { MemberFigures, NodeFigures } from './node/status/figures.ts'
-export type { Clock, Timer } from './ports.ts'
-export type {
-  PluginTelemetry,
-  Published,
-  RequestCode,
-  TelemetryEvent,
-  TelemetryEvents,
-  TelemetryName,
-} from './telemetry.ts'
-export type { CallerTrace, FollowedCall, FollowedRequest, RequestStart, Tracer } from './tracing.ts'
-export { notingRevision } from './store/scan/view-revision.ts'
-export type { IndexRange, KeyRange, Scan, ScannedRecord, StatusReader } from './api/operations.ts'
-export type * from './api/store.ts'
-export type * from './api/types.ts'
-
-/** The earlier name of `CallRequest`. */
-export type DoorRequest = CallRequest
 
 /** Combines a JSON Schema with the TypeScript types that correspond to it. */
 export function optionsSchema<Written extends object, Full = Written>(
@@ -131,3 +35,117 @@ export function definePlugin<
 >(definition: PluginDefinition<N, Written, Full, S, Command, Result>): Plugin<N, Written, Awaited<S>> {
   return checkDefinition(definition)
 }
+
+// Contract: the definition, and the context that `setup` gets
+export { VERSION } from './base/version.ts'
+export type * from './host/contract.ts'
+export type * from './host/context-types.ts'
+export type { MemberFigures, NodeFigures } from './node/status/figures.ts'
+export type { Clock, Timer } from './ports.ts'
+
+// Contract: the store and its errors
+export { ConcordError, AbortError } from './errors.ts'
+export type { ErrorCode, ErrorOptions, Outcome } from './errors.ts'
+export type * from './api/store.ts'
+export type * from './api/types.ts'
+
+// Contract: hooks
+export type { CompressTap, CompressedBytes, MaybeCompressed, ValueCompressor } from './hooks/compressor.ts'
+export type {
+  AppliedTap,
+  AuthorizeTap,
+  HookHandle,
+  PluginHooks,
+  ReadTap,
+  Rewritten,
+  TapOptions,
+  TraceTap,
+  WriteTap,
+} from './hooks/hooks.ts'
+export type {
+  Access,
+  AppliedBatch,
+  Change,
+  CallRequest,
+  NodeEvents,
+  Permission,
+  ReadRequest,
+  TracedCall,
+  Write,
+  WriteRequest,
+} from './api/hook-events.ts'
+/** The earlier name of `CallRequest`. */
+export type DoorRequest = CallRequest
+
+// Contract: operations, commands and HTTP routes
+export type * from './host/operations/plugin-command.ts'
+export type { CheckResult, ChecksCall } from './host/operations/plugin-checks.ts'
+export { operation } from './host/operations/operation.ts'
+export { operationRoute } from './host/operations/operation-route.ts'
+export type * from './host/operations/operation.ts'
+export {
+  API_BASE,
+  CONNECT_PATH,
+  CONNECT_PROTOCOL,
+  accessFor,
+  answer,
+  isAnswer,
+} from './host/operations/routes.ts'
+export type {
+  AnswerParts,
+  OfferedRoute,
+  Route,
+  RouteAnswer,
+  RouteCall,
+  RouteExample,
+  RouteHeader,
+  RoutePermission,
+  RouteResponse,
+} from './host/operations/routes.ts'
+export type { IndexRange, KeyRange, Scan, ScannedRecord, StatusReader } from './api/operations.ts'
+
+// Contract: replicated state (slices, indexes, the change log, backups)
+export type * from './host/state/whole-state-types.ts'
+export type * from './changes/types.ts'
+export type * from './host/state/slice.ts'
+export type { MemberRange, RestoreDone, StateRecord } from './machine/index.ts'
+export { StateParser } from './machine/index.ts'
+
+// Contract: telemetry and tracing
+export { untraced } from './base/untraced.ts'
+export type {
+  PluginTelemetry,
+  Published,
+  RequestCode,
+  TelemetryEvent,
+  TelemetryEvents,
+  TelemetryName,
+} from './telemetry.ts'
+export type { CallerTrace, FollowedCall, FollowedRequest, RequestStart, Tracer } from './tracing.ts'
+
+// Helpers: checks of input, and hints for messages
+export { didYouMeanOption, inShell, numberHint } from './base/hints.ts'
+export { missingPackage } from './base/optional-package.ts'
+export { checkFields, describe, invalidArgument } from './base/arguments.ts'
+export type { CheckFieldsOptions, InvalidArgumentOptions } from './base/arguments.ts'
+
+// Helpers: time and streams
+export type * from './base/buffered-iterator.ts'
+export { derivedStream } from './base/derived-stream.ts'
+export { LogThrottle } from './base/log-throttle.ts'
+export { Backoff, TimeSlice, sleep, withDeadline } from './base/time.ts'
+export type { WaitOptions } from './base/time.ts'
+export { notingRevision } from './store/scan/view-revision.ts'
+
+// Helpers: keys, values and text
+export { fromJson, readJson, toJson } from './codec/tagged-json.ts'
+export { compareKeys, deepEqualValues, encodeBody, openCompressed } from './codec/index.ts'
+export type { Compression } from './codec/index.ts'
+export { SELECTOR_LIMITS, compileGlob, compileRegex } from './base/key-patterns.ts'
+export type { KeyGlob, KeyRegex, KeyRegexOptions } from './base/key-patterns.ts'
+export { decodeText, pemText, UndecodableText } from './base/text.ts'
+export { dateIn } from './codec/iso-date.ts'
+
+// Helpers: files
+export { makeDirectory } from './base/make-directory.ts'
+export type { DirectoryFunctions } from './base/make-directory.ts'

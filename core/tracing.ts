@@ -47,15 +47,15 @@ export interface FollowedCall {
 export interface RequestStart {
   /** `GET`, `PUT`. */
   readonly method: string
-  /** With the names of its parameters: `/api/v1/kv/:key`. */
+  /** The path as declared, with its parameters: `/api/v1/kv/:key`. */
   readonly route: string
-  /** By lower-case name. */
+  /** The request headers, by lower-case name. */
   readonly headers: Readonly<Record<string, string | string[] | undefined>>
-  /** Of the connection. */
+  /** The protocol of the connection. */
   readonly scheme: 'http' | 'https'
-  /** Of the connection. */
+  /** The remote address of the connection. */
   readonly clientAddress: string | undefined
-  /** Of this server. */
+  /** The port on which this server listens. */
   readonly port: number | undefined
 }
 

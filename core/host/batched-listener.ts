@@ -8,7 +8,7 @@ import type { TimedListener } from '../telemetry.ts'
 /** Maximum number of events that wait. */
 const MAX_WAITING = 1024
 
-export class LateListener<P> {
+export class BatchedListener<P> {
   readonly #listener: TimedListener<P>
   readonly #clock: Pick<Clock, 'soon'>
   /** The events, as they were emitted together. */

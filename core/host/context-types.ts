@@ -157,7 +157,7 @@ export interface Context<Command = never, Result = never> {
   keepChanges(retention: ChangeRetention): void
   /**
    * The change log, with earlier changes. Usable from `onReady` on, if the plugin has called `keepChanges`; otherwise all
-   * of its members throw `PLUGIN_INVALID`.
+   * of its methods throw `PLUGIN_INVALID`.
    */
   readonly changes: ChangeLog
   /** Reads and restores the whole replicated state as bytes, for backups. Usable from `onReady` on. */

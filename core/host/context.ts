@@ -5,7 +5,6 @@
 import { ConcordError } from '../errors.ts'
 import type { Access, Caller } from '../api/hook-events.ts'
 import type { PluginTaps } from '../hooks/hooks.ts'
-import { changesFor, checkRetention } from './kept-changes.ts'
 import type { CallerState, WriteAuthority } from './state/space.ts'
 import type { StatusReader } from '../api/operations.ts'
 import type { Store } from '../api/store.ts'
@@ -27,16 +26,16 @@ import type { WholeState } from './state/whole-state-types.ts'
 import type { NodeFigures } from '../node/status/figures.ts'
 import type { Clock } from '../ports.ts'
 import type { Hold } from '../store/write/held-answers.ts'
-import type { BegunCall } from '../store/call-events.ts'
-import type { CalledVerb } from '../store/call-events.ts'
+import type { BegunCall, CalledVerb } from '../store/call-events.ts'
 import { type ServiceCall, reportedRoute, runAsOperation } from './operations/command-run.ts'
 import type { AnyDefinition } from './definition.ts'
 import type { Route, Routes } from './operations/routes.ts'
 import type { PluginIndexes } from './state/slice.ts'
 import type { Handler } from './steps.ts'
-import { LateListener } from './batched-listener.ts'
+import { BatchedListener } from './batched-listener.ts'
 import type { LockedDirectories } from './locked-directories.ts'
 import { guarded, type ObserverGuard } from '../hooks/taps.ts'
+import { invalidArgument } from '../base/arguments.ts'
 
 /** What the node provides to its plugins. The store and the space of a plugin reject until the node runs. */
 export interface HostPorts {
@@ -124,7 +123,7 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     applicationStore: ports.applicationStore,
     space: ports.space(name),
     keepChanges: (retention: ChangeRetention) => {
-      if (host.phase() !== 'setup') throw late(name, 'keepChanges', 'during setup')
+      if (host.phase() !== 'setup') throw calledTooLate(name, 'keepChanges', 'during setup')
       checkRetention(name, retention)
       plugin.keepsChanges = true
       host.keepChanges(retention)
@@ -151,16 +150,16 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     endpoint: ports.endpoint,
     lockDirectory: (dir: string) => plugin.directories.lock(dir),
     unsafe: (text: string) => {
-      if (host.phase() !== 'setup') throw late(name, 'unsafe', 'during setup')
+      if (host.phase() !== 'setup') throw calledTooLate(name, 'unsafe', 'during setup')
       host.unsafe.push(`plugins.${name}: ${text}`)
       log.warn(text)
     },
     reports: (fn: (reader: StatusReader) => object) => {
-      if (host.phase() !== 'setup') throw late(name, 'reports', 'during setup')
+      if (host.phase() !== 'setup') throw calledTooLate(name, 'reports', 'during setup')
       host.reports.set(name, fn)
     },
     holdAnswers: (fn: Hold) => {
-      if (host.phase() !== 'setup') throw late(name, 'holdAnswers', 'during setup')
+      if (host.phase() !== 'setup') throw calledTooLate(name, 'holdAnswers', 'during setup')
       host.holds.push(async () => {
         try {
           await fn()
@@ -186,7 +185,7 @@ function routesOf({ definition }: Installed, host: ContextHost) {
   const { routes, ports } = host
   return Object.freeze({
     add: (route: Route) => {
-      if (host.phase() !== 'setup') throw late(name, 'routes.add', 'during setup')
+      if (host.phase() !== 'setup') throw calledTooLate(name, 'routes.add', 'during setup')
       routes.add(
         name,
         reportedRoute(definition, route, (called) => ports.begin(called, 'plugin')),
@@ -201,16 +200,16 @@ function routesOf({ definition }: Installed, host: ContextHost) {
 function handlersOf({ definition: { name }, onReady, onDrain, onClose }: Installed, host: ContextHost) {
   return {
     onReady: (fn: Handler) => {
-      if (host.phase() !== 'setup') throw late(name, 'onReady', 'during setup')
+      if (host.phase() !== 'setup') throw calledTooLate(name, 'onReady', 'during setup')
       onReady.push(fn)
     },
     onDrain: (fn: Handler) => {
       if (host.phase() === 'draining' || host.phase() === 'closing')
-        throw late(name, 'onDrain', 'before the node closes')
+        throw calledTooLate(name, 'onDrain', 'before the node closes')
       onDrain.unshift(fn)
     },
     onClose: (fn: Handler) => {
-      if (host.phase() === 'closing') throw late(name, 'onClose', 'before the node closes')
+      if (host.phase() === 'closing') throw calledTooLate(name, 'onClose', 'before the node closes')
       onClose.unshift(fn)
     },
   }
@@ -226,12 +225,12 @@ function telemetryOf({ definition: { name }, unsubscribe }: Installed, host: Con
       return off
     },
     onLater: (event, fn) => {
-      const listener = new LateListener(guarded(name, `telemetry ${event}`, fn, guard), host.ports.clock)
+      const listener = new BatchedListener(guarded(name, `telemetry ${event}`, fn, guard), host.ports.clock)
       unsubscribe.push(telemetry.onTimed(event, listener.listen), listener.catchUp)
       return listener.catchUp
     },
     trace: (tracer) => {
-      if (host.phase() !== 'setup') throw late(name, 'telemetry.trace', 'during setup')
+      if (host.phase() !== 'setup') throw calledTooLate(name, 'telemetry.trace', 'during setup')
       if (telemetry.tracer !== undefined) {
         throw new ConcordError('PLUGIN_INVALID', `plugin "${name}": another plugin traces the calls already`)
       }
@@ -243,9 +242,55 @@ function telemetryOf({ definition: { name }, unsubscribe }: Installed, host: Con
   })
 }
 
-function late(plugin: string, what: string, when: string): ConcordError {
+function calledTooLate(plugin: string, what: string, when: string): ConcordError {
   return new ConcordError(
     'PLUGIN_INVALID',
     `plugin "${plugin}": ctx.${what} was called too late; call it ${when}`,
   )
+}
+
+const MIN_RETAIN_BYTES = 4096
+
+/** Validates the retention that a plugin requests. */
+function checkRetention(plugin: string, { retainBytes, retainMs = 0 }: ChangeRetention): void {
+  const invalidRetention = (field: string, found: unknown, expected: string): ConcordError =>
+    invalidArgument(field, found, expected, {
+      code: 'PLUGIN_INVALID',
+      prefix: `plugin "${plugin}": ctx.keepChanges`,
+      details: { plugin, field },
+    })
+  if (!Number.isSafeInteger(retainBytes) || retainBytes < MIN_RETAIN_BYTES)
+    throw invalidRetention('retainBytes', retainBytes, `a whole number of bytes from ${MIN_RETAIN_BYTES}`)
+  if (!Number.isFinite(retainMs) || retainMs < 0)
+    throw invalidRetention('retainMs', retainMs, 'milliseconds from 0')
+}
+
+/** The smallest retention that satisfies both. */
+export const widerRetention = (a: ChangeRetention | undefined, b: ChangeRetention): ChangeRetention => ({
+  retainBytes: Math.max(a?.retainBytes ?? 0, b.retainBytes),
+  retainMs: Math.max(a?.retainMs ?? 0, b.retainMs ?? 0),
+})
+
+/**
+ * The change log as a plugin sees it.
+ *
+ * @param hasAsked whether it has called `keepChanges`.
+ * @param log the node's; throws `NOT_READY` before there is one.
+ */
+function changesFor(plugin: string, hasAsked: () => boolean, log: () => ChangeLog): ChangeLog {
+  const checked = (): ChangeLog => {
+    if (hasAsked()) return log()
+    throw new ConcordError(
+      'PLUGIN_INVALID',
+      `plugin "${plugin}" reads changes, and has to call ctx.keepChanges during setup for that`,
+      { details: { plugin } },
+    )
+  }
+  return Object.freeze<ChangeLog>({
+    read: (selection) => checked().read(selection),
+    get range() {
+      return checked().range
+    },
+    left: (after) => checked().left(after),
+  })
 }

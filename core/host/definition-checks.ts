@@ -1,5 +1,6 @@
-/** Errors for invalid definitions of plugins: the field, what was found, what was expected. */
+/** Shared by the checks of definitions and of operations: their errors, and the names that plugins may not take. */
 import { didYouMean } from '../base/hints.ts'
+import { invalidArgument } from '../base/arguments.ts'
 import { ConcordError } from '../errors.ts'
 
 export function checkFields(plugin: string, path: string, record: object, known: readonly string[]): void {
@@ -12,22 +13,63 @@ export function checkFields(plugin: string, path: string, record: object, known:
   }
 }
 
-export function refuse(plugin: string, field: string, found: unknown, expected: string): never {
-  throw new ConcordError(
-    'PLUGIN_INVALID',
-    `plugin "${plugin}": ${field} is ${show(found)}; expected ${expected}`,
-    { details: { plugin, field, expected } },
-  )
-}
-
-function show(found: unknown): string {
-  if (found === undefined) return 'missing'
-  if (typeof found === 'string') return JSON.stringify(found)
-  if (Array.isArray(found)) return 'an array'
-  if (typeof found === 'number' || typeof found === 'boolean' || found === null) return String(found)
-  return typeof found === 'object' ? 'an object of another shape' : `a ${typeof found}`
-}
+export const invalid = (plugin: string, field: string, found: unknown, expected: string): ConcordError =>
+  invalidArgument(field, found, expected, {
+    code: 'PLUGIN_INVALID',
+    prefix: `plugin "${plugin}"`,
+    details: { plugin, field, expected },
+  })
 
 export function isPlainObject(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
+
+/** The first words of the command line's own verbs: a plugin's verb that began with one would never be reached. */
+export const CORE_VERBS: readonly string[] = [
+  'start',
+  'dev',
+  'init',
+  'status',
+  'health',
+  'snapshot',
+  'doctor',
+  'bench',
+  'fsck',
+  'recover',
+  'version',
+  'help',
+  'get',
+  'put',
+  'del',
+  'touch',
+  'ttl',
+  'list',
+  'txn',
+  'export',
+  'import',
+  'config',
+  'plugin',
+  'tls',
+  'members',
+  'member',
+  'leader',
+]
+
+/** Flags of every verb: an option of a plugin's verb with such a name would never get its value. */
+export const CORE_FLAGS: readonly string[] = [
+  'output',
+  'raw',
+  'quiet',
+  'timeout',
+  'consistency',
+  'data',
+  'endpoint',
+  'cacert',
+  'config',
+  'env',
+  'token-file',
+  'token-stdin',
+  'yes',
+  'help',
+  'version',
+]

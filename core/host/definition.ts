@@ -7,11 +7,10 @@ import type { JsonSchema, Plugin } from './contract.ts'
 import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
 import type { CommandOption, PluginCommand } from './operations/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
-import { checkFields, isPlainObject, refuse } from './definition-checks.ts'
+import { checkFields, isPlainObject, invalid, CORE_VERBS } from './definition-checks.ts'
 import type { Operation } from './operations/operation.ts'
 import { checkOperations } from './operations/operation-definition.ts'
 import { PERMISSIONS } from './operations/routes.ts'
-import { CORE_VERBS } from './operations/verbs.ts'
 
 /** A definition without its type arguments. */
 export interface AnyDefinition {
@@ -72,20 +71,21 @@ const SEMVER =
 
 /** The definition, checked, copied and frozen. Throws `PLUGIN_INVALID` naming the field. */
 export function checkDefinition<N extends string, O, S>(definition: object): Plugin<N, O, S> {
-  if (!isPlainObject(definition)) refuse('?', 'the definition', definition, 'a plain object')
+  if (!isPlainObject(definition)) throw invalid('?', 'the definition', definition, 'a plain object')
   const { name, version, apiVersion, setup, checks } = definition
   if (typeof name !== 'string' || !NAME.test(name) || name.length > NAME_LENGTH) {
     const expected = `lower case letters, digits and single dashes, a letter first, at most ${NAME_LENGTH}`
-    refuse(typeof name === 'string' ? name : '?', 'name', name, expected)
+    throw invalid(typeof name === 'string' ? name : '?', 'name', name, expected)
   }
   checkFields(name, '', definition, FIELDS)
   if (typeof version !== 'string' || !SEMVER.test(version)) {
-    refuse(name, 'version', version, 'a semantic version such as "1.2.3"')
+    throw invalid(name, 'version', version, 'a semantic version such as "1.2.3"')
   }
   if (apiVersion !== 1)
-    refuse(name, 'apiVersion', apiVersion, '1, the only one that this version of Concord supports')
-  if (typeof setup !== 'function') refuse(name, 'setup', setup, 'a function')
-  if (checks !== undefined && typeof checks !== 'function') refuse(name, 'checks', checks, 'a function')
+    throw invalid(name, 'apiVersion', apiVersion, '1, the only one that this version of Concord supports')
+  if (typeof setup !== 'function') throw invalid(name, 'setup', setup, 'a function')
+  if (checks !== undefined && typeof checks !== 'function')
+    throw invalid(name, 'checks', checks, 'a function')
   checkOptions(name, definition['options'])
   checkNames(name, 'requires', definition['requires'])
   checkNames(name, 'after', definition['after'])
@@ -99,18 +99,18 @@ export function checkDefinition<N extends string, O, S>(definition: object): Plu
 function checkOptions(plugin: string, options: unknown): void {
   if (options === undefined) return
   if (!isPlainObject(options) || !isPlainObject(options['json']) || options['json']['type'] !== 'object') {
-    refuse(plugin, 'options', options, "optionsSchema({ type: 'object', … })")
+    throw invalid(plugin, 'options', options, "optionsSchema({ type: 'object', … })")
   }
 }
 
 function checkNames(plugin: string, field: string, names: unknown): void {
   if (names === undefined) return
-  if (!Array.isArray(names)) refuse(plugin, field, names, 'an array of names of plugins')
+  if (!Array.isArray(names)) throw invalid(plugin, field, names, 'an array of names of plugins')
   for (const [at, other] of names.entries()) {
     if (typeof other !== 'string' || !NAME.test(other)) {
-      refuse(plugin, `${field}[${at}]`, other, 'the name of a plugin')
+      throw invalid(plugin, `${field}[${at}]`, other, 'the name of a plugin')
     }
-    if (other === plugin) refuse(plugin, `${field}[${at}]`, other, 'the name of another plugin')
+    if (other === plugin) throw invalid(plugin, `${field}[${at}]`, other, 'the name of another plugin')
   }
 }
 
@@ -118,37 +118,38 @@ function checkCallOptions(plugin: string, names: unknown): void {
   if (names === undefined) return
   const isName = (name: unknown) => typeof name === 'string' && /^[a-z][A-Za-z0-9]*$/.test(name)
   if (!Array.isArray(names) || !names.every(isName)) {
-    refuse(plugin, 'callOptions', names, 'an array of names such as "dryRun"')
+    throw invalid(plugin, 'callOptions', names, 'an array of names such as "dryRun"')
   }
 }
 
 function checkSlice(plugin: string, slice: unknown): void {
   if (slice === undefined) return
-  if (!isPlainObject(slice)) refuse(plugin, 'slice', slice, '{ version, apply }')
+  if (!isPlainObject(slice)) throw invalid(plugin, 'slice', slice, '{ version, apply }')
   checkFields(plugin, 'slice.', slice, ['version', 'apply', 'prefix', 'change'])
   const { version, apply, prefix, change } = slice
   if (!Number.isSafeInteger(version) || (version as number) < 1) {
-    refuse(plugin, 'slice.version', version, 'a whole number from 1')
+    throw invalid(plugin, 'slice.version', version, 'a whole number from 1')
   }
-  if (typeof apply !== 'function') refuse(plugin, 'slice.apply', apply, 'a function')
+  if (typeof apply !== 'function') throw invalid(plugin, 'slice.apply', apply, 'a function')
   if (change !== undefined && typeof change !== 'function')
-    refuse(plugin, 'slice.change', change, 'a function')
+    throw invalid(plugin, 'slice.change', change, 'a function')
   if (prefix === undefined) return
-  if (typeof prefix !== 'string') refuse(plugin, 'slice.prefix', prefix, 'a prefix of keys')
-  if (change === undefined) refuse(plugin, 'slice.prefix', prefix, 'no such member without `change`')
+  if (typeof prefix !== 'string') throw invalid(plugin, 'slice.prefix', prefix, 'a prefix of keys')
+  if (change === undefined)
+    throw invalid(plugin, 'slice.prefix', prefix, 'no prefix in a slice without `change`')
 }
 
 function checkCommands(plugin: string, commands: unknown): void {
   if (commands === undefined) return
-  if (!Array.isArray(commands)) refuse(plugin, 'commands', commands, 'an array of commands')
+  if (!Array.isArray(commands)) throw invalid(plugin, 'commands', commands, 'an array of commands')
   const seen = new Set<string>()
   for (const [at, command] of commands.entries()) {
     const field = `commands[${at}]`
-    if (!isPlainObject(command)) refuse(plugin, field, command, '{ name, summary, run }')
+    if (!isPlainObject(command)) throw invalid(plugin, field, command, '{ name, summary, run }')
     checkFields(plugin, `${field}.`, command, COMMAND_FIELDS)
     const { name, summary, run } = command
     if (typeof name !== 'string' || !name.split(' ').every((word) => NAME.test(word)) || seen.has(name)) {
-      refuse(
+      throw invalid(
         plugin,
         `${field}.name`,
         name,
@@ -156,7 +157,7 @@ function checkCommands(plugin: string, commands: unknown): void {
       )
     }
     if (CORE_VERBS.includes(name.split(' ')[0]!)) {
-      refuse(
+      throw invalid(
         plugin,
         `${field}.name`,
         name,
@@ -164,62 +165,63 @@ function checkCommands(plugin: string, commands: unknown): void {
       )
     }
     seen.add(name)
-    if (typeof summary !== 'string') refuse(plugin, `${field}.summary`, summary, 'a sentence for the help')
-    if (typeof run !== 'function') refuse(plugin, `${field}.run`, run, 'a function')
+    if (typeof summary !== 'string')
+      throw invalid(plugin, `${field}.summary`, summary, 'a sentence for the help')
+    if (typeof run !== 'function') throw invalid(plugin, `${field}.run`, run, 'a function')
     for (const optional of ['runHere', 'runAtClient', 'text', 'progress', 'exitCode']) {
       const found = command[optional]
       if (found !== undefined && typeof found !== 'function')
-        refuse(plugin, `${field}.${optional}`, found, 'a function')
+        throw invalid(plugin, `${field}.${optional}`, found, 'a function')
     }
     const may = command['permission']
     if (may !== undefined && !PERMISSIONS.includes(may)) {
-      refuse(plugin, `${field}.permission`, may, `one of ${PERMISSIONS.join(', ')}`)
+      throw invalid(plugin, `${field}.permission`, may, `one of ${PERMISSIONS.join(', ')}`)
     }
     checkArguments(plugin, `${field}.arguments`, command['arguments'])
     checkCommandOptions(plugin, `${field}.options`, command['options'])
     const confirm = command['confirm']
     if (confirm !== undefined && typeof confirm !== 'string') {
-      refuse(plugin, `${field}.confirm`, confirm, 'a question')
+      throw invalid(plugin, `${field}.confirm`, confirm, 'a question')
     }
   }
 }
 
 function checkArguments(plugin: string, field: string, list: unknown): void {
   if (list === undefined) return
-  if (!Array.isArray(list)) refuse(plugin, field, list, 'an array of arguments')
+  if (!Array.isArray(list)) throw invalid(plugin, field, list, 'an array of arguments')
   let optional = false
   for (const [at, argument] of list.entries()) {
     if (!isPlainObject(argument) || typeof argument['name'] !== 'string') {
-      refuse(plugin, `${field}[${at}]`, argument, '{ name, summary }')
+      throw invalid(plugin, `${field}[${at}]`, argument, '{ name, summary }')
     }
     checkFields(plugin, `${field}[${at}].`, argument, ['name', 'summary', 'required', 'variadic'])
     const isOptional = argument['required'] === false
     if (optional && !isOptional)
-      refuse(plugin, `${field}[${at}]`, argument['name'], 'optional arguments last')
+      throw invalid(plugin, `${field}[${at}]`, argument['name'], 'optional arguments last')
     optional = isOptional
     if (argument['variadic'] === true && at !== list.length - 1) {
-      refuse(plugin, `${field}[${at}]`, argument['name'], 'the variadic argument last')
+      throw invalid(plugin, `${field}[${at}]`, argument['name'], 'the variadic argument last')
     }
   }
 }
 
 function checkCommandOptions(plugin: string, field: string, options: unknown): void {
   if (options === undefined) return
-  if (!isPlainObject(options)) refuse(plugin, field, options, 'an object of options by long name')
+  if (!isPlainObject(options)) throw invalid(plugin, field, options, 'an object of options by long name')
   for (const [name, option] of Object.entries(options)) {
-    if (!OPTION_NAME.test(name)) refuse(plugin, field, name, 'names such as "dry-run"')
-    if (!isPlainObject(option)) refuse(plugin, `${field}.${name}`, option, '{ type, summary }')
+    if (!OPTION_NAME.test(name)) throw invalid(plugin, field, name, 'names such as "dry-run"')
+    if (!isPlainObject(option)) throw invalid(plugin, `${field}.${name}`, option, '{ type, summary }')
     checkFields(plugin, `${field}.${name}.`, option, ['type', 'summary', 'default', 'short'])
     const { short } = option
     if (short !== undefined && !(typeof short === 'string' && /^[a-gi-npr-xz]$/.test(short)))
-      refuse(
+      throw invalid(
         plugin,
         `${field}.${name}.short`,
         short,
         'one lower-case letter, and not h, o, q or y, which every verb has',
       )
     if (!OPTION_TYPES.includes(option['type'] as string)) {
-      refuse(plugin, `${field}.${name}.type`, option['type'], `one of ${OPTION_TYPES.join(', ')}`)
+      throw invalid(plugin, `${field}.${name}.type`, option['type'], `one of ${OPTION_TYPES.join(', ')}`)
     }
   }
 }

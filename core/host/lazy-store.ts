@@ -8,7 +8,7 @@ import { OperationStream } from './operations/operation-stream.ts'
 import type { Kv } from '../store/kv.ts'
 
 /** Each call uses the store that exists when it is made; `find` throws while there is none. */
-export class LateStore extends StoreMethods {
+export class LazyStore extends StoreMethods {
   readonly #find: () => Kv
 
   constructor(find: () => Kv) {
@@ -29,13 +29,13 @@ export class LateStore extends StoreMethods {
   override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
     const store = this.#found()
     if (store !== undefined) return store.invokePlugin(name, method, given)
-    const refuse = async (): Promise<never> => this.#find() as never
-    return method.isStream ? new OperationStream(refuse) : refuse()
+    const rejectNotReady = async (): Promise<never> => this.#find() as never
+    return method.isStream ? new OperationStream(rejectNotReady) : rejectNotReady()
   }
 
   /** Based on the actual store as soon as the node runs. */
   override with(defaults: StoreDefaults): Store {
-    return this.#found()?.with(defaults) ?? new LateStore(() => this.#find().with(defaults))
+    return this.#found()?.with(defaults) ?? new LazyStore(() => this.#find().with(defaults))
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {

@@ -1,6 +1,6 @@
 /** The directories that one plugin has locked. Those that it has not released are released when it has closed. */
 import { isAbsolute } from 'node:path'
-import { describe } from '../base/arguments.ts'
+import { invalidArgument } from '../base/arguments.ts'
 import { ConcordError } from '../errors.ts'
 import type { LockedDirectory } from './context-types.ts'
 
@@ -16,10 +16,7 @@ export class LockedDirectories {
   /** See `Context.lockDirectory`. */
   async lock(dir: string): Promise<LockedDirectory> {
     if (typeof dir !== 'string' || !isAbsolute(dir))
-      throw new ConcordError(
-        'INVALID_ARGUMENT',
-        `ctx.lockDirectory: found ${describe(dir)}, expected an absolute path`,
-      )
+      throw invalidArgument('ctx.lockDirectory', dir, 'an absolute path', { details: null })
     if (this.#isClosed) throw closed()
     const locked = await this.#lock(dir)
     if (this.#isClosed) {

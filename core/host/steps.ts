@@ -1,6 +1,8 @@
 /**
- * Runs the lifecycle functions of plugins, with a time limit and with errors that name the plugin and the step. During a shutdown no failure stops the rest; all failures are reported together, at the end.
+ * Runs the lifecycle functions of plugins, with a time limit and with errors that name the plugin and the step.
+ * During a shutdown no failure stops the rest; all failures are reported together, at the end.
  */
+import { withDeadline } from '../base/time.ts'
 import { ConcordError, messageOf } from '../errors.ts'
 import type { Clock } from '../ports.ts'
 
@@ -19,19 +21,14 @@ export class Steps {
 
   async run(plugin: string, step: Step, fn: () => unknown): Promise<unknown> {
     const details = { plugin, step }
-    const overdue = Promise.withResolvers<never>()
-    const timer = this.#clock.after(
-      this.#limitMs,
-      () => {
-        const text = `plugin "${plugin}": ${step} did not end within ${this.#limitMs} ms`
-        overdue.reject(new ConcordError('PLUGIN_TIMEOUT', text, { details }))
-      },
-      { keepAlive: true },
-    )
+    const onTimeout = (): never => {
+      const text = `plugin "${plugin}": ${step} did not end within ${this.#limitMs} ms`
+      throw new ConcordError('PLUGIN_TIMEOUT', text, { details })
+    }
     try {
-      return await Promise.race([fn(), overdue.promise])
+      return await withDeadline(this.#clock, this.#limitMs, Promise.resolve(fn()), onTimeout)
     } catch (error) {
-      // Errors of the host (a tap too late, a missing plugin) of the options and of a lock already name the cause.
+      // Errors of the host (a late tap, a missing plugin), of the options and of a directory lock already name the cause.
       if (ConcordError.is(error) && /^(?:PLUGIN_|CONFIG_INVALID$|DIRECTORY_LOCKED$)/.test(error.code)) {
         throw error
       }
@@ -39,8 +36,6 @@ export class Steps {
         cause: error,
         details,
       })
-    } finally {
-      this.#clock.cancel(timer)
     }
   }
 

@@ -11,7 +11,7 @@ import type { TokenUse } from './token-use.ts'
  * Operators need these calls on a node that has lost the other members. They reveal the state of the node and its
  * members, but no keys or values.
  */
-const OF_NODE: ReadonlySet<string> = new Set(['status', 'members'])
+const NODE_STATUS_CALLS: ReadonlySet<string> = new Set(['status', 'members'])
 /** One object for all requests: the core compares it by identity first. */
 const DECIDED_BY = Object.freeze({ plugin: 'auth', key: EPOCH })
 
@@ -91,7 +91,7 @@ export class Authorizer {
     // Every call gets here, so the time of the last contact is cached for as long as it is sufficient.
     if (nowMs <= this.#contactUntilMs) return
     this.#contactUntilMs = nowMs + this.#config.staleMs - this.#owner.contactMs()
-    if (nowMs <= this.#contactUntilMs || OF_NODE.has(operation)) return
+    if (nowMs <= this.#contactUntilMs || NODE_STATUS_CALLS.has(operation)) return
     throw new ConcordError(
       'NOT_READY',
       `this node has had no contact with a leader for ${this.#config.staleMs} ms, so it cannot tell whether a token is still valid`,
@@ -105,7 +105,7 @@ export class Authorizer {
   #allow(request: CallRequest, access: Access, rulings: readonly Ruling[]): void {
     const { key, prefix, permission } = access
     if (allowing(rulings, access) !== undefined) {
-      if (key === undefined && OF_NODE.has(request.operation)) {
+      if (key === undefined && NODE_STATUS_CALLS.has(request.operation)) {
         const prefixes = readablePrefixes(rulings, '')
         if (!prefixes.includes('')) request.visiblePrefixes = prefixes
       }

@@ -20,7 +20,7 @@ export interface Decided {
   readonly seen?: TxnRequest['compare']
   readonly writes: readonly TxnOperation[]
   /** True if any token loses a permission. */
-  readonly takesAway: boolean
+  readonly removesPermissions: boolean
 }
 
 /** @param decide called again when the state has changed in the meantime; undefined: there is nothing to change. */
@@ -29,11 +29,11 @@ export async function change(space: PluginSpace, decide: () => Promise<Decided |
     const epoch = (await space.getEntry(EPOCH))?.revision ?? 0
     const decided = await decide()
     if (decided === undefined) return
-    const { seen = [], writes, takesAway } = decided
+    const { seen = [], writes, removesPermissions } = decided
     // A restore may bring back an epoch that was never set: it has to differ from the one before.
-    const turn = takesAway || epoch === 0 ? [put(EPOCH, newSecret())] : []
+    const newEpoch = removesPermissions || epoch === 0 ? [put(EPOCH, newSecret())] : []
     const compare = [{ key: EPOCH, revision: epoch }, ...seen]
-    const { succeeded } = await space.txn({ compare, success: [...writes, ...turn] })
+    const { succeeded } = await space.txn({ compare, success: [...writes, ...newEpoch] })
     if (succeeded) return
   }
 }
@@ -46,5 +46,5 @@ export const absent = (key: Key) => ({ key, revision: 0 })
 export const put = (key: Key, value: Value, ttl?: number): TxnOperation => ({ op: 'put', key, value, ttl })
 export const remove = (key: Key): TxnOperation => ({ op: 'delete', key })
 
-export const refused = (why: string): ConcordError =>
+export const changeRefused = (why: string): ConcordError =>
   new ConcordError('CHANGE_REFUSED', why, { retryable: false })

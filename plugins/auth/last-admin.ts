@@ -1,7 +1,9 @@
-/** Ensures that a change does not remove the last token that can create other tokens, unless it is forced. */
-import { refused } from './changes.ts'
-import type { TokenInfo } from './index.ts'
-import { allowing, type Rights, type Role, rulingsOf } from './policy.ts'
+/** Ensures that neither an unforced change nor a restore removes the last token that can create other tokens. */
+import { changeRefused } from './changes.ts'
+import type { TokenInfo, EndingToken, SavedKey } from './index.ts'
+import { allowing, type Rights, type Role, rulingsOf, PREDEFINED } from './policy.ts'
+import { ENDS, ROLES, type RoleRecord, TOKENS, type TokenRecord } from './records.ts'
+import { isSameHash } from './token.ts'
 
 /** A token that gets other permissions, or is removed; or a role that is deleted. */
 export type Loss = { readonly token: string; readonly as: Rights | undefined } | { readonly role: string }
@@ -22,10 +24,42 @@ export function checkAdminRemains(tokens: readonly TokenInfo[], role: RoleNamed,
   })
   const had = lasting.some((rights) => isAdmin(rights, role))
   if (!had || after.some((rights) => isAdmin(rights, roleAfter))) return
-  throw refused(
+  throw changeRefused(
     'no permanent token with the permission admin would be left, so no further tokens could be created. `force` does it anyway',
   )
 }
 
 const isAdmin = (rights: Rights, role: RoleNamed): boolean =>
   allowing(rulingsOf(rights, role), { permission: 'admin' }) !== undefined
+
+/**
+ * The tokens that stop working if those of a backup replace them.
+ *
+ * @param current the current tokens, by their ids.
+ * @throws `CHANGE_REFUSED` - the cluster has a token that can create others, and would have none after the restore.
+ */
+export function endingTokens(
+  saved: Iterable<SavedKey>,
+  current: ReadonlyMap<string, TokenRecord>,
+  role: RoleNamed,
+): EndingToken[] {
+  const after = new Map([...saved].map(({ key, value }) => [key, value]))
+  const roleAfter: RoleNamed = (name) => {
+    const record = after.get(ROLES + name) as RoleRecord | undefined
+    return PREDEFINED.get(name) ?? (record && { name, grants: record.grants })
+  }
+  const tokens = [...after].flatMap(([key, value]) => (key.startsWith(TOKENS) ? [value as TokenRecord] : []))
+  if (hasAdmin(current.values(), role) && !hasAdmin(tokens, roleAfter))
+    throw changeRefused(
+      'the backup has no token with the permission admin that does not expire, so no new token could be created afterwards. Restore it without its tokens',
+    )
+  const isKept = (id: string, { hash }: TokenRecord): boolean => {
+    const record = after.get(TOKENS + id) as TokenRecord | undefined
+    if (record === undefined || !isSameHash(record.hash, hash)) return false
+    return record.expires !== true || after.has(ENDS + id)
+  }
+  return [...current].filter(([id, record]) => !isKept(id, record)).map(([id, { name }]) => ({ id, name }))
+}
+
+const hasAdmin = (tokens: Iterable<Rights & Pick<TokenRecord, 'expires'>>, role: RoleNamed): boolean =>
+  [...tokens].some((token) => token.expires !== true && isAdmin(token, role))

@@ -1,7 +1,7 @@
 /** The records of auth in its replicated space, and their keys. */
 import type { Grant, Rights } from './policy.ts'
 
-/** Changes whenever a token loses a permission: see `DoorRequest.decidedBy`. */
+/** Changes whenever a token loses a permission: see `CallRequest.decidedBy`. */
 export const EPOCH = 'epoch'
 /** Exists once the first token has been created, which can happen only once. */
 export const BOOTSTRAP = 'bootstrap'

@@ -1,6 +1,6 @@
 /** Roles, stored in the plugin's replicated space. */
 import { ConcordError, didYouMeanOption, type PluginSpace } from '../../core/plugin.ts'
-import { absent, change, has, put, refused, remove } from './changes.ts'
+import { absent, change, has, put, changeRefused, remove } from './changes.ts'
 import type { KnownTokens } from './known-tokens.ts'
 import { checkAdminRemains } from './last-admin.ts'
 import { checkGrants, checkName, type Grant, PREDEFINED, type Role } from './policy.ts'
@@ -23,21 +23,21 @@ export class Roles {
     const record: RoleRecord = { grants: checkGrants(grants, 'grants') }
     await change(this.#space, async () => {
       if (PREDEFINED.has(name) || (await has(this.#space, ROLES + name)))
-        throw refused(`the role ${name} already exists`)
-      return { seen: [absent(ROLES + name)], writes: [put(ROLES + name, record)], takesAway: false }
+        throw changeRefused(`the role ${name} already exists`)
+      return { seen: [absent(ROLES + name)], writes: [put(ROLES + name, record)], removesPermissions: false }
     })
     return { name, grants: record.grants }
   }
 
   async delete(name: string, { force = false } = {}): Promise<{ readonly deleted: boolean }> {
     checkName(name, 'name')
-    if (PREDEFINED.has(name)) throw refused(`the role ${name} is predefined and cannot be deleted`)
+    if (PREDEFINED.has(name)) throw changeRefused(`the role ${name} is predefined and cannot be deleted`)
     let deleted = false
     await change(this.#space, async () => {
       deleted = await has(this.#space, ROLES + name)
       if (!deleted) return undefined
       if (!force) checkAdminRemains(await this.#tokens.list(), this.#known.role, { role: name })
-      return { writes: [remove(ROLES + name)], takesAway: true }
+      return { writes: [remove(ROLES + name)], removesPermissions: true }
     })
     return { deleted }
   }

@@ -65,12 +65,12 @@ export class TokenReads {
   async mustFind(id: string): Promise<Found> {
     const found = await this.find(id)
     if (found !== undefined) return found
-    await this.checkIsNoName(id)
+    await this.checkIsNotName(id)
     throw noToken(id)
   }
 
   /** Throws an error that explains the mistake if `id` is the name of an existing token. */
-  async checkIsNoName(id: string): Promise<void> {
+  async checkIsNotName(id: string): Promise<void> {
     const named = (await this.list()).filter(({ name }) => name === id)
     if (named.length === 0) return
     const ids = named.slice(0, MAX_IDS_NAMED).map((token) => token.id)

@@ -1,6 +1,6 @@
 /** Creates, changes and revokes tokens, on every node at once. */
-import type { Context, PluginSpace } from '../../core/plugin.ts'
-import { absent, change, has, put, refused, remove } from './changes.ts'
+import { type Context, type PluginSpace, ConcordError } from '../../core/plugin.ts'
+import { absent, change, has, put, changeRefused, remove } from './changes.ts'
 import type { NewToken, TokenInfo } from './index.ts'
 import type { KnownTokens } from './known-tokens.ts'
 import { checkAdminRemains } from './last-admin.ts'
@@ -10,6 +10,7 @@ import { checkRoleExists } from './roles.ts'
 import { hashOf, makeToken, newSecret, parseToken, textOf, type Token } from './token.ts'
 import { infoOf, type TokenReads } from './token-reads.ts'
 import { usesOf } from './token-use.ts'
+import type { Retries } from './retries.ts'
 
 export class Tokens {
   readonly #ctx: Context
@@ -26,16 +27,17 @@ export class Tokens {
   }
 
   create(given: NewToken, by = 'the application'): Promise<Shown> {
-    return this.#make(makeToken(), given, by)
+    return this.#create(makeToken(), given, by)
   }
 
-  async #make(token: Token, given: NewToken, by: string): Promise<Shown> {
+  async #create(token: Token, given: NewToken, by: string): Promise<Shown> {
     const { roles = [], ttl } = given
     checkSeconds(ttl, 'ttl')
     const plain = await this.#recordOf(token, given, by)
     const record: TokenRecord = ttl === undefined ? plain : { ...plain, expires: true }
     await change(this.#space, async () => {
-      if (await has(this.#space, TOKENS + token.id)) throw refused('a token with this id already exists')
+      if (await has(this.#space, TOKENS + token.id))
+        throw changeRefused('a token with this id already exists')
       for (const role of roles) await checkRoleExists(this.#space, role)
       return {
         seen: [absent(TOKENS + token.id)],
@@ -44,7 +46,7 @@ export class Tokens {
           put(HAD, true),
           ...(ttl === undefined ? [] : [put(ENDS + token.id, true, ttl)]),
         ],
-        takesAway: false,
+        removesPermissions: false,
       }
     })
     this.#ctx.log.info({ id: token.id, name: record.name, by }, 'token created')
@@ -69,12 +71,12 @@ export class Tokens {
       name = (await this.#reads.find(id))?.record.name
       if (name === undefined) {
         // The command that removed the token also caused every pending call to be checked again.
-        await this.#reads.checkIsNoName(id)
+        await this.#reads.checkIsNotName(id)
         return undefined
       }
       if (!force) await this.#checkAdminRemains(id, undefined)
       const keys = [TOKENS + id, OLD + id, ENDS + id, ...usesOf(this.#space, id)]
-      return { writes: keys.map(remove), takesAway: true }
+      return { writes: keys.map(remove), removesPermissions: true }
     })
     if (name !== undefined) this.#ctx.log.info({ id, name }, 'token revoked')
     return { revoked: name !== undefined }
@@ -89,7 +91,11 @@ export class Tokens {
       rotated = { record: { ...record, hash: new Uint8Array(hashOf(secret)) }, ttl }
       // Without an overlap an earlier secret becomes invalid, too, even if its own overlap has not ended.
       const old = overlap > 0 ? put(OLD + id, record.hash, overlap) : remove(OLD + id)
-      return { seen, writes: [old, put(TOKENS + id, rotated.record, ttl ?? undefined)], takesAway: true }
+      return {
+        seen,
+        writes: [old, put(TOKENS + id, rotated.record, ttl ?? undefined)],
+        removesPermissions: true,
+      }
     })
     this.#ctx.log.info({ id, name: rotated.record.name, overlap }, 'token rotated')
     return { ...infoOf(id, rotated.record, rotated.ttl, null), token: textOf({ id, secret }) }
@@ -100,7 +106,7 @@ export class Tokens {
       await checkRoleExists(this.#space, role)
       const { record, ttl, seen } = await this.#reads.mustFind(id)
       const changed = { ...record, roles: [...new Set([...record.roles, role])] }
-      return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], takesAway: false }
+      return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], removesPermissions: false }
     })
   }
 
@@ -109,7 +115,7 @@ export class Tokens {
       const { record, ttl, seen } = await this.#reads.mustFind(id)
       const changed = { ...record, roles: record.roles.filter((name) => name !== role) }
       if (!force) await this.#checkAdminRemains(id, changed)
-      return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], takesAway: true }
+      return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], removesPermissions: true }
     })
   }
 
@@ -119,7 +125,7 @@ export class Tokens {
       const { record, ttl, seen } = await this.#reads.mustFind(id)
       const changed = { ...record, grants: checked }
       if (!force) await this.#checkAdminRemains(id, changed)
-      return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], takesAway: true }
+      return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], removesPermissions: true }
     })
   }
 
@@ -132,7 +138,7 @@ export class Tokens {
     const record = await this.#recordOf(token, { name: 'bootstrap', roles: ['admin'] }, 'bootstrap')
     await change(this.#space, async () => {
       if (await has(this.#space, BOOTSTRAP)) {
-        throw refused(
+        throw changeRefused(
           'this cluster has already had its first token; creating others requires a token with the permission admin',
         )
       }
@@ -140,7 +146,7 @@ export class Tokens {
       return {
         seen: [absent(BOOTSTRAP)],
         writes: [mark, put(HAD, true), put(TOKENS + token.id, record)],
-        takesAway: false,
+        removesPermissions: false,
       }
     })
     this.#ctx.log.info({ id: token.id, name: record.name, by: 'bootstrap' }, 'token created')
@@ -154,3 +160,14 @@ export class Tokens {
 }
 
 type Shown = TokenInfo & { readonly token: string }
+
+/** Delay before the next attempt, in milliseconds. */
+const RETRY_MS = 1000
+
+/** Creates the cluster's first token from the config, and retries until this or another node has done so. */
+export function createConfigToken(text: string, tokens: Tokens, retries: Retries): void {
+  tokens.bootstrap(text).catch((error: unknown) => {
+    if (ConcordError.is(error) && error.code === 'CHANGE_REFUSED') return
+    retries.after(RETRY_MS, () => createConfigToken(text, tokens, retries))
+  })
+}

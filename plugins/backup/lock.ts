@@ -1,32 +1,33 @@
 /**
- * Ensures that only one backup runs at a time in the whole cluster. The turn is a key with a TTL, so a killed node
+ * Ensures that only one backup runs at a time in the whole cluster. The lock is a key with a TTL, so a killed node
  * does not block the others for long.
  */
 import { ConcordError, type Context } from '../../core/plugin.ts'
 
+/** Members of other versions use the same key. */
 const KEY = 'turn'
 /** In seconds. */
 const TTL = 30
 const RENEW_MS = 10_000
 
-interface Held {
+interface LockHolder {
   readonly node: string
   /** In ms since 1970 UTC. */
   readonly sinceMs: number
 }
 
 /** @throws `CONFLICT` - another run is in progress on the node that the error names. */
-export async function inTurn<T>(
+export async function withBackupLock<T>(
   { space, node, clock }: Pick<Context, 'space' | 'node' | 'clock'>,
   signal: AbortSignal,
   run: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const own: Held = { node: node.id, sinceMs: clock.wallMs() }
+  const own: LockHolder = { node: node.id, sinceMs: clock.wallMs() }
   const taken = await space.txn({
     compare: [{ key: KEY, revision: 0 }],
     success: [{ op: 'put', key: KEY, value: { ...own }, ttl: TTL }],
   })
-  if (!taken.succeeded) throw inUse(await space.get<Held>(KEY))
+  if (!taken.succeeded) throw inUse(await space.get<LockHolder>(KEY))
   const lost = new AbortController()
   let { revision } = taken
   let timer: unknown
@@ -38,7 +39,7 @@ export async function inTurn<T>(
       success: [{ op: 'touch', key: KEY, ttl: TTL }],
     })
     if (renewed.succeeded) revision = renewed.revision
-    else lost.abort(new ConcordError('CONFLICT', 'another node has taken the turn for backups'))
+    else lost.abort(new ConcordError('CONFLICT', 'another node has taken the backup lock'))
   }
   const wait = (): void => {
     if (isOver) return
@@ -62,7 +63,7 @@ export async function inTurn<T>(
   }
 }
 
-function inUse(held: Held | undefined): ConcordError {
-  const by = held === undefined ? '' : ` on ${held.node}, since ${new Date(held.sinceMs).toISOString()}`
+function inUse(holder: LockHolder | undefined): ConcordError {
+  const by = holder === undefined ? '' : ` on ${holder.node}, since ${new Date(holder.sinceMs).toISOString()}`
   return new ConcordError('CONFLICT', `a backup is in progress${by}; only one can run at a time`)
 }

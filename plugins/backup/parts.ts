@@ -4,7 +4,7 @@ import { ConcordError, type Context, type Timer } from '../../core/plugin.ts'
 import type { Received } from './transfers.ts'
 
 /** Maximum number of uploads at the same time on one node. */
-const MOST = 4
+const MAX_UPLOADS = 4
 /** If no part arrives for this long, the upload is cancelled. */
 const SILENCE_MS = 60_000
 
@@ -37,14 +37,14 @@ export class PartUploads {
 
   /** Resolves when the next part can be sent; after the last part, when the backup is stored. */
   async add({ name, at, bytes, isLast }: Part): Promise<{ readonly name: string }> {
-    const upload = at === 0 ? this.#begin(name) : this.#goOn(name, at)
+    const upload = at === 0 ? this.#begin(name) : this.#continue(name, at)
     upload.at += bytes.length
     this.#clock.cancel(upload.timer)
     if (isLast) {
       upload.content.end(bytes)
       return upload.received
     }
-    upload.timer = this.#clock.after(SILENCE_MS, () => this.#giveUp(name))
+    upload.timer = this.#clock.after(SILENCE_MS, () => this.#cancel(name))
     if (!upload.content.write(bytes)) {
       const drained = new Promise((resolve) => void upload.content.once('drain', resolve))
       await Promise.race([drained, upload.received])
@@ -53,13 +53,16 @@ export class PartUploads {
   }
 
   close(): void {
-    for (const name of this.#uploads.keys()) this.#giveUp(name)
+    for (const name of this.#uploads.keys()) this.#cancel(name)
   }
 
   #begin(name: string): OpenUpload {
-    this.#giveUp(name)
-    if (this.#uploads.size >= MOST)
-      throw new ConcordError('OVERLOADED', `${MOST} backups are being uploaded to this node; wait for one`)
+    this.#cancel(name)
+    if (this.#uploads.size >= MAX_UPLOADS)
+      throw new ConcordError(
+        'OVERLOADED',
+        `${MAX_UPLOADS} backups are being uploaded to this node; wait for one`,
+      )
     const content = new PassThrough({ highWaterMark: 1 })
     const received = this.#receive(name, content).finally(() => {
       const upload = this.#uploads.get(name)
@@ -74,7 +77,7 @@ export class PartUploads {
     return upload
   }
 
-  #goOn(name: string, at: number): OpenUpload {
+  #continue(name: string, at: number): OpenUpload {
     const upload = this.#uploads.get(name)
     if (upload?.at === at) return upload
     const expected = upload === undefined ? '0: this node has no part of it' : String(upload.at)
@@ -83,7 +86,7 @@ export class PartUploads {
     })
   }
 
-  #giveUp(name: string): void {
+  #cancel(name: string): void {
     const upload = this.#uploads.get(name)
     if (upload === undefined) return
     this.#uploads.delete(name)

@@ -6,7 +6,7 @@ import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { ConcordError, type Context, type StateRecord, type Store } from '../../core/plugin.ts'
 import { type Difference, differenceOf, usersKeys } from './format/contents.ts'
-import { type Header, rulesFor } from './format/header.ts'
+import { type Header, minApplyVersion } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
 import type { RestoreReport, RestoreRequest } from './methods.ts'
 import { type BackupFile, readBackup } from './format/read-file.ts'
@@ -66,7 +66,7 @@ export class Restorer {
       this.#ctx.state.restore(state, {
         ...originOf(header, request),
         clusterTime: header.clusterTime,
-        applyVersion: rulesFor(header),
+        applyVersion: minApplyVersion(header),
         elapsedMs: this.#elapsedMs(header, request),
         ...caller,
         progress: (bytes) => caller.progress?.(bytes, share()),
@@ -111,10 +111,10 @@ export class Restorer {
     const keep = ({ space, key, value, expiresAt = Infinity }: StateRecord): void => {
       if (space === header.spaces[AUTH] && expiresAt > dueMs) saved.push({ key, value })
     }
-    const standing = request.dryRun === true ? store.entries({ prefix }) : none()
+    const current = request.dryRun === true ? store.entries({ prefix }) : none()
     const difference = await differenceOf(
       usersKeys(header, state, tokens === undefined ? undefined : keep),
-      standing,
+      current,
       { prefix, dueMs, pause: () => new Promise((resolve) => this.#ctx.clock.soon(resolve)) },
     )
     return tokens === undefined

@@ -5,7 +5,7 @@ import type { BackupReport } from './methods.ts'
 import type { KeptFile } from './targets/place.ts'
 
 /** A valid backup, as far as its header and trailer show. */
-export interface Aged {
+export interface DatedBackup {
   readonly name: string
   /** In ms since 1970 UTC. */
   readonly createdMs: number
@@ -28,7 +28,7 @@ const DAY_MS = 86_400_000
  * Both orders count, that of the times and that of the revisions: after an error of a wall clock, the times of some
  * backups are wrong.
  */
-function counted<T extends Aged>(backups: readonly T[], { keepCount = 1 }: Retention): Set<T> {
+function keptByCount<T extends DatedBackup>(backups: readonly T[], { keepCount = 1 }: Retention): Set<T> {
   return new Set([
     ...backups.toSorted((a, b) => b.createdMs - a.createdMs).slice(0, keepCount),
     ...backups.toSorted((a, b) => b.revision - a.revision).slice(0, keepCount),
@@ -36,11 +36,11 @@ function counted<T extends Aged>(backups: readonly T[], { keepCount = 1 }: Reten
 }
 
 /** Names of the backups that neither rule keeps, the newest first. The newest of all is always kept. */
-export function expendable(backups: readonly Aged[], rules: Retention, nowMs: number): string[] {
+export function expendable(backups: readonly DatedBackup[], rules: Retention, nowMs: number): string[] {
   const { keepCount, keepDays } = rules
   if (keepCount === undefined && keepDays === undefined) return []
-  const kept = counted(backups, rules)
-  const isYoung = ({ createdMs }: Aged): boolean =>
+  const kept = keptByCount(backups, rules)
+  const isYoung = ({ createdMs }: DatedBackup): boolean =>
     keepDays !== undefined && nowMs - createdMs < keepDays * DAY_MS
   return backups
     .filter((one) => !kept.has(one) && !isYoung(one))
@@ -67,7 +67,7 @@ export interface Selection {
 
 /**
  * Applies the rules, and counts only backups that are verified. Reads nothing if there is nothing to delete. Otherwise
- * reads those counted backups that have no recent verification, and in any case one that is intact and stays.
+ * reads each backup that `keepCount` keeps and that has no recent verification, and always at least one.
  *
  * @throws the error of a read: no backup is deleted while the place fails.
  */
@@ -96,8 +96,8 @@ export async function selectOld(
   for (;;) {
     const names = expendable(candidates, rules, nowMs)
     if (names.length === 0) return { names, reports }
-    const unusable = new Set<Aged>()
-    for (const one of counted(candidates, rules)) if (!(await isIntact(one.file))) unusable.add(one)
+    const unusable = new Set<DatedBackup>()
+    for (const one of keptByCount(candidates, rules)) if (!(await isIntact(one.file))) unusable.add(one)
     if (unusable.size === 0) return { names, reports }
     candidates = candidates.filter((one) => !unusable.has(one))
   }

@@ -1,5 +1,5 @@
 /**
- * Scheduled backups. Every node waits for the same times. The first one to get the turn creates the backup; if it
+ * Scheduled backups. Every node waits for the same times. The first one to get the lock creates the backup; if it
  * fails, another node tries, and later the same one again. So each scheduled time has one backup, whichever nodes are
  * running.
  */
@@ -7,12 +7,12 @@ import { Cron } from 'croner'
 import { ConcordError, type Context, untraced } from '../../core/plugin.ts'
 import { type BackupConfig, invalidOption } from './options.ts'
 import type { Backups } from './service.ts'
-import { inTurn } from './lock.ts'
+import { withBackupLock } from './lock.ts'
 
 /** The last scheduled time that has been handled, in ms since 1970 UTC. */
 const DONE = 'done'
 /** Interval between checks of a run on another node. */
-const LOOK_MS = 5000
+const POLL_MS = 5000
 /** After the first failure a node waits for this long before it tries again, then for twice as long each time. */
 const RETRY_MS = 60_000
 /** Number of attempts after the first one: the last is half an hour later. */
@@ -108,7 +108,7 @@ export class Schedule {
         if (this.#isOver) return
         const fromMs = Math.max(plannedMs, this.#ctx.clock.wallMs())
         const nextMs = this.#next(fromMs)
-        const againMs = next === 'busy' ? LOOK_MS : RETRY_MS * 2 ** (this.#failures - 1)
+        const againMs = next === 'busy' ? POLL_MS : RETRY_MS * 2 ** (this.#failures - 1)
         // The backup of the next scheduled time is as good as another attempt.
         const isPast =
           next === 'failed' && nextMs !== undefined && this.#ctx.clock.wallMs() + againMs >= nextMs
@@ -136,17 +136,17 @@ export class Schedule {
     }
     if (await isDone()) return 'over'
     try {
-      await inTurn(this.#ctx, signal, async (turn) => {
+      await withBackupLock(this.#ctx, signal, async (locked) => {
         // Another node may have finished a run in the meantime.
         if (await isDone()) return
-        await this.#backups.make({ signal: turn })
+        await this.#backups.createLocked({ signal: locked })
         await space.put(DONE, this.#skipTo(plannedMs))
       })
     } catch (error) {
       if (ConcordError.is(error) && error.code === 'CONFLICT') return (await isDone()) ? 'over' : 'busy'
       throw error
     }
-    await this.#backups.tidy().catch((error: unknown) => {
+    await this.#backups.applyRetention().catch((error: unknown) => {
       this.#ctx.log.error({ err: error }, 'the scheduled backup is stored, but old ones could not be deleted')
     })
     return 'over'

@@ -16,7 +16,7 @@ import { checkRequest, Restorer } from './restorer.ts'
 import { type Retention, isManagedBy, selectOld } from './retention.ts'
 import { Spool } from './spool.ts'
 import { type Received, receive } from './transfers.ts'
-import { inTurn } from './lock.ts'
+import { withBackupLock } from './lock.ts'
 import { backupFile } from './format/write-file.ts'
 import { WriteJournal } from './targets/write-journal.ts'
 
@@ -24,7 +24,7 @@ import { WriteJournal } from './targets/write-journal.ts'
 const LEFT_OUT = ['audit-log', 'backup']
 
 /** Members that support this `applyVersion` can read backups with a stretched key. */
-const READS_STRETCHED = 5
+const APPLY_VERSION_WITH_SCRYPT = 5
 
 interface CleanupRequest extends Retention {
   /** Id of the cluster whose backups are deleted. Default: this one. */
@@ -122,7 +122,9 @@ export class Backups {
   /** @throws `CONFLICT` - another backup is running. */
   async create(caller: Caller): Promise<BackupInfo> {
     try {
-      return await inTurn(this.#ctx, caller.signal, (signal) => this.make({ ...caller, signal }))
+      return await withBackupLock(this.#ctx, caller.signal, (signal) =>
+        this.createLocked({ ...caller, signal }),
+      )
     } catch (error) {
       // The caller gets the error; the log is where an alert sends the operator.
       if (!isCancelled(caller)) this.#ctx.log.warn({ err: error, by: caller.actor }, 'no backup was created')
@@ -130,11 +132,11 @@ export class Backups {
     }
   }
 
-  /** For callers that already have the turn. */
-  async make(caller: Caller): Promise<BackupInfo> {
+  /** For callers that already hold the backup lock. */
+  async createLocked(caller: Caller): Promise<BackupInfo> {
     const { clock, log } = this.#ctx
     try {
-      const made = await this.#make(caller)
+      const made = await this.#write(caller)
       this.outcomes.made(clock.wallMs())
       log.info(
         { name: made.name, keys: made.keys, sizeBytes: made.sizeBytes, place: this.place.name },
@@ -147,10 +149,10 @@ export class Backups {
     }
   }
 
-  async #make({ signal, progress }: Caller): Promise<BackupInfo> {
+  async #write({ signal, progress }: Caller): Promise<BackupInfo> {
     const { state, clock, node } = this.#ctx
     const { level } = this.#config
-    const { seal, encryption } = (await this.#keyring.newSeal(await this.#stretchFor())) ?? {}
+    const { cipher, encryption } = (await this.#keyring.newCipher(await this.#scryptClusterId())) ?? {}
     const createdMs = clock.wallMs()
     const reading = await state.read({ leaveOut: LEFT_OUT, signal })
     const { cluster, revision, clusterTime, wallTime, keys, spaces } = reading
@@ -169,7 +171,7 @@ export class Backups {
     }
     const name = nameOf(createdMs)
     const report = progress && ((bytes: number) => progress(bytes, reading.share))
-    const file = backupFile(header, reading, { level, seal, progress: report })
+    const file = backupFile(header, reading, { level, cipher, progress: report })
     const sizeBytes = await this.spool.with(file, signal, async (path) => {
       await this.#journal.write(name, path, signal)
       return (await stat(path)).size
@@ -183,20 +185,20 @@ export class Backups {
       node: node.id,
       cluster: cluster ?? null,
       version: header.version,
-      isEncrypted: seal !== undefined,
+      isEncrypted: cipher !== undefined,
       problem: null,
     }
   }
 
   /**
-   * The id of the cluster if the key is to be stretched. It is not while a member could not read the result. A member that
-   * does not respond has no say: during an upgrade it is the one being replaced, and an outage must not weaken backups.
+   * The cluster id that salts scrypt; undefined for a random key, and while a member could not read the result. A member
+   * that does not respond is ignored: during an upgrade it is the one being replaced, and an outage must not weaken backups.
    */
-  async #stretchFor(): Promise<string | undefined> {
+  async #scryptClusterId(): Promise<string | undefined> {
     if (!this.#keyring.hasPassphrase) return undefined
     const { store, log } = this.#ctx
     const older = (await store.cluster.status()).filter(
-      ({ state }) => state !== null && (state.maxApplyVersion ?? 0) < READS_STRETCHED,
+      ({ state }) => state !== null && (state.maxApplyVersion ?? 0) < APPLY_VERSION_WITH_SCRYPT,
     )
     if (older.length === 0) return (await store.status()).clusterId
     const members = older.map(({ name }) => name)
@@ -273,7 +275,7 @@ export class Backups {
   }
 
   /** Runs after each scheduled backup. */
-  async tidy(): Promise<void> {
+  async applyRetention(): Promise<void> {
     if (!this.outcomes.hasFailed) await this.cleanup()
   }
 

@@ -13,7 +13,7 @@ import type { WriteJournal } from './targets/write-journal.ts'
 /** Names that contain no path, and no characters with a special meaning in a shell or a bucket. */
 const NAME = /^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,200}\.backup$/
 /** The share of the free disk space that an upload may use: the log of the node may be on the same disk. */
-const SHARE = 0.5
+const MAX_DISK_SHARE = 0.5
 
 export interface Received {
   readonly name: string
@@ -55,7 +55,7 @@ export async function receive(
     throw new ConcordError('INVALID_ARGUMENT', `name: a backup named ${name} already exists`, {
       details: { field: 'name' },
     })
-  return spool.with(withinRoom(content, spool.dir), signal, async (file) => {
+  return spool.with(withinFreeSpace(content, spool.dir), signal, async (file) => {
     const { header, state } = await readBackup(createReadStream(file), keyring)
     for await (const _ of usersKeys(header, state)) signal.throwIfAborted()
     await journal.write(name, file, signal)
@@ -63,12 +63,12 @@ export async function receive(
   })
 }
 
-async function* withinRoom(
+async function* withinFreeSpace(
   content: AsyncIterable<Uint8Array>,
   dir: string,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const { bavail, bsize } = await statfs(dir)
-  let left = bavail * bsize * SHARE
+  let left = bavail * bsize * MAX_DISK_SHARE
   for await (const chunk of content) {
     left -= chunk.length
     if (left < 0) {

@@ -6,7 +6,7 @@ import type { Socket } from 'node:net'
 import type { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { HostPorts } from '../../core/host/context.ts'
-import { LateStore } from '../../core/host/lazy-store.ts'
+import { LazyStore } from '../../core/host/lazy-store.ts'
 import { pluginIndexes } from '../../core/host/state/plugin-indexes.ts'
 import { PluginState } from '../../core/host/state/space.ts'
 import { StateOfCluster } from '../../core/host/state/whole-state.ts'
@@ -55,8 +55,8 @@ export function hostPortsOf(
   return {
     node: description,
     clock,
-    store: () => new LateStore((): Kv => running().forPlugins),
-    applicationStore: new LateStore(running),
+    store: () => new LazyStore((): Kv => running().forPlugins),
+    applicationStore: new LazyStore(running),
     space: stateOf,
     stateFor: (plugin, authority) => stateOf(plugin).onBehalfOf(authority),
     authorize: async (operation, access, token) => {

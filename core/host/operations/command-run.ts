@@ -5,7 +5,7 @@ import type { BegunCall, CalledVerb } from '../../store/call-events.ts'
 import { revisionIn } from '../../store/call-events.ts'
 import type { Authorization } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
-import { refuse } from '../definition-checks.ts'
+import { invalid } from '../definition-checks.ts'
 import type { CommandCall, PluginCommand } from './plugin-command.ts'
 import type { Route } from './routes.ts'
 
@@ -65,7 +65,12 @@ export function reportedRoute(definition: AnyDefinition, route: Route, begin: Be
   const { operation: name, method, path } = route
   if (name === undefined) return route
   if (!Object.hasOwn(definition.operations ?? {}, name))
-    refuse(definition.name, `route ${method} ${path}: operation`, name, 'the name of one of its operations')
+    throw invalid(
+      definition.name,
+      `route ${method} ${path}: operation`,
+      name,
+      'the name of one of its operations',
+    )
   return {
     ...route,
     handle: async (call) => {

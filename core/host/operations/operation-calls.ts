@@ -6,14 +6,14 @@
 import { within } from '../../base/deadline.ts'
 import { describe } from '../../base/arguments.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
+import { TimeSlice } from '../../base/time.ts'
 import { CallRights } from './call-rights.ts'
 import type { Access } from '../../api/hook-events.ts'
-import { authorizedStream } from './authorized-stream.ts'
+import { authorizedStream, type Opened, OperationStream } from './operation-stream.ts'
 import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
 import type { Operation, OperationCall } from './operation.ts'
 import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
-import { type Opened, OperationStream } from './operation-stream.ts'
 import type { Clock } from '../../ports.ts'
 import {
   type BegunCall,
@@ -44,7 +44,7 @@ export interface Registered {
 
 /** Options that are passed together with an input, so no input field may have one of these names. */
 export const BESIDE_INPUT: ReadonlySet<string> = new Set([...OPTIONS.read, ...OPTIONS.write])
-const GUARDED: ReadonlySet<string> = new Set([...OPTIONS.defaults, 'requestId'])
+const WITH_REQUEST_ID: ReadonlySet<string> = new Set([...OPTIONS.defaults, 'requestId'])
 /** A call of an operation, as it was made. */
 interface Called {
   readonly given: unknown
@@ -66,7 +66,7 @@ interface Entered {
 }
 
 /** How long a call may occupy the event loop before `pause` yields. */
-const TURN_MS = 5
+const SLICE_MS = 5
 
 /** All operations of the plugins of one node. */
 export class OperationCalls implements PluginCalls {
@@ -125,7 +125,7 @@ export class OperationCalls implements PluginCalls {
         : this.#run(registered, { given, store, record, calledAt: store.revision() })
     if (begun !== undefined) {
       result.then(
-        // The result of a read may be an application's value that has a member `revision`.
+        // The result of a read may be an application's value that has a field `revision`.
         (done: unknown) => {
           if (record.target !== undefined) record.target = withId(record.target, done)
           begun.ended({
@@ -156,21 +156,21 @@ export class OperationCalls implements PluginCalls {
     const startedMs = this.#clock.monotonicMs()
     const { call, rights, hasChanged, work } = await this.#enter(one, called, abort.signal)
     const mayWrite = one.operation.effect !== 'read'
-    const follow = (): void => abort.abort(call.signal?.reason)
+    const forwardAbort = (): void => abort.abort(call.signal?.reason)
     if (this.#closing.signal.aborted) abort.abort(this.#closing.signal.reason)
-    else if (call.signal?.aborted === true) follow()
-    call.signal?.addEventListener('abort', follow)
+    else if (call.signal?.aborted === true) forwardAbort()
+    call.signal?.addEventListener('abort', forwardAbort)
     this.#running.add(abort)
     try {
       const deadline = { deadlineMs: call.deadlineMs, signal: abort.signal }
-      const result = await within(this.#clock, deadline, Promise.resolve(work()), () => late(one))
+      const result = await within(this.#clock, deadline, Promise.resolve(work()), () => timedOut(one))
       // A call that writes is checked with each command, and may revoke its own token.
       if (mayWrite) store.changed?.()
       else rights.checkResult(this.#clock.monotonicMs() - startedMs)
       return result
     } catch (error) {
       abort.abort(error)
-      const shown = explained(
+      const shown = toCallerError(
         one,
         this.#isCausedByClosing(error) ? this.#closing.signal.reason : error,
         hasChanged(error),
@@ -179,7 +179,7 @@ export class OperationCalls implements PluginCalls {
       throw shown
     } finally {
       this.#running.delete(abort)
-      call.signal?.removeEventListener('abort', follow)
+      call.signal?.removeEventListener('abort', forwardAbort)
       abort.abort(new Error('the call is over'))
     }
   }
@@ -216,14 +216,14 @@ export class OperationCalls implements PluginCalls {
       return {
         source: async () => source.from(iterableOf(await work())),
         calledAt,
-        still: () => {
+        reauthorize: () => {
           rights.recheck()
           if (isOpened) return
           isOpened = true
           begun?.opened()
         },
-        pause: this.#pauses(),
-        explain: (error) => explained(one, error, hasChanged(error)),
+        pause: this.#newPause(),
+        toCallerError: (error) => toCallerError(one, error, hasChanged(error)),
       }
     }
     const stream = new OperationStream(open, ({ error, records }) => {
@@ -247,7 +247,7 @@ export class OperationCalls implements PluginCalls {
   ): Promise<Entered> {
     const { plugin, name, operation, service } = one
     const { options, input: fields } = splitGiven(name, store.rules, given, toleratedFields(operation))
-    const checked = store.check(options, operation.requestId === true ? GUARDED : OPTIONS.defaults)
+    const checked = store.check(options, operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.defaults)
     if (operation.target !== undefined) record.target = targetIn(operation.target, fields)
     const input = checkedInput(one, fields, () => {
       record.actor = store.actorOf(name, options)
@@ -295,7 +295,7 @@ export class OperationCalls implements PluginCalls {
       calledAt,
       signal,
       scan: (range, pick) => store.scan(scanParts, ofStore, range, pick),
-      pause: this.#pauses(),
+      pause: this.#newPause(),
     }
     return {
       call,
@@ -306,17 +306,9 @@ export class OperationCalls implements PluginCalls {
   }
 
   /** The `pause` of one call. */
-  #pauses(): () => Promise<void> | undefined {
-    let sinceMs = this.#clock.monotonicMs()
-    return () => {
-      if (this.#clock.monotonicMs() - sinceMs < TURN_MS) return undefined
-      return new Promise((resolve) =>
-        this.#clock.soon(() => {
-          sinceMs = this.#clock.monotonicMs()
-          resolve()
-        }),
-      )
-    }
+  #newPause(): () => Promise<void> | undefined {
+    const slice = new TimeSlice(this.#clock, SLICE_MS)
+    return () => (slice.isOver ? slice.next() : undefined)
   }
 }
 
@@ -370,16 +362,16 @@ export function splitGiven(
   return { options: Object.fromEntries(options), input: Object.fromEntries(input) }
 }
 
-/** @param refused is called when the input is invalid. */
+/** @param onInvalid called before the error about an invalid input is thrown. */
 function checkedInput(
   { name, operation }: Registered,
   fields: Readonly<Record<string, unknown>>,
-  refused: () => void,
+  onInvalid: () => void,
 ): object {
   try {
     return checkInput(name, operation.input ?? {}, fields)
   } catch (error) {
-    refused()
+    onInvalid()
     throw error
   }
 }
@@ -405,7 +397,7 @@ function iterableOf(found: unknown): AsyncIterable<unknown> {
   throw new TypeError(`run returned ${describe(found)}, expected an async iterable`)
 }
 
-const late = ({ name }: Registered): ConcordError =>
+const timedOut = ({ name }: Registered): ConcordError =>
   new ConcordError('TIMEOUT', `${name} has not ended in time`, { outcome: 'not-applied', retryable: true })
 
 /**
@@ -415,7 +407,11 @@ const late = ({ name }: Registered): ConcordError =>
  *
  * @param hasChanged whether `run` has written something.
  */
-function explained({ plugin, name, operation }: Registered, error: unknown, hasChanged: boolean): unknown {
+function toCallerError(
+  { plugin, name, operation }: Registered,
+  error: unknown,
+  hasChanged: boolean,
+): unknown {
   const mayWrite = operation.effect !== 'read'
   if (error instanceof AbortError) return mayWrite ? new AbortError(error.cause, 'unknown') : error
   if (!ConcordError.is(error)) {

@@ -1,11 +1,10 @@
 /** Validates the operations of a plugin's definition. */
-import { checkFields, isPlainObject, refuse } from '../definition-checks.ts'
+import { checkFields, isPlainObject, invalid, CORE_FLAGS, CORE_VERBS } from '../definition-checks.ts'
 import type { OperationNames } from '../contract.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { checkInput } from './operation-input.ts'
 import { type Field, type Fields, isRequired, kebab } from './operation.ts'
 import { PERMISSIONS } from './routes.ts'
-import { CORE_FLAGS, CORE_VERBS } from './verbs.ts'
 
 const FIELDS = [
   'summary',
@@ -34,8 +33,8 @@ const FIELDS_OF_INPUT = 'names of fields of its input'
 const ITEMS: readonly unknown[] = ['string', 'number', 'integer']
 const EFFECTS: readonly unknown[] = ['read', 'write', 'cluster']
 
-/** The members of each type of field, besides `description` and `optional`. */
-const MEMBERS: Readonly<Record<Field['type'], readonly string[]>> = {
+/** The keywords of each type of field, besides `description` and `optional`. */
+const KEYWORDS: Readonly<Record<Field['type'], readonly string[]>> = {
   string: ['enum', 'minLength', 'default'],
   number: ['minimum', 'maximum', 'default'],
   integer: ['minimum', 'maximum', 'default'],
@@ -55,25 +54,28 @@ export const operationNames = ({ operations = {} }: Pick<AnyDefinition, 'operati
 
 export function checkOperations(plugin: string, operations: unknown): void {
   if (operations === undefined) return
-  if (!isPlainObject(operations)) refuse(plugin, 'operations', operations, '{ name: operation({ … }) }')
+  if (!isPlainObject(operations))
+    throw invalid(plugin, 'operations', operations, '{ name: operation({ … }) }')
   for (const [name, operation] of Object.entries(operations)) {
     const at = `operations.${name}`
-    if (!isOperationName(name)) refuse(plugin, 'operations', name, 'names such as "hello" or "tickets.list"')
-    if (!isPlainObject(operation)) refuse(plugin, at, operation, 'operation({ … })')
+    if (!isOperationName(name))
+      throw invalid(plugin, 'operations', name, 'names such as "hello" or "tickets.list"')
+    if (!isPlainObject(operation)) throw invalid(plugin, at, operation, 'operation({ … })')
     checkFields(plugin, `${at}.`, operation, FIELDS)
     const { summary, effect, run, access, input } = operation
-    if (typeof summary !== 'string') refuse(plugin, `${at}.summary`, summary, 'a sentence for the help')
-    if (!EFFECTS.includes(effect)) refuse(plugin, `${at}.effect`, effect, EFFECTS.join(', '))
-    if (typeof run !== 'function') refuse(plugin, `${at}.run`, run, 'a function')
+    if (typeof summary !== 'string')
+      throw invalid(plugin, `${at}.summary`, summary, 'a sentence for the help')
+    if (!EFFECTS.includes(effect)) throw invalid(plugin, `${at}.effect`, effect, EFFECTS.join(', '))
+    if (typeof run !== 'function') throw invalid(plugin, `${at}.run`, run, 'a function')
     const { timeoutMs, isPart } = operation
     if (isPart !== undefined && typeof isPart !== 'function')
-      refuse(plugin, `${at}.isPart`, isPart, 'a function of the input')
+      throw invalid(plugin, `${at}.isPart`, isPart, 'a function of the input')
     if (timeoutMs !== undefined && !(Number.isSafeInteger(timeoutMs) && (timeoutMs as number) > 0))
-      refuse(plugin, `${at}.timeoutMs`, timeoutMs, 'a whole number of ms from 1')
+      throw invalid(plugin, `${at}.timeoutMs`, timeoutMs, 'a whole number of ms from 1')
     const isField = (field: unknown): boolean => Object.hasOwn(Object(input), field as string)
     const { except = [] } = Object(operation['strict']) as { readonly except?: unknown }
     if (!Array.isArray(except) || !except.every(isField))
-      refuse(plugin, `${at}.strict.except`, except, `a list of ${FIELDS_OF_INPUT}`)
+      throw invalid(plugin, `${at}.strict.except`, except, `a list of ${FIELDS_OF_INPUT}`)
     checkAccess(plugin, `${at}.access`, access)
     checkInputFields(plugin, name, input)
     if (operation['resumable'] !== undefined) checkResumable(plugin, at, operation, input ?? {})
@@ -81,10 +83,10 @@ export function checkOperations(plugin: string, operations: unknown): void {
     const { target } = operation
     const isString = (field: unknown): boolean => Object(input)[field as string]?.type === 'string'
     if (target !== undefined && !(Array.isArray(target) && target.every(isString)))
-      refuse(plugin, `${at}.target`, target, 'a list of fields of its input that are strings')
+      throw invalid(plugin, `${at}.target`, target, 'a list of fields of its input that are strings')
     const { route } = operation
     if (route === undefined || route === false) continue
-    if (!isPlainObject(route)) refuse(plugin, `${at}.route`, route, '{ method, path } or false')
+    if (!isPlainObject(route)) throw invalid(plugin, `${at}.route`, route, '{ method, path } or false')
     checkRoute(plugin, `${at}.route`, route, input ?? {})
   }
 }
@@ -92,12 +94,18 @@ export function checkOperations(plugin: string, operations: unknown): void {
 /** Checks the fields that clients add to the input when they resume a stream. */
 function checkResumable(plugin: string, at: string, operation: Record<string, unknown>, input: Fields): void {
   const { stream, resumable } = operation
-  if (resumable !== true) refuse(plugin, `${at}.resumable`, resumable, 'true, or no such member')
-  if (stream !== true) refuse(plugin, `${at}.stream`, stream, 'true, because the operation is resumable')
+  if (resumable !== true) throw invalid(plugin, `${at}.resumable`, resumable, 'true, or no such field')
+  if (stream !== true)
+    throw invalid(plugin, `${at}.stream`, stream, 'true, because the operation is resumable')
   for (const name of ['after', 'heartbeatMs']) {
     const field = input[name]
     if (field?.type !== 'integer' || isRequired(field))
-      refuse(plugin, `${at}.input.${name}`, field, 'an optional integer, because the operation is resumable')
+      throw invalid(
+        plugin,
+        `${at}.input.${name}`,
+        field,
+        'an optional integer, because the operation is resumable',
+      )
   }
 }
 
@@ -111,18 +119,24 @@ function checkRoute(plugin: string, at: string, route: Record<string, unknown>, 
   } = route as { readonly [name: string]: unknown; readonly query?: string[] }
   for (const name of query) {
     if (!Object.hasOwn(input, name) || !isWord(input[name]!))
-      refuse(plugin, `${at}.query`, name, `${FIELDS_OF_INPUT}, words and numbers`)
+      throw invalid(plugin, `${at}.query`, name, `${FIELDS_OF_INPUT}, words and numbers`)
   }
-  if (typeof path !== 'string') refuse(plugin, `${at}.path`, path, 'a path, such as "/tickets/:id"')
+  if (typeof path !== 'string') throw invalid(plugin, `${at}.path`, path, 'a path, such as "/tickets/:id"')
   const inPath = [...path.matchAll(/:(\w+)/g)].map(([, field]) => field!)
   for (const name of inPath) {
     const field = Object.hasOwn(input, name) ? input[name] : undefined
     if (field === undefined || !isRequired(field) || !isWord(field))
-      refuse(plugin, `${at}.path`, name, 'fields of its input that have to be given, words and numbers')
+      throw invalid(
+        plugin,
+        `${at}.path`,
+        name,
+        'fields of its input that have to be given, words and numbers',
+      )
   }
   if (method !== 'GET' && method !== 'DELETE') return
   for (const [name, field] of Object.entries(input)) {
-    if (!isWord(field)) refuse(plugin, `${at}.method`, method, `one with a body, for the field ${name}`)
+    if (!isWord(field))
+      throw invalid(plugin, `${at}.method`, method, `one with a body, for the field ${name}`)
   }
 }
 
@@ -132,7 +146,7 @@ function checkAccess(plugin: string, at: string, access: unknown): void {
   if (access === 'public' || access === 'store' || typeof access === 'function') return
   const isSound = (one: unknown): boolean => isPlainObject(one) && PERMISSIONS.includes(one['permission'])
   if (Array.isArray(access) && access.every(isSound)) return
-  refuse(
+  throw invalid(
     plugin,
     at,
     access,
@@ -147,17 +161,19 @@ function checkInputFields(
 ): asserts input is Fields | undefined {
   if (input === undefined) return
   const path = `operations.${operation}.input`
-  if (!isPlainObject(input)) refuse(plugin, path, input, "{ name: { type: 'string' } }")
+  if (!isPlainObject(input)) throw invalid(plugin, path, input, "{ name: { type: 'string' } }")
   for (const [name, field] of Object.entries(input)) {
     const at = `${path}.${name}`
-    if (!FIELD_NAME.test(name) || name in Object.prototype) refuse(plugin, path, name, 'names in camel case')
-    if (!isPlainObject(field)) refuse(plugin, at, field, "{ type: 'string' }")
+    if (!FIELD_NAME.test(name) || name in Object.prototype)
+      throw invalid(plugin, path, name, 'names in camel case')
+    if (!isPlainObject(field)) throw invalid(plugin, at, field, "{ type: 'string' }")
     const type = field['type'] as Field['type']
-    if (!Object.hasOwn(MEMBERS, type)) refuse(plugin, `${at}.type`, type, Object.keys(MEMBERS).join(', '))
-    checkFields(plugin, `${at}.`, field, ['type', 'description', 'optional', ...MEMBERS[type]])
+    if (!Object.hasOwn(KEYWORDS, type))
+      throw invalid(plugin, `${at}.type`, type, Object.keys(KEYWORDS).join(', '))
+    checkFields(plugin, `${at}.`, field, ['type', 'description', 'optional', ...KEYWORDS[type]])
     const { items } = field
     if (type === 'array' && !(isPlainObject(items) && ITEMS.includes(items['type'])))
-      refuse(plugin, `${at}.items`, items, `{ type } with one of ${ITEMS.join(', ')}`)
+      throw invalid(plugin, `${at}.items`, items, `{ type } with one of ${ITEMS.join(', ')}`)
     if (field['default'] !== undefined) {
       checkInput(
         `plugin "${plugin}": ${at}.default`,
@@ -174,12 +190,12 @@ type Placed = string | { readonly name?: unknown; readonly required?: unknown }
 function checkVerb(plugin: string, at: string, operation: string, verb: unknown, input: Fields): void {
   if (verb === false) return
   if (verb !== undefined && !isPlainObject(verb))
-    refuse(plugin, `${at}.verb`, verb, '{ name, arguments } or false')
+    throw invalid(plugin, `${at}.verb`, verb, '{ name, arguments } or false')
   checkFields(plugin, `${at}.verb.`, verb ?? {}, VERB_FIELDS)
   for (const field of ['text', 'exitCode']) {
     const found = verb?.[field]
     if (found !== undefined && typeof found !== 'function')
-      refuse(plugin, `${at}.verb.${field}`, found, 'a function')
+      throw invalid(plugin, `${at}.verb.${field}`, found, 'a function')
   }
   const required = Object.keys(input).filter((field) => isRequired(input[field]!))
   const { name = operation.toLowerCase(), arguments: placed = required } = (verb ?? {}) as {
@@ -187,16 +203,16 @@ function checkVerb(plugin: string, at: string, operation: string, verb: unknown,
     readonly arguments?: readonly Placed[]
   }
   if (verb !== undefined && 'name' in verb && !VERB.test(name)) {
-    refuse(plugin, `${at}.verb.name`, name, 'words in lower case')
+    throw invalid(plugin, `${at}.verb.name`, name, 'words in lower case')
   }
   if (CORE_VERBS.includes(name.split(/[ .]/)[0]!)) {
-    refuse(plugin, `${at}.verb`, name, 'a first word that no verb of Concord has, or false')
+    throw invalid(plugin, `${at}.verb`, name, 'a first word that no verb of Concord has, or false')
   }
   const places = placed.map((one) => {
     const field = Object.keys(input).find((known) =>
       typeof one === 'string' ? known === one : kebab(known) === one.name,
     )
-    if (field === undefined) refuse(plugin, `${at}.verb.arguments`, one, FIELDS_OF_INPUT)
+    if (field === undefined) throw invalid(plugin, `${at}.verb.arguments`, one, FIELDS_OF_INPUT)
     return {
       field,
       isOptional: typeof one === 'string' ? !isRequired(input[field]!) : one.required === false,
@@ -205,13 +221,13 @@ function checkVerb(plugin: string, at: string, operation: string, verb: unknown,
   for (const [place, { field, isOptional }] of places.entries()) {
     const before = places.slice(0, place)
     if (before.some((other) => other.field === field))
-      refuse(plugin, `${at}.verb.arguments`, field, 'each field once')
+      throw invalid(plugin, `${at}.verb.arguments`, field, 'each field once')
     if (!isOptional && before.some((other) => other.isOptional))
-      refuse(plugin, `${at}.verb.arguments`, field, 'optional arguments last')
+      throw invalid(plugin, `${at}.verb.arguments`, field, 'optional arguments last')
   }
   for (const field of Object.keys(input)) {
     if (!places.some((place) => place.field === field) && CORE_FLAGS.includes(kebab(field)))
-      refuse(
+      throw invalid(
         plugin,
         `${at}.input`,
         field,

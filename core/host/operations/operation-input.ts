@@ -1,5 +1,5 @@
 /** Validates the input of an operation by its declared fields, and converts these to JSON Schema. */
-import { describe } from '../../base/arguments.ts'
+import { invalidArgument } from '../../base/arguments.ts'
 import { didYouMeanOption, numberHint } from '../../base/hints.ts'
 import { ConcordError } from '../../errors.ts'
 import type { JsonSchema } from '../contract.ts'
@@ -30,7 +30,7 @@ export function checkInput(
     if (found === undefined && !isRequired(field)) continue
     const expected = expectedOf(field, found)
     if (expected === undefined) input[name] = Array.isArray(found) ? [...found] : found
-    else refuse(`${operation}: ${name}`, name, found, expected + hintFor(field, found))
+    else throw invalidArgument(name, found, expected + hintFor(field, found), { prefix: operation })
   }
   return input
 }
@@ -42,12 +42,12 @@ export const toleratedFields = ({ strict }: Pick<Operation, 'strict'>): readonly
 /**
  * For `strict` operations: on the node, and in clients before they send anything.
  *
- * @throws `INVALID_ARGUMENT` - names the path of a member that is undefined.
+ * @throws `INVALID_ARGUMENT` - names the path of a field that is undefined.
  */
 export function checkDefined(operation: string, field: string, value: unknown): void {
   const path = undefinedIn(value, field, new Set())
   if (path === undefined) return
-  const text = `${operation}: ${path}: found undefined, expected a value, or no such member`
+  const text = `${operation}: ${path}: found undefined, expected a value, or no such field`
   throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: path } })
 }
 
@@ -128,11 +128,6 @@ const boundsOf = ({
   readonly maximum?: number | undefined
 }): string =>
   `${minimum === undefined ? '' : ` from ${minimum}`}${maximum === undefined ? '' : ` to ${maximum}`}`
-
-function refuse(at: string, field: string, found: unknown, expected: string): never {
-  const text = `${at}: found ${describe(found)}, expected ${expected}`
-  throw new ConcordError('INVALID_ARGUMENT', text, { details: { field, expected } })
-}
 
 /** The schema for the validation in HTTP, and for the API document. */
 export function schemaOf(fields: Fields): JsonSchema {

@@ -1,4 +1,4 @@
-/** Collects the operations of all plugins of a node. Names must be unique, and must not be members of the store. */
+/** Collects the operations of all plugins of a node. Names must be unique, and must differ from the store's own. */
 import { ConcordError } from '../../errors.ts'
 import type { KnownOperation } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
@@ -26,24 +26,24 @@ export function operationsOf(
   )
   for (const { name: plugin, operations = {} } of definitions) {
     for (const [name, operation] of Object.entries(operations)) {
-      const refuse = (why: string): never => {
-        const text = `plugin "${plugin}": operation ${name}: ${why}`
-        throw new ConcordError('PLUGIN_INVALID', text, { details: { plugin, operation: name } })
-      }
+      const invalid = (why: string): ConcordError =>
+        new ConcordError('PLUGIN_INVALID', `plugin "${plugin}": operation ${name}: ${why}`, {
+          details: { plugin, operation: name },
+        })
       const other = found.get(name)
-      if (other !== undefined) refuse(`the plugin "${other.plugin}" has one of that name`)
+      if (other !== undefined) throw invalid(`the plugin "${other.plugin}" has one of that name`)
       const [first] = name.split('.') as [string]
-      if (ownNames.has(first)) refuse('the store has a member of its own of that name')
+      if (ownNames.has(first)) throw invalid('the store has a member of its own of that name')
       const within = [...found.keys()].find((known) => known.startsWith(`${name}.`)) ?? found.get(first)?.name
       if (within !== undefined)
-        refuse(`"${first}" would be a method and an object with methods, by ${within}`)
+        throw invalid(`"${first}" would be a method and an object with methods, by ${within}`)
       for (const field of Object.keys(operation.input ?? {})) {
         if (BESIDE_INPUT.has(field) || callOptions.has(field))
-          refuse(`input.${field}: that is an option of every call`)
+          throw invalid(`input.${field}: that is an option of every call`)
       }
       const verb = verbName(name, operation)
       const owner = verb === undefined ? undefined : verbs.get(verb)
-      if (owner !== undefined) refuse(`the plugin "${owner}" has the verb "${verb}"`)
+      if (owner !== undefined) throw invalid(`the plugin "${owner}" has the verb "${verb}"`)
       if (verb !== undefined) verbs.set(verb, plugin)
       found.set(name, {
         plugin,

@@ -172,7 +172,7 @@ const lines = (stream: OperationStream): AsyncIterable<string> =>
 
 const lineOf = (record: unknown): string => `${JSON.stringify(toJson(record))}\n`
 
-/** Members of results that contain stored values. */
+/** Fields of results that contain stored values. */
 const VALUES: ReadonlySet<string> = new Set(['value', 'previous'])
 
 function endReason(error: unknown): object {
@@ -187,14 +187,14 @@ function endReason(error: unknown): object {
   return { code, message, details }
 }
 
-/** Removes undefined members, which mean nothing in a result. In stored values they are kept. */
+/** Removes undefined fields, which mean nothing in a result. In stored values they are kept. */
 function withoutUndefined(result: unknown): unknown {
   if (result === undefined) return null
   if (Array.isArray(result)) return result.map(withoutUndefined)
   if (typeof result !== 'object' || result === null) return result
   if (Object.getPrototypeOf(result) !== Object.prototype) return result
-  const members = Object.entries(result).filter(([, value]) => value !== undefined)
+  const fields = Object.entries(result).filter(([, value]) => value !== undefined)
   return Object.fromEntries(
-    members.map(([name, value]) => [name, VALUES.has(name) ? value : withoutUndefined(value)]),
+    fields.map(([name, value]) => [name, VALUES.has(name) ? value : withoutUndefined(value)]),
   )
 }

@@ -6,18 +6,20 @@
 import { AbortError, ConcordError } from '../../errors.ts'
 import type { Revision } from '../../api/types.ts'
 import type { BufferedIterator } from '../../base/buffered-iterator.ts'
+import type { AccessMonitor } from '../../store/access-monitor.ts'
+import type { Admission, Admitted } from '../../store/admission.ts'
 
 /** The source of the records, once the call is admitted. */
 export interface Opened {
   readonly source: () => Promise<AsyncIterable<unknown>>
   /** Called before each record is returned; throws when the reader has lost its permission. */
-  readonly still?: (() => void) | undefined
+  readonly reauthorize?: (() => void) | undefined
   /** Awaited between two records, so that a source which always has one does not block the event loop. */
   readonly pause?: (() => Promise<void> | undefined) | undefined
   /** Revision of the store on the node when the method was called. */
   readonly calledAt?: Revision | undefined
   /** Converts an error of the source, or of the function that returns it, for the reader. */
-  readonly explain?: ((error: unknown) => unknown) | undefined
+  readonly toCallerError?: ((error: unknown) => unknown) | undefined
 }
 
 /** How a stream has ended: by an error, or after the last record or the reader's `return`. */
@@ -105,7 +107,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
       this.#iterator = (await this.#opened.source())[Symbol.asyncIterator]()
       if (this.#isOver) this.#release()
     } catch (error) {
-      const shown = this.#opened?.explain?.(error) ?? error
+      const shown = this.#opened?.toCallerError?.(error) ?? error
       this.end(shown)
       this.#unheard = undefined
       throw shown
@@ -138,11 +140,11 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     try {
       const record = this.#iterator.take()
       if (record === undefined) return undefined
-      this.#opened?.still?.()
+      this.#opened?.reauthorize?.()
       this.#records++
       return record
     } catch (error) {
-      this.end(this.#opened?.explain?.(error) ?? error)
+      this.end(this.#opened?.toCallerError?.(error) ?? error)
       return undefined
     }
   }
@@ -176,7 +178,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     try {
       if (this.#iterator?.whenMore?.(again) !== undefined) return
     } catch (error) {
-      return this.end(this.#opened?.explain?.(error) ?? error)
+      return this.end(this.#opened?.toCallerError?.(error) ?? error)
     }
     this.#take().then(done, (error: unknown) => this.end(error))
   }
@@ -190,7 +192,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
       this.end(undefined)
       return DONE
     }
-    this.#opened?.still?.()
+    this.#opened?.reauthorize?.()
     await this.#opened?.pause?.()
     if (!this.#isOver) this.#records++
     return { done: false, value }
@@ -200,7 +202,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     try {
       return await iterator.next()
     } catch (error) {
-      throw this.#opened?.explain?.(error) ?? error
+      throw this.#opened?.toCallerError?.(error) ?? error
     }
   }
 
@@ -250,4 +252,26 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
       // The stream is already closed: no caller is left to receive an error from the plugin's `return()`.
     }
   }
+}
+
+/** Ties the stream of a route or a verb to the permissions of its caller; see `Authorization.whileAuthorized`. */
+export function authorizedStream<T>(
+  source: AsyncIterable<T>,
+  admitted: Admitted,
+  { admission, monitor }: { readonly admission: Admission; readonly monitor: AccessMonitor },
+): AsyncIterable<T> {
+  const iterator = source[Symbol.asyncIterator]()
+  // Without `return`: the end of the stream closes the source, also if it was never read.
+  const records = { [Symbol.asyncIterator]: () => ({ next: () => iterator.next() }) }
+  let latest = admitted
+  const reauthorize = (): void => void (latest = admission.recheck(latest))
+  const stream = new OperationStream(
+    async () => ({ source: async () => records, reauthorize }),
+    () => {
+      monitoring.stop()
+      iterator.return?.().catch(() => undefined)
+    },
+  )
+  const monitoring = monitor.start(stream, admitted)
+  return stream as AsyncIterable<T>
 }

@@ -219,7 +219,7 @@ export interface OperationDeclaration<F extends Fields, Input> {
   /** Timeout in ms of calls for which neither the call nor its store sets one. Default: `timeoutMs` of the config. */
   readonly timeoutMs?: number | undefined
   /**
-   * Refuses input with a member that is undefined, at any depth, before anything is sent. Default: an undefined field counts
+   * Refuses input with a field that is undefined, at any depth, before anything is sent. Default: an undefined field counts
    * as omitted. For input that selects records: a condition that gets lost would select more. `except` names fields that may be
    * undefined, because they select nothing.
    */

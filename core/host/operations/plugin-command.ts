@@ -97,7 +97,7 @@ export interface PluginCommand<Service = unknown> {
   /** Text is printed unchanged, also from a stream: without quotes and added line ends. */
   readonly isText?: true | undefined
   /**
-   * Formats the result, or each record of a stream, for people. Programs get JSON. Default: the members of the result.
+   * Formats the result, or each record of a stream, for people. Programs get JSON. Default: the fields of the result.
    */
   text?(result: never): string
   /**

@@ -3,6 +3,7 @@
  * validates every call by their schemas and describes them in its OpenAPI document. While it is off they are not served,
  * so a plugin with routes need not check whether it is on.
  */
+import { invalidArgument } from '../../base/arguments.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Access, Permission } from '../../api/hook-events.ts'
 import type { Store } from '../../api/store.ts'
@@ -87,13 +88,13 @@ export interface Route {
   readonly permission: RoutePermission
   /** The permission that the store checks for every call of a `store` route. Only for the API document. */
   readonly needs?: RoutePermission | undefined
-  /** Schemas of type object, JSON Schema 2020-12. Other members are refused; absent: there are no parameters. */
+  /** Schemas of type object, JSON Schema 2020-12. Other fields are refused; absent: there are no parameters. */
   readonly params?: JsonSchema | undefined
   /** Text is converted to numbers and booleans as the schema requires. */
   readonly query?: JsonSchema | undefined
   /** Request headers that the route evaluates, by lower-case name; others are not validated. */
   readonly headers?: Readonly<Record<string, RouteHeader>> | undefined
-  /** Schema of a JSON body; absent: the body is ignored. A body without `required` members may be omitted. */
+  /** Schema of a JSON body; absent: the body is ignored. A body without `required` fields may be omitted. */
   readonly body?: JsonSchema | undefined
   /** Other media types that the body may have; it is then passed unparsed, as `bytes`. */
   readonly bodyTypes?: readonly string[] | undefined
@@ -169,11 +170,11 @@ export interface RouteAnswer {
   /** `data` of the envelope. */
   readonly data?: unknown
   /**
-   * `data` as JSON text, which keeps its order of members. Several parts are joined, or sent one after another if they are
+   * `data` as JSON text, which keeps its order of fields. Several parts are joined, or sent one after another if they are
    * large.
    */
   readonly json?: string | Iterable<string> | undefined
-  /** Members of the envelope besides `data`. */
+  /** Fields of the envelope besides `data`. */
   readonly beside?: Readonly<Record<string, unknown>> | undefined
   /**
    * The whole body instead of an envelope; `type` is its media type. An iterable is streamed. `reader` identifies the client
@@ -241,17 +242,22 @@ export class Routes {
   add(plugin: string, route: Route): void {
     const { method, path, permission, summary, tag, responses } = route
     const at = `${method} ${path}`
-    if (!METHODS.includes(method)) refuse(plugin, at, 'method', method, METHODS.join(', '))
+    const invalid = (field: string, found: unknown, expected: string): ConcordError =>
+      invalidArgument(field, found, expected, {
+        code: 'PLUGIN_INVALID',
+        prefix: `plugin "${plugin}": route ${at}`,
+        details: { plugin, route: at, field, expected },
+      })
+    if (!METHODS.includes(method)) throw invalid('method', method, METHODS.join(', '))
     if (typeof path !== 'string' || !PATH.test(path)) {
-      refuse(plugin, at, 'path', path, 'lower-case words and parameters, such as "/backups/:id"')
+      throw invalid('path', path, 'lower-case words and parameters, such as "/backups/:id"')
     }
-    if (!PERMISSIONS.includes(permission))
-      refuse(plugin, at, 'permission', permission, PERMISSIONS.join(', '))
-    if (typeof route.handle !== 'function') refuse(plugin, at, 'handle', route.handle, 'a function')
-    if (typeof summary !== 'string') refuse(plugin, at, 'summary', summary, 'a few words')
-    if (typeof tag !== 'string') refuse(plugin, at, 'tag', tag, 'a heading')
+    if (!PERMISSIONS.includes(permission)) throw invalid('permission', permission, PERMISSIONS.join(', '))
+    if (typeof route.handle !== 'function') throw invalid('handle', route.handle, 'a function')
+    if (typeof summary !== 'string') throw invalid('summary', summary, 'a few words')
+    if (typeof tag !== 'string') throw invalid('tag', tag, 'a heading')
     if (typeof responses !== 'object' || responses === null) {
-      refuse(plugin, at, 'responses', responses, 'its responses, by status')
+      throw invalid('responses', responses, 'its responses, by status')
     }
     const place = `${method} ${route.atRoot === true ? '' : API_BASE}${path.replaceAll(/:\w+/g, ':')}`
     const owner = this.#taken.get(place)
@@ -262,10 +268,4 @@ export class Routes {
     this.#taken.set(place, plugin)
     this.#offered.push({ plugin, route })
   }
-}
-
-function refuse(plugin: string, route: string, field: string, found: unknown, expected: string): never {
-  const shown = typeof found === 'string' ? JSON.stringify(found) : String(found)
-  const text = `plugin "${plugin}": route ${route}: ${field} is ${shown}; expected ${expected}`
-  throw new ConcordError('PLUGIN_INVALID', text, { details: { plugin, route, field, expected } })
 }

@@ -6,14 +6,13 @@ import { ConcordError } from '../../errors.ts'
 import { RESTORED_OBSERVERS_VERSION, USERS, encodeSliceRegister } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Deadline } from '../../ports.ts'
-import { leftOutOf, observersIn } from './left-out.ts'
-import { SavedSlices, refuseNewer } from './saved-slices.ts'
+import { leftOutOf, observersIn, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import type { LeftOut } from './whole-state-types.ts'
 
 const REGISTER_MS = 10_000
 
 /** Sends a request to all members, with a common deadline, and repeats it if one does not respond. */
-type OfAll = (ask: (deadline: Deadline) => Promise<void>) => Promise<void>
+type AskAllMembers = (ask: (deadline: Deadline) => Promise<void>) => Promise<void>
 
 export class RestoredSlices {
   /** `RestorePlan.observers`; known once the first chunk has been passed on. */
@@ -21,17 +20,22 @@ export class RestoredSlices {
   leftOut: readonly LeftOut[] = []
   readonly #log: ReplicatedLog
   readonly #spaces: Readonly<Record<string, number>>
-  readonly #ofAll: OfAll
+  readonly #askAllMembers: AskAllMembers
   readonly #prefix: string | undefined
   readonly #saved = new SavedSlices()
   /** Slices that are not active here, or only in an older version. */
   readonly #missing = new Map<string, number>()
 
   /** `spaces` and `prefix` are those of `RestoreOptions`. */
-  constructor(log: ReplicatedLog, spaces: Readonly<Record<string, number>>, ofAll: OfAll, prefix?: string) {
+  constructor(
+    log: ReplicatedLog,
+    spaces: Readonly<Record<string, number>>,
+    askAllMembers: AskAllMembers,
+    prefix?: string,
+  ) {
     this.#log = log
     this.#spaces = spaces
-    this.#ofAll = ofAll
+    this.#askAllMembers = askAllMembers
     this.#prefix = prefix
   }
 
@@ -75,7 +79,7 @@ export class RestoredSlices {
 
   async #check(): Promise<void> {
     const { machine } = this.#log
-    refuseNewer(this.#saved, machine, this.#spaces)
+    checkSliceVersions(this.#saved, machine, this.#spaces)
     const offElsewhere = new Set<string>()
     for (const [name, version] of this.#saved.versions) {
       if (!(name in this.#spaces) || !machine.slices.has(name)) continue
@@ -94,7 +98,9 @@ export class RestoredSlices {
   /** The restore takes place nevertheless, as far as all members support it. */
   async #objectionToObservers(): Promise<string | undefined> {
     try {
-      await this.#ofAll((deadline) => this.#log.confirmApplyVersion(RESTORED_OBSERVERS_VERSION, deadline))
+      await this.#askAllMembers((deadline) =>
+        this.#log.confirmApplyVersion(RESTORED_OBSERVERS_VERSION, deadline),
+      )
       return undefined
     } catch (error) {
       if (ConcordError.is(error) && ['UNSUPPORTED', 'NOT_READY'].includes(error.code)) return error.message
@@ -105,7 +111,7 @@ export class RestoredSlices {
   /** False: a member has the plugin off, so that the data is kept for later. */
   async #isSupported(name: string, version: number, isActive: boolean): Promise<boolean> {
     const ask = (wanted: number) =>
-      this.#ofAll((deadline) => this.#log.confirmSlice(name, wanted, deadline)).then(
+      this.#askAllMembers((deadline) => this.#log.confirmSlice(name, wanted, deadline)).then(
         () => undefined,
         (error: unknown) => {
           if (ConcordError.is(error) && error.code === 'SLICE_MISSING') return error

@@ -28,14 +28,14 @@ export interface SliceChange {
   readonly value: unknown
 }
 
-/** An index of the users' keys by members of their values, which the machine maintains for a slice. */
+/** An index of the users' keys by fields of their values, which the machine maintains for a slice. */
 export interface IndexDefinition {
   /** Only keys that start with this. */
   readonly prefix: string
-  /** Which members: each path is a list of names; `[]` is the value itself. Values without the member sort first. */
+  /** The indexed fields: each path is a list of names; `[]` is the value itself. Values without the field sort first. */
   readonly paths: readonly (readonly string[])[]
   /**
-   * A write that would give two keys the same members is refused with `NOT_UNIQUE`. Null does not count, nor do arrays, sets,
+   * A write that would give two keys the same field values is refused with `NOT_UNIQUE`. Null does not count, nor do arrays, sets,
    * maps and objects.
    */
   readonly unique: boolean
@@ -63,7 +63,7 @@ export interface SliceIndexes {
   rebuild(name: string): boolean
   /**
    * Adds up to `keys` of the existing keys to a new unique index; call it in commands until it is `ready`. `refused`: these two
-   * keys have the same members, and the index was dropped. Undefined if no index has that name.
+   * keys have the same field values, and the index was dropped. Undefined if no index has that name.
    */
   build(name: string, keys: number): IndexStep | undefined
 }

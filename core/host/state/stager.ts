@@ -9,7 +9,7 @@ import type { PluginSpace } from '../context-types.ts'
 /** For the tag and the length of a part. */
 export const PART_OVERHEAD_BYTES = 16
 /** Concurrent writes of parts. */
-const MAX_UNDER_WAY = 4
+const MAX_IN_FLIGHT = 4
 /** In seconds. If the restoring node is killed, its parts expire. */
 const PART_TTL = 6 * 3600
 const PUT_MS = 10_000
@@ -35,9 +35,9 @@ export class Stager {
   readonly #part: Buffer
   #filled = 0
   #parts = 0
-  readonly #underWay = new Set<Promise<void>>()
+  readonly #inFlight = new Set<Promise<void>>()
   #failure: unknown
-  /** The restore will not take place. */
+  /** Set when the restore is abandoned. */
   #isDiscarded = false
 
   /** @param staged the prefix of the keys. */
@@ -62,7 +62,7 @@ export class Stager {
   /** Returns how many parts there are, once all of them are committed. */
   async end(): Promise<number> {
     if (this.#filled > 0) await this.#send()
-    await Promise.all(this.#underWay)
+    await Promise.all(this.#inFlight)
     if (this.#failure !== undefined) throw this.#failure
     return this.#parts
   }
@@ -70,7 +70,7 @@ export class Stager {
   /** Deletes all parts, including those whose write has an unknown outcome. */
   async discard(): Promise<void> {
     this.#isDiscarded = true
-    await Promise.all(this.#underWay)
+    await Promise.all(this.#inFlight)
     for (let part = 0; part < this.#parts; part += MAX_DELETED) {
       const count = Math.min(MAX_DELETED, this.#parts - part)
       await Promise.all(
@@ -85,9 +85,9 @@ export class Stager {
     const key = `${this.#staged}${this.#parts++}`
     const put = this.#put(key, value)
       .catch((error: unknown) => void (this.#failure ??= error))
-      .finally(() => this.#underWay.delete(put))
-    this.#underWay.add(put)
-    if (this.#underWay.size >= MAX_UNDER_WAY) await Promise.race(this.#underWay)
+      .finally(() => this.#inFlight.delete(put))
+    this.#inFlight.add(put)
+    if (this.#inFlight.size >= MAX_IN_FLIGHT) await Promise.race(this.#inFlight)
     if (this.#failure !== undefined) throw this.#failure
   }
 
@@ -106,8 +106,8 @@ export class Stager {
 }
 
 /**
- * Compresses a part if that makes it smaller, because each part is in the log, in memory and in the next snapshot of every member. At this
- * level a part takes about a millisecond.
+ * Compresses a part if that makes it smaller, because each part is in the log, in memory and in the next snapshot of
+ * every member. At this level a part takes about a millisecond.
  */
 function packedOf(value: Uint8Array): Uint8Array | Packed {
   const writer = new Writer(value.length + PART_OVERHEAD_BYTES)

@@ -101,7 +101,7 @@ export interface CheckOptions {
 /** The options of `ctx.state.restore`. */
 export interface RestoreOptions extends CheckOptions {
   /**
-   * `StateReading.applyVersion`: members without these rules could not read the values. Default: the first rules with
+   * `StateReading.applyVersion`: members with a lower one could not read the values. Default: the first with
    * restores.
    */
   readonly applyVersion?: number | undefined

@@ -17,14 +17,13 @@ import {
   USERS,
   encodeRestore,
   snapshotSource,
+  MAX_REVISION,
 } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Deadline, Clock } from '../../ports.ts'
 import type { Admitted } from '../../store/admission.ts'
-import { revisionToContinue } from './continued-revision.ts'
-import { leftOutOf } from './left-out.ts'
+import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
-import { SavedSlices, refuseNewer } from './saved-slices.ts'
 import { RestoredSlices } from './restored-slices.ts'
 import { PART_OVERHEAD_BYTES, Stager } from './stager.ts'
 import type { PluginSpace } from '../context-types.ts'
@@ -42,7 +41,7 @@ const PART_BYTES = 256 * 1024
 const CONFIRM_MS = 10_000
 /** Time for all members to report what they support: one may just be starting. */
 const MEMBERS_MS = 10_000
-const SWITCH_MS = 600_000
+const COMMIT_MS = 600_000
 const DEFAULT_LIMIT_BYTES = 256 * 1024 * 1024
 
 /** What the node provides. All but `clock` is usable once it runs. */
@@ -115,25 +114,25 @@ export class StateOfCluster implements WholeState {
     revisionToContinue(options, machine, this.#ports.clusterId())
     const saved = new SavedSlices()
     for await (const chunk of withinQuota(state, log, { prefix, spaces })) saved.see(chunk)
-    refuseNewer(saved, machine, spaces)
+    checkSliceVersions(saved, machine, spaces)
     return { leftOut: leftOutOf(saved, machine, { spaces, prefix }) }
   }
 
   async restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
     const { prefix, spaces = {}, clusterTime, elapsedMs, signal, progress } = options
     const { clock, space, nextId, clusterId } = this.#ports
-    const partTimeoutMs = options.timeoutMs ?? SWITCH_MS
+    const partTimeoutMs = options.timeoutMs ?? COMMIT_MS
     const log = this.#ports.log()
     const revision = revisionToContinue(options, log.machine, clusterId())
-    const rules = Math.max(
+    const applyVersion = Math.max(
       revision === undefined ? RESTORE_VERSION : CONTINUED_REVISIONS_VERSION,
       options.applyVersion ?? 0,
     )
-    await this.#ofAll(signal, (deadline) => log.confirmApplyVersion(rules, deadline))
+    await this.#askAllMembers(signal, (deadline) => log.confirmApplyVersion(applyVersion, deadline))
     const staged = `${STAGED_PREFIX}${nextId()}/`
     const partBytes = partBytesOf(log.machine)
     const stager = new Stager(space, staged, { clock, partBytes, timeoutMs: partTimeoutMs, signal })
-    const slices = new RestoredSlices(log, spaces, (ask) => this.#ofAll(signal, ask), prefix)
+    const slices = new RestoredSlices(log, spaces, (ask) => this.#askAllMembers(signal, ask), prefix)
     try {
       for await (const chunk of slices.checked(withinQuota(state, log, { prefix, spaces }))) {
         await stager.add(chunk)
@@ -142,9 +141,10 @@ export class StateOfCluster implements WholeState {
       const parts = await stager.end()
       await slices.activate()
       const { observers, leftOut } = slices
-      const needed = observers.length === 0 ? rules : Math.max(rules, RESTORED_OBSERVERS_VERSION)
+      const needed =
+        observers.length === 0 ? applyVersion : Math.max(applyVersion, RESTORED_OBSERVERS_VERSION)
       // From here on older versions cannot take part in the cluster, so this comes last.
-      await this.#ofAll(signal, (deadline) => log.raiseApplyVersion(needed, deadline))
+      await this.#askAllMembers(signal, (deadline) => log.raiseApplyVersion(needed, deadline))
       const plan = {
         staged,
         parts,
@@ -154,12 +154,12 @@ export class StateOfCluster implements WholeState {
         elapsedMs,
         ...(observers.length > 0 && { observers }),
       }
-      const done = await this.#switch(revision === undefined ? plan : { ...plan, revision }, options)
+      const done = await this.#commit(revision === undefined ? plan : { ...plan, revision }, options)
       return { ...done, leftOut }
     } catch (error) {
       // A restore whose outcome is unknown may still be applied, and then takes the parts itself.
-      if (!(error instanceof Unknown)) await stager.discard().catch(() => undefined) // otherwise they expire
-      throw error instanceof Unknown ? error.cause : error
+      if (!(error instanceof UnknownOutcome)) await stager.discard().catch(() => undefined) // otherwise they expire
+      throw error instanceof UnknownOutcome ? error.cause : error
     }
   }
 
@@ -167,16 +167,16 @@ export class StateOfCluster implements WholeState {
    * Sends a request that all members have to accept. Retries, because a member that does not respond may just be
    * starting.
    */
-  #ofAll(signal: AbortSignal | undefined, ask: (deadline: Deadline) => Promise<void>): Promise<void> {
+  #askAllMembers(signal: AbortSignal | undefined, ask: (deadline: Deadline) => Promise<void>): Promise<void> {
     const { clock } = this.#ports
     const deadline = { deadlineMs: clock.monotonicMs() + MEMBERS_MS, signal }
     return retry(clock, deadline, () => ask(deadline))
   }
 
   /** Proposes the restore, with the rights of its caller as they are now: they may have been revoked since the call began. */
-  #switch(
+  #commit(
     plan: RestorePlan,
-    { token, actor, signal, timeoutMs = SWITCH_MS }: RestoreOptions,
+    { token, actor, signal, timeoutMs = COMMIT_MS }: RestoreOptions,
   ): Promise<RestoreDone> {
     const { clock, admit } = this.#ports
     const log = this.#ports.log()
@@ -188,17 +188,17 @@ export class StateOfCluster implements WholeState {
       try {
         return await log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
       } catch (error) {
-        throw isUnknown(error) ? new Unknown(error) : error
+        throw isUnknown(error) ? new UnknownOutcome(error) : error
       }
     }
-    const isWorthIt = (error: unknown): boolean =>
+    const shouldRetry = (error: unknown): boolean =>
       isTransient(error) || (ConcordError.is(error) && error.code === 'RIGHTS_CHANGED')
-    return retry(clock, deadline, attempt, isWorthIt)
+    return retry(clock, deadline, attempt, shouldRetry)
   }
 }
 
 /** Wraps the error of a restore that may still be applied. */
-class Unknown extends Error {
+class UnknownOutcome extends Error {
   constructor(cause: unknown) {
     super('the outcome of the restore is unknown', { cause })
   }
@@ -209,3 +209,32 @@ const isUnknown = (error: unknown): boolean =>
 
 const partBytesOf = ({ settings }: Machine): number =>
   Math.min(PART_BYTES, settings.valueBytes - PART_OVERHEAD_BYTES)
+
+/** More revisions than the source cluster can have added since the state was read. */
+const LATER_REVISIONS = 1_000_000_000
+const MAX_SAVED_REVISION = MAX_REVISION - LATER_REVISIONS
+
+/**
+ * The revision at which to continue after a restore, so that fencing tokens of the source cluster stay lower than new
+ * ones. Undefined: the revisions of this cluster are higher already.
+ *
+ * @param clusterId of this cluster.
+ * @throws `INVALID_ARGUMENT` - no cluster can have reached this revision: too few would remain.
+ */
+function revisionToContinue(
+  { cluster, revision }: CheckOptions,
+  machine: Pick<Machine, 'revision'>,
+  clusterId: string | undefined,
+): number | undefined {
+  if (revision === undefined || (cluster !== undefined && cluster === clusterId)) return undefined
+  // A state that does not name its cluster is most likely from this one, unless its revision is higher.
+  if (cluster === undefined && revision <= machine.revision) return undefined
+  if (revision > MAX_SAVED_REVISION) {
+    const text = `revision: found ${revision}, expected at most ${MAX_SAVED_REVISION}: no cluster can have reached this revision`
+    throw new ConcordError('INVALID_ARGUMENT', text, {
+      details: { field: 'revision', most: MAX_SAVED_REVISION },
+    })
+  }
+  const after = revision + LATER_REVISIONS
+  return after > machine.revision ? after : undefined
+}

@@ -13,10 +13,10 @@ const NONCE_BYTES = 12
 export const keyIdOf = (secret: string | Buffer): string =>
   createHmac('sha256', secret).update('concord backup key id').digest('hex').slice(0, 16)
 
-export class Seal {
+export class FileCipher {
   readonly #key: Buffer
-  /** The header, which is authenticated with each block. */
-  #bound = Buffer.alloc(0)
+  /** Hash of the header, which is authenticated with each block. */
+  #headerHash = Buffer.alloc(0)
 
   constructor(secret: string | Buffer, salt: string) {
     this.#key = Buffer.from(hkdfSync('sha256', secret, Buffer.from(salt, 'hex'), 'concord backup', 32))
@@ -28,20 +28,20 @@ export class Seal {
   }
 
   bind(line: Uint8Array): void {
-    this.#bound = createHash('sha256').update(line).digest()
+    this.#headerHash = createHash('sha256').update(line).digest()
   }
 
-  close(block: Uint8Array, at: number, isLast: boolean): Buffer {
+  encrypt(block: Uint8Array, at: number, isLast: boolean): Buffer {
     const cipher = createCipheriv('aes-256-gcm', this.#key, nonceOf(at))
-    cipher.setAAD(this.#about(isLast))
+    cipher.setAAD(this.#additionalData(isLast))
     return Buffer.concat([cipher.update(block), cipher.final(), cipher.getAuthTag()])
   }
 
   /** @throws `CORRUPTED` */
-  open(block: Uint8Array, at: number, isLast: boolean): Buffer {
+  decrypt(block: Uint8Array, at: number, isLast: boolean): Buffer {
     if (block.length < TAG_BYTES) throw damaged(`block ${at} is too short`)
     const decipher = createDecipheriv('aes-256-gcm', this.#key, nonceOf(at))
-    decipher.setAAD(this.#about(isLast))
+    decipher.setAAD(this.#additionalData(isLast))
     decipher.setAuthTag(block.subarray(-TAG_BYTES))
     try {
       return Buffer.concat([decipher.update(block.subarray(0, -TAG_BYTES)), decipher.final()])
@@ -50,8 +50,8 @@ export class Seal {
     }
   }
 
-  #about(isLast: boolean): Buffer {
-    return Buffer.concat([this.#bound, Buffer.from([isLast ? 1 : 0])])
+  #additionalData(isLast: boolean): Buffer {
+    return Buffer.concat([this.#headerHash, Buffer.from([isLast ? 1 : 0])])
   }
 }
 

@@ -5,26 +5,26 @@
 import { ConcordError } from '../../../core/plugin.ts'
 
 /** Values may contain a `Buffer`, which readers of format 1 cannot decode. */
-const FORMAT_OF_BUFFERS = 2
+const FORMAT_WITH_BUFFERS = 2
 /** The key is stretched; `stateFormat` says whether the state has format 1 or 2. */
-const FORMAT_OF_SCRYPT = 3
+const FORMAT_WITH_SCRYPT = 3
 /** The `applyVersion` of the cluster from which on values may contain a `Buffer`. */
-const RULES_OF_FORMAT_2 = 4
+const APPLY_VERSION_WITH_BUFFERS = 4
 
 /** The oldest format that can represent the backup, so that earlier versions can read it if possible. */
 export function formatFor(
   applyVersion: number,
   encryption: Encryption | undefined,
 ): Pick<Header, 'concordBackup' | 'stateFormat'> {
-  const stateFormat = applyVersion < RULES_OF_FORMAT_2 ? 1 : FORMAT_OF_BUFFERS
+  const stateFormat = applyVersion < APPLY_VERSION_WITH_BUFFERS ? 1 : FORMAT_WITH_BUFFERS
   return encryption?.scryptSalt === undefined
     ? { concordBackup: stateFormat }
-    : { concordBackup: FORMAT_OF_SCRYPT, stateFormat }
+    : { concordBackup: FORMAT_WITH_SCRYPT, stateFormat }
 }
 
 /** The minimum `applyVersion` of a cluster for a restore of this backup. */
-export const rulesFor = ({ concordBackup, stateFormat = concordBackup }: Header): number | undefined =>
-  stateFormat < FORMAT_OF_BUFFERS ? undefined : RULES_OF_FORMAT_2
+export const minApplyVersion = ({ concordBackup, stateFormat = concordBackup }: Header): number | undefined =>
+  stateFormat < FORMAT_WITH_BUFFERS ? undefined : APPLY_VERSION_WITH_BUFFERS
 /** Maximum length of either line, with its newline. */
 export const LINE_BYTES_MAX = 64 * 1024
 
@@ -79,8 +79,8 @@ export const lineOf = (value: object): Buffer => Buffer.from(`${JSON.stringify(v
 export function headerOf(line: string): Header {
   const found: Partial<Header> | undefined = parsed(line)
   if (found?.concordBackup === undefined) throw damaged('its first line is not the header of a backup')
-  if (![1, FORMAT_OF_BUFFERS, FORMAT_OF_SCRYPT].includes(found.concordBackup)) {
-    const text = `this is a backup of format ${found.concordBackup}, and this version reads formats 1 to ${FORMAT_OF_SCRYPT}`
+  if (![1, FORMAT_WITH_BUFFERS, FORMAT_WITH_SCRYPT].includes(found.concordBackup)) {
+    const text = `this is a backup of format ${found.concordBackup}, and this version reads formats 1 to ${FORMAT_WITH_SCRYPT}`
     throw new ConcordError('UNSUPPORTED', text)
   }
   const { node, version, cluster = '', createdMs, revision, clusterTime, wallTime, keys, spaces } = found

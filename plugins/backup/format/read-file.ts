@@ -4,12 +4,12 @@ import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import { type Header, LINE_BYTES_MAX, damaged, headerOf, trailerOf } from './header.ts'
 import type { Keyring } from './keyring.ts'
-import type { Seal } from './encryption.ts'
+import type { FileCipher } from './encryption.ts'
 import { BLOCK_BYTES, LENGTH_BYTES } from './write-file.ts'
 
 /** Compression and encryption can enlarge a block by at most this much. */
 const MAX_BLOCK_BYTES = BLOCK_BYTES + 4096
-const SEAL_BYTES = 16
+const END_TAG_BYTES = 16
 const NEWLINE = 10
 
 const decompress = promisify(zlib.zstdDecompress)
@@ -30,8 +30,8 @@ export async function readBackup(file: AsyncIterable<Uint8Array>, keyring: Keyri
   const bytes = new ByteSource(file)
   try {
     const line = await bytes.line()
-    const { header, seal } = await openedHeader(line, keyring)
-    return { header, state: stateIn(bytes, seal) }
+    const { header, cipher } = await openedHeader(line, keyring)
+    return { header, state: stateIn(bytes, cipher) }
   } catch (error) {
     await bytes.close()
     throw error
@@ -42,20 +42,20 @@ export async function readBackup(file: AsyncIterable<Uint8Array>, keyring: Keyri
 export async function openedHeader(
   line: Buffer,
   keyring: Keyring,
-): Promise<{ readonly header: Header; readonly seal: Seal | undefined }> {
+): Promise<{ readonly header: Header; readonly cipher: FileCipher | undefined }> {
   const { mac, ...header } = headerOf(line.toString()) as Header & { readonly mac?: string }
-  const seal = header.encryption && (await keyring.sealFor(header.encryption))
-  if (seal !== undefined && mac !== seal.macOf(header)) throw damaged('its first line was changed')
-  seal?.bind(line)
-  return { header, seal }
+  const cipher = header.encryption && (await keyring.cipherFor(header.encryption))
+  if (cipher !== undefined && mac !== cipher.macOf(header)) throw damaged('its first line was changed')
+  cipher?.bind(line)
+  return { header, cipher }
 }
 
 async function* stateIn(
   bytes: ByteSource,
-  seal: Seal | undefined,
+  cipher: FileCipher | undefined,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   try {
-    yield* blocksIn(bytes, seal)
+    yield* blocksIn(bytes, cipher)
   } finally {
     await bytes.close()
   }
@@ -63,7 +63,7 @@ async function* stateIn(
 
 async function* blocksIn(
   bytes: ByteSource,
-  seal: Seal | undefined,
+  cipher: FileCipher | undefined,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   let blocks = 0
   for (;;) {
@@ -71,10 +71,10 @@ async function* blocksIn(
     if (length === 0) break
     if (length > MAX_BLOCK_BYTES) throw damaged(`block ${blocks} says that it has ${length} bytes`)
     const packed = await bytes.take(length)
-    yield await unpacked(seal?.open(packed, blocks, false) ?? packed, blocks)
+    yield await unpacked(cipher?.decrypt(packed, blocks, false) ?? packed, blocks)
     blocks++
   }
-  seal?.open(await bytes.take(SEAL_BYTES), blocks, true)
+  cipher?.decrypt(await bytes.take(END_TAG_BYTES), blocks, true)
   const found = bytes.digest()
   const trailer = trailerOf((await bytes.line()).toString())
   if (trailer === undefined || trailer.blocks !== blocks) throw damaged('its last line is invalid')

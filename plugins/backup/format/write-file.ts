@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import { type Header, lineOf } from './header.ts'
-import type { Seal } from './encryption.ts'
+import type { FileCipher } from './encryption.ts'
 
 /** Size of a block before compression. */
 export const BLOCK_BYTES = 256 * 1024
@@ -19,7 +19,7 @@ export interface WriteOptions {
   /** Compression level of zstd. */
   readonly level: number
   /** The cipher; the header must then have the encryption fields. */
-  readonly seal: Seal | undefined
+  readonly cipher: FileCipher | undefined
   /** Called with the number of bytes of the state that were processed. */
   readonly progress?: ((bytes: number) => void) | undefined
 }
@@ -27,15 +27,15 @@ export interface WriteOptions {
 export async function* backupFile(
   header: Header,
   state: AsyncIterable<Uint8Array>,
-  { level, seal, progress }: WriteOptions,
+  { level, cipher, progress }: WriteOptions,
 ): AsyncGenerator<Buffer, void, undefined> {
   const hash = createHash('sha256')
   const hashed = (bytes: Buffer): Buffer => {
     hash.update(bytes)
     return bytes
   }
-  const first = lineOf(seal === undefined ? header : { ...header, mac: seal.macOf(header) })
-  seal?.bind(first)
+  const first = lineOf(cipher === undefined ? header : { ...header, mac: cipher.macOf(header) })
+  cipher?.bind(first)
   yield hashed(first)
   const params = { [zlib.constants.ZSTD_c_compressionLevel]: level }
   let blocks = 0
@@ -43,7 +43,7 @@ export async function* backupFile(
   for await (const block of blocksOf(state)) {
     taken += block.length
     const packed = await compress(block, { params })
-    const bytes = seal?.close(packed, blocks, false) ?? packed
+    const bytes = cipher?.encrypt(packed, blocks, false) ?? packed
     blocks++
     yield hashed(lengthOf(bytes.length))
     yield hashed(bytes)
@@ -51,7 +51,7 @@ export async function* backupFile(
   }
   yield hashed(lengthOf(0))
   // Proves that no further blocks existed: it contains their number.
-  if (seal !== undefined) yield hashed(seal.close(Buffer.alloc(0), blocks, true))
+  if (cipher !== undefined) yield hashed(cipher.encrypt(Buffer.alloc(0), blocks, true))
   yield lineOf({ blocks, sha256: hash.digest('hex') })
 }
 

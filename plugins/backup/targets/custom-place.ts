@@ -1,4 +1,4 @@
-/** The application's own storage for backups: checks what it returns, and names it in its errors. */
+/** Wraps a place that the application implements: checks what it returns, and names it in its errors. */
 import { ConcordError } from '../../../core/plugin.ts'
 import { invalidOption } from '../options.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
@@ -6,7 +6,7 @@ import type { BackupPlace, KeptFile } from './place.ts'
 const METHODS = ['list', 'read', 'write', 'remove'] as const
 
 /** @throws `CONFIG_INVALID` - `make` is not a function, or its result lacks a name or a method. */
-export async function ownPlace(make: unknown): Promise<BackupPlace> {
+export async function customPlace(make: unknown): Promise<BackupPlace> {
   if (typeof make !== 'function')
     throw invalidOption('place', `expected a function that returns a place, found ${typeof make}`)
   const made = Object(await (make as () => unknown)()) as Partial<BackupPlace>

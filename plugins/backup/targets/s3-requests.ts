@@ -4,9 +4,9 @@ import { isUint8Array } from 'node:util/types'
 import type * as OfS3 from '@aws-sdk/client-s3'
 import type * as OfUpload from '@aws-sdk/lib-storage'
 import { type Clock, ConcordError, missingPackage } from '../../../core/plugin.ts'
-import { Deadlines, type Lifetime, MIB } from './timeouts.ts'
+import { PlaceTimeouts, type Lifetime, MIB } from './timeouts.ts'
 import { invalidOption, type S3Options } from '../options.ts'
-import { addContentMd5 } from './s3-md5.ts'
+import { createHash } from 'node:crypto'
 
 const TIMEOUT_MS = 30_000
 /** S3 may need several minutes to assemble the parts of an upload, so that request gets a multiple of the time. */
@@ -35,7 +35,7 @@ export class S3Requests {
   readonly #place: string
   readonly #timeoutMs: number
   readonly #clock: Clock
-  readonly #deadlines: Deadlines
+  readonly #timeouts: PlaceTimeouts
 
   /** @throws `PLUGIN_FAILED` - the SDK is not installed. `CONFIG_INVALID` - a bucket or an endpoint that cannot exist. */
   static async open(place: string, options: S3Options, lifetime: Lifetime): Promise<S3Requests> {
@@ -69,7 +69,7 @@ export class S3Requests {
     this.#place = place
     this.#timeoutMs = timeoutMs
     this.#clock = lifetime.clock
-    this.#deadlines = new Deadlines(lifetime, place, '; plugins.backup.s3.timeoutMs sets the limit')
+    this.#timeouts = new PlaceTimeouts(lifetime, place, '; plugins.backup.s3.timeoutMs sets the limit')
     lifetime.signal.addEventListener('abort', () => client.destroy())
   }
 
@@ -89,12 +89,12 @@ export class S3Requests {
       this.#client.send(command as OfS3.GetObjectCommand, { abortSignal }).catch((error: S3Error) => {
         throw this.#translated(error)
       })
-    return this.#deadlines.run('a request', factor * this.#timeoutMs, send, signal) as Promise<Output>
+    return this.#timeouts.run('a request', factor * this.#timeoutMs, send, signal) as Promise<Output>
   }
 
   async *body(name: string, body: Readable): AsyncGenerator<Uint8Array, void, undefined> {
     try {
-      yield* this.#deadlines.stream(name, this.#timeoutMs, body)
+      yield* this.#timeouts.stream(name, this.#timeoutMs, body)
     } catch (error) {
       throw this.#translated(error as S3Error)
     }
@@ -188,4 +188,29 @@ function clockDifference(nowMs: number, date = ''): string {
   if (Number.isNaN(seconds)) return `; the clock of this machine says ${new Date(nowMs).toISOString()}`
   const side = seconds < 0 ? 'behind' : 'ahead of'
   return `; the clock of this machine is ${Math.abs(seconds)} s ${side} that of the service`
+}
+
+/** Number of bytes hashed in one turn of the event loop. */
+const MD5_STEP_BYTES = 1024 * 1024
+
+/** For services other than Amazon S3: a bucket with Object Lock requires a checksum, and all of them support this one. */
+function addContentMd5(client: OfS3.S3Client, clock: Clock): void {
+  client.middlewareStack.add(
+    (next) => async (args) => {
+      const { request } = args as { readonly request?: { headers: Record<string, string>; body?: unknown } }
+      if (isUint8Array(request?.body) && request.body.length > 0)
+        request.headers['content-md5'] = await md5Of(request.body, clock)
+      return next(args)
+    },
+    { step: 'build', name: 'contentMd5' },
+  )
+}
+
+async function md5Of(bytes: Uint8Array, clock: Clock): Promise<string> {
+  const hash = createHash('md5')
+  for (let at = 0; at < bytes.length; at += MD5_STEP_BYTES) {
+    if (at > 0) await new Promise<void>((resolve) => clock.soon(resolve))
+    hash.update(bytes.subarray(at, at + MD5_STEP_BYTES))
+  }
+  return hash.digest('base64')
 }

@@ -7,7 +7,7 @@ import type { BackupPlace } from './place.ts'
 export const MIB = 1024 * 1024
 /** The longest delay of a timer. */
 const MAX_MS = 2 ** 31 - 1
-/** Limit of a call of a directory or of the application's own storage, which may make many requests. */
+/** Limit of a call of a directory or of a custom place, which may make many requests. */
 const CALL_MS = 900_000
 /** Additional time for each MiB of a write to such a place. */
 const WRITE_MS_PER_MIB = 30_000
@@ -15,7 +15,8 @@ const WRITE_MS_PER_MIB = 30_000
 /** `signal` aborts when the node closes, and ends all calls. */
 export type Lifetime = Pick<Context, 'clock' | 'signal'>
 
-export class Deadlines {
+/** Unlike `withDeadline`, aborts the work itself: at its time limit, and when the node closes. */
+export class PlaceTimeouts {
   readonly #lifetime: Lifetime
   readonly #place: string
   readonly #hint: string
@@ -56,7 +57,7 @@ export class Deadlines {
     source: AsyncIterable<Uint8Array>,
   ): AsyncGenerator<Uint8Array, void, undefined> {
     const { clock } = this.#lifetime
-    const late = `reading ${name} stalled: less than 1 MiB arrived within ${limitMs} ms`
+    const problem = `reading ${name} stalled: less than 1 MiB arrived within ${limitMs} ms`
     // A stream that is never iterated, because the node has closed, would end the process with its error.
     if (source instanceof Readable) source.on('error', () => undefined)
     const chunks = source[Symbol.asyncIterator]()
@@ -65,7 +66,7 @@ export class Deadlines {
       for (;;) {
         const fromMs = clock.monotonicMs()
         isPending = true
-        const { done, value } = await this.#race(limitMs - waitedMs, late, () => chunks.next())
+        const { done, value } = await this.#race(limitMs - waitedMs, problem, () => chunks.next())
         isPending = false
         if (done === true) return
         waitedMs += clock.monotonicMs() - fromMs
@@ -83,7 +84,7 @@ export class Deadlines {
 
   async #race<T>(
     limitMs: number,
-    late: string,
+    problem: string,
     work: (signal: AbortSignal) => Promise<T>,
     signal?: AbortSignal,
   ): Promise<T> {
@@ -96,7 +97,7 @@ export class Deadlines {
     const cancel = (): void => call.abort(signal?.reason)
     const timer = clock.after(Math.min(Math.max(limitMs, 0), MAX_MS), () => {
       const options = { outcome: 'not-applied', retryable: true } as const
-      call.abort(new ConcordError('STORAGE_FAILED', `${this.#place}: ${late}${this.#hint}`, options))
+      call.abort(new ConcordError('STORAGE_FAILED', `${this.#place}: ${problem}${this.#hint}`, options))
     })
     signal?.addEventListener('abort', cancel)
     this.#running.add(call)
@@ -111,22 +112,22 @@ export class Deadlines {
 }
 
 /** For places whose single requests are not visible: limits each call as a whole. */
-export function withDeadlines(place: BackupPlace, lifetime: Lifetime): BackupPlace {
-  const deadlines = new Deadlines(lifetime, place.name)
+export function withTimeouts(place: BackupPlace, lifetime: Lifetime): BackupPlace {
+  const timeouts = new PlaceTimeouts(lifetime, place.name)
   return {
     name: place.name,
-    list: () => deadlines.run('listing the files', CALL_MS, () => place.list()),
+    list: () => timeouts.run('listing the files', CALL_MS, () => place.list()),
     async *read(name, range) {
-      yield* deadlines.stream(name, CALL_MS, place.read(name, range))
+      yield* timeouts.stream(name, CALL_MS, place.read(name, range))
     },
     async write(name, file, signal) {
       const limitMs = CALL_MS + ((await stat(file)).size / MIB) * WRITE_MS_PER_MIB
-      await deadlines.run(`writing ${name}`, limitMs, (own) => place.write(name, file, own), signal)
+      await timeouts.run(`writing ${name}`, limitMs, (own) => place.write(name, file, own), signal)
     },
-    remove: (name) => deadlines.run(`deleting ${name}`, CALL_MS, () => place.remove(name)),
+    remove: (name) => timeouts.run(`deleting ${name}`, CALL_MS, () => place.remove(name)),
     ...(place.removeUnfinished !== undefined && {
       removeUnfinished: (name, signal) =>
-        deadlines.run(
+        timeouts.run(
           `deleting parts of ${name}`,
           CALL_MS,
           (own) => place.removeUnfinished!(name, own),

@@ -13,7 +13,7 @@ const ABANDONED_MS = 86_400_000
 /** Bound of the records while leftovers cannot be removed; further writes are not recorded. */
 const MAX_RECORDS = 100
 
-interface Begun {
+interface StartedWrite {
   readonly name: string
   readonly node: string
   /** In ms since 1970 UTC. */
@@ -45,9 +45,9 @@ export class WriteJournal {
     const forget = (): Promise<unknown> => space.delete(key).catch(() => undefined)
     this.#running.add(name)
     try {
-      const begun = { name, node: node.id, sinceMs: clock.wallMs() } satisfies Begun
+      const started = { name, node: node.id, sinceMs: clock.wallMs() } satisfies StartedWrite
       if (this.#records().length < MAX_RECORDS)
-        await space.put(key, begun, { ttl: TTL }).catch(() => undefined)
+        await space.put(key, started, { ttl: TTL }).catch(() => undefined)
       await this.#place.write(name, file, signal)
       await forget()
     } catch (error) {
@@ -59,14 +59,14 @@ export class WriteJournal {
     }
   }
 
-  #records(): { readonly key: string; readonly value: Begun }[] {
-    return [...this.#ctx.space.local.scan<Begun>({ prefix: PREFIX })]
+  #records(): { readonly key: string; readonly value: StartedWrite }[] {
+    return [...this.#ctx.space.local.scan<StartedWrite>({ prefix: PREFIX })]
   }
 
   async #removeLeftovers(signal: AbortSignal): Promise<void> {
     const { space, node, clock } = this.#ctx
     const records = this.#records()
-    const mayBeRunning = ({ name, node: writer, sinceMs }: Begun): boolean =>
+    const mayBeRunning = ({ name, node: writer, sinceMs }: StartedWrite): boolean =>
       writer === node.id ? this.#running.has(name) : clock.wallMs() - sinceMs < ABANDONED_MS
     for (const { key, value } of records) {
       if (records.some(({ value: other }) => other.name === value.name && mayBeRunning(other))) continue

@@ -79,7 +79,7 @@ describe('the life cycle of plugins', () => {
     assert.deepEqual(events, ['setup a', 'drain a', 'close a 2', 'close a 1'])
   })
 
-  test('a setup that fails closes all plugins that were set up, itself included, and the error names it', async () => {
+  test('a failed setup closes all plugins and names the culprit', async () => {
     const events: string[] = []
     const broken = plugin('broken', (ctx) => {
       ctx.onClose(() => void events.push('close broken'))

@@ -30,7 +30,7 @@ describe('the log', () => {
     assert.equal(line['msg'], 'this')
   })
 
-  test('never contains a value, a token or a secret, however deeply nested, in fields, bindings or errors', () => {
+  test('redacts values, tokens and secrets at any depth', () => {
     const { text, destination } = capture()
     const { log } = createLog({ node: 'n1', destination })
     log.info({ value: SECRET, key: 'k' }, 'a put')
@@ -72,7 +72,7 @@ describe('the log', () => {
     )
   })
 
-  test('writes lines of the node and its plugins to the logger that is passed to `open`, redacted, at the level of that logger', async () => {
+  test("writes redacted lines to the application's logger, at its level", async () => {
     const { text, destination } = capture()
     const acme = definePlugin({
       name: 'acme',

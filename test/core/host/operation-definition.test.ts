@@ -30,21 +30,25 @@ const left = { type: 'string', optional: true }
 
 describe('a definition is refused, and the error names the operation and the reason', () => {
   const wrong: readonly [string, Readonly<Record<string, object>>, RegExp][] = [
-    ['a name in capitals', { Hello: declared({}) }, /operations is "Hello"/],
-    ['a name of three words', { 'a.b.c': declared({}) }, /operations is "a\.b\.c"/],
-    ['no summary', { hello: declared({ summary: undefined }) }, /operations\.hello\.summary is missing/],
+    ['a name in capitals', { Hello: declared({}) }, /operations: found "Hello"/],
+    ['a name of three words', { 'a.b.c': declared({}) }, /operations: found "a\.b\.c"/],
+    [
+      'no summary',
+      { hello: declared({ summary: undefined }) },
+      /operations\.hello\.summary: found undefined/,
+    ],
     [
       'a misspelt member',
       { hello: declared({ acess: [] }) },
       /operations\.hello\.acess\. Did you mean "access"/,
     ],
-    ['no access', { hello: declared({ access: undefined }) }, /operations\.hello\.access is missing/],
+    ['no access', { hello: declared({ access: undefined }) }, /operations\.hello\.access: found undefined/],
     ['an unknown permission', { hello: declared({ access: [{ permission: 'x' }] }) }, /hello\.access/],
-    ['an unknown effect', { hello: declared({ effect: 'none' }) }, /hello\.effect is "none"/],
+    ['an unknown effect', { hello: declared({ effect: 'none' }) }, /hello\.effect: found "none"/],
     [
       'an unknown type',
       { hello: declared({ input: { a: { type: 'text' } } }) },
-      /hello\.input\.a\.type is "text"/,
+      /hello\.input\.a\.type: found "text"/,
     ],
     [
       'a list of lists',
@@ -59,34 +63,38 @@ describe('a definition is refused, and the error names the operation and the rea
     [
       'a field that every object has',
       { hello: declared({ input: { toString: text } }) },
-      /input is "toString"/,
+      /input: found "toString"/,
     ],
-    ["a verb of Concord's own", { status: declared({}) }, /status\.verb is "status"/],
+    ["a verb of Concord's own", { status: declared({}) }, /status\.verb: found "status"/],
     [
       'a verb below one of these',
       { hello: declared({ verb: { name: 'config hello' } }) },
-      /verb is "config hello"/,
+      /verb: found "config hello"/,
     ],
-    ['a flag that every verb has', { hello: declared({ input: { data: left } }) }, /hello\.input is "data"/],
+    [
+      'a flag that every verb has',
+      { hello: declared({ input: { data: left } }) },
+      /hello\.input: found "data"/,
+    ],
     [
       'an argument that is not a field',
       { hello: declared({ verb: { arguments: ['a'] } }) },
-      /verb\.arguments is "a"/,
+      /verb\.arguments: found "a"/,
     ],
     [
       'an argument after an optional one',
       { hello: declared({ input: { a: left, b: text }, verb: { arguments: ['a', 'b'] } }) },
-      /verb\.arguments is "b"/,
+      /verb\.arguments: found "b"/,
     ],
     [
       'a path with an unknown field',
       { hello: declared({ route: { path: '/a/:id' } }) },
-      /route\.path is "id"/,
+      /route\.path: found "id"/,
     ],
     [
       'a resumable operation that is not a stream',
       { hello: declared({ resumable: true }) },
-      /hello\.stream is missing; expected true/,
+      /hello\.stream: found undefined, expected true/,
     ],
     [
       'a resumable stream without a position',
@@ -97,12 +105,12 @@ describe('a definition is refused, and the error names the operation and the rea
           input: { heartbeatMs: { ...left, type: 'integer' } },
         }),
       },
-      /hello\.input\.after is missing; expected an optional integer/,
+      /hello\.input\.after: found undefined, expected an optional integer/,
     ],
     [
       'a list in a query',
       { hello: declared({ input: { a: { type: 'value' } }, route: { method: 'GET' } }) },
-      /route\.method is "GET".*field a/,
+      /route\.method: found "GET".*field a/,
     ],
   ]
   for (const [what, operations, message] of wrong) {

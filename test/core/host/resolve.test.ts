@@ -49,7 +49,7 @@ describe('a plugin from use', () => {
     assert.deepEqual(imported, ['lazy'])
   })
 
-  test('has its name from its package name, also with a scope, or from its package.json, or from its definition', async () => {
+  test('is named by its package, package.json or definition', async () => {
     publish('@acme/concord-plugin-lock', { exports }, { 'index.js': telling('lock') })
     publish('acme-tools', { exports, concord: { plugin: 'tools' } }, { 'index.js': telling('tools') })
     publish('acme-queue', { exports }, { 'index.js': telling('queue') })
@@ -95,7 +95,7 @@ describe('a plugin that cannot be loaded', () => {
       'CONFIG_INVALID',
       /a plugin is not called/,
     )
-    await fails(use({ name: 'acme', setup() {} }), 'PLUGIN_INVALID', /"acme": version is missing/)
+    await fails(use({ name: 'acme', setup() {} }), 'PLUGIN_INVALID', /"acme": version: found undefined/)
   })
 
   test('is not installed', async () => {
@@ -158,7 +158,11 @@ describe('a plugin that cannot be loaded', () => {
       'PLUGIN_INVALID',
       /defines the plugin "other".*"alias"/,
     )
-    await fails((await use('concord-plugin-wrong')).load(), 'PLUGIN_INVALID', /"wrong": version is missing/)
+    await fails(
+      (await use('concord-plugin-wrong')).load(),
+      'PLUGIN_INVALID',
+      /"wrong": version: found undefined/,
+    )
   })
 
   test('has a command that does not begin with its name', async () => {

@@ -38,7 +38,7 @@ const withChooser = { use: [chooser], plugins: { chooser: true } } as Config
 
 describe('input of a strict operation', () => {
   const lost: readonly (readonly [object, RegExp])[] = [
-    [{ name: undefined }, /^chosen: name: found undefined, expected a value, or no such member$/],
+    [{ name: undefined }, /^chosen: name: found undefined, expected a value, or no such field$/],
     [{ by: { owner: undefined } }, /^chosen: by\.owner: found undefined/],
     [{ by: { or: [{ a: 1 }, { b: undefined }] } }, /^chosen: by\.or\[1\]\.b: found undefined/],
     // oxlint-disable-next-line no-sparse-arrays

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { describe, test } from 'node:test'
-import { LateListener } from '../../../core/host/batched-listener.ts'
+import { BatchedListener } from '../../../core/host/batched-listener.ts'
 import { guarded } from '../../../core/hooks/taps.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
 
@@ -71,7 +71,7 @@ test('a late listener is reported when it takes long for all waiting events toge
     heard.push(event)
     nowMs += 10
   }
-  const late = new LateListener(guarded('acme', 'telemetry', fn, guard), { soon: () => {} })
+  const late = new BatchedListener(guarded('acme', 'telemetry', fn, guard), { soon: () => {} })
   for (const events of [[1, 2], [], [3], [4, 5, 6]]) late.listen(events, nowMs)
   late.catchUp()
   assert.deepEqual([heard, slow], [[1, 2, 3, 4, 5, 6], [60]])

@@ -15,12 +15,12 @@ const spaceOwner = definePlugin({
   setup: ({ space }): PluginSpace => space,
 })
 
-test('the first token sets the epoch, later ones keep it, and a change that removes permissions replaces it', async (t) => {
+test('the epoch changes with the first token and with lost permissions', async (t) => {
   const db = await memoryNode(t, { use: [spaceOwner], plugins: { 'space-owner': true } } as never)
   const space = db.plugin(spaceOwner)
   const epoch = () => space.getEntry(EPOCH)
   const add = (id: string) =>
-    change(space, async () => ({ writes: [put(TOKENS + id, id)], takesAway: false }))
+    change(space, async () => ({ writes: [put(TOKENS + id, id)], removesPermissions: false }))
   assert.equal(await epoch(), undefined)
   await change(space, async () => undefined)
   assert.equal(await epoch(), undefined, 'nothing was changed')
@@ -29,7 +29,7 @@ test('the first token sets the epoch, later ones keep it, and a change that remo
   assert.ok(first !== undefined, 'a call that the first token permits has an epoch to be compared with')
   await add('b')
   assert.deepEqual(await epoch(), first)
-  await change(space, async () => ({ writes: [remove(`${TOKENS}a`)], takesAway: true }))
+  await change(space, async () => ({ writes: [remove(`${TOKENS}a`)], removesPermissions: true }))
   const second = await epoch()
   assert.ok(second!.revision > first.revision)
   assert.notDeepEqual(second!.value, first.value)

@@ -486,7 +486,7 @@ describe('changes of rights', () => {
   })
 })
 
-test('a node that starts without the others does not report a token as unknown, because it may not know all', async () => {
+test('a node without a leader never calls a token unknown', async () => {
   const t = await testCluster({ seed: 11, config })
   try {
     const leader = await t.leader()

@@ -181,7 +181,7 @@ async function missSome(t: TestCluster, changes: () => Promise<void>, admin: str
   await t.until(async () => (await behind.db.status({ token: admin })).leader !== null)
 }
 
-test('a token has the permissions that were granted last, on every node, through restarts and snapshots', async () => {
+test('the latest grants survive restarts and snapshots', async () => {
   let installed = 0
   const listener = definePlugin({
     name: 'listener',

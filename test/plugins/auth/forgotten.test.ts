@@ -8,7 +8,7 @@ import { fileNode, temporary } from '../../support/node.ts'
 
 type Plugins = Config['plugins']
 
-test('a node without auth in its config refuses all calls once there are tokens, unless auth is off explicitly', async (t) => {
+test('a node that omits auth refuses calls once tokens exist', async (t) => {
   const dir = await temporary(t)
   const first = await fileNode(t, dir, { plugins: { auth: true } })
   const { token } = await first.plugin('auth').bootstrap()

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { memoryNode } from '../../support/node.ts'
 
-test('roles, and deletions of missing tokens, do not count as tokens: the error still says how to create the first one', async (t) => {
+test('roles and failed revocations keep the bootstrap hint', async (t) => {
   const db = await memoryNode(t, { plugins: { auth: true } })
   const auth = db.plugin('auth')
   const isStranger = { code: 'UNAUTHORIZED', message: /token create --bootstrap/ }

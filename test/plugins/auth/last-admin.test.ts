@@ -42,7 +42,7 @@ test('removing the last token that can create others is 409 on every route, and 
   assert.equal((await call('GET', '/tokens')).status, 403, 'nobody may any more')
 })
 
-test('a name instead of an id is 400 with the id in the message; deleting a missing token is not an error', async (t) => {
+test('a name as id is 400; revoking a missing token succeeds', async (t) => {
   const { auth, id, call } = await guarded(t)
   const named = await call('DELETE', '/tokens/bootstrap')
   assert.deepEqual([named.status, named.body.error.code], [400, 'INVALID_ARGUMENT'])

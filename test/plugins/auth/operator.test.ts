@@ -46,7 +46,7 @@ describe('a change of the cluster', () => {
     assert.ok(refused > 0, 'some were on their way')
   })
 
-  test('is made if its token still has the permission, also when another token has lost its own meanwhile', async () => {
+  test('is applied although another token lost its permission', async () => {
     const t = await testCluster({ seed: 12, config })
     try {
       const leader = await t.leader()

@@ -9,32 +9,38 @@ test('wrong input of the service is refused with the field and what was meant', 
   const any = (value: unknown) => value as never
   const cases: readonly (readonly [call: () => Promise<unknown>, message: string])[] = [
     [() => auth.createToken(any('app')), 'token: found "app", expected an object. Write { name: "app" }'],
-    [() => auth.createToken(any(undefined)), 'token: expected an object of name, roles, grants, ttl'],
+    [
+      () => auth.createToken(any(undefined)),
+      'token: found undefined, expected an object of name, roles, grants, ttl',
+    ],
     [
       () => auth.createToken(any({ name: 'a', expiresIn: 60 })),
-      'token.expiresIn: unknown, expected only name, roles, grants, ttl. Did you mean "ttl", in seconds?',
+      'token: found "expiresIn", expected only name, roles, grants, ttl. Did you mean "ttl", in seconds?',
     ],
     [
       () => auth.createToken(any({ name: 'a', permissions: ['read'] })),
-      'token.permissions: unknown, expected only name, roles, grants, ttl',
+      'token: found "permissions", expected only name, roles, grants, ttl',
     ],
     [
       () => auth.createToken(any({ name: 'a', roles: 'admin' })),
       'roles: found "admin", expected an array. Write ["admin"]',
     ],
-    [() => auth.createToken(any({ name: 'a', roles: [1] })), 'roles: expected an array of names of roles'],
+    [
+      () => auth.createToken(any({ name: 'a', roles: [1] })),
+      'roles: found an array, expected only names of roles in an array',
+    ],
     [
       () => auth.rotateToken(id, any({ overlapp: 60 })),
-      'options.overlapp: unknown, expected only overlap. Did you mean "overlap"?',
+      'options: found "overlapp", expected only overlap. Did you mean "overlap"?',
     ],
-    [() => auth.rotateToken(id, any(60)), 'options: expected an object of overlap'],
+    [() => auth.rotateToken(id, any(60)), 'options: found 60, expected an object of overlap'],
     [
       () => auth.revokeToken(id, any({ forced: true })),
-      'options.forced: unknown, expected only force. Did you mean "force"?',
+      'options: found "forced", expected only force. Did you mean "force"?',
     ],
-    [() => auth.setGrants(id, [], any(true)), 'options: expected an object of force'],
-    [() => auth.revokeRole(id, 'viewer', any(true)), 'options: expected an object of force'],
-    [() => auth.deleteRole('x', any(true)), 'options: expected an object of force'],
+    [() => auth.setGrants(id, [], any(true)), 'options: found true, expected an object of force'],
+    [() => auth.revokeRole(id, 'viewer', any(true)), 'options: found true, expected an object of force'],
+    [() => auth.deleteRole('x', any(true)), 'options: found true, expected an object of force'],
   ]
   for (const [call, message] of cases) await assert.rejects(call, { code: 'INVALID_ARGUMENT', message })
   assert.deepEqual(

@@ -197,7 +197,7 @@ suite('a backup', () => {
     await assert.rejects(opened(t, join(dir, 'four'), { keyFile }), { code: 'CONFIG_INVALID' })
   })
 
-  test('can be read with the same key in a file with other whitespace around it, also one of an earlier version', async (t) => {
+  test('is readable whatever whitespace surrounds the key', async (t) => {
     const dir = await temporary(t)
     const places = join(dir, 'backups')
     const files = [KEY, ` ${KEY}\r\n\r\n`, `\n ${KEY} \n`]

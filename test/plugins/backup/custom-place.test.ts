@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { suite, test, type TestContext } from 'node:test'
 
-import { withDeadlines } from '../../../plugins/backup/targets/timeouts.ts'
+import { withTimeouts } from '../../../plugins/backup/targets/timeouts.ts'
 import type { BackupPlace } from '../../../plugins/backup/targets/place.ts'
 import { pino } from 'pino'
 import { type Concord, open } from '../../../runtime/index.ts'
@@ -136,7 +136,7 @@ suite('an own storage for backups', () => {
     const never = (): Promise<never> => new Promise(() => undefined)
     const read = () => ({ [Symbol.asyncIterator]: () => ({ next: never, return: never }) })
     const { signal } = new AbortController()
-    const place = withDeadlines(
+    const place = withTimeouts(
       { name: 'stuck', list: never, read, write: never, remove: never },
       { clock, signal },
     )
@@ -154,7 +154,7 @@ suite('an own storage for backups', () => {
   test('whose stream fails after the node has closed does not end the process', async (t) => {
     const stream = createReadStream(join(await temporary(t), 'missing'))
     const lifetime = { clock: new ManualClock(), signal: AbortSignal.abort(new Error('closed')) }
-    const place = withDeadlines({ ...memoryPlace(), read: () => stream }, lifetime)
+    const place = withTimeouts({ ...memoryPlace(), read: () => stream }, lifetime)
     await assert.rejects(buffer(place.read('missing')), /closed/)
     await until('the stream is closed', () => stream.closed)
   })

@@ -106,7 +106,7 @@ suite('backups under writes and kills', () => {
         const { revision: to } = await maker!.db.put('bound', round)
         if (!(made instanceof Error)) bounds.set(made.name, [from, to])
         if (victim !== maker) continue
-        // Its turn expires after a while.
+        // Its lock expires after a while.
         work.state = 'pause'
         await cluster.advance(31_000)
         work.state = 'go on'

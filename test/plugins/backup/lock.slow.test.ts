@@ -5,7 +5,7 @@ import { dirname } from 'node:path'
 import { suite, test } from 'node:test'
 import { setImmediate as turn } from 'node:timers/promises'
 
-import { inTurn } from '../../../plugins/backup/lock.ts'
+import { withBackupLock } from '../../../plugins/backup/lock.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { ManualClock } from '../../core/host/host-fixture.ts'
 import { memoryPlace } from './memory-place.ts'
@@ -13,7 +13,7 @@ import { ownTemporary } from './own-temporary.ts'
 
 ownTemporary()
 
-suite('the turn for backups', () => {
+suite('the backup lock', () => {
   test('a second backup is refused during the first one, with the name of its node', async (t) => {
     const place = memoryPlace()
     const cluster = await testCluster({ nodes: 3, config: { plugins: { backup: { place: () => place } } } })
@@ -27,7 +27,7 @@ suite('the turn for backups', () => {
     const [one, two] = cluster.nodes
     const first = one!.db.backup.create()
     await cluster.settle(begun.promise)
-    // Longer than the turn lasts by itself: its holder renews it.
+    // Longer than the lock lasts by itself: its holder renews it.
     await cluster.advance(120_000)
     await assert.rejects(two!.db.backup.create(), { code: 'CONFLICT', message: /in progress on n1/ })
     end.resolve()
@@ -73,7 +73,7 @@ suite('the turn for backups', () => {
     assert.equal(place.files.size, 1, 'once')
   })
 
-  test('a turn that ends while it is being renewed is free at once, and is not renewed again', async () => {
+  test('a lock released during its renewal is free at once', async () => {
     const clock = new ManualClock()
     const renewed = Promise.withResolvers<void>()
     const operations: string[] = []
@@ -94,7 +94,7 @@ suite('the turn for backups', () => {
       return result
     }
     const context = { space: { txn }, node: { id: 'n1' }, clock } as never
-    const ended = inTurn(context, new AbortController().signal, async () => clock.advance(10_000))
+    const ended = withBackupLock(context, new AbortController().signal, async () => clock.advance(10_000))
     await turn()
     renewed.resolve()
     await ended

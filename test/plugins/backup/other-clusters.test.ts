@@ -84,11 +84,11 @@ suite('a backup', () => {
       throw new Error('the place is full')
     }
     await assert.rejects(db.backup.create(), /the place is full/)
-    await cluster.settle(db.plugin('backup').unreported.tidy())
+    await cluster.settle(db.plugin('backup').unreported.applyRetention())
     assert.equal(place.files.size, 2)
     place.before = () => undefined
     const good = await db.backup.create()
-    await cluster.settle(db.plugin('backup').unreported.tidy())
+    await cluster.settle(db.plugin('backup').unreported.applyRetention())
     assert.deepEqual([...place.files.keys()], [good.name])
     assert.equal(made.length, 2)
   })

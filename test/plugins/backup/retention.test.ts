@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, suite, test } from 'node:test'
 
-import { type Aged, expendable } from '../../../plugins/backup/retention.ts'
+import { type DatedBackup, expendable } from '../../../plugins/backup/retention.ts'
 import { type Concord, open } from '../../../runtime/index.ts'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
@@ -16,7 +16,7 @@ const DAY = 86_400_000
 const NOW = Date.UTC(2026, 5, 30)
 
 /** Backups of the last days, named by their age in days; the first one is the newest. */
-const daily = (days: number): Aged[] =>
+const daily = (days: number): DatedBackup[] =>
   Array.from({ length: days }, (_, age) => ({
     ...{ name: String(age), createdMs: NOW - age * DAY },
     revision: 1000 - age,
@@ -32,7 +32,7 @@ suite('retention', () => {
     assert.deepEqual(expendable(daily(5), {}, NOW), [])
   })
 
-  test('keeps the newest backup also while there is one from the future, made by a wall clock that was wrong', () => {
+  test('keeps the newest backup despite one dated in the future', () => {
     const [today, ...earlier] = daily(5)
     const future = { name: 'future', createdMs: NOW + 365 * DAY, revision: 999.5 }
     assert.deepEqual(expendable([today!, future, ...earlier], { keepCount: 1 }, NOW), ['1', '2', '3', '4'])

@@ -73,7 +73,7 @@ function nodesAt(
   const log = { warn() {}, error() {} }
   const ctx = { clock, space, log, signal, node: { id: 'n' } } as unknown as Context
   const backups = {
-    async make() {
+    async createLocked() {
       const now = new Date(clock.wallMs()).toISOString().slice(0, 16)
       if (failed.length < failures) {
         failed.push(now)
@@ -82,7 +82,7 @@ function nodesAt(
       made.push(now)
       if (runMs > 0) await new Promise<void>((resolve) => void clock.after(runMs, resolve))
     },
-    async tidy() {},
+    async applyRetention() {},
   } as unknown as Backups
   const config = { schedule, timeZone } as BackupConfig
   const all = Array.from({ length: nodes }, () => new Schedule(ctx, backups, config))

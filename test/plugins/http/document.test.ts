@@ -157,7 +157,7 @@ describe('a plugin that offers routes', () => {
     const started = api(t, {}, { use: [open], plugins: { 'open-door': true } } as never)
     await assert.rejects(started, {
       code: 'PLUGIN_INVALID',
-      message: /route GET \/x: permission is undefined; expected/,
+      message: /route GET \/x: permission: found undefined, expected/,
     })
   })
 
@@ -173,7 +173,7 @@ describe('a plugin that offers routes', () => {
     const started = api(t, {}, { use: [shop], plugins: { shop: true } } as never)
     await assert.rejects(started, {
       code: 'PLUGIN_INVALID',
-      message: /route GET \/shop: operation is "shop.list"; expected the name of one of its operations/,
+      message: /route GET \/shop: operation: found "shop.list", expected the name of one of its operations/,
     })
   })
 

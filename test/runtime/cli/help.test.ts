@@ -9,7 +9,7 @@ import { again as againOf } from '../../../runtime/cli/cli.ts'
 import { sentenceOf } from '../../../runtime/cli/failure.ts'
 import { createProgram } from '../../../runtime/cli/program.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { CORE_FLAGS, CORE_VERBS } from '../../../core/host/operations/verbs.ts'
+import { CORE_FLAGS, CORE_VERBS } from '../../../core/host/definition-checks.ts'
 
 interface Verb {
   readonly name: string

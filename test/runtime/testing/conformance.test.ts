@@ -140,7 +140,7 @@ const broken: readonly Broken[] = [
   {
     what: 'has an invalid definition',
     plugin: () => ({ name: 'broken', version: 'one', apiVersion: 1, setup: nothing }) as never,
-    expected: [['definition', /version is "one"/]],
+    expected: [['definition', /version: found "one"/]],
   },
   {
     what: 'has options without descriptions that allow anything, and a password that is printed',
@@ -211,7 +211,7 @@ const broken: readonly Broken[] = [
       withSetup((ctx) =>
         ctx.routes.add({ method: 'GET', path: '/broken', summary: 'x', tag: 'x', responses: {} } as never),
       ),
-    expected: [['routes', /permission is undefined/]],
+    expected: [['routes', /permission: found undefined/]],
   },
   {
     what: 'offers a route whose schemas do not match its path',
