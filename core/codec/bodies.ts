@@ -1,8 +1,8 @@
 /** Values as compressors see them: encodings without the envelope, and values from compressed encodings. */
 import { Writer } from './bytes.ts'
 import { type Compression, packCompressed, valueBody } from './compressed.ts'
-import { openStored } from './decode.ts'
-import { encodeValue } from './encode.ts'
+import { openStored } from './decode-value.ts'
+import { encodeValue } from './encode-value.ts'
 
 /**
  * The encoding of a value that a compressor gets, in a buffer of its own.

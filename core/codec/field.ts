@@ -7,7 +7,7 @@
  */
 import { MalformedError, Reader } from './bytes.ts'
 import { decompress } from './compressed.ts'
-import { openField as open } from './decode.ts'
+import { openField as open } from './decode-value.ts'
 import {
   MAX_DEPTH,
   PACKED,

@@ -7,7 +7,7 @@
  */
 export { checkKey, compareKeys } from './keys.ts'
 export { codeUnitAt } from './code-units.ts'
-export { encodeRecord, encodeValue } from './encode.ts'
+export { encodeRecord, encodeValue } from './encode-value.ts'
 export {
   Encoded,
   Packed,
@@ -25,7 +25,7 @@ export {
 export { WORDS_LIMIT_BYTES, hashKey, hashLong, hashWords } from './hash.ts'
 export { encodeBody, openCompressed } from './bodies.ts'
 export { type Compression, isCompressible, isCompression, packCompressed, valueBody } from './compressed.ts'
-export { decodeRecord, decodeValue, openEncoded, openStored, unpacked } from './decode.ts'
+export { decodeRecord, decodeValue, openEncoded, openStored, unpacked } from './decode-value.ts'
 export { findField, haveSameField, openField } from './field.ts'
 export { deepEqualValues } from './equal.ts'
 export { isBytes } from './kinds.ts'
