@@ -1,15 +1,13 @@
 /** The operations of `db.backup`, on every interface. All of them need the permission `admin`. */
 import { isUint8Array } from 'node:util/types'
 import { ConcordError, type OperationCall, operation } from '../../core/plugin.ts'
-import { cleanupText, listText, verifyText } from './cli/text.ts'
-import type { BackupReport } from './methods.ts'
+import { cleanupText } from './cli/text.ts'
 import type { BackupService } from './service.ts'
 
 type Call = OperationCall<BackupService>
 
 const admin = [{ permission: 'admin' }] as const
 const tag = 'Backups'
-const EXIT_CORRUPTED = 9
 /** The duration grows with the number of keys and of backups, so the limit is a day. */
 const timeoutMs = 86_400_000
 const name = { type: 'string', minLength: 1, description: 'name of a backup, as in the list' } as const
@@ -56,7 +54,7 @@ export const operations = {
     timeoutMs,
     access: admin,
     effect: 'read',
-    verb: { text: listText },
+    verb: false, // see cli/commands.ts
     route: { path: '/backups', tag },
     run: ({ service }: Call) => service.list(),
   }),
@@ -67,11 +65,7 @@ export const operations = {
     access: admin,
     effect: 'read',
     target: ['name'],
-    verb: {
-      summary: `read a whole backup, and check it; exits with ${EXIT_CORRUPTED} if it is damaged`,
-      text: verifyText,
-      exitCode: (report) => ((report as BackupReport).isValid ? 0 : EXIT_CORRUPTED),
-    },
+    verb: false, // see cli/commands.ts
     route: { path: '/backups/:name/verify', tag },
     run: ({ service }: Call, given) => service.verify(given.name),
   }),

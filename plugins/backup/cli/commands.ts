@@ -1,14 +1,17 @@
 /**
- * `concord backup create | restore`: commands of their own, because they stream their progress, which an operation
- * cannot. Verbs that use files of the user are in file-commands.ts; the others are derived from their operations.
+ * The verbs of backup that are not derived from their operations. `create` and `restore` stream their progress, which an
+ * operation cannot. `list` and `verify` exit with 8 after a timeout, where a derived read exits with 7. Verbs that use
+ * files of the user are in file-commands.ts.
  */
 import { type CommandOption, ConcordError, type PluginCommand } from '../../../core/plugin.ts'
 import { fileCommands } from './file-commands.ts'
-import type { BackupInfo } from '../methods.ts'
+import type { BackupInfo, BackupReport } from '../methods.ts'
 import { restoreInput } from '../operations.ts'
 import { progress, withProgress } from './progress.ts'
 import type { BackupService } from '../service.ts'
-import { restoreText, sizeText } from './text.ts'
+import { listText, restoreText, sizeText, verifyText } from './text.ts'
+
+const EXIT_CORRUPTED = 9
 
 const flag = (summary: string): CommandOption => ({ type: 'boolean', summary })
 
@@ -25,6 +28,20 @@ export const commands: readonly PluginCommand<BackupService>[] = [
     progress,
     text: ({ name, sizeBytes, keys }: BackupInfo) =>
       `✓ Backup created successfully!\n  Name: ${name}\n  Entries: ${keys}\n  Size: ${sizeText(sizeBytes)}`,
+  },
+  {
+    name: 'backup list',
+    summary: 'list the backups, the newest first',
+    run: ({ service }) => service.list(),
+    text: listText,
+  },
+  {
+    name: 'backup verify',
+    summary: `read a whole backup, and check it; exits with ${EXIT_CORRUPTED} if it is damaged`,
+    arguments: [{ name: 'name', summary: restoreInput.name.description }],
+    run: ({ service, arguments: given }) => service.verify(given['name'] as string),
+    text: verifyText,
+    exitCode: (report) => ((report as BackupReport).isValid ? 0 : EXIT_CORRUPTED),
   },
   {
     name: 'backup restore',
