@@ -73,21 +73,18 @@ export const SAME_EVERYWHERE: readonly string[] = [
   'system/rights',
 ]
 
-/** Whether a file runs with `--platform`, where its folder says the opposite. */
+/** Whether a file runs with `--platform`, where its folder says the opposite. Slow files run there only if listed. */
 const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   // Worker threads, the exit of a process that has one, and the event loop's histogram.
   'test/plugins/audit-log/thread.test.ts': true,
   'test/plugins/audit-log/write-failures.slow.test.ts': true,
   'test/plugins/prometheus/event-loop.test.ts': true,
-  // Concord's own limits and rules, on paths that the quick files of the folder also take.
-  'test/system/contract/limits.slow.test.ts': false,
-  'test/plugins/http/leader-redirect.slow.test.ts': false,
-  'test/core/store/large-reads.slow.test.ts': false,
-  // The compiler, and models of disks and networks.
-  'test/runtime/config/types.slow.test.ts': false,
-  'test/runtime/storage/crash.slow.test.ts': false,
-  'test/runtime/storage/damage.slow.test.ts': false,
-  'test/runtime/testing/rightly-behind.slow.test.ts': false,
+  // SQLite's lock, the HTTP parser, and what keeps a process alive.
+  'test/runtime/storage/lock.slow.test.ts': true,
+  'test/plugins/http/unread-bodies.slow.test.ts': true,
+  'test/runtime/client/lifetime.slow.test.ts': true,
+  // Reads the source.
+  'test/architecture.test.ts': false,
 }
 
 /** All files that are named above. */
@@ -112,7 +109,11 @@ export function testProcesses(root: string, selection: Selection): TestProcess[]
     const file = found.replaceAll(sep, '/')
     const folder = file.split('/').slice(1, 3).join('/')
     const slow = file.endsWith('.slow.test.ts')
-    const runsIn = { quick: !slow, slow, platform: ON_PLATFORM[file] ?? !SAME_EVERYWHERE.includes(folder) }
+    const runsIn = {
+      quick: !slow,
+      slow,
+      platform: ON_PLATFORM[file] ?? (!slow && !SAME_EVERYWHERE.includes(folder)),
+    }
     if (OWN_SCRIPT.includes(folder) || !runsIn[selection]) continue
     const name = TOGETHER.includes(folder) && !slow && !ALONE.includes(file) ? `test/${folder}/` : file
     processes.set(name, [...(processes.get(name) ?? []), file])
