@@ -40,6 +40,7 @@ export const TOGETHER: readonly string[] = [
 
 /** Files of those folders that change or inspect their whole process. */
 const ALONE: readonly string[] = [
+  'test/core/host/resolve.test.ts',
   'test/plugins/audit-log/cluster.test.ts',
   'test/plugins/audit-log/thread.test.ts',
   'test/plugins/query/without-re2js.test.ts',
