@@ -11,6 +11,7 @@ import { writeMessage } from '../../runtime/transport/message-codec.ts'
 import { Reader } from '../../core/codec/bytes.ts'
 import type { Security } from '../../runtime/transport/security.ts'
 import { seeded } from '../codec/fuzz.ts'
+import { ManualClock } from '../support/clock.ts'
 import { until } from '../support/until.ts'
 import {
   bytes,
@@ -61,12 +62,15 @@ for (const [name, security] of [
   })
 
   test(`P05: random bytes close only the connection on which they arrive (${name})`, async (t) => {
-    const [a, b] = [await startNode(t, 'a', security), await startNode(t, 'b', security)]
+    const clock = new ManualClock()
+    const a = await startNode(t, 'a', security)
+    const b = await startNode(t, 'b', { ...security, clock, handshakeMs: 200 })
     introduce(a, b)
     await connected(a, b)
     const sockets = await Promise.all(Array.from({ length: 50 }, () => rawSocket(t, b.address)))
     for (const socket of sockets) socket.write(randomBytes(300))
-    await until('all are closed', () => sockets.every(({ closed }) => closed))
+    // Some look like the beginning of a longer TLS record, and end with the time for the handshake.
+    await clock.advanceUntil('all are closed', () => sockets.every(({ closed }) => closed), 50)
     await a.transport.call(b.id, bytes('x'), inTime())
     assert.equal(a.transport.stats().peers[0]!.reconnects, 0)
     assert.deepEqual(b.messages, [])
