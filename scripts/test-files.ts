@@ -53,17 +53,21 @@ const ALONE: readonly string[] = [
 export const SAME_EVERYWHERE: readonly string[] = [
   'core/base',
   'core/changes',
+  'core/host',
   'core/machine',
   'core/node',
   'core/raft',
+  'core/store',
   'plugins/audit-log',
   'plugins/auth',
   'plugins/backup',
   'plugins/event-stream',
+  'plugins/otel',
   'plugins/prometheus',
   'plugins/query',
   'runtime/cli',
   'runtime/dev',
+  'runtime/testing',
   'sim/node',
   'sim/raft',
   'support/watches',
@@ -84,6 +88,9 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   'test/runtime/storage/lock.slow.test.ts': true,
   'test/plugins/http/unread-bodies.slow.test.ts': true,
   'test/runtime/client/lifetime.slow.test.ts': true,
+  // The timers of Node.js, and the context of traces.
+  'test/core/store/fake-timers.test.ts': true,
+  'test/plugins/otel/application.test.ts': true,
   // Reads the source.
   'test/architecture.test.ts': false,
 }
