@@ -125,14 +125,18 @@ function checkCallOptions(plugin: string, names: unknown): void {
 function checkSlice(plugin: string, slice: unknown): void {
   if (slice === undefined) return
   if (!isPlainObject(slice)) throw invalid(plugin, 'slice', slice, '{ version, apply }')
-  checkFields(plugin, 'slice.', slice, ['version', 'apply', 'prefix', 'change'])
-  const { version, apply, prefix, change } = slice
+  checkFields(plugin, 'slice.', slice, ['version', 'apply', 'prefix', 'change', 'check'])
+  const { version, apply, prefix, change, check } = slice
   if (!Number.isSafeInteger(version) || (version as number) < 1) {
     throw invalid(plugin, 'slice.version', version, 'a whole number from 1')
   }
   if (typeof apply !== 'function') throw invalid(plugin, 'slice.apply', apply, 'a function')
   if (change !== undefined && typeof change !== 'function')
     throw invalid(plugin, 'slice.change', change, 'a function')
+  if (check !== undefined && typeof check !== 'function')
+    throw invalid(plugin, 'slice.check', check, 'a function')
+  if (check !== undefined && change === undefined)
+    throw invalid(plugin, 'slice.check', check, 'no `check` in a slice without `change`')
   if (prefix === undefined) return
   if (typeof prefix !== 'string') throw invalid(plugin, 'slice.prefix', prefix, 'a prefix of keys')
   if (change === undefined)

@@ -281,7 +281,9 @@ export function slicesOf(
     if (slice === undefined) return []
     const { version, prefix } = slice
     const change = slice.change?.bind(slice)
-    return [{ name, version, apply: slice.apply.bind(slice), ...(change && { prefix, change }) }]
+    const check = slice.check?.bind(slice)
+    const observer = change && { prefix, change, ...(check && { check }) }
+    return [{ name, version, apply: slice.apply.bind(slice), ...observer }]
   })
 }
 

@@ -28,6 +28,8 @@ export interface Observer {
   readonly prefix: string
   /** Returns the refusal of the change, or undefined. `settle` keeps the writes of the slice, `forget` discards them. */
   foresee(run: Run, change: PredictedChange): Refused | undefined
+  /** The same, once all changes of the command have been foreseen. */
+  check(run: Run, change: PredictedChange): Refused | undefined
   settle(run: Run): void
   forget(): void
   /** A key expires, which cannot be refused. */
@@ -175,14 +177,26 @@ function objection(
   observers: readonly Observer[],
   changes: readonly PredictedChange[],
 ): Refused | undefined {
+  const refused =
+    firstRefusal(run, observers, changes, 'foresee') ?? firstRefusal(run, observers, changes, 'check')
+  for (const observer of observers) {
+    if (refused === undefined) observer.settle(run)
+    else observer.forget()
+  }
+  return refused
+}
+
+function firstRefusal(
+  run: Run,
+  observers: readonly Observer[],
+  changes: readonly PredictedChange[],
+  method: 'foresee' | 'check',
+): Refused | undefined {
   for (const change of changes) {
     for (const observer of observers) {
-      const refused = observer.foresee(run, change)
-      if (refused === undefined) continue
-      for (const one of observers) one.forget()
-      return refused
+      const refused = observer[method](run, change)
+      if (refused !== undefined) return refused
     }
   }
-  for (const one of observers) one.settle(run)
   return undefined
 }

@@ -13,7 +13,19 @@ export interface SliceSpace {
   /** In key order. */
   scan<T = unknown>(options?: ScanOptions): Iterable<{ readonly key: Key; readonly value: T }>
   /** The users' keys as they were before the current command, read-only. */
-  readonly users: Pick<SliceSpace, 'get' | 'scan'>
+  readonly users: {
+    get<T = unknown>(key: Key): T | undefined
+    scan<T = unknown>(options?: UsersScanOptions): Iterable<{ readonly key: Key; readonly value: T }>
+  }
+}
+
+/** The users' keys that a scan of a slice returns. */
+export interface UsersScanOptions extends ScanOptions {
+  /**
+   * Also keys whose TTL has ended, but that have not been removed yet. Set it to initialize what `change` maintains:
+   * `change` will still get their `expire`. Default false.
+   */
+  readonly overdue?: boolean | undefined
 }
 
 /** A change of a user's key that is about to be applied. Values are copies, made on access. */
@@ -159,4 +171,10 @@ export interface Slice<Command, Result> {
    * code decide without it.
    */
   change?(space: Omit<SliceSpace, 'scan'>, change: SliceChange, meta: ApplyMeta): string | undefined
+  /**
+   * For rules about the result of a whole batch or transaction. Called for each change of a command, except expiries, after
+   * `change` has accepted all of them: `space` has what `change` wrote for the last one. Returns and fails like `change`,
+   * which the slice must have.
+   */
+  check?(space: Pick<SliceSpace, 'get' | 'users'>, change: SliceChange, meta: ApplyMeta): string | undefined
 }

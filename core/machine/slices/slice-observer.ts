@@ -26,6 +26,8 @@ export function observeChanges(machine: Machine): void {
   setRules(machine, { observers })
 }
 
+type Method = 'change' | 'check'
+
 class SliceObserver implements Observer {
   readonly #slice: Slice
   readonly #active: ActiveSlice
@@ -45,16 +47,25 @@ class SliceObserver implements Observer {
     return this.#slice.name
   }
 
-  foresee(run: Run, { type, key, previous, next }: PredictedChange): Refused | undefined {
+  foresee(run: Run, change: PredictedChange): Refused | undefined {
+    return this.#refusal(run, 'change', change)
+  }
+
+  check(run: Run, change: PredictedChange): Refused | undefined {
+    return this.#slice.check === undefined ? undefined : this.#refusal(run, 'check', change)
+  }
+
+  #refusal(run: Run, method: Method, { type, key, previous, next }: PredictedChange): Refused | undefined {
     if (!key.startsWith(this.prefix)) return undefined
-    const why = this.#show(run, new Seen(type, key, previous, next))
+    const why = this.#show(run, method, new Seen(type, key, previous, next))
     if (why instanceof Failed) return why.refusal
     return why === undefined ? undefined : refusal('RULE_BROKEN', { why, key })
   }
 
   expiring(run: Run, key: string, previous: Encoded, revision: number): void {
     if (!key.startsWith(this.prefix)) return
-    if (this.#show(run, new Seen('expire', key, previous, undefined)) instanceof Failed) this.forget()
+    if (this.#show(run, 'change', new Seen('expire', key, previous, undefined)) instanceof Failed)
+      this.forget()
     else this.#write(run, revision)
   }
 
@@ -66,10 +77,10 @@ class SliceObserver implements Observer {
     this.#written.clear()
   }
 
-  #show(run: Run, change: SeenChange): string | Failed | undefined {
+  #show(run: Run, method: Method, change: SeenChange): string | Failed | undefined {
     const step = change.type === 'expire' ? 'expire' : 'change'
     return runSliceCode(run, this.plugin, step, change.key, (sliceRun) => {
-      const why: unknown = this.#slice.change!(this.#derivedSpace(run, sliceRun), change, this.#meta(run))
+      const why: unknown = this.#slice[method]!(this.#derivedSpace(run, sliceRun), change, this.#meta(run))
       if (why === undefined || typeof why === 'string') return why
       if (isThenable(why)) why.then(undefined, () => {})
       throw new InvalidResult(

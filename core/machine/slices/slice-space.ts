@@ -23,7 +23,14 @@ export interface SliceSpace {
 }
 
 /** As they were before the current command. */
-export type UsersKeys = Pick<SliceSpace, 'get' | 'scan'>
+export interface UsersKeys extends Pick<SliceSpace, 'get'> {
+  scan<T = unknown>(options?: UsersScanOptions): Iterable<{ readonly key: string; readonly value: T }>
+}
+
+interface UsersScanOptions extends ScanOptions {
+  /** Includes keys that are due: observers have yet to see their expiry. */
+  readonly overdue?: boolean | undefined
+}
 
 /**
  * The space as the slice sees it. Keys that are due appear absent; they are removed when the slice puts or deletes
@@ -63,7 +70,8 @@ export function sliceSpace(run: Run, space: Keyspace, sliceRun: SliceRun, undo: 
 
 export const usersKeys = ({ users, clusterTime }: Machine, sliceRun: SliceRun): UsersKeys => ({
   get: <T>(key: string) => valueIn(users, clusterTime, sliceRun, key) as T | undefined,
-  scan: <T>(options?: ScanOptions) => scanValues<T>(users, clusterTime, sliceRun, options),
+  scan: <T>(options?: UsersScanOptions) =>
+    scanValues<T>(users, options?.overdue === true ? -Infinity : clusterTime, sliceRun, options),
 })
 
 /** Undefined when the key is absent or due. */

@@ -52,6 +52,8 @@ export interface Slice {
   readonly prefix?: string | undefined
   /** Sees each change of a user's key before it is made. Returns why the whole command is refused, or undefined. */
   change?(space: DerivedSpace, change: SeenChange, meta: SliceMeta): unknown
+  /** Sees each change of a command again, after `change` has accepted all of them. Returns the same as `change`. */
+  check?(space: DerivedSpace, change: SeenChange, meta: SliceMeta): unknown
 }
 
 /** The slice's own keys while it observes a change. Its writes are discarded when the command is refused. */

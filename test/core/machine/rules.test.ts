@@ -162,3 +162,31 @@ test('an error of a slice that observes changes names the plugin and the key', (
     assert.ok(String(details['why']).startsWith(`plugin "amy": change of the key "k" ${why}`))
   }
 })
+
+test('check sees what change wrote for the whole command, and its refusal discards that', () => {
+  const log = begun({
+    ...counter('amy'),
+    prefix: 'a/',
+    check: (space) => (space.get<number>('changes')! % 2 === 0 ? undefined : 'only in pairs'),
+  })
+  const putAll = (...keys: string[]) => log.one(c.batch(keys.map((key) => ({ op: 'put', key, value: 1 }))))
+  putAll('a/1', 'a/2')
+  const refused = { refused: 'RULE_BROKEN', details: { why: 'only in pairs', key: 'a/3' } }
+  assert.deepEqual(putAll('b', 'a/3'), refused)
+  putAll('a/4', 'a/5')
+  assert.deepEqual(Object.keys(contents(log.machine)), ['a/1', 'a/2', 'a/4', 'a/5'])
+  assert.equal(answerOf(log.one(c.slice(16, 1, {}))), 4)
+})
+
+test("a scan of the users' keys with overdue includes those whose expiry is still to come", () => {
+  const log = begun({
+    name: 'amy',
+    version: 1,
+    apply: ({ users }, overdue: boolean) => Array.from(users.scan({ overdue }), ({ key }) => key),
+  })
+  log.one(c.put('a', 1, { ttlMs: 10 }))
+  log.one(c.put('b', 1))
+  log.clusterTime += 10
+  assert.deepEqual(answerOf(log.one(c.slice(16, 1, false))), ['b'])
+  assert.deepEqual(answerOf(log.one(c.slice(16, 1, true))), ['a', 'b'])
+})
