@@ -2,6 +2,7 @@
  * One run of the command: its global flags, its input and its output. Data goes to stdout, everything else to
  * stderr. Flags win over environment variables, variables over the config.
  */
+import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 import { didYouMean, inShell, secondsIn } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { pemText } from '../../core/base/text.ts'
@@ -10,7 +11,7 @@ import { oddPath } from '../config/validate/odd-paths.ts'
 import { CliError } from './failure.ts'
 import { readInput, textIn } from './input.ts'
 import { toJson } from '../../core/codec/tagged-json.ts'
-import { type Column, hasColor, readable, table } from './text.ts'
+import { type Column, hasColor, inCell, readable, table } from './text.ts'
 
 export type Output = 'table' | 'json' | 'jsonl'
 const OUTPUTS: readonly string[] = ['table', 'json', 'jsonl'] satisfies Output[]
@@ -119,28 +120,30 @@ export class Cli {
 
   // ------------------------------------------------------------------------------------ out
 
-  /** Data. */
-  write(text: string | Uint8Array): void {
-    process.stdout.write(text)
+  /** Data: unchanged for a pipe or a file, with control characters escaped for a terminal. */
+  write(data: string | Uint8Array): void {
+    process.stdout.write(forStdout(data))
   }
 
-  /** Data of any length: waits for a slow reader. */
+  /** Like `write`, for data of any length: waits for a slow reader. */
   async text(text: string): Promise<void> {
-    if (!process.stdout.write(text)) await new Promise((resolve) => process.stdout.once('drain', resolve))
+    if (!process.stdout.write(forStdout(text)))
+      await new Promise((resolve) => process.stdout.once('drain', resolve))
   }
 
+  /** Text for people, or JSON. Control characters other than line feeds and tabs are escaped. */
   line(text: string): void {
-    this.write(`${text}\n`)
+    process.stdout.write(`${escapeText(text)}\n`)
   }
 
   /** A message on stderr; not printed under `--quiet`. */
   hint(text: string): void {
-    if (!this.quiet) process.stderr.write(`${text}\n`)
+    if (!this.quiet) process.stderr.write(`${escapeText(text)}\n`)
   }
 
   /** Shows progress on a terminal, in one line that is overwritten; without a text the line is cleared. */
   progress(text = ''): void {
-    if (!this.quiet && process.stderr.isTTY) process.stderr.write(`\r\u001b[K${text}`)
+    if (!this.quiet && process.stderr.isTTY) process.stderr.write(`\r\u001b[K${escapeLine(text)}`)
   }
 
   /** One document. Indented on a terminal. */
@@ -157,14 +160,14 @@ export class Cli {
 
   /** One record of a stream, printed as it arrives. */
   record(value: unknown): void {
-    if (this.output === 'table') this.line(readable(value))
+    if (this.output === 'table') this.line(typeof value === 'string' ? inCell(value) : readable(value))
     else this.json(value)
   }
 
   rows<Row extends object>(rows: readonly Row[], columns: readonly Column<Row>[]): void {
     if (this.output === 'jsonl') for (const row of rows) this.json(row)
     else if (this.output === 'json') this.json(rows)
-    else if (rows.length > 0) this.line(table(rows, columns, this.width, this.color))
+    else if (rows.length > 0) process.stdout.write(`${table(rows, columns, this.width, this.color)}\n`)
   }
 
   get width(): number {
@@ -212,10 +215,17 @@ export class Cli {
     }
     const { createInterface } = await import('node:readline/promises')
     const asking = createInterface({ input: process.stdin, output: process.stderr })
-    const answer = await asking.question(`${question} [y/N] `)
+    const answer = await asking.question(`${escapeLine(question)} [y/N] `)
     asking.close()
     if (!/^y(?:es)?$/i.test(answer.trim())) throw new CliError('NOT_CONFIRMED', 'nothing was done')
   }
+}
+
+function forStdout(data: string | Uint8Array): string | Uint8Array {
+  if (!process.stdout.isTTY) return data
+  // Line ends and the byte order mark of a Windows file are not worth showing.
+  const text = typeof data === 'string' ? data : Buffer.from(data).toString()
+  return escapeText(text.replace(/^\ufeff/, '').replaceAll('\r\n', '\n'))
 }
 
 /** The reader has closed the pipe: `concord list | head`. */

@@ -2,6 +2,7 @@
  * How the command line reports a failure: a code, a sentence and a next step on stderr, and an exit code that is part
  * of the stable interface (docs/cli.md).
  */
+import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 import { inShell } from '../../core/base/hints.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
 
@@ -315,10 +316,13 @@ const withFlags = (message: string, { flags = [] }: Where): string =>
 /** `CODE: what happened. Try: what to do.` */
 export function sentenceOf(error: unknown, where: Where = {}): string {
   const code = codeOf(error)
-  const message = withFlags(error instanceof Error ? error.message : String(error), where)
+  // Only the command itself and the config list problems line by line. In the error of a call, a line break is data.
+  const isOfCall = ConcordError.is(error) && !code.startsWith('CONFIG_') && !OF_NODE.has(where.verb)
+  const escape = isOfCall ? escapeLine : escapeText
+  const message = escape(withFlags(error instanceof Error ? error.message : String(error), where))
   const sentence = /[.!?…]$/.test(message) || message.includes('\n') ? message : `${message}.`
   const next = nextStep(error, where)
-  return `${code}: ${sentence}${next === undefined ? '' : `${sentence.includes('\n') ? '\n' : ' '}Try: ${next}`}`
+  return `${code}: ${sentence}${next === undefined ? '' : `${sentence.includes('\n') ? '\n' : ' '}Try: ${escape(next)}`}`
 }
 
 function codeOf(error: unknown): string {

@@ -3,6 +3,7 @@
  * verb that is not built in may be a plugin's: only then, and for help, is the config loaded.
  */
 import { type Command, CommanderError } from 'commander'
+import { escapeText } from '../../core/base/control-characters.ts'
 import { closestTo, optionElsewhere } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { again, Cli, endWithReader, type GlobalFlags } from './cli.ts'
@@ -16,6 +17,7 @@ import {
   sentenceOf,
   type Where,
 } from './failure.ts'
+import { inOwnSpelling } from './original-spellings.ts'
 import type { PluginVerb } from './plugin-verbs.ts'
 import type { Parsed } from './watch/watch.ts'
 import { type Program, createProgram } from './program.ts'
@@ -25,8 +27,9 @@ export async function main(argv: readonly string[]): Promise<number> {
   process.stdout.on('error', endWithReader)
   const program = createProgram()
   try {
-    if (asksForPlugins(program, argv)) await addVerbsForHelp(program, argv)
-    return await parse(program, argv.length === 0 ? ['help'] : argv)
+    const line = inOwnSpelling(argv)
+    if (asksForPlugins(program, line)) await addVerbsForHelp(program, line)
+    return await parse(program, line.length === 0 ? ['help'] : line)
   } catch (error) {
     return fail(error, program)
   }
@@ -197,7 +200,8 @@ function fail(error: unknown, program: Program): number {
   }
   const [code = '', ...rest] = sentenceOf(error, where).split(':')
   process.stderr.write(`${red(code, hasColor(process.stderr))}:${rest.join(':')}\n`)
-  if (isUnexpected(error) && error instanceof Error) process.stderr.write(`${error.stack}\n`)
+  if (isUnexpected(error) && error instanceof Error)
+    process.stderr.write(`${escapeText(String(error.stack))}\n`)
   return exitCodeOf(error, where.verb)
 }
 
@@ -213,7 +217,7 @@ const SYNONYMS: readonly (readonly string[])[] = [
   ['backup', 'restore', 'backups'],
   ['token', 'auth', 'user', 'login'],
   ['export', 'dump'],
-  ['status', 'info', 'ping', 'stats'],
+  ['status', 'cluster', 'info', 'ping', 'stats'],
   ['members', 'nodes', 'peers'],
   ['txn', 'transaction', 'multi', 'incr', 'increment', 'decr', 'cas'],
   ['watch', 'subscribe', 'follow'],

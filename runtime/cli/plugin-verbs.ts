@@ -205,7 +205,10 @@ function printResult(cli: Cli, result: unknown): void {
   if (!Array.isArray(result)) return cli.show(result, () => readable(result))
   if (cli.output === 'table' && result.every(isRecord)) return cli.rows(result, columnsOf(result))
   if (cli.output === 'jsonl') for (const item of result) cli.json(item)
-  else cli.show(result, () => result.map(readable).join('\n'))
+  else
+    cli.show(result, () =>
+      result.map((item) => (typeof item === 'string' ? inCell(item) : readable(item))).join('\n'),
+    )
 }
 
 function columnsOf(

@@ -3,6 +3,7 @@
  * characters are escaped.
  */
 import * as util from 'node:util'
+import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 import { toJson } from '../../core/codec/tagged-json.ts'
 
 const NARROW = 20
@@ -22,32 +23,22 @@ const styled =
 export const bold = styled('bold')
 export const red = styled('red')
 
-// oxlint-disable-next-line no-control-regex
-const CONTROL = /[\u0000-\u001f\u007f-\u009f]/
-// oxlint-disable-next-line no-control-regex
-const CONTROL_IN_TEXT = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f]/
+/** A value as one line of JSON, for every reader of lines. */
+export const jsonLine = (value: unknown): string => escapeLine(JSON.stringify(toJson(value)))
 
 /** For a table cell: plain strings unchanged, everything else as JSON in one line. */
 export function inCell(value: unknown): string {
-  if (typeof value === 'string' && value !== '' && !CONTROL.test(value)) return value
+  if (typeof value === 'string' && value !== '' && escapeLine(value) === value) return value
   if (value === undefined) return ''
-  return escaped(JSON.stringify(toJson(value)))
+  return jsonLine(value)
 }
 
 /** For a value that is printed alone: line breaks and tabs are kept. */
 export function readable(value: unknown): string {
-  if (typeof value === 'string' && !CONTROL_IN_TEXT.test(value)) return value
+  if (typeof value === 'string' && escapeText(value) === value) return value
   const json = toJson(value)
   const short = JSON.stringify(json)
-  return escaped(short.length <= 80 ? short : JSON.stringify(json, undefined, 2), CONTROL_IN_TEXT)
-}
-
-/** JSON.stringify does not escape U+007F to U+009F. */
-function escaped(text: string, pattern = CONTROL): string {
-  return text.replace(
-    new RegExp(pattern, 'g'),
-    (found) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`,
-  )
+  return escapeText(short.length <= 80 ? short : JSON.stringify(json, undefined, 2))
 }
 
 export interface Column<Row> {
@@ -64,7 +55,7 @@ export function table<Row>(
   width: number,
   color = false,
 ): string {
-  const cells = rows.map((row) => columns.map(({ cell }) => cell(row)))
+  const cells = rows.map((row) => columns.map(({ cell }) => escapeLine(cell(row))))
   const widths = columns.map(({ title }, at) =>
     cells.reduce((widest, row) => Math.max(widest, row[at]!.length), title.length),
   )
@@ -83,10 +74,11 @@ export function table<Row>(
 const cut = (cell: string, width: number): string =>
   cell.length <= width ? cell : `${cell.slice(0, Math.max(0, width - 1))}…`
 
-/** One line for each name and its value. */
+/** One line for each name and its value. Further lines of a value are indented, so that none looks like a name. */
 export function facts(pairs: readonly (readonly [name: string, value: string])[]): string {
   const width = Math.max(...pairs.map(([name]) => name.length))
-  return pairs.map(([name, value]) => `${name.padEnd(width)}  ${value}`.trimEnd()).join('\n')
+  const indented = (value: string): string => value.replaceAll('\n', `\n${' '.repeat(width + 2)}`)
+  return pairs.map(([name, value]) => `${name.padEnd(width)}  ${indented(value)}`.trimEnd()).join('\n')
 }
 
 /** `1h 3m`, `12.5s`: for people. */

@@ -14,6 +14,7 @@ import {
   type Logger,
   type LoggerOptions,
 } from 'pino'
+import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 
 export interface LogOptions {
   /** The name of the node, for every line. */
@@ -49,8 +50,9 @@ export function createLog(options: LogOptions): NodeLog {
   }
   const isText = destination === undefined ? isTextOnStderr(format) : format === 'text'
   const background = destination ?? pino.destination({ dest: STDERR, sync: false })
-  const stream = isText ? { write: (line: string) => background.write(textOf(line)) } : background
-  const log = pino({ ...shaping, level, base: { node } }, stream)
+  // Messages and fields may contain text of users and of untrusted peers.
+  const hooks = { streamWrite: isText ? textOf : escapeText }
+  const log = pino({ ...shaping, level, base: { node }, hooks }, background)
   return {
     log: shielded(log, about),
     flush: attempted(() => {
@@ -162,7 +164,7 @@ function textOf(json: string): string {
   const source = plugin === undefined ? node : `${node} ${plugin}`
   const facts = Object.entries(fields).map(([name, field]) => ` ${name}=${oneLine(field)}`)
   const stack = err === undefined ? '' : `\n${indent(err.stack ?? err.message ?? '')}`
-  return `${at} ${(LEVEL_NAMES[level] ?? String(level)).padEnd(5)} ${source}: ${printable(msg + facts.join(''))}${stack}\n`
+  return `${at} ${(LEVEL_NAMES[level] ?? String(level)).padEnd(5)} ${escapeLine(`${source}: ${msg}${facts.join('')}`)}${stack}\n`
 }
 
 const oneLine = (field: unknown): string =>
@@ -171,9 +173,5 @@ const oneLine = (field: unknown): string =>
 const indent = (text: string): string =>
   text
     .split('\n')
-    .map((line) => `  ${printable(line)}`)
+    .map((line) => `  ${escapeLine(line)}`)
     .join('\n')
-
-/** Text in a message may come from an untrusted peer: no control character reaches the terminal. */
-// oxlint-disable-next-line no-control-regex
-const printable = (text: string): string => text.replace(/[\u0000-\u001f\u007f-\u009f]/g, ' ')

@@ -2,12 +2,11 @@
  * `concord audit search | tail | export | verify`. On the machine of the node, these commands read the log files
  * directly, whether or not the node is running. From elsewhere, they call the node.
  */
-import type { CommandOption, PluginCommand } from '../../../core/plugin.ts'
+import { type CommandOption, escapeLine, type PluginCommand } from '../../../core/plugin.ts'
 import type { AuditEntry, AuditReport } from '../methods.ts'
 import { filter } from '../operations.ts'
 import { tail } from '../reader/follow.ts'
 import type { AuditLog } from '../service.ts'
-import { onOneLine } from '../text.ts'
 import { filterOf, formatOf, limitOf, checkNoLocalOptions } from './command-options.ts'
 import { exportFiles, reversed, searchFiles, tailFiles, verifyFiles } from './file-commands.ts'
 
@@ -104,7 +103,7 @@ function entryLine(entry: AuditEntry): string {
   const { timestamp, operation, result, code, user, via, node, revision, has_ttl: hasTtl } = entry
   const actors = [user, entry.on_behalf_of ?? entry.on_behalf_of_hash].filter((one) => one !== undefined)
   const what = [entry.key, entry.key_hash, entry.keys?.join(','), entry.key_hashes?.join(','), entry.target]
-  return onOneLine(
+  return escapeLine(
     [
       timestamp,
       (code ?? result).padEnd(RESULT_WIDTH),

@@ -1,5 +1,9 @@
 /** The results of the verbs, formatted for people. */
+import { escapeLine } from '../../../core/plugin.ts'
 import type { BackupInfo, BackupReport, RestoreReport } from '../methods.ts'
+
+/** Names and problems come from files, which may contain anything. */
+const linesOf = (lines: readonly string[]): string => lines.map(escapeLine).join('\n')
 
 const UNITS = ['B', 'KB', 'MB', 'GB', 'TB'] as const
 
@@ -20,7 +24,7 @@ const backupText = ({
   isEncrypted,
   problem,
 }: BackupInfo): string =>
-  [
+  linesOf([
     `Backup: ${name}`,
     `  Created: ${createdAt}`,
     ...(keys === null ? [] : [`  Entries: ${keys}`]),
@@ -30,7 +34,7 @@ const backupText = ({
     ...(typeof cluster === 'string' ? [`  Cluster: ${cluster}`] : []),
     ...(isEncrypted ? ['  Encrypted'] : []),
     ...(problem === null ? [] : [`  ✗ ${problem}`]),
-  ].join('\n')
+  ])
 
 export const listText = (found: readonly BackupInfo[]): string =>
   found.length === 0
@@ -38,29 +42,28 @@ export const listText = (found: readonly BackupInfo[]): string =>
     : [`Found ${found.length} backup(s):`, ...found.map(backupText)].join('\n\n')
 
 export const verifyText = ({ isValid, problem }: BackupReport): string =>
-  isValid ? '✓ Backup is valid' : `✗ Backup is corrupted: ${problem}`
+  isValid ? '✓ Backup is valid' : `✗ Backup is corrupted: ${escapeLine(String(problem))}`
 
 export const cleanupText = ({ removed }: { readonly removed: readonly string[] }): string =>
   removed.length === 0
     ? '✓ No backups to delete'
-    : [`✓ Deleted ${removed.length} old backup(s)`, ...removed.map((name) => `  ${name}`)].join('\n')
+    : linesOf([`✓ Deleted ${removed.length} old backup(s)`, ...removed.map((name) => `  ${name}`)])
 
 /** The warnings come last, where they are seen. */
 export const restoreText = (report: RestoreReport): string =>
-  [
-    changesText(report),
+  linesOf([
+    ...changeLines(report),
     ...(report.leftOut ?? []).map(({ plugin, message }) => `⚠ Left out, of plugin ${plugin}: ${message}`),
     ...(report.warnings ?? []).map((warning) => `⚠ ${warning}`),
-  ].join('\n')
+  ])
 
-function changesText(report: RestoreReport): string {
+function changeLines(report: RestoreReport): string[] {
   const { name, dryRun, restored, removed, expired, added = 0, changed = 0, endedTokens = [] } = report
   const late = expired === 0 ? [] : [`  Expired since, and left out: ${expired}`]
   const tokens = endedTokens.map(({ id, name: named }) => `    ${id} (${named})`)
   const ends = dryRun ? '  Tokens that would end:' : '  Tokens that ended:'
   const ended = tokens.length === 0 ? [] : [ends, ...tokens]
-  if (!dryRun)
-    return [`✓ Backup restored successfully!`, `  Entries: ${restored}`, ...late, ...ended].join('\n')
+  if (!dryRun) return [`✓ Backup restored successfully!`, `  Entries: ${restored}`, ...late, ...ended]
   const lines = [`  Would be added: ${added}`, `  Would change: ${changed}`, `  Would be deleted: ${removed}`]
-  return [`Restoring ${name} would change:`, ...lines, ...late, ...ended].join('\n')
+  return [`Restoring ${name} would change:`, ...lines, ...late, ...ended]
 }

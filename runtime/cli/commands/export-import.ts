@@ -7,6 +7,7 @@ import { createReadStream } from 'node:fs'
 import { once } from 'node:events'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import { escapeLine } from '../../../core/base/control-characters.ts'
 import { didYouMeanOption, numberHint } from '../../../core/base/hints.ts'
 import { decodeLines, UndecodableText } from '../../../core/base/text.ts'
 import type { PutItem, TxnRequest, Value } from '../../../core/api/types.ts'
@@ -35,7 +36,7 @@ export async function exportKeys(
     let count = 0
     let chunk = ''
     for await (const { key, value, ttl } of node.entries({ prefix, after })) {
-      chunk += `${JSON.stringify({ key, value: toJson(value), ...(ttl === null ? {} : { ttl }) })}\n`
+      chunk += `${escapeLine(JSON.stringify({ key, value: toJson(value), ...(ttl === null ? {} : { ttl }) }))}\n`
       count++
       if (chunk.length < CHUNK_CHARACTERS) continue
       await written(chunk)

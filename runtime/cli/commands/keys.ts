@@ -8,7 +8,7 @@ import { type Cli, seconds, whole } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { withNode } from '../connection.ts'
 import { jsonIn, readInput, textIn } from '../input.ts'
-import { type Column, duration, facts, inCell, readable } from '../text.ts'
+import { type Column, duration, facts, inCell, jsonLine, readable } from '../text.ts'
 
 // ---------------------------------------------------------------------------------------------- reading
 
@@ -78,8 +78,7 @@ const TABLE_ROWS = 1000
 
 async function printEntries(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: boolean): Promise<void> {
   if (cli.raw) {
-    for await (const { key, value } of entries)
-      cli.write(Buffer.concat([rawBytes(keysOnly ? key : value), NEWLINE]))
+    await printRaw(cli, entries, keysOnly)
   } else if (cli.output === 'json') {
     await printArray(cli, entries, keysOnly)
   } else if (cli.output === 'jsonl') {
@@ -98,11 +97,30 @@ async function printEntries(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: b
   }
 }
 
+/** What readers of lines split at: Python's `splitlines` knows the most. */
+// oxlint-disable-next-line no-control-regex
+const LINE_BREAK = /[\n-\r\x1c-\x1e\x85\u2028\u2029]/
+
+/** A key with a line break is printed as JSON: a script would take its lines for other keys. Values are never changed. */
+async function printRaw(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: boolean): Promise<void> {
+  let multiline: string | undefined
+  for await (const { key, value } of entries) {
+    const bytes = Buffer.from(rawBytes(keysOnly ? key : value))
+    const hasBreak = keysOnly ? LINE_BREAK.test(key) : bytes.includes(NEWLINE)
+    if (hasBreak) multiline ??= key
+    if (hasBreak && keysOnly) cli.line(jsonLine(key))
+    else cli.write(Buffer.concat([bytes, NEWLINE]))
+  }
+  if (multiline === undefined) return
+  const what = keysOnly ? 'keys with line breaks are printed as JSON' : 'some values have several lines'
+  cli.hint(`${what}, first at ${inCell(multiline)}; -o jsonl prints every entry exactly, on one line`)
+}
+
 /** One document, written as the entries arrive: a million keys are never in memory at once. */
 async function printArray(cli: Cli, entries: AsyncIterable<Entry>, keysOnly: boolean): Promise<void> {
   let separator = '['
   for await (const entry of entries) {
-    cli.write(`${separator}${JSON.stringify(toJson(keysOnly ? entry.key : entry))}`)
+    cli.write(`${separator}${jsonLine(keysOnly ? entry.key : entry)}`)
     separator = ',\n'
   }
   cli.line(separator === '[' ? '[]' : ']')

@@ -100,6 +100,15 @@ describe('the log', () => {
     assert.match(text.at(-1)!, /still open/)
   })
 
+  test('escapes line separators and bidirectional controls in both formats', () => {
+    const key = 'a\u2028b\u202ec\u0085'
+    for (const format of ['text', 'json'] as const) {
+      const { text, destination } = capture()
+      createLog({ node: 'n1', format, destination }).log.warn({ key }, key)
+      assert.equal(text[0]!.split(String.raw`a\u2028b\u202ec\u0085`).length, 3, text[0])
+    }
+  })
+
   test('has one line per message in text format, without control characters, followed by the stack', () => {
     const { text, destination } = capture()
     const { log } = createLog({ node: 'n1', format: 'text', destination })
@@ -107,7 +116,7 @@ describe('the log', () => {
     log.error(new Error('boom'), 'failed')
     assert.match(
       text[0] as string,
-      /^\d\d:\d\d:\d\d\.\d{3} warn  n1 acme: one \[31m two key=a\/b count=2 odd="x y"\n$/,
+      /^\d\d:\d\d:\d\d\.\d{3} warn  n1 acme: one\\u001b\[31m\\u000atwo key=a\/b count=2 odd="x y"\n$/,
     )
     assert.match(text[1] as string, /^\S+ error n1: failed\n {2}Error: boom\n {6}at /)
   })

@@ -418,6 +418,14 @@ test('a row for a spreadsheet contains no formula, and numbers are unchanged', (
   assert.equal(cells.split('\n').length, 2)
 })
 
+test('CSV has no formula, date or boolean for spreadsheets of other locales', () => {
+  const keyIn = (key: string): string => csvOf({ key } as unknown as AuditEntry).replace(/^,*|[,\r\n]*$/g, '')
+  assert.equal(keyIn('a;=1+1; @b;"-c";d'), `"a;'=1+1;' @b;'""-c"";d"`)
+  for (const key of ['3. Mär', '1 janvier', 'WAHR', 'faux', '2026年3月1日', '５', '5 ₹'])
+    assert.equal(keyIn(key), `'${key}`)
+  assert.equal(keyIn('user-5'), 'user-5')
+})
+
 test('CSV prevents number and date conversion in spreadsheets', () => {
   const keyIn = (key: string): string => csvOf({ key } as unknown as AuditEntry).replace(/^,*|[,\r\n]*$/g, '')
   // Gnumeric and Excel convert each of these.

@@ -4,7 +4,10 @@ import assert from 'node:assert/strict'
 import { readFileSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, after, test } from 'node:test'
+import { ConcordError } from '../../../core/errors.ts'
 import { builtins } from '../../../plugins/index.ts'
+import { sentenceOf } from '../../../runtime/cli/failure.ts'
+import { inOwnSpelling } from '../../../runtime/cli/original-spellings.ts'
 import { acmePackage, project } from '../../core/host/project.ts'
 import { fakeNode } from '../client/endpoint.ts'
 import { type Run, type Running, commands, launch, startNode } from './command.ts'
@@ -273,6 +276,46 @@ cliTest('txn: from stdin and from a file', async () => {
     /^INVALID_KEY|^INVALID_ARGUMENT/,
   )
   assert.match(await failure(['txn'], 2, { input: 'no json' }), /^INVALID_VALUE: stdin: invalid JSON/)
+})
+
+cliTest('keys and values neither start a line nor control a terminal', async () => {
+  const key = 'odd/a\nb\u202e'
+  const value = 'x\u2028\u001b[2J\u009b\nrevision  0'
+  await json(['put', key, value])
+  const unsafe = /[^\n -~]/
+  for (const args of [
+    ['list', 'odd/'],
+    ['get', key],
+    ['get', key, '--meta'],
+    ['export', 'odd/'],
+    ['ttl', `${key}?`],
+  ])
+    for (const output of ['table', 'json', 'jsonl']) {
+      const { stdout, stderr } = await run([...args, '-o', output])
+      assert.doesNotMatch(stdout + stderr, unsafe, `${args[0]} -o ${output}`)
+    }
+  assert.equal(await json(['get', key]), value)
+  assert.equal((await run(['get', key, '--raw'])).stdout, value)
+  const keys = await run(['list', 'odd/', '--raw', '--keys-only'])
+  assert.equal(keys.stdout, '"odd/a\\nb\\u202e"\n')
+  assert.match(keys.stderr, /^keys with line breaks are printed as JSON/)
+  await json(['put', key, 'x\nrevision  0'])
+  assert.equal((await text(['get', key, '--meta'])).match(/^revision/gm)?.length, 1)
+  await json(['del', key])
+  const refusal = new ConcordError('RULE_BROKEN', 'no tenant a\nOK\u001b[2J')
+  assert.equal(sentenceOf(refusal), String.raw`RULE_BROKEN: no tenant a\u000aOK\u001b[2J.`)
+})
+
+cliTest('cluster status, members and token, as the original spells them', async () => {
+  assert.equal(((await json(['cluster', 'status'])) as { role: string }).role, 'leader')
+  assert.deepEqual(await json(['-q', 'cluster', 'members']), await json(['members']))
+  for (const [given, own] of [
+    ['--data cluster cluster token revoke T', '--data cluster token revoke T'],
+    ['cluster token create -o json', 'token create -o json read-write --grant read,write:'],
+    ['cluster token create --bootstrap', 'token create --bootstrap'],
+    ['put cluster status', 'put cluster status'],
+  ] as const)
+    assert.equal(inOwnSpelling(given.split(' ')).join(' '), own)
 })
 
 cliTest('status', async () => {
