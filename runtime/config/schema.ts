@@ -8,6 +8,7 @@
  * `x-path` marks a path relative to the config file, `x-unit` documents the unit, `x-expected` describes a
  * pattern in words. An object with `required` is a section that is off while it is absent.
  */
+import { DEFAULT_LISTEN } from './peer-address.ts'
 import { ADDRESS_PATTERN } from '../../core/base/address.ts'
 import type { Schema } from './options.ts'
 
@@ -195,8 +196,9 @@ const cluster = {
     tls,
     listen: {
       ...address,
-      description: 'Address on which this node listens for peers.',
-      default: '127.0.0.1:4100',
+      description:
+        'Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent.',
+      default: DEFAULT_LISTEN,
       'x-env': 'CONCORD_CLUSTER_LISTEN',
     },
     advertise: {

@@ -84,7 +84,7 @@ export interface ClusterOptions {
   readonly secret?: string | undefined
   readonly tls?: PeerTlsOptions | undefined
   /**
-   * Address on which this node listens for peers. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen?: string | undefined
   /**
@@ -312,7 +312,7 @@ export interface ClusterConfig {
   readonly secret?: string | undefined
   readonly tls?: PeerTlsConfig | undefined
   /**
-   * Address on which this node listens for peers. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen: string
   /**

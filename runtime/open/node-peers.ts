@@ -1,5 +1,6 @@
 /** Connects a node to others as the config says: transport, discovery, and the founding or joining of a cluster. */
 import type { ResolvedConfig } from '../config/index.ts'
+import { DEFAULT_LISTEN } from '../config/peer-address.ts'
 import { dnsDiscovery, type DnsQuestion } from '../discovery/dns.ts'
 import { multicastDiscovery } from '../discovery/multicast.ts'
 import { staticDiscovery } from '../discovery/static.ts'
@@ -40,6 +41,26 @@ export async function openTcp(
     },
     { clock, entropy },
   )
+}
+
+/**
+ * The address to listen on. One that was taken from `members` may belong to a proxy or a tunnel that leads to the default
+ * address: the node listens there if the first is in use, unless the default is the address of another member.
+ */
+export async function listenAddress(
+  cluster: ClusterConfig,
+  sources: ResolvedConfig['sources'],
+  fallback: string = DEFAULT_LISTEN,
+): Promise<{ readonly listen: string; readonly warning?: string }> {
+  const { listen, members = {} } = cluster
+  const isOfMember = (address: string): boolean => address.replace('localhost', '127.0.0.1') === fallback
+  if (sources.has('cluster.listen') || listen === fallback || Object.values(members).some(isOfMember))
+    return { listen }
+  const { portProblem } = await import('../transport/probe.ts')
+  const problem = await portProblem(listen)
+  if (problem === undefined || (await portProblem(fallback)) !== undefined) return { listen }
+  const warning = `this node listens at ${fallback}, because its address in cluster.members is not available (${problem}). If a proxy forwards that address, write listen: '${fallback}'; otherwise the other members cannot reach this node`
+  return { listen: fallback, warning }
 }
 
 export interface Peers {

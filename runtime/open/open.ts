@@ -15,7 +15,14 @@ import { checkTimers } from './fake-timers.ts'
 import { type NodeLog, createLog } from './node-log.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { emitStatus, nodeListener } from './node-events.ts'
-import { type OpenTransport, type Peers, certificateEnd, openTransport, peersOf } from './node-peers.ts'
+import {
+  type OpenTransport,
+  type Peers,
+  certificateEnd,
+  listenAddress,
+  openTransport,
+  peersOf,
+} from './node-peers.ts'
 import { sessionsOf } from './node-sessions.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { type Concord, OpenNode } from './embedded-node.ts'
@@ -251,7 +258,9 @@ class NodeBuilder {
   async #openPeers(storage: NodeStorage): Promise<Peers | undefined> {
     const { config } = this
     if (config.cluster === undefined) return undefined
-    const transport = await this.#system.openTransport(config.cluster, this.#system)
+    const { listen, warning } = await listenAddress(config.cluster, config.sources)
+    if (warning !== undefined) this.nodeLog.log.warn(warning)
+    const transport = await this.#system.openTransport({ ...config.cluster, listen }, this.#system)
     const loaded = this.telemetry.event('certificate.loaded')
     const endsAtMs = loaded.isWanted ? await certificateEnd(config.cluster) : undefined
     if (endsAtMs !== undefined) loaded.emit({ use: 'peers', endsAtMs })

@@ -6,6 +6,7 @@ import { open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
+import { listenAddress } from '../../open/node-peers.ts'
 import { systemPorts } from '../../open/system-ports.ts'
 import { readCertificates } from '../../transport/certificates.ts'
 import { portProblem } from '../../transport/probe.ts'
@@ -219,14 +220,15 @@ function checkMembers({ members, tookMs }: Running): Check[] {
 
 // ----------------------------------------------------------------------------------------- the machine
 
-async function checkPort({ cluster }: ResolvedConfig): Promise<Check[]> {
+async function checkPort({ cluster, sources }: ResolvedConfig): Promise<Check[]> {
   if (cluster === undefined) return []
-  const problem = await portProblem(cluster.listen)
-  const found = problem ?? `${cluster.listen} is free`
+  const { listen, warning } = await listenAddress(cluster, sources)
+  const problem = await portProblem(listen)
+  const found = problem ?? warning ?? `${listen} is free`
   return [
     checkResult(
       'port',
-      by(problem === undefined, 'failed'),
+      problem === undefined ? by(warning === undefined, 'warning') : 'failed',
       found,
       'an address to listen on',
       'cluster.listen',

@@ -130,7 +130,7 @@ export function warningsOf(config: CoreConfig, sources: ReadonlyMap<string, Laye
   return [...uselessInterval(config, sources), ...unreachable(config, sources)]
 }
 
-/** The default of `cluster.listen` is right for a single member only. */
+/** The default of `cluster.listen` is right only for a single member, on loopback, and behind a mapped port. */
 function unreachable({ node, cluster }: CoreConfig, sources: ReadonlyMap<string, Layer>): string[] {
   const address = cluster?.advertise ?? cluster?.members?.[node.id]
   const own = address === undefined ? undefined : parseAddress(address)

@@ -343,10 +343,23 @@ describe('options that have to fit together', () => {
     assert.deepEqual(await warnings(at('10.0.0.1', 4100)), [
       `cluster.listen has its default, 127.0.0.1:4100, but the other members connect to this node at 10.0.0.1:4100. Write listen: '0.0.0.0:4100'`,
     ])
-    assert.match((await warnings(at('127.0.0.1', 4200))).join(), /Write listen: '127\.0\.0\.1:4200'$/)
+    assert.deepEqual(await warnings(at('127.0.0.1', 4200)), [])
     assert.deepEqual(await warnings(at('127.0.0.1', 4100)), [])
     assert.deepEqual(await warnings({ ...at('10.0.0.1', 4100), listen: '127.0.0.1:5000' }), [])
     assert.deepEqual(await warnings({ members: { n1: '10.0.0.1:4100' } }), [])
+  })
+
+  test('a node listens at its own address in `members` only if that is on loopback', async () => {
+    const listen = async (n1: string, more: object = {}): Promise<string | undefined> => {
+      const cluster = { name: 'app', secret, members: { n1, n2: '127.0.0.1:4109' }, ...more }
+      return (await resolveConfig({ node, cluster })).cluster?.listen
+    }
+    assert.equal(await listen('127.0.0.1:4102'), '127.0.0.1:4102')
+    assert.equal(await listen('localhost:4102'), '127.0.0.1:4102')
+    assert.equal(await listen('[::1]:4102'), '[::1]:4102')
+    assert.equal(await listen('host:14100'), '127.0.0.1:4100')
+    assert.equal(await listen('127.0.0.1:14100', { listen: '0.0.0.0:4100' }), '0.0.0.0:4100')
+    assert.equal(await listen('127.0.0.1:14100', { advertise: '127.0.0.1:14100' }), '127.0.0.1:4100')
   })
 
   test('an interval without `fsync: interval` warns', async () => {

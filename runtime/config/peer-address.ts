@@ -1,0 +1,20 @@
+/** Where a node listens for peers if its config has no `cluster.listen`. */
+import { formatAddress, isLoopback, parseAddress } from '../../core/base/address.ts'
+import type { CoreConfig } from './types.ts'
+
+/** The default of `cluster.listen` in the schema. */
+export const DEFAULT_LISTEN = '127.0.0.1:4100'
+
+/**
+ * The node's own entry in `members`, if that is on loopback: the members share a machine, and each needs its own port.
+ * Undefined for any other address and with `advertise`: a mapped port may lead from there to the default.
+ */
+export function loopbackAddressOf({
+  node,
+  cluster,
+}: Pick<CoreConfig, 'node' | 'cluster'>): string | undefined {
+  if (cluster?.members === undefined || cluster.advertise !== undefined) return undefined
+  const own = Object.hasOwn(cluster.members, node.id) ? parseAddress(cluster.members[node.id]!) : undefined
+  if (own === undefined || own.port === 0 || !isLoopback(own.host)) return undefined
+  return formatAddress(own.host === 'localhost' ? '127.0.0.1' : own.host, own.port)
+}
