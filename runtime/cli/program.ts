@@ -3,6 +3,7 @@ import { Command, Option } from 'commander'
 import { VERSION } from '../../core/base/version.ts'
 import { type Action, type Outcome, addBuiltinVerbs } from './builtin-verbs.ts'
 import { Cli, type GlobalFlags } from './cli.ts'
+import { ignoredDotenv } from './dotenv.ts'
 import { COMMAND } from './failure.ts'
 
 export interface Program {
@@ -40,7 +41,10 @@ export function createProgram(): Program {
   program.hook('preAction', async (_, verb) => {
     flags = verb.options.flatMap(({ long }) => long ?? [])
     const family = verb.parent === program ? verb : verb.parent!
-    if (!READ_ALL.has(family.name())) await hintAtVariables(new Cli(program.opts<GlobalFlags>()))
+    const cli = (): Cli => new Cli(program.opts<GlobalFlags>())
+    const ignored = NO_DOTENV_HINT.has(family.name()) ? undefined : await ignoredDotenv()
+    if (ignored !== undefined) cli().hint(ignored)
+    if (!READ_ALL.has(family.name())) await hintAtVariables(cli())
   })
   addBuiltinVerbs(program, run)
   const endWith = (code: number): void => void (exitCode = code)
@@ -56,6 +60,9 @@ export function createProgram(): Program {
 
 /** Verbs that read the config, and report unused variables themselves. */
 const READ_ALL: ReadonlySet<string> = new Set(['start', 'dev', 'config', 'doctor', 'help', 'version'])
+
+/** `start` writes the warning into the node's log. */
+const NO_DOTENV_HINT: ReadonlySet<string> = new Set(['start', 'help', 'version'])
 
 async function hintAtVariables(cli: Cli): Promise<void> {
   if (!Object.keys(process.env).some((name) => name.startsWith('CONCORD_'))) return

@@ -32,6 +32,7 @@ import { ownCopy, pluginsIn, split, type Parts, type Switched } from './load/spl
 import { knownPlugins, loadPlugins, type KnownPlugins } from './load/plugins.ts'
 import { oddPath } from './validate/odd-paths.ts'
 import { distinct, invalid, placeOf, type Problem } from './validate/problems.ts'
+import { loopbackAddressOf } from './peer-address.ts'
 import { configSchema } from './schema.ts'
 import type { OffPlugins } from '../../core/store/call-options.ts'
 import type { PluginMethod } from '../../core/store/store-methods.ts'
@@ -286,7 +287,7 @@ function warningsAround({ noConfig, cwd, mode, env = {} }: Raw, gathered: Gather
     warnings.push(`plugin "${name}" is in use but not on. Turn it on with ${on}`)
   }
   const off = names.filter((name) => !definitions.has(name))
-  return [...warnings, ...unknownVariables(env, variablesOf(options), off)]
+  return [...warnings, ...unknownVariables(env, options, off)]
 }
 
 // --------------------------------------------------------------------------------------------- the result
@@ -310,7 +311,9 @@ function finish(
     const schema = (definition.options?.json ?? {}) as Schema
     resolvePaths(schema, schema, plugins[name] as Tree, { baseOf, report }, ['plugins', name])
   }
-  return config as unknown as CoreConfig
+  const finished = config as unknown as CoreConfig
+  const listen = sources.has('cluster.listen') ? undefined : loopbackAddressOf(finished)
+  return listen === undefined ? finished : { ...finished, cluster: { ...finished.cluster!, listen } }
 }
 
 /** Plain objects and arrays only: buffers cannot be frozen, and instances belong to the application. */

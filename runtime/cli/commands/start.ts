@@ -20,6 +20,7 @@ import { VERSION } from '../../../core/base/version.ts'
 import { type Cli, endWithReader } from '../cli.ts'
 import { COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.ts'
 import { configOfNode } from '../connection.ts'
+import { ignoredDotenv } from '../dotenv.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
 import { facts } from '../text.ts'
 import { systemPorts } from '../../open/system-ports.ts'
@@ -38,6 +39,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
   const unwatch = watchNpm(() => stop('npm has exited'))
   let dir: string | undefined
   let isLoaded = false
+  const ignored = await ignoredDotenv()
   try {
     const config = withOperatorLog(await configOfNode(cli))
     isLoaded = true
@@ -45,7 +47,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     if (config.storage !== 'memory') dir = config.storage.dir
     const memory = memoryWarning(config, memoryOfProcess()) ?? []
     const node = await openResolved(
-      { ...config, warnings: [...config.warnings, memory].flat() },
+      { ...config, warnings: [ignored ?? [], config.warnings, memory].flat() },
       {},
       { acceptLoss: act.acceptLoss },
     )
@@ -60,6 +62,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     }
     return await exit(cli, note, await node.closed, dir)
   } catch (error) {
+    if (!isLoaded && ignored !== undefined) cli.hint(ignored)
     process.stderr.write(`${sentenceOf(error, { verb: 'start', dir, again: cli.again, isLoaded })}\n`)
     return nodeExitCodeOf(error)
   } finally {

@@ -4,10 +4,11 @@
  *
  * The variable of an option never turns on its section or its plugin: one that is left over in a shell has no effect
  * except a warning. Unknown names cause a warning too, except those that Kubernetes injects for its Services and
- * those of the command line.
+ * those of the command line. Some variables have a second name, that of the Elixir original.
  */
 import { isPlainObject, mergeLayers, treeOf, valueAt, type ConfigLayer, type Layer } from './layers.ts'
 import type { Option, Schema } from '../options.ts'
+import { noCounterpart, ORIGINAL_NAMES, unprefixedVariables } from './original-variables.ts'
 import { isQuoted } from '../validate/odd-paths.ts'
 import { placeOf, type Problem } from '../validate/problems.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
@@ -59,25 +60,46 @@ export function environmentLayers(
   const problems: Problem[] = []
   const warnings: string[] = []
   for (const option of options) {
-    const text = option.variable === undefined ? undefined : env[option.variable]
-    // An empty variable counts as unset: Compose files and shells set a missing one to an empty string.
-    if (option.variable === undefined || text === undefined || text === '') continue
+    const [variable, overridden] = variablesSet(env, option)
+    if (variable === undefined) continue
+    const text = env[variable]!
+    if (overridden !== undefined && env[overridden] !== text)
+      warnings.push(`${overridden} has no effect: ${variable} is set, too`)
     const obstacle = overridingValue(option, [...below, ...layers])
     if (obstacle === undefined) {
-      const layer = option.variable as Layer
+      const layer = variable as Layer
       try {
-        layers.push({ layer, values: treeOf(option.keys, convert(text, option.schema)) })
+        const value = convert(text, option.schema)
+        // A line that is left over from the original must not turn auth off unnoticed.
+        if (
+          variable !== option.variable &&
+          value === false &&
+          valueAt(mergeLayers(below).values, option.keys)
+        )
+          warnings.push(`${variable} turns off ${option.path}, which the config turns on`)
+        layers.push({ layer, values: treeOf(option.keys, value) })
       } catch (error) {
         if (!(error instanceof Unconvertible)) throw error
         problems.push({ path: placeOf(option.path, layer), message: error.message })
       }
       if (isOddText(text, option.schema))
-        warnings.push(`${option.variable}: the quotes or spaces around its value are part of it`)
+        warnings.push(`${variable}: the quotes or spaces around its value are part of it`)
     } else {
-      warnings.push(`${option.variable} has no effect: ${obstacle}`)
+      warnings.push(`${variable} has no effect: ${obstacle}`)
     }
   }
   return { layers, problems, warnings }
+}
+
+/**
+ * The variables of an option that are set, its own first. An empty variable counts as unset: Compose files and shells
+ * set a missing one to an empty string.
+ */
+function variablesSet(env: Environment, { variable }: Option): string[] {
+  if (variable === undefined) return []
+  const original = ORIGINAL_NAMES.get(variable)
+  const isOriginalSet = original !== undefined && env[original] && !isOfKubernetes(original, env[original])
+  return [...(env[variable] ? [variable] : []), ...(isOriginalSet ? [original] : [])]
 }
 
 function overridingValue({ section }: Option, layers: readonly ConfigLayer[]): string | undefined {
@@ -111,8 +133,8 @@ function convert(given: string, schema: Schema): unknown {
   }
   if ((types.has('integer') || types.has('number')) && /^[+-]?\d+(?:\.\d+)?$/.test(text)) return Number(text)
   if (types.has('boolean')) {
-    if (text === 'true' || text === '1') return true
-    if (text === 'false' || text === '0') return false
+    if (/^(?:true|1)$/i.test(text)) return true
+    if (/^(?:false|0)$/i.test(text)) return false
   }
   return text
 }
@@ -177,16 +199,33 @@ export function strayVariables(env: Environment, isKnown: (name: string) => bool
 /** A warning for each `CONCORD_*` that is not read. */
 export function unknownVariables(
   env: Environment,
-  known: ReadonlySet<string>,
+  options: readonly Option[],
   pluginsOff: readonly string[],
 ): string[] {
-  const all = new Set<string>([...known, ...CLI_VARIABLES])
-  return strayVariables(env, (name) => all.has(name)).map((name) => {
-    const off = pluginsOff.find((plugin) => ownsVariable(plugin, name))
-    return off === undefined
-      ? `${name} is not a variable of Concord.${didYouMean(name, [...all])}`
-      : `${name} has no effect: plugin "${off}" is off`
+  const all = new Set<string>([...options.flatMap(({ variable }) => variable ?? []), ...CLI_VARIABLES])
+  const stray = strayVariables(env, (name) => all.has(name))
+  const warnings = stray.flatMap((name) => {
+    const ours = [...ORIGINAL_NAMES].find(([, original]) => original === name)?.[0]
+    if (ours !== undefined && all.has(ours)) return []
+    const ofOriginal = noCounterpart(name)
+    if (ofOriginal !== undefined) return ofOriginal
+    const meant = options.find((option) => guessesFor(option).includes(name))?.variable
+    if (meant !== undefined) return `${name} is not a variable of Concord. Did you mean "${meant}"?`
+    const off = pluginsOff.find((plugin) => ownsVariable(plugin, ours ?? name))
+    if (off === undefined) return `${name} is not a variable of Concord.${didYouMean(name, [...all])}`
+    // The original needs no switch for its HTTP API.
+    const advice = ours === undefined ? '' : `. Turn it on with ${pluginSwitch(off).variable}=true`
+    return `${name} has no effect: plugin "${off}" is off${advice}`
   })
+  return [...warnings, ...unprefixedVariables(env, stray)]
+}
+
+/** The names that the path of an option suggests: CONCORD_HTTP_PORT for `plugins.http.port`, CONCORD_OTEL_ENABLED. */
+function guessesFor({ keys }: Option): string[] {
+  const isOfPlugin = keys[0] === 'plugins'
+  const words = keys.map(variableWord)
+  if (isOfPlugin && keys.length === 2) words.push('ENABLED')
+  return [words, ...(isOfPlugin ? [words.slice(1)] : [])].map((each) => `CONCORD_${each.join('_')}`)
 }
 
 /**

@@ -225,4 +225,22 @@ cliTest('a node that needs a token is asked with one, and its port is no problem
   )
 })
 
+cliTest('the ignored variables of a .env file are named, without their values', async (t, inDirectory) => {
+  const cwd = await temporary(t)
+  const lines = [
+    '# CONCORD_YES=1',
+    'PORT=1',
+    'export CONCORD_CLUSTER_SECRET="hidden"',
+    'CONCORD_LOG_LEVEL=info',
+  ]
+  await writeFile(join(cwd, '.env'), lines.join('\r\n'))
+  const run = inDirectory(cwd)
+  const env = { CONCORD_LOG_LEVEL: 'warn' }
+  const hint = `${join(cwd, '.env')} is not read, so these have no effect: CONCORD_CLUSTER_SECRET. Export them first: set -a; . ./.env; set +a\n`
+  assert.equal((await run(['config', 'print'], { env })).stderr, hint)
+  assert.ok((await run(['get', 'a'], { env })).stderr.startsWith(hint))
+  const exported = { ...env, CONCORD_CLUSTER_SECRET: 'hidden' }
+  assert.equal((await run(['config', 'print'], { env: exported })).stderr, '')
+})
+
 runAll('doctor', cliTests)

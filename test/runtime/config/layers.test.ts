@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, test } from 'node:test'
+import { describe, test, type TestContext } from 'node:test'
 import { CLI_VARIABLES, loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { isInjectedByKubernetes } from '../../../runtime/config/load/environment.ts'
 import { optionsOf } from '../../../runtime/config/options.ts'
@@ -216,7 +216,7 @@ describe('variables', () => {
     const files = { 'concord.config.json': '{ "cluster": { "name": "app" }, "plugins": { "auth": true } }' }
     const cwd = project(t, files)
     for (const [name, value, message] of [
-      ['CONCORD_AUTH_STALE_READS', 'TRUE', 'expected boolean, found "TRUE". Write true.'],
+      ['CONCORD_AUTH_STALE_READS', 'yes', 'expected boolean, found "yes". Write true.'],
       ['CONCORD_AUTH_STALE_READS', 'No', 'expected boolean, found "No". Write false.'],
       ['CONCORD_AUTH_STALE_MS', '"5s"', 'expected integer (milliseconds), found "\\"5s\\"". Write 5000.'],
       ['CONCORD_CLUSTER_MEMBERS', 'a=h:1,a=h:2', 'duplicate member "a"'],
@@ -300,6 +300,67 @@ describe('variables', () => {
       env: { CONCORD_CLUSTER_PORT: '4100' },
     })
     assert.match(own.warnings.join('\n'), /^CONCORD_CLUSTER_PORT is not a variable of Concord\./)
+  })
+})
+
+describe('variables under other names', () => {
+  const loaded = (
+    t: TestContext,
+    env: Record<string, string>,
+    config: object = { plugins: { http: true } },
+  ) => loadConfig({ cwd: project(t, { 'concord.config.json': JSON.stringify(config) }), env, builtins })
+
+  test("the original's production line turns auth on, and sets the address", async (t) => {
+    const env = { CONCORD_API_PORT: '8080', CONCORD_API_IP: '0.0.0.0', CONCORD_AUTH_ENABLED: 'TRUE' }
+    const { plugins, sources, warnings } = await loaded(t, env)
+    assert.partialDeepStrictEqual(plugins, {
+      auth: { embedded: 'token' },
+      http: { port: 8080, host: '0.0.0.0' },
+    })
+    assert.equal(sources.get('plugins.http.port'), 'CONCORD_API_PORT')
+    assert.deepEqual(warnings, [])
+    const error = await failure('CONFIG_INVALID', loaded(t, { CONCORD_AUTH_ENABLED: 'on' }))
+    assert.match(error.message, /CONCORD_AUTH_ENABLED/)
+  })
+
+  test('CONCORD_HTTP_ENABLED and CONCORD_COOKIE are read', async (t) => {
+    const env = { CONCORD_HTTP_ENABLED: 'true', CONCORD_COOKIE: 'a secret of some length' }
+    const config = await loaded(t, env, { cluster: { name: 'app', members: { n1: '127.0.0.1:4100' } } })
+    assert.partialDeepStrictEqual(config, {
+      plugins: { http: { port: 4000 } },
+      cluster: { secret: env.CONCORD_COOKIE },
+    })
+  })
+
+  test('our own name wins, and the port of a Kubernetes Service is ignored', async (t) => {
+    const both = await loaded(t, { CONCORD_API_PORT: '8080', CONCORD_HTTP_LISTEN_PORT: '9090' })
+    assert.partialDeepStrictEqual(both.plugins, { http: { port: 9090 } })
+    assert.deepEqual(both.warnings, ['CONCORD_API_PORT has no effect: CONCORD_HTTP_LISTEN_PORT is set, too'])
+    const inPod = await loaded(t, { CONCORD_API_PORT: 'tcp://10.0.0.1:80', NODE_NAME: 'worker-1' })
+    assert.partialDeepStrictEqual(inPod.plugins, { http: { port: 4000 } })
+    assert.deepEqual(inPod.warnings, [])
+  })
+
+  test('a warning names the variable that works, or says that there is none', async (t) => {
+    const cases: readonly (readonly [string, string, RegExp, object?])[] = [
+      ['CONCORD_API_PORT', '1', /plugin "http" is off\. Turn it on with CONCORD_PLUGINS_HTTP=true$/, {}],
+      ['CONCORD_AUTH_ENABLED', 'False', /turns off plugins\.auth/, { plugins: { auth: true } }],
+      ['CONCORD_HTTP_PORT', '1', /Did you mean "CONCORD_HTTP_LISTEN_PORT"/],
+      ['CONCORD_PLUGINS_HTTP_PORT', '1', /Did you mean "CONCORD_HTTP_LISTEN_PORT"/],
+      ['CONCORD_OTEL_ENABLED', '1', /Did you mean "CONCORD_PLUGINS_OTEL"/],
+      ['CONCORD_STORAGE_DIR', 'd', /Did you mean "CONCORD_DATA_DIR"/],
+      ['CONCORD_AUTH_TOKEN', 't', /no counterpart.*CONCORD_BOOTSTRAP_TOKEN/],
+      ['CONCORD_TELEMETRY_ENABLED', 'true', /no counterpart.*CONCORD_PLUGINS_PROMETHEUS/],
+      ['CONCORD_VSR_WAL_VERSION', '2', /no counterpart/],
+      ['NODE_NAME', 'concord1@host', /no counterpart.*CONCORD_NODE_ID/],
+    ]
+    const check = async ([name, value, expected, config]: (typeof cases)[number]): Promise<void> => {
+      const { warnings } = await loaded(t, { [name]: value }, config)
+      assert.equal(warnings.length, 1, name)
+      assert.ok(warnings[0]!.startsWith(`${name} `), warnings[0])
+      assert.match(warnings[0]!, expected)
+    }
+    await Promise.all(cases.map(check))
   })
 })
 
