@@ -23,9 +23,12 @@ import type { PluginTelemetry } from '../telemetry.ts'
 import type { Plugin, PluginName, ServiceOf } from './contract.ts'
 import type { Access, NodeEvents } from '../api/hook-events.ts'
 import type { PluginHooks } from '../hooks/hooks.ts'
+import type { PluginMetrics } from './metrics/types.ts'
 import type { OfferedRoute, Route } from './operations/routes.ts'
 import type { PluginIndexes, ScanOptions } from './state/slice.ts'
 import type { WholeState } from './state/whole-state-types.ts'
+
+export type * from './metrics/types.ts'
 
 /** A possible value of `operation` in the events of calls. */
 export interface KnownOperation {
@@ -241,6 +244,8 @@ export interface Context<Command = never, Result = never> {
     add(route: Route): void
     readonly all: readonly OfferedRoute[]
   }
+  /** Counters, gauges and histograms of this plugin, for Prometheus and OpenTelemetry. Declare them during `setup`. */
+  readonly metrics: PluginMetrics
   /** Listens to events of this node, and emits them. */
   readonly telemetry: PluginTelemetry
   /** All operations of this node, each name once: those of the store, then those of the plugins that are on. */

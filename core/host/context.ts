@@ -34,6 +34,7 @@ import type { PluginIndexes } from './state/slice.ts'
 import type { Handler } from './steps.ts'
 import { BatchedListener } from './batched-listener.ts'
 import type { LockedDirectories } from './locked-directories.ts'
+import type { MetricRegistry } from './metrics/registry.ts'
 import { guarded, type ObserverGuard } from '../hooks/taps.ts'
 import { invalidArgument } from '../base/arguments.ts'
 
@@ -94,6 +95,7 @@ export interface ContextHost {
   readonly telemetry: Telemetry
   readonly guard: ObserverGuard
   readonly routes: Routes
+  readonly metrics: MetricRegistry
   /** Descriptions of settings that reduce safety, as reported by plugins. */
   readonly unsafe: string[]
   readonly urls: Map<string, string>
@@ -170,6 +172,14 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     },
     reachedAt: (url: string) => void host.urls.set(name, url),
     routes: routesOf(plugin, host),
+    metrics: host.metrics.forPlugin({
+      name,
+      log,
+      signal: abort.signal,
+      checkInSetup: (method) => {
+        if (host.phase() !== 'setup') throw calledTooLate(name, method, 'during setup')
+      },
+    }),
     telemetry: telemetryOf(plugin, host),
     operations: host.knownOperations,
     clock: ports.clock,

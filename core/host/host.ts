@@ -12,6 +12,7 @@ import type { Access } from '../api/hook-events.ts'
 import { createHooks, type HookSet, type Hooks } from '../hooks/hooks.ts'
 import { widerRetention, contextOf, type HostPorts, type Installed, type Phase } from './context.ts'
 import { LockedDirectories } from './locked-directories.ts'
+import { MetricRegistry } from './metrics/registry.ts'
 import type { ChangeRetention } from '../changes/types.ts'
 import type { Authorization, KnownOperation, Log } from './context-types.ts'
 import type { StatusReader } from '../api/operations.ts'
@@ -65,6 +66,7 @@ export class PluginHost {
   readonly callOptions: ReadonlyMap<string, string>
   /** Number of errors of observing taps, by plugin. */
   readonly failures: ReadonlyMap<string, number>
+  readonly metrics: MetricRegistry
   readonly #options: HostOptions
   readonly #sorted: HostOptions['plugins']
   readonly #hookSet: HookSet
@@ -108,6 +110,7 @@ export class PluginHost {
     const { ports, log, telemetry } = options
     this.#guard = observerGuard(ports.clock, log, telemetry, failures)
     this.#hookSet = createHooks(this.#guard)
+    this.metrics = new MetricRegistry(this.#guard, ports.node.isSimulated === true)
     this.#steps = new Steps(options.stepClock ?? ports.clock, options.stepTimeoutMs ?? STEP_TIMEOUT_MS)
     this.hooks = this.#hookSet.hooks
   }
@@ -127,6 +130,7 @@ export class PluginHost {
       throw error
     }
     this.#hookSet.seal()
+    this.metrics.seal()
     this.#phase = 'sealed'
   }
 
@@ -137,6 +141,7 @@ export class PluginHost {
         await this.#steps.run(plugin.definition.name, 'ready', handler)
       }
     }
+    this.metrics.ready()
   }
 
   /** Runs the `onDrain` functions, last plugin first. All run, even if some fail; then it rejects like `close`. */
@@ -209,6 +214,7 @@ export class PluginHost {
       telemetry: this.#options.telemetry,
       guard: this.#guard,
       routes: this.#routes,
+      metrics: this.metrics,
       unsafe: this.unsafe,
       urls: this.urls,
       holds: this.holds,

@@ -2,7 +2,7 @@
  * The metrics of one node: counts events, polls other figures in the background, and writes a page on request. All
  * state belongs to the node, so another copy of this module in the process does not affect it.
  */
-import type { Context, Status, Timer } from '../../core/plugin.ts'
+import type { Context, DeclaredMetric, Status, Timer } from '../../core/plugin.ts'
 import type { EventStream } from '../event-stream/index.ts'
 import { Calls } from './calls.ts'
 import { Clients } from './clients.ts'
@@ -11,6 +11,7 @@ import { MemberStates } from './member-states.ts'
 import { NodeEvents, PluginEvents } from './node-events.ts'
 import type { Names, PrometheusConfig } from './options.ts'
 import { Page, type Format } from './page.ts'
+import { withoutCollisions, writePluginMetrics } from './plugin-metrics.ts'
 import { EventLoopDelay, ProcessMetrics, ROTATE_MS } from './process-metrics.ts'
 import { RecentQuantiles, WINDOW_MS } from './recent.ts'
 import { writeSeed } from './seed-page.ts'
@@ -39,6 +40,7 @@ export class Exporter {
   readonly #eventLoop = new EventLoopDelay()
   readonly #watches: EventStream | undefined
   readonly #timers = new Map<() => unknown, Timer>()
+  #pluginMetrics: readonly DeclaredMetric[]
   #earlyPoll: Timer | undefined
   #status: Pick<Status, 'version' | 'clusterId' | 'plugins'> = { version: '', clusterId: '', plugins: [] }
 
@@ -54,11 +56,13 @@ export class Exporter {
       ...this.#calls.all.flatMap(({ ok, error }) => [ok, error]),
       ...this.#events.applied.values(),
     ])
+    this.#pluginMetrics = ctx.metrics.subscribe()
     this.#watches = ctx.plugin('event-stream', { optional: true })
   }
 
   /** Called when the node is ready. */
   async start(): Promise<void> {
+    this.#pluginMetrics = withoutCollisions(this.#pluginMetrics, this.#ctx.log)
     await this.#pollStatus()
     void this.#poll()
     this.#every(POLL_MS, () => this.#poll())
@@ -97,6 +101,7 @@ export class Exporter {
     const page = new Page(format)
     if (names !== 'seed') await this.#writeInSteps(page, writeCurrent(page, sources))
     if (names !== 'current') await this.#writeInSteps(page, writeSeed(page, sources, this.#recent))
+    await this.#writeInSteps(page, writePluginMetrics(page, this.#pluginMetrics))
     if (this.#config.process) this.#process.write(page)
     return page.end()
   }

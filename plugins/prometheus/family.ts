@@ -7,7 +7,7 @@ export interface Family {
   /** The name in queries: counters end with `_total`. */
   readonly name: string
   readonly type: FamilyType
-  /** One sentence, in plain ASCII without line ends or backslashes, so that no format has to escape it. */
+  /** One line. */
   readonly help: string
   /** In the order in which they are written; each label has a bounded set of values. */
   readonly labels?: readonly string[] | undefined

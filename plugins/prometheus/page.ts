@@ -3,7 +3,7 @@
  * names of counters in comments, in the format of bounds, and in the last line.
  */
 import type { Family } from './family.ts'
-import { BOUNDS, ENDS, type Exemplar, type Exemplars, type Sizes, type Timings } from './histograms.ts'
+import { BOUNDS, ENDS, type Exemplar, type Exemplars, type Timings } from './histograms.ts'
 
 export type Format = 'text' | 'openmetrics'
 
@@ -19,6 +19,14 @@ export function labelled(names: readonly string[], values: readonly string[]): s
 
 const escaped = (value: string): string =>
   value.replaceAll('\\', '\\\\').replaceAll('"', '\\"').replaceAll('\n', '\\n')
+
+/** A histogram with its own bounds. */
+interface Buckets {
+  readonly bounds: readonly number[]
+  /** By bucket, not cumulative; the last one is for values above the last bound. */
+  readonly counts: readonly number[]
+  readonly sum: number
+}
 
 export class Page {
   readonly #format: Format
@@ -39,7 +47,9 @@ export class Page {
     this.#name = name
     const named =
       this.#format === 'openmetrics' && type === 'counter' ? name.slice(0, -'_total'.length) : name
-    this.#text += `# HELP ${named} ${help}\n# TYPE ${named} ${type}\n`
+    // Only OpenMetrics escapes quotation marks here.
+    const text = this.#format === 'openmetrics' ? escaped(help) : help.replaceAll('\\', '\\\\')
+    this.#text += `# HELP ${named} ${text}\n# TYPE ${named} ${type}\n`
     return this
   }
 
@@ -70,14 +80,15 @@ export class Page {
     return this
   }
 
-  sizes({ bounds, counts, sum }: Sizes, labels: string): this {
+  sizes({ bounds, counts, sum }: Buckets, labels: string): this {
+    const lead = labels === '' ? '' : `${labels},`
     let total = 0
     for (const [at, bound] of bounds.entries()) {
       total += counts[at]!
-      this.#line('_bucket', `${labels},le="${this.#float(bound)}"`, total)
+      this.#line('_bucket', `${lead}le="${this.#float(bound)}"`, total)
     }
     total += counts[bounds.length]!
-    this.#line('_bucket', `${labels},le="+Inf"`, total)
+    this.#line('_bucket', `${lead}le="+Inf"`, total)
     this.#line('_sum', labels, sum)
     this.#line('_count', labels, total)
     return this
@@ -111,7 +122,8 @@ export class Page {
 
   /** OpenMetrics requires a decimal point or an exponent in floats. */
   #float(value: number): string {
-    return this.#format === 'openmetrics' && Number.isInteger(value) ? `${value}.0` : String(value)
+    const text = String(value)
+    return this.#format === 'openmetrics' && !/[.e]/.test(text) ? `${text}.0` : text
   }
 }
 

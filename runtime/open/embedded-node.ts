@@ -25,7 +25,7 @@ import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
 import type { PluginHost } from '../../core/host/host.ts'
-import type { Plugin, PluginName, ServiceOf, StatusReader } from '../../core/plugin.ts'
+import type { DeclaredMetric, Plugin, PluginName, ServiceOf, StatusReader } from '../../core/plugin.ts'
 import type { Clock, Failure, Timer } from '../../core/ports.ts'
 import type { LocalReads, Store } from '../../core/api/store.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
@@ -202,6 +202,11 @@ export class OpenNode extends Kv implements Concord {
   /** See `NodeFigures.calls.underWay`. */
   get callsUnderWay(): number {
     return this.#events.underWay
+  }
+
+  /** For `testCluster`, whose nodes record them without an exporter. */
+  get pluginMetrics(): readonly DeclaredMetric[] {
+    return this.#parts.host.metrics.all
   }
 
   /** The socket at which other processes reach this node. */

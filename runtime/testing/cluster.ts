@@ -13,6 +13,7 @@ import { MemoryNetwork } from '../transport/memory.ts'
 import type { Clocks } from './clocks.ts'
 import { Computer, DIRECTORY } from './computer.ts'
 import { held, Waiting } from './wait.ts'
+import { type MetricValue, metricValueIn } from './metric-value.ts'
 import { Simulation } from './simulation.ts'
 
 /** The options of `testCluster`. */
@@ -36,6 +37,8 @@ export interface TestNode {
    * reject with `STOPPED` and an unknown outcome. A restart creates a new object.
    */
   readonly db: Concord
+  /** Reads a metric that a plugin has declared with `ctx.metrics`. Throws `STOPPED` if the node is down. */
+  readonly metric: MetricValue
 }
 
 /** In simulated time: how long a test waits for a condition, and how often it checks it. */
@@ -142,6 +145,7 @@ export class TestCluster implements AsyncDisposable {
       get db() {
         return db()
       },
+      metric: (metric, labels) => metricValueIn(this.#runningAt(name).node.pluginMetrics)(metric, labels),
     }
   }
 

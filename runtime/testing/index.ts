@@ -34,4 +34,5 @@ export const pluginConformance = <O, S>(
 
 export type { ConformanceOptions } from './conformance/index.ts'
 export type { ConformanceRule, Finding } from './conformance/findings.ts'
+export type { MetricValue } from './metric-value.ts'
 export type { TestCluster, TestClusterOptions, TestNode } from './cluster.ts'

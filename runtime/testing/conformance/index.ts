@@ -7,6 +7,7 @@ import { ConcordError } from '../../../core/errors.ts'
 import type { Concord } from '../../open/embedded-node.ts'
 import type { BuiltinPlugins, Plugin } from '../../../core/plugin.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
+import type { MetricValue } from '../metric-value.ts'
 import { checkDefinitionRules, checkOptions, checkRoutes, checkVerbs } from './definition.ts'
 import { type Finding, Findings } from './findings.ts'
 import { runLifecycle } from './lifecycle.ts'
@@ -20,9 +21,11 @@ export interface ConformanceOptions<O, S> {
   readonly config?: Omit<Config, 'node' | 'cluster' | 'env' | 'storage'> | undefined
   /**
    * Uses the plugin once, as an application would. Called on each of three nodes, one of which runs while another node is
-   * open. An error is a finding. Default: only a write and a read of the store.
+   * open. An error is a finding. `node.metric` reads the plugin's metrics. Default: only a write and a read of the store.
    */
-  readonly exercise?: ((service: S, db: Concord) => unknown) | undefined
+  readonly exercise?:
+    | ((service: S, db: Concord, node: { readonly metric: MetricValue }) => unknown)
+    | undefined
   /** Commands for the slice, in a meaningful order; those that `exercise` proposes are checked as well. */
   readonly commands?: readonly unknown[] | undefined
 }

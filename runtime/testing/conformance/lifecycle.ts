@@ -8,6 +8,7 @@ import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import type { Concord } from '../../open/embedded-node.ts'
 import type { BuiltinPlugins } from '../../../core/plugin.ts'
+import { type MetricValue, metricValueIn } from '../metric-value.ts'
 import type { ConformanceRule, Findings } from './findings.ts'
 import { Inventory } from './left-behind.ts'
 import { type Observed, observe } from './observed.ts'
@@ -19,7 +20,7 @@ export interface LifecycleTest {
   /** Everything else that the config says. */
   readonly config: Config
   readonly builtins: BuiltinPlugins
-  readonly exercise: (service: never, db: Concord) => unknown
+  readonly exercise: (service: never, db: Concord, node: { readonly metric: MetricValue }) => unknown
 }
 
 /** Any key, so that the plugin's hooks have something to do. */
@@ -108,7 +109,7 @@ function haveOneService({ definition }: LifecycleTest, one: Concord, two: Concor
 
 async function use(
   { definition, exercise }: LifecycleTest,
-  { db }: Node,
+  { db, observed }: Node,
   rule: ConformanceRule,
   when: string,
   findings: Findings,
@@ -119,7 +120,9 @@ async function use(
       // A plugin may refuse these calls.
       await call().catch(() => {})
     }
-    await exercise(db.plugin(definition.name as never), db)
+    await exercise(db.plugin(definition.name as never), db, { metric: metricValueIn(observed.metrics) })
+    // Like a scrape: a `collect` that fails is reported as a failure of the plugin.
+    for (const metric of observed.metrics) metric.read()
   } catch (error) {
     findings.add(rule, `${when}${messageOf(error)}`)
   }

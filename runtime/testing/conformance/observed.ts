@@ -4,7 +4,7 @@
  */
 import { messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
-import type { Context, Operation, OperationCall, Route } from '../../../core/plugin.ts'
+import type { Context, DeclaredMetric, Operation, OperationCall, Route } from '../../../core/plugin.ts'
 import type { Clock, Timer } from '../../../core/ports.ts'
 import type { Findings } from './findings.ts'
 
@@ -13,6 +13,7 @@ type Handler = () => void | Promise<void>
 /** The record of one node. */
 export interface Observed {
   readonly routes: Route[]
+  readonly metrics: readonly DeclaredMetric[]
   /** Commands that were proposed to the slice. */
   readonly commands: unknown[]
   /** Timers of `ctx.clock` that have neither fired nor been cancelled. */
@@ -31,7 +32,13 @@ export function observe(definition: AnyDefinition, findings: Findings) {
       operations: observedOperations(definition.operations, (command) => nodes[0]!.commands.push(command)),
     }),
     setup: (ctx, options) => {
-      const observed: Observed = { routes: [], commands: [], timers: new Set(), running: new Map() }
+      const observed: Observed = {
+        routes: [],
+        metrics: ctx.metrics.subscribe(),
+        commands: [],
+        timers: new Set(),
+        running: new Map(),
+      }
       nodes.push(observed)
       reportFailures(ctx, findings, slowHooks)
       return definition.setup(contextOf(ctx, observed, findings), options)

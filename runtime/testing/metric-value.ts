@@ -1,0 +1,33 @@
+/** Reads the metrics of plugins in tests, without an exporter. */
+import { invalidArgument } from '../../core/base/arguments.ts'
+import { didYouMean } from '../../core/base/hints.ts'
+import type { DeclaredMetric, MetricLabels } from '../../core/plugin.ts'
+
+/**
+ * The value of one series of a plugin's metric; of a histogram, the number of its values. Undefined if the metric has no
+ * series with exactly these labels.
+ *
+ * @param name as in Prometheus: `concord_quotas_refusals_total`.
+ * @throws `INVALID_ARGUMENT` - no plugin has declared a metric of that name.
+ */
+export type MetricValue = (name: string, labels?: MetricLabels<string>) => number | undefined
+
+export const metricValueIn =
+  (metrics: readonly DeclaredMetric[]): MetricValue =>
+  (name, labels = {}) => {
+    const metric = metrics.find(({ fullName }) => fullName === name)
+    if (metric === undefined) {
+      const known = metrics.map(({ fullName }) => fullName)
+      const expected = `a metric of a plugin (${known.length === 0 ? 'there is none' : known.join(', ')})`
+      throw invalidArgument('name', name, expected, { hint: didYouMean(name, known) })
+    }
+    const wanted = Object.entries(labels)
+    const series = metric
+      .read()
+      .find(
+        (found) =>
+          Object.keys(found.labels).length === wanted.length &&
+          wanted.every(([label, value]) => found.labels[label] === String(value)),
+      )
+    return metric.type === 'histogram' ? series?.counts.reduce((sum, count) => sum + count) : series?.value
+  }
