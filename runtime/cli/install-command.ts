@@ -13,7 +13,11 @@ const NAME = 'concord-kv'
 
 /** Undefined if an application in `cwd` can import the package already. */
 export function installCommand(cwd: string, from: string = import.meta.url): string | undefined {
-  if (isInstalled(cwd)) return undefined
+  return isInstalled(cwd) ? undefined : installOwnCopyCommand(from)
+}
+
+/** The same for a project that needs a copy of its own. */
+export function installOwnCopyCommand(from: string = import.meta.url): string {
   const source = sourceOf(dirname(findPackageJSON(from)!))
   return `npm install ${source.startsWith('git+') ? '--allow-git=root ' : ''}${inShell(source)}`
 }
