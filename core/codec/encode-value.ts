@@ -24,7 +24,7 @@ import {
   TAG_SET,
   TAG_UNDEFINED,
 } from './format.ts'
-import { type Kind, kindOf, unsupportedValueReason } from './kinds.ts'
+import { type Kind, kindOf, symbolWithData, unsupportedValueReason } from './kinds.ts'
 import { writeNames } from './shapes.ts'
 import { writeBigint, writeNumber, writeString } from './scalars.ts'
 import { bodyBytes, Packed, writeScalar, writeStored } from './stored.ts'
@@ -152,7 +152,8 @@ function writeObject(writer: Writer, value: Record<string, unknown>, depth: numb
   let name: string | undefined
   try {
     const names = Object.keys(value)
-    if (Object.getOwnPropertySymbols(value).length > 0) throw new Refusal('symbol keys cannot be stored')
+    const symbols = Object.getOwnPropertySymbols(value)
+    if (symbols.length > 0) checkSymbols(value, symbols)
     writer.u8(TAG_OBJECT)
     writeNames(writer, names)
     for (let i = 0; i < names.length; i++) {
@@ -162,6 +163,12 @@ function writeObject(writer: Writer, value: Record<string, unknown>, depth: numb
   } catch (error) {
     throw withStep(error, value, name === undefined ? '' : stepTo(name))
   }
+}
+
+function checkSymbols(value: object, symbols: readonly symbol[]): void {
+  const symbol = symbolWithData(value, symbols)
+  if (symbol === undefined) return
+  throw new Refusal(`symbol keys cannot be stored; found Symbol(${quote(symbol.description ?? '')})`)
 }
 
 function writeArray(writer: Writer, value: readonly unknown[], depth: number, limit: number): void {

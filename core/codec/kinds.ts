@@ -3,13 +3,16 @@
  * object, which it would become when decoded. Prototypes of another realm (a `vm` context, as in some test runners)
  * count like those of this one.
  */
-import { types } from 'node:util'
+import { inspect, types } from 'node:util'
 import { isThenable } from '../base/guards.ts'
 
 /**
  * Whether the value is a `Uint8Array` of any realm. Under jsdom, buffers of Node.js are not instances of the global `Uint8Array`.
  */
 export const isBytes = types.isUint8Array
+
+/** These hold for values of any realm, too, unlike `instanceof`. */
+export const { isDate, isMap, isSet } = types
 
 export type Kind = 'array' | 'object' | 'map' | 'set' | 'date' | 'bytes'
 
@@ -36,11 +39,41 @@ export function kindOf(value: object): Kind | undefined {
 
 function kindOfForeign(value: object): Kind | undefined {
   if (types.isUint8Array(value)) return 'bytes'
-  if (isRoot(Object.getPrototypeOf(value))) return 'object'
+  if (inheritsNothing(value)) return 'object'
   if (!isDirect(value)) return isOfFakeClock(value) ? 'date' : undefined
   if (types.isMap(value)) return 'map'
   if (types.isSet(value)) return 'set'
   return types.isDate(value) ? 'date' : undefined
+}
+
+/** Bounds the walk: a proxy can have an endless chain of prototypes. */
+const MAX_EMPTY_PROTOTYPES = 4
+
+/**
+ * Whether all prototypes are empty, up to null or an `Object.prototype`. Parsers such as those of fastify's
+ * `request.query` create objects with an empty prototype, because these are faster than objects without one.
+ */
+function inheritsNothing(value: object): boolean {
+  let prototype = Object.getPrototypeOf(value) as object | null
+  for (let empty = 0; empty <= MAX_EMPTY_PROTOTYPES; empty++) {
+    if (prototype === null || isRoot(prototype)) return true
+    if (Reflect.ownKeys(prototype).length > 0) return false
+    prototype = Object.getPrototypeOf(prototype) as object | null
+  }
+  return false
+}
+
+/**
+ * The first symbol key whose field would be lost, if there is one. Fields that are not enumerable are no data, and
+ * neither are those that only tell how to print the object, as in the rows of Prisma.
+ */
+export function symbolWithData(value: object, symbols: readonly symbol[]): symbol | undefined {
+  return symbols.find(
+    (symbol) =>
+      symbol !== inspect.custom &&
+      symbol !== Symbol.toStringTag &&
+      Object.prototype.propertyIsEnumerable.call(value, symbol),
+  )
 }
 
 /**

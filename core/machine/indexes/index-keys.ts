@@ -7,7 +7,16 @@
  * Containers of one type share an index key. -0 is 0.
  */
 import { latin1Of } from '../../codec/bytes.ts'
-import { type Encoded, findField, haveSameField, isBytes, openField } from '../../codec/index.ts'
+import {
+  type Encoded,
+  findField,
+  haveSameField,
+  isBytes,
+  isDate,
+  isMap,
+  isSet,
+  openField,
+} from '../../codec/index.ts'
 import { type TextRange, beginningWith, endOfPrefix } from '../keyspace/order.ts'
 
 const MARK = {
@@ -83,9 +92,7 @@ function fieldIn(value: Encoded, path: readonly string[]): unknown {
 const exists = (item: unknown): boolean => item !== undefined
 
 const countsAsUnique = (found: unknown): boolean =>
-  found !== undefined &&
-  found !== null &&
-  (typeof found !== 'object' || found instanceof Date || isBytes(found))
+  found !== undefined && found !== null && (typeof found !== 'object' || isDate(found) || isBytes(found))
 
 /** Whether two values have the same index keys, compared by their bytes. */
 export function haveSameIndexKeys(a: Encoded, b: Encoded, { paths }: IndexedFields): boolean {
@@ -115,14 +122,14 @@ export function indexKeyOf(value: unknown, most = MAX_UNITS): string {
 }
 
 function objectKey(value: object, most: number): string {
-  if (value instanceof Date) return numberKey(MARK.date, value.getTime())
+  if (isDate(value)) return numberKey(MARK.date, value.getTime())
   if (isBytes(value)) {
     const bytes = Buffer.from(value.buffer, value.byteOffset, Math.min(value.length, most + 1))
     return MARK.bytes + bounded(latin1Of(bytes, 0, bytes.length), most)
   }
   if (Array.isArray(value)) return MARK.array
-  if (value instanceof Set) return MARK.set
-  return value instanceof Map ? MARK.map : MARK.object
+  if (isSet(value)) return MARK.set
+  return isMap(value) ? MARK.map : MARK.object
 }
 
 function bounded(text: string, most: number): string {

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { describe, test } from 'node:test'
+import { inspect } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { brotliCompressSync, deflateSync, gzipSync, zstdCompressSync } from 'node:zlib'
@@ -122,6 +123,21 @@ describe('values', () => {
     assert.deepStrictEqual(openStored(store(bare)), { a: 1 })
   })
 
+  test('plain data of frameworks is decoded as a plain object', async () => {
+    const moduleText = 'data:text/javascript,export const id = "7"'
+    const values: Readonly<Record<string, unknown>> = {
+      'a parsed query': Object.assign(Object.create(Object.create(null)), { id: '7' }),
+      'an empty prototype of another realm': runInNewContext('Object.assign(Object.create({}), { id: "7" })'),
+      'a row that prints itself': { id: '7', [inspect.custom]: () => 'row', [Symbol.toStringTag]: 'Row' },
+      'hidden state': Object.defineProperty({ id: '7' }, Symbol('state'), { value: () => 1 }),
+      'a module namespace': await import(moduleText),
+    }
+    for (const [name, value] of Object.entries(values)) {
+      assert.deepStrictEqual(openStored(store([value])), [{ id: '7' }], name)
+      assert.ok(deepEqualValues(value, { id: '7' }), name)
+    }
+  })
+
   test('H69: members with names such as __proto__ are ordinary members, and change no prototype', () => {
     const tricky = '{"__proto__":{"polluted":1},"constructor":{"prototype":{"polluted":1}},"toString":2}'
     const value: unknown = JSON.parse(tricky)
@@ -234,6 +250,7 @@ describe('a value that cannot be stored is refused, and the error gives the path
     ],
     ['last', 1],
   ])
+  const endless: object = new Proxy({}, { getPrototypeOf: () => endless })
   const throwing = {
     get x() {
       throw new Error('no')
@@ -245,7 +262,9 @@ describe('a value that cannot be stored is refused, and the error gives the path
     [Symbol('s'), /^value: symbols cannot/],
     [{ items: [0, 1, 2, { fn() {} }] }, /^value\.items\[3\]\.fn: functions cannot/],
     [{ 'not a name': [Symbol('s')] }, /^value\["not a name"\]\[0\]: symbols cannot/],
-    [{ [Symbol('s')]: 1 }, /^value: symbol keys cannot/],
+    [{ [Symbol('s')]: 1 }, /^value: symbol keys cannot be stored; found Symbol\("s"\)$/],
+    [Object.create(Object.create({ inherited: 1 })), /^value: instances of/],
+    [[Object.create(endless)], /^value\[0\]: instances of/],
     [new Point(), /^value: instances of Point cannot be stored; use a plain object$/],
     [new Registry(), /^value: instances of Registry cannot/],
     [[new Error('e')], /^value\[0\]: instances of Error cannot/],
