@@ -63,7 +63,7 @@ export const options = optionsSchema<CompressionOptions, GivenOptions>({
     threshold: {
       type: 'integer',
       description: 'Values are compressed from this encoded size on.',
-      minimum: 1,
+      minimum: 0,
       maximum: MAX_VALUE_BYTES,
       default: 1024,
       'x-unit': 'bytes',

@@ -27,6 +27,17 @@ describe('the service', () => {
     }
   })
 
+  test('with the threshold 0, a write compresses every value that becomes smaller', async (t) => {
+    const db = await memoryNode(t, { plugins: { compression: { threshold: 0 } } })
+    const values = ['', 1, null, [], 'x'.repeat(80)]
+    await db.putMany(values.map((value, n) => ({ key: `k${n}`, value })))
+    assert.deepEqual(
+      (await db.entries().toArray()).map(({ value }) => value),
+      values,
+    )
+    assert.partialDeepStrictEqual((await db.status()).reports['compression'], { compressed: 1 })
+  })
+
   test('skips small, scalar and incompressible values; `force` lifts only the threshold', async (t) => {
     const compression = await service(t)
     const small = 'small '.repeat(20)
@@ -111,7 +122,7 @@ describe('options', () => {
       'one problem only',
     )
     assert.match(await refused({ algorithm: 'lz4' }), /compression\.algorithm: "lz4" is not allowed/)
-    assert.match(await refused({ threshold: 0 }), /compression\.threshold: expected at least 1 bytes/)
+    assert.match(await refused({ threshold: -1 }), /compression\.threshold: expected at least 0 bytes/)
   })
 
   test('without zstd, gzip is the default and zstd fails clearly', async () => {
