@@ -241,9 +241,20 @@ function expected(keyword: string, params: Record<string, unknown>, message: str
   if (keyword === 'const') return JSON.stringify(params['allowedValue'])
   const { comparison, limit } = params
   if (typeof comparison === 'string') return `${COMPARISONS[comparison] ?? comparison} ${Number(limit)}`
-  if (keyword === 'oneOf') return 'one of the forms in the API document'
-  return message?.replace(/^must (be |have |NOT have )?/, '') ?? keyword
+  const [, bound, unit = ''] = /^(min|max)(Items|Length|Properties)$/.exec(keyword) ?? []
+  if (bound !== undefined) {
+    const count = `${Number(limit)} ${UNITS[unit]}${limit === 1 ? '' : 's'}`
+    return `${bound === 'min' ? 'at least' : 'at most'} ${count}`
+  }
+  if (keyword === 'oneOf' || keyword === 'anyOf' || keyword === 'not')
+    return 'one of the forms in the API document'
+  if (keyword === 'pattern' || keyword === 'format')
+    return `text with the ${keyword} ${JSON.stringify(params[keyword])}`
+  // The words of ajv, which say what is forbidden as often as what is required.
+  return message?.replace(/^must NOT have /, 'no ').replace(/^must (be |have )?/, '') ?? keyword
 }
+
+const UNITS: Readonly<Record<string, string>> = { Items: 'item', Length: 'character', Properties: 'field' }
 
 const COMPARISONS: Readonly<Record<string, string>> = {
   '>=': 'at least',
