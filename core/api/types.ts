@@ -252,6 +252,12 @@ export interface Entries<T = unknown>
   extends AsyncIterableIterator<Entry<T>, undefined, undefined>, AsyncDisposable {
   /** Revision of the view; undefined until the first entry, or the end, has been returned. */
   readonly revision: Revision | undefined
+  /**
+   * Reads the remaining entries into an array.
+   *
+   * @throws `BATCH_TOO_LARGE` - they take more than 32 MiB; `for await` has no such limit.
+   */
+  toArray(): Promise<Entry<T>[]>
 }
 
 /** A member of the cluster, according to the log of the node that serves the call. */

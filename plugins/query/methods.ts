@@ -12,7 +12,7 @@
  *   requested no entry for a minute; in key order, pass `details.cursor` as `after` to continue.
  * - `TIMEOUT` and other errors of the store: see their `outcome`. Streams have no deadline.
  */
-import type { CallOptions, Consistency, Entry, Key } from '../../core/plugin.ts'
+import type { CallOptions, Consistency, Entry, Key, Revision } from '../../core/plugin.ts'
 import type { Deletion } from './delete.ts'
 import type { Order } from './order.ts'
 import type { Page } from './page.ts'
@@ -34,6 +34,8 @@ export interface Query<T = unknown> extends Selection<T> {
   readonly order?: Order | undefined
   /** Maximum number of matches, from 0. Default: no limit. */
   readonly limit?: number | undefined
+  /** Number of matches to skip, in the order and counted from `after`. They are still read. Default 0. */
+  readonly offset?: number | undefined
   /**
    * Continues after this position: `next` of a page with the same order. In key order, ascending or descending, it is a key,
    * which need not exist.
@@ -63,7 +65,19 @@ interface WithoutValues {
 }
 
 /** The entries that a query finds. Declared with `await using`, the query ends with its block. */
-export type Found<T = unknown> = AsyncIterableIterator<Entry<T>> & AsyncDisposable
+export interface Found<T = unknown> extends AsyncIterableIterator<Entry<T>>, AsyncDisposable {
+  /**
+   * Revision of the store that the entries are from: pass it as `after` to `watch`. Undefined until the first entry, or
+   * the end, has been returned.
+   */
+  readonly revision: Revision | undefined
+  /**
+   * Reads the remaining entries into an array.
+   *
+   * @throws `BATCH_TOO_LARGE` - they take more than 32 MiB; `for await` has no such limit.
+   */
+  toArray(): Promise<Entry<T>[]>
+}
 
 /** The methods that query adds to a store. */
 export interface QueryMethods {

@@ -57,6 +57,8 @@ const limit = {
   description: 'maximum number of matches; default: no limit',
 } as const
 
+const offset = { type: 'integer', minimum: 0, default: 0, description: 'skip this many matches' } as const
+
 const whole = {
   ...selection,
   order: {
@@ -66,12 +68,13 @@ const whole = {
     description: 'ascending, descending, or {"by":"age"} for a field of the values',
   },
   limit,
+  offset,
   after: { type: 'string', optional: true, description: 'only keys after this one' },
   values: { type: 'boolean', default: true, description: 'false: leave out the values' },
 } as const satisfies Record<string, Field>
 
 /** These select nothing, so a loop over pages can pass `after: undefined` for the first one. */
-const strict = { except: ['order', 'limit', 'after', 'values'] } as const
+const strict = { except: ['order', 'limit', 'offset', 'after', 'values'] } as const
 
 /** A regular expression is text, even if it looks like JSON. */
 const textOptions = ({ options }: { readonly options: Readonly<Record<string, unknown>> }): object =>
@@ -112,7 +115,17 @@ export const operations = {
     stream: true,
     result: entrySchema,
     verb: { ...verb, show: shownEntry },
-    route: { examples: [{ summary: 'Two entries below a prefix', body: { prefix: 'app/', limit: 2 } }] },
+    route: {
+      responses: {
+        200: {
+          description: 'An entry a line; a last line with `error`, if the query fails after its first entry.',
+          headers: {
+            'concord-revision': { description: 'The revision of the store that the entries are from.' },
+          },
+        },
+      },
+      examples: [{ summary: 'Two entries below a prefix', body: { prefix: 'app/', limit: 2 } }],
+    },
     run: (call: PluginCall, input) => query(searchCallOf(call), input),
   }),
 
@@ -163,7 +176,7 @@ export const operations = {
       },
       dryRun: { type: 'boolean', default: false, description: 'only report what would be deleted' },
       limit,
-      offset: { type: 'integer', minimum: 0, default: 0, description: 'skip this many matches' },
+      offset,
     },
     access: deleteAccess,
     effect: 'write',

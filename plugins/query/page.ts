@@ -1,5 +1,5 @@
 /** Reads one page of the entries of a query, and whether there are more. */
-import type { Entry } from '../../core/plugin.ts'
+import type { Entry, Revision } from '../../core/plugin.ts'
 import { positionOf, readOrder } from './order.ts'
 import { sizeOfEntry } from './ordered.ts'
 import { query, type Call, type QueryInput } from './search.ts'
@@ -11,6 +11,8 @@ export interface Page<T = unknown> {
   readonly more: boolean
   /** If more matches follow: pass this as `after`, with the same `order`, to get the next page. */
   readonly next?: string
+  /** Revision of the store at which the page was read: pass it as `after` to `watch`. */
+  readonly revision: Revision
 }
 
 /** Default for the maximum number of entries on a page. */
@@ -28,13 +30,15 @@ export async function queryPage(
   const entries: Entry[] = []
   let last: Entry | undefined
   let bytes = 0
-  for await (const entry of await query(call, { ...input, ...reads })) {
+  const found = await query(call, { ...input, ...reads })
+  for await (const entry of found) {
     if (entries.length === limit || bytes >= PAGE_BYTES) {
-      return { entries, more: true, ...(last !== undefined && { next: positionOf(last, sorting) }) }
+      const next = last !== undefined && { next: positionOf(last, sorting) }
+      return { entries, more: true, ...next, revision: found.viewRevision! }
     }
     last = entry
     entries.push(values ? entry : { ...entry, value: undefined })
     bytes += sizeOfEntry(entries.at(-1)!)
   }
-  return { entries, more: false }
+  return { entries, more: false, revision: found.viewRevision! }
 }

@@ -40,7 +40,11 @@ export const entrySchema: JsonSchema = {
   properties: { ...aboutEntry, value: {} },
 }
 
-const aboutPage = { entries: { type: 'array', items: entrySchema }, more: { type: 'boolean' } } as const
+const aboutPage = {
+  entries: { type: 'array', items: entrySchema },
+  more: { type: 'boolean' },
+  revision: { ...number, description: 'The revision of the store at which the page was read.' },
+} as const
 
 export const pageSchema: JsonSchema = {
   ...object(aboutPage),

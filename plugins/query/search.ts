@@ -23,6 +23,7 @@ export interface Call extends Pick<OperationCall, 'scan' | 'pause' | 'mayRead'> 
 export interface QueryInput extends SelectionInput {
   readonly order?: unknown
   readonly limit?: number | undefined
+  readonly offset?: number | undefined
   readonly after?: Key | undefined
   /** False: entries without their values. */
   readonly values?: boolean | undefined
@@ -134,24 +135,26 @@ function followsStart(sorting: Sorting | undefined): (record: ScannedRecord) => 
 }
 
 /** The entries in their order. An invalid or forbidden call rejects before the first entry. */
-export async function query(call: Call, input: QueryInput): Promise<AsyncIterable<Entry>> {
-  const { limit, values = true } = input
+export async function query(call: Call, input: QueryInput): Promise<EntryReader> {
+  const { limit, offset = 0, values = true } = input
   const sorting = readOrder(input.order, input.after)
-  const search = await searchFor(call, input, { ...input, sorting })
-  if (sorting !== undefined) return sorted(call, search, sorting, input)
-  const scan = search.scan(limit, (record) => record.entry(values))
+  const read = withSkipped(input)
+  const search = await searchFor(call, input, { ...read, sorting })
+  if (sorting !== undefined) return sorted(call, search, sorting, read)
+  const scan = search.scan(limit, (record) => (search.matches > offset ? record.entry(values) : undefined))
   await scan.opened()
   return new EntryReader(scan, scan)
 }
 
-async function sorted(
-  call: Call,
-  search: Search,
-  sorting: Sorting,
-  input: QueryInput,
-): Promise<AsyncIterable<Entry>> {
+/** The input with a limit that includes the matches which `offset` skips: they have to be found, too. */
+function withSkipped(input: QueryInput): QueryInput {
+  const { limit, offset = 0 } = input
+  return limit === undefined || limit === 0 ? input : { ...input, limit: limit + offset }
+}
+
+async function sorted(call: Call, search: Search, sorting: Sorting, input: QueryInput): Promise<EntryReader> {
   const { best, scan } = await collectSorted(search, sorting, input)
-  const entries = await best.take(call.pause)
+  const entries = (await best.take(call.pause)).slice(input.offset)
   return new EntryReader(
     scan,
     (async function* () {
@@ -184,7 +187,8 @@ export async function count(call: Call, input: SelectionInput): Promise<number> 
   return search.matches
 }
 
-export async function explain(call: Call, input: QueryInput): Promise<Explanation> {
+export async function explain(call: Call, given: QueryInput): Promise<Explanation> {
+  const input = withSkipped(given)
   const sorting = readOrder(input.order, input.after)
   const search = await searchFor(call, input, { ...input, sorting, isExplained: true })
   let scan: Scan<unknown>
@@ -207,16 +211,21 @@ const MAX_AT_ONCE = 32
  * Returns the entries of a query one after another from pages: within a page, the reader need not wait for a promise.
  */
 class EntryReader implements AsyncIterableIterator<Entry, undefined> {
-  readonly #scan: Pick<Scan<unknown>, 'sees'>
+  readonly #scan: Pick<Scan<unknown>, 'sees' | 'revision'>
   readonly #pages: AsyncIterator<readonly Entry[]>
   #page: readonly Entry[] = []
   #at = 0
   #taken = 0
 
   /** @param scan the scan that has produced the pages. */
-  constructor(scan: Pick<Scan<unknown>, 'sees'>, pages: AsyncIterable<readonly Entry[]>) {
+  constructor(scan: Pick<Scan<unknown>, 'sees' | 'revision'>, pages: AsyncIterable<readonly Entry[]>) {
     this.#scan = scan
     this.#pages = pages[Symbol.asyncIterator]()
+  }
+
+  /** Revision of the snapshot, from the first entry or the end on. The host passes it to the caller. */
+  get viewRevision(): Revision | undefined {
+    return this.#scan.revision
   }
 
   /** The next entry, if it is available without waiting. Throws the errors with which `next` rejects. */

@@ -50,15 +50,11 @@ export function serviceOf(store: Store): QueryService {
     values: boolean,
     make: (entry: Entry<T>) => R,
   ): Promise<R[]> => {
-    const { offset = 0, ...query } = checked(selection)
-    checkPart('offset', offset)
-    const { limit } = query
+    const query = checked(selection)
+    checkPart('offset', query.offset ?? 0)
     const found: R[] = []
-    let left = offset
     let bytes = 0
-    const both = typeof limit === 'number' ? { limit: limit + offset } : {}
-    for await (const entry of store.query<T>({ ...query, ...both, values })) {
-      if (left-- > 0) continue
+    for await (const entry of store.query<T>({ ...query, values })) {
       bytes += sizeOfEntry(entry)
       if (bytes > MAX_KEPT_BYTES) throw tooLarge()
       found.push(make(entry))

@@ -4,9 +4,10 @@
  * connection on which it was opened; when that is lost, the error tells the caller where to continue.
  */
 import { ConcordError } from '../../core/errors.ts'
+import type { OfView } from '../../core/host/operations/operation-stream.ts'
 import type { Call } from '../../core/store/call-options.ts'
 import type { ViewRevision } from '../../core/store/scan/view-revision.ts'
-import type { Entry, Key } from '../../core/api/types.ts'
+import type { Entry, Key, Revision } from '../../core/api/types.ts'
 import type { RemoteCalls } from './remote-calls.ts'
 import type { Link, Reply } from './request.ts'
 import { type Page, entryIn, valueIfAny } from '../protocol/messages.ts'
@@ -34,14 +35,19 @@ export async function* remoteEntries(
 }
 
 /** The result of a plugin's command, from its first page on. */
-export async function* remoteRecords(
+export function remoteRecords(
   calls: RemoteCalls,
   first: Reply,
   call: Call,
-): AsyncGenerator<unknown, void, undefined> {
-  for await (const { records, values } of pages(calls, first, call)) {
-    for (const record of records) yield valueIfAny(values, record)
+): AsyncGenerator<unknown, void, undefined> & OfView {
+  async function* read(): AsyncGenerator<unknown, void, undefined> {
+    for await (const { records, values, viewRevision } of pages(calls, first, call)) {
+      source.viewRevision = viewRevision
+      for (const record of records) yield valueIfAny(values, record)
+    }
   }
+  const source = Object.assign(read(), { viewRevision: undefined as Revision | undefined })
+  return source
 }
 
 /** An iterator that is open on the node, if there is one. */
@@ -62,7 +68,7 @@ async function* pages(
   calls: RemoteCalls,
   first: Reply,
   call: Call,
-): AsyncGenerator<{ readonly records: readonly unknown[]; readonly values: readonly unknown[] }> {
+): AsyncGenerator<Pick<Page, 'records' | 'viewRevision'> & { readonly values: readonly unknown[] }> {
   const { client, rules } = calls
   const patienceMs = call.deadlineMs - client.nowMs()
   let answer = first
@@ -72,10 +78,10 @@ async function* pages(
   dropped.register(reader, open, reader)
   try {
     for (;;) {
-      const { records, iterator } = answer.head as Page
+      const { records, iterator, viewRevision } = answer.head as Page
       open.iterator = iterator
       open.link = answer.from
-      yield { records, values: answer.values }
+      yield { records, viewRevision, values: answer.values }
       if (iterator === undefined) return
       const deadlineMs = client.nowMs() + Math.max(patienceMs, rules.timeoutMs)
       const head = { method: 'next', iterator }

@@ -115,6 +115,8 @@ export interface Page {
    * its call.
    */
   readonly revision?: Revision | undefined
+  /** For a stream from one consistent view: its revision. Absent on nodes of earlier versions. */
+  readonly viewRevision?: Revision | undefined
 }
 
 /** Whether the values in a request with this method, and in its answer, are the input and the result of a plugin. */

@@ -87,7 +87,7 @@ export class Iterators {
       const page: Page = {
         records,
         ...(isLast ? {} : { iterator: id as number }),
-        ...(open.ahead === undefined && { revision }),
+        ...(open.ahead === undefined ? { revision } : revision !== undefined && { viewRevision: revision }),
       }
       return { head: page, values }
     } catch (error) {

@@ -158,12 +158,20 @@ async function handle(
   }
   const stream = result as OperationStream
   await stream.opened() // a refusal can still set the status
-  return answer({ raw: { type: LINES, body: lines(stream) } })
+  // The revision of a view is known with its first record.
+  const first = stream.isOfView ? await stream.next() : undefined
+  const { revision } = stream
+  return answer({
+    headers: revision === undefined ? {} : { 'concord-revision': String(revision) },
+    raw: { type: LINES, body: lines(stream, first) },
+  })
 }
 
-const lines = (stream: OperationStream): AsyncIterable<string> =>
+/** @param first what was already read from the stream. */
+const lines = (stream: OperationStream, first: IteratorResult<unknown> | undefined): AsyncIterable<string> =>
   derivedStream(stream, async function* (records) {
     try {
+      if (first?.done === false) yield lineOf(withoutUndefined(first.value))
       for await (const record of records) yield lineOf(withoutUndefined(record))
     } catch (error) {
       yield lineOf({ error: withoutUndefined(endReason(error)) })

@@ -6,6 +6,7 @@
 import { AbortError, ConcordError } from '../../errors.ts'
 import type { Revision } from '../../api/types.ts'
 import type { BufferedIterator } from '../../base/buffered-iterator.ts'
+import { toArray } from '../../base/to-array.ts'
 import type { AccessMonitor } from '../../store/access-monitor.ts'
 import type { Admission, Admitted } from '../../store/admission.ts'
 
@@ -20,6 +21,12 @@ export interface Opened {
   readonly calledAt?: Revision | undefined
   /** Converts an error of the source, or of the function that returns it, for the reader. */
   readonly toCallerError?: ((error: unknown) => unknown) | undefined
+}
+
+/** The iterator of a source whose records are from one consistent view of the store. */
+export interface OfView {
+  /** Revision of the view; defined at the latest with the first record, or the end. */
+  readonly viewRevision: Revision | undefined
 }
 
 /** How a stream has ended: by an error, or after the last record or the reader's `return`. */
@@ -63,7 +70,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #opening: Promise<void> | undefined
   #opened: Opened | undefined
   #iterator:
-    | (AsyncIterator<unknown> & Partial<Pick<BufferedIterator<unknown>, 'take' | 'whenMore'>>)
+    | (AsyncIterator<unknown> & Partial<Pick<BufferedIterator<unknown>, 'take' | 'whenMore'> & OfView>)
     | undefined
   #forgetSignal: (() => void) | undefined
   #records = 0
@@ -97,6 +104,21 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   /** See `Opened`; undefined until the call is admitted. */
   get calledAt(): Revision | undefined {
     return this.#opened?.calledAt
+  }
+
+  /** Whether the source is `OfView`; false until the call is admitted. */
+  get isOfView(): boolean {
+    return this.#iterator !== undefined && 'viewRevision' in this.#iterator
+  }
+
+  /** See `OfView`; undefined for other sources. */
+  get revision(): Revision | undefined {
+    return this.#iterator?.viewRevision
+  }
+
+  /** The remaining records. @throws `BATCH_TOO_LARGE` - they take more than 32 MiB. */
+  toArray(): Promise<unknown[]> {
+    return toArray(this)
   }
 
   async #start(): Promise<void> {

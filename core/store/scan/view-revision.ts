@@ -1,5 +1,6 @@
 /** Entries of one consistent view: an iterator that knows the revision of the view. */
 import type { Entries, Entry, Revision } from '../../api/types.ts'
+import { toArray } from '../../base/to-array.ts'
 
 /** Gets the revision of a read, once it has started. */
 export interface ViewRevision {
@@ -32,6 +33,10 @@ export class ViewEntries<T> implements Entries<T> {
 
   get revision(): Revision | undefined {
     return this.#viewRevision.revision
+  }
+
+  toArray(): Promise<Entry<T>[]> {
+    return toArray(this)
   }
 
   next(): Promise<IteratorResult<Entry<T>, undefined>> {

@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
+import { runInNewContext } from 'node:vm'
 import { ConcordError, type Entry } from '../../../core/plugin.ts'
 import type { Query } from '../../../plugins/query/index.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
@@ -61,16 +62,52 @@ describe('a result', () => {
       assert.equal(page.next, more ? found.at(-1) : undefined)
     }
     assert.deepEqual(found, keys.slice(0, 200))
-    assert.deepEqual(await db.queryPage({ limit: 0 }), { entries: [], more: true })
-    assert.deepEqual(await db.queryPage({ prefix: 'x', limit: 0 }), { entries: [], more: false })
+    const { revision } = await db.status()
+    assert.deepEqual(await db.queryPage({ limit: 0 }), { entries: [], more: true, revision })
+    assert.deepEqual(await db.queryPage({ prefix: 'x', limit: 0 }), { entries: [], more: false, revision })
     const last = await db.queryPage({ order: { by: 'n', direction: 'descending' }, limit: 1 })
     const next = '{"by":249,"key":"n/0249"}'
-    assert.deepEqual(last, { entries: [await db.getEntry(keys[249]!)], more: true, next })
+    assert.deepEqual(last, { entries: [await db.getEntry(keys[249]!)], more: true, next, revision })
 
     await db.putMany(keys.map((key) => ({ key, value: 'x'.repeat(10_000) })))
     const { entries, more } = await db.queryPage({ limit: 200 })
     assert.ok(more && entries.length > 40 && entries.length < 60, `${entries.length} entries`)
     assert.equal((await db.queryPage({ limit: 200, values: false })).entries.length, 200)
+  })
+
+  test('keeps the revision of its snapshot while writes continue', async (t) => {
+    const db = await on(t)
+    const keys = await numbered(db, 600)
+    const { revision } = await db.status()
+    const found = db.query({ prefix: 'n/' })
+    await found.next()
+    await db.delete(keys.at(-1)!)
+    assert.deepEqual(
+      (await found.toArray()).map(({ key }) => key),
+      keys.slice(1),
+    )
+    assert.equal(found.revision, revision)
+  })
+
+  test('toArray refuses more than 32 MiB, like that of entries', async (t) => {
+    const db = await on(t)
+    const value = new Uint8Array(1_000_000)
+    for (let n = 0; n < 34; n++) await db.put(`big/${n}`, value)
+    const refusal = { code: 'BATCH_TOO_LARGE', message: /^toArray: .* after 33 records.*for await/ }
+    await assert.rejects(db.query().toArray(), refusal)
+    await assert.rejects(db.entries().toArray(), refusal)
+    assert.equal((await db.entries({ prefix: 'big/1' }).toArray()).length, 11)
+  })
+
+  test('an index finds a date of another realm, and skips an offset', async (t) => {
+    const db = await on(t)
+    await db.indexes.create({ name: 'at', prefix: 'd/', path: 'at' })
+    await db.putMany(Array.from({ length: 50 }, (_, n) => ({ key: `d/${n}`, value: { at: new Date(n) } })))
+    const query = { prefix: 'd/', where: { path: 'at', eq: runInNewContext('new Date(7)') as Date } }
+    assert.equal((await db.explain(query)).index, 'at')
+    assert.deepEqual(await keysOf(db, query), ['d/7'])
+    const part = { prefix: 'd/', order: { by: 'at' }, offset: 30, limit: 2 }
+    assert.deepEqual(await keysOf(db, part), ['d/30', 'd/31'])
   })
 
   test('in descending order reads only the end of the range', async (t) => {

@@ -91,6 +91,12 @@ cliTest('each query has the same result on every surface', async (t, inDirectory
     ['query', {}, keys],
     ['query', { prefix: 'k/', after: 'k/123' }, keys.slice(2, 4)],
     ['query', { order: 'descending', limit: 3 }, [keys[4]!, keys[3]!, keys[2]!]],
+    ['query', { offset: 1, limit: 2 }, keys.slice(1, 3)],
+    ['query', { after: 'k/1', offset: 1, where: { path: 'n', ne: 2 } }, keys.slice(3)],
+    ['query', { order: 'descending', offset: 1, limit: 2 }, [keys[3]!, keys[2]!]],
+    ['query', { order: { by: 'n' }, offset: 3 }, keys.slice(3)],
+    ['query', { offset: 5 }, []],
+    ['queryPage', { offset: 2, limit: 2 }],
     ['query', { range: ['k/123', 'k/\uff5e'] }, keys.slice(1, 3)],
     ['query', { pattern: '123' }, ['k/123']],
     ['query', { regex: '123' }, ['k/123']],
@@ -140,6 +146,27 @@ cliTest('each query has the same result on every surface', async (t, inDirectory
       assert.deepEqual(await call(operation, input), inHere, `${where}: ${about}`)
     }
   }
+  await db.put('gone', 1)
+  const { revision } = await db.delete('gone')
+  const post = (path: string, body: object): Promise<Response> =>
+    fetch(`${db.plugin('http').url!}/api/v1/${path}`, {
+      method: 'POST',
+      headers: { connection: 'close', 'content-type': 'application/json' },
+      body: JSON.stringify(body),
+    })
+  for (const input of [{}, { prefix: 'none/' }, { limit: 0 }, { order: 'descending' }] as const) {
+    const about = JSON.stringify(input)
+    for (const store of [db, remote]) {
+      const found = store.query(input)
+      assert.deepEqual(await found.toArray(), await all(db.query(input)), about)
+      assert.deepEqual([found.revision, (await store.queryPage(input)).revision], [revision, revision], about)
+    }
+    const response = await post('query', input)
+    assert.deepEqual(linesOf(await response.text()), await all(db.query(input)), about)
+    assert.equal(response.headers.get('concord-revision'), String(revision), about)
+  }
+  const tooWide = await post('indexes', { name: 'wide', prefix: 'a/', paths: 'abcdefghi'.split('') })
+  assert.match(await tooWide.text(), /body\.paths: found an array of 9, expected at most 8 items/)
   const ranged = await run(['query', '--range', '["k/1,","k/123"]', '--values', 'false', '-o', 'jsonl'])
   assert.deepEqual(
     linesOf(ranged.stdout).map((entry) => Object.keys(entry as object).slice(0, 2)),
