@@ -9,7 +9,7 @@ import type { Socket } from 'node:net'
 import { withDeadline, type Clock } from '../../core/plugin.ts'
 import type { Api } from './packages.ts'
 
-/** Time after which an export request is aborted, in milliseconds; the same as in the OTLP exporters. */
+/** Default time after which an export request is aborted, in milliseconds; the same as in the OTLP exporters. */
 const TIMEOUT_MS = 10_000
 const ENDED = 'the node has been closed'
 
@@ -30,9 +30,16 @@ interface Created {
   readonly request?: ClientRequest
 }
 
+/** Contents of PEM files for connections over TLS. */
+export interface Certificates {
+  readonly ca?: Buffer | undefined
+  readonly cert?: Buffer | undefined
+  readonly key?: Buffer | undefined
+}
+
 export class Connections {
   readonly #open = new Set<Destroyable>()
-  #unsubscribe = (): unknown => undefined
+  readonly #subscriptions: (() => unknown)[] = []
   #isClosing = false
   #isEnded = false
 
@@ -44,14 +51,14 @@ export class Connections {
   /** Aborts running and new requests. */
   end(): void {
     this.#isEnded = true
-    this.#unsubscribe()
+    for (const end of this.#subscriptions) end()
     for (const each of this.#open) each.destroy(new Error(ENDED))
   }
 
-  /** Value for `httpAgentOptions` of an OTLP exporter. */
-  readonly agentFor = (protocol: string): HttpAgent => {
+  /** The agent of an OTLP exporter. */
+  agentFor(protocol: string, certificates: Certificates): HttpAgent {
     const Agent = protocol === 'https:' ? HttpsAgent : HttpAgent
-    const agent = new Agent({ keepAlive: true, proxyEnv: process.env })
+    const agent = new Agent({ keepAlive: true, proxyEnv: process.env, ...certificates })
     const connect = agent.createConnection.bind(agent)
     agent.createConnection = (options, done) => {
       if (this.#isEnded) throw new Error(ENDED)
@@ -76,17 +83,18 @@ export class Connections {
     exporter: E,
     what: 'requests' | 'sockets',
     { context, createContextKey }: Api,
+    timeoutMs = TIMEOUT_MS,
   ): E {
     const key = createContextKey('concord.otel.exporter')
     const channel = what === 'requests' ? 'http.client.request.created' : 'net.client.socket'
     const onCreated = (message: unknown): void => {
       if (context.active().getValue(key) !== this) return
       const { request, socket } = message as Created
-      request?.setTimeout(TIMEOUT_MS, () => request.destroy(new Error(`no response within ${TIMEOUT_MS} ms`)))
+      request?.setTimeout(timeoutMs, () => request.destroy(new Error(`no response within ${timeoutMs} ms`)))
       this.#register(request ?? socket!)
     }
     subscribe(channel, onCreated)
-    this.#unsubscribe = () => unsubscribe(channel, onCreated)
+    this.#subscriptions.push(() => unsubscribe(channel, onCreated))
     const send = exporter.export.bind(exporter)
     exporter.export = (batch, done) =>
       context.with(context.active().setValue(key, this), () => send(batch, done))

@@ -1,17 +1,18 @@
-/** Converts the config to options of the SDK: the endpoint and headers of exporters, and the resource. */
+/** Converts the config and the variables to options of the SDK: the endpoint and headers of exporters, and the resource. */
 import { validateHeaderName, validateHeaderValue } from 'node:http'
-import type { Resource, ResourceDetector } from '@opentelemetry/resources'
+import type { Resource } from '@opentelemetry/resources'
 import { ConcordError } from '../../core/plugin.ts'
 import type { Connections } from './connections.ts'
 import type { Exporter, OtelConfig } from './options.ts'
 import { loadGrpc, type TracePackages } from './packages.ts'
+import { otlpSetting, parsePairs, type Signal, type Variables } from './variables.ts'
 
 /**
  * Completes a URL such as `http://collector:4318`: OTLP over HTTP has a path for each signal, Zipkin has one path.
  *
  * @throws `CONFIG_INVALID` - `endpoint` is not a valid URL.
  */
-export function urlFor(exporter: Exporter, endpoint: string, signal: 'traces' | 'metrics'): string {
+export function urlFor(exporter: Exporter, endpoint: string, signal: Signal): string {
   const url = URL.parse(endpoint)
   if (url === null) {
     const text = `plugins.otel.endpoint: found ${JSON.stringify(endpoint)}, expected a URL such as http://collector:4318`
@@ -36,26 +37,68 @@ function checkHeaders(headers: Readonly<Record<string, string>>): void {
   }
 }
 
-/** If these variables name certificate files, the exporter must create its own agent. */
-const hasCertificates = (): boolean =>
-  Object.keys(process.env).some((name) =>
-    /^OTEL_EXPORTER_OTLP_(?:.+_)?(?:CERTIFICATE|CLIENT_KEY)$/.test(name),
+/** Checks a variable with an endpoint. That of gRPC may lack a scheme. */
+function checkEndpoint(exporter: Exporter, name: string, variables: Variables): string | undefined {
+  return variables.secret(name, 'a URL such as http://collector:4318', (text) => {
+    const url = exporter === 'otlp-grpc' && !text.includes('://') ? `https://${text}` : text
+    return /^(?:https?|unix):\/\//i.test(url) && URL.canParse(url) ? text : undefined
+  })
+}
+
+/** Checks a variable with headers. gRPC allows fewer characters than HTTP. */
+function checkHeaderPairs(exporter: Exporter, name: string, variables: Variables): void {
+  const [names, values] =
+    exporter === 'otlp-grpc'
+      ? [/^[\w.-]+(?<!-bin)$/i, /^[ -~]*$/]
+      : [/^[\w!#$%&'*+.^`|~-]+$/, /^[\t -~\x80-\xff]*$/]
+  variables.secret(name, 'headers such as api-key=secret,team=shop', (text) =>
+    parsePairs(text)?.every(([key, value]) => names.test(key) && values.test(value)) ? text : undefined,
   )
+}
 
 /**
- * Options for exporters of spans and metrics. They read missing options from their own variables.
+ * Options of an OTLP exporter from the variables. The exporter reads its endpoint and headers itself, so these are
+ * only checked here.
+ */
+function otlpOptions(
+  exporter: Exporter,
+  signal: Signal,
+  connections: Connections,
+  variables: Variables,
+): object {
+  const read = <T>(setting: string, reader: (name: string) => T | undefined): T | undefined =>
+    otlpSetting(signal, setting, reader)
+  read('ENDPOINT', (name) => checkEndpoint(exporter, name, variables))
+  read('HEADERS', (name) => checkHeaderPairs(exporter, name, variables))
+  read('INSECURE', (name) => variables.oneOf(name, ['true', 'false']))
+  const file = (setting: string): Buffer | undefined => read(setting, (name) => variables.file(name))
+  const certificates = { ca: file('CERTIFICATE'), cert: file('CLIENT_CERTIFICATE'), key: file('CLIENT_KEY') }
+  return {
+    timeoutMillis: read('TIMEOUT', (name) => variables.timeout(name)),
+    compression: read('COMPRESSION', (name) => variables.oneOf(name, ['gzip', 'none'])),
+    ...(exporter === 'otlp' && {
+      httpAgentOptions: (protocol: string) => connections.agentFor(protocol, certificates),
+    }),
+  }
+}
+
+/**
+ * Options for an exporter of spans or metrics. Create it within `variables.withoutIgnored`.
  *
  * @throws `CONFIG_INVALID` - `endpoint` is not a valid URL, or a header is invalid.
  */
 export async function exportOptions(
-  config: OtelConfig,
-  signal: 'traces' | 'metrics',
+  exporter: Exporter,
+  { endpoint, headers }: Pick<OtelConfig, 'endpoint' | 'headers'>,
+  signal: Signal,
   connections: Connections,
+  variables: Variables,
 ): Promise<object> {
-  const { exporter, endpoint, headers } = config
   const options = {
+    ...(exporter === 'zipkin'
+      ? { url: checkEndpoint(exporter, 'OTEL_EXPORTER_ZIPKIN_ENDPOINT', variables) }
+      : otlpOptions(exporter, signal, connections, variables)),
     ...(endpoint !== undefined && { url: urlFor(exporter, endpoint, signal) }),
-    ...(exporter === 'otlp' && !hasCertificates() && { httpAgentOptions: connections.agentFor }),
   }
   if (headers === undefined) return options
   checkHeaders(headers)
@@ -66,26 +109,14 @@ export async function exportOptions(
   return { ...options, metadata }
 }
 
-type Resources = Omit<TracePackages['resources'], 'resourceAttributesEnvDetector'> & {
-  readonly resourceAttributesEnvDetector?: ResourceDetector
-  /** Its name in version 2 of the package, which many applications have. */
-  readonly envDetector?: ResourceDetector
-}
-
 /** Resource attributes of spans and metrics: `service.name`, and those in `OTEL_RESOURCE_ATTRIBUTES`. */
 export function resourceOf(
-  {
-    defaultResource,
-    detectResources,
-    envDetector,
-    resourceAttributesEnvDetector = envDetector,
-    resourceFromAttributes,
-  }: Resources,
-  { serviceName = process.env['OTEL_SERVICE_NAME'] }: Pick<OtelConfig, 'serviceName'>,
+  { defaultResource, resourceFromAttributes }: TracePackages['resources'],
+  config: Pick<OtelConfig, 'serviceName'>,
+  variables: Variables,
 ): Resource {
-  const detectors = resourceAttributesEnvDetector === undefined ? [] : [resourceAttributesEnvDetector]
-  return defaultResource()
-    .merge(resourceFromAttributes({ 'service.name': 'concord' }))
-    .merge(detectResources({ detectors }))
-    .merge(resourceFromAttributes(serviceName ? { 'service.name': serviceName } : {}))
+  const pairs = variables.parsed('OTEL_RESOURCE_ATTRIBUTES', 'pairs such as a=1,b=2', parsePairs) ?? []
+  const attributes = Object.fromEntries(pairs)
+  const name = config.serviceName ?? variables.text('OTEL_SERVICE_NAME') ?? attributes['service.name']
+  return defaultResource().merge(resourceFromAttributes({ ...attributes, 'service.name': name || 'concord' }))
 }

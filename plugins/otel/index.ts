@@ -1,7 +1,7 @@
 /**
  * Distributed tracing: spans for each step of a call, from the HTTP request to the disks of the cluster, created
  * through `@opentelemetry/api`. The application's provider records and exports them, or one that is created from the
- * config.
+ * config and the variables of OpenTelemetry.
  */
 import { definePlugin, type Tracer } from '../../core/plugin.ts'
 import type { OtelService } from './contract.ts'
@@ -12,11 +12,13 @@ import { recordMetrics, timed } from './metrics.ts'
 import { options } from './options.ts'
 import { loadApi } from './packages.ts'
 import { withinTrace } from './propagation.ts'
-import { oneAtATime, providerFor } from './provider.ts'
+import { oneAtATime, providerFor, spanSource } from './provider.ts'
 import { RequestSpans } from './requests.ts'
+import { selectionLimits } from './sampling.ts'
 import { TraceSelection } from './selection.ts'
 import { serviceOf } from './service.ts'
 import { CallSpans } from './tracer.ts'
+import { Variables } from './variables.ts'
 
 export type { OtelService, SpanAttributes, StartedSpan } from './contract.ts'
 
@@ -30,16 +32,21 @@ export const otel = definePlugin({
   options,
   async setup(ctx, config): Promise<OtelService> {
     const api = await loadApi()
-    ctx.onClose(await oneAtATime(() => providerFor(api, config, ctx)))
-    const tracer = api.trace.getTracer('concord-kv', VERSION)
+    const variables = new Variables(ctx.log)
+    const own = await oneAtATime(() => providerFor(api, config, variables, ctx))
+    const releases = [own?.release]
+    // Both at once, so that a silent receiver delays `close()` by one time limit.
+    ctx.onClose(async () => void (await Promise.all(releases.map(async (release) => release?.()))))
+    const releaseMeters = await oneAtATime(() => meterProviderFor(api, config, variables, ctx))
+    releases.push(releaseMeters)
+    const tracer = spanSource(api, VERSION)
     const conventions = conventionsFor(config.keys, process.env['OTEL_SEMCONV_STABILITY_OPT_IN'])
     const node = { name: ctx.node.id }
-    const selection = new TraceSelection(config, ctx.clock)
-    const calls = new CallSpans(api, tracer, conventions, node, selection)
-    const requests = new RequestSpans(api, tracer, conventions, node, selection)
+    const selection = new TraceSelection(selectionLimits(config, own?.sampling), ctx.clock)
+    const calls = new CallSpans(api, tracer, conventions, node, selection, own?.sampling.isParentBased)
+    const requests = new RequestSpans(api, tracer, conventions, node, selection, own?.formats)
     let request: Tracer['request'] = (start) => requests.startSpan(start)
-    if (config.metrics) {
-      ctx.onClose(await oneAtATime(() => meterProviderFor(api, config, ctx)))
+    if (config.metrics === true || releaseMeters !== undefined) {
       request = timed(request, recordMetrics(api, ctx, VERSION), ctx.clock)
     }
     ctx.telemetry.trace({

@@ -8,17 +8,11 @@
  * other write has its own spans for forwarding and batch, with a link to the first one's, so that every trace is
  * complete.
  */
-import type {
-  Attributes,
-  Context as TraceContext,
-  Link,
-  SpanContext,
-  Tracer as ApiTracer,
-} from '@opentelemetry/api'
+import type { Attributes, Context as TraceContext, Link, SpanContext } from '@opentelemetry/api'
 import type { Clock, Context, TelemetryEvents, Timer } from '../../core/plugin.ts'
 import type { Api } from './packages.ts'
 import { parseTraceparent } from './propagation.ts'
-import { hasProvider } from './provider.ts'
+import { hasProvider, type SpanSource } from './provider.ts'
 
 /** The SDK keeps at most this many links of a span. */
 const MAX_LINKS = 128
@@ -47,7 +41,7 @@ function timeOf(wallMs: number): [seconds: number, nanoseconds: number] {
 
 export class LogSpans {
   readonly #api: Api
-  readonly #tracer: ApiTracer
+  readonly #tracer: SpanSource
   readonly #clock: Clock
   readonly #node: { readonly name: string }
   readonly #replication: ReplicationSpans
@@ -58,7 +52,7 @@ export class LogSpans {
   #untracedFrom = 0
   #untracedTo = -1
 
-  constructor(api: Api, tracer: ApiTracer, clock: Clock, node: { readonly name: string }) {
+  constructor(api: Api, tracer: SpanSource, clock: Clock, node: { readonly name: string }) {
     this.#api = api
     this.#tracer = tracer
     this.#clock = clock

@@ -1,10 +1,13 @@
 /** The provider for metrics; provider.ts is its counterpart for spans. */
-import type { MeterProvider, PeriodicExportingMetricReaderOptions } from '@opentelemetry/sdk-metrics'
+import type { MeterProvider as ApiMeterProvider } from '@opentelemetry/api'
+import type { MeterProvider, PushMetricExporter } from '@opentelemetry/sdk-metrics'
 import { ConcordError, type Context } from '../../core/plugin.ts'
 import { Connections, shutDown } from './connections.ts'
 import { exportOptions, resourceOf } from './endpoint.ts'
-import type { OtelConfig } from './options.ts'
-import { loadMetrics, type Api } from './packages.ts'
+import { loadChosen, metricExporters } from './exporter-choice.ts'
+import type { Exporter, OtelConfig } from './options.ts'
+import { loadMetrics, type Api, type MetricPackages } from './packages.ts'
+import type { Variables } from './variables.ts'
 
 interface SharedMeters {
   users: number
@@ -18,41 +21,45 @@ let shared: SharedMeters | undefined
 const NO_PROVIDER =
   "plugins.otel.metrics: no meter provider answers, so no metrics are recorded until the application registers one. To export them without one, set plugins.otel.exporter to 'otlp', 'otlp-grpc' or 'stdout'"
 
+const hasRegistered = (api: Api): boolean => api.metrics.getMeter('concord-kv') !== api.createNoopMeter()
+
+/** The provider that gets the metrics now: a registered one, else the one that was created here. */
+export function meterProviderInUse(api: Api): ApiMeterProvider {
+  const registered = api.metrics.getMeterProvider()
+  if (shared === undefined || registered === shared.provider) return registered
+  return registered.getMeter('concord-kv') === api.createNoopMeter() ? shared.provider : registered
+}
+
 /**
- * Creates a meter provider, unless the application has one. Returns a function that shuts it down with the last node
- * of the process.
+ * Creates a meter provider, unless the application has one.
+ *
+ * @returns a function that shuts it down with the last node of the process; undefined if Concord has no provider of its own.
  */
 export async function meterProviderFor(
   api: Api,
   config: OtelConfig,
+  variables: Variables,
   { clock, log, onReady }: Pick<Context, 'clock' | 'log' | 'onReady'>,
-): Promise<() => Promise<void>> {
-  const { exporter } = config
+): Promise<(() => Promise<void>) | undefined> {
   if (!('metrics' in api)) {
+    if (config.metrics !== true) return undefined
     throw new ConcordError('PLUGIN_FAILED', 'plugins.otel.metrics needs @opentelemetry/api 1.3 or later')
   }
-  const hasMeterProvider = (): boolean => api.metrics.getMeter('concord-kv') !== api.createNoopMeter()
-  if (exporter === 'none' || exporter === 'zipkin' || (hasMeterProvider() && shared === undefined)) {
+  if (config.metrics === false || variables.isTrue('OTEL_SDK_DISABLED')) return undefined
+  if (shared === undefined && hasRegistered(api)) return undefined
+  const inConfig = config.metrics === true && config.exporter !== 'zipkin' ? config.exporter : undefined
+  const exporters = await loadChosen(metricExporters(config, variables), inConfig, loadMetrics, variables)
+  if (exporters.size === 0) {
     // The application may register its own provider after it has opened the store.
     onReady(() => {
-      if (!hasMeterProvider()) log.warn(NO_PROVIDER)
+      if (config.metrics === true && shared === undefined && !hasRegistered(api)) log.warn(NO_PROVIDER)
     })
-    return async () => {}
+    return undefined
   }
   if (shared === undefined) {
-    const { sdk, resources, exporter: found } = await loadMetrics(exporter)
     const connections = new Connections()
-    const { OTLPMetricExporter } = (found ?? {}) as {
-      OTLPMetricExporter: new (options: object) => PeriodicExportingMetricReaderOptions['exporter']
-    }
-    const sender =
-      found === undefined
-        ? new sdk.ConsoleMetricExporter()
-        : new OTLPMetricExporter(await exportOptions(config, 'metrics', connections))
-    if (exporter === 'otlp-grpc') connections.track(sender, 'sockets', api)
-    const readers = [new sdk.PeriodicExportingMetricReader({ exporter: sender })]
-    const provider = new sdk.MeterProvider({ resource: resourceOf(resources, config), readers })
-    api.metrics.setGlobalMeterProvider(provider)
+    const provider = await createMeterProvider(api, config, exporters, connections, variables)
+    if (inConfig !== undefined) api.metrics.setGlobalMeterProvider(provider)
     shared = { users: 0, provider, shutDown: () => shutDown(() => provider.shutdown(), connections, clock) }
   }
   const own = shared
@@ -62,5 +69,62 @@ export async function meterProviderFor(
     shared = undefined
     if (api.metrics.getMeterProvider() === own.provider) api.metrics.disable()
     await own.shutDown()
+  }
+}
+
+async function createMeterProvider(
+  api: Api,
+  config: OtelConfig,
+  exporters: ReadonlyMap<Exporter, MetricPackages>,
+  connections: Connections,
+  variables: Variables,
+): Promise<MeterProvider> {
+  const { sdk, resources } = exporters.values().next().value!
+  const readers = []
+  for (const [name, { exporter: found }] of exporters) {
+    let exporter: PushMetricExporter = new sdk.ConsoleMetricExporter()
+    if (found !== undefined) {
+      const { OTLPMetricExporter } = found as {
+        OTLPMetricExporter: new (options: object) => PushMetricExporter
+      }
+      // Zipkin takes no metrics, so its endpoint and headers are for spans only.
+      const receiver = config.exporter === 'zipkin' ? {} : config
+      const options = {
+        ...(await exportOptions(name, receiver, 'metrics', connections, variables)),
+        ...aggregationOptions(sdk, variables),
+      }
+      exporter = variables.withoutIgnored(() => new OTLPMetricExporter(options))
+      if (name === 'otlp-grpc') connections.track(exporter, 'sockets', api)
+    }
+    readers.push(new sdk.PeriodicExportingMetricReader({ exporter, ...readerOptions(variables) }))
+  }
+  return new sdk.MeterProvider({ resource: resourceOf(resources, config, variables), readers })
+}
+
+/** The defaults are those of the specification. The SDK refuses a timeout that is longer than the interval. */
+function readerOptions(variables: Variables): object {
+  const intervalMs = variables.integer('OTEL_METRIC_EXPORT_INTERVAL', 1) ?? 60_000
+  const timeoutMs = variables.timeout('OTEL_METRIC_EXPORT_TIMEOUT') ?? 30_000
+  return { exportIntervalMillis: intervalMs, exportTimeoutMillis: Math.min(timeoutMs, intervalMs) }
+}
+
+function aggregationOptions(
+  { AggregationType, InstrumentType }: MetricPackages['sdk'],
+  variables: Variables,
+): object {
+  // Only checked: the exporter reads it.
+  variables.oneOf('OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE', ['cumulative', 'delta', 'lowmemory'])
+  const histograms = variables.oneOf('OTEL_EXPORTER_OTLP_METRICS_DEFAULT_HISTOGRAM_AGGREGATION', [
+    'explicit_bucket_histogram',
+    'base2_exponential_bucket_histogram',
+  ])
+  if (histograms !== 'base2_exponential_bucket_histogram') return {}
+  return {
+    aggregationPreference: (instrument: unknown) => ({
+      type:
+        instrument === InstrumentType.HISTOGRAM
+          ? AggregationType.EXPONENTIAL_HISTOGRAM
+          : AggregationType.DEFAULT,
+    }),
   }
 }

@@ -6,6 +6,7 @@
 import type { Histogram, Meter, MeterProvider } from '@opentelemetry/api'
 import type { Clock, Context, RequestStart, TelemetryEvents, Tracer } from '../../core/plugin.ts'
 import { operationName } from './conventions.ts'
+import { meterProviderInUse } from './meter-provider.ts'
 import type { Api } from './packages.ts'
 
 /** Recommended by the semantic conventions. */
@@ -58,7 +59,7 @@ export function recordMetrics(api: Api, ctx: Context, version: string): RecordRe
   let instruments: Instruments
   /** The application may register its provider after it has opened the store; earlier instruments never record. */
   const current = (): Instruments => {
-    const found = api.metrics.getMeterProvider()
+    const found = meterProviderInUse(api)
     if (found !== provider) {
       provider = found
       instruments = instrumentsOf(found.getMeter('concord-kv', version))

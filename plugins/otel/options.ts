@@ -6,8 +6,9 @@ export type Exporter = 'none' | 'stdout' | 'otlp' | 'otlp-grpc' | 'zipkin'
 
 export interface OtelOptions {
   /**
-   * How spans are exported; `otlp` is OTLP over HTTP. `none`, the default, registers nothing and uses the tracer provider of the
-   * application. A tracer provider of the application always takes precedence over this option.
+   * How spans are exported; `otlp` is OTLP over HTTP. `none` registers nothing and uses the tracer provider of the
+   * application, which always takes precedence over this option. Default: `OTEL_TRACES_EXPORTER`, else `otlp` if a variable
+   * names an endpoint, else `none`.
    */
   readonly exporter?: Exporter | undefined
   /** URL of the receiver. Default: `OTEL_EXPORTER_OTLP_ENDPOINT`, else the exporter's default URL on this machine. */
@@ -16,27 +17,28 @@ export interface OtelOptions {
   readonly headers?: { readonly [name: string]: string } | undefined
   /**
    * The share of traces to record, from 0 to 1, among those that begin on this node; a trace that a caller began is recorded if the
-   * caller records it. Default 1. If the application has a tracer provider, its sampler then decides about the selected traces.
+   * caller records it. If the application has a tracer provider, its sampler then decides about the selected traces.
+   * Default: `OTEL_TRACES_SAMPLER`, else 1.
    */
   readonly sampleRatio?: number | undefined
   /** Maximum number of these traces per second, after a burst of the same number. Default 100. */
   readonly tracesPerSecond?: number | undefined
   /** Service name in the exported data. Default: `OTEL_SERVICE_NAME`, else `concord`. */
   readonly serviceName?: string | undefined
-  /** Also records the durations of calls, requests and log operations as metrics. Default false. */
+  /** Also records the durations of calls, requests and log operations as metrics. Default: `OTEL_METRICS_EXPORTER`, else false. */
   readonly metrics?: boolean | undefined
   /** Whether spans contain the keys of calls: not at all, as SHA-256, or in plain text. Default `none`. */
   readonly keys?: 'none' | 'hash' | 'plain' | undefined
 }
 
 export interface OtelConfig {
-  readonly exporter: Exporter
+  readonly exporter?: Exporter | undefined
   readonly endpoint?: string | undefined
   readonly headers?: { readonly [name: string]: string } | undefined
-  readonly sampleRatio: number
+  readonly sampleRatio?: number | undefined
   readonly tracesPerSecond: number
   readonly serviceName?: string | undefined
-  readonly metrics: boolean
+  readonly metrics?: boolean | undefined
   readonly keys: 'none' | 'hash' | 'plain'
 }
 
@@ -49,8 +51,7 @@ export const options = optionsSchema<OtelOptions, OtelConfig>({
     exporter: {
       enum: ['none', 'stdout', 'otlp', 'otlp-grpc', 'zipkin'],
       description:
-        'How spans are exported; `otlp` is OTLP over HTTP. `none` uses the tracer provider of the application, which always takes precedence over this option.',
-      default: 'none',
+        'How spans are exported; `otlp` is OTLP over HTTP. `none` uses the tracer provider of the application, which always takes precedence over this option. Default: `OTEL_TRACES_EXPORTER`, else `otlp` if a variable names an endpoint, else `none`.',
     },
     endpoint: {
       type: 'string',
@@ -70,8 +71,7 @@ export const options = optionsSchema<OtelOptions, OtelConfig>({
       minimum: 0,
       maximum: 1,
       description:
-        'The share of traces to record among those that begin on this node. If the application has a tracer provider, its sampler then decides about the selected traces.',
-      default: 1,
+        'The share of traces to record among those that begin on this node. If the application has a tracer provider, its sampler then decides about the selected traces. Default: `OTEL_TRACES_SAMPLER`, else 1.',
     },
     tracesPerSecond: {
       type: 'integer',
@@ -87,8 +87,8 @@ export const options = optionsSchema<OtelOptions, OtelConfig>({
     },
     metrics: {
       type: 'boolean',
-      description: 'Also records the durations of calls, requests and log operations as metrics.',
-      default: false,
+      description:
+        'Also records the durations of calls, requests and log operations as metrics. Default: `OTEL_METRICS_EXPORTER`, else false.',
     },
     keys: {
       enum: ['none', 'hash', 'plain'],

@@ -1,72 +1,106 @@
-/** Creates the tracer provider from the config, with its sampler and exporter. */
-import type { Sampler, SpanExporter, TracerProvider } from '@opentelemetry/sdk-trace'
+/** Creates the tracer provider from the config and the variables, with its sampler and exporters. */
+import type { SpanExporter, SpanLimits, TracerProvider } from '@opentelemetry/sdk-trace'
 import { LogThrottle, type Context } from '../../core/plugin.ts'
 import { Connections, shutDown } from './connections.ts'
 import { exportOptions, resourceOf } from './endpoint.ts'
-import type { OtelConfig } from './options.ts'
+import type { Exporter, OtelConfig } from './options.ts'
 import type { Api, TracePackages } from './packages.ts'
+import { formatsOf, type Formats } from './propagation.ts'
+import { createSampler, samplingOf, type Sampling } from './sampling.ts'
+import type { Variables } from './variables.ts'
 
-/** Interval between exports, in milliseconds. Spans that the receiver does not accept are dropped. */
+/** Default interval between exports, in milliseconds. Spans that the receiver does not accept are dropped. */
 const EXPORT_INTERVAL_MS = 1000
-/** Maximum number of spans that wait for an export. */
+/** Default maximum number of spans that wait for an export. */
 const MAX_QUEUED_SPANS = 8192
-
-/** Marks spans that the plugin itself has selected for recording. */
-export const PRESELECTED = Symbol.for('concord.otel.decided')
 
 export interface OwnProvider {
   readonly provider: TracerProvider
+  readonly sampling: Sampling
+  readonly formats: Formats
   /** Exports remaining spans; never rejects. */
   readonly shutDown: () => Promise<void>
 }
 
-/** @throws `CONFIG_INVALID` - as for `exportOptions`. */
+/**
+ * @param exporters at least one, each with its packages.
+ * @throws `CONFIG_INVALID` - as for `exportOptions`.
+ */
 export async function createProvider(
   api: Api,
   config: OtelConfig,
-  { sdk, resources, exporter }: TracePackages,
+  exporters: ReadonlyMap<Exporter, TracePackages>,
+  variables: Variables,
   ctx: Context,
 ): Promise<OwnProvider> {
+  const { sdk, resources } = exporters.values().next().value!
   const connections = new Connections()
-  const spans =
-    exporter === undefined
-      ? new sdk.ConsoleSpanExporter()
-      : await exporterOf(config, exporter as never, connections, api)
-  const ratio = new sdk.TraceIdRatioBasedSampler(config.sampleRatio)
-  const root: Sampler = {
-    shouldSample: (context, traceId) =>
-      context.getValue(PRESELECTED) === true
-        ? { decision: sdk.SamplingDecision.RECORD_AND_SAMPLED }
-        : ratio.shouldSample(context, traceId),
-    toString: () => `ConcordSampler{${config.sampleRatio}}`,
+  const spanProcessors = []
+  for (const [name, { exporter }] of exporters) {
+    const spans =
+      exporter === undefined
+        ? new sdk.ConsoleSpanExporter()
+        : await exporterOf(name, config, exporter as never, connections, variables, api)
+    spanProcessors.push(
+      new sdk.BatchSpanProcessor({ exporter: withLossWarnings(spans, api, ctx), ...batchOptions(variables) }),
+    )
   }
+  const sampling = samplingOf(config, variables)
   const provider = new sdk.TracerProvider({
-    resource: resourceOf(resources, config),
-    sampler: new sdk.ParentBasedSampler({ root }),
-    spanProcessors: [
-      new sdk.BatchSpanProcessor({
-        exporter: withLossWarnings(spans, api, ctx),
-        scheduledDelayMillis: EXPORT_INTERVAL_MS,
-        maxQueueSize: MAX_QUEUED_SPANS,
-      }),
-    ],
+    resource: resourceOf(resources, config, variables),
+    sampler: createSampler(sdk, sampling),
+    spanLimits: spanLimits(variables),
+    spanProcessors,
   })
-  return { provider, shutDown: () => shutDown(() => provider.shutdown(), connections, ctx.clock) }
+  return {
+    provider,
+    sampling,
+    formats: formatsOf(variables),
+    shutDown: () => shutDown(() => provider.shutdown(), connections, ctx.clock),
+  }
+}
+
+/** The defaults without a constant are those of the specification. */
+function batchOptions(variables: Variables): object {
+  return {
+    scheduledDelayMillis: variables.integer('OTEL_BSP_SCHEDULE_DELAY') ?? EXPORT_INTERVAL_MS,
+    exportTimeoutMillis: variables.timeout('OTEL_BSP_EXPORT_TIMEOUT') ?? 30_000,
+    maxQueueSize: variables.integer('OTEL_BSP_MAX_QUEUE_SIZE', 1) ?? MAX_QUEUED_SPANS,
+    maxExportBatchSize: variables.integer('OTEL_BSP_MAX_EXPORT_BATCH_SIZE', 1) ?? 512,
+  }
+}
+
+/** The defaults are those of the specification. */
+function spanLimits(variables: Variables): SpanLimits {
+  const attributes = variables.integer('OTEL_ATTRIBUTE_COUNT_LIMIT') ?? 128
+  const length = variables.integer('OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT') ?? Infinity
+  return {
+    attributeCountLimit: variables.integer('OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT') ?? attributes,
+    attributeValueLengthLimit: variables.integer('OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT') ?? length,
+    eventCountLimit: variables.integer('OTEL_SPAN_EVENT_COUNT_LIMIT') ?? 128,
+    linkCountLimit: variables.integer('OTEL_SPAN_LINK_COUNT_LIMIT') ?? 128,
+    attributePerEventCountLimit: variables.integer('OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT') ?? attributes,
+    attributePerLinkCountLimit: variables.integer('OTEL_LINK_ATTRIBUTE_COUNT_LIMIT') ?? attributes,
+  }
 }
 
 type ExporterClass = new (options: object) => SpanExporter
 
 async function exporterOf(
+  name: Exporter,
   config: OtelConfig,
   found: { readonly OTLPTraceExporter: ExporterClass; readonly ZipkinExporter: ExporterClass },
   connections: Connections,
+  variables: Variables,
   api: Api,
 ): Promise<SpanExporter> {
-  const options = await exportOptions(config, 'traces', connections)
-  if (config.exporter === 'zipkin')
-    return connections.track(new found.ZipkinExporter(options), 'requests', api)
-  const exporter = new found.OTLPTraceExporter(options)
-  return config.exporter === 'otlp' ? exporter : connections.track(exporter, 'sockets', api)
+  const options = await exportOptions(name, config, 'traces', connections, variables)
+  const Class = name === 'zipkin' ? found.ZipkinExporter : found.OTLPTraceExporter
+  const exporter = variables.withoutIgnored(() => new Class(options))
+  if (name === 'zipkin') {
+    return connections.track(exporter, 'requests', api, variables.timeout('OTEL_EXPORTER_ZIPKIN_TIMEOUT'))
+  }
+  return name === 'otlp' ? exporter : connections.track(exporter, 'sockets', api)
 }
 
 /**

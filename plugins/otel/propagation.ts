@@ -6,6 +6,7 @@ import { randomBytes } from 'node:crypto'
 import type { SpanContext } from '@opentelemetry/api'
 import type { CallerTrace, RequestStart } from '../../core/plugin.ts'
 import type { Api } from './packages.ts'
+import type { Variables } from './variables.ts'
 
 export const SAMPLED = 1
 
@@ -14,6 +15,21 @@ const TRACE_ID = /^[0-9a-f]{32}$/
 const SPAN_ID = /^[0-9a-f]{16}$/
 /** Maximum length of `tracestate`, in characters. A longer one is ignored. */
 const MAX_STATE_LENGTH = 512
+
+/** The formats of headers that are in use. */
+export interface Formats {
+  readonly w3c: boolean
+  readonly b3: boolean
+}
+
+const ALL_FORMATS: Formats = { w3c: true, b3: true }
+
+/** The formats in `OTEL_PROPAGATORS`; all if it is unset. Concord sends no requests that could carry baggage. */
+export function formatsOf(variables: Variables): Formats {
+  const named = variables.listOf('OTEL_PROPAGATORS', ['tracecontext', 'baggage', 'b3', 'b3multi', 'none'])
+  if (named === undefined) return ALL_FORMATS
+  return { w3c: named.includes('tracecontext'), b3: named.includes('b3') || named.includes('b3multi') }
+}
 
 export const traceparentOf = ({ traceId, spanId, traceFlags }: SpanContext): string =>
   `00-${traceId}-${spanId}-${traceFlags.toString(16).padStart(2, '0')}`
@@ -34,10 +50,14 @@ export const unrecorded = (): SpanContext => ({
 })
 
 /** The caller's context, from the W3C headers or else from B3. */
-export function contextIn(api: Api, headers: RequestStart['headers']): SpanContext | undefined {
-  const traceparent = one(headers['traceparent'])
+export function contextIn(
+  api: Api,
+  headers: RequestStart['headers'],
+  { w3c, b3 }: Formats = ALL_FORMATS,
+): SpanContext | undefined {
+  const traceparent = w3c ? one(headers['traceparent']) : undefined
   const found = traceparent === undefined ? undefined : parseTraceparent(traceparent)
-  if (found === undefined) return b3In(headers)
+  if (found === undefined) return b3 ? b3In(headers) : undefined
   const state = headers['tracestate']
   const text = Array.isArray(state) ? state.join(',') : state
   // The oldest versions of the API do not support `tracestate`.

@@ -2,36 +2,39 @@
  * Spans of HTTP requests, as children of the context in the request's headers. If an instrumentation of the
  * application has already created a span for the request, that span gets the route, and no second one is created.
  */
-import type { Context as TraceContext, Span, SpanContext, Tracer as ApiTracer } from '@opentelemetry/api'
+import type { Context as TraceContext, Span, SpanContext } from '@opentelemetry/api'
 import type { FollowedRequest, RequestStart } from '../../core/plugin.ts'
 import type { Conventions } from './conventions.ts'
-import { PRESELECTED } from './own-provider.ts'
+import { PRESELECTED } from './sampling.ts'
 import type { Api } from './packages.ts'
-import { contextIn, traceparentOf, unrecorded } from './propagation.ts'
-import { hasProvider } from './provider.ts'
+import { contextIn, traceparentOf, unrecorded, type Formats } from './propagation.ts'
+import { hasProvider, type SpanSource } from './provider.ts'
 import type { TraceSelection } from './selection.ts'
 
 const FIRST_SERVER_ERROR = 500
 
 export class RequestSpans {
   readonly #api: Api
-  readonly #tracer: ApiTracer
+  readonly #tracer: SpanSource
   readonly #conventions: Conventions
   readonly #node: { readonly name: string }
   readonly #selection: Pick<TraceSelection, 'shouldRecord'>
+  readonly #formats: Formats | undefined
 
   constructor(
     api: Api,
-    tracer: ApiTracer,
+    tracer: SpanSource,
     conventions: Conventions,
     node: { readonly name: string },
     selection: Pick<TraceSelection, 'shouldRecord'>,
+    formats?: Formats,
   ) {
     this.#api = api
     this.#tracer = tracer
     this.#conventions = conventions
     this.#node = node
     this.#selection = selection
+    this.#formats = formats
   }
 
   startSpan(request: RequestStart): FollowedRequest | undefined {
@@ -40,7 +43,7 @@ export class RequestSpans {
     const outer = trace.getSpan(active)
     if (outer !== undefined) return this.#within(outer, active, request)
     if (!hasProvider(this.#api)) return undefined
-    const caller = contextIn(this.#api, request.headers)
+    const caller = contextIn(this.#api, request.headers, this.#formats)
     if (caller === undefined && !this.#selection.shouldRecord()) return this.#unrecorded(active)
     const parent =
       caller === undefined ? active.setValue(PRESELECTED, true) : trace.setSpanContext(active, caller)
@@ -53,7 +56,7 @@ export class RequestSpans {
     // Also for a span that is not recorded, so that the calls of the request are not recorded either.
     const inside = trace.setSpan(active, span)
     return {
-      headers: headersOf(span.spanContext()),
+      headers: this.#headersOf(span.spanContext()),
       run: (work) => context.with(inside, work),
       ended: (status) => this.#end(span, status),
     }
@@ -63,7 +66,7 @@ export class RequestSpans {
   #within(outer: Span, active: TraceContext, { route }: RequestStart): FollowedRequest {
     outer.setAttribute('http.route', route)
     return {
-      headers: headersOf(outer.spanContext()),
+      headers: this.#headersOf(outer.spanContext()),
       run: (work) => this.#api.context.with(active, work),
       ended: () => undefined,
     }
@@ -73,7 +76,11 @@ export class RequestSpans {
     const { context, trace } = this.#api
     const own = unrecorded()
     const inside = trace.setSpanContext(active, own)
-    return { headers: headersOf(own), run: (work) => context.with(inside, work), ended: () => undefined }
+    return {
+      headers: this.#headersOf(own),
+      run: (work) => context.with(inside, work),
+      ended: () => undefined,
+    }
   }
 
   #end(span: Span, status: number | undefined): void {
@@ -83,9 +90,10 @@ export class RequestSpans {
     }
     span.end()
   }
-}
 
-function headersOf(own: SpanContext): FollowedRequest['headers'] {
-  const state = own.traceState?.serialize()
-  return { traceparent: traceparentOf(own), ...(state && { tracestate: state }) }
+  #headersOf(own: SpanContext): FollowedRequest['headers'] {
+    if (this.#formats?.w3c === false) return {}
+    const state = own.traceState?.serialize()
+    return { traceparent: traceparentOf(own), ...(state && { tracestate: state }) }
+  }
 }

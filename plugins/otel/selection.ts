@@ -4,7 +4,6 @@
  * one.
  */
 import type { Clock } from '../../core/plugin.ts'
-import type { OtelConfig } from './options.ts'
 
 /** Interval between two checks whether more traces may be recorded, in milliseconds. */
 const CHECK_MS = 10
@@ -22,7 +21,7 @@ export class TraceSelection {
   #isPaused = false
 
   constructor(
-    { sampleRatio, tracesPerSecond }: Pick<OtelConfig, 'sampleRatio' | 'tracesPerSecond'>,
+    { sampleRatio, tracesPerSecond }: { readonly sampleRatio: number; readonly tracesPerSecond: number },
     clock: Pick<Clock, 'monotonicMs' | 'after'>,
   ) {
     this.#share = sampleRatio

@@ -1,11 +1,11 @@
 /** The manual API: short forms for common operations on the application's own spans. */
-import type { Span, Tracer } from '@opentelemetry/api'
+import type { Span } from '@opentelemetry/api'
 import { ConcordError } from '../../core/plugin.ts'
 import type { OtelService, SpanAttributes } from './contract.ts'
 import type { Api } from './packages.ts'
-import { hasProvider } from './provider.ts'
+import { hasProvider, type SpanSource } from './provider.ts'
 
-export function serviceOf(api: Api, tracer: Tracer): OtelService {
+export function serviceOf(api: Api, tracer: SpanSource): OtelService {
   const { context, trace, SpanStatusCode } = api
   const active = (): Span | undefined => trace.getSpan(context.active())
   const ids = () => {

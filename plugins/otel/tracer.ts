@@ -3,13 +3,13 @@
  * only within another span, so that background work creates none. This code never throws, and never waits for an
  * exporter.
  */
-import type { Context as TraceContext, Span, Tracer as ApiTracer } from '@opentelemetry/api'
+import type { Context as TraceContext, Span } from '@opentelemetry/api'
 import type { FollowedCall, TelemetryEvents, Tracer } from '../../core/plugin.ts'
 import type { Conventions } from './conventions.ts'
 import type { Api } from './packages.ts'
 import { SAMPLED, traceparentOf } from './propagation.ts'
-import { PRESELECTED } from './own-provider.ts'
-import { hasProvider } from './provider.ts'
+import { PRESELECTED } from './sampling.ts'
+import { hasProvider, type SpanSource } from './provider.ts'
 import type { TraceSelection } from './selection.ts'
 
 /** The same form as in the metrics of the original Elixir library: `putMany` -> `concord.api.put_many`. */
@@ -18,26 +18,30 @@ const nameOf = (operation: string): string =>
 
 export class CallSpans {
   readonly #api: Api
-  readonly #tracer: ApiTracer
+  readonly #tracer: SpanSource
   readonly #conventions: Conventions
   readonly #node: { readonly name: string }
   readonly #selection: Pick<TraceSelection, 'shouldRecord'>
+  /** False if the sampler may record a trace that its caller in another process does not record. */
+  readonly #isParentBased: boolean
   /** Whether there is a tracer provider. The application may register its own after it has opened the store. */
   #hasProvider = false
   readonly #names = new Map<string, string>()
 
   constructor(
     api: Api,
-    tracer: ApiTracer,
+    tracer: SpanSource,
     conventions: Conventions,
     node: { readonly name: string },
     selection: Pick<TraceSelection, 'shouldRecord'>,
+    isParentBased = true,
   ) {
     this.#api = api
     this.#tracer = tracer
     this.#conventions = conventions
     this.#node = node
     this.#selection = selection
+    this.#isParentBased = isParentBased
   }
 
   readonly startSpan: Tracer['call'] = (operation, caller, within) => {
@@ -47,8 +51,9 @@ export class CallSpans {
     // Most calls are made outside of any trace: this saves the search for one.
     const parent = active === ROOT_CONTEXT ? undefined : trace.getSpanContext(active)
     if (parent !== undefined) {
-      if ((parent.traceFlags & SAMPLED) === 0) return undefined
-      return this.#start(operation, active, parent.isRemote === true)
+      const isRemote = parent.isRemote === true
+      if ((parent.traceFlags & SAMPLED) === 0 && (this.#isParentBased || !isRemote)) return undefined
+      return this.#start(operation, active, isRemote)
     }
     if (within !== undefined || caller === 'plugin') return undefined
     // Decided here, because the SDK needs about a third of the time of a put to find out that a span is not recorded.

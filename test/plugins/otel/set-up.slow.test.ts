@@ -8,9 +8,9 @@ import { createServer, type AddressInfo, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { trace } from '@opentelemetry/api'
 import * as resources from '@opentelemetry/resources'
-import { Connections } from '../../../plugins/otel/connections.ts'
 import { conventionsFor } from '../../../plugins/otel/conventions.ts'
-import { exportOptions, resourceOf, urlFor } from '../../../plugins/otel/endpoint.ts'
+import { resourceOf, urlFor } from '../../../plugins/otel/endpoint.ts'
+import { Variables } from '../../../plugins/otel/variables.ts'
 import { rejection } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { tracedNode } from './node.ts'
@@ -187,7 +187,11 @@ test('the process is described by the config and the variables of OpenTelemetry'
   const of = (serviceName: string | undefined, variables: Record<string, string>) => {
     Object.assign(process.env, variables)
     try {
-      const { attributes } = resourceOf(resources, { serviceName })
+      const { attributes } = resourceOf(
+        resources,
+        { serviceName },
+        new Variables({ warn: () => assert.fail() }),
+      )
       return [attributes['service.name'], attributes['deployment.environment.name']]
     } finally {
       for (const name of Object.keys(variables)) delete process.env[name]
@@ -199,18 +203,6 @@ test('the process is described by the config and the variables of OpenTelemetry'
   assert.deepEqual(of(undefined, { OTEL_RESOURCE_ATTRIBUTES: all }), ['from-all', 'production'])
   assert.deepEqual(of(undefined, variables), ['from-variable', 'production'])
   assert.deepEqual(of('shop', variables), ['shop', 'production'])
-})
-
-test('version 2 of @opentelemetry/resources, where the detector has another name, also works', () => {
-  const { resourceAttributesEnvDetector: envDetector, ...others } = resources
-  const version2 = { ...others, envDetector }
-  process.env['OTEL_RESOURCE_ATTRIBUTES'] = 'deployment.environment.name=production'
-  try {
-    const { attributes } = resourceOf(version2, { serviceName: 'shop' })
-    assert.equal(attributes['deployment.environment.name'], 'production')
-  } finally {
-    delete process.env['OTEL_RESOURCE_ATTRIBUTES']
-  }
 })
 
 test('attributes of older conventions are added if the variable requests them', () => {
@@ -236,17 +228,6 @@ test('attributes of older conventions are added if the variable requests them', 
     'http.status_code',
     'http.target',
   ])
-})
-
-test('an exporter with certificates in variables creates its own connections', async () => {
-  const options = () => exportOptions({ exporter: 'otlp' } as never, 'traces', new Connections())
-  assert.ok('httpAgentOptions' in (await options()))
-  for (const name of ['OTEL_EXPORTER_OTLP_CERTIFICATE', 'OTEL_EXPORTER_OTLP_TRACES_CLIENT_KEY']) {
-    process.env[name] = '/a.pem'
-    const found = await options()
-    delete process.env[name]
-    assert.deepEqual(found, {}, name)
-  }
 })
 
 test('an endpoint may be given with or without the path of a signal', () => {
