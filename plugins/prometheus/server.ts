@@ -1,4 +1,5 @@
 /** The plugin's own HTTP server, which serves only `GET /metrics`. */
+import cluster from 'node:cluster'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { ConcordError } from '../../core/plugin.ts'
@@ -37,7 +38,8 @@ export class MetricsServer {
     const server = this.#server
     await new Promise<void>((resolve, reject) => {
       server.once('error', (error: NodeJS.ErrnoException) => reject(cannotListen(host, port, error)))
-      server.listen(port, host, resolve)
+      // Workers of `node:cluster` would share the port, and the counters of their nodes would alternate in each series.
+      server.listen({ host, port, exclusive: true }, resolve)
     })
     // If a connection cannot be accepted because there are no file descriptors left, the server and the process
     // continue.
@@ -83,10 +85,13 @@ function send(
   response.end(body)
 }
 
+const FOR_WORKERS =
+  '. Workers of node:cluster or pm2 cannot share this port, because each has its own metrics: add the index of the worker to it (in pm2, NODE_APP_INSTANCE), and scrape each port'
+
 function cannotListen(host: string, port: number, error: NodeJS.ErrnoException): ConcordError {
   const why =
     error.code === 'EADDRINUSE'
-      ? 'the port is in use by another process or server. Stop that one, or set another plugins.prometheus.port'
+      ? `the port is in use by another process or server. Stop that one, or set another plugins.prometheus.port${cluster.isWorker ? FOR_WORKERS : ''}`
       : error.message
   const text = `plugins.prometheus: cannot listen on ${host}:${port}: ${why}`
   return new ConcordError('PLUGIN_FAILED', text, { cause: error })

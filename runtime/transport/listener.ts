@@ -3,6 +3,7 @@
  * limited time, and 4 KiB of each. When there are too many, the oldest one from the address with the most of
  * them is closed: two thousand idle sockets do not lock out a peer (P03).
  */
+import cluster from 'node:cluster'
 import { createServer, type Server, type Socket } from 'node:net'
 
 import { ConcordError } from '../../core/errors.ts'
@@ -18,6 +19,9 @@ import { FramedSocket } from './framed-socket.ts'
 
 /** Silence after which the kernel begins to probe a connection. */
 const KEEP_ALIVE_MS = 15_000
+
+const FOR_WORKERS =
+  '. Each worker of node:cluster or pm2 that calls open() is a member with its own node.id, directory and port; or open the store in one process, and use connect() in the workers'
 
 export interface ListenerOwner {
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']
@@ -62,7 +66,7 @@ export class Listener {
       server.once('error', (cause: NodeJS.ErrnoException) => {
         const isInUse = cause.code === 'EADDRINUSE'
         const why = isInUse
-          ? 'the port is in use (EADDRINUSE). Stop the process that uses it, or set another port in cluster.listen'
+          ? `the port is in use (EADDRINUSE). Stop the process that uses it, or set another port in cluster.listen${cluster.isWorker ? FOR_WORKERS : ''}`
           : cause.message
         const message = `cannot listen for peers at ${formatAddress(host, port)}: ${why}`
         const code = isInUse ? 'ADDRESS_IN_USE' : 'CANNOT_CONNECT'

@@ -2,6 +2,7 @@
  * The lifecycle of the server: it starts when the routes are known, finishes its requests before the node closes, and
  * reloads its certificate.
  */
+import cluster from 'node:cluster'
 import { X509Certificate } from 'node:crypto'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
@@ -274,10 +275,13 @@ function urlOf({ tls }: HttpConfig, { address, family, port }: AddressInfo): str
   return `${tls === undefined ? 'http' : 'https'}://${host}:${port}`
 }
 
+const FOR_WORKERS =
+  '. Workers of node:cluster or pm2 can share this port only if their nodes are members of one Concord cluster; or open the store in one process, and use connect() in the workers'
+
 function cannotListen({ host, port }: HttpConfig, error: NodeJS.ErrnoException): ConcordError {
   const why =
     error.code === 'EADDRINUSE'
-      ? 'the port is in use by another process or server. Stop that one, or set another plugins.http.port'
+      ? `the port is in use by another process or server. Stop that one, or set another plugins.http.port${cluster.isWorker ? FOR_WORKERS : ''}`
       : error.code === 'EACCES'
         ? 'this process does not have the permission'
         : error.message

@@ -398,7 +398,7 @@ test('a port that is in use is reported as such', async (t) => {
   })
 })
 
-test('separate stores in node:cluster workers do not share a port', async (t) => {
+test('separate stores in node:cluster workers do not share a port, and are told so', async (t) => {
   const file = join(await temporary(t), 'app.mjs')
   writeFileSync(
     file,
@@ -407,17 +407,30 @@ test('separate stores in node:cluster workers do not share a port', async (t) =>
      if (cluster.isPrimary) {
        const urls = new Set()
        let said = 0
-       for (let at = 0; at < 2; at++) cluster.fork().on('message', (url) => {
-         urls.add(url)
+       for (let at = 0; at < 2; at++) cluster.fork().on('message', (found) => {
+         for (const url of found.urls) urls.add(url)
          if (++said < 2) return
-         console.log(urls.size)
+         console.log(JSON.stringify([urls.size, ...found.errors]))
          for (const worker of Object.values(cluster.workers)) worker.kill('SIGKILL')
        })
      } else {
-       const db = await open({ storage: 'memory', plugins: { http: { port: 0 } } })
-       process.send(db.plugin('http').url)
+       const db = await open({ storage: 'memory', plugins: { http: { port: 0 }, prometheus: { port: 0 } } })
+       const urls = [db.plugin('http').url, db.plugin('prometheus').url]
+       const port = Number(new URL(urls[1]).port)
+       const address = '127.0.0.1:' + port
+       const errors = []
+       for (const config of [
+         { plugins: { prometheus: { port } } },
+         { plugins: { http: { port } } },
+         { node: { id: 'a' }, cluster: { name: 'c', listen: address, members: { a: address }, insecure: true } },
+       ]) errors.push(await open({ storage: 'memory', log: { level: 'silent' }, ...config }).catch((error) => error.message))
+       process.send({ urls, errors })
      }`,
   )
   const { stdout } = await promisify(execFile)(process.execPath, [file])
-  assert.equal(stdout, '2\n')
+  const [ports, metrics, http, peers] = JSON.parse(stdout) as [number, string, string, string]
+  assert.equal(ports, 4)
+  assert.match(metrics, /plugins.prometheus.port. Workers .* add the index of the worker/)
+  assert.match(http, /plugins.http.port. Workers .* use connect\(\)/)
+  assert.match(peers, /cluster.listen. Each worker .* its own node.id, directory and port/)
 })
