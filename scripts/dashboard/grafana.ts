@@ -6,7 +6,7 @@ export interface Panel {
   readonly description: string
   /** PromQL by legend. `{{label}}` in a legend is the label's value. */
   readonly queries: Readonly<Record<string, string>>
-  /** `number`: the last value, in large type; with several series, each has its name. Default: a graph over time. */
+  /** `number`: the last value, in large type; with its name, if the legend has a label. Default: a graph over time. */
   readonly as?: 'number'
   /** A unit of Grafana: `s`, `bytes`, `ops` (per second), `percentunit`. Default: a plain number. */
   readonly unit?: string
@@ -14,6 +14,8 @@ export interface Panel {
   readonly colours?: Readonly<Partial<Record<'green' | 'orange' | 'red', number>>>
   /** Texts that are shown instead of values. */
   readonly words?: Readonly<Record<number, string>>
+  /** A text that is shown instead of all values from this one on. */
+  readonly wordFrom?: readonly [from: number, text: string]
 }
 
 export interface Row {
@@ -78,13 +80,14 @@ function panelJson(panel: Panel): Json {
       range: !isNumber,
     })),
     fieldConfig: { defaults: defaultsOf(panel), overrides: [] },
-    options: isNumber ? NUMBER_OPTIONS : GRAPH_OPTIONS,
+    options: isNumber ? numberOptions(panel) : GRAPH_OPTIONS,
   }
 }
 
-function defaultsOf({ as, unit = 'short', colours = { green: 0 }, words }: Panel): Json {
+function defaultsOf({ as, unit = 'short', colours = { green: 0 }, words, wordFrom }: Panel): Json {
   const steps = Object.entries(colours).map(([color, from], at) => ({ color, value: at === 0 ? null : from }))
-  const common = { unit, thresholds: { mode: 'absolute', steps }, mappings: words ? [mapping(words)] : [] }
+  const mappings = [...(words ? [mapping(words)] : []), ...(wordFrom ? [rangeMapping(...wordFrom)] : [])]
+  const common = { unit, thresholds: { mode: 'absolute', steps }, mappings }
   if (as === 'number') return { ...common, color: { mode: 'thresholds' } }
   const thresholdsStyle = { mode: steps.length > 1 ? 'dashed' : 'off' }
   const custom = { fillOpacity: 10, showPoints: 'auto', thresholdsStyle }
@@ -96,12 +99,18 @@ const mapping = (words: Readonly<Record<number, string>>): Json => ({
   options: Object.fromEntries(Object.entries(words).map(([value, text]) => [value, { text }])),
 })
 
-const NUMBER_OPTIONS = {
+const rangeMapping = (from: number, text: string): Json => ({
+  type: 'range',
+  options: { from, to: null, result: { text } },
+})
+
+const numberOptions = ({ queries }: Panel): Json => ({
   colorMode: 'value',
   graphMode: 'none',
   reduceOptions: { calcs: ['lastNotNull'], fields: '', values: false },
-  textMode: 'auto',
-}
+  // `auto` hides the name of a single series: three nodes of one version would be shown as just "3".
+  textMode: Object.keys(queries).some((legend) => legend.includes('{{')) ? 'value_and_name' : 'auto',
+})
 
 const GRAPH_OPTIONS = {
   legend: { calcs: [], displayMode: 'list', placement: 'bottom', showLegend: true },

@@ -2,6 +2,10 @@
 import type { Panel } from './grafana.ts'
 import { eachMember, eachNode, fact, of, quantile, times } from './queries.ts'
 
+/** Whether members respond, according to the nodes for which `condition` holds. */
+const reachableFrom = (condition: string): string =>
+  `max by (member) (${of('concord_member_reachable')} and on (instance) ${condition})`
+
 export const isItUp: readonly Panel[] = [
   {
     title: 'Leader Status',
@@ -34,7 +38,7 @@ export const isItUp: readonly Panel[] = [
   {
     title: 'Versions',
     description: 'Number of nodes by version. Several versions are normal only during an upgrade.',
-    queries: { '{{version}}': `count by (version) (${of('concord_build_info')})` },
+    queries: { 'nodes with {{version}}': `count by (version) (${of('concord_build_info')})` },
     as: 'number',
   },
   {
@@ -54,8 +58,17 @@ export const isItUp: readonly Panel[] = [
   },
   {
     title: 'Reachable members',
-    description: '1 while at least one other member receives responses from it.',
-    queries: eachMember('concord_member_reachable'),
+    description:
+      '1 while the member responds to the leader, 0 while it is down or cut off. Without the metrics of a leader, the nodes that reach a majority decide; if there is none, all members are at 0.',
+    // Every node reaches itself, so a maximum over all nodes would be 1 for a member that is cut off.
+    queries: {
+      '{{member}}': [
+        reachableFrom(`${of('concord_raft_is_leader')} == 1`),
+        reachableFrom(`${of('concord_raft_failures_tolerated')} >= 0`),
+        `0 * ${fact('concord_member_reachable', 'member')}`,
+      ].join(' or '),
+    },
+    words: { 0: 'down or cut off', 1: 'reachable' },
   },
   {
     title: 'Changes of leader',
@@ -131,6 +144,13 @@ export const isItFast: readonly Panel[] = [
     queries: { '{{instance}}': `max by (instance) (${of('concord_event_loop_delay_seconds')})` },
     unit: 's',
     colours: { green: 0, red: 0.3 },
+  },
+  {
+    title: 'CPU',
+    description:
+      'CPU time of the whole application that contains the node; 100 % is one core, which is all that its event loop can use.',
+    queries: { '{{instance}}': `rate(${of('process_cpu_seconds_total')}[$__rate_interval])` },
+    unit: 'percentunit',
   },
 ]
 

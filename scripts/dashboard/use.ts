@@ -137,15 +137,22 @@ export const whoIsUsingIt: readonly Panel[] = [
   },
 ]
 
+const lastBackup = `max_over_time(${of('concord_backup_last_success_timestamp_seconds')}[7d])`
+const firstBackupDue = `min_over_time(${of('concord_backup_first_due_timestamp_seconds')}[7d])`
+
 export const canWeRecover: readonly Panel[] = [
   {
     title: 'Age of the last backup',
-    description: 'By target. Empty without the plugin `backup`, and before its first backup.',
+    description:
+      'By target. Red after 26 hours, like the alert ConcordBackupStale. Never: scheduled backups are an hour overdue, and none has succeeded. Empty without the plugin `backup`, and before its first backup is due.',
     queries: {
-      '{{target}}': `time() - max by (target) (max_over_time(${of('concord_backup_last_success_timestamp_seconds')}[7d]))`,
+      '{{target}}': `time() - max by (target) (${lastBackup} or 0 * (${firstBackupDue} < time() - 3600))`,
     },
     as: 'number',
     unit: 's',
+    colours: { green: 0, red: 26 * 3600 },
+    // Without a success, the query has the time since 1970.
+    wordFrom: [1e9, 'never'],
   },
   {
     title: 'Backups that failed',

@@ -55,6 +55,16 @@ groups:
           summary: 'Prometheus cannot read the metrics of {{ $labels.instance }}'
           runbook: docs/runbook.md#concordnodedown
 
+      - alert: ConcordNodeCutOff
+        expr: |
+          concord_raft_has_leader == 0
+          and on (cluster, namespace, job) max by (cluster, namespace, job) (concord_raft_has_leader) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} does not reach the leader of {{ $labels.job }}: its calls fail'
+          runbook: docs/runbook.md#concordnodecutoff
+
       # Every member counts every change, so `max` counts each once.
       - alert: ConcordLeaderFlapping
         expr: max by (cluster, namespace, job) (increase(concord_raft_leader_changes_total[15m])) > 3
@@ -129,10 +139,12 @@ groups:
           summary: 'One of a hundred entries of {{ $labels.job }} takes {{ $value | humanizeDuration }} or longer to be committed'
           runbook: docs/runbook.md#concordslowcommit
 
+      # Both figures are from the same node, because a member that is cut off still reaches itself.
       - alert: ConcordFollowerLagging
         expr: |
-          max by (cluster, namespace, job, member) (concord_member_lag_entries) > 1000
-          and max by (cluster, namespace, job, member) (concord_member_reachable) == 1
+          max by (cluster, namespace, job, member) (
+            concord_member_lag_entries and concord_member_reachable == 1
+          ) > 1000
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -12,12 +12,15 @@ const read = (path: string): string => readFileSync(`${root}${path}`, 'utf8')
 interface Target {
   readonly expr: string
   readonly interval: string
+  readonly legendFormat: string
   readonly datasource: object
 }
 interface Panel {
   readonly type: string
   readonly title: string
   readonly datasource?: object
+  readonly options?: { readonly textMode?: string }
+  readonly fieldConfig?: { readonly defaults: { readonly thresholds: { readonly steps: readonly object[] } } }
   readonly targets?: readonly Target[]
 }
 
@@ -70,6 +73,21 @@ test('Grafana can load the dashboard from a file and by import, because it asks 
     assert.deepEqual(datasource, { type: 'prometheus', uid: '${datasource}' }, title)
   for (const { expr, datasource } of targets)
     assert.deepEqual(datasource, { type: 'prometheus', uid: '${datasource}' }, expr)
+})
+
+test('a number with a label shows it, even if there is only one', () => {
+  const labelled = panels.filter(
+    ({ type, targets: all }) => type === 'stat' && all![0]!.legendFormat.includes('{{'),
+  )
+  assert.ok(labelled.some(({ title }) => title === 'Versions'))
+  for (const { title, options } of labelled) assert.equal(options!.textMode, 'value_and_name', title)
+})
+
+test('the age of the last backup is red when its alert fires', () => {
+  const [, hours] = /ConcordBackupStale[^]*?> (\d+) \* 3600/.exec(read('docs/deploy/prometheus/alerts.yml'))!
+  const { steps } = panels.find(({ title }) => title === 'Age of the last backup')!.fieldConfig!.defaults
+    .thresholds
+  assert.deepEqual(steps.at(-1), { color: 'red', value: Number(hours) * 3600 })
 })
 
 test('windows hold several samples of a Prometheus that scrapes once a minute', () => {

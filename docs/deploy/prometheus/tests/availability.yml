@@ -196,3 +196,19 @@ tests:
             exp_annotations:
               summary: Nodes of app have run 2 versions for an hour
               runbook: docs/runbook.md#concordversionsdiffer
+
+  - name: one node is cut off; in a cluster without any leader, none is
+    interval: 1m
+    input_series:
+      - { series: 'concord_raft_has_leader{job="app",instance="a"}', values: '1x10' }
+      - { series: 'concord_raft_has_leader{job="app",instance="c"}', values: '1 0x9' }
+      - { series: 'concord_raft_has_leader{job="other",instance="d"}', values: '0x10' }
+    alert_rule_test:
+      - { alertname: ConcordNodeCutOff, eval_time: 5m }
+      - alertname: ConcordNodeCutOff
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app, instance: c }
+            exp_annotations:
+              summary: 'c does not reach the leader of app: its calls fail'
+              runbook: docs/runbook.md#concordnodecutoff

@@ -130,6 +130,8 @@ tests:
         values: '5000x20'
       - series: 'concord_member_reachable{job="app",instance="a",member="n3"}'
         values: '0x20'
+      - series: 'concord_member_reachable{job="app",instance="c",member="n3"}'
+        values: '1x20'
     alert_rule_test:
       - { alertname: ConcordFollowerLagging, eval_time: 9m }
       - alertname: ConcordFollowerLagging
