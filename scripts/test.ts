@@ -2,6 +2,7 @@
 // `npm test -- --test-name-pattern=lease test/core/raft/scripts.test.ts`.
 //   --slow        the files named `*.slow.test.ts` instead of the others
 //   --platform    the tests, slow or not, that may differ on another version of Node.js
+//   --coverage    also reports the coverage of the source
 //   --all-times   the CPU time of every file, not only of the costliest
 //
 // The processes of one run load the same sources. They share the compile cache of Node.js (sources
@@ -18,7 +19,7 @@ import { fileURLToPath } from 'node:url'
 import type { FileUsage, Usage } from './test-cpu-time.ts'
 import { type TestProcess, testProcesses } from './test-files.ts'
 
-const OWN_OPTIONS = ['--slow', '--platform', '--all-times']
+const OWN_OPTIONS = ['--slow', '--platform', '--coverage', '--all-times']
 /** Ends a test that hangs. Node.js 22 applies it to each process, later versions to each test. */
 const TIMEOUT_MS = 240_000
 /**
@@ -28,6 +29,10 @@ const TIMEOUT_MS = 240_000
 const HAS_SUITES = Number.parseInt(process.versions.node, 10) >= 24
 const TABLE_ROWS = 12
 const PRELOADED = ['use-built-validators.ts', 'test-thread-cache.ts', 'test-cpu-time.ts']
+const COVERAGE_OPTIONS = [
+  '--experimental-test-coverage',
+  ...['core', 'plugins', 'runtime'].map((folder) => `--test-coverage-include=${folder}/**`),
+]
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const own = mkdtempSync(join(tmpdir(), 'concord-suite-'))
@@ -38,6 +43,11 @@ const given = process.argv.slice(2)
 const named = given.filter((one) => !one.startsWith('-'))
 const options = given.filter((one) => one.startsWith('-') && !OWN_OPTIONS.includes(one))
 const selection = (['slow', 'platform'] as const).find((one) => given.includes(`--${one}`)) ?? 'quick'
+const hasCoverage = given.includes('--coverage')
+/** V8 counts the branches only of code that it compiles anew. */
+const compileCache = hasCoverage
+  ? { NODE_DISABLE_COMPILE_CACHE: '1' }
+  : { NODE_COMPILE_CACHE: join(own, 'compiled') }
 
 /** The file to run: the test file itself, or a new one that runs the test files of the folder. */
 function entryOf({ name, files }: TestProcess): string {
@@ -86,12 +96,13 @@ const suite = spawn(
     `--test-concurrency=${selection === 'slow' ? 2 : 4}`,
     `--test-timeout=${TIMEOUT_MS}`,
     ...PRELOADED.map((file) => `--import=${new URL(file, import.meta.url).href}`),
+    ...(hasCoverage ? COVERAGE_OPTIONS : []),
     ...options,
     ...entries,
   ],
   {
     cwd: root,
-    env: { ...environment, NODE_COMPILE_CACHE: join(own, 'compiled'), CPU_TIMES_FILE: timesFile },
+    env: { ...environment, ...compileCache, CPU_TIMES_FILE: timesFile },
     stdio: 'inherit',
   },
 )
