@@ -52,6 +52,7 @@ const COMMAND_FIELDS = [
   'run',
   'runHere',
   'runAtClient',
+  'runStandalone',
   'isText',
   'text',
   'progress',
@@ -172,7 +173,7 @@ function checkCommands(plugin: string, commands: unknown): void {
     if (typeof summary !== 'string')
       throw invalid(plugin, `${field}.summary`, summary, 'a sentence for the help')
     if (typeof run !== 'function') throw invalid(plugin, `${field}.run`, run, 'a function')
-    for (const optional of ['runHere', 'runAtClient', 'text', 'progress', 'exitCode']) {
+    for (const optional of ['runHere', 'runAtClient', 'runStandalone', 'text', 'progress', 'exitCode']) {
       const found = command[optional]
       if (found !== undefined && typeof found !== 'function')
         throw invalid(plugin, `${field}.${optional}`, found, 'a function')

@@ -49,6 +49,7 @@ export const backup = definePlugin({
     ctx.onClose(() => {
       schedule?.close()
       backups.parts.close()
+      return backups.temporary.close()
     })
     return serviceOf(ctx, backups)
   },

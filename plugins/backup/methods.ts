@@ -106,6 +106,11 @@ export interface BackupMethods {
     readonly at: number
     readonly bytes: Uint8Array
     readonly isLast?: boolean | undefined
+    /**
+     * In the first part: the file is neither listed nor stored with the backups. This node deletes it after one `restore`
+     * of its name, or after a minute without one. Default false.
+     */
+    readonly isTemporary?: boolean | undefined
   }): Promise<{ readonly name: string }>
   /**
    * Deletes old backups that this cluster has created, by the given rules or those of the config. Only backups that pass

@@ -1,7 +1,6 @@
 /** The operations of `db.backup`, on every interface. All of them need the permission `admin`. */
 import { isUint8Array } from 'node:util/types'
 import { ConcordError, type OperationCall, operation } from '../../core/plugin.ts'
-import { cleanupText } from './cli/text.ts'
 import type { BackupService } from './service.ts'
 
 type Call = OperationCall<BackupService>
@@ -11,7 +10,7 @@ const tag = 'Backups'
 /** The duration grows with the number of keys and of backups, so the limit is a day. */
 const timeoutMs = 86_400_000
 const name = { type: 'string', minLength: 1, description: 'name of a backup, as in the list' } as const
-const retention = {
+export const retention = {
   keepCount: { type: 'integer', minimum: 1, optional: true, description: 'number of newest backups to keep' },
   keepDays: {
     type: 'number',
@@ -89,7 +88,7 @@ export const operations = {
     input: retention,
     access: admin,
     effect: 'cluster',
-    verb: { text: cleanupText },
+    verb: false, // see cli/commands.ts
     route: { method: 'POST', path: '/backups/cleanup', tag },
     run: ({ service, signal }: Call, given) => service.unreported.cleanup(given, signal),
   }),
@@ -112,6 +111,7 @@ export const operations = {
       at: { type: 'integer', minimum: 0, description: 'offset of the part in the file, in bytes' },
       bytes: { type: 'value', description: 'bytes of the part' },
       isLast: { type: 'boolean', default: false, description: 'true for the last part of the file' },
+      isTemporary: { type: 'boolean', optional: true, description: 'keep the file only for one restore' },
     },
     access: admin,
     effect: 'cluster',

@@ -55,6 +55,8 @@ export function invalidOption(option: string, message: string): ConcordError {
   })
 }
 
+export const DEFAULT_RETENTION = { keepCount: 10, keepDays: 30 } as const
+
 const secret = { type: 'string', minLength: 16, 'x-secret': true } as const
 const text = { type: 'string', minLength: 1 } as const
 
@@ -118,14 +120,14 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
       description: 'Number of newest backups to keep.',
       minimum: 1,
       maximum: 100_000,
-      default: 10,
+      default: DEFAULT_RETENTION.keepCount,
     },
     keepDays: {
       type: 'number',
       description: 'Also keeps all backups that are younger than this many days.',
       minimum: 0,
       maximum: 36_500,
-      default: 30,
+      default: DEFAULT_RETENTION.keepDays,
     },
     key: {
       ...secret,

@@ -14,6 +14,7 @@ export interface Part {
   readonly at: number
   readonly bytes: Uint8Array
   readonly isLast: boolean
+  readonly isTemporary?: boolean | undefined
 }
 
 interface OpenUpload {
@@ -23,7 +24,7 @@ interface OpenUpload {
   timer: Timer
 }
 
-type Receive = (name: string, content: AsyncIterable<Uint8Array>) => Promise<Received>
+type Receive = (name: string, content: AsyncIterable<Uint8Array>, isTemporary: boolean) => Promise<Received>
 
 export class PartUploads {
   readonly #clock: Context['clock']
@@ -36,8 +37,8 @@ export class PartUploads {
   }
 
   /** Resolves when the next part can be sent; after the last part, when the backup is stored. */
-  async add({ name, at, bytes, isLast }: Part): Promise<{ readonly name: string }> {
-    const upload = at === 0 ? this.#begin(name) : this.#continue(name, at)
+  async add({ name, at, bytes, isLast, isTemporary = false }: Part): Promise<{ readonly name: string }> {
+    const upload = at === 0 ? this.#begin(name, isTemporary) : this.#continue(name, at)
     upload.at += bytes.length
     this.#clock.cancel(upload.timer)
     if (isLast) {
@@ -56,7 +57,7 @@ export class PartUploads {
     for (const name of this.#uploads.keys()) this.#cancel(name)
   }
 
-  #begin(name: string): OpenUpload {
+  #begin(name: string, isTemporary: boolean): OpenUpload {
     this.#cancel(name)
     if (this.#uploads.size >= MAX_UPLOADS)
       throw new ConcordError(
@@ -64,7 +65,7 @@ export class PartUploads {
         `${MAX_UPLOADS} backups are being uploaded to this node; wait for one`,
       )
     const content = new PassThrough({ highWaterMark: 1 })
-    const received = this.#receive(name, content).finally(() => {
+    const received = this.#receive(name, content, isTemporary).finally(() => {
       const upload = this.#uploads.get(name)
       if (upload?.content !== content) return
       this.#clock.cancel(upload.timer)

@@ -15,6 +15,7 @@ import { readBackup } from './format/read-file.ts'
 import { checkRequest, Restorer } from './restorer.ts'
 import { type Retention, isManagedBy, selectOld } from './retention.ts'
 import { Spool } from './spool.ts'
+import { TemporaryFiles } from './temporary-files.ts'
 import { type Received, receive } from './transfers.ts'
 import { withBackupLock } from './lock.ts'
 import { backupFile } from './format/write-file.ts'
@@ -88,6 +89,7 @@ export class Backups {
   readonly outcomes: Outcomes
   /** Uploads in parts. */
   readonly parts: PartUploads
+  readonly temporary: TemporaryFiles
 
   constructor(ctx: Context, config: BackupConfig, place: BackupPlace) {
     this.#ctx = ctx
@@ -98,7 +100,10 @@ export class Backups {
     this.#journal = new WriteJournal(ctx, place)
     this.#catalogue = new Catalogue(place, this.#keyring, ctx.clock)
     this.#restorer = new Restorer(ctx, this.#keyring)
-    this.parts = new PartUploads(ctx, (name, content) => this.receive(name, content, ctx.signal))
+    this.parts = new PartUploads(ctx, (name, content, isTemporary) =>
+      this.receive(name, content, ctx.signal, isTemporary),
+    )
+    this.temporary = new TemporaryFiles(ctx.clock, this.spool)
     this.outcomes = new Outcomes(ctx, place.name)
   }
 
@@ -119,11 +124,14 @@ export class Backups {
     return (await this.#catalogue.list()).map(({ info }) => info)
   }
 
-  /** @throws `CONFLICT` - another backup is running. */
-  async create(caller: Caller): Promise<BackupInfo> {
+  /**
+   * @param isTemporary the backup is kept only for one download, and not in the storage place.
+   * @throws `CONFLICT` - another backup is running.
+   */
+  async create(caller: Caller, isTemporary = false): Promise<BackupInfo> {
     try {
       return await withBackupLock(this.#ctx, caller.signal, (signal) =>
-        this.createLocked({ ...caller, signal }),
+        this.createLocked({ ...caller, signal }, isTemporary),
       )
     } catch (error) {
       // The caller gets the error; the log is where an alert sends the operator.
@@ -133,15 +141,13 @@ export class Backups {
   }
 
   /** For callers that already hold the backup lock. */
-  async createLocked(caller: Caller): Promise<BackupInfo> {
+  async createLocked(caller: Caller, isTemporary = false): Promise<BackupInfo> {
     const { clock, log } = this.#ctx
     try {
-      const made = await this.#write(caller)
+      const made = await this.#write(caller, isTemporary)
+      const place = isTemporary ? 'a file of the caller' : this.place.name
       this.outcomes.made(clock.wallMs())
-      log.info(
-        { name: made.name, keys: made.keys, sizeBytes: made.sizeBytes, place: this.place.name },
-        'backup created',
-      )
+      log.info({ name: made.name, keys: made.keys, sizeBytes: made.sizeBytes, place }, 'backup created')
       return made
     } catch (error) {
       if (!isCancelled(caller)) this.outcomes.failed(clock.wallMs())
@@ -149,7 +155,7 @@ export class Backups {
     }
   }
 
-  async #write({ signal, progress }: Caller): Promise<BackupInfo> {
+  async #write({ signal, progress }: Caller, isTemporary: boolean): Promise<BackupInfo> {
     const { state, clock, node } = this.#ctx
     const { level } = this.#config
     const { cipher, encryption } = (await this.#keyring.newCipher(await this.#scryptClusterId())) ?? {}
@@ -173,8 +179,9 @@ export class Backups {
     const report = progress && ((bytes: number) => progress(bytes, reading.share))
     const file = backupFile(header, reading, { level, cipher, progress: report })
     const sizeBytes = await this.spool.with(file, signal, async (path) => {
-      await this.#journal.write(name, path, signal)
-      return (await stat(path)).size
+      const { size } = await stat(path)
+      await (isTemporary ? this.temporary : this.#journal).write(name, path, signal)
+      return size
     })
     return {
       name,
@@ -216,12 +223,15 @@ export class Backups {
   async restore(request: RestoreRequest, store: Store, caller: Caller): Promise<RestoreReport> {
     const { name } = request
     checkRequest(request)
-    await mustFind(this.place, name)
-    return this.spool.with(this.place.read(name), caller.signal, async (file) => {
+    const restoreFrom = async (file: string): Promise<RestoreReport> => {
       const warnings = await this.#warningsFor(name, file)
       const report = await this.#restorer.restore(file, request, store, caller)
       return warnings.length === 0 ? report : { ...report, warnings }
-    })
+    }
+    const uploaded = this.temporary.take(name)
+    if (uploaded !== undefined) return restoreFrom(uploaded.path).finally(() => uploaded.remove())
+    await mustFind(this.place, name)
+    return this.spool.with(this.place.read(name), caller.signal, restoreFrom)
   }
 
   /** Only encryption authenticates a backup: any writer to the place can forge one without it. */
@@ -237,13 +247,21 @@ export class Backups {
 
   /** The unchanged bytes of the file. */
   async contentOf(name: string): Promise<Download> {
+    const temporaryBytes = this.temporary.sizeOf(name)
+    if (temporaryBytes !== undefined) return { sizeBytes: temporaryBytes, content: this.temporary.read(name) }
     const { sizeBytes } = await mustFind(this.place, name)
     return { sizeBytes, content: this.place.read(name) }
   }
 
   /** See `receive` in transfers.ts. */
-  receive(name: string, content: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<Received> {
-    const to = { place: this.place, journal: this.#journal, spool: this.spool, keyring: this.#keyring }
+  receive(
+    name: string,
+    content: AsyncIterable<Uint8Array>,
+    signal: AbortSignal,
+    isTemporary = false,
+  ): Promise<Received> {
+    const journal = isTemporary ? this.temporary : this.#journal
+    const to = { place: this.place, journal, spool: this.spool, keyring: this.#keyring }
     return receive(to, name, content, signal)
   }
 

@@ -4,7 +4,7 @@
  * before it changes anything.
  */
 import { createWriteStream } from 'node:fs'
-import fs, { mkdtemp, readdir, rm, rmdir } from 'node:fs/promises'
+import fs, { mkdtemp, readdir, rename, rm, rmdir, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
@@ -14,6 +14,12 @@ const PREFIX = 'backup-'
 /** What `mkdtemp` makes of the prefix. */
 const DIRECTORY = /^backup-[a-zA-Z0-9]{6}$/
 const FILE = 'content'
+
+export interface SpooledFile {
+  readonly path: string
+  readonly sizeBytes: number
+  remove(): Promise<void>
+}
 
 export class Spool {
   readonly dir: string
@@ -68,6 +74,15 @@ export class Spool {
     } finally {
       await rm(dir, { recursive: true, force: true })
     }
+  }
+
+  /** Moves the file of a running `with`, so that it outlasts that call. */
+  async keep(file: string): Promise<SpooledFile> {
+    const { size } = await stat(file)
+    const dir = await mkdtemp(join(this.dir, PREFIX))
+    const path = join(dir, FILE)
+    await rename(file, path)
+    return { path, sizeBytes: size, remove: () => rm(dir, { recursive: true, force: true }) }
   }
 }
 

@@ -22,7 +22,7 @@ export interface Received {
 
 interface Destination {
   readonly place: BackupPlace
-  readonly journal: WriteJournal
+  readonly journal: Pick<WriteJournal, 'write'>
   readonly spool: Spool
   readonly keyring: Keyring
 }

@@ -21,12 +21,23 @@ const NODE_ID = 'CONCORD_NODE_ID'
 
 /** Connects, with the flags as defaults of every call; closes the connection afterwards. */
 export async function withNode<R>(cli: Cli, use: (node: RemoteStore) => Promise<R>): Promise<R> {
+  const node = await connectNode(cli)
+  try {
+    return await use(node)
+  } finally {
+    await node.close()
+  }
+}
+
+/** Like `withNode`; the caller closes the connection. */
+export async function connectNode(cli: Cli): Promise<RemoteStore> {
   const { timeoutMs, consistency } = cli
   const node = await connected(cli, { token: await cli.token(), timeoutMs })
   try {
-    return await use(node.with({ timeoutMs, consistency }))
-  } finally {
+    return node.with({ timeoutMs, consistency })
+  } catch (error) {
     await node.close()
+    throw error
   }
 }
 
@@ -80,17 +91,20 @@ export async function localNode(
 }
 
 /** Like `loadConfig`; a config for several nodes gets the node's name from the directory of `--data`. */
-export async function configOfNode(cli: Cli): Promise<ResolvedConfig> {
+export async function configOfNode(
+  cli: Cli,
+  known: Readonly<Record<string, string>> = {},
+): Promise<ResolvedConfig> {
   const name = cli.data === undefined || process.env[NODE_ID] ? undefined : await nameIn(cli.data)
-  if (name === undefined) return loadConfig(cli)
+  if (name === undefined) return loadConfig(cli, cli.mode, known)
   const env = { ...process.env }
   // Config files for several nodes read it themselves, and choose the address of this node by it.
   process.env[NODE_ID] = name
   try {
-    return await loadConfig(cli, cli.mode, {}, env)
+    return await loadConfig(cli, cli.mode, known, env)
   } catch (error) {
     if (!lacksName(error)) throw error
-    return await loadConfig(cli, cli.mode, { [NODE_ID]: name }, env)
+    return await loadConfig(cli, cli.mode, { ...known, [NODE_ID]: name }, env)
   } finally {
     delete process.env[NODE_ID]
   }

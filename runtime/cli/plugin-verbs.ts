@@ -10,8 +10,10 @@ import type { AnyDefinition } from '../../core/host/definition.ts'
 import { pluginCommands } from '../../core/host/host.ts'
 import { verbName } from '../../core/host/operations/operation-verb.ts'
 import { builtins } from '../../plugins/index.ts'
+import type { RemoteStore } from '../client/remote-store.ts'
 import { type Cli, seconds } from './cli.ts'
 import { loadConfig, localNode, withNode } from './connection.ts'
+import { runStandalone } from './standalone-verb.ts'
 import { type Column, inCell, readable } from './text.ts'
 import { type Parsed, addWatchFlags, runWatch } from './watch/watch.ts'
 
@@ -112,7 +114,13 @@ export async function runPluginVerb(
   parsed: Parsed,
   behind?: readonly string[],
 ): Promise<number> {
-  const { name, confirm } = verb
+  const { confirm } = verb
+  if (verb.runStandalone !== undefined) {
+    return runStandalone(cli, verb, parsed, {
+      runOn: (node, given) => runOnNode(node, verb, given),
+      print: (result) => print(cli, verb, result),
+    })
+  }
   // A dry run needs no confirmation, so that `--yes` does not become a habit.
   if (confirm !== undefined && parsed.options['dry-run'] !== true) await cli.confirm(confirm)
   if (verb.runHere !== undefined && cli.endpoints === undefined) {
@@ -125,12 +133,16 @@ export async function runPluginVerb(
     const { signal } = new AbortController()
     if (verb.runAtClient !== undefined)
       return print(cli, verb, await verb.runAtClient({ ...parsed, store: node, signal }))
-    const result = await node.runCommand(name, { ...parsed, signal }).catch((error: unknown) => {
-      throw pluginOffError(error, verb)
-    })
-    const isLong = verb.progress !== undefined && isAsyncIterable(result)
-    return print(cli, verb, isLong ? inDoubtWhenLost(name, result) : result)
+    return print(cli, verb, await runOnNode(node, verb, parsed))
   })
+}
+
+async function runOnNode(node: RemoteStore, verb: PluginVerb, parsed: Parsed): Promise<unknown> {
+  const { signal } = new AbortController()
+  const result = await node.runCommand(verb.name, { ...parsed, signal }).catch((error: unknown) => {
+    throw pluginOffError(error, verb)
+  })
+  return verb.progress !== undefined && isAsyncIterable(result) ? inDoubtWhenLost(verb.name, result) : result
 }
 
 /** What the verb does continues on the node, or has taken effect there, when only the connection was lost. */

@@ -5,6 +5,7 @@ import type { Access } from '../../api/hook-events.ts'
 import type { Authorization, NodeOfPlugins } from '../context-types.ts'
 import type { RoutePermission } from './routes.ts'
 import type { Store } from '../../api/store.ts'
+import type { Clock } from '../../ports.ts'
 
 /** A positional argument of a verb. */
 export interface CommandArgument {
@@ -94,6 +95,12 @@ export interface PluginCommand<Service = unknown> {
    * the node is. What it returns is printed in the same way.
    */
   runAtClient?(call: ClientCommandCall): unknown
+  /**
+   * For a verb that needs a running node only for some of its arguments: called instead of `run`, `runHere` and
+   * `runAtClient`, in the process of the command line, which connects only if the verb asks for it. The verb also asks
+   * the question of `confirm` by itself. What it returns is printed in the same way.
+   */
+  runStandalone?(call: StandaloneCommandCall<Service>): unknown
   /** Text is printed unchanged, also from a stream: without quotes and added line ends. */
   readonly isText?: true | undefined
   /**
@@ -112,6 +119,47 @@ export interface PluginCommand<Service = unknown> {
 /** One call of a verb that runs in the process of the command line. */
 export interface ClientCommandCall extends Pick<CommandCall, 'arguments' | 'options' | 'signal'> {
   /** The store of the node, with the operations of its plugins, over the connection of the command. */
+  readonly store: Store
+}
+
+/** One call of `runStandalone`. What it connects to or starts is closed after its result has been printed. */
+export interface StandaloneCommandCall<Service = unknown> extends Pick<
+  CommandCall,
+  'arguments' | 'options' | 'signal'
+> {
+  /** The clock of the command line. */
+  readonly clock: Clock
+  /** Prints a message on stderr, unless `--quiet` is given. */
+  hint(text: string): void
+  /** Asks the verb's `confirm` question. Rejects unless the user agrees, or has given `--yes`. */
+  confirm(): Promise<void>
+  /** The plugin's options and the node, by the config on this machine. */
+  local(): Promise<Pick<LocalCommandCall, 'config' | 'node'>>
+  /** Connects to the node, once. Rejects with `CANNOT_CONNECT`. */
+  connect(): Promise<ConnectedNode>
+  /** True if no node runs on the data directory; false if the node responds. Otherwise rejects like `connect`. */
+  isStopped(): Promise<boolean>
+  /**
+   * Runs the stopped node in this process, with its config and this plugin, and without its HTTP and metrics ports.
+   * Creates the data directory if there is none; with `isDryRun` a temporary one instead. Rejects for a member of a
+   * cluster.
+   */
+  start(options?: { readonly isDryRun?: boolean | undefined }): Promise<StartedNode<Service>>
+}
+
+/** A running node, as `runStandalone` reaches it. */
+export interface ConnectedNode {
+  /** Its store, with the rights of the user. */
+  readonly store: Store
+  /** Calls the verb's `run` on the node. A stream there is a stream here. */
+  run(given: Pick<CommandCall, 'arguments' | 'options'>): Promise<unknown>
+}
+
+/** A node that `runStandalone` has started. */
+export interface StartedNode<Service = unknown> {
+  /** What the plugin's `setup` returned. */
+  readonly service: Service
+  /** Its store, with all rights: the user can write the node's files anyway. */
   readonly store: Store
 }
 

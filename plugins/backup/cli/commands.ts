@@ -1,44 +1,63 @@
 /**
  * The verbs of backup that are not derived from their operations. `create` and `restore` stream their progress, which an
- * operation cannot. `list` and `verify` exit with 8 after a timeout, where a derived read exits with 7. Verbs that use
- * files of the user are in file-commands.ts.
+ * operation cannot. `list` and `verify` exit with 8 after a timeout, where a derived read exits with 7. `run` is a verb's
+ * part on the node, and takes no paths; standalone.ts has its part in the command line.
  */
-import { type CommandOption, ConcordError, type PluginCommand } from '../../../core/plugin.ts'
+import { type CommandOption, type PluginCommand } from '../../../core/plugin.ts'
 import { fileCommands } from './file-commands.ts'
 import type { BackupInfo, BackupReport } from '../methods.ts'
-import { restoreInput } from '../operations.ts'
+import { restoreInput, retention } from '../operations.ts'
 import { progress, withProgress } from './progress.ts'
 import type { BackupService } from '../service.ts'
-import { listText, restoreText, sizeText, verifyText } from './text.ts'
+import * as standalone from './standalone.ts'
+import { cleanupText, listText, restoreText, sizeText, verifyText } from './text.ts'
 
 const EXIT_CORRUPTED = 9
 
 const flag = (summary: string): CommandOption => ({ type: 'boolean', summary })
 
-/** An empty variable in a script must not replace all keys. */
-const noPrefix = (): ConcordError =>
-  new ConcordError('INVALID_ARGUMENT', 'prefix: found an empty text; leave it out to restore all keys')
+const path = {
+  type: 'string',
+  short: 'p',
+  summary: "directory on this machine, instead of the node's backups",
+} as const
+const keyFile = {
+  type: 'string',
+  summary: 'file with the encryption key, instead of the one in the config',
+} as const
+const nameOrFile = {
+  name: 'name',
+  summary: `${restoreInput.name.description}, or path of a file on this machine`,
+}
 
 export const commands: readonly PluginCommand<BackupService>[] = [
   {
     name: 'backup create',
     summary: 'create a backup of the whole cluster',
-    run: ({ service: { unreported: backups }, signal, actor }) =>
-      withProgress(backups.pause, (report) => backups.create({ signal, actor, progress: report })),
+    options: { path, compress: { ...flag('no effect: backups are always compressed'), short: 'c' } },
+    run: ({ service: { unreported: backups }, signal, actor, options }) =>
+      withProgress(backups.pause, (report) =>
+        backups.create({ signal, actor, progress: report }, options[standalone.FOR_DOWNLOAD] === true),
+      ),
+    runStandalone: standalone.create,
     progress,
-    text: ({ name, sizeBytes, keys }: BackupInfo) =>
-      `✓ Backup created successfully!\n  Name: ${name}\n  Entries: ${keys}\n  Size: ${sizeText(sizeBytes)}`,
+    text: ({ name, sizeBytes, keys, path: file }: BackupInfo & { readonly path?: string }) =>
+      `✓ Backup created successfully!\n  ${file === undefined ? `Name: ${name}` : `Path: ${file}`}\n  Entries: ${keys}\n  Size: ${sizeText(sizeBytes)}`,
   },
   {
     name: 'backup list',
     summary: 'list the backups, the newest first',
+    options: { path, 'key-file': keyFile },
     run: ({ service }) => service.list(),
+    runStandalone: standalone.list,
     text: listText,
   },
   {
     name: 'backup verify',
     summary: `read a whole backup, and check it; exits with ${EXIT_CORRUPTED} if it is damaged`,
-    arguments: [{ name: 'name', summary: restoreInput.name.description }],
+    arguments: [nameOrFile],
+    options: { path, 'key-file': keyFile },
+    runStandalone: standalone.verify,
     run: ({ service, arguments: given }) => service.verify(given['name'] as string),
     text: verifyText,
     exitCode: (report) => ((report as BackupReport).isValid ? 0 : EXIT_CORRUPTED),
@@ -46,12 +65,15 @@ export const commands: readonly PluginCommand<BackupService>[] = [
   {
     name: 'backup restore',
     summary: 'replace the current keys with those of a backup',
-    arguments: [{ name: 'name', summary: restoreInput.name.description }],
+    arguments: [nameOrFile],
     options: {
       prefix: { type: 'string', summary: restoreInput.prefix.description },
       'with-auth': flag(restoreInput.withAuth.description),
       'keep-ttl': flag(restoreInput.keepTtl.description),
       'dry-run': flag(restoreInput.dryRun.description),
+      path,
+      force: { ...flag('do not ask, like --yes'), short: 'f' },
+      verify: { ...flag('no effect: the backup is always verified first'), short: 'v' },
     },
     confirm: 'This overwrites the data of the whole cluster. Continue?',
     run: ({
@@ -63,20 +85,30 @@ export const commands: readonly PluginCommand<BackupService>[] = [
       arguments: given,
       options: typed,
     }) => {
-      if (typed['prefix'] === '') throw noPrefix()
-      const request = {
-        name: given['name'] as string,
-        prefix: typed['prefix'] as string | undefined,
-        withAuth: typed['with-auth'] === true,
-        keepTtl: typed['keep-ttl'] === true,
-        dryRun: typed['dry-run'] === true,
-      }
+      const request = standalone.requestOf(given['name'] as string, typed)
       return withProgress(backups.pause, (report) =>
         backups.restore(request, store, { signal, actor, token, progress: report }),
       )
     },
     progress,
+    runStandalone: standalone.restore,
     text: restoreText,
+  },
+  {
+    name: 'backup cleanup',
+    summary: 'delete old backups, by the rules for retention',
+    permission: 'store',
+    options: {
+      'keep-count': { type: 'number', summary: retention.keepCount.description },
+      'keep-days': { type: 'number', summary: retention.keepDays.description },
+      cluster: { type: 'string', summary: retention.cluster.description },
+      path,
+      'key-file': keyFile,
+    },
+    run: ({ store, options, signal }) =>
+      store.backup.cleanup({ ...standalone.cleanupRequestOf(options), signal } as object),
+    runStandalone: standalone.cleanup,
+    text: cleanupText,
   },
   ...fileCommands,
 ]

@@ -4,13 +4,14 @@
  */
 import { randomUUID } from 'node:crypto'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
-import { basename } from 'node:path'
+import { basename, dirname } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { type ClientCommandCall, ConcordError, type PluginCommand } from '../../../core/plugin.ts'
+import { ConcordError, type PluginCommand, type Store } from '../../../core/plugin.ts'
 import type { Progress } from '../caller.ts'
 import { SUFFIX } from '../catalogue.ts'
 import { progress, withProgress } from './progress.ts'
 import { sizeText } from './text.ts'
+import { syncDirectory } from '../targets/directory-place.ts'
 import { isName } from '../transfers.ts'
 
 const PART_BYTES = 256 * 1024
@@ -20,23 +21,27 @@ interface Moved {
   readonly sizeBytes: number
 }
 
-const pause = (ms: number): Promise<void> => setTimeout(ms)
+export const pause = (ms: number): Promise<void> => setTimeout(ms)
 
 /** The file appears under its name only when it is complete. */
-async function download({ store, arguments: given }: ClientCommandCall, report: Progress): Promise<Moved> {
-  const name = given['name'] as string
-  const path = given['file'] as string
+export async function downloadTo(
+  store: Store,
+  { name, sizeBytes: known }: { readonly name: string; readonly sizeBytes?: number },
+  path: string,
+  report: Progress,
+): Promise<Moved> {
   const part = `${path}.${randomUUID()}.part`
   await mustBeNew(path)
   const file = await opened(part, 'wx')
   let sizeBytes = 0
   try {
-    let total = Infinity
+    let total = known ?? Infinity
     // Only for the progress bar: the download does not wait for it.
-    void store.backup.list().then(
-      (all) => (total = all.find((one) => one.name === name)?.sizeBytes ?? Infinity),
-      () => undefined,
-    )
+    if (known === undefined)
+      void store.backup.list().then(
+        (all) => (total = all.find((one) => one.name === name)?.sizeBytes ?? Infinity),
+        () => undefined,
+      )
     for await (const bytes of store.backup.download({ name })) {
       await file.writeFile(bytes)
       report((sizeBytes += bytes.length), sizeBytes / total)
@@ -45,6 +50,7 @@ async function download({ store, arguments: given }: ClientCommandCall, report: 
     await file.close()
     await mustBeNew(path)
     await rename(part, path)
+    await syncDirectory(dirname(path)).catch(() => undefined) // some network file systems cannot
     return { name, sizeBytes }
   } catch (error) {
     await file.close()
@@ -53,11 +59,15 @@ async function download({ store, arguments: given }: ClientCommandCall, report: 
   }
 }
 
-async function upload({ store, arguments: given }: ClientCommandCall, report: Progress): Promise<Moved> {
-  const path = given['file'] as string
+export async function uploadFrom(
+  store: Store,
+  path: string,
+  target: { readonly name: string | undefined; readonly isTemporary?: true | undefined },
+  report: Progress,
+): Promise<Moved> {
   const file = await opened(path, 'r')
   try {
-    const name = (given['name'] as string | undefined) ?? ownNameOf(path)
+    const name = target.name ?? ownNameOf(path)
     const found = await file.stat()
     if (!found.isFile()) throw wrongFile(path, 'it is not a regular file, expected a backup')
     const { size } = found
@@ -66,7 +76,7 @@ async function upload({ store, arguments: given }: ClientCommandCall, report: Pr
       const { bytesRead, buffer } = await file.read(Buffer.allocUnsafeSlow(PART_BYTES), 0, PART_BYTES, at)
       const bytes = new Uint8Array(buffer.subarray(0, bytesRead))
       const isLast = bytesRead === 0 || at + bytesRead >= size
-      await store.backup.upload({ name, at, bytes, isLast })
+      await store.backup.upload({ ...target, name, at, bytes, isLast })
       report((at += bytesRead), at / size)
       if (isLast) return { name, sizeBytes: at }
     } while (at < size)
@@ -109,7 +119,8 @@ export const fileCommands: readonly PluginCommand[] = [
       { name: 'file', summary: 'path of a new file' },
     ],
     run: rejectAtNode,
-    runAtClient: (call) => withProgress(pause, (report) => download(call, report)),
+    runAtClient: ({ store, arguments: { name, file } }) =>
+      withProgress(pause, (report) => downloadTo(store, { name: name as string }, file as string, report)),
     progress,
     text: ({ name, sizeBytes }: Moved) => `✓ Downloaded ${name}: ${sizeText(sizeBytes)}`,
   },
@@ -121,7 +132,10 @@ export const fileCommands: readonly PluginCommand[] = [
       { name: 'name', summary: 'name of the backup; default: the name of the file', required: false },
     ],
     run: rejectAtNode,
-    runAtClient: (call) => withProgress(pause, (report) => upload(call, report)),
+    runAtClient: ({ store, arguments: { name, file } }) =>
+      withProgress(pause, (report) =>
+        uploadFrom(store, file as string, { name: name as string | undefined }, report),
+      ),
     progress,
     text: ({ name, sizeBytes }: Moved) => `✓ Uploaded ${name}: ${sizeText(sizeBytes)}`,
   },

@@ -72,7 +72,7 @@ async function fileOf(dir: string, name: string): Promise<KeptFile | undefined> 
 }
 
 /** Makes the new name durable. Windows has no such call. */
-async function syncDirectory(dir: string): Promise<void> {
+export async function syncDirectory(dir: string): Promise<void> {
   if (process.platform === 'win32') return
   const handle = await open(dir)
   try {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, readFile, readdir, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, readdir, realpath, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite, test, type TestContext } from 'node:test'
 
@@ -80,6 +80,69 @@ suite('the command line of backups', () => {
       assert.deepEqual([code, stderr.trim().split('\n').length], [2, 1], stderr)
     }
     assert.deepEqual((await readdir(dir)).toSorted(), before)
+  })
+
+  test('creates, lists, verifies, restores and deletes files of the user, and leaves none on the node', async (t) => {
+    const { db, dir, run } = await home(t)
+    await db.put('k', 1)
+    const older = JSON.parse((await run('create', '--path', 'my files', '--compress')).stdout)
+    const made = JSON.parse((await run('create', '-p', 'my files')).stdout)
+    assert.equal(made.path, join(await realpath(dir), 'my files', made.name))
+    assert.deepEqual(JSON.parse((await run('list', '--path', 'my files')).stdout), [made, older])
+    assert.equal(JSON.parse((await run('verify', made.path)).stdout).isValid, true)
+    await db.put('k', 2)
+    assert.match((await run('restore', made.path)).stderr, /^NOT_CONFIRMED/)
+    assert.equal(JSON.parse((await run('restore', made.path, '--dry-run')).stdout).changed, 1)
+    const restored = await run('restore', made.name, '--path', 'my files', '--force')
+    assert.deepEqual([JSON.parse(restored.stdout).name, await db.get('k')], [made.name, 1])
+    const cleaned = await run('cleanup', '--path', 'my files', '--keep-count', '1')
+    assert.deepEqual(JSON.parse(cleaned.stdout), { removed: [older.name] })
+    assert.deepEqual([await db.backup.list(), await readdir(join(dir, 'data', 'backup'))], [[], []])
+    await assert.rejects(db.backup.restore({ name: made.path }), { code: 'INVALID_ARGUMENT' })
+  })
+
+  test('lists, verifies and restores an encrypted backup with no node running', async (t) => {
+    const dir = await temporary(t)
+    const key = 'ab'.repeat(32)
+    const opened = (data: string) =>
+      open({ storage: { dir: join(dir, data) }, log: { level: 'silent' }, plugins: { backup: { key } } })
+    const first = await opened('data')
+    await first.put('k', 1)
+    const { name } = await first.backup.create()
+    await first.putMany([
+      { key: 'k', value: 2 },
+      { key: 'later', value: 2 },
+    ])
+    await first.close()
+    const command = commands(t, dir)
+    const run = (...words: string[]) => command(['backup', ...words], { env: { CONCORD_BACKUP_KEY: key } })
+    const file = join('data', 'backups', name)
+    assert.equal(JSON.parse((await run('list')).stdout)[0].keys, 1)
+    assert.equal((await run('list', '--data', 'mistyped')).code, 5)
+    assert.equal((await run('verify', name)).code, 0)
+    assert.match((await command(['backup', 'verify', file])).stderr, /is encrypted with the key/)
+
+    await writeFile(join(dir, 'cut.backup'), (await readFile(join(dir, file))).subarray(0, -9))
+    assert.equal((await run('verify', 'cut.backup')).code, 9)
+    assert.match((await run('restore', 'cut.backup', '-f', '--data', 'new')).stderr, /^CORRUPTED/)
+    assert.equal(JSON.parse((await run('restore', file, '--dry-run', '--data', 'new')).stdout).added, 1)
+    await writeFile(
+      join(dir, 'member.json'),
+      JSON.stringify({
+        cluster: { name: 'shop', secret: key, members: { a: '127.0.0.1:1' } },
+        node: { id: 'a' },
+      }),
+    )
+    const member = await run('restore', file, '-f', '--data', 'new', '--config', 'member.json')
+    assert.match(member.stderr, /would contradict the others. Nothing was changed. Try: start the members/)
+    assert.equal(existsSync(join(dir, 'new')), false)
+
+    for (const data of ['data', 'new']) {
+      const { code, stderr } = await run('restore', file, '--force', '--data', data)
+      assert.equal(code, 0, stderr)
+      const db = await opened(data)
+      assert.deepEqual(await db.getMany(['k', 'later']).finally(() => db.close()), [1, undefined])
+    }
   })
 
   test('reports an unknown outcome when the node is killed meanwhile', async (t) => {

@@ -1,0 +1,116 @@
+/**
+ * Runs a stopped node inside the command, for one verb. The verb's changes go through the log as on any running node, so
+ * they are atomic, and subject to the same rules and the same audit. The directory's lock keeps other nodes out.
+ */
+import { mkdtemp, readFile, rm, stat } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { inShell } from '../../../core/base/hints.ts'
+import type { StartedNode } from '../../../core/plugin.ts'
+import type { ResolvedConfig } from '../../config/index.ts'
+import { pluginSwitch } from '../../config/load/environment.ts'
+import { openResolved } from '../../open/open.ts'
+import { readDirectory } from '../../storage/file/check.ts'
+import { type Identity, decodeIdentity } from '../../storage/file/identity.ts'
+import { identityPath } from '../../storage/file/layout.ts'
+import { lockDirectory } from '../../storage/file/lock/lock.ts'
+import type { Cli } from '../cli.ts'
+import { configOfNode } from '../connection.ts'
+import { CliError, COMMAND } from '../failure.ts'
+import { endOfLog } from './recover-directory.ts'
+
+/** Plugins that listen on ports: clients must not take this node for a running one. */
+const SERVERS = ['http', 'prometheus']
+/** A large log may take long to apply. */
+const READY_MS = 600_000
+
+/**
+ * @param plugin is turned on, if the config has it off.
+ * @param isDryRun a directory without a node stays as it is: the node then runs in a temporary one.
+ * @throws `USAGE` - the node is a member of a cluster, or its directory belongs to another user.
+ */
+export async function startAlone(
+  cli: Cli,
+  plugin: string,
+  isDryRun: boolean,
+): Promise<StartedNode & { close(): Promise<void> }> {
+  const config = await configFor(cli, plugin)
+  const { storage } = config
+  if (storage === 'memory') throw new CliError('USAGE', "the config has storage: 'memory'", '--data DIR')
+  const identity = await identityIn(storage.dir)
+  if (config.cluster !== undefined) throw ofCluster(cli, 'the config has a cluster section')
+  if (identity !== undefined) await checkIsAlone(cli, storage.dir)
+  await checkOwner(storage.dir)
+  const hasConfig = config.file !== undefined
+  if (!hasConfig)
+    cli.hint('No config was found: the node runs with default limits and without other plugins.')
+  const scratch = isDryRun && identity === undefined ? await mkdtemp(join(tmpdir(), 'concord-')) : undefined
+  const removeScratch = async (): Promise<void> => {
+    if (scratch !== undefined) await rm(scratch, { recursive: true, force: true })
+  }
+  const node = await openResolved({
+    ...config,
+    node: hasConfig || identity === undefined ? config.node : { ...config.node, id: identity.name },
+    storage: { ...storage, dir: scratch ?? storage.dir },
+    log: { ...config.log, level: 'error' },
+  }).catch(async (error: unknown) => {
+    await removeScratch()
+    throw error
+  })
+  // A node does not keep its process alive.
+  const alive = setInterval(() => undefined, READY_MS)
+  const close = async (): Promise<void> => {
+    await node.close().finally(() => clearInterval(alive))
+    await removeScratch()
+  }
+  try {
+    await node.ready({ timeoutMs: READY_MS })
+    return { service: node.plugin(plugin as never), store: node.forPlugins, close }
+  } catch (error) {
+    await close()
+    throw error
+  }
+}
+
+async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
+  const { definitions } = await configOfNode(cli)
+  const needed = new Set([plugin, ...Object.values(definitions).flatMap(({ requires = [] }) => requires)])
+  const off = SERVERS.filter((name) => !needed.has(name))
+  const switches = Object.fromEntries(off.map((name) => [pluginSwitch(name).variable!, 'false']))
+  if (definitions[plugin] === undefined) switches[pluginSwitch(plugin).variable!] = 'true'
+  return configOfNode(cli, switches)
+}
+
+async function identityIn(dir: string): Promise<Identity | undefined> {
+  const path = identityPath(dir)
+  const bytes = await readFile(path).catch(() => undefined)
+  return bytes && decodeIdentity(bytes, path).identity
+}
+
+/** The config may not be the one that the node usually has, so the log decides. */
+async function checkIsAlone(cli: Cli, dir: string): Promise<void> {
+  const lock = await lockDirectory(dir)
+  const contents = await readDirectory(dir).finally(() => lock.release())
+  if (contents.problems[0] !== undefined) {
+    const next = `move ${inShell(dir)} away, and run the same command again for a new data directory`
+    throw new CliError('USAGE', `the data directory is damaged: ${contents.problems[0].message}`, next)
+  }
+  const { members } = endOfLog({ ...contents, loaded: undefined }).membership
+  const names = Object.values(members).map(({ name }) => name)
+  if (names.length > 1) throw ofCluster(cli, `${dir} belongs to a cluster of ${names.join(', ')}`)
+}
+
+const ofCluster = (cli: Cli, why: string): CliError =>
+  new CliError(
+    'USAGE',
+    `no node runs here, and ${why}: a change of one stopped member would contradict the others. Nothing was changed`,
+    `start the members (${COMMAND} start${cli.again}), on empty directories if the cluster is lost, and run the same command again`,
+  )
+
+/** Files that root creates in the directory would keep its node from starting. */
+async function checkOwner(dir: string): Promise<void> {
+  const own = process.geteuid?.()
+  const owner = (await stat(identityPath(dir)).catch(() => stat(dir).catch(() => undefined)))?.uid
+  if (own !== 0 || owner === undefined || owner === own) return
+  throw new CliError('USAGE', `${dir} belongs to uid ${owner}`, `run the same command as that user`)
+}
