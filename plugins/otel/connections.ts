@@ -2,12 +2,12 @@
  * Ends the requests of an exporter when the node closes. Otherwise they continue and keep the process alive: those of
  * OTLP for ten seconds, those of Zipkin until a response arrives.
  */
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { Agent as HttpAgent, type ClientRequest } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import type { Socket } from 'node:net'
 import { withDeadline, type Clock } from '../../core/plugin.ts'
-import type { Api } from './packages.ts'
 
 /** Default time after which an export request is aborted, in milliseconds; the same as in the OTLP exporters. */
 const TIMEOUT_MS = 10_000
@@ -79,25 +79,23 @@ export class Connections {
    *
    * @param what Zipkin shares its sockets with the application, so only its requests are aborted.
    */
-  track<E extends Exporting>(
-    exporter: E,
-    what: 'requests' | 'sockets',
-    { context, createContextKey }: Api,
-    timeoutMs = TIMEOUT_MS,
-  ): E {
-    const key = createContextKey('concord.otel.exporter')
+  track<E extends Exporting>(exporter: E, what: 'requests' | 'sockets', timeoutMs = TIMEOUT_MS): E {
+    // Not the context of OpenTelemetry: a process that exports only metrics has no context manager.
+    const exporting = new AsyncLocalStorage<true>()
     const channel = what === 'requests' ? 'http.client.request.created' : 'net.client.socket'
     const onCreated = (message: unknown): void => {
-      if (context.active().getValue(key) !== this) return
+      if (exporting.getStore() !== true) return
       const { request, socket } = message as Created
       request?.setTimeout(timeoutMs, () => request.destroy(new Error(`no response within ${timeoutMs} ms`)))
       this.#register(request ?? socket!)
     }
     subscribe(channel, onCreated)
-    this.#subscriptions.push(() => unsubscribe(channel, onCreated))
+    this.#subscriptions.push(() => {
+      unsubscribe(channel, onCreated)
+      exporting.disable()
+    })
     const send = exporter.export.bind(exporter)
-    exporter.export = (batch, done) =>
-      context.with(context.active().setValue(key, this), () => send(batch, done))
+    exporter.export = (batch, done) => exporting.run(true, () => send(batch, done))
     return exporter
   }
 

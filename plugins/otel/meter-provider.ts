@@ -58,7 +58,7 @@ export async function meterProviderFor(
   }
   if (shared === undefined) {
     const connections = new Connections()
-    const provider = await createMeterProvider(api, config, exporters, connections, variables)
+    const provider = await createMeterProvider(config, exporters, connections, variables)
     if (inConfig !== undefined) api.metrics.setGlobalMeterProvider(provider)
     shared = { users: 0, provider, shutDown: () => shutDown(() => provider.shutdown(), connections, clock) }
   }
@@ -73,7 +73,6 @@ export async function meterProviderFor(
 }
 
 async function createMeterProvider(
-  api: Api,
   config: OtelConfig,
   exporters: ReadonlyMap<Exporter, MetricPackages>,
   connections: Connections,
@@ -94,7 +93,7 @@ async function createMeterProvider(
         ...aggregationOptions(sdk, variables),
       }
       exporter = variables.withoutIgnored(() => new OTLPMetricExporter(options))
-      if (name === 'otlp-grpc') connections.track(exporter, 'sockets', api)
+      if (name === 'otlp-grpc') connections.track(exporter, 'sockets')
     }
     readers.push(new sdk.PeriodicExportingMetricReader({ exporter, ...readerOptions(variables) }))
   }

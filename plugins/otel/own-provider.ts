@@ -40,7 +40,7 @@ export async function createProvider(
     const spans =
       exporter === undefined
         ? new sdk.ConsoleSpanExporter()
-        : await exporterOf(name, config, exporter as never, connections, variables, api)
+        : await exporterOf(name, config, exporter as never, connections, variables)
     spanProcessors.push(
       new sdk.BatchSpanProcessor({ exporter: withLossWarnings(spans, api, ctx), ...batchOptions(variables) }),
     )
@@ -92,15 +92,14 @@ async function exporterOf(
   found: { readonly OTLPTraceExporter: ExporterClass; readonly ZipkinExporter: ExporterClass },
   connections: Connections,
   variables: Variables,
-  api: Api,
 ): Promise<SpanExporter> {
   const options = await exportOptions(name, config, 'traces', connections, variables)
   const Class = name === 'zipkin' ? found.ZipkinExporter : found.OTLPTraceExporter
   const exporter = variables.withoutIgnored(() => new Class(options))
   if (name === 'zipkin') {
-    return connections.track(exporter, 'requests', api, variables.timeout('OTEL_EXPORTER_ZIPKIN_TIMEOUT'))
+    return connections.track(exporter, 'requests', variables.timeout('OTEL_EXPORTER_ZIPKIN_TIMEOUT'))
   }
-  return name === 'otlp' ? exporter : connections.track(exporter, 'sockets', api)
+  return name === 'otlp' ? exporter : connections.track(exporter, 'sockets')
 }
 
 /**

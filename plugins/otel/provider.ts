@@ -50,8 +50,9 @@ export async function providerFor(
     const exporters = await loadChosen(isOfApplication ? [] : chosen, config.exporter, loadSdk, variables)
     const [packages] = exporters.values()
     if (packages === undefined) {
+      const isTurnedOff = !isOfApplication && variables.text('OTEL_TRACES_EXPORTER')?.toLowerCase() === 'none'
       // The application may register its own provider after it has opened the store.
-      ctx.onReady(() => report(api, config, ctx.log))
+      if (!isTurnedOff) ctx.onReady(() => report(api, config, ctx.log))
       return undefined
     }
     const made = await createProvider(api, config, exporters, variables, ctx)

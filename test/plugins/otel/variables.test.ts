@@ -1,17 +1,28 @@
 // The environment variables of OpenTelemetry, and providers that the application starts after the store.
 
 import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer as createHttpsServer } from 'node:https'
 import { createRequire, registerHooks } from 'node:module'
 import { type AddressInfo, createServer } from 'node:net'
-import { type TestContext, test } from 'node:test'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, beforeEach, test } from 'node:test'
 import type * as Api from '@opentelemetry/api'
 import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace'
-import { stopSystemClock } from '../../support/clock.ts'
+import { createAuthority } from '../../runtime/transport/certificates.ts'
+import { type ManualClock, stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import { type Traced, tracedNode } from './node.ts'
 import { type Receiver, receiver } from './receiver.ts'
 
 type Options = Parameters<typeof tracedNode>
+
+let clock: ManualClock
+// Stopped, so that the time limit of `close()` does not end an export on a slow machine.
+beforeEach((t) => {
+  clock = stopSystemClock(t as TestContext)
+})
 
 /** Opens a node while the variables are set. Their names are given without `OTEL_`. */
 async function nodeWith(
@@ -39,6 +50,30 @@ async function putAndClose({ db }: Traced, puts = 1): Promise<void> {
 const putsIn = ({ spans }: Receiver): number => spans.filter(({ name }) => name === 'concord.api.put').length
 const warningsOf = ({ lines }: Traced): string[] =>
   lines.filter(({ level, msg }) => level === 40 && /OTEL_/.test(String(msg))).map(({ msg }) => String(msg))
+
+// The first test: the later ones leave a context manager in the process.
+test('a node that exports only metrics ends its connections when it closes', async (t) => {
+  const ends: Promise<void>[] = []
+  const silent = createServer((socket) => {
+    socket.on('error', () => undefined).resume()
+    ends.push(new Promise((resolve) => socket.on('close', () => resolve())))
+  })
+  await new Promise<void>((resolve) => silent.listen(0, '127.0.0.1', resolve))
+  t.after(() => void silent.close())
+  const { db, warnings } = await nodeWith(t, {
+    TRACES_EXPORTER: 'none',
+    METRICS_EXPORTER: 'otlp',
+    EXPORTER_OTLP_PROTOCOL: 'grpc',
+    EXPORTER_OTLP_ENDPOINT: `http://127.0.0.1:${(silent.address() as AddressInfo).port}`,
+    EXPORTER_OTLP_TIMEOUT: '0',
+  })
+  await db.put('a', 1)
+  const closed = db.close()
+  await until('the exporter connects', () => ends.length > 0)
+  await clock.advance(2000)
+  await Promise.all([closed, ...ends])
+  assert.deepEqual(warnings(), [])
+})
 
 test('variables alone choose exporters, with an endpoint and a protocol per signal', async (t) => {
   const [spans, metrics] = [await receiver(t), await receiver(t)]
@@ -109,6 +144,38 @@ test('an invalid variable causes one warning and is ignored', async (t) => {
   assert.deepEqual(warnings.map((text) => /^OTEL_(\w+)/.exec(text)![1]!).sort(), Object.keys(invalid).sort())
   assert.ok(warnings.includes('OTEL_TRACES_SAMPLER_ARG is ignored: found "2", expected a number from 0 to 1'))
   assert.doesNotMatch(JSON.stringify(node.lines), /CANARY/)
+})
+
+test('certificates in variables are used for both sides of TLS', async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'concord-otel-'))
+  t.after(() => rmSync(dir, { recursive: true, force: true }))
+  const saved = (name: string, text: string): string => {
+    writeFileSync(join(dir, name), text)
+    return join(dir, name)
+  }
+  const authority = createAuthority('authority')
+  const client = authority.issue('node', ['client'])
+  const paths: unknown[] = []
+  const tls = {
+    ...authority.issue('collector', ['server'], '127.0.0.1'),
+    ca: authority.cert,
+    requestCert: true,
+  }
+  const server = createHttpsServer(tls, (request, response) => {
+    paths.push(request.url)
+    request.resume().on('end', () => response.end())
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.after(() => void server.close())
+  const { db } = await nodeWith(t, {
+    EXPORTER_OTLP_TRACES_ENDPOINT: `https://127.0.0.1:${(server.address() as AddressInfo).port}/as/given`,
+    EXPORTER_OTLP_CERTIFICATE: saved('ca.pem', authority.cert),
+    EXPORTER_OTLP_CLIENT_CERTIFICATE: saved('node.pem', client.cert),
+    EXPORTER_OTLP_TRACES_CLIENT_KEY: saved('node.key', client.key),
+  })
+  await db.get('a')
+  await db.close()
+  assert.deepEqual(paths, ['/as/given'])
 })
 
 test('a missing package of an exporter in a variable is only a warning', async (t) => {
@@ -188,7 +255,6 @@ test('close() exports spans and metrics at the same time', async (t) => {
   await new Promise<void>((resolve) => silent.listen(0, '127.0.0.1', resolve))
   t.after(() => void silent.close())
   const endpoint = `http://127.0.0.1:${(silent.address() as AddressInfo).port}`
-  const clock = stopSystemClock(t)
   const { db } = await nodeWith(
     t,
     // No timer of the SDK may end the first export.
