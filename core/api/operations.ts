@@ -21,6 +21,8 @@ export interface KeyRange {
   readonly to?: string | undefined
   /** Only keys after this one. */
   readonly after?: Key | undefined
+  /** Looks up only these keys, in any order, instead of reading the whole range. Not together with `index` or `last`. */
+  readonly keys?: readonly Key[] | undefined
   /** Ends after this many picked records; default: no limit. */
   readonly limit?: number | undefined
   /** Reads only the last keys of the range, this many, still in ascending order. Not together with `index`. */
@@ -80,6 +82,8 @@ export interface ScannedRecord {
 export interface Scan<T> extends AsyncIterable<readonly T[]> {
   /** Revision of the store that the scan reads; undefined before the first page. */
   readonly revision: Revision | undefined
+  /** Cluster time, in ms, from which the `ttl` of its entries counts; undefined before the first page. */
+  readonly clusterTime: number | undefined
   /**
    * With an index or with `last`: `all` keys have been found, or a part and there are `more`. Undefined: the whole range is
    * read.

@@ -52,6 +52,7 @@ export class NodeChangeLog implements ChangeLog {
   readonly #free: Buffer[] = []
   #failure: ConcordError | undefined
   #failed: (error: Error) => void = () => {}
+  #clusterTimeNow: (() => number) | undefined
 
   constructor(retention: ChangeRetention, { clock, store }: ChangeLogPorts) {
     this.batchLimit = new BatchLimit(clock)
@@ -83,8 +84,12 @@ export class NodeChangeLog implements ChangeLog {
     this.#revision = machine.revision
   }
 
-  /** @param failed called when the store fails, which stops the node. */
-  start(failed: (error: Error) => void): void {
+  /**
+   * @param failed called when the store fails, which stops the node.
+   * @param clusterTimeNow the node's estimate. Default: the time of the last applied entry.
+   */
+  start(failed: (error: Error) => void, clusterTimeNow?: () => number): void {
+    this.#clusterTimeNow = clusterTimeNow
     this.#failed = failed
   }
 
@@ -217,7 +222,13 @@ export class NodeChangeLog implements ChangeLog {
 
   get range(): ChangeLog['range'] {
     const { oldest, open } = this.#blocks
-    return { oldest, newest: this.#revision, clusterTime: open.clusterTime }
+    const { clusterTime } = open
+    return {
+      oldest,
+      newest: this.#revision,
+      clusterTime,
+      clusterTimeNow: this.#clusterTimeNow?.() ?? clusterTime,
+    }
   }
 
   left(after: number): number {

@@ -74,8 +74,14 @@ export interface ChangeLog {
    * `oldest`: the lowest `after` that can be read from; it may rise without a write while the node fetches changes
    * that it has missed from other members. `newest`: the revision of the store, as applied on this node.
    * `clusterTime`: that of the last entry applied on this node, whether it changed a key or not; in ms.
+   * `clusterTimeNow`: this node's estimate of the current cluster time, which also advances between entries; in ms.
    */
-  readonly range: { readonly oldest: Revision; readonly newest: Revision; readonly clusterTime: number }
+  readonly range: {
+    readonly oldest: Revision
+    readonly newest: Revision
+    readonly clusterTime: number
+    readonly clusterTimeNow: number
+  }
   /**
    * How far the changes after a revision are from being dropped: 1 while no later changes follow, 0 when the next
    * change may cause them to be dropped, or they have been dropped.

@@ -19,7 +19,10 @@ const TURN_BYTES = 1024 * 1024
 
 export function start(node: RaftNode): void {
   const { changeLog, log } = node.ports
-  changeLog?.start((error) => fail(node, error))
+  changeLog?.start(
+    (error) => fail(node, error),
+    () => node.clusterTimeNow(),
+  )
   void log.failed.then((error) => fail(node, error))
   node.ticker.start()
   node.input({ type: 'tick' })

@@ -24,7 +24,7 @@ export type {
 export type { EventStream, EventStreamStats } from './service.ts'
 export type { Subscription } from './service.ts'
 
-/** The plugin. `plugins['event-stream']` limiter it on by its name; applications need not import it. */
+/** The plugin. `plugins['event-stream']` turns it on by its name; applications need not import it. */
 export const eventStream = definePlugin({
   name: 'event-stream',
   version: '1.0.0',

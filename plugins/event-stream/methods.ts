@@ -7,6 +7,10 @@ export interface WatchSelection {
   readonly name: string
   /** See `WatchOptions.prefix`. */
   readonly prefix?: string
+  /** See `WatchOptions.key`. */
+  readonly key?: Key
+  /** See `WatchOptions.keys`. */
+  readonly keys?: readonly Key[]
   /** See `WatchOptions.glob`. */
   readonly glob?: string
   /** See `WatchOptions.regex`. */
@@ -24,6 +28,13 @@ export interface WatchOptions extends CallOptions {
    * all of them, or on all that start like `glob` before its first `*`.
    */
   readonly prefix?: string | undefined
+  /**
+   * Only this key, which need not exist. The caller needs the permission `read` on it alone. `undefined` is refused: the
+   * watch would select all keys.
+   */
+  readonly key?: Key
+  /** Like `key`, and instead of it, for 1 to 500 keys; the limit applies to all selections of a watch together. */
+  readonly keys?: readonly Key[]
   /**
    * Only keys that match this as a whole: `user:*:name`. `*` stands for any characters, every other character for
    * itself. At most 2048 characters.
@@ -84,6 +95,16 @@ export interface WatchedChange<T = unknown> {
   readonly value?: T
   /** The value before the change, if requested; absent if the key did not exist. */
   readonly previous?: T
+  /**
+   * Revision of this change; in a snapshot, that of the key's last change. After a `put` or `touch` it is the value for
+   * `ifRevision`. Absent from nodes of earlier versions.
+   */
+  readonly revision: Revision
+  /**
+   * Seconds that the key had left to live at the `clusterTime` of its batch: it expires at `clusterTime + ttl * 1000`.
+   * Null: it does not expire. Absent if the key was deleted or has expired, and from nodes of earlier versions.
+   */
+  readonly ttl?: number | null
   /** Revision at which the key was created. */
   readonly createRevision: Revision
   /** Number of changes since the key was created; the first is 1. */
@@ -106,8 +127,8 @@ export interface WatchBatch<T = unknown> {
    */
   readonly revision: Revision
   /**
-   * When the changes were committed, by the cluster's clock, in ms since the cluster was founded. For a snapshot and
-   * for a batch without changes: the current time, as known to this node.
+   * When the changes were committed, by the cluster's clock, in ms since the cluster was founded. For a snapshot: when
+   * its keys were read. For any other batch without changes: the current time, as known to the node.
    */
   readonly clusterTime: number
   /**
@@ -127,6 +148,14 @@ export interface WatchBatch<T = unknown> {
    * received no changes; 0 if it has one.
    */
   readonly leaderlessMs?: number | undefined
+  /**
+   * Only through `connect`: for how many ms the watch has been without a node. An empty batch reports it after 2 s,
+   * and then as each heartbeat, with the `revision` and `clusterTime` of the batch before it. 0 in the first batch after
+   * such a report: the watch has a node again.
+   */
+  readonly disconnectedMs?: number | undefined
+  /** Why the watch has no node, as text for a log; only if `disconnectedMs` is more than 0. */
+  readonly disconnectReason?: string | undefined
 }
 
 /** An open watch: read it in a loop, or with `next`. Declared with `await using`, it ends with its block. */

@@ -95,7 +95,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   }
 
   /** Returns false when the time has run out before the last change. */
-  #match({ changes }: ChangeBatch): boolean {
+  #match({ changes, clusterTime }: ChangeBatch): boolean {
     const { selected, previous, maxBatchBytes } = this.#options
     for (; this.#at < changes.length; this.#at++) {
       // The change log limits the batches of a turn, which covers the first change of each if that is cheap.
@@ -110,7 +110,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
       this.#uncompressedBytes +=
         change.uncompressedValueBytes + (previous ? change.uncompressedPreviousBytes : 0)
       if (this.#bytes > maxBatchBytes || this.#uncompressedBytes > MAX_UNCOMPRESSED_BYTES) continue
-      this.#found.push(watchedChangeOf(change, previous, match.selections))
+      this.#found.push(watchedChangeOf(change, clusterTime, previous, match.selections))
     }
     return true
   }
@@ -137,14 +137,23 @@ type Writable<T> = { -readonly [Name in keyof T]: T[Name] }
 /** Converts a change to the format that a watch delivers. */
 function watchedChangeOf(
   change: Change,
+  clusterTime: number,
   withPrevious: boolean,
   selections: readonly string[] | undefined,
 ): WatchedChange {
-  const { type, key, createRevision, version, actor, requestId, trace } = change
+  const { type, key, revision, createRevision, version, expiresAt, actor, requestId, trace } = change
   const result: Writable<WatchedChange> =
     type === 'put' || type === 'touch'
-      ? { type, key, value: change.value, createRevision, version }
-      : { type, key, createRevision, version }
+      ? {
+          type,
+          key,
+          value: change.value,
+          revision,
+          createRevision,
+          version,
+          ttl: ttlAt(clusterTime, expiresAt),
+        }
+      : { type, key, revision, createRevision, version }
   const previous: unknown = withPrevious ? change.previous : undefined
   // Most changes have none of these fields, and spreading an object would cost more than all the rest.
   if (previous !== undefined) result.previous = previous
@@ -154,6 +163,10 @@ function watchedChangeOf(
   if (selections !== undefined) result.selections = selections
   return result
 }
+
+/** In seconds. Rounded, because the deadline is a sum of floats: a put with `ttl: 60` must report 60. */
+const ttlAt = (clusterTime: number, expiresAt: number | undefined): number | null =>
+  expiresAt === undefined ? null : Math.max(1, Math.round(expiresAt - clusterTime)) / 1000
 
 const SLICE_MS = 5
 

@@ -6,6 +6,7 @@ import {
   SELECTOR_LIMITS,
   type Access,
   type Change,
+  type Key,
   type KeyGlob,
   type KeyRegex,
 } from '../../core/plugin.ts'
@@ -14,13 +15,18 @@ import { invalidInput } from './errors.ts'
 const TYPES: readonly Change['type'][] = ['put', 'delete', 'expire', 'touch']
 const MAX_SELECTIONS = 32
 const MAX_NAME_LENGTH = 64
-const FIELDS: readonly string[] = ['name', 'prefix', 'glob', 'regex', 'pattern', 'types']
+/** Keys in all selections of one watch: the permission for each is checked about three times a second. */
+export const MAX_KEYS = 500
+const MAX_KEY_BYTES = 1024
+const FIELDS: readonly string[] = ['name', 'prefix', 'key', 'keys', 'glob', 'regex', 'pattern', 'types']
 /** Steps of all regular expressions of one watch: a key is matched against all of them without a pause. */
 const MAX_REGEX_STEPS = 2 * SELECTOR_LIMITS.regexSteps
 
 /** The fields in the input of `watch` that select changes. */
 export interface SelectionInput {
   readonly prefix?: string | undefined
+  readonly key?: string | undefined
+  readonly keys?: readonly string[] | undefined
   readonly glob?: string | undefined
   readonly regex?: unknown
   readonly pattern?: string | undefined
@@ -38,6 +44,8 @@ export interface Selected {
   readonly access: readonly Access[]
   /** All selected keys start with this. */
   readonly prefix: string
+  /** All selected keys are among these; undefined unless every selection has `key` or `keys`. */
+  readonly keys: readonly Key[] | undefined
   /** If true, `compile` must have resolved before the first `match`. */
   readonly hasRegex: boolean
   /**
@@ -51,9 +59,10 @@ export interface Selected {
 }
 
 interface ParsedSelection {
-  /** The caller needs the permission `read` on the keys with this prefix. */
-  readonly access: Access
-  /** All selected keys start with this: the prefix, or the longer fixed start of a glob. */
+  /** The permissions that the caller needs: `read` on each listed key, or on a prefix. */
+  readonly access: readonly Access[]
+  readonly keys: ReadonlySet<Key> | undefined
+  /** All selected keys start with this: the prefix, the longer fixed start of a glob, or the common start of the keys. */
   readonly beginning: string
   readonly regex: RegexField | undefined
   matches(change: Selectable): boolean
@@ -81,8 +90,18 @@ export function selectionOf(input: SelectionInput): Selected {
   return selected
 }
 
-function read({ selections, except, prefix, glob, regex, pattern, types }: SelectionInput): Selected {
-  const single = { prefix, glob, regex, pattern, types }
+function read({
+  selections,
+  except,
+  prefix,
+  key,
+  keys,
+  glob,
+  regex,
+  pattern,
+  types,
+}: SelectionInput): Selected {
+  const single = { prefix, key, keys, glob, regex, pattern, types }
   if (except !== undefined) checkText('except', except)
   const isIncluded = ({ requestId }: Selectable): boolean =>
     except === undefined || requestId === undefined || !requestId.startsWith(except)
@@ -112,8 +131,16 @@ const UNNAMED: Match = {}
 
 function combined(all: readonly ParsedSelection[]): Omit<Selected, 'match'> {
   const regexes = all.flatMap(({ regex }) => regex ?? [])
+  const listed = all.flatMap(({ keys = [] }) => [...keys])
+  if (listed.length > MAX_KEYS)
+    throw invalidInput(
+      'selections',
+      `${listed.length} keys`,
+      `at most ${MAX_KEYS} in all selections together`,
+    )
   return {
-    access: all.map(({ access }) => access),
+    access: all.flatMap(({ access }) => access),
+    keys: all.every(({ keys }) => keys !== undefined) ? listed : undefined,
     prefix: commonPrefix(all.map(({ beginning }) => beginning)),
     hasRegex: regexes.length > 0,
     compile: (pause) => compileAll(regexes, pause),
@@ -184,17 +211,53 @@ function parseOne(at: string, fields: Readonly<Record<string, unknown>>): Parsed
   const pattern = globOf(`${at}pattern`, fields['pattern'], readable)
   const regex: RegexField | undefined =
     fields['regex'] === undefined ? undefined : { field: `${at}regex`, given: fields['regex'] }
+  const keys = keysOf(at, fields, prefix)
   return {
-    access: { permission: 'read', prefix: readable },
-    beginning: narrowerPrefix(readable, pattern?.start),
+    access:
+      keys === undefined
+        ? [{ permission: 'read', prefix: readable }]
+        : [...keys].map((key) => ({ permission: 'read', key })),
+    keys,
+    beginning: keys === undefined ? narrowerPrefix(readable, pattern?.start) : commonPrefix([...keys]),
     regex,
     matches: ({ key, type }) =>
       key.startsWith(prefix) &&
       wanted.has(type) &&
+      (keys === undefined || keys.has(key)) &&
       (glob === undefined || glob.matches(key)) &&
       (pattern === undefined || pattern.matches(key)) &&
       (regex === undefined || regex.compiled!.matches(key)),
   }
+}
+
+/** The keys of `key` or `keys`; undefined if the selection has neither. */
+function keysOf(
+  at: string,
+  { key, keys }: Readonly<Record<string, unknown>>,
+  prefix: string,
+): ReadonlySet<Key> | undefined {
+  if (keys === undefined) return key === undefined ? undefined : new Set([checkKey(`${at}key`, key, prefix)])
+  if (key !== undefined) throw invalidInput(`${at}key`, 'a value next to keys', 'only one of them')
+  if (!Array.isArray(keys) || keys.length === 0 || keys.length > MAX_KEYS) {
+    const found = Array.isArray(keys) ? `${keys.length} keys` : describe(keys)
+    throw invalidInput(`${at}keys`, found, `a list of 1 to ${MAX_KEYS} keys`)
+  }
+  return new Set(Array.from(keys, (one, index) => checkKey(`${at}keys[${index}]`, one, prefix)))
+}
+
+/** Refuses a key that cannot exist, or lacks the prefix: the watch would never deliver it. */
+function checkKey(field: string, found: unknown, prefix: string): Key {
+  const expected = `a key of 1 to ${MAX_KEY_BYTES} bytes`
+  if (typeof found !== 'string' || !found.isWellFormed()) throw invalidInput(field, describe(found), expected)
+  const bytes = Buffer.byteLength(found)
+  if (bytes === 0 || bytes > MAX_KEY_BYTES) throw invalidInput(field, `${bytes} bytes`, expected)
+  if (!found.startsWith(prefix))
+    throw invalidInput(
+      field,
+      describe(found),
+      `a whole key, which starts with the prefix ${describe(prefix)}`,
+    )
+  return found
 }
 
 /** The fixed start of a glob if it extends the prefix; otherwise the prefix. */

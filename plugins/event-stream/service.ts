@@ -29,7 +29,7 @@ export interface EventStream {
   subscribe(options?: WatchOptions): Watch
   /**
    * Sends a value to all watchers of this key, on every node, without storing it: a `put` and a `delete` in one
-   * change. Resolves when it is committed.
+   * change. Resolves when it is committed. Requires the permissions `read`, `write` and `delete` on the key.
    *
    * @throws `CONFLICT` - the key exists. Otherwise like `db.put`.
    */

@@ -1,10 +1,9 @@
 /** Reads consistent snapshots of the selected keys, in the format of changes, a few at a time. */
-import type { Consistency, Context, Entry, OperationCall, Revision } from '../../core/plugin.ts'
+import type { Consistency, Entry, OperationCall, Revision } from '../../core/plugin.ts'
 import type { WatchBatch, WatchedChange } from './methods.ts'
 import type { Selected } from './selection.ts'
 
 export interface SnapshotParts {
-  readonly changes: Context['changes']
   readonly limiter: SnapshotLimiter
 }
 
@@ -16,11 +15,11 @@ export interface SnapshotParts {
  */
 export async function* snapshot(
   { scan }: Pick<OperationCall, 'scan'>,
-  { changes, limiter }: SnapshotParts,
+  { limiter }: SnapshotParts,
   selected: Selected,
   consistency?: Consistency,
 ): AsyncGenerator<WatchBatch, Revision> {
-  const range = { prefix: selected.prefix, consistency, releaseIdle: true } as const
+  const range = { prefix: selected.prefix, keys: selected.keys, consistency, releaseIdle: true } as const
   const found = scan(range, (record): WatchedChange | undefined => {
     const match = selected.match({ key: record.key, type: 'put', requestId: undefined })
     return match && { ...asPut(record.entry()), ...match }
@@ -30,7 +29,7 @@ export async function* snapshot(
   try {
     let page = await limited(() => pages.next())
     const revision = found.revision!
-    const { clusterTime } = changes.range
+    const clusterTime = found.clusterTime!
     yield { revision, clusterTime, changes: [], snapshot: 'begin' }
     while (page.done !== true) {
       yield { revision, clusterTime, changes: page.value, snapshot: 'part' }
@@ -43,12 +42,14 @@ export async function* snapshot(
   }
 }
 
-const asPut = ({ key, value, createRevision, version }: Entry): WatchedChange => ({
+const asPut = ({ key, value, revision, createRevision, version, ttl }: Entry): WatchedChange => ({
   type: 'put',
   key,
   value,
+  revision,
   createRevision,
   version,
+  ttl,
 })
 
 /** Maximum number of snapshots that are read at the same time. */

@@ -164,7 +164,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     const { heartbeatMs } = this.#parts.options
     const revision = this.#reading!.position
     this.#setDelivered(revision)
-    const { clusterTime } = changes.range
+    const { clusterTimeNow: clusterTime } = changes.range
     const leaderless = heartbeatMs !== undefined && { leaderlessMs: contact.leaderlessMs }
     return { revision, clusterTime, changes: [], ...leaderless }
   }

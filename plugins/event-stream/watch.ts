@@ -1,7 +1,7 @@
 /** The operation `watch`: a snapshot if requested, followed by the change log. */
 import { ConcordError, operation, type OperationCall, type Revision } from '../../core/plugin.ts'
 import { compacted } from './errors.ts'
-import { type Selected, selectionOf } from './selection.ts'
+import { MAX_KEYS, type Selected, selectionOf } from './selection.ts'
 import { type EventStream, watchingOf } from './service.ts'
 import { snapshot as snapshotOf } from './snapshot.ts'
 import { type Beginning, WatchStream } from './watch-stream.ts'
@@ -10,6 +10,13 @@ export const watch = operation({
   summary: 'changes of keys, in order, as they are committed',
   input: {
     prefix: { type: 'string', optional: true, description: 'only keys that start with this' },
+    key: { type: 'string', optional: true, description: 'only this key' },
+    keys: {
+      type: 'array',
+      items: { type: 'string' },
+      optional: true,
+      description: `only these keys, at most ${MAX_KEYS}`,
+    },
     glob: {
       type: 'string',
       optional: true,
@@ -41,6 +48,8 @@ export const watch = operation({
           properties: {
             name: { type: 'string', minLength: 1, maxLength: 64 },
             prefix: { type: 'string' },
+            key: { type: 'string' },
+            keys: { type: 'array', items: { type: 'string' }, minItems: 1 },
             glob: { type: 'string' },
             regex: { type: 'string' },
             pattern: { type: 'string' },
@@ -79,6 +88,23 @@ export const watch = operation({
       default: 33_554_432,
       description: 'replace a batch that is larger than this, in bytes, by a snapshot',
     },
+  },
+  // With a `key` or `keys` that is undefined by mistake, the watch would select all keys.
+  strict: {
+    except: [
+      'prefix',
+      'glob',
+      'regex',
+      'pattern',
+      'types',
+      'selections',
+      'except',
+      'after',
+      'snapshot',
+      'previous',
+      'heartbeatMs',
+      'maxBatchBytes',
+    ],
   },
   access: (input) => selectionOf(input).access,
   effect: 'read',
@@ -121,7 +147,7 @@ async function* begin(
   const watching = watchingOf(call.service)
   const { changes } = watching
   if (after !== undefined && after > changes.range.newest) await checkRevisionExists(call, after, selected)
-  const { oldest, clusterTime } = changes.range
+  const { oldest, clusterTimeNow: clusterTime } = changes.range
   if (snapshot && (after === undefined || after < oldest)) return yield* snapshotOf(call, watching, selected)
   // Changes between the call and the first `next` belong to the watch.
   const revision = after ?? call.calledAt

@@ -49,7 +49,8 @@ export function sessionsOf(parts: SessionsParts): Sessions {
       operations: Object.fromEntries(
         [...host.operations.values()].map(({ name, plugin, operation }) => {
           const { effect, stream, requestId, resumable } = operation
-          const tolerated = toleratedFields(operation)
+          // Clients of earlier versions would refuse an undefined option of a plugin that is off, such as `token`.
+          const tolerated = toleratedFields(operation)?.concat(Object.keys(config.offPlugins.options))
           const marks = {
             isStream: stream === true,
             isGuarded: requestId === true,

@@ -355,7 +355,10 @@ export function splitGiven(
   const input: [string, unknown][] = []
   for (const [field, value] of Object.entries(given ?? {})) {
     const isOption = BESIDE_INPUT.has(field) || rules.pluginOptions.has(field)
-    const isTolerated = tolerated === undefined || (value === undefined && tolerated.includes(field))
+    // An undefined option of a plugin that is off, such as `token: process.env.TOKEN`, selects nothing.
+    const isTolerated =
+      tolerated === undefined ||
+      (value === undefined && (tolerated.includes(field) || Object.hasOwn(rules.off?.options ?? {}, field)))
     if (!isTolerated && !isOption) checkDefined(name, field, value)
     if (value !== undefined) (isOption ? options : input).push([field, value])
   }

@@ -3,6 +3,7 @@
  * yield to other work (scan-step.ts).
  */
 import { TimeSlice } from '../../base/time.ts'
+import { compareKeys } from '../../codec/index.ts'
 import { STEP_MS } from '../read-steps.ts'
 import { type Call, throwIfAborted } from '../call-options.ts'
 import type { Admitted } from '../admission.ts'
@@ -21,7 +22,7 @@ import {
 import { KeyRuns } from './key-runs.ts'
 import type { Backend } from '../operation.ts'
 import { admitRange } from '../read.ts'
-import { ScanStep } from './scan-step.ts'
+import { ScanStep, type SortedKeys } from './scan-step.ts'
 import type { Key, Revision } from '../../api/types.ts'
 
 export interface ScanParts extends Backend {
@@ -40,6 +41,7 @@ export class KeyScan<T> implements Scan<T> {
   #admitted: Admitted | undefined
   #idle: IdleRelease | undefined
   revision: Revision | undefined
+  clusterTime: number | undefined
   found: Scan<T>['found']
 
   /** @param check makes the call; its errors are thrown by `opened`, or by the first page. */
@@ -126,16 +128,24 @@ export class KeyScan<T> implements Scan<T> {
     // Nothing is awaited until the view is open, so the keys cannot change after the index was up to date.
     const found = index && this.#lookUp(index)
     this.revision = log.machine.revision
+    this.clusterTime = clusterTime
     if (limit <= 0) return undefined
     const start = found === undefined ? this.#startOfLast() : undefined
     const view = openView(log.machine, { prefix, from: start ?? from, after, budget: iterators })
     try {
-      const keys = found && (await KeyRuns.of(index!, found.entries, pause))
+      const keys = found === undefined ? this.#listedKeys() : await KeyRuns.of(index!, found.entries, pause)
       return { view, step: new ScanStep(slice, admission, this.#range, this.#pick, clusterTime, keys) }
     } catch (error) {
       view.close()
       throw error
     }
+  }
+
+  /** Undefined if the range has no list of keys. */
+  #listedKeys(): SortedKeys | undefined {
+    if (this.#range.keys === undefined) return undefined
+    const sorted = [...new Set(this.#range.keys)].sort(compareKeys).values()
+    return { next: () => sorted.next().value }
   }
 
   /** Undefined if the whole range is wanted. */

@@ -4,7 +4,6 @@ import type { Admitted, Admission } from '../admission.ts'
 import { compareKeys } from '../../codec/index.ts'
 import type { KeyRange, ScannedRecord } from '../../api/operations.ts'
 import type { RawRecord, RecordSink, View } from '../../machine/index.ts'
-import type { KeyRuns } from './key-runs.ts'
 import { CurrentRecord } from './current-record.ts'
 import { withCursor } from '../hidden-keys.ts'
 import type { Key } from '../../api/types.ts'
@@ -21,10 +20,16 @@ const PAGE_RECORDS = 4096
 /** Bound of the values that are decoded for one page. */
 const PAGE_BYTES = 1024 * 1024
 
+/** The keys to look up, in ascending order. */
+export interface SortedKeys {
+  /** Undefined after the last one. */
+  next(): Key | undefined
+}
+
 /** Reads records from a view until its time is used up, and passes each to `pick`. */
 export class ScanStep<T> implements RecordSink {
   readonly #slice: TimeSlice
-  readonly #keys: KeyRuns | undefined
+  readonly #keys: SortedKeys | undefined
   readonly #to: string | undefined
   readonly #pick: (record: ScannedRecord) => T | undefined
   readonly #record: CurrentRecord
@@ -45,7 +50,7 @@ export class ScanStep<T> implements RecordSink {
     { to, limit = Infinity }: KeyRange,
     pick: (record: ScannedRecord) => T | undefined,
     clusterTime: number,
-    keys: KeyRuns | undefined,
+    keys: SortedKeys | undefined,
   ) {
     this.#slice = slice
     this.#keys = keys
@@ -75,7 +80,7 @@ export class ScanStep<T> implements RecordSink {
     return this.#page
   }
 
-  #readFound(view: View, keys: KeyRuns): void {
+  #readFound(view: View, keys: SortedKeys): void {
     for (let left = READ_KEYS; left > 0 && this.hasRoom && !this.isLast; left--) {
       const key = keys.next()
       if (key === undefined) this.isLast = true

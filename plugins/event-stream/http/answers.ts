@@ -97,13 +97,13 @@ const bodyOf = (
 function eventFormatter(): (batch: WatchBatch) => string {
   let position: Revision | undefined
   return ({ leaderlessMs, ...batch }) => {
-    const { revision, snapshot } = batch
+    const { revision, clusterTime, snapshot } = batch
     if (snapshot === 'begin' || snapshot === 'part') return message(batch)
     const hasMoved = revision !== position
     position = revision
     const moved = hasMoved || snapshot === 'end' ? `id: ${revision}\n${message(batch)}` : ''
     if (leaderlessMs === undefined) return moved
-    return `${moved}event: heartbeat\n${message({ revision, leaderlessMs })}`
+    return `${moved}event: heartbeat\n${message({ revision, clusterTime, leaderlessMs })}`
   }
 }
 

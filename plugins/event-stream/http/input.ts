@@ -9,6 +9,7 @@ import {
 } from '../../../core/plugin.ts'
 import { invalidInput } from '../errors.ts'
 import type { WatchOptions } from '../methods.ts'
+import { MAX_KEYS } from '../selection.ts'
 import { watch } from '../watch.ts'
 
 /** Default interval of heartbeats, in milliseconds. Proxies close idle connections, many of them after 30 or 60 s. */
@@ -31,6 +32,10 @@ export function inQuery(body: JsonSchema): Record<string, JsonSchema> {
     types: {
       type: 'string',
       description: 'Only changes of these types, separated by commas: `put,delete,expire,touch`.',
+    },
+    keys: {
+      type: 'string',
+      description: `Only these keys, at most ${MAX_KEYS}: separated by commas, or as a JSON array if a key contains a comma or starts with \`[\`.`,
     },
     selections: {
       type: 'string',
@@ -69,12 +74,13 @@ export function requestOf(
   if (from === 'body') checkNoOptionsInQuery(call)
   const given = Object.entries((call[from] ?? {}) as Readonly<Record<string, unknown>>)
   const own = Object.fromEntries(given.filter(([name]) => from === 'body' || !CALL_OPTIONS.has(name)))
-  const { types, selections, wait: waits, lastEventId, ticket, ...rest } = own
+  const { keys, types, selections, wait: waits, lastEventId, ticket, ...rest } = own
   const after = positionOf((call.headers['last-event-id'] ?? lastEventId) as string | undefined)
   return {
     options: {
       heartbeatMs: HEARTBEAT_MS,
       ...rest,
+      ...(keys !== undefined && { keys: keysOf(keys) }),
       ...(types !== undefined && { types: typeof types === 'string' ? types.split(',') : types }),
       ...(selections !== undefined && { selections: selectionsOf(selections) }),
       ...(after !== undefined && { after }),
@@ -86,10 +92,22 @@ export function requestOf(
 
 /** The selection of a watch as text: identical for all requests that an `EventSource` makes for one stream. */
 export function selectedBy(options: WatchOptions): string {
-  const { prefix = '', glob, regex, pattern, types, selections, except, previous = false } = options
+  const {
+    prefix = '',
+    key,
+    keys,
+    glob,
+    regex,
+    pattern,
+    types,
+    selections,
+    except,
+    previous = false,
+  } = options
   // Only if present, so that a ticket reopens its stream at members of versions without these options, too.
   const added = glob === undefined && regex === undefined ? [] : [glob, regex]
-  return JSON.stringify([prefix, pattern, types, selections, except, previous, ...added])
+  const listed = key === undefined && keys === undefined ? [] : [{ key, keys }]
+  return JSON.stringify([prefix, pattern, types, selections, except, previous, ...added, ...listed])
 }
 
 /** Options that HTTP validates and passes to the store with every call. */
@@ -114,12 +132,19 @@ function positionOf(id: string | undefined): Revision | undefined {
   throw invalidInput('Last-Event-ID', describe(id), 'the id of an event of this stream, which is a revision')
 }
 
-function selectionsOf(given: unknown): unknown {
+const keysOf = (given: unknown): unknown =>
+  typeof given === 'string' && !given.startsWith('[') ? given.split(',') : listOf('keys', given, '["a","b"]')
+
+const selectionsOf = (given: unknown): unknown =>
+  listOf('selections', given, '[{"name":"flags","prefix":"flags/"}]')
+
+/** A list is JSON text in a query, and already parsed in a body. */
+function listOf(field: string, given: unknown, example: string): unknown {
   if (typeof given !== 'string') return given
   try {
     return readJson(given)
   } catch {
-    throw invalidInput('selections', describe(given), 'JSON: [{"name":"flags","prefix":"flags/"}]')
+    throw invalidInput(field, describe(given), `JSON: ${example}`)
   }
 }
 

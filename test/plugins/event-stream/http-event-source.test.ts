@@ -103,7 +103,9 @@ test('heartbeats have a name and no id, and an empty message advances the positi
   await until('the event ID advances', () => source.lastEventId === String(revision))
   const count = source.named('heartbeat').length
   await until('more heartbeats arrive', () => source.named('heartbeat').length > count + 1)
-  assert.deepEqual(source.named('heartbeat').at(-1), { revision, leaderlessMs: 0 })
+  const [before, last] = source.named('heartbeat').slice(-2) as { readonly clusterTime: number }[]
+  assert.deepEqual(last, { revision, clusterTime: last!.clusterTime, leaderlessMs: 0 })
+  assert.ok(last.clusterTime > before!.clusterTime)
   assert.deepEqual([source.marks, source.keys], [[0, revision], []])
   assert.ok(source.messages.every(({ type, hasId }) => hasId === (type === 'message')))
 })

@@ -57,7 +57,7 @@ test('a ticket reopens only its first stream, across restarts', async (t) => {
     [200, 200],
   )
 
-  for (const added of ['glob=app/*a', 'regex=a']) {
+  for (const added of ['glob=app/*a', 'regex=a', 'key=app/a', 'keys=app/a']) {
     const changed = new EventSourceClient(t, urlOf(ticket, `prefix=app/&${added}`))
     await until('the other selection is refused', () => changed.named('refused').length > 0)
     assert.match(refusal(changed), /another selection/)

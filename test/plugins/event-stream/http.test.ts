@@ -62,7 +62,7 @@ test('GET and POST default to JSON lines', async (t) => {
   const query = 'after=0&types=put,delete&previous=true'
   for (const accept of ['*/*', 'application/x-ndjson', 'text/html,application/xhtml+xml,*/*;q=0.8']) {
     const [got, byGet] = await linesOf(t, `${url}/api/v1/watch?${query}`, { headers: { accept } })
-    assert.deepEqual(byGet, byPost)
+    assert.deepEqual(byGet.slice(1), byPost.slice(1))
     for (const { headers } of [got, posted]) {
       assert.match(headers.get('content-type')!, /^application\/x-ndjson/)
       assert.equal(headers.get('cache-control'), 'no-store')
@@ -75,7 +75,7 @@ test('GET and POST default to JSON lines', async (t) => {
     body: JSON.stringify(body),
     headers: { 'content-type': 'application/json' },
   })
-  assert.deepEqual(beside, byPost)
+  assert.deepEqual(beside.slice(1), byPost.slice(1))
   assert.deepEqual(byPost[1]!.changes[0]!.value, { $date: '1970-01-01T00:00:00.000Z' })
 })
 
@@ -183,7 +183,7 @@ test('a long poll returns its changes before a snapshot begins', async () => {
     changes: [],
     ...more,
   })
-  const change = { type: 'put', key: 'k', value: 1, createRevision: 6, version: 1 } as const
+  const change = { type: 'put', key: 'k', value: 1, revision: 6, createRevision: 6, version: 1 } as const
   const given = [
     batch(6, { changes: [change] }),
     batch(90, { snapshot: 'begin' }),
