@@ -5,11 +5,13 @@
 import { X509Certificate } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
-import { dirname, join, resolve } from 'node:path'
+import { dirname, isAbsolute, join, resolve } from 'node:path'
 import { type CallRules, checkCall, invalidOption } from '../core/store/call-options.ts'
 import { describe } from '../core/base/arguments.ts'
 import { inShell } from '../core/base/hints.ts'
 import { type Dialer, EndpointClient } from './client/client.ts'
+import { type Endpoint, dialerOf } from './client/dialer.ts'
+import { ReadSpread } from './client/read-spread.ts'
 import { dialPath } from './local-socket.ts'
 import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
@@ -26,9 +28,19 @@ export interface ConnectOptions {
   readonly timeoutMs?: number | undefined
   /** For `https:`, PEM text: whose certificates are trusted instead of those that Node.js trusts. */
   readonly ca?: string | undefined
+  /**
+   * With several endpoints: whether eventual reads of keys go to all of them in turn, over one connection each; default
+   * true. False: they use the same node as all other calls.
+   */
+  readonly spreadReads?: boolean | undefined
 }
 
-const OPTIONS: ReadonlySet<string> = new Set(['token', 'timeoutMs', 'ca'] satisfies (keyof ConnectOptions)[])
+const OPTIONS: ReadonlySet<string> = new Set([
+  'token',
+  'timeoutMs',
+  'ca',
+  'spreadReads',
+] satisfies (keyof ConnectOptions)[])
 const RULES: CallRules = {
   nowMs: () => systemPorts.clock.monotonicMs(),
   timeoutMs: 5000,
@@ -42,13 +54,16 @@ export async function connectTo(
   options: ConnectOptions = {},
   context: { readonly builtins: BuiltinPlugins },
 ): Promise<RemoteStore> {
-  if (Array.isArray(target)) return connectToEndpoints(target.map(endpointOf), options)
+  if (Array.isArray(target)) {
+    const targets = target.map((one: unknown) => (isPath(one) ? one : urlOf(one)))
+    return connectToEndpoints(targets, options, context.builtins)
+  }
   if (typeof target !== 'string' || target === '') {
     throw invalidTarget(
       `found ${describe(target)}, expected the data directory of a node, or the URL of its HTTP API`,
     )
   }
-  if (/^https?:/i.test(target)) return connectToEndpoints([endpointOf(target)], options)
+  if (/^https?:/i.test(target)) return connectToEndpoints([urlOf(target)], options, context.builtins)
   if (/^[a-z][a-z0-9+.-]+:\/\//i.test(target)) {
     throw invalidTarget(
       `${target}: expected the data directory of a node, such as "./data", or a URL of http or https`,
@@ -73,24 +88,42 @@ export async function connectToDirectory(dir: string, options: ConnectOptions = 
   return storeOver(dialer, checkOptions(options))
 }
 
-async function connectToEndpoints(endpoints: readonly URL[], options: ConnectOptions): Promise<RemoteStore> {
-  if (endpoints.length === 0) throw invalidTarget('found an empty array, expected one URL or more')
-  const { token, ca, timeoutMs = RULES.timeoutMs } = checkOptions(options)
-  // Loading Node's HTTP modules takes a quarter as long as the rest: only callers over HTTP wait for it.
-  const { httpDial } = await import('./client/dial-http.ts')
-  return storeOver(httpDial(endpoints, { token, ca, timeoutMs, clock: systemPorts.clock }), {
-    token,
-    timeoutMs,
-  })
+/** @param targets URLs, and the paths of directories. */
+async function connectToEndpoints(
+  targets: readonly (URL | string)[],
+  options: ConnectOptions,
+  builtins: BuiltinPlugins,
+): Promise<RemoteStore> {
+  if (targets.length === 0) throw invalidTarget('found an empty array, expected one URL or more')
+  const { token, ca, timeoutMs = RULES.timeoutMs, spreadReads = true } = checkOptions(options)
+  const endpointOf = async (target: URL | string): Promise<Endpoint> => {
+    if (typeof target === 'string') {
+      const dir = await dataDirectory(resolve(target), builtins)
+      return { url: undefined, dial: () => outside(dial, dir) }
+    }
+    // Loading Node's HTTP modules takes a quarter as long as the rest: only callers over HTTP wait for it.
+    const { httpEndpoint } = await import('./client/dial-http.ts')
+    return httpEndpoint(target, { token, ca, clock: systemPorts.clock })
+  }
+  const endpoints = await Promise.all(targets.map(endpointOf))
+  const readDialers = spreadReads ? endpoints.map((one) => dialerOf([one], timeoutMs)) : []
+  return storeOver(dialerOf(endpoints, timeoutMs), { token, timeoutMs }, readDialers)
 }
 
+/** @param readDialers one for each endpoint of `dialer`, if eventual reads are spread over them. */
 async function storeOver(
   dialer: Dialer,
   { token, timeoutMs = RULES.timeoutMs }: ConnectOptions,
+  readDialers: readonly Dialer[] = [],
 ): Promise<RemoteStore> {
   const client = new EndpointClient(dialer, systemPorts)
   try {
-    return new RemoteStore(client, await client.hello(timeoutMs), token === undefined ? {} : { token })
+    const hello = await client.hello(timeoutMs)
+    if (readDialers.length > 1) {
+      const readers = readDialers.map((one) => new EndpointClient(one, systemPorts, client))
+      client.spread = new ReadSpread(client, readers)
+    }
+    return new RemoteStore(client, hello, token === undefined ? {} : { token })
   } catch (error) {
     await client.close()
     throw error
@@ -99,7 +132,10 @@ async function storeOver(
 
 /** A copy, checked as the options of a call are. */
 function checkOptions(options: ConnectOptions): ConnectOptions {
-  const { token, timeoutMs, ca } = checkCall(RULES, {}, options, OPTIONS).options
+  const { token, timeoutMs, ca, spreadReads } = checkCall(RULES, {}, options, OPTIONS)
+    .options as ConnectOptions
+  if (spreadReads !== undefined && typeof spreadReads !== 'boolean')
+    throw invalidOption('spreadReads', spreadReads, 'a boolean')
   if (token !== undefined && typeof token !== 'string') throw invalidOption('token', token, 'a string')
   if (token !== undefined && /[^\x20-\x7e]/.test(token))
     throw invalidOption('token', 'another text', 'one line of ASCII')
@@ -108,7 +144,7 @@ function checkOptions(options: ConnectOptions): ConnectOptions {
   if (ca !== undefined && typeof ca !== 'string') throw invalidOption('ca', ca, 'PEM text')
   if (ca !== undefined && !holdsCertificate(ca))
     throw invalidOption('ca', shown(ca), 'the PEM text of a certificate')
-  return { token, timeoutMs, ca }
+  return { token, timeoutMs, ca, spreadReads }
 }
 
 /** The head of a PEM text, or what looks like the path of one: anything else may be a secret. */
@@ -213,8 +249,12 @@ const exists = (path: string): Promise<boolean> =>
     () => false,
   )
 
+/** In a list, a bare name is more likely a host without its scheme than a directory. */
+const isPath = (target: unknown): target is string =>
+  typeof target === 'string' && (isAbsolute(target) || /^\.\.?(?:[/\\]|$)/.test(target))
+
 /** An endpoint is a scheme, a host and a port: what else could be in it would be lost, or seen by others. */
-function endpointOf(target: unknown): URL {
+function urlOf(target: unknown): URL {
   const url = typeof target === 'string' && /^https?:/i.test(target) ? URL.parse(target) : null
   if (url === null) {
     const isHost = typeof target === 'string' && /^(?:[\w.-]+|\[[\da-f:]+\])(?::\d{1,5})?$/i.test(target)

@@ -35,12 +35,13 @@ export const open = (config?: Config, act: StartAct = {}): Promise<Concord> =>
  * Connects to the node that runs on a data directory of this machine (`./data`, or a directory with a config that names
  * one), or to nodes with `plugins.http` by one URL or several (`http://127.0.0.1:4000`), which are tried in order. After a
  * connection is lost, the next call connects again, to the next endpoint that responds. With several URLs a read, a write
- * with a `requestId`, and any call that certainly had no effect are retried there within their own deadline.
+ * with a `requestId`, and any call that certainly had no effect are retried there within their own deadline, and eventual
+ * reads of keys are spread over all nodes. A list may also have directories, as absolute paths or starting with `./` or `../`.
  *
  * @throws `CANNOT_CONNECT` - the directory or its data does not exist, no node runs there, it does not respond, or this
  *   process may not access it; the message says which. `retryable` if a node may still be starting.
  * @throws `INVALID_OPTION` - an unknown option, or an invalid value. Nothing was sent.
- * @throws `INVALID_ARGUMENT` - the target is neither a directory nor one or more URLs of http or https.
+ * @throws `INVALID_ARGUMENT` - the target is neither a directory nor a URL of http or https, nor a list of those.
  * @throws `UNAUTHORIZED`, `OVERLOADED`, `NOT_READY`, `STOPPED`, `UNSUPPORTED` - by URL: every endpoint was tried, and this is
  *   the error that says most. `NOT_READY`: without a leader the token cannot be checked. `UNSUPPORTED`: the config of the
  *   node lacks auth.

@@ -9,6 +9,7 @@ import type { Deadline, Clock, Entropy } from '../../core/ports.ts'
 import type { Link, Links } from './request.ts'
 import { Connection, cannotConnect } from './connection.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
+import type { ReadSpread } from './read-spread.ts'
 import type { NodeHello, RequestHead } from '../protocol/messages.ts'
 
 /** Timeout for the node's hello, when the call itself has no deadline. */
@@ -29,6 +30,8 @@ export interface Dialer {
   readonly dial: Dial
   /** The endpoint that was used last; undefined for a node on this machine. */
   readonly endpoint?: URL | undefined
+  /** Position of the endpoint that was used last; default 0. */
+  readonly index?: number | undefined
   /** The next dial begins with another endpoint, if there is one. */
   moveOn(): void
 }
@@ -42,6 +45,8 @@ export class EndpointClient implements Links {
    * client.
    */
   hasLocksAtNode = false
+  /** Serves the eventual reads of a client with several endpoints. */
+  spread: ReadSpread | undefined
   #lastTransactionId = 0
   readonly #dialer: Dialer
   readonly #entropy: Pick<Entropy, 'random'>
@@ -58,10 +63,15 @@ export class EndpointClient implements Links {
   /** The cluster id that the first node in a cluster reported. */
   #clusterId: string | undefined
 
+  readonly #main: EndpointClient | undefined
+
+  /** @param main the client for which this one makes spread reads, and to whose cluster it is bound. */
   constructor(
     dialer: Dialer,
     { clock, entropy }: { readonly clock: Clock; readonly entropy: Pick<Entropy, 'random'> },
+    main?: EndpointClient,
   ) {
+    this.#main = main
     this.#dialer = dialer
     this.#entropy = entropy
     this.clock = clock
@@ -75,6 +85,20 @@ export class EndpointClient implements Links {
   /** The endpoint in use; undefined for a node on this machine. */
   get endpoint(): URL | undefined {
     return this.#dialer.endpoint
+  }
+
+  /** Position of the endpoint in use. */
+  get endpointIndex(): number {
+    return this.#dialer.index ?? 0
+  }
+
+  get isConnected(): boolean {
+    return this.#open !== undefined
+  }
+
+  /** Undefined until the client has connected to a node that belongs to a cluster. */
+  get clusterId(): string | undefined {
+    return this.#clusterId
   }
 
   /** The id of a new transaction, for `ClientTransaction`. */
@@ -95,7 +119,7 @@ export class EndpointClient implements Links {
     return (await this.#connected({ deadlineMs: this.nowMs() + timeoutMs })).hello
   }
 
-  async link(deadline: Deadline): Promise<Link> {
+  async link(deadline: Deadline): Promise<Connection> {
     return this.#open ?? (await this.#connected(deadline))
   }
 
@@ -142,7 +166,7 @@ export class EndpointClient implements Links {
     this.#open?.close()
     this.#handshaking?.close()
     for (const connection of this.#left) connection.close()
-    await this.#connecting?.catch(() => undefined)
+    await Promise.all([this.#connecting?.catch(() => undefined), this.spread?.close()])
   }
 
   /**
@@ -225,7 +249,7 @@ export class EndpointClient implements Links {
     await (this.#dialer.endsInSilence ? within(this.clock, { deadlineMs }, handshake, noAnswer) : handshake)
     const { clusterId } = connection.hello
     this.hasLocksAtNode = connection.hello.turns === true
-    if (clusterId !== undefined && clusterId !== (this.#clusterId ??= clusterId))
+    if (clusterId !== undefined && clusterId !== (this.#clusterId ??= this.#main?.clusterId ?? clusterId))
       throw this.#otherCluster(clusterId)
   }
 

@@ -1,7 +1,4 @@
-/**
- * Connects to a node's own protocol over its HTTP port, by an upgrade request. The endpoints are tried in
- * order, beginning with the one that answered last; the reason of each refusal is kept.
- */
+/** Connects to a node's own protocol over its HTTP port, by an upgrade request. */
 import { type IncomingMessage, request as requestHttp } from 'node:http'
 import { request as requestHttps } from 'node:https'
 import type { Socket } from 'node:net'
@@ -13,7 +10,7 @@ import { KEEP_ALIVE_MS } from '../protocol/frames.ts'
 import { errorOf } from '../protocol/messages.ts'
 import { outside } from '../open/system-ports.ts'
 import { untraced } from '../../core/base/untraced.ts'
-import type { Dialer } from './client.ts'
+import type { Endpoint } from './dialer.ts'
 
 const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
   'DEPTH_ZERO_SELF_SIGNED_CERT',
@@ -29,62 +26,13 @@ export interface HttpDialOptions {
   readonly token?: string | undefined
   /** PEM text: the certificate authorities to trust. */
   readonly ca?: string | undefined
-  /** For one round through all endpoints, divided equally between them. */
-  readonly timeoutMs: number
   readonly clock: Clock
 }
 
-export function httpDial(endpoints: readonly URL[], options: HttpDialOptions): Dialer {
-  const shareMs = Math.max(1, Math.floor(options.timeoutMs / endpoints.length))
-  let first = 0
-  const moveOn = (): void => {
-    first = (first + 1) % endpoints.length
-  }
-  const dial = async (signal: AbortSignal): Promise<Socket> => {
-    const refusals: ConcordError[] = []
-    for (let tried = 0; tried < endpoints.length; tried++) {
-      const at = (first + tried) % endpoints.length
-      signal.throwIfAborted()
-      try {
-        const socket = await outside(untraced, () => upgrade(endpoints[at]!, options, shareMs, signal))
-        first = at
-        return socket
-      } catch (error) {
-        refusals.push(error as ConcordError)
-      }
-    }
-    // Begin with another endpoint next time: the one that worked last has failed now.
-    moveOn()
-    throw combinedError(refusals)
-  }
-  return {
-    alternatives: endpoints.length,
-    endsInSilence: true,
-    dial,
-    moveOn,
-    get endpoint() {
-      return endpoints[first]
-    },
-  }
-}
-
-/** Selects the error to report: first one that needs another token, then one that may be temporary. */
-function combinedError(refusals: readonly ConcordError[]): ConcordError {
-  const [only] = refusals
-  const chosen =
-    refusals.find(({ code }) => code === 'UNAUTHORIZED' || code === 'FORBIDDEN') ??
-    refusals.find(({ retryable }) => retryable) ??
-    only!
-  if (refusals.length === 1) return chosen
-  const text = refusals.map(({ message }) => message).join('; ')
-  const { code, retryable, details, cause } = chosen
-  return new ConcordError(code, `no endpoint accepts this client: ${text}`, {
-    outcome: 'not-applied',
-    retryable,
-    details,
-    cause,
-  })
-}
+export const httpEndpoint = (url: URL, options: HttpDialOptions): Endpoint => ({
+  url,
+  dial: (timeoutMs, signal) => outside(untraced, () => upgrade(url, options, timeoutMs, signal)),
+})
 
 function upgrade(
   endpoint: URL,

@@ -10,6 +10,7 @@ import { decodeResult, encodeParams } from '../protocol/call-codec.ts'
 import type { EndpointClient } from './client.ts'
 import type { Reply } from './request.ts'
 import { sendWithFailover } from './failover.ts'
+import { SPREAD_METHODS } from './read-spread.ts'
 import type { ClientTransaction, ReadsFor, RequestHead } from '../protocol/messages.ts'
 import { traceFields } from './tracing.ts'
 
@@ -55,8 +56,15 @@ export class RemoteCalls {
     const head: RequestHead = { ...fields, ...traceFields(), method, options }
     const { deadlineMs, signal, requestId } = call
     const request = { head, values, isWrite, hasRequestId: requestId !== undefined, deadlineMs, signal }
-    if (!isBound) return sendWithFailover(this.client, request)
-    return (await this.client.link(request)).send(request)
+    const { client } = this
+    const { spread } = client
+    if (spread !== undefined && call.consistency === 'eventual' && SPREAD_METHODS.has(method))
+      return spread.send(request)
+    const reply = await (isBound
+      ? (await client.link(request)).send(request)
+      : sendWithFailover(client, request))
+    if (isWrite) spread?.noteWrite(reply)
+    return reply
   }
 
   /** For an answer without values. */

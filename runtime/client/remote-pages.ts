@@ -64,7 +64,7 @@ interface OpenIterator {
 const dropped = new FinalizationRegistry<OpenIterator>(closeIterator)
 
 /** Each page has the timeout of a call. */
-async function* pages(
+export async function* pages(
   calls: RemoteCalls,
   first: Reply,
   call: Call,

@@ -34,6 +34,8 @@ export interface Link {
 /** An answer, and the connection that it came over. */
 export interface Reply extends Answer {
   readonly from: Link
+  /** For a spread read: the URL of the node that has answered it. */
+  readonly endpoint?: URL | undefined
 }
 
 export interface Links {

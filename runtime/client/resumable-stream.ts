@@ -10,11 +10,13 @@ import { Backoff } from '../../core/base/time.ts'
 import { ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import type { Call } from '../../core/store/call-options.ts'
-import type { Page } from '../protocol/messages.ts'
+import { type Page, valueIfAny } from '../protocol/messages.ts'
+import { SILENCE_MS } from './keepalive.ts'
+import { Outage } from './outage.ts'
 import type { RemoteCalls, Sending } from './remote-calls.ts'
-import { closeIterator, remoteRecords } from './remote-pages.ts'
+import { closeIterator, pages } from './remote-pages.ts'
 import type { Link, Reply } from './request.ts'
-import type { ResumableRecord, StreamPosition } from './stream-position.ts'
+import { HEARTBEAT_MS, type ResumableRecord, type StreamPosition } from './stream-position.ts'
 
 /** A node that has had no leader for this long is left, if there is another endpoint: it gets no changes. */
 const LEADERLESS_MS = 10_000
@@ -31,6 +33,8 @@ const LOST: ReadonlySet<ErrorCode> = new Set(['CONNECTION_LOST', 'LEADERSHIP_LOS
 /** The plugin is off at this node, or the node is of a version without it; or a snapshot took too long to read. */
 const REFUSING: ReadonlySet<ErrorCode> = new Set(['PLUGIN_NOT_ENABLED', 'UNSUPPORTED', 'SNAPSHOT_TOO_OLD'])
 
+const pageIn = (head: unknown): Page => (head as { readonly page: Page }).page
+
 export class ResumableStream {
   readonly #calls: RemoteCalls
   readonly #sending: Sending
@@ -38,6 +42,9 @@ export class ResumableStream {
   /** Timeout of one attempt to open the stream. */
   readonly #timeoutMs: number
   readonly #position: StreamPosition
+  readonly #outage: Outage
+  /** A node that sends no record for this long, not even a heartbeat, is reported as lost. */
+  #silenceMs = Infinity
   /** The connection over which it was last opened. */
   #link: Link | undefined
   /** The pause before the stream is opened again; progress resets it. */
@@ -55,6 +62,7 @@ export class ResumableStream {
     this.#call = call
     this.#timeoutMs = call.deadlineMs - calls.client.nowMs()
     this.#position = position
+    this.#outage = new Outage(calls.client.clock, position)
   }
 
   /** Rejects when the stream cannot be opened the first time. */
@@ -66,21 +74,43 @@ export class ResumableStream {
     let reply: Reply | undefined = first
     for (;;) {
       try {
-        reply ??= await this.#opened(this.#calls.client.nowMs() + this.#timeoutMs)
+        reply ??= yield* this.#reopened()
         yield* this.#until(reply)
       } catch (error) {
         this.#handleFailure(error, reply !== undefined)
       }
       reply = undefined
-      await this.#calls.client.pause(this.#backoff.next(), this.#call.signal)
+      yield* this.#outage.during(this.#calls.client.pause(this.#backoff.next(), this.#call.signal))
+    }
+  }
+
+  /** One attempt to open the stream again. */
+  async *#reopened(): AsyncGenerator<unknown, Reply, undefined> {
+    const calls = this.#calls
+    const opening = this.#opened(calls.client.nowMs() + this.#timeoutMs)
+    let reply: Reply | undefined
+    try {
+      reply = yield* this.#outage.during(opening)
+      return reply
+    } finally {
+      // The reader may have left at a report of the outage, after the node had opened the stream.
+      if (reply === undefined) {
+        opening.then(
+          ({ head, from }) => closeIterator({ calls, link: from, iterator: pageIn(head).iterator }),
+          () => undefined,
+        )
+      }
     }
   }
 
   async #opened(deadlineMs: number): Promise<Reply> {
     const { client } = this.#calls
     const call = { ...this.#call, deadlineMs }
-    const ask = (hasHeartbeats: boolean): Promise<Reply> =>
-      this.#calls.send({ ...this.#sending, values: [this.#position.input(hasHeartbeats)], call })
+    const ask = (hasHeartbeats: boolean): Promise<Reply> => {
+      const beatMs = Math.min(this.#position.heartbeatMs ?? Infinity, HEARTBEAT_MS)
+      this.#silenceMs = hasHeartbeats ? beatMs + SILENCE_MS : Infinity
+      return this.#calls.send({ ...this.#sending, values: [this.#position.input(hasHeartbeats)], call })
+    }
     this.#link = await client.link(call)
     try {
       return await ask(true)
@@ -97,25 +127,39 @@ export class ResumableStream {
    */
   async *#until(reply: Reply): AsyncGenerator<unknown, void, undefined> {
     const { client } = this.#calls
-    const { page } = reply.head as { readonly page: Page }
-    this.#position.begin(page.revision)
-    const records = remoteRecords(
-      this.#calls,
-      { ...reply, head: page },
-      { ...this.#call, deadlineMs: Infinity },
-    )
+    const first = pageIn(reply.head)
+    this.#position.begin(first.revision)
+    const all = pages(this.#calls, { ...reply, head: first }, { ...this.#call, deadlineMs: Infinity })
     let isFirst = true
-    for await (const record of records as AsyncIterable<ResumableRecord>) {
-      const { leaderlessMs = 0 } = record
-      if (leaderlessMs >= LEADERLESS_MS && client.alternatives > 1) return client.leave(reply.from)
-      const { after } = this.#position
-      const delivered = this.#position.take(record)
-      // The first record only repeats where the stream was resumed.
-      if (!isFirst) this.#backoff.reset()
-      if (this.#position.after !== after) this.#refusals = 0
-      isFirst = false
-      if (delivered !== undefined) yield delivered
+    try {
+      for (;;) {
+        const { done, value: page } = yield* this.#outage.during(all.next(), this.#silenceMs)
+        if (done === true) return this.#outage.note('the node has ended the stream')
+        for (const place of page.records) {
+          const record = valueIfAny(page.values, place) as ResumableRecord
+          if ((record.leaderlessMs ?? 0) >= LEADERLESS_MS && client.alternatives > 1) {
+            this.#outage.note('the node has no leader')
+            return client.leave(reply.from)
+          }
+          const delivered = this.#take(record)
+          // The first record only repeats where the stream was resumed.
+          if (!isFirst) this.#backoff.reset()
+          isFirst = false
+          if (delivered !== undefined) yield delivered
+        }
+      }
+    } finally {
+      await all.return(undefined)
     }
+  }
+
+  /** The record as the reader gets it; undefined for one without news. */
+  #take(record: ResumableRecord): ResumableRecord | undefined {
+    const { after } = this.#position
+    const delivered = this.#position.take(record)
+    if (this.#position.after !== after) this.#refusals = 0
+    this.#calls.client.spread?.noteRevision(record.revision)
+    return this.#outage.end(delivered)
   }
 
   /** Throws an error that another attempt cannot resolve. */
@@ -132,6 +176,7 @@ export class ResumableStream {
     if (isMalformed || isUnknown || isOtherCluster || REFUSING.has(code)) this.#refusals++
     else if (!retryable && !LOST.has(code)) throw this.#located(error)
     if (this.#refusals >= MAX_REFUSALS) throw this.#located(error)
+    this.#outage.note(error.message)
     if (code !== 'CONNECTION_LOST' && this.#link !== undefined) client.leave(this.#link)
   }
 
@@ -190,7 +235,7 @@ export class CallRevision {
     const probe = { ...fields, isProbe: true }
     const { signal } = this.#opened
     const { head, from } = await calls.send({ ...sending, fields: probe, call: { ...call, signal } })
-    const { iterator, revision } = (head as { readonly page: Page }).page
+    const { iterator, revision } = pageIn(head)
     // A node of the previous version does not support probes, and has opened the stream.
     closeIterator({ calls, link: from, iterator })
     return revision

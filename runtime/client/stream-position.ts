@@ -14,6 +14,12 @@ export interface ResumableRecord {
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
   /** In a heartbeat: how long the node has had no leader. */
   readonly leaderlessMs?: number | undefined
+  /** In the batches of a watch. */
+  readonly changes?: unknown
+  readonly clusterTime?: unknown
+  /** Added by the client: see outage.ts. */
+  readonly disconnectedMs?: number | undefined
+  readonly disconnectReason?: string | undefined
 }
 
 /** The input of the operation, as the caller gave it. */
@@ -36,6 +42,10 @@ export class StreamPosition {
   #unseenBeats = 0
   #after: Revision | undefined
   #isInSnapshot = false
+  /** What an empty record repeats of the last one; undefined before the first. */
+  #lastRevision: Revision | undefined
+  #lastClusterTime: unknown
+  #hasChanges = false
 
   /** @param calledAt the revision of the call, when the stream is opened later. */
   constructor(input: StreamInput, calledAt?: Revision) {
@@ -61,6 +71,27 @@ export class StreamPosition {
     return this.#after
   }
 
+  /** Interval of the heartbeats that the reader has requested. */
+  get heartbeatMs(): number | undefined {
+    return this.#input['heartbeatMs'] as number | undefined
+  }
+
+  /** Whether the reader expects records without news: as batches without changes, or as heartbeats. */
+  get hasEmptyRecord(): boolean {
+    return this.#lastRevision !== undefined && (this.#hasChanges || this.wantsHeartbeats)
+  }
+
+  /** A record without news. Within a snapshot it is a part of that, because a reader must not resume from it. */
+  emptyRecord(): ResumableRecord {
+    const clusterTime = this.#lastClusterTime
+    return {
+      revision: this.#isInSnapshot ? this.#lastRevision : this.#after,
+      ...(clusterTime !== undefined && { clusterTime }),
+      ...(this.#hasChanges && { changes: [] }),
+      ...(this.#isInSnapshot && { snapshot: 'part' }),
+    }
+  }
+
   /**
    * The input for the next attempt to open the stream.
    *
@@ -82,6 +113,9 @@ export class StreamPosition {
   /** The record as the reader gets it; undefined for one without news for the reader. */
   take(record: ResumableRecord): ResumableRecord | undefined {
     const { revision, snapshot, leaderlessMs, ...rest } = record
+    this.#lastRevision = revision
+    this.#lastClusterTime = record.clusterTime
+    this.#hasChanges = Array.isArray(record.changes)
     if (snapshot !== undefined) {
       this.#isInSnapshot = snapshot !== 'end'
       if (snapshot === 'end') this.#after = revision

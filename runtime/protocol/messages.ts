@@ -53,6 +53,14 @@ export interface NodeHello {
   readonly buffers?: boolean | undefined
 }
 
+/** The answer to the request `progress`: how current the node's state is. Nodes of earlier versions refuse the request. */
+export interface NodeProgress {
+  /** Revision of the store, as applied on this node. */
+  readonly revision: Revision
+  /** How long ago that state was known to be up to date with a leader, in ms. */
+  readonly contactMs: number
+}
+
 /** The method that the user has called, when a `txn` reads for its condition: `for` in the head. */
 export type ReadsFor = 'putIf' | 'deleteIf'
 

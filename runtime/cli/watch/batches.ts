@@ -13,6 +13,8 @@ export interface Batch {
   readonly changes?: readonly { readonly key?: unknown; readonly type?: unknown }[] | undefined
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
   readonly leaderlessMs?: number | undefined
+  readonly disconnectedMs?: number | undefined
+  readonly disconnectReason?: string | undefined
 }
 
 /** One batch, ready for the command's stdin. */

@@ -46,7 +46,7 @@ export async function runWatch(
 ): Promise<number> {
   const open = (more: object, signal: AbortSignal): AsyncIterable<Batch> => {
     const call = { ...parsed, options: { ...parsed.options, ...more }, store: node, signal }
-    return verb.run(call as unknown as CommandCall) as AsyncIterable<Batch>
+    return reportingOutages(cli, verb.run(call as unknown as CommandCall) as AsyncIterable<Batch>)
   }
   const { latest, 'keep-going': keepGoing, state, snapshot } = parsed.options
   if (command !== undefined) {
@@ -64,4 +64,26 @@ export async function runWatch(
   }
   for await (const record of open({}, new AbortController().signal)) cli.record(record)
   return 0
+}
+
+/** Reports on stderr when the watch loses its node, and when it has one again. Only heartbeats repeat that on stdout. */
+export async function* reportingOutages(
+  cli: Pick<Cli, 'hint'>,
+  batches: AsyncIterable<Batch>,
+): AsyncGenerator<Batch, void, undefined> {
+  let isLost = false
+  for await (const batch of batches) {
+    const { revision, changes = [], snapshot, leaderlessMs, disconnectedMs, disconnectReason } = batch
+    if (disconnectedMs === undefined) {
+      yield batch
+      continue
+    }
+    const wasLost: boolean = isLost
+    isLost = disconnectedMs > 0
+    if (!isLost) cli.hint(`watch: connected again, at revision ${revision}`)
+    else if (!wasLost)
+      cli.hint(`watch: lost the node at revision ${revision}, reconnecting: ${disconnectReason}`)
+    const hasNews = !isLost && (changes.length > 0 || snapshot !== undefined)
+    if (hasNews || leaderlessMs !== undefined) yield batch
+  }
 }

@@ -361,7 +361,7 @@ describe('refused clients', () => {
       assert.equal((await rejection(connect(url))).code, 'INVALID_ARGUMENT')
     }
     assert.equal((await rejection(connect([]))).code, 'INVALID_ARGUMENT')
-    assert.equal((await rejection(connect(['./data']))).code, 'INVALID_ARGUMENT')
+    assert.equal((await rejection(connect(['data']))).code, 'INVALID_ARGUMENT')
   })
 
   test('errors suggest what was meant: a URL, the other scheme, the text of a certificate', async (t) => {

@@ -17,8 +17,8 @@ const SCRIPT = `
 import { connect } from ${JSON.stringify(index)}
 const db = await connect(process.argv[2])
 console.log('connected')
-for await (const { changes } of db.watch()) {
-  if (changes.length === 0) console.log('begun')
+for await (const { changes, disconnectedMs } of db.watch()) {
+  if (changes.length === 0 && disconnectedMs === undefined) console.log('begun')
   if (changes.some(({ key }) => key === 'end')) break
 }
 console.log('over')

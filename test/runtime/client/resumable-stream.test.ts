@@ -173,3 +173,51 @@ test('thousands of streams and calls with one signal leave no listeners, and no 
   assert.deepEqual(warnings, [])
   assert.ok(grown < MAX_GROWTH_BYTES, `the heap has grown with each batch, by ${grown} bytes with the last`)
 })
+
+const batch = (revision: number, more: object = {}): object => ({
+  revision,
+  clusterTime: 50,
+  changes: [],
+  ...more,
+})
+
+/** The next record, while the clock advances. */
+async function nextOf({ clock }: Ticking, stream: AsyncIterator<object>): Promise<Record<string, unknown>> {
+  let record: object | undefined
+  void stream.next().then(({ value }) => (record = value))
+  await clock.advanceUntil('a record arrives', () => record, 250)
+  return { ...record }
+}
+
+test('a watch reports once that it has no node, and then that it has one again', async (t) => {
+  const refusals = Array.from({ length: 5 }, () => [error('NO_LEADER')])
+  const node = await ticking(t, [[batch(3)], 'break'], ...refusals, [
+    [batch(3, { clusterTime: 9000 }), batch(4)],
+  ])
+  node.pauses.skipped = 0
+  const stream = node.db.ticks({ after: 3 })
+  await stream.next()
+  const { disconnectedMs, disconnectReason, ...lost } = await nextOf(node, stream)
+  assert.deepEqual(lost, batch(3))
+  assert.ok((disconnectedMs as number) >= 2000)
+  assert.match(disconnectReason as string, /NO_LEADER|connection to the node was lost/)
+  assert.deepEqual(await nextOf(node, stream), batch(3, { clusterTime: 9000, disconnectedMs: 0 }))
+  assert.deepEqual(await nextOf(node, stream), batch(4))
+  await stream.return?.()
+})
+
+test('heartbeats continue while a node is silent, as parts of an interrupted snapshot', async (t) => {
+  const node = await ticking(t, [[batch(3, { snapshot: 'begin' })], 'nothing'])
+  node.pauses.skipped = 0
+  const stream = node.db.ticks({ snapshot: true, heartbeatMs: 500 })
+  await stream.next()
+  const [first, second] = [await nextOf(node, stream), await nextOf(node, stream)]
+  const { disconnectedMs } = first
+  const disconnectReason = 'the node has sent nothing for 3.5 s'
+  assert.deepEqual(
+    first,
+    batch(3, { snapshot: 'part', leaderlessMs: disconnectedMs, disconnectedMs, disconnectReason }),
+  )
+  assert.ok((second['disconnectedMs'] as number) >= (disconnectedMs as number) + 500)
+  await stream.return?.()
+})

@@ -39,6 +39,7 @@ interface Pauses {
 
 export interface Ticking extends Node {
   readonly pauses: Pauses
+  readonly clock: ManualClock
   readonly db: Remote & { ticks(input?: object): AsyncIterableIterator<{ readonly revision: number }> }
 }
 
@@ -51,7 +52,7 @@ export async function ticking(t: TestContext, ...openings: Openings): Promise<Ti
 export async function tickingNodes(
   t: TestContext,
   ...each: readonly Openings[]
-): Promise<Pick<Ticking, 'db' | 'pauses'> & { readonly nodes: readonly Node[] }> {
+): Promise<Pick<Ticking, 'db' | 'pauses' | 'clock'> & { readonly nodes: readonly Node[] }> {
   const nodes = await Promise.all(each.map((openings) => tickingNode(t, openings)))
   let first = 0
   const dialer = {
@@ -70,7 +71,12 @@ export async function tickingNodes(
     if (pauses.longestMs.push(longestMs) <= pauses.skipped) void clock.advance(longestMs)
     return paused
   }
-  return { nodes, pauses, db: new RemoteStore(client, await client.hello(5000)) as unknown as Ticking['db'] }
+  return {
+    nodes,
+    pauses,
+    clock,
+    db: new RemoteStore(client, await client.hello(5000)) as unknown as Ticking['db'],
+  }
 }
 
 async function tickingNode(t: TestContext, openings: Openings): Promise<Node> {
