@@ -9,12 +9,23 @@
 import './base/supported-node.cts'
 import { checkDefinition } from './host/definition.ts'
 import type { CallRequest } from './api/hook-events.ts'
+import type { OptionsOfSchema } from './host/schema-types.ts'
 import type { NoOptions, JsonSchema, OptionsSchema, Plugin, PluginDefinition } from './host/contract.ts'
 
-/** Combines a JSON Schema with the TypeScript types that correspond to it. */
-export function optionsSchema<Written extends object, Full = Written>(
-  json: JsonSchema,
-): OptionsSchema<Written, Full> {
+/**
+ * Combines a JSON Schema with the TypeScript types of the options: `Written` in a config, `Full` in `setup`. Without type
+ * arguments they follow from the schema.
+ */
+export function optionsSchema<
+  Written extends object = never,
+  Full = Written,
+  const Json extends JsonSchema = JsonSchema,
+>(
+  json: Json,
+): [Written] extends [never]
+  ? OptionsSchema<OptionsOfSchema<Json, false>, OptionsOfSchema<Json, true>>
+  : OptionsSchema<Written, Full>
+export function optionsSchema(json: JsonSchema): OptionsSchema<never, never> | OptionsSchema<object> {
   return Object.freeze({ json })
 }
 
@@ -29,10 +40,16 @@ export function definePlugin<
   const N extends string,
   Written extends object = NoOptions,
   Full = Written,
-  S = void,
+  // TypeScript checks `operations` once before it has inferred what `setup` returns, and uses this default for that.
+  // oxlint-disable-next-line typescript/no-explicit-any
+  S = any,
   Command = never,
   Result = never,
->(definition: PluginDefinition<N, Written, Full, S, Command, Result>): Plugin<N, Written, Awaited<S>> {
+  Settings = unknown,
+  Ops = unknown,
+>(
+  definition: PluginDefinition<N, Written, Full, S, Command, Result, Settings, Ops>,
+): Plugin<N, Written, Awaited<S>, Ops> {
   return checkDefinition(definition)
 }
 
@@ -40,6 +57,7 @@ export function definePlugin<
 export { VERSION } from './base/version.ts'
 export type * from './host/contract.ts'
 export type * from './host/context-types.ts'
+export type { OptionsOfSchema } from './host/schema-types.ts'
 export type { MemberFigures, NodeFigures } from './node/status/figures.ts'
 export type { Clock, Timer } from './ports.ts'
 

@@ -28,4 +28,4 @@ export { type Compression, isCompressible, isCompression, packCompressed, valueB
 export { decodeRecord, decodeValue, openEncoded, openStored, unpacked } from './decode-value.ts'
 export { findField, haveSameField, openField } from './field.ts'
 export { deepEqualValues } from './equal.ts'
-export { isBytes, isDate, isMap, isSet } from './kinds.ts'
+export { isBytes, isDate, isMap, isSet, kindOf } from './kinds.ts'

@@ -131,7 +131,7 @@ export interface LockedDirectory {
 }
 
 /** The context of a plugin. Passed to `setup`, and valid until the plugin is closed. */
-export interface Context<Command = never, Result = never> {
+export interface Context<Command = never, Result = never, Settings = unknown> {
   /** The name of the plugin. */
   readonly name: string
   /** This node. */
@@ -167,6 +167,11 @@ export interface Context<Command = never, Result = never> {
   readonly state: WholeState
   /** The commands of the plugin's own slice. */
   readonly slice: {
+    /**
+     * The slice's settings in this node's applied state, which may differ from those of its config. Undefined until the
+     * members have agreed on some. Usable from `onReady` on.
+     */
+    readonly settings: Settings | undefined
     /** The indexes of the slice on this node. Usable from `onReady` on. */
     readonly indexes: PluginIndexes
     /**
@@ -263,7 +268,10 @@ export interface Context<Command = never, Result = never> {
     ref: R,
     options: { readonly optional: true },
   ): ServiceOf<R> | undefined
-  /** Runs once the node has recovered and its store can be called; one plugin after another. */
+  /**
+   * Runs once the node has recovered and its store can be called; one plugin after another. `open` waits for it, and a
+   * cluster may have no leader yet: do not await a write or a linearizable read here.
+   */
   onReady(fn: () => void | Promise<void>): void
   /** Runs first when the node closes: accept no more work, and finish the work in progress. Last plugin first. */
   onDrain(fn: () => void | Promise<void>): void

@@ -66,6 +66,7 @@ export interface HostPorts {
   readonly endpoint: EndpointPort
   state(plugin: string): WholeState
   indexes(plugin: string): PluginIndexes
+  sliceSettings(plugin: string): unknown
   proposeSlice(plugin: string, command: unknown, options: ProposeOptions | undefined): Promise<unknown>
 }
 
@@ -137,6 +138,9 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     ),
     state: ports.state(name),
     slice: Object.freeze({
+      get settings() {
+        return ports.sliceSettings(name)
+      },
       indexes: ports.indexes(name),
       propose: (command: unknown, options?: ProposeOptions) => {
         if (definition.slice !== undefined) return ports.proposeSlice(name, command, options)

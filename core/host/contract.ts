@@ -3,7 +3,7 @@
  * `setup` gets is in context-types.ts. `core/plugin.ts` exports all of it to plugins.
  */
 import type { Context } from './context-types.ts'
-import type { Operation } from './operations/operation.ts'
+import type { DeclareOperation, MethodOf, Operation } from './operations/operation.ts'
 import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
 import type { PluginCommand } from './operations/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
@@ -17,7 +17,7 @@ import type { Slice } from './state/slice.ts'
 export interface PluginRegistry {}
 
 /** A plugin's definition, frozen. Only the host uses its other fields than name and version. */
-export interface Plugin<out N extends string = string, out O = unknown, out S = unknown> {
+export interface Plugin<out N extends string = string, out O = unknown, out S = unknown, out Ops = unknown> {
   /** Its name in the config, in `db.plugin` and on the command line. */
   readonly name: N
   /** Semantic version. */
@@ -26,6 +26,8 @@ export interface Plugin<out N extends string = string, out O = unknown, out S = 
   readonly '~options'?: O
   /** For types only; does not exist at run time. */
   readonly '~service'?: S
+  /** For types only; does not exist at run time. */
+  readonly '~operations'?: Ops
 }
 
 /** Names of the plugins whose types are known here. */
@@ -43,6 +45,24 @@ export type ServiceOf<R> = R extends PluginName
   : R extends Plugin<string, unknown, infer S>
     ? S
     : never
+
+/**
+ * The methods of a plugin whose `operations` is a function, nested as on the store:
+ *
+ * `declare module 'concord-kv/plugin' { interface StoreOperations { acme: MethodsOf<typeof acme>['acme'] } }`
+ */
+export type MethodsOf<P extends Plugin> = Nested<NonNullable<P['~operations']>>
+
+type Nested<Ops> = {
+  readonly [Name in FirstWord<keyof Ops> & string]: Name extends keyof Ops
+    ? MethodOf<Ops[Name]>
+    : Nested<{ [Each in keyof Ops as Each extends `${Name}.${infer Rest}` ? Rest : never]: Ops[Each] }>
+}
+
+type FirstWord<Name> = Name extends `${infer First}.${string}` ? First : Name
+
+/** The operations of a plugin with this service, by name. */
+export type Operations<Service = never> = { readonly [name: string]: Operation<never, unknown, Service> }
 
 /** The config's field `plugins`: on, off, or on with these options. */
 export type PluginsConfig = { readonly [N in PluginName]?: boolean | OptionsOf<N> | undefined }
@@ -84,8 +104,17 @@ export interface BuiltinPlugin {
   readonly holdsTokens?: boolean | undefined
 }
 
-/** The argument of `definePlugin`. */
-export interface PluginDefinition<N extends string, Written extends object, Full, S, Command, Result> {
+/** The argument of `definePlugin`. TypeScript infers from top to bottom: write `slice`, then `setup`, then the rest. */
+export interface PluginDefinition<
+  N extends string,
+  Written extends object,
+  Full,
+  S,
+  Command,
+  Result,
+  Settings = unknown,
+  Ops = unknown,
+> {
   /** Lower case letters, digits and dashes, at most 40; the name in config, `db.plugin` and the CLI. */
   readonly name: N
   /** Semantic version of the plugin itself. */
@@ -105,15 +134,18 @@ export interface PluginDefinition<N extends string, Written extends object, Full
    */
   readonly callOptions?: readonly string[] | undefined
   /** The plugin's part of the replicated state. */
-  readonly slice?: Slice<Command, Result> | undefined
+  readonly slice?: Slice<Command, Result, Settings, NoInfer<Full>> | undefined
   /** Taps the hooks and returns the service. Must not use the store yet. */
-  setup(ctx: Context<Command, Result>, options: Full): S | Promise<S>
+  setup(ctx: Context<Command, Result, Settings>, options: Full): S | Promise<S>
   /**
    * The operations that the plugin adds to the store, by name: `hello`, or `tickets.list` for `db.tickets.list`. Each is declared once, by
    * `operation`, and is then a method of every store, an HTTP route and a verb of the command line.
+   *
+   * As a function it gets an `operation` that knows the types of the service and of the slice. `definePlugin` calls it once.
    */
   readonly operations?:
-    | { readonly [name: string]: Operation<never, unknown, NoInfer<Awaited<S>>> }
+    | Operations<NoInfer<Awaited<S>>>
+    | ((operation: NoInfer<DeclareOperation<Awaited<S>, Command, Result>>) => Ops & Operations)
     | undefined
   /** Verbs of the `concord` command, under the plugin's name. */
   readonly commands?: readonly PluginCommand<NoInfer<Awaited<S>>>[] | undefined

@@ -8,7 +8,7 @@ import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
 import type { CommandOption, PluginCommand } from './operations/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
 import { checkFields, isPlainObject, invalid, CORE_VERBS } from './definition-checks.ts'
-import type { Operation } from './operations/operation.ts'
+import { type Operation, operation } from './operations/operation.ts'
 import { checkOperations } from './operations/operation-definition.ts'
 import { PERMISSIONS } from './operations/routes.ts'
 
@@ -71,7 +71,7 @@ const SEMVER =
   /^(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*)?(\+[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*)?$/
 
 /** The definition, checked, copied and frozen. Throws `PLUGIN_INVALID` naming the field. */
-export function checkDefinition<N extends string, O, S>(definition: object): Plugin<N, O, S> {
+export function checkDefinition<N extends string, O, S, Ops>(definition: object): Plugin<N, O, S, Ops> {
   if (!isPlainObject(definition)) throw invalid('?', 'the definition', definition, 'a plain object')
   const { name, version, apiVersion, setup, checks } = definition
   if (typeof name !== 'string' || !NAME.test(name) || name.length > NAME_LENGTH) {
@@ -92,9 +92,16 @@ export function checkDefinition<N extends string, O, S>(definition: object): Plu
   checkNames(name, 'after', definition['after'])
   checkCallOptions(name, definition['callOptions'])
   checkSlice(name, definition['slice'])
-  checkOperations(name, definition['operations'])
+  const declared = definition['operations']
+  const operations: unknown = typeof declared === 'function' ? declared(operation) : declared
+  checkOperations(name, operations)
   checkCommands(name, definition['commands'])
-  return Object.freeze({ ...definition }) as unknown as Plugin<N, O, S>
+  return Object.freeze({ ...definition, ...(declared !== undefined && { operations }) }) as unknown as Plugin<
+    N,
+    O,
+    S,
+    Ops
+  >
 }
 
 function checkOptions(plugin: string, options: unknown): void {
@@ -126,12 +133,26 @@ function checkCallOptions(plugin: string, names: unknown): void {
 function checkSlice(plugin: string, slice: unknown): void {
   if (slice === undefined) return
   if (!isPlainObject(slice)) throw invalid(plugin, 'slice', slice, '{ version, apply }')
-  checkFields(plugin, 'slice.', slice, ['version', 'apply', 'prefix', 'change', 'check'])
-  const { version, apply, prefix, change, check } = slice
+  checkFields(plugin, 'slice.', slice, [
+    'version',
+    'settings',
+    'configure',
+    'apply',
+    'prefix',
+    'change',
+    'check',
+  ])
+  const { version, settings, configure, apply, prefix, change, check } = slice
   if (!Number.isSafeInteger(version) || (version as number) < 1) {
     throw invalid(plugin, 'slice.version', version, 'a whole number from 1')
   }
   if (typeof apply !== 'function') throw invalid(plugin, 'slice.apply', apply, 'a function')
+  if (settings !== undefined && typeof settings !== 'function')
+    throw invalid(plugin, 'slice.settings', settings, 'a function of the options')
+  if (configure !== undefined && typeof configure !== 'function')
+    throw invalid(plugin, 'slice.configure', configure, 'a function')
+  if (configure !== undefined && settings === undefined)
+    throw invalid(plugin, 'slice.configure', configure, 'no `configure` in a slice without `settings`')
   if (change !== undefined && typeof change !== 'function')
     throw invalid(plugin, 'slice.change', change, 'a function')
   if (check !== undefined && typeof check !== 'function')

@@ -19,6 +19,7 @@ import type { StatusReader } from '../api/operations.ts'
 import type { Plugin } from './contract.ts'
 import type { CommandCall, PluginCommand } from './operations/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
+import { wantedSettingsOf } from './state/wanted-settings.ts'
 import type { AnyDefinition } from './definition.ts'
 import type { Registered } from './operations/operation-calls.ts'
 import { knownOperations, operationsOf, routesOf } from './operations/operation-registry.ts'
@@ -62,6 +63,8 @@ export class PluginHost {
   readonly names: readonly string[]
   /** To be registered with the machine before anything is applied. */
   readonly slices: readonly ({ readonly name: string } & Slice<unknown, unknown>)[]
+  /** The settings that the config requests for slices, as JSON text, by plugin. */
+  readonly sliceSettings = new Map<string, string>()
   /** Options of the store's calls that belong to plugins: option -> plugin. */
   readonly callOptions: ReadonlyMap<string, string>
   /** Number of errors of observing taps, by plugin. */
@@ -91,12 +94,16 @@ export class PluginHost {
   #drained: Promise<void> | undefined
   #closed: Promise<void> | undefined
 
-  /** Throws the errors of `sortPlugins`, and `PLUGIN_INVALID` if two plugins declare the same call option. */
+  /** Throws the errors of `sortPlugins` and `wantedSettingsOf`, and `PLUGIN_INVALID` if two plugins declare the same call option. */
   constructor(options: HostOptions) {
     this.#options = options
     this.#sorted = sortPlugins(options.plugins, options.known)
     this.names = this.#sorted.map(({ definition }) => definition.name)
     this.slices = slicesOf(this.#sorted.map(({ definition }) => definition))
+    for (const plugin of this.#sorted) {
+      const settings = wantedSettingsOf(plugin.definition, plugin.options)
+      if (settings !== undefined) this.sliceSettings.set(plugin.definition.name, settings)
+    }
     this.callOptions = ownersOfCallOptions(this.#sorted)
     this.operations = operationsOf(
       this.#sorted.map(({ definition }) => definition),
@@ -289,7 +296,8 @@ export function slicesOf(
     const change = slice.change?.bind(slice)
     const check = slice.check?.bind(slice)
     const observer = change && { prefix, change, ...(check && { check }) }
-    return [{ name, version, apply: slice.apply.bind(slice), ...observer }]
+    const configure = slice.configure?.bind(slice)
+    return [{ name, version, apply: slice.apply.bind(slice), ...(configure && { configure }), ...observer }]
   })
 }
 

@@ -10,6 +10,10 @@ export type Step = 'setup' | 'ready' | 'drain' | 'close'
 
 export type Handler = () => void | Promise<void>
 
+const NO_LEADER_YET =
+  '. The first node of a cluster has no leader while it opens: do not await a write or a linearizable read in onReady. ' +
+  'To bring options into a slice, declare slice.settings'
+
 export class Steps {
   readonly #clock: Clock
   readonly #limitMs: number
@@ -35,10 +39,16 @@ export class Steps {
       if (ConcordError.is(error) && /^(?:PLUGIN_|CONFIG_INVALID$|DIRECTORY_LOCKED$)/.test(error.code)) {
         throw error
       }
-      throw new ConcordError('PLUGIN_FAILED', `plugin "${plugin}": ${step} failed: ${messageOf(error)}`, {
-        cause: error,
-        details,
-      })
+      const hint =
+        step === 'ready' && ConcordError.is(error) && error.code === 'NO_LEADER' ? NO_LEADER_YET : ''
+      throw new ConcordError(
+        'PLUGIN_FAILED',
+        `plugin "${plugin}": ${step} failed: ${messageOf(error)}${hint}`,
+        {
+          cause: error,
+          details,
+        },
+      )
     }
   }
 

@@ -28,7 +28,8 @@ import {
 } from './commands/result.ts'
 import type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
 import { hasFailures, isSliceRecord } from './slices/slice-records.ts'
-import { runSlice } from './slices/slice.ts'
+import { parseSettings } from './slices/slice-settings.ts'
+import { runConfigure, runSlice } from './slices/slice.ts'
 import type { Run } from './write.ts'
 import { deleteKey, expireKey, findAndExpire, nextRevision, putKey, touchKey } from './write.ts'
 
@@ -179,6 +180,8 @@ function perform(run: Run, command: Command): CommandResult {
       return { space: spaceFor(run, command.name).id, revision: machine.revision }
     case 'sliceRegister':
       return registerSlice(run, command.name, command.version)
+    case 'sliceConfigure':
+      return configureSlice(run, command)
     case 'sliceRetire':
       return retire(run, command.name)
     case 'slice':
@@ -281,10 +284,29 @@ function registerSlice(run: Run, name: string, version: number): CommandResult {
   const { id } = spaceFor(run, name)
   const active = machine.active.get(id)
   if (active === undefined || active.version < version) {
-    activateSlice(machine, id, name, version, nextRevision(run))
+    activateSlice(machine, id, { ...active, name, version }, nextRevision(run))
     changed(run)
   }
   return { space: id, revision: machine.revision }
+}
+
+/** Changes nothing if the settings are in effect already: several members may propose them at the same time. */
+function configureSlice(run: Run, command: Command & { readonly kind: 'sliceConfigure' }): CommandResult {
+  const { machine } = run
+  const { name } = command
+  const space = spaceFor(run, name)
+  const active = machine.active.get(space.id)
+  const version = Math.max(command.version, active?.version ?? 0)
+  if (active?.version !== version || active.settings?.text !== command.settings) {
+    const slice = { name, version, settings: parseSettings(command.settings) }
+    const revision = nextRevision(run)
+    const refused = runConfigure(run, space, slice)
+    if (refused !== undefined) return refused
+    activateSlice(machine, space.id, slice, revision)
+    run.effects++
+    machine.revision = revision
+  }
+  return { space: space.id, revision: machine.revision }
 }
 
 function retire(run: Run, name: string): CommandResult {

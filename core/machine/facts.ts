@@ -1,25 +1,27 @@
 /**
  * Core's own facts, stored as keys of a space of their own: `setting/NAME`, `space/NAME` (the id of a plugin's
- * space), `slice/NAME` (the active version) and `index/SLICE/NAME`. The machine has a copy of them that is fast to
- * read; this file keeps the two consistent, and creates the copy after a load.
+ * space), `slice/NAME` (the active version), `slice-settings/NAME` and `index/SLICE/NAME`. The machine has a copy of
+ * them that is fast to read; this file keeps the two consistent, and creates the copy after a load.
  */
 import type { Stored } from '../codec/index.ts'
 import { MalformedError } from '../codec/bytes.ts'
 import { removeFact, setFact } from './fact.ts'
 import { INDEX, dropIndexesOf, restoreIndex } from './indexes/indexes.ts'
 import type { Keyspace } from './keyspace/keyspace.ts'
-import { createKeyspace, scan } from './keyspace/keyspace.ts'
-import type { Machine } from './machine.ts'
+import { createKeyspace, find, openAt, scan } from './keyspace/keyspace.ts'
+import type { ActiveSlice, Machine } from './machine.ts'
 import { FIRST_PLUGIN_SPACE } from './machine.ts'
 import { DEFAULT_SETTINGS, type Settings, changeSettings } from './settings.ts'
 import { observeChanges } from './slices/slice-observer.ts'
+import { parseSettings } from './slices/slice-settings.ts'
 import { requireSlice } from './slices/slice.ts'
 import { UnsupportedByThisNode } from './unsupported.ts'
 
 const SETTING = 'setting/'
 const SPACE = 'space/'
 const SLICE = 'slice/'
-const KINDS = [SETTING, SPACE, SLICE, 'index/']
+const SLICE_SETTINGS = 'slice-settings/'
+const KINDS = [SETTING, SPACE, SLICE, SLICE_SETTINGS, 'index/']
 
 /** Throws `UnsupportedByThisNode` when this node does not support one of them; then nothing has changed. */
 export function setSettings(
@@ -41,23 +43,20 @@ export function makeSpace(machine: Machine, name: string, revision: number): Key
 }
 
 /** Throws `UnsupportedByThisNode` when this node lacks the slice; then nothing has changed. */
-export function activateSlice(
-  machine: Machine,
-  space: number,
-  name: string,
-  version: number,
-  revision: number,
-): void {
+export function activateSlice(machine: Machine, space: number, slice: ActiveSlice, revision: number): void {
+  const { name, version, settings } = slice
   requireSlice(machine, name, version)
-  machine.active.set(space, { name, version })
+  machine.active.set(space, slice)
   setFact(machine, SLICE + name, version, revision)
+  if (settings !== undefined) setFact(machine, SLICE_SETTINGS + name, settings.text, revision)
   observeChanges(machine)
 }
 
-/** Its space and keys stay; its indexes are dropped. */
+/** Its space and keys stay; its indexes and settings are dropped. */
 export function retireSlice(machine: Machine, name: string): void {
   machine.active.delete(machine.spaceIds.get(name)!)
   removeFact(machine, SLICE + name)
+  if (find(machine.facts, SLICE_SETTINGS + name) >= 0) removeFact(machine, SLICE_SETTINGS + name)
   dropIndexesOf(machine, name)
   observeChanges(machine)
 }
@@ -109,7 +108,9 @@ function restoreSlice(machine: Machine, key: string, version: Stored): void {
   const space = machine.spaceIds.get(name)
   if (typeof version !== 'number' || space === undefined) throw malformed(key)
   requireSlice(machine, name, version)
-  machine.active.set(space, { name, version })
+  const slot = find(machine.facts, SLICE_SETTINGS + name)
+  const settings = slot < 0 ? {} : { settings: parseSettings(String(openAt(machine.facts, slot))) }
+  machine.active.set(space, { name, version, ...settings })
 }
 
 function addSpace(machine: Machine, name: string, id: number): Keyspace {

@@ -12,6 +12,7 @@ export {
   encodeRestore,
   encodeSettings,
   encodeSlice,
+  encodeSliceConfigure,
   encodeSliceRegister,
   encodeSliceRetire,
   encodeSpace,
@@ -44,6 +45,7 @@ export {
   FACTS,
   type Machine,
   USERS,
+  activeSlice,
   collectDue,
   createMachine,
   memoryOf,
@@ -79,6 +81,7 @@ export { BUFFER_VERSION, DEFAULT_SETTINGS, SETTING_BOUNDS, type Settings, checkS
 export type { Slice, SliceMeta } from './slices/slice.ts'
 export type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
 export { RecordedHistory, type SliceRecord, encodeSliceRecord } from './slices/slice-records.ts'
+export { MAX_SETTINGS_BYTES } from './slices/slice-settings.ts'
 export type { SliceSpace } from './slices/slice-space.ts'
 export { StateParser, type StateRecord } from './snapshot/state-parser.ts'
 export { snapshotLoader } from './snapshot/loader.ts'

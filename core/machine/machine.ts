@@ -14,6 +14,7 @@ import { createKeyspace, dueSlots, nextDueIn, recordAt } from './keyspace/keyspa
 import type { Rules } from './rules.ts'
 import type { Settings } from './settings.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
+import type { SliceSettings } from './slices/slice-settings.ts'
 import type { Slice } from './slices/slice.ts'
 
 /** The users' keys. */
@@ -28,6 +29,8 @@ export const FIRST_PLUGIN_SPACE = 16
 export interface ActiveSlice {
   readonly name: string
   readonly version: number
+  /** Absent if the slice has never had any. */
+  readonly settings?: SliceSettings | undefined
 }
 
 export interface Machine {
@@ -100,6 +103,12 @@ export const isTooLarge = (machine: Machine, bytes: number): boolean =>
 export function pluginSpace(machine: Machine, name: string): Keyspace | undefined {
   const id = machine.spaceIds.get(name)
   return id === undefined ? undefined : machine.spaces.get(id)
+}
+
+/** Undefined unless the slice of this plugin is part of the state. */
+export function activeSlice(machine: Machine, name: string): ActiveSlice | undefined {
+  const id = machine.spaceIds.get(name)
+  return id === undefined ? undefined : machine.active.get(id)
 }
 
 /** The clusterTime at which the next key is due; Infinity when none expires. */

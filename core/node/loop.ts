@@ -215,6 +215,7 @@ export function tick(node: RaftNode): void {
     if (node.lacksSpace) ports.changeLog?.freeSpace()
     node.memberQueries.divergence.maybeCompare()
     node.memberQueries.agreement.maybeAgree()
+    node.memberQueries.sliceAgreement.maybeAgree()
     node.memory.check()
     node.sliceFailures.maybeRecord()
     node.installs.closeIdleReader()

@@ -92,6 +92,8 @@ export interface NodeStart {
   readonly sliceHistory?: RecordedHistory | undefined
   /** Replicated settings that this node's config requests. */
   readonly wanted?: SettingValues | undefined
+  /** The settings that it requests for slices, as JSON text, by their names. */
+  readonly sliceSettings?: ReadonlyMap<string, string> | undefined
   /** Where clients reach the plugins of this node, by their names; more may come while it runs. */
   readonly urls?: ReadonlyMap<string, string> | undefined
 }
@@ -158,6 +160,8 @@ export interface NodeListener {
   differing(comparison: Comparison): void
   /** Settings in this node's config are not in effect, and why. */
   disagreed(values: SettingValues, why: string): void
+  /** The same for the settings of a plugin's slice. */
+  sliceDisagreed?(plugin: string, why: string): void
   /** The node has failed. Reported once; `stop` must still be called. */
   failed(error: Error): void
 }

@@ -332,6 +332,10 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     return this.#keepAlive(deadline, this.memberQueries.confirmSlice(name, version, deadline))
   }
 
+  configureSlices(deadline: CallDeadline): Promise<void> {
+    return this.#keepAlive(deadline, this.memberQueries.sliceAgreement.agree(deadline))
+  }
+
   confirmRetirement(deadline: CallDeadline): Promise<string[]> {
     return this.#keepAlive(deadline, this.memberQueries.confirmRetirement(deadline))
   }

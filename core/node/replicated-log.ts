@@ -71,9 +71,10 @@ export interface ReplicatedLog {
   memberStates(deadline: CallDeadline): Promise<MemberStatus[]>
   /**
    * Resolves when every member has confirmed that it has this slice, at this version or above: only then may
-   * it become part of the state, since a member without it could not continue.
+   * it become part of the state, since a member without it could not continue. A slice with settings becomes
+   * part of the state by this call.
    *
-   * @throws `SLICE_MISSING`, `NOT_READY` - a member lacks it, or could not be asked.
+   * @throws `SLICE_MISSING`, `NOT_READY` - a member lacks it, has other settings, or could not be asked.
    */
   confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void>
   /**
@@ -99,6 +100,12 @@ export interface ReplicatedLog {
 /** A `ReplicatedLog` with its life cycle and its health, for the code that opens and closes a node. */
 export interface ManagedLog extends ReplicatedLog {
   start(): void
+  /**
+   * Puts the settings that this node's config has for slices into effect, unless they are, and activates these slices.
+   *
+   * @throws like `confirmSlice`. `PLUGIN_FAILED` - the `configure` of a slice has failed.
+   */
+  configureSlices(deadline: CallDeadline): Promise<void>
   /** Before a clean stop: hands leadership to another node, if one can take over in time. Never rejects. */
   yieldLeadership(timeoutMs: number): Promise<void>
   /** Accepts no new commands. Resolves when no call is waiting any more, or after the timeout. */

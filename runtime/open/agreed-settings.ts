@@ -5,7 +5,10 @@
 import type { ResolvedConfig } from '../config/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { USERS, checkSettings, encodeSettings } from '../../core/machine/index.ts'
-import type { ReplicatedLog } from '../../core/node/replicated-log.ts'
+import type { ManagedLog, ReplicatedLog } from '../../core/node/replicated-log.ts'
+
+/** For the settings of slices: `configure` may read all keys. */
+const CONFIGURE_MS = 60_000
 
 /** The replicated settings, as the config has them. */
 export const wantedSettings = ({ limits, requests }: Pick<ResolvedConfig, 'limits' | 'requests'>) => ({
@@ -27,19 +30,21 @@ export function differing(
 }
 
 /**
- * Waits until the log that recovery found is applied, then proposes what differs.
+ * Waits until the log that recovery found is applied, then proposes what differs, also in the settings of slices.
  *
- * @throws `SETTING_REFUSED` - the values of the config are not possible.
+ * @throws `SETTING_REFUSED` - the values of the config are not possible. `PLUGIN_FAILED` - the `configure` of a
+ *   slice has failed.
  */
 export async function agreeOnSettings(
-  log: ReplicatedLog,
+  log: ManagedLog,
   config: Pick<ResolvedConfig, 'limits' | 'requests'>,
 ): Promise<void> {
   const deadline = { deadlineMs: Infinity }
   await log.readPoint('strong', 0, deadline)
   const values = differing(log, config)
-  if (Object.keys(values).length === 0) return
   const lack = checkSettings(values)
   if (lack !== undefined) throw new ConcordError('SETTING_REFUSED', lack.message, { cause: lack })
-  await log.propose((writer) => encodeSettings(writer, { space: USERS }, values), deadline)
+  if (Object.keys(values).length > 0)
+    await log.propose((writer) => encodeSettings(writer, { space: USERS }, values), deadline)
+  await log.configureSlices({ deadlineMs: log.nowMs() + CONFIGURE_MS })
 }

@@ -45,7 +45,8 @@ export interface Concord extends Store, AsyncDisposable {
   /** Synchronous reads of this node's applied state. */
   readonly local: LocalReads
   /**
-   * Resolves once a leader is known and this node has caught up.
+   * Resolves once a leader is known and this node has caught up. The replicated options of plugins are then in effect, if
+   * all members respond and have the same.
    *
    * @throws `NOT_READY` - not within `timeoutMs` (default 5000); try again. `STOPPED`, `AbortError`.
    */
@@ -165,6 +166,8 @@ export class OpenNode extends Kv implements Concord {
       const why = waitsFor === null ? '' : `: this node belongs to no cluster yet, and waits for ${waitsFor}`
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
     }
+    // The node works without them: the reason is logged, and the leader tries again.
+    await this.#replicatedLog.configureSlices(call).catch(() => undefined)
   }
 
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R> {

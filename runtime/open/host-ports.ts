@@ -10,6 +10,7 @@ import { LazyStore } from '../../core/host/lazy-store.ts'
 import { pluginIndexes } from '../../core/host/state/plugin-indexes.ts'
 import { PluginState } from '../../core/host/state/space.ts'
 import { StateOfCluster } from '../../core/host/state/whole-state.ts'
+import { activeSlice } from '../../core/machine/index.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import type { EndpointPort, NodeOfPlugins } from '../../core/plugin.ts'
 import type { Clock, Entropy } from '../../core/ports.ts'
@@ -102,6 +103,7 @@ export function hostPortsOf(
           running().forClients.authorizeCall(operation, ADMIN, hasTokens() ? { token } : {}),
       }),
     indexes: (plugin) => pluginIndexes(plugin, log),
+    sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,
     proposeSlice: (plugin, command, options) => stateOf(plugin).proposeSlice(command, options),
   }
 }

@@ -109,6 +109,8 @@ export function nodeListener({
     },
     disagreed: (values, why) =>
       log.warn({ configured: values }, `limits of this config are not in effect: ${why}`),
+    sliceDisagreed: (plugin, why) =>
+      log.warn({ plugin }, `replicated options of plugins.${plugin} are not in effect: ${why}`),
     installed: ({ meta: { index }, sizeBytes, durationMs }) => {
       node()?.stateReplaced()
       log.info({ index, durationMs: Math.round(durationMs) }, "caught up by a leader's snapshot")

@@ -210,6 +210,7 @@ class NodeBuilder {
       peers,
       changeLog,
       slices: host.slices,
+      sliceSettings: host.sliceSettings,
       urls: host.urls,
       events: nodeListener({
         id,

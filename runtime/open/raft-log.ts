@@ -26,7 +26,7 @@ const READY_BYTES = 64 * 1024
 /** Bytes that one write to the log encodes and checksums before other work runs. */
 const PERSIST_BYTES = 4 * 1024 * 1024
 
-export interface RaftLogParts extends Pick<NodeStart, 'slices' | 'urls'> {
+export interface RaftLogParts extends Pick<NodeStart, 'slices' | 'sliceSettings' | 'urls'> {
   readonly id: NodeId
   readonly config: ResolvedConfig
   readonly act: StartAct
@@ -81,7 +81,8 @@ export async function openRaftLog(parts: RaftLogParts): Promise<OpenedLog> {
   if (cut !== undefined)
     logger.warn({ ...cut }, 'removed an incomplete, unacknowledged write from the end of the log')
   const wanted = peers && wantedSettings(config)
-  const start = { machine, slices, recoveredIndex: last.index, sliceHistory, wanted, urls: parts.urls }
+  const { sliceSettings, urls } = parts
+  const start = { machine, slices, recoveredIndex: last.index, sliceHistory, wanted, sliceSettings, urls }
   return createNode(parts, raft, start, { consensus, promisedMs })
 }
 

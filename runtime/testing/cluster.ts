@@ -207,13 +207,19 @@ export class TestCluster implements AsyncDisposable {
   /**
    * Starts a new node, or one that is down, with its existing disk. `act` as for `open`.
    *
+   * @param changes fields that replace those of the cluster's `config` for this start, such as `plugins`.
+   *
    * @throws `INVALID_ARGUMENT` - the node is running, or the name is invalid.
    * @throws the errors of `open`, after which the process has ended. `STOPPED` - it was crashed during its start.
    */
-  async start(name: string, act: StartAct = {}): Promise<TestNode> {
+  async start(
+    name: string,
+    act: StartAct = {},
+    changes: TestClusterOptions['config'] = {},
+  ): Promise<TestNode> {
     if (this.#running.has(name)) throw new ConcordError('INVALID_ARGUMENT', `${name} runs already`)
     const computer = this.#computers.get(name) ?? this.#build(name)
-    const config = await this.#configOf(name, computer.address)
+    const config = await this.#configOf(name, computer.address, changes)
     const killed = Promise.withResolvers<never>()
     killed.promise.catch(() => {})
     this.#killers.set(name, killed.reject)
@@ -328,8 +334,12 @@ export class TestCluster implements AsyncDisposable {
     return computer
   }
 
-  async #configOf(name: string, address: string): Promise<ResolvedConfig> {
-    const { log = { level: 'silent' }, storage, ...rest } = this.#config
+  async #configOf(
+    name: string,
+    address: string,
+    changes: TestClusterOptions['config'],
+  ): Promise<ResolvedConfig> {
+    const { log = { level: 'silent' }, storage, ...rest } = { ...this.#config, ...changes }
     const names = new Set([...this.#founders, name])
     const members = Object.fromEntries([...names].map((each) => [each, addressOf(each)]))
     const files = { ...(storage === 'memory' ? {} : storage), dir: DIRECTORY }

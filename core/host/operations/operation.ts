@@ -81,8 +81,8 @@ export type Written<F> = Shape<F, Marked<F, 'optional'> | Marked<F, 'default'>>
 /** The input type for `run`: defaults are filled in. */
 export type Full<F> = Shape<F, Marked<F, 'optional'>>
 
-/** One call of an operation, as `run` gets it. */
-export interface OperationCall<Service = unknown> {
+/** One call of an operation, as `run` gets it. `Command` and `Result` are those of the plugin's slice. */
+export interface OperationCall<Service = unknown, Command = unknown, Result = unknown> {
   /** What the plugin's `setup` returned. */
   readonly service: Service
   /** The store with the rights of the caller: with the token, deadline, signal and consistency of this call. */
@@ -101,7 +101,7 @@ export interface OperationCall<Service = unknown> {
    * @throws `UNAUTHORIZED`, `FORBIDDEN` - the caller has lost its permissions; the command was not applied.
    *   `PLUGIN_INVALID` - the plugin has no slice. Also the errors of a write.
    */
-  propose<Result = unknown>(command: unknown, options?: ProposeOptions): Promise<Result>
+  propose<R extends Result = Result>(command: Command, options?: ProposeOptions): Promise<R>
   /**
    * Whether the caller may read this key, or all keys with this prefix, by this node's current state. For results and errors
    * that depend on keys which were not read through `store` or `scan`.
@@ -269,24 +269,58 @@ export type MethodOf<O> =
       : (input: Input & OperationOptions) => Result
     : never
 
+/** `operation` for one plugin, as a function in its `operations` gets it: `run` needs no annotations. */
+export interface DeclareOperation<Service, Command, Result> {
+  <const F extends Fields = {}, R = unknown>(
+    declared: OperationDeclaration<F, Full<F>> & {
+      readonly stream: true
+      readonly run: (
+        call: OperationCall<Service, Command, Result>,
+        input: Full<F>,
+      ) => AsyncIterable<R> | Promise<AsyncIterable<R>>
+    },
+  ): Operation<Written<F>, AsyncIterableIterator<R> & AsyncDisposable>
+  <const F extends Fields = {}, R = unknown>(
+    declared: OperationDeclaration<F, Full<F>> & {
+      readonly stream?: false | undefined
+      readonly run: (call: OperationCall<Service, Command, Result>, input: Full<F>) => R
+    },
+  ): Operation<Written<F>, Promise<Awaited<R>>>
+}
+
 /**
  * Declares an operation whose result is a stream: `run` is an async generator, or returns another async iterable. If it
  * returns a promise, it can refuse the call before the stream begins, and HTTP can still send an error status.
  */
-export function operation<const F extends Fields = {}, R = unknown, S = unknown>(
+export function operation<
+  const F extends Fields = {},
+  R = unknown,
+  S = unknown,
+  Command = unknown,
+  Result = unknown,
+>(
   declared: OperationDeclaration<F, Full<F>> & {
     readonly stream: true
-    readonly run: (call: OperationCall<S>, input: Full<F>) => AsyncIterable<R> | Promise<AsyncIterable<R>>
+    readonly run: (
+      call: OperationCall<S, Command, Result>,
+      input: Full<F>,
+    ) => AsyncIterable<R> | Promise<AsyncIterable<R>>
   },
 ): Operation<Written<F>, AsyncIterableIterator<R> & AsyncDisposable, S>
 /**
  * Declares an operation once for the store on nodes and in clients, for HTTP and for the command line. Call it without type
  * arguments.
  */
-export function operation<const F extends Fields = {}, R = unknown, S = unknown>(
+export function operation<
+  const F extends Fields = {},
+  R = unknown,
+  S = unknown,
+  Command = unknown,
+  Result = unknown,
+>(
   declared: OperationDeclaration<F, Full<F>> & {
     readonly stream?: false | undefined
-    readonly run: (call: OperationCall<S>, input: Full<F>) => R
+    readonly run: (call: OperationCall<S, Command, Result>, input: Full<F>) => R
   },
 ): Operation<Written<F>, Promise<Awaited<R>>, S>
 export function operation(declared: object): object {

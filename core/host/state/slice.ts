@@ -140,6 +140,11 @@ export interface ApplyMeta {
   readonly version: number
 }
 
+/** `ApplyMeta`, and in a slice that has `settings` those that are in effect, frozen. */
+export type SliceMeta<Settings> = unknown extends Settings
+  ? ApplyMeta
+  : ApplyMeta & { readonly settings: Settings }
+
 /**
  * A plugin's part of the replicated state: named, versioned commands over its own space.
  *
@@ -147,18 +152,38 @@ export interface ApplyMeta {
  * pure and synchronous: no clock, no randomness, no I/O, no state of its own. It refuses a command by
  * its result. If it throws, its writes are undone, and the call rejects with `PLUGIN_FAILED`; the failure is
  * logged, and counted in `Status.sliceFailures`.
+ *
+ * `Settings` is the result of `settings`, and `Options` its argument.
  */
-export interface Slice<Command, Result> {
+export interface Slice<Command, Result, Settings = unknown, Options = Settings> {
   /**
    * Whole number from 1, raised when the commands or the state change. The code must support its own
    * version and all earlier ones, because logs and snapshots may be older than the program.
    */
   readonly version: number
   /**
+   * Selects the options that the slice needs, as JSON data of at most 256 KiB; never a secret. They enter the log when all
+   * members have the same, and are then `meta.settings`, with sorted keys. That also activates the slice. Until then, the
+   * earlier settings stay in effect on every member.
+   *
+   * To add this function or to change the shape of its result, raise `version`. While `meta.version` is lower,
+   * `meta.settings` may be those of the earlier version, or undefined if it had none.
+   */
+  settings?(options: Options): Settings
+  /**
+   * Called when settings take effect: the first ones, changed ones, those of a new `version`, and after a restore has replaced
+   * the slice's keys. For state that is derived from them. Must be as pure as `apply`. If it throws, the earlier settings stay.
+   */
+  configure?(space: SliceSpace & { readonly indexes: SliceIndexes }, meta: SliceMeta<Settings>): void
+  /**
    * Returns the result of the call that proposed the command: a value that the store can hold, or undefined. A promise or any
    * other result is a failure, like an error that it throws. `space` can be used until it returns.
    */
-  apply(space: SliceSpace & { readonly indexes: SliceIndexes }, command: Command, meta: ApplyMeta): Result
+  apply(
+    space: SliceSpace & { readonly indexes: SliceIndexes },
+    command: Command,
+    meta: SliceMeta<Settings>,
+  ): Result
   /** Only changes of users' keys that start with this are passed to `change`; others cost nothing. Default: all. */
   readonly prefix?: string | undefined
   /**
@@ -170,11 +195,15 @@ export interface Slice<Command, Result> {
    * If it was added or changed in a later `version`, it must check `meta.version`: while that is lower, members with the older
    * code decide without it.
    */
-  change?(space: Omit<SliceSpace, 'scan'>, change: SliceChange, meta: ApplyMeta): string | undefined
+  change?(space: Omit<SliceSpace, 'scan'>, change: SliceChange, meta: SliceMeta<Settings>): string | undefined
   /**
    * For rules about the result of a whole batch or transaction. Called for each change of a command, except expiries, after
    * `change` has accepted all of them: `space` has what `change` wrote for the last one. Returns and fails like `change`,
    * which the slice must have.
    */
-  check?(space: Pick<SliceSpace, 'get' | 'users'>, change: SliceChange, meta: ApplyMeta): string | undefined
+  check?(
+    space: Pick<SliceSpace, 'get' | 'users'>,
+    change: SliceChange,
+    meta: SliceMeta<Settings>,
+  ): string | undefined
 }

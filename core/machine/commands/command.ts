@@ -29,6 +29,7 @@ export const KIND = {
   slice: 12,
   hashes: 13,
   restore: 14,
+  sliceConfigure: 15,
 } as const
 
 export const OP = { put: 1, delete: 2, touch: 3, increment: 4, get: 5 } as const
@@ -127,6 +128,13 @@ export type Command = { readonly header: CommandHeader } & (
   | { readonly kind: 'settings'; readonly values: Readonly<Record<string, Stored>> }
   | { readonly kind: 'space'; readonly name: string }
   | { readonly kind: 'sliceRegister'; readonly name: string; readonly version: number }
+  /** Like `sliceRegister`, with the slice's settings as JSON text. */
+  | {
+      readonly kind: 'sliceConfigure'
+      readonly name: string
+      readonly version: number
+      readonly settings: string
+    }
   | { readonly kind: 'sliceRetire'; readonly name: string }
   | { readonly kind: 'slice'; readonly version: number; readonly body: Stored; readonly bytes: number }
   | { readonly kind: 'hashes'; readonly table: HashTable }

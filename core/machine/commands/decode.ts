@@ -224,6 +224,14 @@ function readRare(reader: Reader, kind: number, header: CommandHeader): Command 
       return { header, kind: 'space', name: readName(reader) }
     case KIND.sliceRegister:
       return { header, kind: 'sliceRegister', name: readName(reader), version: reader.varint() }
+    case KIND.sliceConfigure:
+      return {
+        header,
+        kind: 'sliceConfigure',
+        name: readName(reader),
+        version: reader.varint(),
+        settings: reader.utf8(),
+      }
     case KIND.sliceRetire:
       return { header, kind: 'sliceRetire', name: readName(reader) }
     case KIND.slice: {
@@ -237,7 +245,7 @@ function readRare(reader: Reader, kind: number, header: CommandHeader): Command 
     case KIND.restore:
       return { header, kind: 'restore', body: readStored(reader) }
     default:
-      throw new UnknownCommand(`of kind ${kind}`, `kind ${kind}`, `kinds up to ${KIND.restore}`)
+      throw new UnknownCommand(`of kind ${kind}`, `kind ${kind}`, `kinds up to ${KIND.sliceConfigure}`)
   }
 }
 

@@ -171,6 +171,20 @@ export function encodeSliceRetire(writer: Writer, header: Header, name: string):
   writer.utf8(name)
 }
 
+/** Propose it only when every member has confirmed the settings: one that can do so knows this command. */
+export function encodeSliceConfigure(
+  writer: Writer,
+  header: Header,
+  name: string,
+  version: number,
+  settings: string,
+): void {
+  writeHeader(writer, KIND.sliceConfigure, 0, header)
+  writer.utf8(name)
+  writer.varint(version)
+  writer.utf8(settings)
+}
+
 /** A command for the slice that owns `header.space`. `version` is that of the slice that wrote it. */
 export function encodeSlice(
   writer: Writer,

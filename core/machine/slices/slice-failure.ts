@@ -22,8 +22,8 @@ export interface SliceCall {
   readonly position: number
   readonly plugin: string
   /** `expire`: a call of `change` for an expiry. */
-  readonly step: 'apply' | 'change' | 'expire'
-  /** The user's key; undefined for `apply`. */
+  readonly step: 'apply' | 'configure' | 'change' | 'expire'
+  /** The user's key; undefined for `apply` and `configure`. */
   readonly key: string | undefined
 }
 
@@ -112,7 +112,9 @@ export function checkRunning({ slice: plugin, isOver }: SliceRun): void {
 
 function errorOf({ plugin, step, key }: SliceCall, why: string, cause?: unknown): ConcordError {
   const what =
-    step === 'apply' ? step : `change of the ${step === 'expire' ? 'expired ' : ''}key ${JSON.stringify(key)}`
+    key === undefined
+      ? step
+      : `change of the ${step === 'expire' ? 'expired ' : ''}key ${JSON.stringify(key)}`
   return new ConcordError('PLUGIN_FAILED', `plugin "${plugin}": ${what} ${why}`, {
     details: { plugin, step },
     cause,

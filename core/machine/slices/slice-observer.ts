@@ -9,7 +9,7 @@ import type { Keyspace } from '../keyspace/keyspace.ts'
 import type { ActiveSlice, Machine } from '../machine.ts'
 import { type Refused, refusal } from '../commands/result.ts'
 import { type PredictedChange, type Observer, setRules } from '../rules.ts'
-import { type DerivedSpace, type SeenChange, type Slice, type SliceMeta, requireSlice } from './slice.ts'
+import { type DerivedSpace, type SeenChange, type Slice, metaOf, requireSlice } from './slice.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
 import { encode, usersKeys, valueIn } from './slice-space.ts'
 import type { Run } from '../write.ts'
@@ -80,24 +80,17 @@ class SliceObserver implements Observer {
   #show(run: Run, method: Method, change: SeenChange): string | Failed | undefined {
     const step = change.type === 'expire' ? 'expire' : 'change'
     return runSliceCode(run, this.plugin, step, change.key, (sliceRun) => {
-      const why: unknown = this.#slice[method]!(this.#derivedSpace(run, sliceRun), change, this.#meta(run))
+      const why: unknown = this.#slice[method]!(
+        this.#derivedSpace(run, sliceRun),
+        change,
+        metaOf(run, this.#active, this.#active.version),
+      )
       if (why === undefined || typeof why === 'string') return why
       if (isThenable(why)) why.then(undefined, () => {})
       throw new InvalidResult(
         `returned ${isThenable(why) ? 'a promise' : `a ${typeof why}`}; it must return the reason to refuse the command, as text, or undefined`,
       )
     })
-  }
-
-  #meta({ machine, entry, header }: Run): SliceMeta {
-    return {
-      index: entry.index,
-      revision: machine.revision,
-      clusterTime: machine.clusterTime,
-      wallTime: entry.wallTime,
-      actor: header.actor,
-      version: this.#active.version,
-    }
   }
 
   #derivedSpace({ machine }: Run, sliceRun: SliceRun): DerivedSpace {

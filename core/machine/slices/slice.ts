@@ -41,6 +41,8 @@ export interface SliceMeta {
   readonly actor: string | undefined
   /** Version of the slice that wrote the command: may be below the one that is in force. */
   readonly version: number
+  /** Absent if the slice has none. */
+  readonly settings?: unknown
 }
 
 export interface Slice {
@@ -48,6 +50,8 @@ export interface Slice {
   /** The highest version of state and commands that this code supports; it supports all earlier ones. */
   readonly version: number
   apply(space: SliceSpace & { readonly indexes: SliceIndexes }, command: never, meta: SliceMeta): unknown
+  /** Called when `meta.settings` take effect. */
+  configure?(space: SliceSpace & { readonly indexes: SliceIndexes }, meta: SliceMeta): unknown
   /** `change` only sees the changes of users' keys that start with this. Default: of all. */
   readonly prefix?: string | undefined
   /** Sees each change of a user's key before it is made. Returns why the whole command is refused, or undefined. */
@@ -101,21 +105,49 @@ export function runSlice(
   active: ActiveSlice,
   command: Command & { readonly kind: 'slice' },
 ): SliceDone | Refused {
-  const { machine, entry } = run
-  const slice = requireSlice(machine, active.name, Math.max(active.version, command.version))
-  const meta: SliceMeta = {
+  const slice = requireSlice(run.machine, active.name, Math.max(active.version, command.version))
+  const meta = metaOf(run, active, command.version)
+  const given = openStored(command.body) as never
+  return runOrUndo(run, space, active.name, 'apply', (own) => slice.apply(own, given, meta))
+}
+
+/** Calls the slice's `configure`, if it has one, with the settings of `active`. Returns the refusal if it fails. */
+export function runConfigure(run: Run, space: Keyspace, active: ActiveSlice): Refused | undefined {
+  const slice = requireSlice(run.machine, active.name, active.version)
+  if (slice.configure === undefined) return undefined
+  const meta = metaOf(run, active, active.version)
+  const done = runOrUndo(run, space, active.name, 'configure', (own) => slice.configure!(own, meta))
+  return 'refused' in done ? done : undefined
+}
+
+export function metaOf(
+  { machine, entry, header }: Run,
+  { settings }: ActiveSlice,
+  version: number,
+): SliceMeta {
+  const meta: { -readonly [Field in keyof SliceMeta]: SliceMeta[Field] } = {
     index: entry.index,
     revision: machine.revision,
     clusterTime: machine.clusterTime,
     wallTime: entry.wallTime,
-    actor: run.header.actor,
-    version: command.version,
+    actor: header.actor,
+    version,
   }
-  const given = openStored(command.body) as never
+  if (settings !== undefined) meta.settings = settings.value
+  return meta
+}
+
+function runOrUndo(
+  run: Run,
+  space: Keyspace,
+  name: string,
+  step: 'apply' | 'configure',
+  code: (own: SliceSpace & { readonly indexes: SliceIndexes }) => unknown,
+): SliceDone | Refused {
   const undo = new Undo(run)
-  const done = runSliceCode(run, active.name, 'apply', undefined, (sliceRun) => {
+  const done = runSliceCode(run, name, step, undefined, (sliceRun) => {
     const own = { ...sliceSpace(run, space, sliceRun, undo), indexes: sliceIndexes(run, sliceRun, undo) }
-    return { answer: checkAnswer(slice.apply(own, given, meta)), revision: machine.revision }
+    return { answer: checkAnswer(code(own)), revision: run.machine.revision }
   })
   if (!(done instanceof Failed)) return done
   undo.rollBack()

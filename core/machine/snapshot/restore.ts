@@ -23,6 +23,7 @@ import { type Refused, type RestoreDone, refusal } from '../commands/result.ts'
 import { type Observer, setRules } from '../rules.ts'
 import { Failed, RESTORE_POSITION, type SliceFailure, type SliceHistory } from '../slices/slice-failure.ts'
 import { observeChanges } from '../slices/slice-observer.ts'
+import { runConfigure } from '../slices/slice.ts'
 import { RECORDS } from './format.ts'
 import { FrameReader, type SavedRecord, readRecord } from './frames.ts'
 import { snapshotLoader } from './loader.ts'
@@ -118,6 +119,7 @@ function* restoreInto(run: Run, { header, body }: RestoreCommand): Generator<voi
     yield* restore.remove()
     yield* restore.add()
     yield* restore.resumeObservers()
+    restore.configureSlices()
   } catch (error) {
     if (error instanceof Stopped) return error.refused
     if (error instanceof MalformedError) return refusal('CORRUPTED', { problem: error.message })
@@ -204,6 +206,20 @@ class Restore {
       const isOfUsers = frame.u8() === RECORDS && frame.varint() === USERS
       if (isOfUsers) yield* this.#expireLeftOut(frame)
       yield
+    }
+  }
+
+  /** The settings of this cluster stay, but the restored keys of a slice may have been derived from others. */
+  configureSlices(): void {
+    const { machine } = this.#run
+    const { revision } = machine
+    for (const { space } of this.#spaces.values()) {
+      const active = machine.active.get(space.id)
+      if (active?.settings === undefined) continue
+      runConfigure(this.#run, space, active)
+      this.#stopIfFailed()
+      // All changes of a restore have one revision, which the machine takes at the end.
+      machine.revision = revision
     }
   }
 

@@ -16,7 +16,7 @@ import type { CallDeadline } from '../replicated-log.ts'
 import type { NodeState } from '../node-state.ts'
 
 /** Between two attempts. */
-const ROUND_MS = 2000
+export const ROUND_MS = 2000
 
 export class SettingsAgreement {
   readonly #node: NodeState

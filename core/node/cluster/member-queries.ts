@@ -9,6 +9,7 @@ import { retry } from '../../base/retry.ts'
 import { VERSION } from '../../base/version.ts'
 import { SettingsAgreement } from './agreement.ts'
 import { Divergence } from './divergence.ts'
+import { SliceAgreement } from './slice-agreement.ts'
 import type { NodeStart, NodeState } from '../node-state.ts'
 import { decodeState } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
@@ -23,6 +24,7 @@ const RETIREMENT_SHARE = 0.8
 export class MemberQueries {
   readonly divergence: Divergence
   readonly agreement: SettingsAgreement
+  readonly sliceAgreement: SliceAgreement
   readonly #node: NodeState
   readonly #urls: NodeStart['urls']
 
@@ -31,6 +33,7 @@ export class MemberQueries {
     this.#urls = start.urls
     this.divergence = new Divergence(node)
     this.agreement = new SettingsAgreement(node, start.wanted ?? {})
+    this.sliceAgreement = new SliceAgreement(node, start.sliceSettings ?? new Map())
   }
 
   /** The state that this node reports to other members on request. */
@@ -82,6 +85,7 @@ export class MemberQueries {
     await this.#node.readPoint('strong', 0, deadline)
     const call = { kind: 'slice', name, version } as const
     throwIfSliceMissing(name, version, await objections(this.#node, call, deadline))
+    await this.sliceAgreement.activate(name, version, deadline)
   }
 
   async confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {

@@ -31,6 +31,16 @@ export type PeerCall =
   | { readonly kind: 'settings'; readonly values: SettingValues }
   /** Whether the called node has this slice, at this version or above. Answer: why not, or nothing. */
   | { readonly kind: 'slice'; readonly name: string; readonly version: number }
+  /**
+   * Whether the config of the called node requests these settings for a slice. `isForCommand`: a command waits for them,
+   * which also brings a retired slice back. Answer: why not, or nothing.
+   */
+  | {
+      readonly kind: 'sliceSettings'
+      readonly name: string
+      readonly settings: string
+      readonly isForCommand: boolean
+    }
   /** Whether the called node can start without the slices that were retired up to `index`. Answer: why not, or nothing. */
   | { readonly kind: 'retired'; readonly index: Index }
   /**
@@ -53,6 +63,7 @@ const SLICE = 8
 const OPERATE_GUARDED = 9
 const CHANGES = 10
 const RETIRED = 11
+const SLICE_SETTINGS = 12
 
 const MAX_KEYS = 65_536
 /** Initial buffer size, enough for most requests and answers; a waiting call keeps its buffer. */
@@ -108,6 +119,12 @@ export function encodeCall(call: PeerCall): Uint8Array {
       writer.utf8(call.name)
       writer.varint(call.version)
       break
+    case 'sliceSettings':
+      writer.u8(SLICE_SETTINGS)
+      writer.utf8(call.name)
+      writer.utf8(call.settings)
+      writer.u8(Number(call.isForCommand))
+      break
     case 'retired':
       writer.u8(RETIRED)
       writer.varint(call.index)
@@ -160,6 +177,13 @@ function readCall(reader: Reader): PeerCall {
       return { kind: 'settings', values: settingValuesOf(decodeValue(reader.bytes(reader.remaining))) }
     case SLICE:
       return { kind: 'slice', name: reader.utf8(), version: reader.varint() }
+    case SLICE_SETTINGS:
+      return {
+        kind: 'sliceSettings',
+        name: reader.utf8(),
+        settings: reader.utf8(),
+        isForCommand: reader.u8() !== 0,
+      }
     case RETIRED:
       return { kind: 'retired', index: reader.varint() }
     case CHANGES:

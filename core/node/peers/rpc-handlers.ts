@@ -19,6 +19,7 @@ import type { Machine } from '../../machine/index.ts'
 import type { Reader } from '../read.ts'
 import type { ClusterChanges } from '../cluster/cluster-changes.ts'
 import type { SettingsAgreement } from '../cluster/agreement.ts'
+import type { SliceAgreement } from '../cluster/slice-agreement.ts'
 import type { MemberQueries } from '../cluster/member-queries.ts'
 import type { Divergence } from '../cluster/divergence.ts'
 
@@ -45,6 +46,7 @@ export interface ServingNode {
   readonly changeLog?: Pick<NodeChangeLog, 'blockWith'> | undefined
   readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionToSlice' | 'objectionToRetirement'> & {
     readonly agreement: Pick<SettingsAgreement, 'objection'>
+    readonly sliceAgreement: Pick<SliceAgreement, 'objection'>
     readonly divergence: Pick<Divergence, 'reported'>
   }
 }
@@ -65,6 +67,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
   if (call.kind === 'state') return encodeState(memberQueries.state)
   if (call.kind === 'settings') return encodeObjection(memberQueries.agreement.objection(call.values))
   if (call.kind === 'slice') return encodeObjection(memberQueries.objectionToSlice(call.name, call.version))
+  if (call.kind === 'sliceSettings') return encodeObjection(memberQueries.sliceAgreement.objection(call))
   if (call.kind === 'retired') return encodeObjection(memberQueries.objectionToRetirement(call.index))
   if (call.kind === 'changes') return changes(node, call)
   if (!node.leads)

@@ -59,6 +59,6 @@ export async function conformance<O, S>(
     findings,
   )
   checkRoutes(first?.routes ?? [], findings)
-  checkSliceRules(definition, [...commands, ...(first?.commands ?? [])], findings)
+  checkSliceRules(definition, [...commands, ...(first?.commands ?? [])], first?.options, findings)
   return findings.all
 }

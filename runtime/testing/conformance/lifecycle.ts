@@ -1,6 +1,7 @@
 /**
  * Runs a plugin on real in-memory nodes in this process, with the system's clock: opens, uses and closes it, then does so on
- * two nodes at a time, one of which continues after the other has closed.
+ * two nodes at a time, one of which continues after the other has closed. Last, opens it on the first node of a simulated
+ * cluster.
  */
 import { openResolved } from '../../open/open.ts'
 import { type Config, resolveConfig } from '../../config/index.ts'
@@ -9,6 +10,7 @@ import type { AnyDefinition } from '../../../core/host/definition.ts'
 import type { Concord } from '../../open/embedded-node.ts'
 import type { BuiltinPlugins } from '../../../core/plugin.ts'
 import { type MetricValue, metricValueIn } from '../metric-value.ts'
+import { TestCluster } from '../cluster.ts'
 import type { ConformanceRule, Findings } from './findings.ts'
 import { Inventory } from './left-behind.ts'
 import { type Observed, observe } from './observed.ts'
@@ -49,7 +51,25 @@ export async function runLifecycle(life: LifecycleTest, findings: Findings): Pro
   const inventory = new Inventory()
   if (await testOneNode(life, open, findings)) await testTwoNodes(life, open, findings)
   for (const left of await inventory.left()) findings.add('left-behind', `after the close there is ${left}`)
+  if (findings.all.length === 0) await testFirstMember(life, findings)
   return nodes[0]
+}
+
+/** The first node of a cluster has no leader until the others have started. */
+async function testFirstMember(life: LifecycleTest, findings: Findings): Promise<void> {
+  const { definition } = life
+  const config = configWith(life, definition)
+  const cluster = new TestCluster(1, ['n1', 'n2', 'n3'], config, builtinsWith(life, definition))
+  try {
+    await cluster.start('n1')
+    await cluster.stop('n1')
+  } catch (error) {
+    // A simulated node may be unsuitable for other reasons; those of `setup` have been tested on real ones.
+    if (ConcordError.is(error) && error.details?.['step'] === 'ready')
+      findings.add('lifecycle', `on the first node of a cluster: ${error.message}`)
+  } finally {
+    await cluster.close()
+  }
 }
 
 async function testOneNode(

@@ -12,6 +12,8 @@ type Handler = () => void | Promise<void>
 
 /** The record of one node. */
 export interface Observed {
+  /** The plugin's options, as `setup` got them. */
+  readonly options: object
   readonly routes: Route[]
   readonly metrics: readonly DeclaredMetric[]
   /** Commands that were proposed to the slice. */
@@ -33,6 +35,7 @@ export function observe(definition: AnyDefinition, findings: Findings) {
     }),
     setup: (ctx, options) => {
       const observed: Observed = {
+        options,
         routes: [],
         metrics: ctx.metrics.subscribe(),
         commands: [],
@@ -100,6 +103,9 @@ function contextOf(ctx: Context<unknown, unknown>, observed: Observed, findings:
     ...ctx,
     clock: clockOver(ctx.clock, observed.timers),
     slice: Object.freeze({
+      get settings() {
+        return ctx.slice.settings
+      },
       indexes: ctx.slice.indexes,
       propose: (...[command, options]: Parameters<typeof ctx.slice.propose>) => {
         observed.commands.push(command)

@@ -7,11 +7,13 @@ import { Writer } from '../../../core/codec/bytes.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { slicesOf } from '../../../core/host/host.ts'
+import { wantedSettingsOf } from '../../../core/host/state/wanted-settings.ts'
 import {
   DEFAULT_SETTINGS,
   type Machine,
-  type Slice,
+  type Slice as SliceCode,
   USERS,
+  activeSlice,
   appendCommand,
   apply,
   createMachine,
@@ -19,7 +21,9 @@ import {
   encodeIncrement,
   encodePut,
   encodeSlice,
+  encodeSliceConfigure,
   encodeSliceRegister,
+  encodeSliceRetire,
   encodeTouch,
   pluginSpace,
   snapshotLoader,
@@ -38,13 +42,25 @@ const SNAPSHOT_BYTES = 64 * 1024
 /** A message that quotes its input differs for each one. */
 const MAX_REPORTED = 10
 
+/** Takes the place of a command: the settings take effect again, while the store has keys. */
+const CONFIGURE = Symbol('configure')
+
+interface Slice extends SliceCode {
+  /** As JSON text; undefined if it has none. */
+  readonly settings: string | undefined
+}
+
+/** @param options as `setup` got them; undefined if no node could be opened. */
 export function checkSliceRules(
   definition: AnyDefinition,
-  commands: readonly unknown[],
+  given: readonly unknown[],
+  options: object | undefined,
   findings: Findings,
 ): void {
-  const [slice] = slicesOf([definition])
-  if (slice === undefined) return
+  const [code] = slicesOf([definition])
+  if (code === undefined || (options === undefined && definition.slice?.settings !== undefined)) return
+  const slice = { ...code, settings: options && wantedSettingsOf(definition, options) }
+  const commands = slice.settings === undefined ? given : [...given, CONFIGURE]
   if (commands.length === 0) {
     const advice = 'give some as `commands`, or let `exercise` propose some'
     findings.add('slice-deterministic', `found no command that tests the slice: ${advice}`)
@@ -64,8 +80,8 @@ export function checkSliceRules(
     findings.add('slice-total', messageOf(error))
     return
   }
-  checkUnexpectedCommands(slice, commands, findings)
-  checkExtremeWrites(slice, commands, findings)
+  checkUnexpectedCommands(slice, given, findings)
+  checkExtremeWrites(slice, given, findings)
 }
 
 /** The result of one command. */
@@ -76,14 +92,29 @@ interface Outcome {
 
 function begin(slice: Slice): Machine {
   const machine = createMachine([slice])
-  commit(machine, (writer) => encodeSliceRegister(writer, { space: USERS }, slice.name, slice.version))
+  const { name, version, settings } = slice
+  commit(machine, (writer) =>
+    settings === undefined
+      ? encodeSliceRegister(writer, HEADER, name, version)
+      : encodeSliceConfigure(writer, HEADER, name, version, settings),
+  )
   return machine
+}
+
+function configureAgain(machine: Machine): Outcome {
+  const [slice] = machine.slices.values()
+  const { name, version, settings } = activeSlice(machine, slice!.name)!
+  commit(machine, (writer) => encodeSliceRetire(writer, HEADER, name))
+  for (const [at, value] of USERS_VALUES.entries())
+    write(machine, putOf(`${slice!.prefix ?? ''}old/${at}`, value))
+  commit(machine, (writer) => encodeSliceConfigure(writer, HEADER, name, version, settings!.text))
+  return { answer: undefined, hash: stateHash(machine) }
 }
 
 const run = (machine: Machine, commands: readonly unknown[], date: number): Outcome[] =>
   commands.map((command) =>
     atDate(date, () => {
-      const { answer } = send(machine, command)
+      const { answer } = command === CONFIGURE ? configureAgain(machine) : send(machine, command)
       const seen = writeAsUser(machine)
       return { answer: seen === undefined ? answer : [answer, seen], hash: stateHash(machine) }
     }),

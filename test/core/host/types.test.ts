@@ -1,4 +1,4 @@
-// The types of configs and plugins accept correct code, and reject mistakes. The two files in
+// The types of configs and plugins accept correct code, and reject mistakes. The files in
 // fixtures/plugin-types/ are a project with the package of a third party. Each mistake is marked with
 // `@ts-expect-error`, so the compiler reports a mark without an error.
 
@@ -18,9 +18,9 @@ describe('the types of plugins and configs', () => {
   before(() => {
     at = project()
     at.install('concord-plugin-acme', acmePackage)
-    for (const name of ['good.ts', 'bad.ts']) at.write(name, source(name))
+    for (const name of ['good.ts', 'inferred.ts', 'bad.ts']) at.write(name, source(name))
     at.write('unmarked.ts', source('bad.ts').replaceAll('@ts-expect-error', ''))
-    said = at.typecheck(['good.ts', 'bad.ts', 'unmarked.ts'])
+    said = at.typecheck(['good.ts', 'inferred.ts', 'bad.ts', 'unmarked.ts'])
   })
   after(() => at[Symbol.dispose]())
 

@@ -55,6 +55,9 @@ export const c = {
   sliceRegister: (name: string, version: number): Encode => {
     return (w) => machineApi.encodeSliceRegister(w, head(), name, version)
   },
+  sliceConfigure: (name: string, version: number, settings: unknown): Encode => {
+    return (w) => machineApi.encodeSliceConfigure(w, head(), name, version, JSON.stringify(settings))
+  },
   sliceRetire:
     (name: string): Encode =>
     (w) =>

@@ -61,6 +61,23 @@ suite('a restore', () => {
     assert.deepEqual(restored(4), { put: 3, delete: 1 })
   })
 
+  test('keeps the settings of a slice, and configures its restored keys with them', () => {
+    const rule: Slice = {
+      name: 'rule',
+      version: 1,
+      apply: () => {},
+      configure: (space, { settings }) => space.put('seen', [space.get('seen') ?? null, settings]),
+    }
+    const [old, log] = [new Log([rule]), new Log([rule])]
+    old.commit(c.sliceConfigure('rule', 1, 'old'), c.put('a', 1))
+    log.commit(c.sliceConfigure('rule', 1, 'new'))
+    const { space, plan } = stage(log, snapshotBytes(old.machine), { spaces: { rule: 16 } })
+    const revision = log.machine.revision + 1
+    assert.deepEqual(log.one(c.restore(space, plan)), { removed: 0, restored: 1, expired: 0, revision })
+    const [seen] = scan(pluginSpace(log.machine, 'rule')!)
+    assert.deepEqual([openStored(seen!.value), seen!.revision], [[[null, 'old'], 'new'], revision])
+  })
+
   test('replaces all keys at one revision, which is the next one', () => {
     const old = new Log()
     for (let i = 0; i < 1000; i++) old.commit(c.put(`k${i}`, { i, text: 'x'.repeat(i % 90) }))

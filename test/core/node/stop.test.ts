@@ -48,6 +48,7 @@ async function nodeThat(close: NodeStorage['close']) {
     state: notUsed,
     indexes: notUsed,
     lockDirectory: notUsed,
+    sliceSettings: () => undefined,
     proposeSlice: notUsed,
   }
   const host = new PluginHost({ plugins: [], ports, log: nodeLog.log, telemetry })

@@ -1,0 +1,23 @@
+/**
+ * The settings of a slice: the part of its plugin's options that `apply` may read. They are replicated as JSON text with
+ * sorted keys, so that members compare them as strings, and give the same object to the slice.
+ */
+import { MalformedError } from '../../codec/bytes.ts'
+
+export interface SliceSettings {
+  readonly text: string
+  /** Deeply frozen: all calls of the slice share it. */
+  readonly value: unknown
+}
+
+/** Maximum size of the text, in bytes of UTF-8. */
+export const MAX_SETTINGS_BYTES = 256 * 1024
+
+/** Throws `MalformedError`. */
+export function parseSettings(text: string): SliceSettings {
+  try {
+    return { text, value: JSON.parse(text, (_, value: unknown) => Object.freeze(value)) }
+  } catch {
+    throw new MalformedError('expected the settings of a slice as JSON', 0)
+  }
+}

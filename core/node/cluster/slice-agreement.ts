@@ -1,0 +1,142 @@
+/**
+ * Puts the settings of slices into effect, by the rule of agreement.ts: when every member has confirmed that its config
+ * requests the same. The command that carries them also activates the slice, which therefore never runs without them.
+ */
+import { ConcordError } from '../../errors.ts'
+import { USERS, activeSlice, encodeSliceConfigure } from '../../machine/index.ts'
+import type { NodeState } from '../node-state.ts'
+import type { PeerCall } from '../peers/peer-calls.ts'
+import type { CallDeadline } from '../replicated-log.ts'
+import { ROUND_MS } from './agreement.ts'
+import { objections, throwIfSliceMissing } from './support-check.ts'
+
+type Question = PeerCall & { readonly kind: 'sliceSettings' }
+
+const OTHER_OPTIONS = 'its config has other options for the plugin'
+const NOT_YET = 'the cluster uses other values until every member has the same'
+
+export class SliceAgreement {
+  readonly #node: NodeState
+  readonly #wanted: ReadonlyMap<string, string>
+  /** Slices that were active in this run. If one is not any more, it was retired, and only a command brings it back. */
+  readonly #wereActive = new Set<string>()
+  /** Slices whose `configure` has failed: another attempt would only repeat the failure on every member. */
+  readonly #failed = new Set<string>()
+  /** The last reason that was reported, by slice. */
+  readonly #reported = new Map<string, string>()
+  #askedAtMs = -Infinity
+  #asking = false
+
+  /** @param wanted the settings that this node's config requests, as text, by slice. */
+  constructor(node: NodeState, wanted: ReadonlyMap<string, string>) {
+    this.#node = node
+    this.#wanted = wanted
+  }
+
+  /** Called at every tick. The leader asks the members about settings that are not in effect; a follower only reports them. */
+  maybeAgree(): void {
+    if (this.#wanted.size === 0) return
+    const pending = this.#pending()
+    const node = this.#node
+    if (pending.length === 0 || this.#asking || node.nowMs() - this.#askedAtMs < ROUND_MS) return
+    if (!node.leads) return this.#reportAsFollower(pending)
+    this.#asking = true
+    this.#askedAtMs = node.nowMs()
+    void this.agree({ deadlineMs: node.nowMs() + ROUND_MS })
+      // Reported by `agree`, or the leadership has changed.
+      .catch(() => undefined)
+      .finally(() => (this.#asking = false))
+  }
+
+  /** Tries once for each slice whose settings are not in effect. Rejects with the first error, after it has tried all. */
+  async agree(deadline: CallDeadline): Promise<void> {
+    if (this.#pending().length === 0) return
+    // The state may be that of a replay, in which the settings only seem to differ.
+    await this.#node.readPoint('strong', 0, deadline)
+    const attempts = this.#pending().map((name) =>
+      this.#configure(name, false, deadline).catch((error: Error) => {
+        this.#report(name, error.message)
+        throw error
+      }),
+    )
+    await Promise.allSettled(attempts)
+    await Promise.all(attempts)
+  }
+
+  /**
+   * Activates a slice that has settings, for a command that needs this version. Does nothing for other slices.
+   *
+   * @throws `SLICE_MISSING`, `NOT_READY` - a member has other options, or could not be asked. `PLUGIN_FAILED`.
+   */
+  async activate(name: string, version: number, deadline: CallDeadline): Promise<void> {
+    if (this.#wanted.has(name) && (activeSlice(this.#node.machine, name)?.version ?? 0) < version)
+      await this.#configure(name, true, deadline)
+  }
+
+  /** Why this node does not agree to these settings; empty if it does. */
+  objection({ name, settings, isForCommand }: Question): string {
+    if (this.#wanted.get(name) !== settings) return OTHER_OPTIONS
+    return !isForCommand && this.#isRetired(name)
+      ? 'the slice was retired; restart that member to bring it back'
+      : ''
+  }
+
+  async #configure(name: string, isForCommand: boolean, deadline: CallDeadline): Promise<void> {
+    const node = this.#node
+    const { version } = node.machine.slices.get(name)!
+    const settings = this.#wanted.get(name)!
+    // First the question that every version of Concord understands, so that the error names a missing plugin.
+    throwIfSliceMissing(name, version, await objections(node, { kind: 'slice', name, version }, deadline))
+    const found = await objections(node, { kind: 'sliceSettings', name, settings, isForCommand }, deadline)
+    const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
+    if (objection !== undefined) {
+      const { member, reason, isAnswer } = objection
+      const text = `plugin "${name}": every member has to confirm its replicated options; ${member}: ${reason}`
+      throw new ConcordError(isAnswer ? 'SLICE_MISSING' : 'NOT_READY', text, {
+        details: { plugin: name, version, member },
+      })
+    }
+    try {
+      await node.proposeInternal(
+        (writer) => encodeSliceConfigure(writer, { space: USERS }, name, version, settings),
+        deadline.deadlineMs - node.nowMs(),
+      )
+    } catch (error) {
+      if (ConcordError.is(error) && error.code === 'PLUGIN_FAILED') this.#failed.add(name)
+      throw error
+    }
+    this.#wereActive.add(name)
+    this.#reported.delete(name)
+  }
+
+  /** The slices for which this node's config requests other settings, or a newer version, than the state has. */
+  #pending(): string[] {
+    const { machine } = this.#node
+    const pending: string[] = []
+    for (const [name, settings] of this.#wanted) {
+      const active = activeSlice(machine, name)
+      if (active !== undefined) this.#wereActive.add(name)
+      const isInEffect =
+        active?.settings?.text === settings && active.version >= machine.slices.get(name)!.version
+      if (!isInEffect && !this.#isRetired(name) && !this.#failed.has(name)) pending.push(name)
+    }
+    return pending
+  }
+
+  #isRetired(name: string): boolean {
+    return this.#wereActive.has(name) && activeSlice(this.#node.machine, name) === undefined
+  }
+
+  #reportAsFollower(pending: readonly string[]): void {
+    const node = this.#node
+    const differing = pending.filter((name) => this.#wereActive.has(name) && !this.#reported.has(name))
+    if (differing.length === 0) return
+    this.#askedAtMs = node.nowMs()
+    if (node.status().ready) for (const name of differing) this.#report(name, NOT_YET)
+  }
+
+  #report(name: string, why: string): void {
+    if (why !== this.#reported.get(name)) this.#node.events.sliceDisagreed?.(name, why)
+    this.#reported.set(name, why)
+  }
+}
