@@ -38,6 +38,7 @@ export interface SeenBatch {
   readonly changes: readonly SeenChange[]
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
   readonly leaderlessMs?: number | undefined
+  readonly disconnectedMs?: number | undefined
 }
 
 /** A batch of a watch, in the process or from JSON. */
@@ -50,15 +51,17 @@ interface ReportedBatch {
   })[]
   readonly snapshot?: 'begin' | 'part' | 'end' | undefined
   readonly leaderlessMs?: number | undefined
+  readonly disconnectedMs?: number | undefined
 }
 
 export function seenOf(batch: ReportedBatch, textOf: (value: unknown) => string): SeenBatch {
-  const { revision, snapshot, leaderlessMs, changes } = batch
+  const { revision, snapshot, leaderlessMs, disconnectedMs, changes } = batch
   const text = (value: unknown): string | undefined => (value === undefined ? undefined : textOf(value))
   return {
     revision,
     snapshot,
     leaderlessMs,
+    disconnectedMs,
     changes: changes.map(
       ({ type, key, value, previous, createRevision, version, requestId, selections }) => ({
         ...{ type, key, createRevision, version, requestId, selections },

@@ -104,9 +104,9 @@ export class WatchChecker {
       this.#fail('a watch goes on where it was', `at ${revision}, not ${after}`)
   }
 
-  #follow({ revision, changes, leaderlessMs }: SeenBatch): void {
+  #follow({ revision, changes, leaderlessMs, disconnectedMs }: SeenBatch): void {
     const position = this.application.position!
-    const isHeartbeat = changes.length === 0 && leaderlessMs !== undefined
+    const isHeartbeat = changes.length === 0 && (leaderlessMs ?? disconnectedMs) !== undefined
     if (isHeartbeat ? revision < position : revision <= position)
       this.#fail('each change once, in order', `${revision} after ${position}`)
     if (

@@ -1,4 +1,4 @@
-/** `glob` and `regex` select the same keys in every call. */
+/** `glob` and `regex` select the same keys in every call, and `key` and `keys` in every watch. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { changesOf, listOf } from './reads.ts'
@@ -48,6 +48,24 @@ export function selectionTests(subject: Subject): void {
       }
       assert.deepEqual(found, expected, JSON.stringify(selection))
     }
+  })
+
+  test('a watch of listed keys has their revisions and TTLs, in history and in a snapshot', async () => {
+    const { db, direct } = subject
+    const [first] = await direct.putMany(KEYS.map((key) => ({ key, value: 1, ttl: 600 })))
+    const { revision } = first!
+    const keys = ['sel/a', 'sel/😀']
+    const history = await changesOf(db, { keys, after: revision - 1 }, 2)
+    const snapshot = await changesOf(db, { keys: ['sel/a'], snapshot: true }, 1)
+    await direct.deleteMany(KEYS)
+    assert.deepEqual(
+      history.map((change) => [change.key, change.revision, change.ttl]),
+      keys.map((key) => [key, revision, 600]),
+    )
+    assert.deepEqual(
+      snapshot.map((change) => [change.key, change.revision, change.ttl! > 0 && change.ttl! <= 600.001]),
+      [['sel/a', revision, true]],
+    )
   })
 
   test('a text that selects keys has at most 2048 characters', async () => {
