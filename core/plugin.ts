@@ -144,6 +144,7 @@ export type { CallerTrace, FollowedCall, FollowedRequest, RequestStart, Tracer }
 // Helpers: checks of input, and hints for messages
 export { didYouMeanOption, inShell, numberHint } from './base/hints.ts'
 export { missingPackage } from './base/optional-package.ts'
+export type { NeededPackage } from './host/needed-package.ts'
 export { checkFields, describe, invalidArgument } from './base/arguments.ts'
 export type { CheckFieldsOptions, InvalidArgumentOptions } from './base/arguments.ts'
 

@@ -3,6 +3,7 @@
  * `setup` gets is in context-types.ts. `core/plugin.ts` exports all of it to plugins.
  */
 import type { Context } from './context-types.ts'
+import type { NeededPackage } from './needed-package.ts'
 import type { DeclareOperation, MethodOf, Operation } from './operations/operation.ts'
 import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
 import type { PluginCommand } from './operations/plugin-command.ts'
@@ -123,6 +124,11 @@ export interface PluginDefinition<
   readonly apiVersion: 1
   /** Schema of the plugin's options in the config. Default: it has no options. */
   readonly options?: OptionsSchema<Written, Full> | undefined
+  /**
+   * The packages that the application has to install for these options. `open`, `concord start`, `doctor` and `config validate`
+   * name the missing ones of all plugins in one install command. Import them in `setup`, not at the top of the module.
+   */
+  packages?(options: NoInfer<Full>): readonly NeededPackage[]
   /** Plugins that must be on, and are set up before this one. */
   readonly requires?: readonly string[] | undefined
   /** Plugins that are set up before this one if they are on. */

@@ -4,6 +4,7 @@
  */
 import type { Context } from './context-types.ts'
 import type { JsonSchema, Plugin } from './contract.ts'
+import type { NeededPackage } from './needed-package.ts'
 import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
 import type { CommandOption, PluginCommand } from './operations/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
@@ -18,6 +19,7 @@ export interface AnyDefinition {
   readonly version: string
   readonly apiVersion: 1
   readonly options?: { readonly json: JsonSchema } | undefined
+  readonly packages?: ((options: object) => readonly NeededPackage[]) | undefined
   readonly requires?: readonly string[] | undefined
   readonly after?: readonly string[] | undefined
   readonly slice?: Slice<unknown, unknown> | undefined
@@ -33,6 +35,7 @@ const FIELDS = [
   'version',
   'apiVersion',
   'options',
+  'packages',
   'requires',
   'after',
   'callOptions',
@@ -73,7 +76,7 @@ const SEMVER =
 /** The definition, checked, copied and frozen. Throws `PLUGIN_INVALID` naming the field. */
 export function checkDefinition<N extends string, O, S, Ops>(definition: object): Plugin<N, O, S, Ops> {
   if (!isPlainObject(definition)) throw invalid('?', 'the definition', definition, 'a plain object')
-  const { name, version, apiVersion, setup, checks } = definition
+  const { name, version, apiVersion, setup, checks, packages } = definition
   if (typeof name !== 'string' || !NAME.test(name) || name.length > NAME_LENGTH) {
     const expected = `lower case letters, digits and single dashes, a letter first, at most ${NAME_LENGTH}`
     throw invalid(typeof name === 'string' ? name : '?', 'name', name, expected)
@@ -87,6 +90,8 @@ export function checkDefinition<N extends string, O, S, Ops>(definition: object)
   if (typeof setup !== 'function') throw invalid(name, 'setup', setup, 'a function')
   if (checks !== undefined && typeof checks !== 'function')
     throw invalid(name, 'checks', checks, 'a function')
+  if (packages !== undefined && typeof packages !== 'function')
+    throw invalid(name, 'packages', packages, 'a function of the options')
   checkOptions(name, definition['options'])
   checkNames(name, 'requires', definition['requires'])
   checkNames(name, 'after', definition['after'])

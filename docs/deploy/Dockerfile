@@ -2,11 +2,11 @@
 # Debian, not Alpine: there, names with search domains, as Kubernetes has them, do not always resolve.
 FROM node:24-bookworm-slim AS packages
 WORKDIR /opt/concord
-# For backups in S3, add @aws-sdk/client-s3 and @aws-sdk/lib-storage to the packages.
+# For backups in S3, add @aws-sdk/client-s3 and @aws-sdk/lib-storage to the packages. A node names all that it lacks.
 # A package of your own, made by `npm pack` and copied beside this file, is installed instead of the released one.
 COPY concord.config.yaml concord-kv-*.tgz /tmp/
 RUN npm install --ignore-scripts --no-audit --no-fund --omit=dev \
-    "$(ls /tmp/concord-kv-*.tgz 2>/dev/null || echo concord-kv@0.1)" fastify@5 swagger-ui-dist@5
+    "$(ls /tmp/concord-kv-*.tgz 2>/dev/null || echo concord-kv@0.1)" fastify@5 swagger-ui-dist@5 re2js@2
 
 FROM node:24-bookworm-slim
 ENV NODE_ENV=production \

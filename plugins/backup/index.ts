@@ -23,6 +23,10 @@ export const backup = definePlugin({
   version: '1.0.0',
   apiVersion: 1,
   options,
+  packages: ({ s3 }) =>
+    s3 === undefined
+      ? []
+      : ['@aws-sdk/client-s3', '@aws-sdk/lib-storage'].map((name) => ({ name, for: 'plugins.backup.s3' })),
   after: ['audit-log', 'auth'],
   operations,
   commands,

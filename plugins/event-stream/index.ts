@@ -30,6 +30,7 @@ export const eventStream = definePlugin({
   version: '1.0.0',
   apiVersion: 1,
   options,
+  packages: () => [{ name: 're2js', version: '^2', for: '`regex` as text in a watch', optional: true }],
   after: ['auth'],
   operations: { watch },
   setup(ctx: Context, { retainBytes, retainMs, watchesPerCaller }: EventStreamConfig): EventStream {

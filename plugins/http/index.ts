@@ -6,7 +6,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { definePlugin } from '../../core/plugin.ts'
 import { options } from './options.ts'
-import { loadPeers } from './optional-packages.ts'
+import { loadPeers, packages } from './optional-packages.ts'
 import { Server } from './server/server.ts'
 
 /** The service behind `db.plugin('http')`. */
@@ -35,6 +35,7 @@ export const http = definePlugin({
   version: '1.0.0',
   apiVersion: 1,
   options,
+  packages,
   after: ['auth'],
   async setup(ctx, config): Promise<HttpService> {
     return new Server(ctx, config, await loadPeers(config)).service

@@ -10,7 +10,7 @@
 import type cors from '@fastify/cors'
 import type rateLimit from '@fastify/rate-limit'
 import type { fastify } from 'fastify'
-import { ConcordError, missingPackage } from '../../core/plugin.ts'
+import { ConcordError, missingPackage, type NeededPackage } from '../../core/plugin.ts'
 import type { HttpConfig } from './options.ts'
 
 export interface Peers {
@@ -24,6 +24,18 @@ export interface Peers {
  * version.
  */
 const FASTIFY = { major: 5, minor: 5 } as const
+
+const FASTIFY_RANGE = `^${FASTIFY.major}.${FASTIFY.minor}.0`
+
+/** The plugins of fastify support its version 5 from their version 10 on. */
+export const packages = ({ corsOrigins, rateLimit, docs }: HttpConfig): NeededPackage[] => [
+  { name: 'fastify', version: FASTIFY_RANGE },
+  ...(corsOrigins.length > 0
+    ? [{ name: '@fastify/cors', version: '>=10', for: 'plugins.http.corsOrigins' }]
+    : []),
+  ...(rateLimit > 0 ? [{ name: '@fastify/rate-limit', version: '>=10', for: 'plugins.http.rateLimit' }] : []),
+  ...(docs ? [{ name: 'swagger-ui-dist', version: '^5', for: 'the page /api/docs', optional: true }] : []),
+]
 
 /** @throws `PLUGIN_FAILED` - a package is not installed, or its version is incompatible. */
 export async function loadPeers(config: HttpConfig): Promise<Peers> {
@@ -71,9 +83,8 @@ async function loadRateLimit(): Promise<typeof rateLimit> {
 export function checkFastify(user: string, version: string): void {
   const [major, minor = 0] = version.split('.').map(Number)
   if (major === FASTIFY.major && minor >= FASTIFY.minor) return
-  const wanted = `^${FASTIFY.major}.${FASTIFY.minor}.0`
   throw incompatible(
-    `${user} needs fastify ${wanted}, and ${version} is installed`,
+    `${user} needs fastify ${FASTIFY_RANGE}, and ${version} is installed`,
     `fastify@${FASTIFY.major}`,
   )
 }

@@ -10,7 +10,7 @@ import { LogSpans } from './log-spans.ts'
 import { meterProviderFor } from './meter-provider.ts'
 import { recordMetrics, timed } from './metrics.ts'
 import { options } from './options.ts'
-import { loadApi } from './packages.ts'
+import { loadApi, packages } from './packages.ts'
 import { withinTrace } from './propagation.ts'
 import { oneAtATime, providerFor, spanSource } from './provider.ts'
 import { RequestSpans } from './requests.ts'
@@ -30,6 +30,7 @@ export const otel = definePlugin({
   version: VERSION,
   apiVersion: 1,
   options,
+  packages,
   async setup(ctx, config): Promise<OtelService> {
     const api = await loadApi()
     const variables = new Variables(ctx.log)

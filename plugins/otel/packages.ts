@@ -10,8 +10,8 @@ import type * as OfAsyncHooks from '@opentelemetry/context-async-hooks'
 import type * as OfResources from '@opentelemetry/resources'
 import type * as OfMetrics from '@opentelemetry/sdk-metrics'
 import type * as OfTraces from '@opentelemetry/sdk-trace'
-import { missingPackage } from '../../core/plugin.ts'
-import type { Exporter } from './options.ts'
+import { missingPackage, type NeededPackage } from '../../core/plugin.ts'
+import type { Exporter, OtelConfig } from './options.ts'
 
 export type Api = typeof OfApi
 
@@ -38,6 +38,22 @@ const SDK = [
   '@opentelemetry/resources',
 ] as const
 const METRICS = ['@opentelemetry/sdk-metrics', '@opentelemetry/resources'] as const
+
+/** What the config needs; the variables of OpenTelemetry never stop a node from starting. */
+export function packages({ exporter = 'none', metrics, headers }: OtelConfig): NeededPackage[] {
+  const api = { name: '@opentelemetry/api', version: metrics === true ? '^1.3' : '^1' }
+  if (exporter === 'none') return [api]
+  const [ofSpans, ofMetrics] = EXPORTERS[exporter]
+  const hasMetrics = metrics === true && exporter !== 'zipkin'
+  const needed = (user: string, names: readonly (string | undefined)[]): NeededPackage[] =>
+    names.flatMap((name) => (name === undefined ? [] : [{ name, for: user }]))
+  return [
+    api,
+    ...needed(`plugins.otel.exporter: '${exporter}'`, [...SDK, ofSpans]),
+    ...needed('plugins.otel.metrics', hasMetrics ? [...METRICS, ofMetrics] : []),
+    ...needed('plugins.otel.headers over gRPC', exporter === 'otlp-grpc' && headers ? ['@grpc/grpc-js'] : []),
+  ]
+}
 
 export interface TracePackages {
   readonly sdk: typeof OfTraces

@@ -31,6 +31,7 @@ export const query = definePlugin({
   version: '1.0.0',
   apiVersion: 1,
   options,
+  packages: () => [{ name: 're2js', version: '^2', for: '`regex` as text in a query', optional: true }],
   slice,
   operations: { ...operations, ...indexOperations },
   setup: (ctx: Context<IndexCommand, IndexAnswer>, { indexes }: QueryConfig): QueryService =>

@@ -52,6 +52,13 @@ function addNode(program: Command, run: Run): void {
     .command('init')
     .description('Write a concord.config.ts to start from.')
     .addOption(
+      new Option('--plugins <names>', 'turn these on, and print what to install: http,auth,… or all')
+        .argParser((names, before: string | undefined) =>
+          before === undefined ? names : `${before},${names}`,
+        )
+        .conflicts('template'),
+    )
+    .addOption(
       new Option('--template <name>', 'files for deployment instead, into ./deploy').choices([
         'compose',
         'k8s',

@@ -8,18 +8,29 @@ import { findPackageJSON } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { inShell } from '../../core/base/hints.ts'
+import { addCommand, type PackageManager, packageManagerOf } from '../config/packages/package-manager.ts'
 
 const NAME = 'concord-kv'
 
-/** Undefined if an application in `cwd` can import the package already. */
-export function installCommand(cwd: string, from: string = import.meta.url): string | undefined {
-  return isInstalled(cwd) ? undefined : installOwnCopyCommand(from)
+/** Installs the package, unless an application in `cwd` can import it already, and `others`. Undefined: nothing is to install. */
+export function installCommand(
+  cwd: string,
+  from: string = import.meta.url,
+  others: readonly string[] = [],
+): string | undefined {
+  const manager = packageManagerOf(cwd)
+  const packages = [...(isInstalled(cwd) ? [] : ownCopy(manager, from)), ...others]
+  return packages.length === 0 ? undefined : addCommand(manager, packages)
 }
 
-/** The same for a project that needs a copy of its own. */
-export function installOwnCopyCommand(from: string = import.meta.url): string {
+/** Installs the package with npm, for a project that needs a copy of its own. */
+export const installOwnCopyCommand = (from: string = import.meta.url): string =>
+  addCommand('npm', ownCopy('npm', from))
+
+function ownCopy(manager: PackageManager, from: string): string[] {
   const source = sourceOf(dirname(findPackageJSON(from)!))
-  return `npm install ${source.startsWith('git+') ? '--allow-git=root ' : ''}${inShell(source)}`
+  if (manager !== 'npm') return [inShell(source === NAME ? NAME : `${NAME}@${source}`)]
+  return [...(source.startsWith('git+') ? ['--allow-git=root'] : []), inShell(source)]
 }
 
 /** By the folders in which Node.js looks, not by the exports of the package, whose build may be missing. */

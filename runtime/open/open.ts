@@ -6,6 +6,7 @@
 import { type StartAct, checkAct } from './accept-loss.ts'
 import { idOf } from '../../core/base/address.ts'
 import { type Config, type ResolvedConfig, loadConfig, resolveConfig } from '../config/index.ts'
+import { withPackages } from '../config/packages/unmet.ts'
 import { type RepairableEndpoint, openEndpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
 import { NodeChangeLog } from '../../core/changes/change-log.ts'
@@ -192,7 +193,7 @@ class NodeBuilder {
     if (storage.unsafe !== undefined) nodeLog.log.warn(storage.unsafe)
     checkClusterName(identity, config)
     // Only now: a plugin may write from its setup on, and the directory could have been that of a running node.
-    await host.setup()
+    await withPackages(config, () => host.setup())
     const id = idOf(identity)
     const peers = (this.peers = await this.#openPeers(storage))
     const changeLog = host.retention && new NodeChangeLog(host.retention, { clock, store: storage.changes })

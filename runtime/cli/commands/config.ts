@@ -8,9 +8,13 @@ import { readCertificates } from '../../transport/certificates.ts'
 import type { Cli } from '../cli.ts'
 import { CliError, COMMAND, EXIT } from '../failure.ts'
 import { loadConfig } from '../connection.ts'
+import { missingPackages, textOf } from '../missing-packages.ts'
 import { facts, inCell } from '../text.ts'
 
-/** Checks the active mode and every mode that has a section. */
+/**
+ * Checks the active mode and every mode that has a section. Missing packages are only a warning: a config is often
+ * validated on another machine than it runs on.
+ */
 export async function validate(cli: Cli): Promise<void> {
   const problems: Problem[] = []
   const check = async (mode: string | undefined): Promise<ResolvedConfig | undefined> => {
@@ -24,15 +28,20 @@ export async function validate(cli: Cli): Promise<void> {
   }
   const config = await check(cli.mode)
   const modes = config?.modes.filter((mode) => mode !== config.mode) ?? []
-  for (const mode of modes) await check(mode)
+  const others: (ResolvedConfig | undefined)[] = []
+  for (const mode of modes) others.push(await check(mode))
   if (problems.length > 0) throw failed(cli, problems, config)
   const { file, warnings } = config!
   for (const warning of warnings) cli.hint(`warning: ${warning}`)
+  const missing = missingPackages(...[config, ...others].filter((each) => each !== undefined))
+  if (missing !== undefined) cli.hint(`warning: ${textOf(missing)}`)
   const checked = [config!.mode ?? '', ...modes].filter((mode) => mode !== '')
-  cli.show({ ok: true, file: file ?? null, modes: checked, warnings }, () =>
-    file === undefined
-      ? 'no config file found; the defaults are valid'
-      : `${file} is valid in the ${checked.length === 1 ? 'mode' : 'modes'} ${checked.join(', ')}`,
+  cli.show(
+    { ok: true, file: file ?? null, modes: checked, warnings, ...(missing && { install: missing.install }) },
+    () =>
+      file === undefined
+        ? 'no config file found; the defaults are valid'
+        : `${file} is valid in the ${checked.length === 1 ? 'mode' : 'modes'} ${checked.join(', ')}`,
   )
 }
 

@@ -16,6 +16,7 @@ import type { Cli } from '../cli.ts'
 import { WITH_TOKEN, checkPlugins } from './doctor-plugins.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { configOfNode, dataDirectory, withNode } from '../connection.ts'
+import { missingPackages } from '../missing-packages.ts'
 import type { Column } from '../text.ts'
 
 const FSYNCS = 20
@@ -66,8 +67,10 @@ async function checksOf(cli: Cli): Promise<Check[]> {
   }
   const dir = config.storage === 'memory' ? undefined : await dataDirectory(cli)
   const running = dir === undefined ? undefined : await nodeStatus(cli)
+  const isRunning = running !== undefined && !isAbsent(running)
   return [
     checkConfig(cli, config),
+    ...checkPackages(config, isRunning),
     ...(await checkCertificates(cli, config)),
     ...checkNode(cli, running),
     ...(running === undefined || isAbsent(running) ? await checkPort(config) : []),
@@ -75,8 +78,8 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     ...(config.storage === 'memory' || dir === undefined
       ? []
       : await checkDisk(cli, dir, config.storage.segmentBytes, config)),
-    ...(await checkPlugins(cli, config, running !== undefined && !isAbsent(running))).map(
-      ({ check, result, found, expected, next }) => checkResult(check, result, found, expected, next),
+    ...(await checkPlugins(cli, config, isRunning)).map(({ check, result, found, expected, next }) =>
+      checkResult(check, result, found, expected, next),
     ),
   ]
 }
@@ -99,6 +102,15 @@ function checkConfig(cli: Cli, { file, warnings }: ResolvedConfig): Check {
   const found = warnings.length === 0 ? (file ?? 'none, and defaults') : warnings.join('; ')
   const next = `${COMMAND} config validate${cli.again}`
   return checkResult('config', by(warnings.length === 0, 'warning'), found, 'no warnings', next)
+}
+
+/** @param isRunning the node has its packages then, perhaps in a bundle or in another installation. */
+function checkPackages(config: ResolvedConfig, isRunning: boolean): Check[] {
+  const missing = missingPackages(config)
+  if (missing === undefined) return []
+  const { isRequired, reasons, install } = missing
+  const result = isRequired && !isRunning ? 'failed' : 'warning'
+  return [checkResult('packages', result, reasons.join('; '), 'all that the plugins need', install)]
 }
 
 async function checkCertificates(cli: Cli, { cluster, node }: ResolvedConfig): Promise<Check[]> {

@@ -3,12 +3,25 @@ import { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { findPackageJSON } from 'node:module'
 import { basename, dirname, join } from 'node:path'
+import { didYouMean } from '../../../core/base/hints.ts'
+import { builtins } from '../../../plugins/index.ts'
+import { resolveConfig } from '../../config/index.ts'
 import { locateConfig } from '../../config/load/locate.ts'
+import { specifiersOf, unmetPackages } from '../../config/packages/unmet.ts'
 import type { Cli } from '../cli.ts'
 import { CliError } from '../failure.ts'
 import { installCommand } from '../install-command.ts'
 
-const CONFIG = `// All options with their values: \`npx concord-kv config print\`. One of them: \`npx concord-kv config explain storage.fsync\`.
+/** The plugins that keep files in the data directory, and do not start without one. */
+const WITH_FILES = ['audit-log', 'backup']
+
+const entry = (name: string, isOn: boolean): string => `${name.includes('-') ? `'${name}'` : name}: ${isOn}`
+
+function configWith(plugins: readonly string[]): string {
+  const lines = plugins.map((name) => `    ${entry(name, true)},\n`).join('')
+  const on = `  // \`true\`, or the options of the plugin.\n  plugins: {\n${lines}  },\n\n`
+  const off = plugins.filter((name) => WITH_FILES.includes(name)).map((name) => entry(name, false))
+  return `// All options with their values: \`npx concord-kv config print\`. One of them: \`npx concord-kv config explain storage.fsync\`.
 import type { Config } from 'concord-kv'
 
 export default {
@@ -18,35 +31,65 @@ export default {
   // Relative to this file. A write is on disk before it is answered.
   storage: { dir: './data', fsync: 'always' },
 
-  // Laid over the rest by NODE_ENV, or --env.
+${plugins.length === 0 ? '' : on}  // Laid over the rest by NODE_ENV, or --env.
   env: {
     production: { log: { format: 'json' } },
-    test: { storage: 'memory' },
+    test: { storage: 'memory'${off.length === 0 ? '' : `, plugins: { ${off.join(', ')} }`} },
   },
 } satisfies Config
 `
+}
 
-export async function init(cli: Cli, { template }: { readonly template?: Template }): Promise<void> {
+interface InitFlags {
+  readonly template?: Template
+  /** Names of built-in plugins, separated by commas, or `all`. */
+  readonly plugins?: string
+}
+
+export async function init(cli: Cli, { template, plugins: names }: InitFlags): Promise<void> {
   if (template !== undefined) return writeTemplate(cli, template)
   const cwd = process.cwd()
   const found = await locateConfig(cwd)
   if (found !== undefined) throw new CliError('ALREADY_THERE', `${found} exists already; it was not changed`)
+  const plugins = pluginsIn(names)
+  const config = await resolveConfig(
+    { plugins: Object.fromEntries(plugins.map((name) => [name, true])) },
+    { builtins },
+  )
   // In a package of another type Node.js loads a .ts file as CommonJS, or has to guess.
   const file = join(cwd, (await isModule(cwd)) ? 'concord.config.ts' : 'concord.config.mts')
-  await writeFile(file, CONFIG, { flag: 'wx' })
+  await writeFile(file, configWith(plugins), { flag: 'wx' })
   const ignored = await readFile(join(cwd, '.gitignore'), 'utf8').catch(() => '')
   const ignores = /^\/?data\/?$/m.test(ignored)
-  cli.show({ created: file }, () => `wrote ${basename(file)}`)
-  const install = installCommand(cwd)
+  // This command may be a copy of npx, whose packages the project does not have.
+  const packages = specifiersOf(unmetPackages(config, file))
+  const install = installCommand(cwd, undefined, packages)
+  cli.show(
+    { created: file, ...(names !== undefined && { install: install ?? null }) },
+    () => `wrote ${basename(file)}`,
+  )
   cli.hint(
     [
       ...(ignores ? [] : ['Keep the data out of git:  echo /data >> .gitignore']),
-      ...(install === undefined ? [] : [`Install the package:       ${install}`]),
+      ...(install === undefined ? [] : [`Install what it needs:     ${install}`]),
       'Start the node:            npx concord-kv start',
-      'Then, in another terminal: npx concord-kv put hello world',
+      plugins.includes('auth')
+        ? 'Then, in another terminal: npx concord-kv token create --bootstrap'
+        : 'Then, in another terminal: npx concord-kv put hello world',
       "In your application:       import { open } from 'concord-kv'; const db = await open()",
     ].join('\n'),
   )
+}
+
+/** @throws `USAGE` - a name is not that of a built-in plugin. */
+function pluginsIn(text: string | undefined): string[] {
+  if (text === undefined) return []
+  const known = Object.keys(builtins)
+  const given = text.split(/[\s,]+/).filter((name) => name !== '')
+  const unknown = given.length === 0 ? '' : given.find((name) => name !== 'all' && !known.includes(name))
+  if (unknown === undefined) return given.includes('all') ? known : [...new Set(given)]
+  const message = `--plugins: found ${JSON.stringify(unknown)}, expected all, or some of ${known.join(', ')}.`
+  throw new CliError('USAGE', message + didYouMean(unknown, known))
 }
 
 /** Whether the nearest package.json declares ES modules. */

@@ -7,7 +7,7 @@ import { execFile } from 'node:child_process'
 import path from 'node:path'
 import { promisify } from 'node:util'
 import { inShell } from '../../../core/base/hints.ts'
-import { messageOf } from '../../../core/errors.ts'
+import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { type ResolvedConfig, withOperatorLog } from '../../config/index.ts'
 import type { StartAct } from '../../open/accept-loss.ts'
 import { memoryOfProcess, type ProcessMemory } from '../../open/memory-limits.ts'
@@ -21,6 +21,7 @@ import { type Cli, endWithReader } from '../cli.ts'
 import { COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.ts'
 import { configOfNode } from '../connection.ts'
 import { ignoredDotenv } from '../dotenv.ts'
+import { missingPackages, textOf } from '../missing-packages.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
 import { facts } from '../text.ts'
 import { systemPorts } from '../../open/system-ports.ts'
@@ -50,7 +51,9 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
       { ...config, warnings: [ignored ?? [], config.warnings, memory].flat() },
       {},
       { acceptLoss: act.acceptLoss },
-    )
+    ).catch((error: unknown) => {
+      throw withAllPackages(error, config)
+    })
     opening.resolve(node)
     // Does not wait for a leader: machines that are started one after the other would wait for each other.
     void notifySystemd(`Node ${config.node.id} runs`).then(
@@ -68,6 +71,13 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
   } finally {
     unwatch()
   }
+}
+
+/** An error about required packages, with the optional ones added: one install is to be enough. */
+function withAllPackages(error: unknown, config: ResolvedConfig): unknown {
+  if (!ConcordError.is(error) || error.details?.['packages'] === undefined) return error
+  const missing = missingPackages(config)
+  return missing === undefined ? error : new ConcordError(error.code, textOf(missing), { cause: error })
 }
 
 /** A node keeps running when the reader of its output is gone: `concord start | head -1`. */

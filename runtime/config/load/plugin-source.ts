@@ -12,6 +12,7 @@ import { ConcordError } from '../../../core/errors.ts'
 import { type AnyDefinition, checkDefinition } from '../../../core/host/definition.ts'
 import { isOperationName, operationNames } from '../../../core/host/operations/operation-definition.ts'
 import type { BuiltinPlugin, OperationNames } from '../../../core/plugin.ts'
+import { addCommand, packageManagerOf } from '../packages/package-manager.ts'
 import { importByUrl } from './import-by-url.ts'
 import { isPlainObject } from './layers.ts'
 
@@ -139,7 +140,9 @@ function locate(specifier: string, place: string, from: string): string {
         error,
       )
     }
-    const advice = isPath(specifier) ? '' : ` Install it there: npm install ${specifier}`
+    const advice = isPath(specifier)
+      ? ''
+      : ` Install it there: ${addCommand(packageManagerOf(from), [specifier])}`
     throw new ConcordError('PLUGIN_UNKNOWN', `${place}: cannot find "${specifier}" from ${from}.${advice}`, {
       cause: error,
       details: { specifier, from },
@@ -173,7 +176,10 @@ function notImported(name: string, source: string, error: unknown): ConcordError
   }
   const missing =
     code === 'ERR_MODULE_NOT_FOUND' ? /Cannot find package '([^']+)'/.exec(message)?.[1] : undefined
-  const advice = missing === undefined ? '' : ` It needs the package "${missing}": npm install ${missing}`
+  const advice =
+    missing === undefined
+      ? ''
+      : ` It needs the package "${missing}": ${addCommand(packageManagerOf(process.cwd()), [missing])}`
   return new ConcordError(
     'PLUGIN_FAILED',
     `plugin "${name}" (${source}) could not be imported: ${message ?? String(error)}${advice}`,

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { until } from '../../support/until.ts'
 import { open } from '../../../runtime/index.ts'
 import { memoryPlace } from '../../plugins/backup/memory-place.ts'
+import { put } from '../config/project.ts'
 import { createAuthority } from '../transport/certificates.ts'
 import { addresses } from '../../system/cluster/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
@@ -241,6 +242,43 @@ cliTest('the ignored variables of a .env file are named, without their values', 
   assert.ok((await run(['get', 'a'], { env })).stderr.startsWith(hint))
   const exported = { ...env, CONCORD_CLUSTER_SECRET: 'hidden' }
   assert.equal((await run(['config', 'print'], { env: exported })).stderr, '')
+})
+
+cliTest('doctor and config validate name all missing packages in one command', async (t, inDirectory) => {
+  const cwd = await temporary(t)
+  const config = `
+    const packages = ({ more }) => [{ name: 'absent-a', version: '^2.1' }, { name: more ?? 'absent-b', optional: true }]
+    const options = { json: { type: 'object', properties: { more: { type: 'string' } } } }
+    const acme = { name: 'acme', version: '1.0.0', apiVersion: 1, options, packages, setup() {} }
+    export default { use: [acme], plugins: { acme: true }, env: { production: { plugins: { acme: { more: 'absent-c' } } } } }`
+  put(cwd, {
+    'concord.config.mjs': config,
+    'pnpm-lock.yaml': '',
+    'node_modules/concord-kv/package.json': '{}',
+  })
+  const run = inDirectory(cwd)
+  assert.partialDeepStrictEqual((await diagnosis(run, 9))['packages'], {
+    result: 'failed',
+    found: 'plugin "acme" needs absent-a; (optional) plugin "acme" needs absent-b',
+    next: 'pnpm add absent-a@2 absent-b',
+  })
+  const { code, stderr } = await run(['config', 'validate'])
+  assert.equal(code, 0)
+  assert.match(stderr, /^ {2}pnpm add absent-a@2 absent-b absent-c$/m)
+})
+
+cliTest('init --plugins writes the config, and prints what the project lacks', async (t, inDirectory) => {
+  const cwd = await temporary(t)
+  put(cwd, {
+    'package.json': '{ "packageManager": "yarn@4.0.0" }',
+    'node_modules/concord-kv/package.json': '{}',
+  })
+  const run = inDirectory(cwd)
+  assert.match((await run(['init', '--plugins', 'http,qeury'])).stderr, /^USAGE: .*Did you mean "query"/)
+  const { stderr } = await run(['init', '--plugins', 'http,audit-log,query,otel'])
+  assert.match(stderr, / yarn add fastify@5 swagger-ui-dist@5 re2js@2 @opentelemetry\/api@1$/m)
+  const { plugins } = JSON.parse((await run(['config', 'print'])).stdout) as { plugins: object }
+  assert.deepEqual(Object.keys(plugins), ['http', 'audit-log', 'query', 'otel'])
 })
 
 runAll('doctor', cliTests)

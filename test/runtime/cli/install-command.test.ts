@@ -7,6 +7,8 @@ import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { pathToFileURL } from 'node:url'
 import { installCommand } from '../../../runtime/cli/install-command.ts'
+import { installBeside } from '../../../runtime/cli/missing-packages.ts'
+import { project } from '../config/project.ts'
 
 test('an installation is suggested from where this copy of the package came', (t) => {
   const dir = realpathSync(mkdtempSync(join(tmpdir(), 'concord-install-')))
@@ -37,4 +39,16 @@ test('an installation is suggested from where this copy of the package came', (t
   assert.equal(installCommand(app, clone), `npm install --allow-git=root git+file://${dir}/clone`)
   put('app/node_modules/concord-kv/package.json')
   assert.equal(installCommand(join(app, 'src'), clone), undefined, 'it is installed')
+})
+
+test('missing packages are installed where the running copy finds them', (t) => {
+  const copy = 'node_modules/concord-kv/package.json'
+  const files = ['app/package.json', `app/${copy}`, 'opt/package.json', `opt/${copy}`, `lib/${copy}`]
+  const dir = project(t, Object.fromEntries([...files, 'package-lock.json'].map((file) => [file, '{}'])))
+  const beside = (place: string): string => installBeside(join(dir, place, copy), join(dir, 'app'), ['a@1'])
+  assert.equal(beside('app'), 'npm install a@1')
+  assert.equal(beside('opt'), `npm install --prefix ${dir}/opt a@1`)
+  assert.equal(beside('lib'), 'npm install --global a@1')
+  writeFileSync(join(dir, 'opt/yarn.lock'), '')
+  assert.equal(beside('opt'), `(cd ${dir}/opt && yarn add a@1)`)
 })

@@ -1,4 +1,4 @@
-// The Dockerfile installs the released package, or one that was copied beside it.
+// The Dockerfile installs the released package, or one that was copied beside it, and what its config needs.
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -6,14 +6,30 @@ import { chmod, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
+import { builtins } from '../../../plugins/index.ts'
+import { loadConfig } from '../../../runtime/config/index.ts'
+import { specifiersOf, unmetPackages } from '../../../runtime/config/packages/unmet.ts'
 import { temporary } from '../../support/node.ts'
-import { read } from './files.ts'
+import { folder, read } from './files.ts'
+
+/** All that the config of the templates needs in an empty directory, optional packages included. */
+async function neededPackages(dir: string): Promise<string[]> {
+  const env = { CONCORD_CLUSTER_MEMBERS: 'n1=n1:4100', CONCORD_CLUSTER_SECRET: 'a secret of some length' }
+  const config = await loadConfig({
+    file: join(folder, 'concord.config.yaml'),
+    mode: 'production',
+    env,
+    builtins,
+  })
+  return specifiersOf(unmetPackages(config, join(dir, 'package.json')))
+}
 
 test('the image', { skip: process.platform === 'win32' }, async (t) => {
   const dir = await temporary(t)
   await writeFile(join(dir, 'npm'), '#!/bin/sh\necho "$@"\n')
   await chmod(join(dir, 'npm'), 0o755)
   const [, command = ''] = /^RUN (npm install [^]*?[^\\])\n/m.exec(read('Dockerfile')) ?? []
+  const needed = await neededPackages(dir)
   const installed = async (): Promise<string[]> => {
     const env = { PATH: `${dir}:${process.env['PATH']}` }
     const { stdout } = await promisify(execFile)('/bin/sh', ['-c', command.replaceAll('/tmp', dir)], { env })
@@ -22,8 +38,21 @@ test('the image', { skip: process.platform === 'win32' }, async (t) => {
       .split(' ')
       .filter((word) => !/^(?:install|--.*)$/.test(word))
   }
-  assert.deepEqual(await installed(), ['concord-kv@0.1', 'fastify@5', 'swagger-ui-dist@5'])
+  assert.deepEqual(await installed(), ['concord-kv@0.1', ...needed])
   const own = join(dir, 'concord-kv-0.1.0.tgz')
   await writeFile(own, '')
-  assert.deepEqual(await installed(), [own, 'fastify@5', 'swagger-ui-dist@5'])
+  assert.deepEqual(await installed(), [own, ...needed])
+})
+
+test('the instructions for systemd install what the config needs', async (t) => {
+  const line = `npm install --prefix /opt/concord concord-kv@0.1 ${(await neededPackages(await temporary(t))).join(' ')}\n`
+  for (const file of ['concord.service', '../deploy.md'])
+    assert.ok(read(file).includes(line), `${file}: ${line}`)
+})
+
+test('the example config needs no package, in any mode', async (t) => {
+  const from = join(await temporary(t), 'package.json')
+  const file = join(folder, '../../concord.config.ts')
+  for (const mode of ['development', 'production', 'test'])
+    assert.deepEqual(unmetPackages(await loadConfig({ file, mode, env: {}, builtins }), from), [])
 })

@@ -137,7 +137,7 @@ test('webpack, with tracing by the application and no exporters: no package of O
   assert.doesNotMatch(said, /resolve '@(?:opentelemetry|grpc)/)
   assert.match(
     output(join(out, 'main.js')),
-    /^concord\.api\.put .*'otlp' needs @opentelemetry\/\S+: npm install @opentelemetry/,
+    /^concord\.api\.put .*'otlp' needs @opentelemetry\/.+: npm install @opentelemetry/,
   )
 })
 
