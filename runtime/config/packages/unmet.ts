@@ -102,4 +102,4 @@ export async function withPackages(config: Plugins, setup: () => Promise<void>):
 }
 
 /** In a bundle, the packages on the disk say nothing about those in use. A CommonJS bundle has no `import.meta.url`. */
-const isBundled = (): boolean => !/\/packages\/unmet\.[jt]s(?:\?|$)/.test(String(import.meta.url))
+const isBundled = (): boolean => !/\/packages\/unmet\.[jt]s(?:\?|$)/.test(import.meta.url)
