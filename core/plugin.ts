@@ -162,6 +162,7 @@ export { compareKeys, deepEqualValues, encodeBody, openCompressed } from './code
 export type { Compression } from './codec/index.ts'
 export { SELECTOR_LIMITS, compileGlob, compileRegex } from './base/key-patterns.ts'
 export type { KeyGlob, KeyRegex, KeyRegexOptions } from './base/key-patterns.ts'
+export { DryRun } from './store/write/dry-run.ts'
 export { escapeLine } from './base/control-characters.ts'
 export { decodeText, pemText, UndecodableText } from './base/text.ts'
 export { dateIn } from './codec/iso-date.ts'

@@ -29,8 +29,8 @@ export interface CallRequest {
   /** The options of the caller, including call options that other plugins declare. */
   readonly options: CallOptions
   /**
-   * For an operation of a plugin whose input has the field `dryRun`: whether it is set. The call then only reports what it
-   * would change.
+   * True if the call only reports what it would change: an operation of a plugin whose input sets `dryRun`, or the writes
+   * that a dry run checks.
    */
   readonly isDryRun?: boolean | undefined
   /** The caller. Set by the plugin that authenticates it; stored with the command in the log. */

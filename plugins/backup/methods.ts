@@ -72,8 +72,7 @@ export interface RestoreReport {
   /** With `withAuth`: tokens that stop working, because the backup lacks them or has another secret for them. */
   readonly endedTokens?: readonly { readonly id: string; readonly name: string }[] | undefined
   /**
-   * Data of plugins in the backup that is not in force after the restore; absent if there is none, and with `prefix`. A
-   * dry run knows only the reasons on this node.
+   * Data of plugins in the backup that is not in force after the restore; absent if there is none, and with `prefix`.
    */
   readonly leftOut?: readonly { readonly plugin: string; readonly message: string }[] | undefined
   /** Reasons to doubt the backup, such as that it is not encrypted although a key is configured; absent if there is none. */

@@ -55,13 +55,12 @@ export class Restorer {
       this.#check(saved, request, store),
     )
     const ofTokens = endedTokens === undefined ? {} : { endedTokens }
-    const { skipped, expected } = await this.#opened(file, async ({ header, state }) => ({
-      skipped: skippedOf(header, request),
-      expected: await this.#ctx.state.check(state, originOf(header, request)),
-    }))
+    const skipped = await this.#opened(file, async ({ header, state }) => {
+      await this.#ctx.state.check(state, originOf(header, request))
+      return skippedOf(header, request)
+    })
     const ofPlugins = ({ leftOut }: { readonly leftOut: LeftOut }) =>
       skipped.length + leftOut.length === 0 ? {} : { leftOut: [...skipped, ...leftOut] }
-    if (dryRun) return { name, dryRun, ...difference, ...ofTokens, ...ofPlugins(expected), revision: null }
     const done = await this.#opened(file, ({ header, state }, share) =>
       this.#ctx.state.restore(state, {
         ...originOf(header, request),
@@ -69,9 +68,11 @@ export class Restorer {
         applyVersion: minApplyVersion(header),
         elapsedMs: this.#elapsedMs(header, request),
         ...caller,
+        isDryRun: dryRun,
         progress: (bytes) => caller.progress?.(bytes, share()),
       }),
     )
+    if (dryRun) return { name, dryRun, ...difference, ...ofTokens, ...ofPlugins(done), revision: null }
     const { restored, removed, expired, revision } = done
     this.#ctx.log.warn(
       { name, prefix, restored, revision, by: caller.actor, ...ofTokens },

@@ -4,6 +4,7 @@
  */
 import {
   ConcordError,
+  DryRun,
   invalidArgument,
   SELECTOR_LIMITS,
   type Key,
@@ -115,17 +116,20 @@ export async function deleteWhere(
   const { limit, offset, dryRun } = input
   const search = await searchFor(call, input, { isForWrite: true })
   const report = new Report(fixedPrefixOf(input))
-  const batches = new Batches(call.store, (batch) => unchanged(call, input, batch))
+  const trial = dryRun ? new DryRun(call.store) : undefined
+  const batches = new Batches(call.store, trial, (batch) => unchanged(call, input, batch))
   const scan = search.scan(limit, ({ key, revision }): Candidate | undefined =>
     search.matches > offset ? { key, revision } : undefined,
   )
   try {
     for await (const page of scan) {
       for (const { key } of page) report.add(key)
-      if (!dryRun) await batches.delete(page)
+      await batches.delete(page)
     }
   } catch (error) {
     throw withDeletedCount(error, batches.deleted)
+  } finally {
+    await trial?.end()
   }
   const matches = Math.max(0, search.matches - offset)
   return { deleted: batches.deleted, matches, ...report.summary }
@@ -156,12 +160,19 @@ async function unchanged(
 
 class Batches {
   readonly #store: Store
+  readonly #trial: DryRun | undefined
   readonly #unchanged: (batch: readonly Candidate[]) => Promise<readonly Candidate[]>
   #size = BATCH
   deleted = 0
 
-  constructor(store: Store, readUnchanged: (batch: readonly Candidate[]) => Promise<readonly Candidate[]>) {
+  /** @param trial only checks the deletions. */
+  constructor(
+    store: Store,
+    trial: DryRun | undefined,
+    readUnchanged: (batch: readonly Candidate[]) => Promise<readonly Candidate[]>,
+  ) {
     this.#store = store
+    this.#trial = trial
     this.#unchanged = readUnchanged
   }
 
@@ -189,6 +200,7 @@ class Batches {
   async #deleteUnchanged(keys: readonly Candidate[]): Promise<void> {
     for (let left = keys; left.length > 0; left = await this.#unchanged(left)) {
       const success = left.map(({ key }) => ({ op: 'delete', key }) as const)
+      if (this.#trial !== undefined) return this.#trial.check({ compare: left, success })
       const { succeeded } = await this.#store.txn({ compare: left, success })
       if (!succeeded) continue
       this.deleted += left.length

@@ -167,8 +167,16 @@ function addKeys(program: Command, run: Run): void {
     .action(run(async () => (await transfer()).exportKeys))
   program
     .command('import <FILE>')
-    .description('Import the output of export; - is stdin. Refuses keys that exist.')
+    .description('Import an export of Concord, Consul or etcd; - is stdin. Refuses keys that exist.')
     .option('--overwrite', 'replace existing keys')
+    .addOption(
+      new Option('--type <type>', 'of values of Consul and etcd (default text)').choices([
+        'json',
+        'text',
+        'bytes',
+      ]),
+    )
+    .option('--lease-ttl <duration>', 'import keys with a lease of etcd, with this time to live')
     .option('--dry-run', 'check every line, and write nothing')
     .action(run(async () => (await transfer()).importKeys))
 }

@@ -2,6 +2,7 @@
  * Derives the HTTP route of an operation from its declaration: the input is the query if the operation reads and has only
  * scalar fields, else a JSON body; a stream is sent as lines of JSON.
  */
+import { escapeLine } from '../../base/control-characters.ts'
 import { derivedStream } from '../../base/derived-stream.ts'
 import { fromJson, toJson } from '../../codec/tagged-json.ts'
 import type { JsonSchema } from '../contract.ts'
@@ -178,7 +179,7 @@ const lines = (stream: OperationStream, first: IteratorResult<unknown> | undefin
     }
   })
 
-const lineOf = (record: unknown): string => `${JSON.stringify(toJson(record))}\n`
+const lineOf = (record: unknown): string => `${escapeLine(JSON.stringify(toJson(record)))}\n`
 
 /** Fields of results that contain stored values. */
 const VALUES: ReadonlySet<string> = new Set(['value', 'previous'])

@@ -111,6 +111,11 @@ export interface RestoreOptions extends CheckOptions {
   readonly clusterTime: number
   /** Time that has passed since then, in ms: it is subtracted from times to live, and expired keys are left out. */
   readonly elapsedMs: number
+  /**
+   * Restores into a copy of this node's state, which is then discarded: the result and the errors are those of a restore,
+   * and nothing changes. Default false.
+   */
+  readonly isDryRun?: boolean | undefined
   /** The caller, for the log. */
   readonly actor?: string | undefined
   /** The caller's token, if it has one: it must permit `admin` when the restore takes effect. */

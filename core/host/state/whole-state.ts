@@ -4,7 +4,7 @@
  * (core/machine/snapshot/restore.ts).
  */
 import { retry, isTransient } from '../../base/retry.ts'
-import { AbortError, ConcordError } from '../../errors.ts'
+import { AbortError, ConcordError, refusedAs } from '../../errors.ts'
 import {
   CONTINUED_REVISIONS_VERSION,
   FACTS,
@@ -14,6 +14,7 @@ import {
   type RestoreDone,
   type RestorePlan,
   STAGED_PREFIX,
+  Trial,
   USERS,
   encodeRestore,
   snapshotSource,
@@ -22,6 +23,7 @@ import {
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Deadline, Clock } from '../../ports.ts'
 import type { Admitted } from '../../store/admission.ts'
+import { inSteps } from '../../store/write/dry-run.ts'
 import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
 import { RestoredSlices } from './restored-slices.ts'
@@ -129,6 +131,7 @@ export class StateOfCluster implements WholeState {
       options.applyVersion ?? 0,
     )
     await this.#askAllMembers(signal, (deadline) => log.confirmApplyVersion(applyVersion, deadline))
+    if (options.isDryRun === true) return this.#tryRestore(state, options, revision)
     const staged = `${STAGED_PREFIX}${nextId()}/`
     const partBytes = partBytesOf(log.machine)
     const stager = new Stager(space, staged, { clock, partBytes, timeoutMs: partTimeoutMs, signal })
@@ -161,6 +164,32 @@ export class StateOfCluster implements WholeState {
       if (!(error instanceof UnknownOutcome)) await stager.discard().catch(() => undefined) // otherwise they expire
       throw error instanceof UnknownOutcome ? error.cause : error
     }
+  }
+
+  async #tryRestore(
+    state: AsyncIterable<Uint8Array>,
+    { prefix, spaces = {}, clusterTime, elapsedMs, actor, signal }: RestoreOptions,
+    revision: number | undefined,
+  ): Promise<RestoreResult> {
+    const log = this.#ports.log()
+    const slices = new RestoredSlices(log, spaces, (ask) => this.#askAllMembers(signal, ask), prefix)
+    const trial = await inSteps(log, Trial.of(log.machine))
+    for await (const chunk of slices.checked(withinQuota(state, log, { prefix, spaces }))) {
+      if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+      trial.stage(this.#plugin, chunk)
+    }
+    const { observers, leftOut } = slices
+    const plan = {
+      prefix,
+      spaces,
+      clusterTime,
+      elapsedMs,
+      observers,
+      ...(revision !== undefined && { revision }),
+    }
+    const result = await inSteps(log, trial.restore(this.#plugin, actor, plan))
+    if ('refused' in result) throw refusedAs(result.refused, result.details)
+    return { ...result, leftOut }
   }
 
   /**

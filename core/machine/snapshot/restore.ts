@@ -88,7 +88,7 @@ export function* restoring(
   return { machine: 'refused' in result ? machine : copy, result, sliceFailures: run.sliceFailures }
 }
 
-function* copied(machine: Machine): Generator<void, Machine> {
+export function* copied(machine: Machine): Generator<void, Machine> {
   const source = snapshotSource(machine)
   try {
     const loader = snapshotLoader([...machine.slices.values()])
@@ -104,10 +104,19 @@ function* copied(machine: Machine): Generator<void, Machine> {
 
 /** After a refusal, the copy must be discarded. */
 function* restoreInto(run: Run, { header, body }: RestoreCommand): Generator<void, RestoreDone | Refused> {
-  const { machine, entry } = run
-  const staging = spaceOf(machine, header.space)
+  const staging = spaceOf(run.machine, header.space)
   const plan = openStored(body) as RestorePlan
   if (staging === undefined || !isPlan(plan)) return refusal('INVALID_ARGUMENT', { field: 'restore' })
+  return yield* restorePlanned(run, plan, staging)
+}
+
+/** Changes the machine of the run, also when it refuses. */
+export function* restorePlanned(
+  run: Run,
+  plan: RestorePlan,
+  staging: Keyspace,
+): Generator<void, RestoreDone | Refused> {
+  const { machine, entry } = run
   machine.clusterTime = Math.max(machine.clusterTime, entry.clusterTime)
   if (plan.revision !== undefined && machine.settings.applyVersion >= CONTINUED_REVISIONS_VERSION) {
     if (plan.revision > MAX_REVISION)

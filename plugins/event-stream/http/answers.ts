@@ -1,5 +1,6 @@
 /** Responds to a request for a watch: with events, lines of JSON, or a long poll. */
 import {
+  escapeLine,
   answer,
   ConcordError,
   derivedStream,
@@ -59,7 +60,7 @@ export async function answerWatch(
   return answer({ headers: HEADERS, raw: { type: JSON_TYPE, body, reader: admission?.id } })
 }
 
-const lineOf = (batch: WatchBatch): string => `${JSON.stringify(toJson(batch))}\n`
+const lineOf = (batch: WatchBatch): string => `${escapeLine(JSON.stringify(toJson(batch)))}\n`
 
 function openWatch(
   { hasAuth }: WatchOwner,
@@ -108,4 +109,4 @@ function eventFormatter(): (batch: WatchBatch) => string {
 }
 
 /** JSON contains no raw line breaks: those in strings are escaped as `\n`. */
-const message = (data: object): string => `data: ${JSON.stringify(toJson(data))}\n\n`
+const message = (data: object): string => `data: ${escapeLine(JSON.stringify(toJson(data)))}\n\n`

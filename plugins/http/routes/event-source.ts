@@ -4,7 +4,7 @@
  * are therefore sent as events. After a temporary error the client reconnects. A permanent error sets an event id, by
  * which the next request is recognized and gets 204, which stops the client.
  */
-import { derivedStream, type RouteCall } from '../../../core/plugin.ts'
+import { escapeLine, derivedStream, type RouteCall } from '../../../core/plugin.ts'
 import { errorOf, type Problem } from '../problem.ts'
 
 export const EVENTS = 'text/event-stream'
@@ -33,7 +33,7 @@ export const hasReceivedEnd = ({ headers }: Pick<RouteCall, 'headers'>): boolean
 /** The last event of a stream for an `EventSource`: the error that ended it. */
 export function lastEventOf(problem: Problem): string {
   const { code, status } = problem
-  const data = `data: ${JSON.stringify(errorOf(problem))}\n\n`
+  const data = `data: ${escapeLine(JSON.stringify(errorOf(problem)))}\n\n`
   if (!isTemporary(status))
     return `event: ${code === 'COMPACTED' ? 'compacted' : 'refused'}\nid: ${ENDED}\n${data}`
   return `${retryAfter(status === 429 ? RETRY_LIMITED_MS : RETRY_MS)}event: bye\n${data}`
@@ -49,7 +49,8 @@ const FORMS: Readonly<
   [EVENTS]: { begin: () => `${retryAfter()}\n`, end: lastEventOf },
   'application/x-ndjson': {
     begin: () => '',
-    end: ({ code, message, details }) => `${JSON.stringify({ error: { code, message, details } })}\n`,
+    end: ({ code, message, details }) =>
+      `${escapeLine(JSON.stringify({ error: { code, message, details } }))}\n`,
   },
 }
 

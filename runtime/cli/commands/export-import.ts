@@ -1,27 +1,30 @@
 /**
  * `concord export` prints a consistent view of the keys as lines of JSON, `{ key, value, ttl? }`; `concord import`
  * writes them to a store in atomic batches. Values are in the tagged JSON that `get` prints (core/codec/tagged-json.ts).
- * The remaining time to live is exported too, and starts again at the import.
+ * The remaining time to live is exported too, and starts again at the import. `import` also reads the exports of
+ * Consul and etcd.
  */
 import { createReadStream } from 'node:fs'
 import { once } from 'node:events'
+import { TextDecoder } from 'node:util'
 import type { RemoteStore } from '../../client/remote-store.ts'
-import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { escapeLine } from '../../../core/base/control-characters.ts'
-import { didYouMeanOption, numberHint } from '../../../core/base/hints.ts'
-import { decodeLines, UndecodableText } from '../../../core/base/text.ts'
-import type { PutItem, TxnRequest, Value } from '../../../core/api/types.ts'
-import type { Cli } from '../cli.ts'
+import { encodingOf } from '../../../core/base/text.ts'
+import { checkKey } from '../../../core/codec/index.ts'
+import { checkTtl } from '../../../core/store/call-options.ts'
+import type { TxnRequest } from '../../../core/api/types.ts'
+import { type Cli, seconds } from '../cli.ts'
+import { type CheckWrites, withDryRun } from '../dry-run.ts'
 import { CliError, EXIT } from '../failure.ts'
-import { fromJson, readJson, toJson } from '../../../core/codec/tagged-json.ts'
+import { toJson } from '../../../core/codec/tagged-json.ts'
 import { withNode } from '../connection.ts'
+import { OtherExport, storeOf } from '../import/other-stores.ts'
+import { type Item, ownItems } from '../import/own-export.ts'
 import { inCell } from '../text.ts'
 
 /** Bound of the lines of one batch; far below the limit of one call. */
 const BATCH_CHARACTERS = 1024 * 1024
-/** More than the largest value needs in any notation. */
-const MAX_LINE_BYTES = 128 * 1024 * 1024
-const FIELDS = ['key', 'value', 'ttl']
 /** Output is written in chunks of this size, so that the keys are never all in memory. */
 const CHUNK_CHARACTERS = 64 * 1024
 
@@ -59,50 +62,61 @@ async function written(text: string): Promise<void> {
 export interface ImportFlags {
   readonly overwrite?: boolean | undefined
   readonly dryRun?: boolean | undefined
-}
-
-interface Line {
-  readonly put: PutItem
-  /** `keys.jsonl: line 4` */
-  readonly at: string
-  readonly length: number
+  readonly type?: string | undefined
+  readonly leaseTtl?: string | undefined
 }
 
 /** Writes or checks one batch. Rejects when the batch is refused; nothing of it is written then. */
-type Write = (lines: readonly Line[]) => Promise<void>
+type Write = (lines: readonly Item[]) => Promise<void>
 
 export async function importKeys(cli: Cli, file: string, flags: ImportFlags): Promise<void> {
   await withNode(cli, async (node) => {
-    const write = writerOf(node, flags)
     const verb = flags.dryRun === true ? 'would import' : 'imported'
+    const { items, other } = await opened(file, flags)
     let imported = 0
-    try {
-      for await (const lines of batchesOf(linesIn(file), node.batch)) {
+    const writeAll = async (write: Write): Promise<void> => {
+      for await (const lines of batchesOf(items, node.batch)) {
         await write(lines)
         imported += lines.length
         cli.progress(`${verb} ${imported}`)
       }
+    }
+    try {
+      if (flags.dryRun === true)
+        await withDryRun(cli, node, (check) => writeAll(checkerOf(node, check, flags)))
+      else await writeAll(writerOf(node, flags))
     } catch (error) {
       cli.progress()
       throw withCount(error, imported, flags)
     }
     cli.progress()
-    if (imported === 0) cli.hint(`${sourceOf(file)} has no keys`)
+    const notes = other?.notes ?? []
+    if (imported === 0 && notes.length === 0) cli.hint(`${sourceOf(file)} has no keys`)
+    for (const note of notes) cli.hint(note)
     const dry = flags.dryRun === true ? { dryRun: true } : {}
-    cli.show({ imported, ...dry }, () => `${verb} ${imported} ${imported === 1 ? 'key' : 'keys'}`)
+    cli.show(
+      { imported, ...(other && { skipped: other.skipped }), ...dry },
+      () => `${verb} ${imported} ${imported === 1 ? 'key' : 'keys'}`,
+    )
   })
 }
 
-function writerOf(node: RemoteStore, { overwrite, dryRun }: ImportFlags): Write {
-  const isFree = overwrite === true
-  if (dryRun === true) {
-    return async (lines) => {
-      if (isFree) return
-      const found = await node.getMany(lines.map(({ put }) => put.key))
-      checkNoneExists(lines, (at) => found[at] !== undefined)
-    }
+function checkerOf(node: RemoteStore, check: CheckWrites, { overwrite }: ImportFlags): Write {
+  /** In a real run, the keys of earlier batches exist. */
+  const earlier = new Set<string>()
+  return async (lines) => {
+    const success = lines.map(({ put }) => ({ op: 'put', ...put }) as const)
+    if (overwrite === true) return check({ success })
+    const keys = success.map(({ key }) => key)
+    const found = await node.getMany(keys)
+    checkNoneExists(lines, (at) => found[at] !== undefined || earlier.has(keys[at]!))
+    await check({ compare: keys.map((key) => ({ key, revision: 0 })), success })
+    for (const key of keys) earlier.add(key)
   }
-  if (isFree) return async (lines) => void (await node.putMany(lines.map(({ put }) => put)))
+}
+
+function writerOf(node: RemoteStore, { overwrite }: ImportFlags): Write {
+  if (overwrite === true) return async (lines) => void (await node.putMany(lines.map(({ put }) => put)))
   return async (lines) => {
     const request: TxnRequest = {
       compare: lines.map(({ put: { key } }) => ({ key, revision: 0 })),
@@ -114,7 +128,7 @@ function writerOf(node: RemoteStore, { overwrite, dryRun }: ImportFlags): Write 
   }
 }
 
-function checkNoneExists(lines: readonly Line[], isThere: (at: number) => boolean): void {
+function checkNoneExists(lines: readonly Item[], isThere: (at: number) => boolean): void {
   const found = lines.find((_, at) => isThere(at))
   if (found === undefined) return
   throw new CliError(
@@ -139,11 +153,12 @@ function withCount(error: unknown, imported: number, { dryRun }: ImportFlags): u
 /**
  * Each batch fits into one call and has a key only once: a later line with the same key wins, as if put line by line.
  */
-async function* batchesOf(lines: AsyncIterable<Line>, most: number): AsyncGenerator<Line[]> {
-  let batch: Line[] = []
+async function* batchesOf(lines: AsyncIterable<Item>, most: number): AsyncGenerator<Item[]> {
+  let batch: Item[] = []
   let keys = new Set<string>()
   let characters = 0
   for await (const line of lines) {
+    checkItem(line)
     const { key } = line.put
     if (batch.length >= most || characters + line.length > BATCH_CHARACTERS || keys.has(key)) {
       if (batch.length > 0) yield batch
@@ -158,62 +173,60 @@ async function* batchesOf(lines: AsyncIterable<Line>, most: number): AsyncGenera
   if (batch.length > 0) yield batch
 }
 
-async function* linesIn(file: string): AsyncGenerator<Line> {
-  let line = 0
-  for await (const text of textsIn(file)) {
-    line++
-    const at = `${sourceOf(file)}: line ${line}`
-    if (text.trim() !== '') yield { put: itemOf(text, at), at, length: text.length }
+/** Enough to tell the formats apart. */
+const START_BYTES = 256
+
+/** Reads the start of the file for its format. `other` is undefined for an export of Concord. */
+async function opened(
+  file: string,
+  { type, leaseTtl }: ImportFlags,
+): Promise<{ readonly items: AsyncIterable<Item>; readonly other?: OtherExport }> {
+  const conversion = { type, leaseTtl: leaseTtl === undefined ? undefined : seconds('--lease-ttl', leaseTtl) }
+  const rest = bytesIn(file)
+  let start = Buffer.alloc(0)
+  while (start.length < START_BYTES) {
+    const { done, value } = await rest.next()
+    if (done === true) break
+    start = Buffer.concat([start, value])
+  }
+  async function* bytes(): AsyncGenerator<Uint8Array> {
+    try {
+      yield start
+      yield* rest
+    } finally {
+      await rest.return()
+    }
+  }
+  const encoding = encodingOf(start)
+  const store = storeOf(new TextDecoder(encoding).decode(start))
+  if (store !== undefined) {
+    const other = new OtherExport(store, sourceOf(file), conversion)
+    return { items: other.items(bytes(), encoding), other }
+  }
+  if (type === undefined && leaseTtl === undefined) return { items: ownItems(bytes(), sourceOf(file)) }
+  await rest.return()
+  const why = `--type and --lease-ttl are for exports of Consul and etcd, and ${sourceOf(file)} is neither`
+  throw new CliError('USAGE', why)
+}
+
+async function* bytesIn(file: string): AsyncGenerator<Uint8Array, void, undefined> {
+  try {
+    yield* file === '-' ? process.stdin : createReadStream(file)
+  } catch (cause) {
+    throw new CliError('USAGE', `${sourceOf(file)} cannot be read: ${(cause as Error).message}`)
   }
 }
 
-/** Splits at CR and LF only: node:readline also splits at U+2028, which JSON strings may contain unescaped. */
-async function* textsIn(file: string): AsyncGenerator<string> {
-  const input: AsyncIterable<Buffer> = file === '-' ? process.stdin : createReadStream(file)
+/** Here, because an error of the node names neither the line nor the entry. */
+function checkItem({ put: { key, ttl }, at }: Item): void {
   try {
-    for await (const lines of decodeLines(input, MAX_LINE_BYTES)) {
-      const texts = lines.split(/\r\n|[\r\n]/)
-      if (lines.endsWith('\n')) texts.pop()
-      yield* texts
-    }
-  } catch (cause) {
-    if (cause instanceof UndecodableText || cause instanceof RangeError)
-      throw new CliError('USAGE', `${sourceOf(file)}: ${cause.message}`)
-    if ((cause as NodeJS.ErrnoException).syscall === undefined) throw cause
-    throw new CliError('USAGE', `${sourceOf(file)} cannot be read: ${(cause as Error).message}`)
+    checkKey(key)
+    checkTtl(ttl)
+  } catch (error) {
+    if (!ConcordError.is(error)) throw error
+    throw new CliError(error.code, `${at}: ${error.message}`, undefined, EXIT.usage)
   }
 }
 
 /** For messages. */
 const sourceOf = (file: string): string => (file === '-' ? 'stdin' : file)
-
-function itemOf(text: string, at: string): PutItem {
-  const wrong = (message: string, code: ErrorCode | 'USAGE' = 'USAGE'): CliError =>
-    new CliError(code, `${at}: ${message}`, undefined, EXIT.usage)
-  try {
-    const found = readJson(text)
-    if (typeof found !== 'object' || found === null || Array.isArray(found)) {
-      throw wrong('expected an object { key, value, ttl? }')
-    }
-    const unexpected = Object.keys(found).find((field) => !FIELDS.includes(field))
-    if (unexpected !== undefined) {
-      const meant = didYouMeanOption(unexpected, FIELDS)
-      throw wrong(`unknown field ${JSON.stringify(unexpected)}${meant === '' ? '' : `.${meant}`}`)
-    }
-    const { key, value, ttl = null } = found as Readonly<Record<string, unknown>>
-    if (typeof key !== 'string' || !('value' in found)) {
-      throw wrong('expected "key", a string, and "value"')
-    }
-    if (ttl !== null && (typeof ttl !== 'number' || !(ttl > 0))) {
-      throw wrong(`ttl: expected seconds, more than 0.${numberHint(ttl, 'seconds')}`)
-    }
-    return { key, value: fromJson(value) as Value, ...(ttl === null ? {} : { ttl }) }
-  } catch (error) {
-    if (!ConcordError.is(error)) throw error
-    if (!error.message.startsWith('invalid JSON')) throw wrong(error.message, error.code)
-    const isDocument = /^\s*(?:\[|\{\s*$)/.test(text)
-    throw wrong(
-      `${error.message}${isDocument ? '; each line is expected to hold a whole object { key, value, ttl? }' : ''}`,
-    )
-  }
-}

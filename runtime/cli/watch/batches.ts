@@ -2,7 +2,7 @@
  * Reads ahead from a watch, up to a bound, while the command for earlier batches is still running. Groups the batches
  * into runs: one batch, a whole snapshot, or everything that is buffered.
  */
-import { toJson } from '../../../core/codec/tagged-json.ts'
+import { jsonLine } from '../text.ts'
 
 /** Bound of the buffered JSON: reading pauses there, and a larger snapshot is split over several runs. */
 const MAX_WAITING_CHARS = 16 * 1024 * 1024
@@ -83,7 +83,7 @@ export class Batches {
       while (!this.#isFull) {
         const { done, value } = await this.#source.next()
         if (done === true) throw new Error('the watch ended without an error')
-        const json = JSON.stringify(toJson(value))
+        const json = jsonLine(value)
         this.#chars += json.length
         this.#waiting.push({ batch: value, json })
         this.#wake?.()

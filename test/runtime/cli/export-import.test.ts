@@ -5,6 +5,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import type { Concord, Value } from '../../../runtime/index.ts'
+import { JsonItems } from '../../../runtime/cli/import/json-items.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { type Run, type CliTest, runAll } from './command.ts'
 
@@ -178,5 +179,67 @@ cliTest(
     assert.deepEqual(await db.getMany(['a', 'd']), [undefined, undefined])
   },
 )
+
+const base64 = (content: string | Uint8Array): string => Buffer.from(content).toString('base64')
+
+cliTest('import reads the export of Consul, also as PowerShell saves it', async (t, inDirectory) => {
+  const { db, run } = await place(t, inDirectory)
+  const values = {
+    'app/': '',
+    'app/"]}\\ü': 'grüß',
+    'app/empty': '',
+    'app/json': '{"a":1}',
+    'app/bin': '\0\x01',
+  }
+  const entries = Object.entries(values).map(([key, value], flags) => ({ key, flags, value: base64(value) }))
+  const json = JSON.stringify(entries, undefined, '\t')
+  const ran = await run(['import', '-'], {
+    input: Buffer.from(`\ufeff${json.replaceAll('\n', '\r\n')}`, 'utf16le'),
+  })
+  assert.deepEqual(JSON.parse(ran.stdout), { imported: 4, skipped: { folders: 1, leases: 0 } })
+  assert.match(ran.stderr, /flags of Consul were dropped: 4/)
+  assert.deepEqual(await db.getMany(Object.keys(values).slice(1, 4)), ['grüß', '', '{"a":1}'])
+  assert.deepEqual(await db.getMany(['app/', 'app/bin']), [undefined, new Uint8Array([0, 1])])
+  await run(['import', '-', '--overwrite', '--type', 'json'], { input: json })
+  assert.deepEqual(await db.get('app/json'), { a: 1 })
+
+  const items = new JsonItems(undefined, 1000)
+  const found = json.split('').flatMap((character) => [...items.add(character)])
+  assert.deepEqual(
+    found.map((one) => ('item' in one ? one.item : one.rest)),
+    [...entries, []],
+    'cut anywhere',
+  )
+
+  for (const [input, message] of [
+    ['[{"key":"k","value":"test"}]', /entry 1: expected \{ key, flags, value \}/],
+    [
+      '[{"key":"k","flags":0,"value":"no base64"}]',
+      /Consul entry 1: value: found no base64, expected base64/,
+    ],
+    ['[{"key":"k","flags":0,"value":""},{"key"', /entry 2: invalid JSON: the file ends before/],
+  ] as const)
+    assert.match((await run(['import', '-'], { input })).stderr, message)
+})
+
+cliTest('import reads the export of etcd; keys with a lease need a TTL', async (t, inDirectory) => {
+  const { db, run } = await place(t, inDirectory)
+  const kv = (key: string | Uint8Array, more: string): string => `{"key":"${base64(key)}","version":1${more}}`
+  const exportOf = (...kvs: string[]): string =>
+    `{"header":{"cluster_id":14841639068965178418},"kvs":[${kvs.join()}],"more":true,"count":9}\n`
+  const input = exportOf(
+    kv('/a', ',"value":"/w=="'),
+    kv('/empty', ''),
+    kv('/lock', ',"lease":7587869213485130245'),
+  )
+  const ran = await run(['import', '-'], { input })
+  assert.deepEqual(JSON.parse(ran.stdout), { imported: 2, skipped: { folders: 0, leases: 1 } })
+  assert.match(ran.stderr, /--lease-ttl DURATION imports them\netcd has more keys/)
+  assert.deepEqual(await db.getMany(['/a', '/empty', '/lock']), [new Uint8Array([255]), '', undefined])
+  await run(['import', '-', '--overwrite', '--lease-ttl', '1h'], { input })
+  assert.deepEqual([await db.ttl('/a'), (await db.ttl('/lock'))! > 0], [null, true])
+  const binary = await run(['import', '-'], { input: exportOf(kv(new Uint8Array([255]), '')) })
+  assert.match(binary.stderr, /etcd entry 1: key: found binary data/)
+})
 
 runAll('export and import', cliTests)

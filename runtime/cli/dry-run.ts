@@ -1,0 +1,35 @@
+/** The dry runs of `import` and `del`: the node checks the writes, and refuses what it would refuse in a real run. */
+import type { TxnRequest } from '../../core/api/types.ts'
+import { ConcordError } from '../../core/errors.ts'
+import { DryRun } from '../../core/store/write/dry-run.ts'
+import type { RemoteStore } from '../client/remote-store.ts'
+import type { Cli } from './cli.ts'
+
+/** The node may have to copy its state first. */
+const TIMEOUT_MS = 60_000
+
+export type CheckWrites = (request: Pick<TxnRequest, 'compare' | 'success'>) => Promise<void>
+
+export async function withDryRun<R>(
+  cli: Cli,
+  node: RemoteStore,
+  use: (check: CheckWrites) => Promise<R>,
+): Promise<R> {
+  const run = new DryRun(node.with({ timeoutMs: cli.timeoutMs ?? TIMEOUT_MS }))
+  let isSupported = true
+  const check: CheckWrites = async (request) => {
+    if (!isSupported) return
+    await run.check(request).catch((error: unknown) => {
+      if (!ConcordError.is(error) || !error.message.includes('has no method "dryRun"')) throw error
+      isSupported = false
+      cli.hint('The node runs an earlier version: permissions, sizes and rules are not checked')
+    })
+  }
+  try {
+    return await use(check)
+  } finally {
+    await run.end()
+    if (run.hasSkippedRules)
+      cli.hint('Unique indexes and rules of plugins were not checked: the node could not copy its state now')
+  }
+}
