@@ -229,7 +229,13 @@ export class Backups {
       return warnings.length === 0 ? report : { ...report, warnings }
     }
     const uploaded = this.temporary.take(name)
-    if (uploaded !== undefined) return restoreFrom(uploaded.path).finally(() => uploaded.remove())
+    if (uploaded !== undefined) {
+      try {
+        return await restoreFrom(uploaded.path)
+      } finally {
+        await uploaded.remove()
+      }
+    }
     await mustFind(this.place, name)
     return this.spool.with(this.place.read(name), caller.signal, restoreFrom)
   }

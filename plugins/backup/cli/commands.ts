@@ -3,7 +3,7 @@
  * operation cannot. `list` and `verify` exit with 8 after a timeout, where a derived read exits with 7. `run` is a verb's
  * part on the node, and takes no paths; standalone.ts has its part in the command line.
  */
-import { type CommandOption, type PluginCommand } from '../../../core/plugin.ts'
+import type { CommandOption, PluginCommand } from '../../../core/plugin.ts'
 import { fileCommands } from './file-commands.ts'
 import type { BackupInfo, BackupReport } from '../methods.ts'
 import { restoreInput, retention } from '../operations.ts'

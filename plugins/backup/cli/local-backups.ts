@@ -53,16 +53,24 @@ export async function localBackup(call: Call): Promise<LocalBackup | undefined> 
   if (path !== undefined) return fileAt(resolve(path, name))
   if (basename(name) !== name) return fileAt(name)
   if (name !== '' && (await exists(name))) {
-    if ((await call.isStopped()) || !(await isOnNode(call, name))) return fileAt(name)
+    if (!(await isOnNode(call, name))) return fileAt(name)
     call.hint(`Using the node's backup of this name; write ./${name} for the file here`)
   }
   const place = await localPlace(call)
   return place && { place, file: await mustFind(place, name) }
 }
 
+/** The node's backups are not available to this user. */
+const WITHOUT_NODE: readonly string[] = ['CANNOT_CONNECT', 'PLUGIN_NOT_ENABLED', 'UNAUTHORIZED', 'FORBIDDEN']
+
 async function isOnNode(call: Call, name: string): Promise<boolean> {
-  const { store } = await call.connect()
-  return (await store.backup.list()).some((one) => one.name === name)
+  try {
+    const { store } = await call.connect()
+    return (await store.backup.list()).some((one) => one.name === name)
+  } catch (error) {
+    if (ConcordError.is(error) && WITHOUT_NODE.includes(error.code)) return false
+    throw error
+  }
 }
 
 async function fileAt(path: string): Promise<LocalBackup> {
@@ -80,9 +88,12 @@ const exists = async (path: string): Promise<boolean> =>
   (await stat(path).catch(() => undefined)) !== undefined
 
 /** The options in the config here. If the plugin is off or there is no config, the keys in the variables still count. */
-export async function localConfig(call: Call): Promise<Partial<BackupConfig>> {
+async function localConfig(call: Call): Promise<Partial<BackupConfig>> {
   const { CONCORD_BACKUP_KEY: key, CONCORD_BACKUP_KEY_FILE: keyFile } = process.env
-  const { config } = await call.local()
+  const { config } = await call.local().catch((error: Error) => {
+    call.hint(`The config is not used: ${error.message}`)
+    return { config: undefined }
+  })
   return (config as BackupConfig | undefined) ?? { key: key || undefined, keyFile: keyFile || undefined }
 }
 

@@ -16,7 +16,6 @@ import {
   catalogueOf,
   invalid,
   localBackup,
-  localConfig,
   localPlace,
   pathOf,
 } from './local-backups.ts'
@@ -167,7 +166,9 @@ export async function cleanup(call: Call): Promise<unknown> {
   if (keepDays !== undefined && keepDays < 0)
     throw invalid('keep-days', `found ${keepDays}, expected 0 or more`)
   const isGiven = keepCount !== undefined || keepDays !== undefined
-  const rules = isGiven ? given : { ...DEFAULT_RETENTION, ...(await localConfig(call)) }
+  const rules = isGiven
+    ? given
+    : { ...DEFAULT_RETENTION, ...((await call.local()).config as Retention | undefined) }
   const catalogue = await catalogueOf(call, place)
   const all = await catalogue.list()
   const clusters = [...new Set(all.flatMap(({ info }) => info.cluster ?? []))]

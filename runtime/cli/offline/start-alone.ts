@@ -10,7 +10,7 @@ import type { StartedNode } from '../../../core/plugin.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { pluginSwitch } from '../../config/load/environment.ts'
 import { openResolved } from '../../open/open.ts'
-import { readDirectory } from '../../storage/file/check.ts'
+import { type DirectoryContents, readDirectory } from '../../storage/file/check.ts'
 import { type Identity, decodeIdentity } from '../../storage/file/identity.ts'
 import { identityPath } from '../../storage/file/layout.ts'
 import { lockDirectory } from '../../storage/file/lock/lock.ts'
@@ -89,8 +89,7 @@ async function identityIn(dir: string): Promise<Identity | undefined> {
 
 /** The config may not be the one that the node usually has, so the log decides. */
 async function checkIsAlone(cli: Cli, dir: string): Promise<void> {
-  const lock = await lockDirectory(dir)
-  const contents = await readDirectory(dir).finally(() => lock.release())
+  const contents = await readLocked(dir)
   if (contents.problems[0] !== undefined) {
     const next = `move ${inShell(dir)} away, and run the same command again for a new data directory`
     throw new CliError('USAGE', `the data directory is damaged: ${contents.problems[0].message}`, next)
@@ -98,6 +97,15 @@ async function checkIsAlone(cli: Cli, dir: string): Promise<void> {
   const { members } = endOfLog({ ...contents, loaded: undefined }).membership
   const names = Object.values(members).map(({ name }) => name)
   if (names.length > 1) throw ofCluster(cli, `${dir} belongs to a cluster of ${names.join(', ')}`)
+}
+
+async function readLocked(dir: string): Promise<DirectoryContents> {
+  const lock = await lockDirectory(dir)
+  try {
+    return await readDirectory(dir)
+  } finally {
+    await lock.release()
+  }
 }
 
 const ofCluster = (cli: Cli, why: string): CliError =>

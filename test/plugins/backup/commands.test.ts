@@ -136,12 +136,16 @@ suite('the command line of backups', () => {
     const member = await run('restore', file, '-f', '--data', 'new', '--config', 'member.json')
     assert.match(member.stderr, /would contradict the others. Nothing was changed. Try: start the members/)
     assert.equal(existsSync(join(dir, 'new')), false)
+    await writeFile(join(dir, 'broken.json'), '{')
+    assert.equal((await run('verify', file, '--config', 'broken.json')).code, 0, 'a file needs no config')
 
     for (const data of ['data', 'new']) {
       const { code, stderr } = await run('restore', file, '--force', '--data', data)
       assert.equal(code, 0, stderr)
       const db = await opened(data)
-      assert.deepEqual(await db.getMany(['k', 'later']).finally(() => db.close()), [1, undefined])
+      const values = await db.getMany(['k', 'later'])
+      await db.close()
+      assert.deepEqual(values, [1, undefined])
     }
   })
 
