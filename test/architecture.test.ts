@@ -228,6 +228,11 @@ const bans: readonly Ban[] = [
     words: [/\binstanceof (?:Uint8Array|Buffer|AbortSignal)\b/],
   },
   {
+    name: "a FileHandle cannot flush under Yarn Plug'n'Play: pass its fd to the functions of node:fs",
+    holds: () => true,
+    words: [/\bawait \w+\.(?:sync|datasync)\(\)/, /\.createWriteStream\(/],
+  },
+  {
     name: 'only core/base/deferred.ts takes queueMicrotask and process.nextTick, before an application can replace them',
     holds: (file) =>
       (inCore(file) || inRuntime(file)) &&

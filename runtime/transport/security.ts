@@ -84,16 +84,30 @@ function withSecret(secret: string, clusterName: string): Secured {
     pskCallback: (_socket, offered) => (offered === identity ? psk : null),
   })
   return {
-    ...overTls(server, (to) => ({
-      ...to,
-      ...common,
-      pskCallback: () => ({ psk, identity }),
-      // Only called when the peer has sent a certificate, instead of proving that it has the key.
-      checkServerIdentity: () =>
-        new Error('it presented a certificate instead of proving that it knows cluster.secret'),
-    })),
+    ...overTls(
+      server,
+      (to) => ({
+        ...to,
+        ...common,
+        pskCallback: () => ({ psk, identity }),
+        // Only called when the peer has sent a certificate, instead of proving that it has the key.
+        checkServerIdentity: () =>
+          new Error('it presented a certificate instead of proving that it knows cluster.secret'),
+      }),
+      explainedWithSecret,
+    ),
     credentials: () => ({}),
   }
+}
+
+/** Bun and Deno ignore `pskCallback`, and their handshake fails as if the secrets differed. */
+function explainedWithSecret(error: NodeJS.ErrnoException): Error {
+  const { bun, deno } = process.versions
+  if ((bun ?? deno) === undefined || !`${error.code} ${error.message}`.includes('SSL'))
+    return explained(error)
+  const [runtime, instead] = bun === undefined ? ['Deno', ''] : ['Bun', 'use cluster.tls, or ']
+  const text = `${runtime} has no TLS with pre-shared keys, which cluster.secret needs: ${instead}run the members on Node.js`
+  return Object.assign(new Error(text, { cause: error }), { code: error.code })
 }
 
 // --------------------------------------------------------------------------------------- certificates
@@ -136,6 +150,9 @@ function problemWith(socket: tls.TLSSocket, certificate: X509Certificate | undef
   if (purposes === undefined || [SERVER_AUTH, CLIENT_AUTH].every((each) => purposes.includes(each))) {
     return undefined
   }
+  // Deno returns the names of the basic usages instead.
+  if (!purposes.every((each) => /^\d/.test(each)))
+    return 'its runtime cannot read the purposes of a certificate: run the members on Node.js'
   return 'not a peer certificate: it must allow both server and client authentication'
 }
 
@@ -166,6 +183,7 @@ export function namesOf(certificate: X509Certificate | undefined): readonly stri
 function overTls(
   server: tls.Server,
   optionsTo: (to: HostPort) => tls.ConnectionOptions,
+  explain: (error: Error) => Error = explained,
 ): Pick<Secured, 'checksums' | 'dial' | 'accept'> {
   /**
    * Callbacks that wait for the TLS handshake of a socket: this server only gets sockets that are passed to
@@ -179,12 +197,12 @@ function overTls(
     return waits
   }
   server.on('secureConnection', (socket) => take(socket)?.ready(socket))
-  server.on('tlsClientError', (error, socket) => take(socket)?.failed(explained(error)))
+  server.on('tlsClientError', (error, socket) => take(socket)?.failed(explain(error)))
   return {
     checksums: false,
     dial: (to, ready, failed) => {
       const socket = tls.connect(optionsTo(to), ready)
-      socket.once('error', (error) => failed(explained(error)))
+      socket.once('error', (error) => failed(explain(error)))
       return socket
     },
     accept: (raw, ready, failed) => {

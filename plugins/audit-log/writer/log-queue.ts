@@ -70,10 +70,9 @@ export class LogQueue {
     this.#throttle = new LogThrottle(options.clock)
     const onAnswer = (answer: FromWriter): void => this.#onAnswer(answer)
     this.#writer = new RestartingWriter(options.start, options.clock, { onAnswer, onLost: options.onLost })
-    if (!this.#writer.isThread)
-      options.log.warn(
-        'the audit log is written on the thread of the node, because the file of the writer thread is missing',
-      )
+    const { whyNoThread } = this.#writer
+    if (whyNoThread !== undefined)
+      options.log.warn(`the audit log is written on the thread of the node, because ${whyNoThread}`)
   }
 
   get failure(): WriteFailure | undefined {

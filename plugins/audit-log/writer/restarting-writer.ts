@@ -57,8 +57,9 @@ export class RestartingWriter {
     this.#begin()
   }
 
-  get isThread(): boolean {
-    return this.#port?.isThread !== false
+  /** See `WriterPort`. */
+  get whyNoThread(): string | undefined {
+    return this.#port?.whyNoThread
   }
 
   /** Start of the current thread, by the monotonic clock; Infinity while none is running. */

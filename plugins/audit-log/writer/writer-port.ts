@@ -1,5 +1,5 @@
 /**
- * Starts the thread that writes the log. A bundle may lack the file of that thread. The node's own thread then writes
+ * Starts the thread that writes the log. Where that thread cannot run, the node's own thread writes
  * the log, which delays calls by the time for hashing and disk I/O.
  */
 import { existsSync } from 'node:fs'
@@ -10,7 +10,8 @@ import type { FromWriter, ToWriter, WriterStart } from './writer-messages.ts'
 
 /** Connection to the log writer. */
 export interface WriterPort {
-  readonly isThread: boolean
+  /** Why the writer has no thread of its own; undefined if it has one. */
+  readonly whyNoThread: string | undefined
   post(message: ToWriter): void
   /** Sets whether a caller waits for an answer. If not, the process may exit before pending entries are written. */
   wait(isWaiting: boolean): void
@@ -26,7 +27,14 @@ interface WriterCallbacks {
 
 export function openWriter(start: WriterStart, callbacks: WriterCallbacks): WriterPort {
   const file = threadFile()
-  return file === undefined ? onThisThread(start, callbacks) : inThread(file, start, callbacks)
+  const why = file === undefined ? 'the file of the writer thread is missing' : obstacleToThread()
+  return why === undefined ? inThread(file!, start, callbacks) : onThisThread(start, callbacks, why)
+}
+
+function obstacleToThread(): string | undefined {
+  // The thread starts without the preloaded modules of the application, and so without Yarn's loader.
+  if (process.versions['pnp'] === undefined) return undefined
+  return "a thread cannot load packages under Yarn Plug'n'Play (nodeLinker: node-modules in .yarnrc.yml changes that)"
 }
 
 /** Path of the thread's file, in the source tree or in the published package; undefined if it does not exist. */
@@ -49,7 +57,7 @@ function inThread(file: string, workerData: WriterStart, callbacks: WriterCallba
   })
   worker.unref()
   return {
-    isThread: true,
+    whyNoThread: undefined,
     post: (message) => {
       isClosing ||= message.kind === 'close'
       worker.postMessage(message)
@@ -65,10 +73,10 @@ function inThread(file: string, workerData: WriterStart, callbacks: WriterCallba
   }
 }
 
-function onThisThread(start: WriterStart, callbacks: WriterCallbacks): WriterPort {
+function onThisThread(start: WriterStart, callbacks: WriterCallbacks, whyNoThread: string): WriterPort {
   const handler = new WriterHandler(start, callbacks.onAnswer)
   return {
-    isThread: false,
+    whyNoThread,
     post: (message) => handler.handle(message),
     wait: () => undefined,
     abandon: () => undefined,

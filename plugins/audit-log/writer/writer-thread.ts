@@ -14,10 +14,13 @@ const start = workerData as WriterStart
 // If calls wait for this thread, it must not fall behind.
 const pause = start.sync === 'always' ? undefined : lowerPriority()
 const handler = new WriterHandler(start, (answer) => port.postMessage(answer), pause)
-port.on('message', (message: ToWriter) => {
+port.on('message', onMessage)
+
+function onMessage(message: ToWriter): void {
   handler.handle(message)
-  if (message.kind === 'close') port.close()
-})
+  // Without a listener the thread ends. Deno's port has no `close`.
+  if (message.kind === 'close') port.off('message', onMessage)
+}
 
 /**
  * Gives the node's thread precedence when both need the same core. That takes a low priority and pauses: even a thread of a higher

@@ -3,8 +3,10 @@
  * runs.
  */
 import { randomUUID } from 'node:crypto'
+import { fsync } from 'node:fs'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
+import { promisify } from 'node:util'
 import { setTimeout } from 'node:timers/promises'
 import { ConcordError, type PluginCommand, type Store } from '../../../core/plugin.ts'
 import type { Progress } from '../caller.ts'
@@ -46,7 +48,7 @@ export async function downloadTo(
       await file.writeFile(bytes)
       report((sizeBytes += bytes.length), sizeBytes / total)
     }
-    await file.sync()
+    await promisify(fsync)(file.fd)
     await file.close()
     await mustBeNew(path)
     await rename(part, path)

@@ -1,8 +1,10 @@
 /** Stores backups in a directory of the node's machine, which may be a mounted one. */
-import { createReadStream } from 'node:fs'
+import { once } from 'node:events'
+import { createReadStream, createWriteStream, fsync } from 'node:fs'
 import fs, { open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { promisify } from 'node:util'
 import { ConcordError, makeDirectory } from '../../../core/plugin.ts'
 import type { BackupPlace, KeptFile } from './place.ts'
 
@@ -49,11 +51,13 @@ export function directoryPlace(dir: string, verify?: () => Promise<void>): Backu
 async function writeNew(dir: string, name: string, file: string, signal: AbortSignal): Promise<void> {
   const part = join(dir, `${name}${PART}`)
   const taken = (): Error => new ConcordError('CONFLICT', `the backups in ${dir}: ${name} already exists`)
-  const handle = await open(part, 'wx', 0o600).catch((error: NodeJS.ErrnoException) => {
+  // Not the stream of a `FileHandle`, which cannot flush under Yarn Plug'n'Play.
+  const output = createWriteStream(part, { flags: 'wx', mode: 0o600, flush: true })
+  await once(output, 'open').catch((error: NodeJS.ErrnoException) => {
     throw error.code === 'EEXIST' ? taken() : error
   })
   try {
-    await pipeline(createReadStream(file), handle.createWriteStream({ flush: true }), { signal })
+    await pipeline(createReadStream(file), output, { signal })
     if ((await fileOf(dir, name)) !== undefined) throw taken()
     await rename(part, join(dir, name))
   } catch (error) {
@@ -76,7 +80,7 @@ export async function syncDirectory(dir: string): Promise<void> {
   if (process.platform === 'win32') return
   const handle = await open(dir)
   try {
-    await handle.sync()
+    await promisify(fsync)(handle.fd)
   } finally {
     await handle.close()
   }

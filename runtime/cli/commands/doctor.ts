@@ -2,8 +2,10 @@
  * `concord doctor`: checks what a node depends on, and reports for each check what was found, what was expected
  * and what to do. Changes nothing, except that it writes and removes small files to try the disk and the services of plugins.
  */
+import { fdatasync } from 'node:fs'
 import { open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { promisify } from 'node:util'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { listenAddress } from '../../open/node-peers.ts'
@@ -324,7 +326,7 @@ async function fsyncTimes(dir: string): Promise<number[]> {
     for (let at = 0; at < FSYNCS; at++) {
       const fromMs = clock.monotonicMs()
       await file.write(Buffer.alloc(FSYNC_BYTES, at), 0, FSYNC_BYTES, at * FSYNC_BYTES)
-      await file.datasync()
+      await promisify(fdatasync)(file.fd)
       times.push(clock.monotonicMs() - fromMs)
     }
   } finally {

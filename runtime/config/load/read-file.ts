@@ -8,7 +8,8 @@ import { stat } from 'node:fs/promises'
 import * as nodeModule from 'node:module'
 import { basename, extname, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { defaultLoaders } from 'cosmiconfig'
+// Not its index, whose import throws for a user without a home directory.
+import { loadJson, loadYaml } from 'cosmiconfig/dist/loaders.js'
 import { jsonHint } from '../../../core/codec/json-mistake.ts'
 import { duplicateIn } from '../../../core/codec/json-text.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -56,7 +57,7 @@ export async function readConfig(path: string): Promise<Tree> {
 }
 
 const parse = (extension: string, file: string, text: string): unknown =>
-  text.trim() === '' ? undefined : defaultLoaders[extension as '.json'](file, text)
+  text.trim() === '' ? undefined : (extension === '.json' ? loadJson : loadYaml)(file, text)
 
 /** Refuses duplicate fields, of which JSON.parse keeps the last one. The YAML parser refuses them itself. */
 function checkNoDuplicates(file: string, text: string): void {

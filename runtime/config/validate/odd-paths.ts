@@ -23,12 +23,24 @@ function oddity(path: string): string | undefined {
   const trimmed = path.trim()
   if (isQuoted(trimmed)) return `the quotes would be part of the name. ${write(trimmed.slice(1, -1))}`
   if (trimmed !== path) return `the space around it would be part of the name. ${write(trimmed)}`
-  if (/^~(?:[/\\]|$)/.test(path))
-    return `only a shell replaces ~ by the home directory. ${write(homedir() + path.slice(1))}`
+  if (/^~(?:[/\\]|$)/.test(path)) {
+    const home = homeIfAny()
+    const advice = home === undefined ? 'Write an absolute path' : write(home + path.slice(1))
+    return `only a shell replaces ~ by the home directory. ${advice}`
+  }
   const found = unreplacedIn(path)
   if (found === undefined) return undefined
   const advice = found.replaced === undefined ? '' : `. ${write(found.replaced)}`
   return `nothing replaces ${found.reference} here${advice}`
+}
+
+/** A container may run as a uid that has neither an entry in /etc/passwd nor HOME. */
+function homeIfAny(): string | undefined {
+  try {
+    return homedir()
+  } catch {
+    return undefined
+  }
 }
 
 /** The first reference in a text, and the text with the values of this process; undefined if there is none. */

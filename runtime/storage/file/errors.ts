@@ -46,7 +46,7 @@ export function storageFailed(action: string, place: string, cause: unknown): Co
   const why = cause instanceof Error ? cause.message : String(cause)
   const { path } = (cause ?? {}) as NodeJS.ErrnoException
   const file = path === undefined || why.includes(path) ? place : path
-  return new ConcordError('STORAGE_FAILED', `cannot ${action} ${file}: ${why}. ${adviceFor(cause)}`, {
+  return new ConcordError('STORAGE_FAILED', `cannot ${action} ${file}: ${withAdvice(why, cause)}`, {
     cause,
     details: { file: path ?? place, action },
   })
@@ -64,11 +64,17 @@ const ADVICE: Readonly<Record<string, string>> = {
   ENOSPC: NO_SPACE,
   EDQUOT: NO_SPACE,
   ENOENT: 'It existed before: do not change the files in the data directory',
+  ERR_ACCESS_DENIED:
+    "Under node --permission a node on disk needs access to its directory, and fsync, which recent versions of Node.js disable there. Start this process without --permission, or run the node in another process and use connect(), or set storage: 'memory'",
   EIO: 'The disk has failed: check the system log before you start the node again',
 }
 
-const adviceFor = (cause: unknown): string =>
-  ADVICE[errorCode(cause) ?? ''] ?? 'Check the system log before you start the node again'
+function withAdvice(why: string, cause: unknown): string {
+  // Deno's error for a missing permission names the flag that grants it.
+  if (cause instanceof Error && cause.name === 'NotCapable') return why
+  const advice = ADVICE[errorCode(cause) ?? ''] ?? 'Check the system log before you start the node again'
+  return `${why.replace(/\.$/, '')}. ${advice}`
+}
 
 /** Adds the name of the file to a system error without one. */
 export function inFile(path: string, error: unknown): unknown {
@@ -127,7 +133,7 @@ async function openFailureText(dir: string, cause: unknown): Promise<string> {
   if ((cause as NodeJS.ErrnoException).syscall === 'mkdir') {
     return `storage.dir ${dir}: cannot create the directory: ${message}`
   }
-  return `cannot open storage.dir ${dir}: ${message ?? String(cause)}. ${adviceFor(cause)}`
+  return `cannot open storage.dir ${dir}: ${withAdvice(message ?? String(cause), cause)}`
 }
 
 /** The file at `path` or above it, where a directory is expected. */

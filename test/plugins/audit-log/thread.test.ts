@@ -115,7 +115,7 @@ function lasting() {
       const head = { seq: given.seq, hash: '' }
       if (given.answers) onAnswer({ id, error: undefined, head, file: '', bytes: 0, removed: undefined })
     }
-    return { isThread: true, post, wait: () => undefined, abandon: () => undefined }
+    return { whyNoThread: undefined, post, wait: () => undefined, abandon: () => undefined }
   }
   const onAnswer = ({ id, error }: FromWriter): void => void heard.push(`${id} ${error?.message ?? 'ok'}`)
   const onLost = (count: number): void => void heard.push(`lost ${count}`)
