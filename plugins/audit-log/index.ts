@@ -14,6 +14,7 @@ import { AuditLog } from './service.ts'
 import { DirectoryGuard } from './writer/directory-guard.ts'
 
 export type {
+  AuditEntries,
   AuditEntry,
   AuditFilter,
   AuditMethods,

@@ -67,16 +67,22 @@ export interface AuditEntry {
 export interface AuditFilter {
   /** Name of the operation, as in the entry. */
   readonly operation?: string | undefined
-  /** Earliest time, as ISO 8601. Without an offset it is in UTC, and a date alone means the start of that day. */
-  readonly from?: string | undefined
+  /** Earliest time: a `Date`, or ISO 8601. Text without an offset is in UTC, and a date alone means the start of that day. */
+  readonly from?: Date | string | undefined
   /** Latest time, in the same format. */
-  readonly to?: string | undefined
+  readonly to?: Date | string | undefined
   /** The caller, or the user for whom the application acted. */
   readonly user?: string | undefined
   /** How the call ended. */
   readonly result?: 'ok' | 'error' | undefined
   /** A key that the entry contains, in plain text or as a pseudonym. */
   readonly key?: string | undefined
+}
+
+/** The entries that a search finds. */
+export interface AuditEntries extends AsyncIterable<AuditEntry> {
+  /** Reads the remaining entries into an array. @throws `BATCH_TOO_LARGE` - they take more than 32 MiB. */
+  toArray(): Promise<AuditEntry[]>
 }
 
 /** Result of a verification of the log. */
@@ -143,9 +149,7 @@ export interface AuditMethods {
   /** Writes an entry. @throws `INVALID_ARGUMENT` - a field is invalid or too long. */
   log(entry: ManualEntry & CallOptions): Promise<void>
   /** Searches entries, newest first; the default `limit` is 100. @throws `INVALID_ARGUMENT` - a filter is invalid. */
-  query(
-    filter?: AuditFilter & { readonly limit?: number | undefined } & CallOptions,
-  ): AsyncIterable<AuditEntry>
+  query(filter?: AuditFilter & { readonly limit?: number | undefined } & CallOptions): AuditEntries
   /**
    * Exports entries as lines of a file, oldest first and including line ends: `jsonl` (default) as they were written,
    * or `csv` for spreadsheets.

@@ -4,6 +4,7 @@
  */
 import { operation, type Field, type OperationCall } from '../../core/plugin.ts'
 import { headIn } from './chain/verify.ts'
+import type { AuditFilter } from './methods.ts'
 import { selectionOf } from './reader/selection.ts'
 import type { AuditLog } from './service.ts'
 
@@ -12,13 +13,15 @@ type Call = OperationCall<AuditLog>
 const admin = [{ permission: 'admin' }] as const
 export const tag = 'Audit log'
 
+/** Text, or a `Date`; the selection checks it. */
+const time = { type: 'value', schema: { type: 'string' }, optional: true } as const
+
 /** Filters of `query` and `export`, also used as options of the command line. */
 export const filter = {
   operation: { type: 'string', optional: true, description: 'name of the operation, such as put' },
-  from: { type: 'string', optional: true, description: 'earliest time, such as 2026-01-31T09:00:00Z' },
+  from: { ...time, description: 'earliest time, such as 2026-01-31T09:00:00Z' },
   to: {
-    type: 'string',
-    optional: true,
+    ...time,
     description: 'latest time; a date alone means the start of that day',
   },
   user: {
@@ -66,8 +69,9 @@ export const operations = {
     effect: 'read',
     stream: true,
     verb: false,
-    route: { path: '/audit', tag },
-    run: async ({ service }: Call, { limit, ...wanted }) => {
+    route: { path: '/audit', tag, method: 'GET' },
+    run: async ({ service }: Call, { limit, ...given }) => {
+      const wanted = given as AuditFilter
       selectionOf(wanted, undefined) // rejects invalid filters before the stream starts
       return service.query(wanted, limit)
     },
@@ -89,7 +93,8 @@ export const operations = {
     stream: true,
     verb: false,
     route: false, // see reader/export-route.ts
-    run: async ({ service }: Call, { format, ...wanted }) => {
+    run: async ({ service }: Call, { format, ...given }) => {
+      const wanted = given as AuditFilter
       selectionOf(wanted, undefined)
       return service.export(wanted, format)
     },

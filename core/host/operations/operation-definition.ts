@@ -82,7 +82,11 @@ export function checkOperations(plugin: string, operations: unknown): void {
     checkVerb(plugin, at, name, operation['verb'], input ?? {})
     const { target } = operation
     const isString = (field: unknown): boolean => Object(input)[field as string]?.type === 'string'
-    if (target !== undefined && !(Array.isArray(target) && target.every(isString)))
+    if (
+      target !== undefined &&
+      typeof target !== 'function' &&
+      !(Array.isArray(target) && target.every(isString))
+    )
       throw invalid(plugin, `${at}.target`, target, 'a list of fields of its input that are strings')
     const { route } = operation
     if (route === undefined || route === false) continue
@@ -140,7 +144,9 @@ function checkRoute(plugin: string, at: string, route: Record<string, unknown>, 
   }
 }
 
-const isWord = ({ type }: Field): boolean => type !== 'array' && type !== 'value'
+/** Whether the field fits into a URL: a `value` does if its schema says that it is text there. */
+const isWord = (field: Field): boolean =>
+  field.type === 'value' ? field.schema?.['type'] === 'string' : field.type !== 'array'
 
 function checkAccess(plugin: string, at: string, access: unknown): void {
   if (access === 'public' || access === 'store' || typeof access === 'function') return

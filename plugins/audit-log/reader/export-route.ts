@@ -13,7 +13,7 @@ const PLAIN = 'text/plain'
 export function exportRoute(): Route {
   const route = operationRoute('audit-log', NAME, {
     ...operations[NAME],
-    route: { path: '/audit/export', tag },
+    route: { path: '/audit/export', tag, method: 'GET' },
   })
   return {
     ...route,

@@ -1,11 +1,14 @@
 /** Applies the filters of `query` and `export`. */
-import { ConcordError, dateIn, invalidArgument } from '../../../core/plugin.ts'
+import { isDate } from 'node:util/types'
+import { ConcordError, dateIn, describe, invalidArgument } from '../../../core/plugin.ts'
 import { type LogFile, dayOf } from '../files.ts'
 import type { AuditEntry, AuditFilter } from '../methods.ts'
 import { PSEUDONYM_KEY, type Pseudonyms } from '../pseudonyms.ts'
 import { jsonOf } from '../text.ts'
 
 const DAY_MS = 86_400_000
+/** Later days have a year with a sign, and do not sort as text. */
+const LAST_DAY_MS = Date.UTC(9999, 11, 30)
 
 export interface Selection {
   /** False if the file cannot contain a matching entry. */
@@ -57,7 +60,7 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
   // A file contains no entries from after its day. It may contain earlier ones if the clock was set back, presumably by
   // less than a day.
   const firstDay = from > 0 ? dayOf(from) : ''
-  const lastDay = to < 8e15 ? dayOf(to + DAY_MS) : '9'
+  const lastDay = to < LAST_DAY_MS ? dayOf(to + DAY_MS) : '9'
   return {
     mayHave: ({ day }) => day >= firstDay && day <= lastDay,
     pick: (line) => {
@@ -88,15 +91,19 @@ export function entryIn(line: string): AuditEntry | undefined {
   }
 }
 
+const A_TIME = 'a time such as 2026-01-31T09:00:00Z'
 const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/
 
 /** Without an offset, the time is in UTC, as in the entries: the reader and the node may be in different time zones. */
-function timeOf(field: string, text: string | undefined, none: number): number {
+function timeOf(field: string, text: unknown, none: number): number {
   if (text === undefined) return none
+  if (isDate(text) && !Number.isNaN(text.getTime())) return text.getTime()
+  if (typeof text !== 'string')
+    throw invalidField(field, isDate(text) ? 'an invalid Date' : describe(text), `a Date, or ${A_TIME}`)
   const [, day, time = '00:00', offset = 'Z'] = TIME.exec(text) ?? []
   const at = dateIn(`${day}T${time}${offset}`)
   if (at !== undefined) return at.getTime()
-  throw invalidField(field, JSON.stringify(text.slice(0, 64)), 'a time such as 2026-01-31T09:00:00Z')
+  throw invalidField(field, JSON.stringify(text.slice(0, 64)), A_TIME)
 }
 
 /**
@@ -109,7 +116,7 @@ export function checkPeriod(filter: AuditFilter): void {
   const from = timeOf('from', filter.from, -8.64e15)
   const to = timeOf('to', filter.to, 8.64e15)
   const { to: text = '' } = filter
-  const isDay = !text.includes(':')
+  const isDay = typeof text === 'string' && !text.includes(':')
   if (from < to || (from === to && !isDay)) return
   const meant = isDay ? ', the start of that day' : ''
   throw invalidField('to', JSON.stringify(text) + meant, `a time after ${new Date(from).toISOString()}`)

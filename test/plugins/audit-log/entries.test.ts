@@ -247,6 +247,12 @@ describe('entries', () => {
       'put -',
     ])
     assert.equal(found[1]!.target, `${'x'.repeat(1024)}…`)
+    const period = {
+      from: new Date(found[2]!.timestamp),
+      to: new Date(found[2]!.timestamp),
+      operation: 'put',
+    }
+    assert.deepEqual(await admin.audit.query(period).toArray(), [found[2]])
     // The command line shows the id of a token without the prefix.
     const [, id] = found[2]!.user!.split(':')
     assert.deepEqual(

@@ -395,12 +395,18 @@ test('a time without an offset is UTC', async (t) => {
   const writer = writerFor(dir)
   writer.append(puts(['a']))
   writer.close()
-  const keysFrom = async (from: string) =>
+  const keysFrom = async (from: Date | string) =>
     (await all(newestFirst(dir, { operation: 'put', from }, 9))).map(({ key }) => key)
   for (const from of ['2026-01-31', '2026-01-31T12:00', '2026-01-31 12:00:00', '2026-01-31T21:00+09:00'])
     assert.deepEqual(await keysFrom(from), ['a'], from)
   for (const from of ['2026-02-01', '2026-01-31T12:00:00.001', '2026-01-31T21:01+09:00'])
     assert.deepEqual(await keysFrom(from), [], from)
+  assert.deepEqual(await keysFrom(new Date('2026-01-31T12:00Z')), ['a'])
+  assert.deepEqual(await keysFrom(new Date('2026-01-31T12:00:00.001Z')), [])
+  assert.equal((await all(newestFirst(dir, { operation: 'put', to: new Date(7e15) }, 9))).length, 1)
+  await assert.rejects(keysFrom(new Date(NaN)), {
+    message: /^from: found an invalid Date, expected a Date, or/,
+  })
 })
 
 test('a row for a spreadsheet contains no formula, and numbers are unchanged', () => {
