@@ -155,8 +155,12 @@ export interface Store extends StoreOperations {
   /** The same store with defaults for every call. */
   with(defaults: StoreDefaults): Store
 
-  /** The status of the node that serves the call. */
-  status(options?: CallOptions): Promise<Status>
+  /**
+   * The status of the node that serves the call, at once and even without a leader. With `consistency: 'leader'` or
+   * `'strong'` the node first applies every acknowledged write, and rejects like a read if it cannot; a default
+   * `consistency` of the store does not apply.
+   */
+  status(options?: Omit<ReadOptions, 'minRevision'>): Promise<Status>
 
   /** The members, and the operations on them. */
   readonly cluster: Cluster

@@ -34,6 +34,8 @@ const WRITE_OPTIONS = [...CALL_OPTIONS, 'requestId']
 export const OPTIONS = {
   defaults: new Set([...CALL_OPTIONS, 'consistency']),
   call: new Set(CALL_OPTIONS),
+  /** Ignores a default `consistency`: a node without a leader has to report its status. */
+  status: new Set([...CALL_OPTIONS, 'consistency']),
   read: new Set(READ_OPTIONS),
   entries: new Set([...READ_OPTIONS, 'prefix', 'after']),
   write: new Set(WRITE_OPTIONS),
@@ -58,6 +60,8 @@ export interface Call {
   readonly deadlineMs: number
   readonly signal: AbortSignal | undefined
   readonly consistency: Consistency
+  /** The `consistency` among the options of this call itself, not a default. */
+  readonly ownConsistency?: Consistency | undefined
   readonly minRevision: number
   readonly requestId: string | undefined
   /** Who uses the store. */
@@ -89,7 +93,16 @@ export interface CallRules {
   readonly caller?: Caller | undefined
   /** The plugins that are off, for errors about their options. */
   readonly off?: OffPlugins | undefined
+  /** Called for each call whose token is ignored; see `isIgnoredToken`. */
+  readonly onIgnoredToken?: (() => void) | undefined
 }
+
+/**
+ * Whether the option is the token, and the plugin that checks tokens is off. Unlike other options of such a plugin it is
+ * accepted, so that one program runs with and without the plugin.
+ */
+export const isIgnoredToken = (rules: CallRules, option: string): boolean =>
+  option === 'token' && !rules.pluginOptions.has(option) && ownerOf(option, rules.off) !== undefined
 
 /** What is known of plugins that are off, for errors that name them. Plain data, which a node sends to its clients. */
 export interface OffPlugins {
@@ -129,7 +142,9 @@ function checkGiven(
   start: ReportedStart | undefined,
 ): Call {
   for (const name of Object.keys(given)) {
-    if (!allowed.has(name) && !rules.pluginOptions.has(name)) throw unknownOption(name, allowed, rules.off)
+    if (allowed.has(name) || rules.pluginOptions.has(name)) continue
+    if (!isIgnoredToken(rules, name)) throw unknownOption(name, allowed, rules.off)
+    if (given[name] !== undefined) rules.onIgnoredToken?.()
   }
   const { minRevision = 0, requestId, signal = defaults.signal } = given
   const timeoutMs = given.timeoutMs ?? defaults.timeoutMs ?? rules.timeoutMs
@@ -141,6 +156,7 @@ function checkGiven(
     deadlineMs: (start?.startedMs ?? rules.nowMs()) + timeoutMs,
     signal,
     consistency,
+    ownConsistency: given.consistency,
     minRevision,
     requestId,
     caller,

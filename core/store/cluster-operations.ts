@@ -1,5 +1,6 @@
 /** `db.status` and `db.cluster`: the calls about the node and its cluster. Each is authorized first. */
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
+import type { Status } from '../api/types.ts'
 import { describe, invalidArgument } from '../base/arguments.ts'
 import { type Admitted, admitLinearizably } from './admission.ts'
 import { AbortError, ConcordError } from '../errors.ts'
@@ -43,18 +44,30 @@ const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOpe
       void (await operate(backend, name, { kind, member: checkMember(member) }, call)),
   })
 
+function statusFor({ log, status }: Backend, { request: { visiblePrefixes } }: Admitted): Status {
+  if (visiblePrefixes === undefined) return status({ mayReadAllKeys: true })
+  return restrictedStatus(status({ mayReadAllKeys: false }), log.machine.users, visiblePrefixes)
+}
+
+/** The status once this node has applied every write that was acknowledged before the call. */
+async function linearizableStatus(backend: Backend, call: Call): Promise<Status> {
+  const { log, admission } = backend
+  const admitted = await admission.admitOrRefresh(log, 'status', READ, call)
+  await log.readPoint(call.consistency, 0, call)
+  return statusFor(backend, admission.recheck(admitted))
+}
+
 export const clusterOperations: readonly StoreOperation[] = [
   storeOperation({
     name: 'status',
     params: {},
-    options: OPTIONS.call,
+    options: OPTIONS.status,
     effect: 'read',
     result: 'data',
-    run: ({ log, admission, status }, call) => {
+    run: (backend, call) => {
       throwIfAborted(call)
-      const { visiblePrefixes } = admission.admit('status', READ, call).request
-      if (visiblePrefixes === undefined) return status({ mayReadAllKeys: true })
-      return restrictedStatus(status({ mayReadAllKeys: false }), log.machine.users, visiblePrefixes)
+      if ((call.ownConsistency ?? 'eventual') !== 'eventual') return linearizableStatus(backend, call)
+      return statusFor(backend, backend.admission.admit('status', READ, call))
     },
   }),
   storeOperation({

@@ -12,7 +12,7 @@ import type { TelemetryEvents } from '../telemetry.ts'
 import type { AccessMonitor } from './access-monitor.ts'
 import type { Admission } from './admission.ts'
 import type { CallRecord, Called } from './call-events.ts'
-import type { Call } from './call-options.ts'
+import { type Call, OPTIONS } from './call-options.ts'
 import type { KeyLocks } from './txn/key-locks.ts'
 import type { BufferRules } from './write/buffer-rules.ts'
 
@@ -62,7 +62,7 @@ export interface StoreOperation {
   readonly arity: number
   /** Options of the call, besides those that plugins declare. */
   readonly options: ReadonlySet<string>
-  /** Whether they include `consistency`. */
+  /** Whether it reads with the `consistency` of the call or of the store. */
   readonly acceptsConsistency: boolean
   /** Whether they include `ttl`. */
   readonly acceptsTtl: boolean
@@ -115,6 +115,6 @@ export const storeOperation = <First = undefined, Second = undefined>(
 ): StoreOperation => ({
   ...declared,
   arity: Object.keys(declared.params).length,
-  acceptsConsistency: declared.options.has('consistency'),
+  acceptsConsistency: declared.options.has('consistency') && declared.options !== OPTIONS.status,
   acceptsTtl: declared.options.has('ttl'),
 })

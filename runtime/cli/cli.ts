@@ -77,6 +77,8 @@ export class Cli {
   readonly yes: boolean
   readonly timeoutMs: number | undefined
   readonly consistency: Consistency | undefined
+  /** Whether `--consistency` was given, and not only its variable. */
+  readonly isConsistencyTyped: boolean
   readonly data: string | undefined
   /** URLs of nodes; undefined: the node is found by its data directory. */
   readonly endpoints: readonly string[] | undefined
@@ -97,6 +99,7 @@ export class Cli {
     this.yes = flags.yes === true || ['1', 'true'].includes(variable('CONCORD_YES') ?? '')
     const timeout = flags.timeout ?? variable('CONCORD_TIMEOUT')
     this.timeoutMs = timeout === undefined ? undefined : seconds('--timeout', timeout) * 1000
+    this.isConsistencyTyped = flags.consistency !== undefined
     const level = flags.consistency ?? variable('CONCORD_CONSISTENCY')
     this.consistency =
       level === undefined ? undefined : (oneOf('--consistency', level, LEVELS) as Consistency)

@@ -29,7 +29,7 @@ import { encodeParams, decodeResult } from '../protocol/call-codec.ts'
 import { type NodeHello, type OfferedOperation, type Page, valueIfAny } from '../protocol/messages.ts'
 import { CallRevision, ResumableStream } from './resumable-stream.ts'
 import type { EndpointClient } from './client.ts'
-import { RemoteCalls, type Sending } from './remote-calls.ts'
+import { RemoteCalls, type Sending, withoutOption } from './remote-calls.ts'
 import { conditionalWrite, runRemoteTransaction } from './remote-transactions.ts'
 import { remoteEntries, remoteRecords } from './remote-pages.ts'
 import type { Reply } from './request.ts'
@@ -94,7 +94,10 @@ export class RemoteStore extends StoreMethods implements Remote {
   async #sent(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
     const { name, arity, effect } = operation
     const options = given[arity] as object | undefined
-    const call = this.#calls.check(options, operation.options)
+    const checked = this.#calls.check(options, operation.options)
+    // The node could not tell a default from an option of the call.
+    const isDefaultIgnored = operation.options === OPTIONS.status && checked.ownConsistency === undefined
+    const call = isDefaultIgnored ? withoutOption(checked, 'consistency') : checked
     if (operation === runTxn) return runRemoteTransaction(this.#calls, given[0] as never, call)
     if (name === 'putIf' || name === 'deleteIf') {
       const [key, value] = given as [Key, Value]

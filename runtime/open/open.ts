@@ -139,12 +139,21 @@ class NodeBuilder {
       about: () => this.telemetry.tracer?.logFields(),
     })
     const pluginOptions = new Map<string, string>()
+    let hasIgnoredToken = false
     this.rules = {
       nowMs: () => clock.monotonicMs(),
       timeoutMs,
       consistency: reads.consistency,
       pluginOptions,
       off: config.offPlugins,
+      onIgnoredToken: () => {
+        if (hasIgnoredToken) return
+        hasIgnoredToken = true
+        const plugin = JSON.stringify(config.tokenPlugin)
+        this.nodeLog.log.warn(
+          `a call has a token, but the plugin ${plugin} is off: tokens are ignored. To check them, turn it on: plugins: { ${plugin}: true }`,
+        )
+      },
     }
     const dataDir = (): string | undefined => this.#dataDir
     const versions = new Map<string, number>()

@@ -11,7 +11,7 @@ import { CallRights } from './call-rights.ts'
 import type { Access } from '../../api/hook-events.ts'
 import { authorizedStream, type Opened, OperationStream } from './operation-stream.ts'
 import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
-import type { Operation, OperationCall } from './operation.ts'
+import type { Fields, Operation, OperationCall } from './operation.ts'
 import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
 import type { Clock } from '../../ports.ts'
@@ -22,7 +22,7 @@ import {
   callRecord,
   revisionIn,
 } from '../../store/call-events.ts'
-import { type Call, type CallRules, OPTIONS } from '../../store/call-options.ts'
+import { type Call, type CallRules, OPTIONS, isIgnoredToken } from '../../store/call-options.ts'
 import type { Monitoring } from '../../store/access-monitor.ts'
 import type { CallerState, WriteAuthority } from '../state/space.ts'
 import type { FollowedCall } from '../../tracing.ts'
@@ -246,7 +246,13 @@ export class OperationCalls implements PluginCalls {
     signal: AbortSignal,
   ): Promise<Entered> {
     const { plugin, name, operation, service } = one
-    const { options, input: fields } = splitGiven(name, store.rules, given, toleratedFields(operation))
+    const { options, input: fields } = splitGiven(
+      name,
+      store.rules,
+      given,
+      toleratedFields(operation),
+      operation.input,
+    )
     const checked = store.check(options, operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.defaults)
     if (operation.target !== undefined) record.target = targetIn(operation.target, fields)
     const input = checkedInput(one, fields, () => {
@@ -339,6 +345,8 @@ function accessOf({ access }: Operation, input: object): readonly Access[] | und
 /**
  * Separates the call options from the input fields, which callers pass in one object.
  *
+ * @param declared the fields of the input: one may have the name of an option of a plugin that is off. A client does not
+ *   know them, and need not: the node separates both again.
  * @throws `INVALID_ARGUMENT` - the argument is not an object.
  */
 export function splitGiven(
@@ -346,6 +354,7 @@ export function splitGiven(
   rules: CallRules,
   given: unknown,
   tolerated: readonly string[] | undefined,
+  declared: Fields = {},
 ): { readonly options: Record<string, unknown>; readonly input: Record<string, unknown> } {
   if (given !== undefined && (typeof given !== 'object' || given === null || Array.isArray(given))) {
     const text = `${name}: found ${describe(given)}, expected an object`
@@ -354,7 +363,10 @@ export function splitGiven(
   const options: [string, unknown][] = []
   const input: [string, unknown][] = []
   for (const [field, value] of Object.entries(given ?? {})) {
-    const isOption = BESIDE_INPUT.has(field) || rules.pluginOptions.has(field)
+    const isOption =
+      BESIDE_INPUT.has(field) ||
+      rules.pluginOptions.has(field) ||
+      (isIgnoredToken(rules, field) && !Object.hasOwn(declared, field))
     // An undefined option of a plugin that is off, such as `token: process.env.TOKEN`, selects nothing.
     const isTolerated =
       tolerated === undefined ||

@@ -1,12 +1,20 @@
 /** Routes for the state of the node and its cluster, and for changes of the membership. */
-import type { Member, Route, RouteCall, Status } from '../../../core/plugin.ts'
+import type { Consistency, Member, Route, RouteCall, Status } from '../../../core/plugin.ts'
 import { object, revision } from './schemas.ts'
 
 const TAG = 'Administration'
-const callQuery = object({ timeout_ms: { type: 'integer', minimum: 1, maximum: 2_147_483_647 } })
+const timeout = { timeout_ms: { type: 'integer', minimum: 1, maximum: 2_147_483_647 } } as const
+const callQuery = object(timeout)
+const consistency = {
+  type: 'string',
+  enum: ['leader', 'strong', 'eventual'],
+  description: '`leader`, `strong`: the node first applies every acknowledged write. Default `eventual`.',
+} as const
 
 async function status(call: RouteCall): Promise<unknown> {
-  return statusData(await call.store.status())
+  return statusData(
+    await call.store.status({ consistency: call.query['consistency'] as Consistency | undefined }),
+  )
 }
 
 /** The fields that clients of the original Elixir library expect, and all others. */
@@ -81,9 +89,12 @@ export const clusterRoutes: readonly Route[] = [
     tag: TAG,
     permission: 'store',
     summary: 'Read the state of the node and its cluster',
-    query: callQuery,
+    query: object({ ...timeout, consistency }),
     responses: {
-      200: { description: 'The current state, without contacting other nodes.', schema: { type: 'object' } },
+      200: {
+        description: 'The current state; by default without contacting other nodes.',
+        schema: { type: 'object' },
+      },
     },
     examples: [{ summary: 'Status' }],
     handle: status,

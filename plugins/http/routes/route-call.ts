@@ -8,7 +8,7 @@ import type { ValidatedParams } from '../openapi/validation.ts'
 
 export interface CallOwner {
   readonly store: Store
-  /** True if the plugin `auth` is on. While it is off, the store refuses the option `token`. */
+  /** True if the plugin `auth` is on. While it is off, the store ignores a token, and warns once. */
   readonly hasAuth: boolean
   /** Aborts when the node accepts no more requests. */
   readonly signal: AbortSignal
@@ -66,12 +66,13 @@ export class Call implements RouteCall {
   #storeWithDefaults(): Store {
     const { store, hasAuth } = this.#owner
     const { consistency, timeout_ms: timeoutMs } = this.query
-    if (!hasAuth && consistency === undefined && timeoutMs === undefined) return store
+    const token = hasAuth ? (this.token ?? '') : this.token
+    if (token === undefined && consistency === undefined && timeoutMs === undefined) return store
     const defaults = {
       timeoutMs: timeoutMs as number | undefined,
       consistency: consistency as StoreDefaults['consistency'],
     }
-    return store.with(hasAuth ? { ...defaults, token: this.token ?? '' } : defaults)
+    return store.with(token === undefined ? defaults : { ...defaults, token })
   }
 
   get signal(): AbortSignal {

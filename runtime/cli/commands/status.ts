@@ -1,5 +1,7 @@
 /** `concord status`: the state of the node; with `--cluster`, the state of every member. */
+import type { Store } from '../../../core/api/store.ts'
 import type { MemberStatus, Status } from '../../../core/api/types.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { describeMemory } from '../../../core/node/memory-quota.ts'
 import type { Cli } from '../cli.ts'
 import { withNode } from '../connection.ts'
@@ -24,8 +26,21 @@ export async function status(cli: Cli, { cluster }: { readonly cluster?: boolean
   if (cluster === true) {
     return withNode(cli, async (node) => cli.rows(await node.cluster.status(), COLUMNS))
   }
-  const found = await withNode(cli, (node) => node.status())
+  const found = await withNode(cli, (node) => statusOf(node, cli))
   cli.show(found, () => describe(found))
+}
+
+/** `CONCORD_CONSISTENCY` does not apply: the verb has to work on a node without a leader. */
+async function statusOf(node: Store, { consistency, isConsistencyTyped }: Cli): Promise<Status> {
+  if (!isConsistencyTyped) return node.status()
+  try {
+    return await node.status({ consistency })
+  } catch (error) {
+    if (!ConcordError.is(error) || error.details?.['option'] !== 'consistency') throw error
+    // A node of an earlier version lacks the option; a read of no keys has the same effect.
+    await node.getMany([], { consistency })
+    return node.status()
+  }
 }
 
 /** `watches 3, historyLeft 0.97`. */

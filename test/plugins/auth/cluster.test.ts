@@ -486,6 +486,23 @@ describe('changes of rights', () => {
   })
 })
 
+test('status waits for the cluster only if the call itself has a consistency', async () => {
+  await using t = await testCluster({ seed: 4, config })
+  const leader = await t.leader()
+  const { token } = await leader.db.plugin('auth').bootstrap()
+  const behind = t.nodes.find(({ name }) => name !== leader.name)!
+  const store = behind.db.with({ token, consistency: 'strong' })
+  await store.get('k')
+  t.partition([behind.name])
+  const { revision } = await leader.db.put('k', 1, { token })
+  assert.ok((await store.status()).revision < revision)
+  assert.ok((await store.status({ consistency: 'eventual' })).revision < revision)
+  await assert.rejects(store.status({ consistency: 'strong' }), { outcome: 'not-applied', retryable: true })
+  t.heal()
+  assert.ok((await store.status({ consistency: 'leader' })).revision >= revision)
+  assert.equal(await outcome(behind.db.status({ consistency: 'strong' })), 'UNAUTHORIZED')
+})
+
 test('a node without a leader never calls a token unknown', async () => {
   const t = await testCluster({ seed: 11, config })
   try {

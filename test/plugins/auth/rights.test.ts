@@ -3,11 +3,12 @@
 
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
+import { pino } from 'pino'
 import type { Concord } from '../../../runtime/index.ts'
-import { ConcordError } from '../../../runtime/index.ts'
+import { ConcordError, connect } from '../../../runtime/index.ts'
 import type { Permission, Store } from '../../../core/plugin.ts'
 import { apiOf, type Api } from '../http/api.ts'
-import { memoryNode } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 
 /** What a call needs on the key `app/k`, or on the cluster; a list is filtered instead. */
@@ -306,8 +307,34 @@ describe('in the process', () => {
     await assert.rejects(db.get('a', { token: 'sk_concord_wrong' }), { code: 'UNAUTHORIZED' })
   })
 
-  test('the option token is refused if auth is off', async (t) => {
-    const db = await memoryNode(t)
-    await assert.rejects(db.put('a', 1, { token: 'x' }), { code: 'INVALID_OPTION', message: /auth/ })
+  test('while auth is off, a token is ignored on every surface, with one warning', async (t) => {
+    const lines: string[] = []
+    const logger = pino({ level: 'warn' }, { write: (line: string) => void lines.push(line) })
+    const warnings = (): string[] => lines.filter((line) => line.includes('token'))
+    const dir = await temporary(t)
+    const db = await fileNode(t, dir, {
+      plugins: { query: true, http: { port: 0 } },
+      log: { level: 'warn', logger },
+    })
+    const url = db.plugin('http').url!
+    const token = 'sk_concord_of-production'
+    await db.with({ token: undefined }).put('a', 1, { token: undefined })
+    assert.deepEqual(warnings(), [])
+    const headers = { authorization: `Bearer ${token}`, connection: 'close' }
+    assert.equal((await fetch(`${url}/api/v1/kv/a`, { headers })).status, 200)
+    assert.equal(warnings().length, 1)
+    await using local = await connect(`${dir}/data`, { token })
+    await using remote = await connect(url, { token })
+    for (const store of [db, db.with({ token }), local, remote]) {
+      await store.put('a', 2)
+      assert.equal(await store.get('a', { token }), 2)
+      assert.deepEqual([await store.count({ token }), await store.count({ token: undefined })], [1, 1])
+      assert.equal(await store.txn((tx) => tx.get('a'), { token }), 2)
+      await assert.rejects(store.tokens.list(), { code: 'PLUGIN_NOT_ENABLED' })
+      await assert.rejects(store.put('a', 1, { compress: true }), { code: 'INVALID_OPTION' })
+    }
+    assert.equal(warnings().length, 1)
+    assert.match(warnings()[0]!, /the plugin \\"auth\\" is off/)
+    assert.ok(!lines.join('').includes(token))
   })
 })

@@ -520,16 +520,14 @@ cliTest('secrets are not taken from the arguments', async () => {
     /^USAGE: there is no flag for a token/,
   )
   app.write('token', 'sk_concord_x\n')
-  // The node has no plugin for it, and says so without repeating it.
+  // The node has no plugin for it, and ignores it.
   for (const [args, options] of [
     [['get', 'k', '--token-file', 'token'], {}],
     [['get', 'k', '--token-stdin'], { input: 'sk_concord_x\n' }],
     [['get', 'k'], { env: { CONCORD_TOKEN: 'sk_concord_x' } }],
     [['get', 'k'], { env: { CONCORD_TOKEN_FILE: 'token' } }],
   ] as const) {
-    const said = await failure(args, 2, options)
-    assert.match(said, /^INVALID_OPTION: option "token" belongs to the plugin auth/)
-    assert.doesNotMatch(said, /sk_concord_x/)
+    assert.equal(await json(args, 0, options), 1)
   }
   assert.equal(await json(['get', 'k'], 0, { env: { CONCORD_CONSISTENCY: 'strong' } }), 1)
   assert.match(await failure(['get', 'k', '--token-file', 'none'], 2), /^USAGE: none cannot be read/)

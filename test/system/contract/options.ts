@@ -103,6 +103,15 @@ export function optionTests(subject: Subject, { api }: Surface): void {
       if (isFull) await each({ ...PUTS, ...OTHERS }, async (call) => void (await call(db)))
     })
 
+    if (isFull) {
+      test('the consistency of status itself takes precedence', async () => {
+        const db = withDefaults({ consistency: 'strong' })
+        subject.options.length = 0
+        await db.status({ consistency: 'leader' })
+        assert.deepEqual(seen('consistency'), ['leader'])
+      })
+    }
+
     test('compress', async () => {
       const plain = withDefaults({ compress: false })
       await each(puts, async (call, name) => {
