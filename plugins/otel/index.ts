@@ -11,6 +11,7 @@ import { meterProviderFor } from './meter-provider.ts'
 import { recordMetrics, timed } from './metrics.ts'
 import { options } from './options.ts'
 import { loadApi, packages } from './packages.ts'
+import { exportPluginMetrics } from './plugin-metrics.ts'
 import { withinTrace } from './propagation.ts'
 import { oneAtATime, providerFor, spanSource } from './provider.ts'
 import { RequestSpans } from './requests.ts'
@@ -36,6 +37,9 @@ export const otel = definePlugin({
     const variables = new Variables(ctx.log)
     const own = await oneAtATime(() => providerFor(api, config, variables, ctx))
     const releases = [own?.release]
+    let stopPluginMetrics: (() => void) | undefined
+    // Runs after the releases, so that their last export still has the gauges.
+    ctx.onClose(() => stopPluginMetrics?.())
     // Both at once, so that a silent receiver delays `close()` by one time limit.
     ctx.onClose(async () => void (await Promise.all(releases.map(async (release) => release?.()))))
     const releaseMeters = await oneAtATime(() => meterProviderFor(api, config, variables, ctx))
@@ -49,6 +53,7 @@ export const otel = definePlugin({
     let request: Tracer['request'] = (start) => requests.startSpan(start)
     if (config.metrics === true || releaseMeters !== undefined) {
       request = timed(request, recordMetrics(api, ctx, VERSION), ctx.clock)
+      stopPluginMetrics = exportPluginMetrics(api, ctx, VERSION)
     }
     ctx.telemetry.trace({
       call: calls.startSpan,

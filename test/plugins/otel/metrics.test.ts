@@ -9,6 +9,8 @@ import {
   MeterProvider,
   PeriodicExportingMetricReader,
 } from '@opentelemetry/sdk-metrics'
+import { definePlugin } from '../../../core/plugin.ts'
+import { memoryNode } from '../../support/node.ts'
 import { tracedNode } from './node.ts'
 
 const exporter = new InMemoryMetricExporter(AggregationTemporality.CUMULATIVE)
@@ -39,5 +41,53 @@ test('a provider registered after open counts each call once', async (t) => {
   assert.deepEqual(counts, [
     ['put', 1],
     ['deleteWhere', 1],
+  ])
+})
+
+test("a plugin's metrics are exported, and its counts outlast the node", async (t) => {
+  const shop = definePlugin({
+    name: 'shop',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup(ctx) {
+      ctx.metrics.counter({ name: 'sales', help: 'Sales.', labels: ['item'] }).add(2, { item: 'tea' })
+      ctx.metrics.gauge({ name: 'stock', unit: 'bytes', help: 'Stock.', collect: (set) => set(7) })
+      return ctx.metrics.histogram({ name: 'wait', unit: 'seconds', help: 'Waits.', buckets: [1, 10] })
+    },
+  })
+  const own = new PeriodicExportingMetricReader({
+    exporter: new InMemoryMetricExporter(AggregationTemporality.CUMULATIVE),
+  })
+  const provider = new MeterProvider({ readers: [own] })
+  t.after(() => provider.shutdown())
+  metrics.disable()
+  metrics.setGlobalMeterProvider(provider)
+  const collected = async () =>
+    (await own.collect()).resourceMetrics.scopeMetrics
+      .flatMap((scope) => scope.metrics)
+      .filter(({ descriptor }) => descriptor.name.startsWith('concord.shop.'))
+      .map(({ descriptor: { name, unit }, dataPoints: [point] }) => {
+        const { value, attributes } = point!
+        return [
+          name,
+          unit,
+          attributes,
+          typeof value === 'number' ? value : (value as { buckets: unknown }).buckets,
+        ]
+      })
+  const plugins = { shop: true, otel: { metrics: true } } as object
+  const db = await memoryNode(t, { node: { id: 'n1' }, use: [shop], plugins })
+  const node = { 'concord.node': 'n1' }
+  assert.deepEqual(await collected(), [
+    ['concord.shop.sales', '', { item: 'tea', ...node }, 2],
+    ['concord.shop.stock', 'By', node, 7],
+  ])
+  db.plugin(shop).record(5)
+  await db.close()
+  assert.deepEqual((await collected()).at(-1), [
+    'concord.shop.wait',
+    's',
+    node,
+    { boundaries: [1, 10], counts: [0, 1, 0] },
   ])
 })
