@@ -157,6 +157,7 @@ export type { WaitOptions } from './base/time.ts'
 export { notingRevision } from './store/scan/view-revision.ts'
 
 // Helpers: keys, values and text
+export { getAsEntry, getManyAsEntries } from './store/entry-reads.ts'
 export { fromJson, readJson, toJson } from './codec/tagged-json.ts'
 export { compareKeys, deepEqualValues, encodeBody, openCompressed } from './codec/index.ts'
 export type { Compression } from './codec/index.ts'

@@ -15,7 +15,8 @@ import { type OpResult, encodeBatch } from '../machine/index.ts'
 import { type Backend, type StoreOperation, storeOperation } from './operation.ts'
 import { entryOf, readAccess, readMany, readOne, valueOf } from './read.ts'
 import { commitJudged, recall, writeIf } from './txn/conditional.ts'
-import { commitTxn, runTxnFunction } from './txn/txn.ts'
+import { wantsEntries } from './entry-reads.ts'
+import { commitTxn, linearizable, runTxnFunction } from './txn/txn.ts'
 import type { Write } from '../api/hook-events.ts'
 import type {
   Consistency,
@@ -80,7 +81,8 @@ export const get = storeOperation<Key>({
   effect: 'read',
   result: 'value',
   check: (_, name) => void checkKey(name),
-  run: (backend, call, name) => readOne(backend, 'get', name, call, valueOf),
+  run: (backend, call, name) =>
+    readOne(backend, 'get', name, call, wantsEntries(call.options) ? entryOf : valueOf),
   event: 'api.get',
   describe: ofRead,
 })
@@ -242,7 +244,10 @@ export const keyOperations: readonly StoreOperation[] = [
     check: checkKeys,
     run: (backend, call, keys) => {
       const checked = checkList(keys, 'keys', batchLimit(backend), (name) => checkKey(name))
-      return readMany(backend, 'getMany', checked, call, valueOf)
+      if (!wantsEntries(call.options)) return readMany(backend, 'getMany', checked, call, valueOf)
+      const fresh = linearizable(call)
+      if (call.record !== undefined) call.record.consistency = fresh.consistency
+      return readMany(backend, 'getMany', checked, fresh, entryOf)
     },
     event: 'api.get_many',
     describe: (keys, _, consistency) => ({ ...ofList(keys), consistency }),

@@ -37,6 +37,7 @@ import {
   checkCall,
   checkDefaults,
 } from './call-options.ts'
+import { wantsEntries } from './entry-reads.ts'
 import { get, getEntry, put } from './key-operations.ts'
 import type { Backend, StoreOperation } from './operation.ts'
 import type { CalledStore, PluginCalls } from './plugin-calls.ts'
@@ -193,7 +194,7 @@ export class Kv extends StoreMethods {
       if (report !== undefined) report.record.consistency = given!.consistency
       const slot = this.#slotNow(checkKey(key), given)
       if (slot !== undefined && this.#admitsNow(operation, key, given)) {
-        const answer = slot === -1 ? undefined : this.#answerAt(operation, slot)
+        const answer = slot === -1 ? undefined : this.#answerAt(operation, slot, given)
         if (given !== undefined) noteRevision(given.options, this.#log.machine.revision)
         report?.done(answer)
         report?.flush()
@@ -207,8 +208,9 @@ export class Kv extends StoreMethods {
     }
   }
 
-  #answerAt(operation: StoreOperation, slot: number): unknown {
-    return operation === get ? openAt(this.#log.machine.users, slot) : entryAt(this.#backend, slot)
+  #answerAt(operation: StoreOperation, slot: number, call: Call | undefined): unknown {
+    const isValue = operation === get && (call === undefined || !wantsEntries(call.options))
+    return isValue ? openAt(this.#log.machine.users, slot) : entryAt(this.#backend, slot)
   }
 
   // ------------------------------------------------------------------------------------ the general path

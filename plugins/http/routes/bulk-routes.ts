@@ -1,5 +1,15 @@
 /** Routes for many keys in one call: a write is one atomic change of the store, a read is a consistent snapshot. */
-import { answer, type Entry, fromJson, type Route, type RouteCall, type Value } from '../../../core/plugin.ts'
+import {
+  answer,
+  type Entry,
+  fromJson,
+  getManyAsEntries,
+  notingRevision,
+  type Revision,
+  type Route,
+  type RouteCall,
+  type Value,
+} from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'
 import {
@@ -51,13 +61,11 @@ async function bulkTouch(call: RouteCall): Promise<unknown> {
 async function bulkGet(call: RouteCall): Promise<unknown> {
   const { keys, with_ttl: withTtl = false } = call.body as { keys: readonly string[]; with_ttl?: boolean }
   notEmpty(keys, 'Keys')
-  const success = keys.map((at) => ({ op: 'get', key: at }) as const)
-  const { results, revision: readAt } = await call.store.txn({ compare: [], success })
-  const entries = new Map(
-    keys.map((at, place) => [at, (results[place] as { readonly entry: Entry | undefined }).entry]),
-  )
+  const moment: { revision: Revision | undefined } = { revision: undefined }
+  const found = await getManyAsEntries(call.store, keys, notingRevision({}, moment))
+  const entries = new Map(keys.map((at, place) => [at, found[place]]))
   return answer({
-    headers: { 'concord-revision': String(readAt) },
+    headers: { 'concord-revision': String(moment.revision) },
     json: jsonFields(entries, (entry) => foundText(entry, withTtl)),
   })
 }

@@ -3,7 +3,9 @@ import {
   answer,
   ConcordError,
   type Entry,
+  getAsEntry,
   notingRevision,
+  type ReadOptions,
   type Revision,
   type RouteCall,
 } from '../../../core/plugin.ts'
@@ -55,10 +57,13 @@ export async function remove(call: RouteCall): Promise<unknown> {
 }
 
 export async function get(call: RouteCall): Promise<unknown> {
-  const { entry, headers: about } = await found(call)
+  const withTtl = call.query['with_ttl'] === true
+  const { result: entry, headers: about } = await found<Entry>(call, (key, options) =>
+    withTtl ? call.store.getEntry(key, options) : getAsEntry(call.store, key, options),
+  )
   const { revision: changed, value } = entry
   const headers = { ...about, 'concord-mod-revision': String(changed) }
-  if (call.query['with_ttl'] === true) {
+  if (withTtl) {
     // The remaining seconds differ in every response, so it has no ETag.
     const json = jsonObject([
       ['value', valueText(value)],
@@ -75,18 +80,22 @@ export async function get(call: RouteCall): Promise<unknown> {
     : answer({ headers: { ...headers, etag }, raw })
 }
 
-interface Found {
-  readonly entry: Entry
+interface Found<T> {
+  readonly result: T
   readonly headers: Readonly<Record<string, string>>
 }
 
-async function found(call: RouteCall): Promise<Found> {
+/** @param read resolves with undefined if the key is absent. */
+async function found<T>(
+  call: RouteCall,
+  read: (key: string, options: ReadOptions) => Promise<T | undefined>,
+): Promise<Found<T>> {
   const minRevision = call.query['min_revision'] as number | undefined
   const moment: { revision: Revision | undefined } = { revision: undefined }
-  const entry = await call.store.getEntry(keyOf(call), notingRevision({ minRevision }, moment))
+  const result = await read(keyOf(call), notingRevision({ minRevision }, moment))
   const headers = { 'concord-revision': String(moment.revision) }
-  if (entry === undefined) throw new HttpError('NOT_FOUND', 'Key not found', { headers })
-  return { entry, headers }
+  if (result === undefined) throw new HttpError('NOT_FOUND', 'Key not found', { headers })
+  return { result, headers }
 }
 
 export async function touch(call: RouteCall): Promise<unknown> {
@@ -99,8 +108,8 @@ export async function touch(call: RouteCall): Promise<unknown> {
 }
 
 export async function ttlOf(call: RouteCall): Promise<unknown> {
-  const { entry, headers } = await found(call)
-  return answer({ headers, data: { ttl: entry.ttl } })
+  const { result: ttl, headers } = await found(call, (key, options) => call.store.ttl(key, options))
+  return answer({ headers, data: { ttl } })
 }
 
 const writtenAt = (revision: number) =>

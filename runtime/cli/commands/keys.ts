@@ -19,11 +19,15 @@ export interface GetFlags {
 
 export async function get(cli: Cli, key: string, flags: GetFlags): Promise<void> {
   const minRevision = flags.minRevision === undefined ? undefined : whole('--min-revision', flags.minRevision)
-  const entry = await withNode(cli, (node) => node.getEntry(key, { minRevision }))
-  if (entry === undefined) throw absent(cli, key)
-  if (cli.raw) cli.write(rawBytes(entry.value))
-  else if (flags.meta === true) cli.show(entry, () => describeEntry(entry))
-  else cli.show(entry.value, () => readable(entry.value))
+  if (flags.meta === true && !cli.raw) {
+    const entry = await withNode(cli, (node) => node.getEntry(key, { minRevision }))
+    if (entry === undefined) throw absent(cli, key)
+    return cli.show(entry, () => describeEntry(entry))
+  }
+  const value = await withNode(cli, (node) => node.get(key, { minRevision }))
+  if (value === undefined) throw absent(cli, key)
+  if (cli.raw) cli.write(rawBytes(value))
+  else cli.show(value, () => readable(value))
 }
 
 export async function ttl(cli: Cli, key: string): Promise<void> {
