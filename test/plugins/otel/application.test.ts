@@ -149,7 +149,7 @@ test('background calls of plugins, probes and unsampled callers create no spans'
   await get('01')
   await until('the spans have ended', () => ended('GET /api/v1/kv/:key').length > 0)
   const names = exporter.getFinishedSpans().map(({ name }) => name)
-  assert.deepEqual(names, ['concord.api.get_entry', 'GET /api/v1/kv/:key'])
+  assert.deepEqual(names, ['concord.api.get', 'GET /api/v1/kv/:key'])
 })
 
 async function openWith(t: TestContext, plugin: unknown) {

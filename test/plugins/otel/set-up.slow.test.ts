@@ -144,7 +144,7 @@ test('sampleRatio 0 records only traces that callers sample', async (t) => {
     new Map(names as [string, string][]),
     new Map([
       ['GET /api/v1/kv/:key', 'a'.repeat(32)],
-      ['concord.api.get_entry', 'a'.repeat(32)],
+      ['concord.api.get', 'a'.repeat(32)],
     ]),
   )
 })

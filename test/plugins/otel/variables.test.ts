@@ -216,7 +216,7 @@ test('samplers and propagators decide which requests are recorded', async (t) =>
       await fetch(`${db.plugin('http').url}/api/v1/kv/a`, { headers: { traceparent } })
     }
     await db.close()
-    const calls = to.spans.filter(({ name }) => name === 'concord.api.get_entry')
+    const calls = to.spans.filter(({ name }) => name === 'concord.api.get')
     const ids = calls.map(({ traceId }) => ([sampled, unsampled].includes(traceId) ? traceId : 'new'))
     assert.deepEqual(ids, expected, JSON.stringify(variables))
   }
