@@ -71,7 +71,9 @@ export async function foundCluster(
   const founders = Array.from({ length: nodes }, (_, at) => `n${at + 1}`)
   const cluster = new TestCluster(seed, founders, config, builtins)
   try {
-    await Promise.all(founders.map((name) => cluster.start(name)))
+    // A plugin under test must start without a leader, as on the first real machine, so these nodes start one after another.
+    if (config.use === undefined) await Promise.all(founders.map((name) => cluster.start(name)))
+    else for (const name of founders) await cluster.start(name)
     await cluster.leader()
     await Promise.all(cluster.nodes.map(({ db }) => db.ready({ timeoutMs: PATIENCE_MS })))
   } catch (error) {

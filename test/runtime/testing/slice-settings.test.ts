@@ -169,6 +169,7 @@ test('both kits refuse a plugin that awaits a write in onReady, as open() does o
     setup: (ctx) => ctx.onReady(() => ctx.slice.propose('options')),
   })
   const message = /"eager": ready failed: .*do not await a write.*slice\.settings/
+  await assert.rejects(testCluster({ config: configOf(true, eager) }), { code: 'PLUGIN_FAILED', message })
   const [finding, ...others] = await pluginConformance(eager)
   assert.deepEqual([finding?.rule, others], ['lifecycle', []])
   assert.match(finding!.message, message)
