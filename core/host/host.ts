@@ -24,6 +24,12 @@ import type { AnyDefinition } from './definition.ts'
 import type { Registered } from './operations/operation-calls.ts'
 import { knownOperations, operationsOf, routesOf } from './operations/operation-registry.ts'
 import { commandsOf } from './operations/operation-verb.ts'
+import {
+  type ResultFormat,
+  type VerbDescription,
+  describeVerbs,
+  formatResult,
+} from './operations/verb-description.ts'
 import { sortPlugins, unknownPlugin } from './order.ts'
 import { checksCommands } from './operations/plugin-checks.ts'
 import { Routes, accessFor } from './operations/routes.ts'
@@ -52,6 +58,8 @@ export interface HostOptions {
 export type CommandInput = Omit<CommandCall, 'service' | 'actor' | 'authorize' | 'isLocal'> & {
   /** Default: false. */
   readonly isLocal?: boolean | undefined
+  /** For a caller without the plugin's code: the result is a `FormattedResult`, or a stream of them. */
+  readonly format?: ResultFormat | undefined
 }
 
 const STEP_TIMEOUT_MS = 10_000
@@ -172,8 +180,13 @@ export class PluginHost {
     return this.#find(typeof ref === 'string' ? ref : ref.name, 'db.plugin').service
   }
 
+  /** The verbs of all plugins, as data. */
+  describeVerbs(): VerbDescription[] {
+    return this.#sorted.flatMap(({ definition }) => describeVerbs(definition))
+  }
+
   /** Runs a verb of the command line. `name` is one of `pluginCommands`; arguments have been parsed. */
-  async runCommand(name: string, call: CommandInput): Promise<unknown> {
+  async runCommand(name: string, { format, ...call }: CommandInput): Promise<unknown> {
     for (const { definition, options, service } of this.#installed.values()) {
       const all = [...commandsOf(definition), ...checksCommands(definition, options, this.#options.ports)]
       const command = all.find((candidate) => candidate.name === name)
@@ -188,7 +201,8 @@ export class PluginHost {
         access === undefined
           ? undefined
           : this.#options.ports.begin(operationCalledBy(definition, command, full), 'client')
-      return runCommand(definition.name, command, full, begun, whileAuthorized)
+      const result = await runCommand(definition.name, command, full, begun, whileAuthorized)
+      return format === undefined ? result : formatResult(definition.name, command, result, format)
     }
     throw new ConcordError(
       'PLUGIN_NOT_ENABLED',

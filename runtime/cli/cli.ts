@@ -86,6 +86,7 @@ export class Cli {
   readonly mode: string | undefined
   readonly color: boolean
   readonly #flags: GlobalFlags
+  #token: Promise<string | undefined> | undefined
   #stdin: Promise<Buffer> | undefined
 
   /** @throws `USAGE` - a flag or a variable has an invalid value. */
@@ -185,7 +186,12 @@ export class Cli {
   }
 
   /** The caller's token. Never taken from the arguments: all users of the machine can see those. */
-  async token(): Promise<string | undefined> {
+  token(): Promise<string | undefined> {
+    // A command may connect twice, and the file may be a pipe.
+    return (this.#token ??= this.#readToken())
+  }
+
+  async #readToken(): Promise<string | undefined> {
     const { tokenFile = variable('CONCORD_TOKEN_FILE'), tokenStdin } = this.#flags
     if (tokenStdin === true) return tokenIn(textIn(await this.stdin(), 'stdin'), 'stdin')
     const given = variable('CONCORD_TOKEN')

@@ -1,6 +1,6 @@
 /**
  * The `concord` command: parses the arguments, runs one verb, and turns a failure into a message and an exit code. A
- * verb that is not built in may be a plugin's: only then, and for help, is the config loaded.
+ * verb that is not built in may be a plugin's: only then, and for help, is the config loaded, or the node asked.
  */
 import { type Command, CommanderError } from 'commander'
 import { escapeText } from '../../core/base/control-characters.ts'
@@ -18,7 +18,7 @@ import {
   type Where,
 } from './failure.ts'
 import { inOwnSpelling } from './original-spellings.ts'
-import type { PluginVerb } from './plugin-verbs.ts'
+import type { PluginVerb, VerbSource } from './plugin-verbs.ts'
 import type { Parsed } from './watch/watch.ts'
 import { type Program, createProgram } from './program.ts'
 import { hasColor, red } from './text.ts'
@@ -54,47 +54,65 @@ async function attempt(program: Program, argv: readonly string[]): Promise<numbe
   }
 }
 
-/** Uses a new program for each attempt, because the last one has parsed part of the line. */
+/**
+ * Adds the verbs of one source after another, until one has the verb. For a remote node its own description comes before a
+ * config, which may be that of another node. An application may have opened a local node with another config, too.
+ */
 async function parseWithPlugins(argv: readonly string[], unknown: CommanderError): Promise<number> {
-  const program = createProgram()
-  let why = ''
-  let line = argv
-  try {
-    line = await addVerbsOfPlugins(program, argv)
-  } catch (error) {
-    if (!ConcordError.is(error)) throw error
-    why = `. Verbs of your own plugins are unknown, because the config has an error: ${error.message}`
+  const { verbsOfPlugins } = await import('./plugin-verbs.ts')
+  const cli = cliOf(argv)
+  const isRemote = cli.endpoints !== undefined
+  const verbs: PluginVerb[] = []
+  const errors = new Map<VerbSource, Error>()
+  let program = createProgram()
+  let last = unknown
+  for (const source of isRemote ? REMOTE_SOURCES : LOCAL_SOURCES) {
+    try {
+      verbs.push(...(await verbsOfPlugins(cli, source)))
+    } catch (error) {
+      if (!ConcordError.is(error)) throw error
+      errors.set(source, error)
+    }
+    // A new program, because the last one has parsed part of the line.
+    program = createProgram()
+    const done = await attempt(program, await addVerbs(program, cli, argv, verbs))
+    if (typeof done === 'number') return done
+    if (done.code !== unknown.code) throw usage(program, done)
+    last = done
   }
-  const done = await attempt(program, line)
-  if (typeof done === 'number') return done
-  if (done.code !== unknown.code) throw usage(program, done)
-  // An application may have opened the node with another config.
-  const last = createProgram()
-  await addVerbsOfPlugins(last, argv).catch(() => undefined)
-  const after = await attempt(last, await addVerbsOfPlugins(last, argv, 'built in'))
-  if (typeof after === 'number') return after
-  if (after.code !== unknown.code) throw usage(last, after)
-  throw unknownVerb(last, /'([^']*)'/.exec(after.message)?.[1] ?? '', why)
+  const word = /'([^']*)'/.exec(last.message)?.[1] ?? ''
+  const failed = errors.get(isRemote ? 'node' : 'config')
+  // The node may have the verb: a script has to learn that it is down, not that the command line is wrong.
+  if (isRemote && failed !== undefined && verbFor(word, verbsBeside(program)) === undefined) throw failed
+  const why =
+    failed && `. Verbs of your own plugins are unknown, because the config has an error: ${failed.message}`
+  throw unknownVerb(program, word, why)
+}
+
+const LOCAL_SOURCES: readonly VerbSource[] = ['config', 'built in', 'node']
+const REMOTE_SOURCES: readonly VerbSource[] = ['built in', 'node', 'config']
+
+/** The global flags select the config and the node; the flags of the verb are not known yet. */
+function cliOf(argv: readonly string[]): Cli {
+  const early = createProgram().command
+  early.parseOptions([...argv])
+  return new Cli(early.opts())
 }
 
 /** Returns the arguments to parse, without a command after `--`. */
-async function addVerbsOfPlugins(
+async function addVerbs(
   program: Program,
+  cli: Cli,
   argv: readonly string[],
-  from: 'config' | 'built in' = 'config',
+  verbs: readonly PluginVerb[],
   heading?: string,
 ): Promise<readonly string[]> {
-  const { verbsOfPlugins, addPluginVerb, runPluginVerb } = await import('./plugin-verbs.ts')
-  const { command } = program
-  // The global flags select the config; the flags of the verb are not known yet.
-  const early = createProgram().command
-  early.parseOptions([...argv])
-  const verbs = await verbsOfPlugins(new Cli(early.opts()), from)
-  const { line, behind } = divided(argv, verbs)
+  const { addPluginVerb, isWatch, runPluginVerb } = await import('./plugin-verbs.ts')
+  const { line, behind } = divided(argv, verbs.filter(isWatch))
   for (const verb of verbs) {
     const run = async (parsed: Parsed): Promise<void> =>
-      program.endWith(await runPluginVerb(new Cli(command.opts()), verb, parsed, behind))
-    addPluginVerb(command, verb, run, heading)
+      program.endWith(await runPluginVerb(cli, verb, parsed, behind))
+    addPluginVerb(program.command, verb, run, heading)
   }
   return line
 }
@@ -105,30 +123,40 @@ async function addVerbsOfPlugins(
  */
 function divided(
   argv: readonly string[],
-  verbs: readonly PluginVerb[],
+  watches: readonly PluginVerb[],
 ): { readonly line: readonly string[]; readonly behind: readonly string[] | undefined } {
   const at = argv.indexOf('--')
   const words = at < 0 ? '' : `${wordsOf(argv.slice(0, at)).join(' ')} `
-  const runsCommand = verbs.some(({ name, isWatch }) => isWatch && words.startsWith(`${name} `))
+  const runsCommand = watches.some(({ name }) => words.startsWith(`${name} `))
   if (!runsCommand || argv[at + 1]?.startsWith('-') === true) return { line: argv, behind: undefined }
   return { line: argv.slice(0, at), behind: argv.slice(at + 1) }
 }
 
 /**
- * Verbs of the config's plugins, and of those that come with Concord, so that the help shows what there is to turn on.
+ * Verbs of the config's plugins, and of those that come with Concord, so that the help shows what there is to turn on. The
+ * node is asked for a verb that these lack, and for the help of all verbs if the line has `--endpoint`.
  *
  * @throws `USAGE` - no verb has that name: commander would print the help of all.
  */
 async function addVerbsForHelp(program: Program, argv: readonly string[]): Promise<void> {
-  await addVerbsOfPlugins(program, argv).catch(() => undefined)
+  const { verbsOfPlugins } = await import('./plugin-verbs.ts')
   const words = wordsOf(argv)
   const isThere = (): boolean => program.command.commands.some((verb) => words.includes(verb.name()))
-  if (isThere()) return
-  const others = addVerbsOfPlugins(program, argv, 'built in', 'Plugins that are off in the config here:')
-  // Parsing reports an invalid flag.
-  if (words.length === 0) return void (await others.catch(() => undefined))
-  await others
-  if (!isThere()) throw unknownVerb(program, words[0]!)
+  try {
+    const cli = cliOf(argv)
+    const isRemote = cli.endpoints !== undefined
+    const asksNode = words.length > 0 || argv.some((word) => word.startsWith('--endpoint'))
+    for (const source of isRemote ? REMOTE_SOURCES : LOCAL_SOURCES) {
+      if (isThere() || (source === 'node' && !asksNode)) continue
+      const heading =
+        source === 'built in' && !isRemote ? 'Plugins that are off in the config here:' : undefined
+      await addVerbs(program, cli, argv, await verbsOfPlugins(cli, source).catch(() => []), heading)
+    }
+  } catch (error) {
+    // Parsing reports an invalid flag.
+    if (words.length > 0) throw error
+  }
+  if (words.length > 0 && !isThere()) throw unknownVerb(program, words[0]!)
 }
 
 /** Help that names no built-in verb also lists the verbs of plugins. */
@@ -177,11 +205,18 @@ function verbForOption(message: string, { options, registeredArguments }: Comman
   return `. Did you mean ${flagFor(meant)}${meant === 'ttl' ? ', such as 30s' : ''}?`
 }
 
+/** The family that the parsed line names, such as `token`. */
+const familyOf = ({ command }: Program): Command | undefined =>
+  command.commands.find((known) => known.name() === command.args[0])
+
+/** The verbs that could have stood in the place of the unknown one. */
+const verbsBeside = (program: Program): string[] =>
+  (familyOf(program) ?? program.command).commands.map((known) => known.name())
+
 function unknownVerb(program: Program, found: string, why = ''): CliError {
-  const family = program.command.commands.find((known) => known.name() === program.command.args[0])
-  const verbs = (family ?? program.command).commands.map((known) => known.name())
+  const family = familyOf(program)
   const full = family === undefined ? found : `${family.name()} ${found}`
-  const meant = verbFor(found, verbs)
+  const meant = verbFor(found, verbsBeside(program))
   const hint = meant === undefined ? why : `. Did you mean "${meant}"?`
   const page = family?.name() ?? meant
   return new CliError(

@@ -9,21 +9,23 @@ import { ConcordError } from '../../core/errors.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import { pluginCommands } from '../../core/host/host.ts'
 import { verbName } from '../../core/host/operations/operation-verb.ts'
+import type { VerbDescription } from '../../core/host/operations/verb-description.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { type Cli, seconds } from './cli.ts'
 import { loadConfig, localNode, withNode } from './connection.ts'
 import { runStandalone } from './standalone-verb.ts'
+import { type Formatters, commandWithCode, describedVerbs, runDescribed, watchCommand } from './node-verbs.ts'
 import { type Column, inCell, readable } from './text.ts'
 import { type Parsed, addWatchFlags, runWatch } from './watch/watch.ts'
 
-/**
- * Verbs of the plugins that the config enables, or, for a remote node, of all built-in ones. Rejects when the config
- * cannot be loaded.
- */
-export async function verbsOfPlugins(cli: Cli, from: 'config' | 'built in'): Promise<readonly PluginVerb[]> {
-  const isHere = cli.endpoints === undefined && from === 'config'
-  const definitions = isHere ? await inConfig(cli) : await builtIn()
+/** `built in`: all plugins that come with Concord, on or off. `node`: those of the node that the flags select. */
+export type VerbSource = 'config' | 'built in' | 'node'
+
+/** Rejects when the config cannot be loaded, or the node cannot be asked. */
+export async function verbsOfPlugins(cli: Cli, from: VerbSource): Promise<readonly PluginVerb[]> {
+  if (from === 'node') return describedVerbs(cli)
+  const definitions = from === 'config' ? await inConfig(cli) : await builtIn()
   return definitions.flatMap((definition) => {
     const operations = Object.entries(definition.operations ?? {})
     const watches = operations
@@ -35,11 +37,16 @@ export async function verbsOfPlugins(cli: Cli, from: 'config' | 'built in'): Pro
   })
 }
 
-export interface PluginVerb extends PluginCommand {
+export type PluginVerb = VerbWithCode | VerbDescription
+
+export interface VerbWithCode extends PluginCommand {
   readonly plugin: string
   /** The result is a stream that can resume, also on another node: the verb can run a command for each batch. */
   readonly isWatch: boolean
 }
+
+export const isWatch = (verb: PluginVerb): boolean =>
+  'run' in verb ? verb.isWatch : verb.watch !== undefined
 
 async function inConfig(cli: Cli): Promise<readonly AnyDefinition[]> {
   const { definitions } = await loadConfig(cli)
@@ -76,7 +83,7 @@ export function addPluginVerb(
   const given = verb.arguments ?? []
   for (const argument of given) command.argument(placeOf(argument), argument.summary)
   for (const [name, option] of Object.entries(verb.options ?? {})) command.addOption(optionOf(name, option))
-  if (verb.isWatch) addWatchFlags(command)
+  if (isWatch(verb)) addWatchFlags(command)
   command.action(async () => {
     const named = given.map(({ name }, at) => [name, command.processedArgs[at]] as const)
     await run({ arguments: Object.fromEntries(named), options: command.opts() })
@@ -110,12 +117,13 @@ function numberOf(text: string): number {
  */
 export async function runPluginVerb(
   cli: Cli,
-  verb: PluginVerb,
+  found: PluginVerb,
   parsed: Parsed,
   behind?: readonly string[],
 ): Promise<number> {
+  const verb = await withCodeIfNeeded(cli, found)
   const { confirm } = verb
-  if (verb.runStandalone !== undefined) {
+  if ('run' in verb && verb.runStandalone !== undefined) {
     return runStandalone(cli, verb, parsed, {
       runOn: (node, given) => runOnNode(node, verb, given),
       print: (result) => print(cli, verb, result),
@@ -123,6 +131,7 @@ export async function runPluginVerb(
   }
   // A dry run needs no confirmation, so that `--yes` does not become a habit.
   if (confirm !== undefined && parsed.options['dry-run'] !== true) await cli.confirm(confirm)
+  if (!('run' in verb)) return runWithoutCode(cli, verb, parsed)
   if (verb.runHere !== undefined && cli.endpoints === undefined) {
     const ended = new AbortController()
     const node = await localNode(cli, verb.plugin)
@@ -137,12 +146,27 @@ export async function runPluginVerb(
   })
 }
 
-async function runOnNode(node: RemoteStore, verb: PluginVerb, parsed: Parsed): Promise<unknown> {
+async function runOnNode(node: RemoteStore, verb: VerbWithCode, parsed: Parsed): Promise<unknown> {
   const { signal } = new AbortController()
   const result = await node.runCommand(verb.name, { ...parsed, signal }).catch((error: unknown) => {
     throw pluginOffError(error, verb)
   })
   return verb.progress !== undefined && isAsyncIterable(result) ? inDoubtWhenLost(verb.name, result) : result
+}
+
+async function withCodeIfNeeded(cli: Cli, verb: PluginVerb): Promise<PluginVerb> {
+  if ('run' in verb || (!verb.needsCode && !isWatch(verb))) return verb
+  const command = verb.needsCode ? await commandWithCode(cli, verb) : watchCommand(verb)
+  return { ...command, confirm: verb.confirm, plugin: verb.plugin, isWatch: isWatch(verb) }
+}
+
+function runWithoutCode(cli: Cli, verb: VerbDescription, parsed: Parsed): Promise<number> {
+  return withNode(cli, async (node) => {
+    const { signal } = new AbortController()
+    const { result, formatters } = await runDescribed(cli, node, verb, { ...parsed, signal })
+    const isLong = verb.hasProgress && isAsyncIterable(result)
+    return print(cli, formatters, isLong ? inDoubtWhenLost(verb.name, result) : result)
+  })
 }
 
 /** What the verb does continues on the node, or has taken effect there, when only the connection was lost. */
@@ -176,7 +200,7 @@ function pluginOffError(error: unknown, { name, plugin }: PluginVerb): unknown {
 }
 
 /** Returns the exit code. */
-async function print(cli: Cli, verb: PluginVerb, result: unknown): Promise<number> {
+async function print(cli: Cli, verb: Formatters, result: unknown): Promise<number> {
   const { isText } = verb
   const records = isAsyncIterable(result) ? result : undefined
   if (records !== undefined && verb.progress !== undefined) {

@@ -5,7 +5,7 @@ import type { RemoteStore } from '../client/remote-store.ts'
 import { systemPorts } from '../open/system-ports.ts'
 import type { Cli } from './cli.ts'
 import { connectNode, localNode } from './connection.ts'
-import type { PluginVerb } from './plugin-verbs.ts'
+import type { VerbWithCode } from './plugin-verbs.ts'
 import type { Parsed } from './watch/watch.ts'
 
 interface Steps {
@@ -18,7 +18,7 @@ interface Steps {
 /** Closes the connection, and a node that was started, after the result is printed. Returns the exit code. */
 export async function runStandalone(
   cli: Cli,
-  verb: PluginVerb,
+  verb: VerbWithCode,
   parsed: Parsed,
   { runOn, print }: Steps,
 ): Promise<number> {

@@ -11,6 +11,7 @@ import { checkKey, encodeValue } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { BESIDE_INPUT, splitGiven, withTimeOf } from '../../core/host/operations/operation-calls.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
+import type { ResultFormat, VerbDescription } from '../../core/host/operations/verb-description.ts'
 import type { CommandCall } from '../../core/plugin.ts'
 import { type Call, OPTIONS, checkDefaults, checkTtl, invalidOption } from '../../core/store/call-options.ts'
 import { runTxn } from '../../core/store/key-operations.ts'
@@ -208,18 +209,26 @@ export class RemoteStore extends StoreMethods implements Remote {
     return remoteRecords(this.#calls, { ...first, head: page }, call)
   }
 
+  /** The verbs of the node's plugins. @throws `INVALID_ARGUMENT` - the node's version does not describe them. */
+  async describeVerbs(): Promise<readonly VerbDescription[]> {
+    const call = this.#calls.check({}, OPTIONS.call)
+    const reply = await this.#calls.send({ method: 'verbs', fields: {}, call, isWrite: false })
+    return valueIfAny(reply.values, (reply.head as { readonly result?: unknown }).result) as VerbDescription[]
+  }
+
   /**
    * Runs a command of a plugin on the node. A stream there becomes a stream here. Has no deadline, unless the
-   * store has a `timeoutMs` of its own.
+   * store has a `timeoutMs` of its own. With a `format`, the node returns `FormattedResult`s.
    */
   async runCommand(
     name: string,
     { arguments: given, options: flags, signal }: Pick<CommandCall, 'arguments' | 'options' | 'signal'>,
+    format?: ResultFormat,
   ): Promise<unknown> {
     const checked = this.#calls.check({ signal }, OPTIONS.call)
     const deadlineMs = this.#calls.defaults.timeoutMs === undefined ? Infinity : checked.deadlineMs
     const call = { ...checked, deadlineMs }
-    const fields = { name, arguments: given, flags }
+    const fields = { name, arguments: given, flags, ...(format !== undefined && { format }) }
     const reply = await this.#calls.send({ method: 'command', fields, call, isWrite: true, isBound: true })
     const { page, result } = reply.head as { readonly page?: Page; readonly result?: unknown }
     return page === undefined ? valueIfAny(reply.values, result) : this.#records(reply, call)

@@ -87,7 +87,7 @@ export class OpenNode extends Kv implements Concord {
   readonly closed: Promise<Closed>
   readonly forPlugins: Kv
   /** For clients in other processes. */
-  readonly forClients: Kv & { readonly runCommand: PluginHost['runCommand'] }
+  readonly forClients: Kv & Pick<PluginHost, 'runCommand' | 'describeVerbs'>
   readonly #parts: NodeParts
   /** The plugin that holds the tokens, if the config turns it neither on nor off. */
   readonly #forgottenPlugin: string | undefined
@@ -142,7 +142,10 @@ export class OpenNode extends Kv implements Concord {
       rules: { ...rules, caller: 'client' },
       refusal: () => this.#refusal(),
     })
-    this.forClients = Object.assign(forClients, { runCommand: this.runCommand })
+    this.forClients = Object.assign(forClients, {
+      runCommand: this.runCommand,
+      describeVerbs: this.describeVerbs,
+    })
     this.#readers = new OpenReaders(parts.clock, iterators)
     this.#monitor = shared.monitor
     this.#parts = parts
@@ -201,6 +204,8 @@ export class OpenNode extends Kv implements Concord {
 
   /** Runs a plugin's verb of the command line on this node. */
   runCommand: PluginHost['runCommand'] = (name, call) => this.#parts.host.runCommand(name, call)
+
+  describeVerbs: PluginHost['describeVerbs'] = () => this.#parts.host.describeVerbs()
 
   /** See `NodeFigures.calls.underWay`. */
   get callsUnderWay(): number {

@@ -18,7 +18,7 @@ import { type Answer, type Page, type RequestHead, setAsideIfAny, valueAt } from
 import { decodeParams, record, encodeResult } from '../protocol/call-codec.ts'
 
 /** The part of a node that the endpoint needs. */
-export type EndpointNode = Kv & { readonly runCommand: PluginHost['runCommand'] }
+export type EndpointNode = Kv & Pick<PluginHost, 'runCommand' | 'describeVerbs'>
 
 /** One request, decoded. */
 export interface Request {
@@ -122,6 +122,8 @@ const METHODS: ReadonlyMap<string, Method> = new Map<string, Method>([
   ],
   ['operation', { isWrite: ({ effect }) => effect !== 'read', run: runOperation }],
   ['command', { isWrite: yes, run: runCommand }],
+  // Needs no permission: like the hello, it has the names of what plugins offer, and no data.
+  ['verbs', { isWrite: no, run: async ({ node }) => found(node.describeVerbs()) }],
 ])
 
 export function methodOf({ method }: RequestHead): Method {
@@ -156,6 +158,8 @@ async function runOperation({ node, head, values, options, iterators, abort }: R
   return found(await result)
 }
 
+const FORMATS = ['table', 'json'] as const
+
 /** A plugin's command. Its `signal` stays in use as long as the result is read. */
 async function runCommand({ node, isLocal, head, options, iterators, abort }: Request): Promise<Answer> {
   const { signal: _, ...defaults } = options as { readonly signal?: AbortSignal; readonly token?: string }
@@ -163,6 +167,7 @@ async function runCommand({ node, isLocal, head, options, iterators, abort }: Re
     store: node.with(defaults),
     token: defaults.token,
     isLocal,
+    format: FORMATS.find((format) => format === head['format']),
     arguments: record(head['arguments'], 'arguments') as CommandCall['arguments'],
     options: record(head['flags'], 'flags') as CommandCall['options'],
     signal: abort.signal,

@@ -134,7 +134,7 @@ const ofCall = (stream: AsyncIterable<unknown>, { run }: BegunCall): AsyncIterab
 })
 
 /** Concord's own errors are passed on unchanged. After any other error the outcome of the command is unknown. */
-function commandFailed(plugin: string, command: string, error: unknown): unknown {
+export function commandFailed(plugin: string, command: string, error: unknown): unknown {
   if (ConcordError.is(error) || error instanceof AbortError) return error
   const text = `plugin "${plugin}": the command "${command}" failed: ${messageOf(error)}`
   return new ConcordError('PLUGIN_FAILED', text, {

@@ -1,8 +1,9 @@
 // The command line with a node on another machine: over HTTP, by `--endpoint` or CONCORD_ENDPOINTS.
 
 import assert from 'node:assert/strict'
-import { writeFile } from 'node:fs/promises'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { definePlugin } from '../../../core/plugin.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { type CliTest, runAll } from './command.ts'
 
@@ -47,6 +48,95 @@ cliTest(
     assert.deepEqual([again.code, again.stderr.split(':')[0]], [4, 'FORBIDDEN'])
   },
 )
+
+const shop = definePlugin({
+  name: 'shop',
+  version: '1.0.0',
+  apiVersion: 1,
+  setup() {},
+  operations: (operation) => ({
+    'shop.buy': operation({
+      summary: 'Buy an item',
+      input: { item: { type: 'string' }, howMany: { type: 'integer', default: 1 } },
+      access: [{ permission: 'admin' }],
+      effect: 'write',
+      verb: {
+        confirm: 'Buy it?',
+        text: ({ item }: { item: string }) => `bought ${item}`,
+        exitCode: (result) => ((result as { howMany: number }).howMany > 2 ? 9 : 0),
+      },
+      run: (_, input) => ({ ...input }),
+    }),
+    'shop.sales': operation({
+      summary: 'Follow the sales',
+      input: {
+        item: { type: 'string' },
+        after: { type: 'integer', optional: true },
+        heartbeatMs: { type: 'integer', optional: true },
+      },
+      access: 'store',
+      effect: 'read',
+      stream: true,
+      resumable: true,
+      async *run(_, { item }) {
+        yield { revision: 1000, item }
+        throw new Error('closed')
+      },
+    }),
+  }),
+  commands: [
+    {
+      name: 'shop count',
+      summary: 'Count the stock',
+      async *run() {
+        yield* [{ shelf: 1 }, { total: 2 }]
+      },
+      progress: (record: { shelf?: number }) => record.shelf?.toString(),
+      text: ({ total }: { total: number }) => `${total} items`,
+    },
+    { name: 'shop print', summary: 'Print here', run() {}, runAtClient: () => 'at the client' },
+  ],
+})
+
+cliTest("a third party's verbs work without its package and without a config", async (t, inDirectory) => {
+  const home = await temporary(t)
+  const db = await fileNode(t, home, {
+    use: [shop],
+    plugins: { auth: true, http: { port: 0 }, ['shop' as string]: true },
+  })
+  const { token } = await db.plugin('auth').bootstrap()
+  const cwd = await temporary(t)
+  const run = inDirectory(cwd)
+  const at = ['--endpoint', db.plugin('http').url!]
+  const known = async (...line: string[]) => {
+    const { code, stdout, stderr } = await run([...line, ...at], { env: { CONCORD_TOKEN: token } })
+    return [code, stdout || stderr]
+  }
+  assert.deepEqual(await known('shop', 'buy', 'tea', '--how-many', '3', '-y'), [
+    9,
+    '{"item":"tea","howMany":3}\n',
+  ])
+  assert.deepEqual(await known('shop', 'buy', 'tea', '-y', '-o', 'table'), [0, 'bought tea\n'])
+  assert.match(String(await known('shop', 'buy', 'tea')), /^2,.*--yes/s)
+  assert.deepEqual(await known('shop', 'count', '-o', 'table'), [0, '2 items\n'])
+  assert.match(String(await known('shop', 'sales', 'tea')), /"revision":1000,"item":"tea"/)
+  assert.match(String(await known('help', 'shop')), /^0,.*Buy an item/s)
+  assert.match(String(await known('shop', 'by')), /^2,.*Did you mean "buy"/)
+  assert.equal((await run(['shop', 'count', ...at])).code, 4)
+  const piped = await run(['shop', 'count', '--token-stdin', '--data', join(home, 'data')], { input: token })
+  assert.equal(piped.stdout, '{"total":2}\n')
+
+  assert.match(String(await known('shop', 'print')), /^2,.*install concord-plugin-shop/s)
+  const installed = join(cwd, 'node_modules/concord-plugin-shop')
+  await mkdir(installed, { recursive: true })
+  const commands = `[{ name: 'shop print', summary: 'Print here', run() {}, runAtClient: () => 'at the client' }]`
+  const code = `module.exports = { name: 'shop', version: '1.0.0', apiVersion: 1, setup() {}, commands: ${commands} }`
+  await writeFile(join(installed, 'index.js'), code)
+  assert.deepEqual(await known('shop', 'print'), [0, '"at the client"\n'])
+
+  await db.close()
+  assert.equal((await known('shop', 'count'))[0], 5)
+})
 
 cliTest('an invalid endpoint, and a verb that takes none, are refused', async (t, inDirectory) => {
   const run = inDirectory(await temporary(t))
