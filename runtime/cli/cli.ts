@@ -97,7 +97,7 @@ export class Cli {
     this.output = oneOf('-o', output ?? (process.stdout.isTTY ? 'table' : 'json'), OUTPUTS) as Output
     this.raw = flags.raw === true
     this.quiet = flags.quiet === true
-    this.yes = flags.yes === true || ['1', 'true'].includes(variable('CONCORD_YES') ?? '')
+    this.yes = flags.yes === true || ['1', 'true'].includes(variable('CONCORD_YES')?.toLowerCase() ?? '')
     const timeout = flags.timeout ?? variable('CONCORD_TIMEOUT')
     this.timeoutMs = timeout === undefined ? undefined : seconds('--timeout', timeout) * 1000
     this.isConsistencyTyped = flags.consistency !== undefined
@@ -216,7 +216,7 @@ export class Cli {
   async confirm(question: string): Promise<void> {
     if (this.yes) return
     const given = variable('CONCORD_YES')
-    if (given !== undefined && !['0', 'false'].includes(given)) {
+    if (given !== undefined && !['0', 'false'].includes(given.toLowerCase())) {
       throw new CliError('USAGE', `CONCORD_YES: found ${JSON.stringify(given)}, expected 1 or true`)
     }
     if (!process.stdin.isTTY || !process.stderr.isTTY) {
