@@ -19,12 +19,14 @@ export interface SessionsParts {
   readonly telemetry: Telemetry
   readonly node: OpenNode
   readonly machine: () => Machine
+  /** See `NodeProgress`. */
+  readonly contactMs: () => number
   /** Undefined while the node belongs to no cluster. */
   readonly clusterId: () => string | undefined
 }
 
 export function sessionsOf(parts: SessionsParts): Sessions {
-  const { config, clock, host, log, telemetry, node, machine, clusterId } = parts
+  const { config, clock, host, log, telemetry, node, machine, contactMs, clusterId } = parts
   const { limits, timeoutMs, reads } = config
   return new Sessions({
     node: node.forClients,
@@ -64,6 +66,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
       ),
       offPlugins: config.offPlugins,
     },
+    progress: () => ({ revision: machine().revision, contactMs: contactMs() }),
     connections: limits.connections,
     log,
     tracer: telemetry.tracer,

@@ -248,6 +248,7 @@ class NodeBuilder {
       telemetry: this.telemetry,
       node,
       machine: () => log.machine,
+      contactMs: () => log.contactMs(),
       clusterId: () => storage.identity.clusterId || undefined,
     }))
     node.attach(sessions)

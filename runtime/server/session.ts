@@ -24,6 +24,7 @@ import {
   type ClientHello,
   failureOf,
   type NodeHello,
+  type NodeProgress,
   type RequestHead,
   type TraceFields,
 } from '../protocol/messages.ts'
@@ -57,6 +58,7 @@ export interface ClientSessionOptions {
   readonly node: EndpointNode
   readonly clock: Clock
   readonly hello: NodeHello
+  readonly progress: () => NodeProgress
   readonly requestLimit: RequestLimit
   /** From the plugin for tracing, if there is one. */
   readonly tracer?: Tracer | undefined
@@ -256,7 +258,9 @@ export class ClientSession {
   }
 
   async #run(head: RequestHead, values: readonly unknown[], abort: AbortController): Promise<Answer> {
-    const { node, isLocal } = this.#options
+    const { node, isLocal, progress } = this.#options
+    // Like the hello, it describes the node, and is no call of the store.
+    if (head.method === 'progress') return { head: progress(), values: [] }
     const method = methodOf(head)
     const { timeoutMs } = head
     const given = { ...head.options, ...(timeoutMs === undefined ? {} : { timeoutMs }) }

@@ -13,7 +13,7 @@ import { HELLO_BYTES, KEEP_ALIVE_MS, KIND, PROTOCOL, writeMessage } from '../pro
 import type { EndpointNode } from './methods.ts'
 import { ClientSession } from './session.ts'
 import { RequestLimit } from './request-limit.ts'
-import { type NodeHello, failureOf } from '../protocol/messages.ts'
+import { type NodeHello, type NodeProgress, failureOf } from '../protocol/messages.ts'
 
 /** Time for requests in flight when the node stops. */
 const FINISH_MS = 1000
@@ -27,6 +27,7 @@ export interface SessionsOptions {
   /** For the timeouts of silent clients, of idle iterators, and of requests in flight at the end. */
   readonly clock: Clock
   readonly hello: Omit<NodeHello, 'protocol' | 'turns'>
+  readonly progress: () => NodeProgress
   readonly connections: number
   readonly log: Log
   /** From the plugin for tracing, if there is one. */
@@ -69,12 +70,13 @@ export class Sessions {
       this.#sendRefusal(socket, refusal)
       return { finish: async () => undefined }
     }
-    const { node, clock, hello, tracer, telemetry, iteratorIdleMs } = this.#options
+    const { node, clock, hello, progress, tracer, telemetry, iteratorIdleMs } = this.#options
     if (!isLocal) socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
     const session: ClientSession = new ClientSession(socket, {
       node,
       clock,
       hello: { protocol: PROTOCOL, turns: true, buffers: true, ...hello },
+      progress,
       requestLimit: this.#requestLimit,
       tracer,
       answered: telemetry.event('request.answered'),

@@ -65,6 +65,7 @@ export async function listening(t: TestContext, options: ListeningOptions = {}):
       callOptions: {},
       operations: options.operations,
     },
+    progress: () => ({ revision: 0, contactMs: 0 }),
     connections,
     log: log as never,
     telemetry: createTelemetry('n1'),

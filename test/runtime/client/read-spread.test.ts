@@ -7,12 +7,13 @@ import { type TestContext, test } from 'node:test'
 import type { Published } from '../../../core/telemetry.ts'
 import { ConcordError, type ConnectOptions, type Remote, connect } from '../../../runtime/index.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
-import { type RequestHead, failureOf } from '../../../runtime/protocol/messages.ts'
+import { type NodeProgress, type RequestHead, failureOf } from '../../../runtime/protocol/messages.ts'
+import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, rejection } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
-import { fakeNode } from './endpoint.ts'
+import { RawClient, fakeNode } from './endpoint.ts'
 
 const EVENTUAL = { consistency: 'eventual' } as const
 
@@ -156,4 +157,10 @@ test('a real cluster serves them over HTTP and sockets, with own writes, and aft
   })
   await nodes[1]!.close()
   assert.equal(await readers(db, { ...EVENTUAL, ...LONG_TIMEOUT }), String(count).repeat(6))
+
+  const raw = new RawClient(t, (await readEndpointFile(join(dir, 'n1')))!.path)
+  await raw.sendHello()
+  raw.send({ id: 1, head: { method: 'progress' } })
+  const { head } = await raw.message(({ id }) => id === 1)
+  assert.ok((head as NodeProgress).revision >= count && (head as NodeProgress).contactMs >= 0)
 })
