@@ -43,6 +43,11 @@ export interface Remote extends Store, AsyncDisposable {
   close(): Promise<void>
 }
 
+/** For the span of a spread read, which another node than the main one may have answered. */
+interface Served {
+  by?: Pick<Reply, 'endpoint'>
+}
+
 export class RemoteStore extends StoreMethods implements Remote {
   /** Most keys in one call, by the node's config. */
   readonly batch: number
@@ -77,22 +82,23 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   override invoke(operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
-    return this.#traced(operation.name, given[0], () => this.#invoke(operation, given))
+    const served: Served = {}
+    return this.#traced(operation.name, given[0], () => this.#invoke(operation, given, served), served)
   }
 
-  #traced<R>(operation: string, first: unknown, work: () => Promise<R>): Promise<R> {
-    return traced({ operation, first, server: () => this.#calls.client.endpoint }, work)
+  #traced<R>(operation: string, first: unknown, work: () => Promise<R>, served?: Served): Promise<R> {
+    return traced({ operation, first, server: () => (served?.by ?? this.#calls.client).endpoint }, work)
   }
 
-  async #invoke(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
+  async #invoke(operation: StoreOperation, given: readonly unknown[], served: Served): Promise<unknown> {
     try {
-      return await this.#sent(operation, given)
+      return await this.#sent(operation, given, served)
     } catch (error) {
       throw fromCaller(withRefusedKey(error, operation, given, this.#hello))
     }
   }
 
-  async #sent(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
+  async #sent(operation: StoreOperation, given: readonly unknown[], served: Served): Promise<unknown> {
     const { name, arity, effect } = operation
     const options = given[arity] as object | undefined
     const checked = this.#calls.check(options, operation.options)
@@ -112,6 +118,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     const values: unknown[] = []
     const fields = encodeParams(operation, values, given)
     const reply = await this.#calls.send({ method: name, fields, values, call, isWrite: effect !== 'read' })
+    if ('endpoint' in reply) served.by = reply
     return decodeResult(operation.result, reply)
   }
 
