@@ -3,10 +3,12 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import type { Cli } from '../cli.ts'
 import { ConcordError } from '../../../core/errors.ts'
+import { CORE_VERBS } from '../../../core/host/definition-checks.ts'
+import { builtins } from '../../../plugins/index.ts'
 import type { Store } from '../../../core/api/store.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { loadConfig, withNode } from '../connection.ts'
-import { installCommand } from '../install-command.ts'
+import { installCommand, installOwnCopyCommand } from '../install-command.ts'
 import { scaffold } from './scaffold.ts'
 import type { Column } from '../text.ts'
 
@@ -47,15 +49,19 @@ export async function list(cli: Cli): Promise<void> {
   if (rows.length === 0) cli.hint('no plugins: none is built in, and the config names none in `use`')
 }
 
-const NAME = /^[a-z][a-z0-9-]{0,39}$/
+const NAME = /^(?=.{1,40}$)[a-z][a-z0-9]*(-[a-z0-9]+)*$/
+
+/** Refuses the names with which no node would load the plugin. */
+function checkName(name: string): void {
+  const invalid = (expected: string) => new CliError('USAGE', `${JSON.stringify(name)}: expected ${expected}`)
+  if (!NAME.test(name))
+    throw invalid('lower case letters, digits and single dashes, a letter first, at most 40')
+  if (Object.hasOwn(builtins, name)) throw invalid('a name that no built-in plugin has')
+  if (CORE_VERBS.includes(name)) throw invalid('a name that no verb of Concord has')
+}
 
 export async function create(cli: Cli, name: string): Promise<void> {
-  if (!NAME.test(name)) {
-    throw new CliError(
-      'USAGE',
-      `${JSON.stringify(name)}: expected lower case letters, digits and dashes, at most 40`,
-    )
-  }
+  checkName(name)
   const dir = resolve(`concord-plugin-${name}`)
   try {
     await mkdir(dir)
@@ -72,12 +78,13 @@ export async function create(cli: Cli, name: string): Promise<void> {
     { created: dir, files: Object.keys(files) },
     () => `wrote ${Object.keys(files).join(', ')} in ${dir}`,
   )
-  // The package needs no installation of its own where Node.js finds concord-kv above it.
+  // The tests need no installation where Node.js finds concord-kv above the package. The build needs the compiler.
   const install = installCommand(dir)
   const steps = [`cd concord-plugin-${name}`, ...(install === undefined ? [] : [install]), 'npm test']
   cli.hint(
     [
       `Try it:       ${steps.join(' && ')}`,
+      `Pack it:      ${install === undefined ? `${installOwnCopyCommand()} && ` : ''}npm pack`,
       `In a config:  use: ['./concord-plugin-${name}'], plugins: { ${JSON.stringify(name)}: true }`,
     ].join('\n'),
   )

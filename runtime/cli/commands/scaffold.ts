@@ -1,81 +1,163 @@
-/** The files of a new plugin: an example that uses each part of the plugin API, with a passing test. */
+/** The files of a new plugin: a TypeScript package that uses each part of the plugin API, with passing tests. */
 import { VERSION } from '../../../core/base/version.ts'
+import { kebab } from '../../../core/host/operations/operation.ts'
+import { ownNames } from '../../../core/store/store-methods.ts'
+import { builtins } from '../../../plugins/index.ts'
+
+/** The spellings of a plugin's name, for `rate-limit`. */
+interface Names {
+  /** `rate-limit` */
+  readonly name: string
+  /** As the key of an object: `'rate-limit'`. */
+  readonly key: string
+  /** The member of the store that has its operations: `rateLimit`. */
+  readonly member: string
+}
 
 /** By their paths in the package. */
 export function scaffold(name: string): Readonly<Record<string, string>> {
+  const names = { name, key: name.includes('-') ? `'${name}'` : name, member: memberOf(name) }
   return {
-    'package.json': manifest(name),
-    'index.js': code(name),
-    'index.d.ts': types(name),
-    'index.test.js': test(name),
-    'README.md': readme(name),
+    'package.json': json(manifest(names)),
+    'tsconfig.json': TSCONFIG,
+    'tsconfig.build.json': TSCONFIG_BUILD,
+    'src/index.ts': code(names),
+    'test/index.test.ts': test(names),
+    'README.md': readme(names),
+    '.gitignore': 'node_modules/\ndist/\n*.tgz\n',
   }
 }
 
-/** `rate-limit` as an identifier and as a type. */
-const camel = (name: string): string =>
-  name.replace(/-+(.)?/g, (_, letter: string | undefined) => letter?.toUpperCase() ?? '')
-const pascal = (name: string): string => camel(`-${name}`)
+function memberOf(name: string): string {
+  const camel = name.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase())
+  const ofBuiltins = Object.values(builtins).flatMap(({ operations = {} }) => Object.keys(operations))
+  const isTaken = ownNames.has(camel) || ofBuiltins.some((operation) => operation.split('.')[0] === camel)
+  return isTaken ? `${camel}Plugin` : camel
+}
 
-function manifest(name: string): string {
+const json = (content: object): string => `${JSON.stringify(content, undefined, 2)}\n`
+
+function manifest({ name, member }: Names): object {
   const range = `^${VERSION}`
-  const content = {
+  return {
     name: `concord-plugin-${name}`,
     version: '0.1.0',
     description: `A plugin of Concord: ${name}.`,
     keywords: ['concord-plugin'],
     license: 'MIT',
     type: 'module',
+    // Node.js resolves the path of a directory by `main`, and the name of a package by `exports`: a config that names
+    // the directory needs no build.
+    main: './src/index.ts',
     exports: {
-      '.': { types: './index.d.ts', default: './index.js' },
+      '.': { types: './dist/index.d.ts', default: './dist/index.js' },
       './package.json': './package.json',
     },
-    files: ['index.js', 'index.d.ts'],
-    concord: { plugin: name },
-    scripts: { test: 'node --test' },
+    files: ['dist', 'src'],
+    concord: { plugin: name, operations: { [`${member}.next`]: 'promise' } },
+    scripts: {
+      build: 'tsc -p tsconfig.build.json',
+      typecheck: 'tsc',
+      test: 'node --test',
+      prepack: 'npm run build',
+    },
     peerDependencies: { 'concord-kv': range },
-    devDependencies: { 'concord-kv': range },
+    devDependencies: { '@types/node': '^24.0.0', 'concord-kv': range, typescript: '^7.0.0' },
   }
-  return `${JSON.stringify(content, undefined, 2)}\n`
 }
 
-function code(name: string): string {
-  const id = camel(name)
-  return `import { definePlugin, optionsSchema } from 'concord-kv/plugin'
-
-const options = optionsSchema({
-  type: 'object',
-  additionalProperties: false,
-  properties: {
-    prefix: { type: 'string', default: '', description: 'Only keys that start with this are counted.' },
+const TSCONFIG = `{
+  "compilerOptions": {
+    "target": "es2024",
+    "module": "nodenext",
+    "types": ["node"],
+    "strict": true,
+    "erasableSyntaxOnly": true,
+    "verbatimModuleSyntax": true,
+    "rewriteRelativeImportExtensions": true,
+    "skipLibCheck": true,
+    "noEmit": true
   },
-})
+  "include": ["src", "test"]
+}
+`
 
-export const ${id} = definePlugin({
+const TSCONFIG_BUILD = `{
+  "extends": "./tsconfig.json",
+  "compilerOptions": { "noEmit": false, "declaration": true, "rootDir": "src", "outDir": "dist" },
+  "include": ["src"]
+}
+`
+
+function code({ name, key, member }: Names): string {
+  const verb = kebab(member) === name ? '' : `\n      verb: { name: '${name} next' },`
+  return `import { definePlugin, invalidArgument, type MethodsOf, optionsSchema } from 'concord-kv/plugin'
+
+interface Command {
+  readonly sequence: string
+}
+
+const plugin = definePlugin({
   name: '${name}',
   version: '0.1.0',
   apiVersion: 1,
-  options,
+
+  options: optionsSchema({
+    type: 'object',
+    additionalProperties: false,
+    properties: {
+      prefix: { type: 'string', default: '', description: 'Changes of keys that start with this are counted.' },
+      first: { type: 'integer', default: 1, description: 'The first number of a sequence.' },
+    },
+  }),
+
+  // The slice is replicated state: every node runs \`apply\` for every command, in the order of the log.
+  // It may depend only on its arguments, so it gets options as \`meta.settings\`.
+  slice: {
+    version: 1,
+    settings: ({ first }) => ({ first }),
+    apply(space, command: Command, meta) {
+      // An unknown command needs a result, too.
+      if (typeof command?.sequence !== 'string' || !/^[\\w-]{1,64}$/.test(command.sequence)) return undefined
+      const next = space.get<number>(command.sequence) ?? meta.settings.first
+      space.put(command.sequence, next + 1)
+      return next
+    },
+  },
 
   setup(ctx, { prefix }) {
-    // Called for every applied batch. A tap can neither change nor delay writes.
+    // A metric, for Prometheus and OpenTelemetry.
+    const counter = ctx.metrics.counter({ name: 'changes', help: 'Changes of keys below the prefix.' })
+
+    // A hook: this one observes every committed change, on every node.
     let changes = 0
     ctx.hooks.applied.tap((batch) => {
       if (batch.replay) return
-      changes += batch.changes.filter(({ key }) => key.startsWith(prefix)).length
+      const count = batch.changes.filter(({ key }) => key.startsWith(prefix)).length
+      changes += count
+      counter.add(count)
     })
-    ctx.onClose(() => ctx.log.info({ changes }, 'changes seen'))
 
-    // What \`db.plugin('${name}')\` returns.
-    return {
-      changes: () => changes,
-      // Replicated keys of the plugin's own, beside the users'.
-      remember: (note) => ctx.space.put('note', note),
-      recall: () => ctx.space.get('note'),
-    }
+    // The service: \`db.plugin('${name}')\`, and \`call.service\` in operations.
+    return { changes: () => changes }
   },
 
-  // \`concord ${name} changes\`
+  // An operation is a method of the store, an HTTP route and a verb: \`concord ${name} next orders\`.
+  operations: (operation) => ({
+    '${member}.next': operation({
+      summary: 'Take the next number of a sequence',
+      input: { sequence: { type: 'string', description: 'the name of the sequence' } },
+      access: ({ sequence }) => [{ permission: 'write', key: \`${name}/\${sequence}\` }],
+      effect: 'write',${verb}
+      async run(call, { sequence }) {
+        const next = await call.propose({ sequence })
+        if (next !== undefined) return next
+        throw invalidArgument('sequence', sequence, '1 to 64 letters, digits, dashes or underscores')
+      },
+    }),
+  }),
+
+  // A verb that is no method of the store: \`concord ${name} changes\`.
   commands: [
     {
       name: '${name} changes',
@@ -85,81 +167,86 @@ export const ${id} = definePlugin({
   ],
 })
 
-export default ${id}
-`
-}
-
-function types(name: string): string {
-  const [id, type] = [camel(name), pascal(name)]
-  return `import type { Plugin } from 'concord-kv/plugin'
-
-export interface ${type}Options {
-  /** Only keys that start with this are counted. Default: all. */
-  readonly prefix?: string | undefined
-}
-
-export interface ${type} {
-  /** Changes that this node has seen since it started. */
-  changes(): number
-  remember(note: string): Promise<{ readonly revision: number }>
-  recall(): Promise<string | undefined>
-}
-
-export declare const ${id}: Plugin<'${name}', ${type}Options, ${type}>
-export default ${id}
+export default plugin
 
 declare module 'concord-kv/plugin' {
   interface PluginRegistry {
-    ${/^[a-z][a-z0-9]*$/.test(name) ? name : `'${name}'`}: typeof ${id}
+    ${key}: typeof plugin
+  }
+  interface StoreOperations {
+    ${member}: MethodsOf<typeof plugin>['${member}']
   }
 }
 `
 }
 
-function test(name: string): string {
-  const id = camel(name)
+function test({ name, key, member }: Names): string {
   return `import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { open } from 'concord-kv'
-import { ${id} } from './index.js'
+import { pluginConformance, testCluster } from 'concord-kv/testing'
+import plugin from '../src/index.ts'
 
-test('counts changes, and remembers', async () => {
-  const db = await open({
-    storage: 'memory',
-    log: { level: 'silent' },
-    use: [${id}],
-    plugins: { ${JSON.stringify(name)}: { prefix: 'a/' } },
+test('keeps the contract of plugins', async () => {
+  const findings = await pluginConformance(plugin, {
+    options: { prefix: 'a/' },
+    async exercise(service, db) {
+      await db.put('a/1', 'counted')
+      await db.put('b/1', 'not counted')
+      assert.equal(service.changes(), 1)
+      assert.equal(await db.${member}.next({ sequence: 'orders' }), 1)
+    },
   })
-  try {
-    await db.put('a/1', 'counted')
-    await db.put('b/1', 'not counted')
-    const service = db.plugin(${id})
-    assert.equal(service.changes(), 1)
-    await service.remember('hello')
-    assert.equal(await service.recall(), 'hello')
-  } finally {
-    await db.close()
-  }
+  assert.deepEqual(findings, [])
+})
+
+test('three nodes share a sequence, and each counts the changes', async (t) => {
+  const config = { use: [plugin], plugins: { ${key}: { first: 100 } } }
+  const cluster = await testCluster({ nodes: 3, config })
+  t.after(() => cluster.close())
+
+  const numbers = await Promise.all(cluster.nodes.map(({ db }) => db.${member}.next({ sequence: 'orders' })))
+  assert.deepEqual(numbers.sort((a, b) => a - b), [100, 101, 102])
+
+  await cluster.node('n1').db.put('key', 'value')
+  const metric = 'concord_${name.replaceAll('-', '_')}_changes_total'
+  await cluster.until(() => cluster.nodes.every((node) => node.metric(metric) === 1))
 })
 `
 }
 
-function readme(name: string): string {
-  return `# concord-plugin-${name}
+function readme({ name, key, member }: Names): string {
+  const pkg = `concord-plugin-${name}`
+  return `# ${pkg}
+
+A plugin of Concord. In a \`concord.config.ts\` beside this directory, it runs from its source:
 
 \`\`\`ts
 import { defineConfig } from 'concord-kv'
+import type {} from './${pkg}/src/index.ts' // the types of its options and methods
 
 export default defineConfig({
-  use: ['./concord-plugin-${name}'],
-  plugins: { ${JSON.stringify(name)}: { prefix: 'orders/' } },
+  use: ['./${pkg}'],
+  plugins: { ${key}: { prefix: 'orders/' } },
 })
 \`\`\`
 
-The path is relative to the config. To use the package by its name, install it from its directory: \`npm install ./concord-plugin-${name}\`, and \`use: ['concord-plugin-${name}']\`.
+Once the package is installed, write \`'${pkg}'\` in place of both paths.
 
 | option | default | |
 |---|---|---|
-| \`prefix\` | \`""\` | Only keys that start with this are counted. |
+| \`prefix\` | \`""\` | Changes of keys that start with this are counted. |
+| \`first\` | \`1\` | The first number of a sequence. |
+
+\`await db.${member}.next({ sequence: 'orders' })\` and \`concord ${name} next orders\` take the next number of a sequence.
+
+The plugin has replicated state: turn it on on every member, and run \`concord plugin retire ${name}\` before you turn it off.
+
+## Development
+
+| command | |
+|---|---|
+| \`npm test\` | runs the tests, from the source |
+| \`npm run typecheck\` | checks the types of the source and the tests |
+| \`npm pack\` | builds \`dist/\`, and writes the tarball for \`npm install\` |
 `
 }

@@ -1,4 +1,4 @@
-// Checks the examples of the plugin tutorial and reference: every TypeScript block compiles and runs, a
+// Checks the examples of the plugin reference: every TypeScript block compiles and runs, a
 // config loads, a package.json resolves, and a text block is the output of the block before it.
 
 import assert from 'node:assert/strict'
@@ -18,9 +18,7 @@ interface Block {
   readonly prints: string | undefined
 }
 
-const pages = ['plugins.md', 'plugin-reference.md'].map((name) =>
-  readFileSync(new URL(`../../../docs/${name}`, import.meta.url), 'utf8'),
-)
+const page = readFileSync(new URL('../../../docs/plugin-reference.md', import.meta.url), 'utf8')
 
 function blocksOf(markdown: string): Block[] {
   const found = [...markdown.matchAll(/^```(\w*) ?(.*)\n([^]*?)^```$/gm)]
@@ -33,10 +31,8 @@ function blocksOf(markdown: string): Block[] {
   return blocks
 }
 
-const blocks = pages.flatMap(blocksOf)
+const blocks = blocksOf(page)
 const modules = blocks.filter(({ language }) => language === 'ts')
-
-const isTest = (file: string): boolean => file.endsWith('.test.ts')
 
 let at: Project
 before(() => {
@@ -45,7 +41,7 @@ before(() => {
 })
 after(() => at[Symbol.dispose]())
 
-describe('the pages on plugins', () => {
+describe('the plugin reference', () => {
   test('every block is named, and has a language that is tested here', () => {
     assert.ok(modules.length >= 8, `${modules.length} modules`)
     for (const { language, file } of blocks) assert.match(`${language} ${file}`, /^(?:ts|json) [\w.-]+$/)
@@ -56,24 +52,17 @@ describe('the pages on plugins', () => {
   })
 
   test('every module runs, and prints the output on the page', async () => {
-    const own = modules.filter(({ file }) => !isTest(file))
-    const printed = await at.runAll(own.map(({ file }) => file))
-    assert.equal(printed.length, own.length)
-    for (const [n, { file, prints = printed[n] }] of own.entries()) assert.equal(printed[n], prints, file)
+    const printed = await at.runAll(modules.map(({ file }) => file))
+    assert.equal(printed.length, modules.length)
+    for (const [n, { file, prints = printed[n] }] of modules.entries()) assert.equal(printed[n], prints, file)
   })
-
-  for (const { file } of modules) {
-    // In a process of its own, because it checks everything in its process.
-    if (!isTest(file)) continue
-    test(`${file} passes`, async () => assert.match(await at.run(file), /tests 1\n.*\n.* pass 1\n/))
-  }
 
   test('all its plugins work on one node', async (t) => {
     const load = async (name: string) => {
       const candidate = await usedPlugin(`./${name}.ts`, name, at.path('concord.config.ts'))
       return candidate.load()
     }
-    const names = ['rot13', 'tickets', 'heartbeat', 'counter', 'meter', 'box-office']
+    const names = ['rot13', 'heartbeat', 'meter', 'box-office']
     const plugins = Object.fromEntries(names.map((name) => [name, true]))
     const config = { storage: 'memory', use: await Promise.all(names.map(load)), plugins } as never
     const db = await openResolved(await resolveConfig(config, { builtins }))
@@ -84,8 +73,6 @@ describe('the pages on plugins', () => {
     await db.put('secret', 'Hello')
     await db.put('plain', 'Hello', { plain: true } as never)
     assert.deepEqual(await db.getMany(['secret', 'plain']), ['Hello', 'Uryyb'])
-    await service('tickets')['issue']?.('Ada')
-    assert.equal(await service('counter')['sold']?.(), 1)
     assert.equal(typeof (await db.get('heartbeat')), 'number')
     assert.equal(typeof service('meter')['slowestMs']?.(), 'number')
     await service('box-office')['sell']?.('Grace', 900)
@@ -97,10 +84,10 @@ describe('the pages on plugins', () => {
       loadConfig({ file: at.path('concord.config.ts'), mode, env, builtins })
     assert.deepEqual((await load('development')).plugins, { heartbeat: { everyMs: 5000, key: 'heartbeat' } })
     const production = await load('production', { CONCORD_PLUGINS_HEARTBEAT_KEY: 'pulse' })
-    assert.deepEqual(production.plugins, { heartbeat: { everyMs: 60_000, key: 'pulse' }, tickets: {} })
-    const env = { CONCORD_HEARTBEAT_EVERY_MS: '77', CONCORD_PLUGINS_TICKETS: 'true' }
+    assert.deepEqual(production.plugins, { heartbeat: { everyMs: 60_000, key: 'pulse' }, rot13: {} })
+    const env = { CONCORD_HEARTBEAT_EVERY_MS: '77', CONCORD_PLUGINS_ROT13: 'true' }
     const set = await load('development', env)
-    assert.deepEqual(set.plugins, { heartbeat: { everyMs: 77, key: 'heartbeat' }, tickets: {} })
+    assert.deepEqual(set.plugins, { heartbeat: { everyMs: 77, key: 'heartbeat' }, rot13: {} })
   })
 
   test('a package with that package.json is found', async () => {

@@ -436,13 +436,11 @@ cliTest('plugin: list, new, retire', async () => {
     ['ticket-shop'],
   )
   assert.match(await failure(['plugin', 'new', 'ticket-shop'], 2), /^ALREADY_THERE/)
-  assert.match(await failure(['plugin', 'new', 'Ticket Shop'], 2), /^USAGE/)
-  app.install('concord-plugin-ticket-shop', app.path('concord-plugin-ticket-shop'))
-  app.write(
-    'shop.ts',
-    `import { defineConfig, open } from 'concord-kv'\nimport shop from 'concord-plugin-ticket-shop'\nvoid shop\nvoid open\nexport default defineConfig({ use: [shop] })\n`,
-  )
-  const tested = await launchNode(context, ['--test', 'concord-plugin-ticket-shop/index.test.js'])
+  for (const name of ['Ticket Shop', 'ticket--shop', 'backup', 'status'])
+    assert.match(await failure(['plugin', 'new', name], 2), /^USAGE/)
+  // `db.cluster` is taken, so the methods of this plugin get another name.
+  assert.equal((await run(['plugin', 'new', 'cluster'])).code, 0)
+  const tested = await launchNode(context, ['concord-plugin-cluster/test/index.test.ts'])
   assert.equal(tested.code, 0, tested.stdout)
   assert.match(await failure(['plugin', 'retire', 'acme'], 2), /^NOT_CONFIRMED/)
   assert.equal(((await json(['plugin', 'retire', 'acme', '--yes'])) as { retired: boolean }).retired, true)

@@ -225,6 +225,73 @@ describe('beside another fastify', () => {
   })
 })
 
+describe('plugins as packages', () => {
+  const tsc = () => join(project, 'node_modules/typescript/bin/tsc')
+
+  /** Tests and packs a plugin's package, and installs its tarball in a new application, whose directory it returns. */
+  function installPacked(dir: string): string {
+    // The packages of the project stand in for its devDependencies; the project has three compilers.
+    mkdirSync(join(dir, 'node_modules/.bin'), { recursive: true })
+    symlinkSync(tsc(), bin('tsc', dir))
+    assert.match(ok('npm', ['test'], dir), /pass 2\n/)
+    ok(process.execPath, [tsc()], dir)
+    const app = `${dir}-app`
+    mkdirSync(app)
+    ok('npm', ['pack', '--pack-destination', app], dir)
+    const [packed] = globSync('*.tgz', { cwd: app })
+    writeFileSync(join(app, 'package.json'), '{ "type": "module" }')
+    ok('npm', [...INSTALL, '--offline', '--legacy-peer-deps', `./${packed}`], app)
+    return app
+  }
+
+  /** Writes the files into an application, and checks their types. */
+  function compile(app: string, files: Readonly<Record<string, string>>): void {
+    for (const [name, text] of Object.entries(files)) writeFileSync(join(app, name), text)
+    const compilerOptions = {
+      strict: true,
+      module: 'nodenext',
+      types: ['node'],
+      noEmit: true,
+      skipLibCheck: true,
+    }
+    writeFileSync(join(app, 'tsconfig.json'), JSON.stringify({ compilerOptions, files: Object.keys(files) }))
+    ok(process.execPath, [tsc()], app)
+  }
+
+  test('the package of `plugin new` builds, tests and packs, and the config of its README works', () => {
+    const name = 'concord-plugin-order-ids'
+    ok(process.execPath, [join(installed, manifest.bin.concord), 'plugin', 'new', 'order-ids'])
+    const app = installPacked(join(project, name))
+    const [, config] = /```ts\n([^]*?)```/.exec(readFileSync(join(project, name, 'README.md'), 'utf8'))!
+    compile(app, {
+      'concord.config.ts': config!.replaceAll(/'\.\/concord-plugin-.*?'/g, `'${name}'`),
+      'app.ts': [
+        `import { open } from 'concord-kv'`,
+        `const db = await open()`,
+        `const next: number = await db.orderIds.next({ sequence: 'orders' })`,
+        `console.log(next)`,
+        `await db.close()`,
+      ].join('\n'),
+    })
+    assert.equal(ok(nodes[1]!.path, ['app.ts'], app), '1\n')
+  })
+
+  test('the plugin of the tutorial works as its page says, and its quotas are exact', () => {
+    const dir = join(project, 'concord-plugin-quotas')
+    cpSync(join(root, 'docs/examples/concord-plugin-quotas'), dir, { recursive: true })
+    const app = installPacked(dir)
+    const page = readFileSync(join(installed, 'docs/plugins.md'), 'utf8')
+    const block = (heading: string) => page.split(`\`\`\`${heading}\n`)[1]!.split('```')[0]!
+    compile(app, {
+      'concord.config.ts': block('ts concord.config.ts'),
+      'app.ts': block('ts app.ts'),
+      'quotas.test.ts': readFileSync(join(fixtures, 'quotas.test.ts'), 'utf8'),
+    })
+    assert.equal(ok(process.execPath, ['app.ts'], app), block('text'))
+    assert.match(ok(process.execPath, ['quotas.test.ts'], app), /pass 6\n/)
+  })
+})
+
 describe('use', () => {
   for (const index of [0, 1]) {
     const name = index === 0 ? 'on this Node.js' : `on Node.js ${OLDEST_NODE}`

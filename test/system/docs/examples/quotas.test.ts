@@ -1,0 +1,31 @@
+// docs/plugins.md shows the files of docs/examples/concord-plugin-quotas. The tests in test/system/packaging run that
+// package from its tarball.
+import assert from 'node:assert/strict'
+import { globSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { fileURLToPath } from 'node:url'
+import { scaffold } from '../../../../runtime/cli/commands/scaffold.ts'
+
+const docs = fileURLToPath(new URL('../../../../docs', import.meta.url))
+const dir = join(docs, 'examples/concord-plugin-quotas')
+const read = (file: string) => readFileSync(join(dir, file), 'utf8')
+
+test('the blocks of the plugin tutorial add up to the files of its package', () => {
+  const page = readFileSync(join(docs, 'plugins.md'), 'utf8')
+  const blocks = [...page.matchAll(/^```ts (\S+\/\S+)\n([^]*?)^```$/gm)]
+  const shown = [...Map.groupBy(blocks, ([, file]) => file)].map(([file, parts]) => [
+    file,
+    parts.map(([, , text]) => text).join('\n'),
+  ])
+  const files = globSync('{src,test}/*.ts', { cwd: dir }).map((file) => file.replace('\\', '/'))
+  assert.deepEqual(Object.fromEntries(shown), Object.fromEntries(files.map((file) => [file, read(file)])))
+})
+
+test('the rest of that package is what `concord plugin new` writes', () => {
+  const written = scaffold('quotas')
+  for (const file of ['tsconfig.json', 'tsconfig.build.json']) assert.equal(read(file), written[file])
+  const manifest = JSON.parse(read('package.json'))
+  const { description, concord } = manifest
+  assert.deepEqual(manifest, { ...JSON.parse(written['package.json']!), description, concord })
+})
