@@ -243,7 +243,7 @@ cliTest('del: keys, and a prefix only with --prefix', async () => {
   assert.equal(await json(['list', 'l/', '--count']), 2)
   assert.equal(((await json(['del', 'l/', '--prefix', '--yes'])) as { deleted: number }).deleted, 2)
   assert.equal(
-    ((await json(['del', 'l/', '--prefix'], 0, { env: { CONCORD_YES: '1' } })) as { deleted: number })
+    ((await json(['del', 'l/', '--prefix'], 0, { env: { CONCORD_YES: 'TRUE' } })) as { deleted: number })
       .deleted,
     0,
   )
