@@ -11,6 +11,7 @@ import { valueConditionOperations, conditionReads } from '../../core/store/key-o
 import type { StoreOperation } from '../../core/store/operation.ts'
 import type { Kv } from '../../core/store/kv.ts'
 import { callPlugin, storeOperations } from '../../core/store/store-methods.ts'
+import { dryRun } from '../../core/store/write/dry-run.ts'
 import type { TxnOperation, TxnRequest, TxnResult } from '../../core/api/types.ts'
 import type { ClientLocks } from './client-locks.ts'
 import type { Iterators } from './iterators.ts'
@@ -86,7 +87,7 @@ function withLocks(
 }
 
 const METHODS: ReadonlyMap<string, Method> = new Map<string, Method>([
-  ...[...storeOperations, ...valueConditionOperations].map((one): [string, Method] => [
+  ...[...storeOperations, ...valueConditionOperations, dryRun].map((one): [string, Method] => [
     one.name,
     methodFor(one),
   ]),

@@ -7,6 +7,7 @@ import type { ConditionalResult, Entry, Revision } from '../../../core/api/types
 import { type Cli, seconds, whole } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { withNode } from '../connection.ts'
+import { withDryRun } from '../dry-run.ts'
 import { jsonIn, readInput, textIn } from '../input.ts'
 import { type Column, duration, facts, inCell, jsonLine, readable } from '../text.ts'
 
@@ -173,7 +174,7 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
   await withNode(cli, async (node) => {
     const [only] = keys
     if (prefix === true) return delPrefix(cli, node, only!, flags.dryRun === true)
-    if (flags.dryRun === true) return showKeys(cli, await present(node, keys))
+    if (flags.dryRun === true) return dryDel(cli, node, keys, ifRevision)
     if (ifRevision !== undefined) {
       const revision = whole('--if-revision', ifRevision)
       return printConditional(
@@ -196,7 +197,13 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
 async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: boolean): Promise<void> {
   const keys: string[] = []
   for await (const { key } of node.entries({ prefix })) keys.push(key)
-  if (dryRun) return showKeys(cli, keys)
+  if (dryRun) {
+    await withDryRun(cli, node, async (check) => {
+      for (let at = 0; at < keys.length; at += node.batch)
+        await check(deletionOf(keys.slice(at, at + node.batch)))
+    })
+    return showKeys(cli, keys)
+  }
   if (keys.length > 0) {
     const what = keys.length === 1 ? '1 key that begins' : `${keys.length} keys that begin`
     await cli.confirm(`delete ${what} with ${inCell(prefix)}?`)
@@ -213,9 +220,30 @@ async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: bo
   cli.show({ deleted, ...(revision === 0 ? {} : { revision }) }, () => `deleted ${deleted}`)
 }
 
-async function present(node: RemoteStore, keys: readonly string[]): Promise<string[]> {
+const deletionOf = (keys: readonly string[]) => ({
+  success: keys.map((key) => ({ op: 'delete', key }) as const),
+})
+
+async function dryDel(
+  cli: Cli,
+  node: RemoteStore,
+  keys: readonly string[],
+  ifRevision: string | undefined,
+): Promise<void> {
+  if (ifRevision !== undefined) {
+    const revision = whole('--if-revision', ifRevision)
+    const current = await node.getEntry(keys[0]!)
+    if ((current?.revision ?? 0) !== revision) {
+      const reason = current === undefined ? 'absent' : revision === 0 ? 'present' : 'changed'
+      printConditional(cli, 'delete', keys[0]!, { ok: false, reason, current } as ConditionalResult)
+    }
+  }
   const values = await node.getMany(keys)
-  return keys.filter((_, at) => values[at] !== undefined)
+  await withDryRun(cli, node, (check) => check(deletionOf(keys)))
+  showKeys(
+    cli,
+    keys.filter((_, at) => values[at] !== undefined),
+  )
 }
 
 function showKeys(cli: Cli, keys: readonly string[]): void {

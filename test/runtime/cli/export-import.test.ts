@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
+import { ConcordError, type SliceChange, definePlugin } from '../../../core/plugin.ts'
 import type { Concord, Value } from '../../../runtime/index.ts'
 import { JsonItems } from '../../../runtime/cli/import/json-items.ts'
 import { fileNode, temporary } from '../../support/node.ts'
@@ -240,6 +241,70 @@ cliTest('import reads the export of etcd; keys with a lease need a TTL', async (
   assert.deepEqual([await db.ttl('/a'), (await db.ttl('/lock'))! > 0], [null, true])
   const binary = await run(['import', '-'], { input: exportOf(kv(new Uint8Array([255]), '')) })
   assert.match(binary.stderr, /etcd entry 1: key: found binary data/)
+})
+
+/** Forbids writes below `read-only/`, and has a rule against deletions below `kept/`. */
+const guard = definePlugin({
+  name: 'guard',
+  version: '1.0.0',
+  apiVersion: 1,
+  slice: {
+    version: 1,
+    prefix: 'kept/',
+    apply: () => undefined,
+    change: (_: unknown, { type }: SliceChange) => (type === 'delete' ? 'is kept' : undefined),
+  },
+  setup({ hooks, slice }) {
+    hooks.authorize.tap(({ access }) => {
+      if (access.some(({ permission, key }) => permission !== 'read' && key?.startsWith('read-only/')))
+        throw new ConcordError('FORBIDDEN', 'read only')
+    })
+    return { activate: () => slice.propose(null as never) }
+  },
+})
+
+cliTest('a dry run refuses what the real run does, and changes nothing', async (t, inDirectory) => {
+  const cwd = await temporary(t)
+  const db = await fileNode(t, cwd, {
+    limits: { batch: 3, valueBytes: 4096 },
+    use: [guard],
+    plugins: { backup: true, query: true, guard: true } as never,
+  })
+  const run = inDirectory(cwd)
+  await db.putMany(['u/a', 'u/b'].map((key) => ({ key, value: { mail: 'same' } })))
+  const { name } = await db.backup.create()
+  await db.delete('u/b')
+  await db.indexes.create({ name: 'mail', prefix: 'u/', path: 'mail', unique: true })
+  await (db.plugin('guard' as never) as { activate(): Promise<unknown> }).activate()
+  await db.put('kept/a', 1)
+  const line = (key: string, value: unknown, ttl?: number): string =>
+    `${JSON.stringify({ key, value, ttl })}\n`
+  const apart = (last: string): string => line('x', 1) + line('y', 1) + last
+  const overwrite = ['import', '-', '--overwrite']
+  const refused: readonly (readonly [code: string, args: readonly string[], input?: string])[] = [
+    ['INVALID_KEY', overwrite, line('', 1)],
+    ['INVALID_TTL', overwrite, line('k', 1, 1e18)],
+    ['VALUE_TOO_LARGE', overwrite, line('k', 'x'.repeat(5000))],
+    ['CONDITION_FAILED', ['import', '-'], line('twice', 1) + line('twice', 2)],
+    ['NOT_UNIQUE', overwrite, line('u/c', { mail: 'new' }) + apart(line('u/d', { mail: 'new' }))],
+    ['CONDITION_FAILED', ['del', 'u/a', '--if-revision', '999']],
+    ['FORBIDDEN', overwrite, line('read-only/a', 1)],
+    ['FORBIDDEN', ['del', 'read-only/a']],
+    ['RULE_BROKEN', ['del', 'kept/', '--prefix', '--yes']],
+    ['RULE_BROKEN', ['delete-where', 'kept/', '--yes']],
+    ['NOT_UNIQUE', ['backup', 'restore', name, '--prefix', 'u/', '--yes']],
+  ]
+  for (const [code, args, input = ''] of refused) {
+    const before = (await db.status()).revision
+    const dry = await run([...args, '--dry-run'], { input })
+    assert.equal((await db.status()).revision, before)
+    const real = await run(args, { input })
+    assert.deepEqual(
+      [dry.stderr.split(':')[0], real.stderr.split(':')[0], dry.code],
+      [code, code, real.code],
+      dry.stderr,
+    )
+  }
 })
 
 runAll('export and import', cliTests)
