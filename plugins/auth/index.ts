@@ -98,7 +98,7 @@ export interface AuthService {
   listTokens(): Promise<TokenInfo[]>
   /**
    * Once the promise has resolved, no call of the token is applied any more; every node with contact to a leader
-   * refuses the token within a second.
+   * refuses the token within a second. Here and in the calls below, `id` may also be the token itself.
    *
    * @throws `INVALID_ARGUMENT` - `id` is the name of a token, not an id. `CHANGE_REFUSED` - no other token with the
    *   permission `admin` that does not expire would be left; `force` overrides this.

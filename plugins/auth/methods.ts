@@ -25,7 +25,7 @@ export interface TokenMethods {
   create(token: NewToken & CallOptions): Promise<TokenInfo & { readonly token: string }>
   /**
    * Revokes a token. Once the promise has resolved, no call of the token is applied any more; every node with contact
-   * to a leader refuses the token within a second. `revoked` is false if no token has the id.
+   * to a leader refuses the token within a second. `revoked` is false if there is no such token.
    *
    * @throws `CHANGE_REFUSED` - no other token with the permission `admin` that does not expire would be left; `force`
    *   overrides this. `INVALID_ARGUMENT` - `id` is the name of a token, not an id. Nothing was changed.
@@ -70,7 +70,7 @@ export interface RoleMethods {
 
 /** Selects a token. */
 export interface OfToken {
-  /** The token's id, as in `tokens.list`; not its name. */
+  /** The token's id, as in `tokens.list`, or the token itself while it is valid; not its name. */
   readonly id: string
 }
 

@@ -3,6 +3,7 @@ import type { CommandArgument, Field, OperationCall, OperationRoute } from '../.
 import type { AuthService } from './index.ts'
 import { grantsIn } from './policy.ts'
 import { grantsSchema } from './schemas.ts'
+import { idIn } from './token.ts'
 
 export type Call = OperationCall<AuthService>
 
@@ -10,7 +11,11 @@ export const admin = [{ permission: 'admin' }] as const
 export const tag = 'Tokens'
 export const refused = { 409: { description: 'The change is not allowed; nothing was changed.' } } as const
 
-export const id = { type: 'string', minLength: 1, description: 'id of the token' } as const satisfies Field
+export const id = {
+  type: 'string',
+  minLength: 1,
+  description: 'id of the token, or the token itself',
+} as const satisfies Field
 export const role = { type: 'string', minLength: 1, description: 'name of the role' } as const satisfies Field
 /** The service validates them. */
 export const grants = {
@@ -23,6 +28,12 @@ export const force = {
   default: false,
   description: 'even when no token with the admin permission would remain',
 } as const satisfies Field
+
+/** The object of a call in events and in the audit log: the role, if there is one, and the id, never a secret. */
+export function tokenTarget(fields: Readonly<Record<string, unknown>>): string {
+  const names = [fields['role'], fields['id']].filter((name) => typeof name === 'string')
+  return names.map(idIn).join(' ')
+}
 
 /** On the command line each grant is a word, `read:app/`; no words mean an empty list. */
 export const grantArguments = (example: string): CommandArgument => ({

@@ -4,6 +4,7 @@
  */
 import type { Context, OperationCall, PluginSpace } from '../../core/plugin.ts'
 import type { AuthService } from './index.ts'
+import { idIn } from './token.ts'
 
 type ServiceOn = (space: PluginSpace) => AuthService
 
@@ -28,25 +29,25 @@ export function reportingService(serviceOn: ServiceOn, { space, telemetry }: Con
     },
     async revokeToken(id, options) {
       const done = await service.revokeToken(id, options)
-      if (done.revoked) report('tokens.revoke', id)
+      if (done.revoked) report('tokens.revoke', idIn(id))
       return done
     },
     async rotateToken(id, options) {
       const made = await service.rotateToken(id, options)
-      report('tokens.rotate', id)
+      report('tokens.rotate', idIn(id))
       return made
     },
     async grantRole(id, role) {
       await service.grantRole(id, role)
-      report('roles.grant', `${role} ${id}`)
+      report('roles.grant', `${role} ${idIn(id)}`)
     },
     async revokeRole(id, role, options) {
       await service.revokeRole(id, role, options)
-      report('roles.revoke', `${role} ${id}`)
+      report('roles.revoke', `${role} ${idIn(id)}`)
     },
     async setGrants(id, grants, options) {
       await service.setGrants(id, grants, options)
-      report('tokens.grant', id)
+      report('tokens.grant', idIn(id))
     },
     async createRole(name, grants) {
       const made = await service.createRole(name, grants)

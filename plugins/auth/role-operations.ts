@@ -12,6 +12,7 @@ import {
   refused,
   role,
   tag,
+  tokenTarget,
   grantArguments,
 } from './operation-parts.ts'
 import { grantsText } from './policy.ts'
@@ -92,7 +93,7 @@ export const roleOperations = {
     access: admin,
     effect: 'write',
     isAdminChange: true,
-    target: ['role', 'id'],
+    target: tokenTarget,
     verb: { name: 'role grant' },
     route: {
       method: 'PUT',
@@ -109,7 +110,7 @@ export const roleOperations = {
     access: admin,
     effect: 'write',
     isAdminChange: true,
-    target: ['role', 'id'],
+    target: tokenTarget,
     verb: { name: 'role revoke' },
     route: {
       method: 'DELETE',

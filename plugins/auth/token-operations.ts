@@ -11,6 +11,7 @@ import {
   readGrants,
   refused,
   tag,
+  tokenTarget,
   grantArguments,
 } from './operation-parts.ts'
 import { grantsText } from './policy.ts'
@@ -88,7 +89,7 @@ export const tokenOperations = {
     access: admin,
     effect: 'write',
     isAdminChange: true,
-    target: ['id'],
+    target: tokenTarget,
     result: doneSchema('revoked'),
     verb: {
       name: 'token revoke',
@@ -121,7 +122,7 @@ export const tokenOperations = {
     access: admin,
     effect: 'write',
     isAdminChange: true,
-    target: ['id'],
+    target: tokenTarget,
     result: shownOnceSchema,
     verb: { name: 'token rotate', show: shownOnce },
     route: {
@@ -138,7 +139,7 @@ export const tokenOperations = {
     access: admin,
     effect: 'write',
     isAdminChange: true,
-    target: ['id'],
+    target: tokenTarget,
     verb: {
       name: 'token grant',
       arguments: ['id', grantArguments('"read:app/" "write:app/x"')],

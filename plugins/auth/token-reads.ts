@@ -2,8 +2,8 @@
 import { ConcordError, type PluginSpace, type TxnRequest } from '../../core/plugin.ts'
 import { has } from './changes.ts'
 import type { TokenInfo } from './index.ts'
-import { ENDS, EPOCH, HAD, TOKENS, type TokenRecord } from './records.ts'
-import { parseToken } from './token.ts'
+import { ENDS, EPOCH, HAD, OLD, TOKENS, type TokenRecord } from './records.ts'
+import { hashOf, isSameHash, parseToken, type Token } from './token.ts'
 import { lastUses } from './token-use.ts'
 
 /** Maximum number of tokens that `list` returns. */
@@ -52,14 +52,24 @@ export class TokenReads {
     return found
   }
 
-  async find(id: string, options?: { readonly consistency: 'eventual' }): Promise<Found | undefined> {
+  /** @param given an id, or a complete token: then its secret must be valid, too. */
+  async find(given: string, options?: { readonly consistency: 'eventual' }): Promise<Found | undefined> {
+    const token = parseToken(String(given))
+    const id = token?.id ?? given
     const entry = await this.#space.getEntry<TokenRecord>(TOKENS + id, options)
     if (entry === undefined) return undefined
     const { key, revision, value: record } = entry
+    if (token !== undefined && !(await this.#hasSecret(token, record))) return undefined
     const seen = [{ key, revision }]
     if (record.expires !== true) return { record, ttl: null, seen }
     const ends = await this.#space.getEntry(ENDS + id, options)
     return ends && { record, ttl: ends.ttl, seen }
+  }
+
+  /** A secret that a rotation has replaced must not select the token that has the new one. */
+  async #hasSecret({ id, secret }: Token, record: TokenRecord): Promise<boolean> {
+    const hash = hashOf(secret)
+    return isSameHash(hash, record.hash) || isSameHash(hash, await this.#space.get<Uint8Array>(OLD + id))
   }
 
   async mustFind(id: string): Promise<Found> {
@@ -84,7 +94,7 @@ export function noToken(id: string, hint = ''): ConcordError {
   const text =
     token === undefined
       ? `no token has the id ${JSON.stringify(id.slice(0, 64))}${hint}`
-      : `found a complete token, expected only its id: ${JSON.stringify(token.id)}`
+      : `the given token (id ${JSON.stringify(token.id)}) is unknown, has expired, or was revoked or rotated`
   return new ConcordError('INVALID_ARGUMENT', text)
 }
 

@@ -44,6 +44,9 @@ export function parseToken(text: string): Token | undefined {
   return { id: hashOf(rest).toString('base64url').slice(0, 12), secret: rest }
 }
 
+/** The id in a complete token; any other text is taken for an id. Never returns a secret. */
+export const idIn = (idOrToken: string): string => parseToken(String(idOrToken))?.id ?? idOrToken
+
 /** Checks only the form of the text, without computing a hash. */
 export const isToken = (text: string): boolean =>
   text.startsWith(PREFIX) && text.length <= MAX_LENGTH && text.length >= PREFIX.length + SECRET_BYTES

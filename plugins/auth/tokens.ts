@@ -1,4 +1,4 @@
-/** Creates, changes and revokes tokens, on every node at once. */
+/** Creates, changes and revokes tokens, on every node at once. A token is selected by its id, or by itself. */
 import { type Context, type PluginSpace, ConcordError } from '../../core/plugin.ts'
 import { absent, change, has, put, changeRefused, remove } from './changes.ts'
 import type { NewToken, TokenInfo } from './index.ts'
@@ -7,7 +7,7 @@ import { checkAdminRemains } from './last-admin.ts'
 import { checkGrants, checkName, checkSeconds, type Grant, type Rights } from './policy.ts'
 import { BOOTSTRAP, ENDS, HAD, OLD, TOKENS, type TokenRecord } from './records.ts'
 import { checkRoleExists } from './roles.ts'
-import { hashOf, makeToken, newSecret, parseToken, textOf, type Token } from './token.ts'
+import { hashOf, idIn, makeToken, newSecret, parseToken, textOf, type Token } from './token.ts'
 import { infoOf, type TokenReads } from './token-reads.ts'
 import { usesOf } from './token-use.ts'
 import type { Retries } from './retries.ts'
@@ -65,13 +65,14 @@ export class Tokens {
     }
   }
 
-  async revoke(id: string, { force = false } = {}): Promise<{ readonly revoked: boolean }> {
+  async revoke(given: string, { force = false } = {}): Promise<{ readonly revoked: boolean }> {
+    const id = idIn(given)
     let name: string | undefined
     await change(this.#space, async () => {
-      name = (await this.#reads.find(id))?.record.name
+      name = (await this.#reads.find(given))?.record.name
       if (name === undefined) {
         // The command that removed the token also caused every pending call to be checked again.
-        await this.#reads.checkIsNotName(id)
+        await this.#reads.checkIsNotName(given)
         return undefined
       }
       if (!force) await this.#checkAdminRemains(id, undefined)
@@ -82,12 +83,13 @@ export class Tokens {
     return { revoked: name !== undefined }
   }
 
-  async rotate(id: string, { overlap = 0 } = {}): Promise<Shown> {
+  async rotate(given: string, { overlap = 0 } = {}): Promise<Shown> {
+    const id = idIn(given)
     checkSeconds(overlap === 0 ? undefined : overlap, 'overlap')
     const secret = newSecret()
     let rotated!: { record: TokenRecord; ttl: number | null }
     await change(this.#space, async () => {
-      const { record, ttl, seen } = await this.#reads.mustFind(id)
+      const { record, ttl, seen } = await this.#reads.mustFind(given)
       rotated = { record: { ...record, hash: new Uint8Array(hashOf(secret)) }, ttl }
       // Without an overlap an earlier secret becomes invalid, too, even if its own overlap has not ended.
       const old = overlap > 0 ? put(OLD + id, record.hash, overlap) : remove(OLD + id)
@@ -101,28 +103,31 @@ export class Tokens {
     return { ...infoOf(id, rotated.record, rotated.ttl, null), token: textOf({ id, secret }) }
   }
 
-  async grantRole(id: string, role: string): Promise<void> {
+  async grantRole(given: string, role: string): Promise<void> {
+    const id = idIn(given)
     await change(this.#space, async () => {
       await checkRoleExists(this.#space, role)
-      const { record, ttl, seen } = await this.#reads.mustFind(id)
+      const { record, ttl, seen } = await this.#reads.mustFind(given)
       const changed = { ...record, roles: [...new Set([...record.roles, role])] }
       return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], removesPermissions: false }
     })
   }
 
-  async revokeRole(id: string, role: string, { force = false } = {}): Promise<void> {
+  async revokeRole(given: string, role: string, { force = false } = {}): Promise<void> {
+    const id = idIn(given)
     await change(this.#space, async () => {
-      const { record, ttl, seen } = await this.#reads.mustFind(id)
+      const { record, ttl, seen } = await this.#reads.mustFind(given)
       const changed = { ...record, roles: record.roles.filter((name) => name !== role) }
       if (!force) await this.#checkAdminRemains(id, changed)
       return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], removesPermissions: true }
     })
   }
 
-  async setGrants(id: string, grants: readonly Grant[], { force = false } = {}): Promise<void> {
+  async setGrants(given: string, grants: readonly Grant[], { force = false } = {}): Promise<void> {
+    const id = idIn(given)
     const checked = checkGrants(grants, 'grants')
     await change(this.#space, async () => {
-      const { record, ttl, seen } = await this.#reads.mustFind(id)
+      const { record, ttl, seen } = await this.#reads.mustFind(given)
       const changed = { ...record, grants: checked }
       if (!force) await this.#checkAdminRemains(id, changed)
       return { seen, writes: [put(TOKENS + id, changed, ttl ?? undefined)], removesPermissions: true }

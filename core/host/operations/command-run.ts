@@ -6,6 +6,7 @@ import { revisionIn } from '../../store/call-events.ts'
 import type { Authorization } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { invalid } from '../definition-checks.ts'
+import { targetIn } from './operation.ts'
 import type { CommandCall, PluginCommand } from './plugin-command.ts'
 import type { Route } from './routes.ts'
 
@@ -20,8 +21,7 @@ export function operationCalledBy(
 ): CalledVerb {
   const name = words.replaceAll(' ', '.')
   const { effect = 'cluster', target = [] } = operations?.[name] ?? {}
-  const named = target.map((field) => given[field]).filter((found) => typeof found === 'string')
-  return { name, effect, actor, target: named.length === 0 ? undefined : named.join(' ') }
+  return { name, effect, actor, target: targetIn(target, given) }
 }
 
 /** The argument `call` of `Context.asOperation`. */

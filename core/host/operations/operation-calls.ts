@@ -11,7 +11,7 @@ import { CallRights } from './call-rights.ts'
 import type { Access } from '../../api/hook-events.ts'
 import { authorizedStream, type Opened, OperationStream } from './operation-stream.ts'
 import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
-import type { Fields, Operation, OperationCall } from './operation.ts'
+import { type Fields, type Operation, type OperationCall, targetIn } from './operation.ts'
 import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
 import type { Clock } from '../../ports.ts'
@@ -389,12 +389,6 @@ function checkedInput(
     onInvalid()
     throw error
   }
-}
-
-/** Ignores fields that are not strings: the input is not validated yet. */
-function targetIn(names: readonly string[], fields: Readonly<Record<string, unknown>>): string | undefined {
-  const found = names.map((name) => fields[name]).filter((field) => typeof field === 'string')
-  return found.length === 0 ? undefined : found.join(' ')
 }
 
 /** Adds the id of what the call has created. */

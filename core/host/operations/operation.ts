@@ -203,9 +203,13 @@ export interface OperationDeclaration<F extends Fields, Input> {
   /**
    * The string fields of the input that identify the object of a call: the id of a token, the name of a role. They appear in
    * telemetry and in the audit log, so they must contain neither a value nor a secret. The `id` of the result, if there is
-   * one, is added: it names what the call has created. Default: none.
+   * one, is added: it names what the call has created. A function makes the text itself, from an input that is not validated
+   * yet; it must not throw. Default: none.
    */
-  readonly target?: readonly (keyof F & string)[] | undefined
+  readonly target?:
+    | readonly (keyof F & string)[]
+    | ((input: Readonly<Record<string, unknown>>) => string)
+    | undefined
   /**
    * Whether this call is one of several that make up one action, and not the last of them. `call.finished` reports that, and
    * the audit log has no entry for the call unless it fails. Default: never.
@@ -333,3 +337,13 @@ export const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) =
 /** Whether callers have to pass the field. */
 export const isRequired = (field: Field): boolean =>
   field.optional !== true && !('default' in field && field.default !== undefined)
+
+/** The object of a call, by the operation's `target`. Ignores fields that are not strings: the input is not validated yet. */
+export function targetIn(
+  target: NonNullable<Operation['target']>,
+  fields: Readonly<Record<string, unknown>>,
+): string | undefined {
+  if (typeof target === 'function') return target(fields) || undefined
+  const found = target.map((name) => fields[name]).filter((field) => typeof field === 'string')
+  return found.length === 0 ? undefined : found.join(' ')
+}

@@ -58,8 +58,8 @@ test('a name as id is 400; revoking a missing token succeeds', async (t) => {
     message: /no token has the id "nobody"/,
   })
   const { id: own, token } = await auth.createToken({ name: 'whole', roles: ['admin'] })
-  await assert.rejects(auth.rotateToken(token), (error: Error) => {
-    assert.equal(error.message, `found a complete token, expected only its id: "${own}"`)
-    return true
+  await auth.rotateToken(token)
+  await assert.rejects(auth.rotateToken(token), {
+    message: `the given token (id "${own}") is unknown, has expired, or was revoked or rotated`,
   })
 })

@@ -4,8 +4,8 @@
 
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
-import { type Concord, ConcordError, connect } from '../../../runtime/index.ts'
-import type { Store } from '../../../core/plugin.ts'
+import { type Concord, type Config, ConcordError, connect } from '../../../runtime/index.ts'
+import { type Store, definePlugin } from '../../../core/plugin.ts'
 import { type Run, type CliTest, runAll } from '../../runtime/cli/command.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 
@@ -107,9 +107,13 @@ const asTyped =
 async function everywhere(
   t: TestContext,
   inDirectory: (cwd: string) => Run,
+  config: Config = {},
 ): Promise<{ db: Concord; surfaces: Record<string, Surface>; admin: { id: string; token: string } }> {
   const cwd = await temporary(t)
-  const db = await fileNode(t, cwd, { plugins: { auth: true, http: { port: 0 } } })
+  const db = await fileNode(t, cwd, {
+    ...config,
+    plugins: { ...config.plugins, auth: true, http: { port: 0 } },
+  })
   const admin = await db.plugin('auth').bootstrap()
   const remote = await connect(`${cwd}/data`)
   atEnd(t, () => remote.close())
@@ -132,6 +136,46 @@ function plain(found: unknown): unknown {
   })
   return text === undefined ? undefined : JSON.parse(text)
 }
+
+cliTest(
+  'a token is revoked by itself on every surface, and no event has its secret',
+  async (t, inDirectory) => {
+    const targets: unknown[] = []
+    const observer = definePlugin({
+      name: 'observer',
+      version: '1.0.0',
+      apiVersion: 1,
+      setup: (ctx) => {
+        ctx.telemetry.on('call.finished', ({ operation, target }) => {
+          if (operation === 'tokens.revoke') targets.push(target)
+        })
+      },
+    })
+    const { db, surfaces, admin } = await everywhere(t, inDirectory, {
+      use: [observer],
+      plugins: { observer: true } as object,
+    })
+    const auth = db.plugin('auth')
+    for (const [where, call] of Object.entries(surfaces)) {
+      const { id, token: replaced } = await auth.createToken({ name: 'leaked' })
+      const { token: overlapping } = await auth.rotateToken(replaced)
+      await auth.rotateToken(id, { overlap: 3600 })
+      assert.deepEqual(await auth.revokeToken(replaced), { revoked: false }, where)
+      targets.length = 0
+      assert.deepEqual(
+        await call('tokens.revoke', { id: overlapping }, admin.token),
+        { revoked: true },
+        where,
+      )
+      assert.deepEqual(targets, [id], where)
+      assert.deepEqual(
+        (await auth.listTokens()).map((left) => left.id),
+        [admin.id],
+        where,
+      )
+    }
+  },
+)
 
 cliTest(
   'each call has the same effect on every surface, and records who created the token',
