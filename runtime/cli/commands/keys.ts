@@ -235,7 +235,7 @@ async function dryDel(
     const current = await node.getEntry(keys[0]!)
     if ((current?.revision ?? 0) !== revision) {
       const reason = current === undefined ? 'absent' : revision === 0 ? 'present' : 'changed'
-      printConditional(cli, 'delete', keys[0]!, { ok: false, reason, current } as ConditionalResult)
+      printConditional(cli, 'delete', keys[0]!, { ok: false, reason, current })
     }
   }
   const values = await node.getMany(keys)
