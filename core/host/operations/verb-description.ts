@@ -57,7 +57,7 @@ export function describeVerbs(definition: AnyDefinition): VerbDescription[] {
     // A derived verb has `runAtClient` only against flags that the node lacks, and these flags are the node's own.
     const needsCode = watch
       ? isWritten || (convert ?? show) !== undefined
-      : isWritten && (command.runAtClient ?? command.runStandalone) !== undefined
+      : isWritten && (command.runAtClient !== undefined || command.runStandalone !== undefined)
     const marks = {
       hasText: command.text !== undefined,
       hasProgress: command.progress !== undefined,

@@ -165,8 +165,8 @@ test('both kits refuse a plugin that awaits a write in onReady, as open() does o
     name: 'eager',
     version: '1.0.0',
     apiVersion: 1,
-    slice: { version: 1, apply: (_, __: string) => {} },
-    setup: (ctx) => ctx.onReady(() => ctx.slice.propose('options')),
+    slice: { version: 1, apply: (_, command: string) => command },
+    setup: (ctx) => ctx.onReady(async () => void (await ctx.slice.propose('options'))),
   })
   const message = /"eager": ready failed: .*do not await a write.*slice\.settings/
   await assert.rejects(testCluster({ config: configOf(true, eager) }), { code: 'PLUGIN_FAILED', message })
