@@ -54,7 +54,7 @@ export class TokenReads {
 
   /** @param given an id, or a complete token: then its secret must be valid, too. */
   async find(given: string, options?: { readonly consistency: 'eventual' }): Promise<Found | undefined> {
-    const token = parseToken(String(given))
+    const token = parseToken(given)
     const id = token?.id ?? given
     const entry = await this.#space.getEntry<TokenRecord>(TOKENS + id, options)
     if (entry === undefined) return undefined

@@ -45,11 +45,14 @@ export function parseToken(text: string): Token | undefined {
 }
 
 /** The id in a complete token; any other text is taken for an id. Never returns a secret. */
-export const idIn = (idOrToken: string): string => parseToken(String(idOrToken))?.id ?? idOrToken
+export const idIn = (idOrToken: string): string => parseToken(idOrToken)?.id ?? idOrToken
 
 /** Checks only the form of the text, without computing a hash. */
-export const isToken = (text: string): boolean =>
-  text.startsWith(PREFIX) && text.length <= MAX_LENGTH && text.length >= PREFIX.length + SECRET_BYTES
+export const isToken = (text: unknown): boolean =>
+  typeof text === 'string' &&
+  text.startsWith(PREFIX) &&
+  text.length <= MAX_LENGTH &&
+  text.length >= PREFIX.length + SECRET_BYTES
 
 /** Converts from hex, which takes a third of the time of a digest that `node:crypto` returns as bytes. */
 export const hashOf = (secret: string): Buffer => Buffer.from(crypto.hash('sha256', secret, 'hex'), 'hex')

@@ -125,14 +125,14 @@ describe('values', () => {
 
   test('plain data of frameworks is decoded as a plain object', async () => {
     const moduleText = 'data:text/javascript,export const id = "7"'
-    const values: Readonly<Record<string, unknown>> = {
+    const found: Readonly<Record<string, unknown>> = {
       'a parsed query': Object.assign(Object.create(Object.create(null)), { id: '7' }),
       'an empty prototype of another realm': runInNewContext('Object.assign(Object.create({}), { id: "7" })'),
       'a row that prints itself': { id: '7', [inspect.custom]: () => 'row', [Symbol.toStringTag]: 'Row' },
       'hidden state': Object.defineProperty({ id: '7' }, Symbol('state'), { value: () => 1 }),
       'a module namespace': await import(moduleText),
     }
-    for (const [name, value] of Object.entries(values)) {
+    for (const [name, value] of Object.entries(found)) {
       assert.deepStrictEqual(openStored(store([value])), [{ id: '7' }], name)
       assert.ok(deepEqualValues(value, { id: '7' }), name)
     }
