@@ -78,13 +78,18 @@ export async function create(cli: Cli, name: string): Promise<void> {
     { created: dir, files: Object.keys(files) },
     () => `wrote ${Object.keys(files).join(', ')} in ${dir}`,
   )
-  // The tests need no installation where Node.js finds concord-kv above the package. The build needs the compiler.
-  const install = installCommand(dir)
-  const steps = [`cd concord-plugin-${name}`, ...(install === undefined ? [] : [install]), 'npm test']
+  // The tests need no installation where Node.js finds concord-kv above the package. The build needs the compiler, but
+  // no second copy of concord-kv, to which the plugin would add its types. Saving would replace the range of the peer.
+  const isInstalled = installCommand(dir) === undefined
+  const steps = [
+    `cd concord-plugin-${name}`,
+    ...(isInstalled ? [] : [`${installOwnCopyCommand()} --no-save`]),
+    'npm test',
+  ]
   cli.hint(
     [
       `Try it:       ${steps.join(' && ')}`,
-      `Pack it:      ${install === undefined ? `${installOwnCopyCommand()} && ` : ''}npm pack`,
+      `Pack it:      ${isInstalled ? 'npm install --legacy-peer-deps && ' : ''}npm pack`,
       `In a config:  use: ['./concord-plugin-${name}'], plugins: { ${JSON.stringify(name)}: true }`,
     ].join('\n'),
   )

@@ -38,7 +38,6 @@ function memberOf(name: string): string {
 const json = (content: object): string => `${JSON.stringify(content, undefined, 2)}\n`
 
 function manifest({ name, member }: Names): object {
-  const range = `^${VERSION}`
   return {
     name: `concord-plugin-${name}`,
     version: '0.1.0',
@@ -61,8 +60,8 @@ function manifest({ name, member }: Names): object {
       test: 'node --test',
       prepack: 'npm run build',
     },
-    peerDependencies: { 'concord-kv': range },
-    devDependencies: { '@types/node': '^24.0.0', 'concord-kv': range, typescript: '^7.0.0' },
+    peerDependencies: { 'concord-kv': `^${VERSION}` },
+    devDependencies: { '@types/node': '^24.0.0', typescript: '^7.0.0' },
   }
 }
 
@@ -245,6 +244,7 @@ The plugin has replicated state: turn it on on every member, and run \`concord p
 
 | command | |
 |---|---|
+| \`npm install --legacy-peer-deps\` | installs the compiler, inside an application that has \`concord-kv\`. Elsewhere omit the flag; here, a second copy would hide the plugin's types from the application |
 | \`npm test\` | runs the tests, from the source |
 | \`npm run typecheck\` | checks the types of the source and the tests |
 | \`npm pack\` | builds \`dist/\`, and writes the tarball for \`npm install\` |
