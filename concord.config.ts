@@ -32,7 +32,7 @@ export default defineConfig({
   // How long close() waits for pending calls.
   shutdownMs: 10_000,
 
-  // The nine built-in plugins, all off by default. Turn one on with `true` or with its options, or for one
+  // The ten built-in plugins, all off by default. Turn one on with `true` or with its options, or for one
   // run with a variable: CONCORD_PLUGINS_HTTP=true npm start
   plugins: {
     // The HTTP API, for other languages and browsers: { port: 4000 }. Needs the package fastify.
@@ -42,6 +42,8 @@ export default defineConfig({
     auth: false,
     // db.watch(): committed changes, in order.
     'event-stream': false,
+    // db.lock(), db.elect(), db.limit(), db.register(): locks, elections, rate limits, service discovery.
+    coordination: false,
     // db.query(): find keys by their values, with indexes.
     query: false,
     // Stores large values compressed: { algorithm: 'zstd', threshold: 1024 }.

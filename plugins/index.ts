@@ -24,6 +24,7 @@ export type {
   RestoreRequest,
 } from './backup/index.ts'
 export type { CompressedValue, CompressionService, CompressionStats } from './compression/index.ts'
+export type {} from './coordination/index.ts'
 export type {
   EventStream,
   EventStreamStats,
@@ -74,6 +75,8 @@ const ofBackup: OperationNames = {
   'backup.cleanup': 'promise',
 }
 
+const ofCoordination: OperationNames = {}
+
 const ofQuery: OperationNames = {
   query: 'stream',
   queryPage: 'promise',
@@ -95,6 +98,7 @@ export const builtins: BuiltinPlugins = {
   }),
   backup: Object.assign(() => import('./backup/index.ts'), { operations: ofBackup }),
   compression: Object.assign(() => import('./compression/index.ts'), { callOptions: ['compress'] }),
+  coordination: Object.assign(() => import('./coordination/index.ts'), { operations: ofCoordination }),
   'event-stream': Object.assign(() => import('./event-stream/index.ts'), {
     operations: { watch: 'stream' } satisfies OperationNames,
   }),

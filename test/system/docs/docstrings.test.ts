@@ -18,6 +18,7 @@ const ENTRIES = [
   'runtime/testing/index.ts',
   'plugins/audit-log/index.ts',
   'plugins/auth/index.ts',
+  'plugins/coordination/index.ts',
   'plugins/event-stream/index.ts',
   'plugins/http/index.ts',
   'plugins/prometheus/index.ts',

@@ -1,0 +1,135 @@
+/**
+ * Keeps a key with a TTL alive, and tells by the caller's own clock when it may have expired. The TTL begins when the
+ * leader stamps a write, which is after the write was sent: counting from the sending errs on the safe side.
+ */
+import { Backoff, ConcordError, untraced, type Clock, type Timer } from '../../core/plugin.ts'
+
+const RENEW_AT = 1 / 3
+/** The rest of the TTL is the margin for clock drift, and the holder's time to stop. */
+const GIVE_UP_AT = 0.9
+/** How long a renewal may take when only the wall clock says that the TTL has ended. */
+const WALL_GRACE_MS = 1000
+/** Failures that are not marked as retryable, but end when a node has restarted or taken over. */
+const TRANSIENT: ReadonlySet<string> = new Set(['TIMEOUT', 'STOPPED'])
+
+/** A moment on both clocks: the monotonic one stands still while the machine sleeps. */
+export interface Stamp {
+  readonly monotonicMs: number
+  readonly wallMs: number
+}
+
+export const stamp = (clock: Clock): Stamp => ({ monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() })
+
+/** Whether an idempotent call that failed with this error is worth repeating. */
+export const isTransient = (error: unknown): boolean =>
+  ConcordError.is(error) && (error.retryable || error.outcome === 'unknown' || TRANSIENT.has(error.code))
+
+export interface RenewalParts {
+  readonly clock: Clock
+  /** In seconds. */
+  readonly ttl: number
+  /** When the write that set the TTL was sent. */
+  readonly sent: Stamp
+  /** Whether the timers keep the process alive. */
+  readonly keepAlive: boolean
+  /** Sets the TTL again; rejects if it has not. */
+  readonly renew: (options: { readonly timeoutMs: number }) => Promise<unknown>
+  /** Called at most once, and never after `stop`. `cause` is the error of the last renewal, if it failed. */
+  readonly onLost: (why: string, cause: unknown) => void
+}
+
+export class Renewal {
+  readonly #parts: RenewalParts
+  readonly #ttlMs: number
+  readonly #backoff: Backoff
+  #confirmed: Stamp
+  #deadlineMs = 0
+  #deadlineTimer: Timer
+  #renewTimer: Timer
+  #lastError: unknown
+  #isStopped = false
+
+  constructor(parts: RenewalParts) {
+    this.#parts = parts
+    this.#ttlMs = parts.ttl * 1000
+    this.#backoff = new Backoff(Math.min(25, this.#ttlMs / 20), Math.min(500, this.#ttlMs / 20))
+    this.#confirmed = parts.sent
+    this.#confirm(parts.sent)
+  }
+
+  /** Reports the loss now if the deadline has passed: after a pause, other callbacks may run before the timer. */
+  check(): void {
+    if (!this.#isStopped && this.#parts.clock.monotonicMs() >= this.#deadlineMs) this.#expire()
+  }
+
+  /** A renewal in progress is ignored from now on. */
+  stop(): void {
+    this.#isStopped = true
+    this.#parts.clock.cancel(this.#deadlineTimer)
+    this.#parts.clock.cancel(this.#renewTimer)
+  }
+
+  #confirm(sent: Stamp): void {
+    this.#confirmed = sent
+    this.#lastError = undefined
+    this.#backoff.reset()
+    this.#setDeadline(sent.monotonicMs + GIVE_UP_AT * this.#ttlMs)
+    this.#renewTimer = this.#at(sent.monotonicMs + RENEW_AT * this.#ttlMs, () => void this.#renew())
+  }
+
+  #setDeadline(deadlineMs: number): void {
+    this.#deadlineMs = deadlineMs
+    this.#parts.clock.cancel(this.#deadlineTimer)
+    this.#deadlineTimer = this.#at(deadlineMs, () => this.#expire())
+  }
+
+  #at(timeMs: number, run: () => void): Timer {
+    const { clock, keepAlive } = this.#parts
+    return untraced(() => clock.after(Math.max(0, timeMs - clock.monotonicMs()), run, { keepAlive }))
+  }
+
+  async #renew(): Promise<void> {
+    this.check()
+    if (this.#isStopped) return
+    const { clock, renew } = this.#parts
+    const sent = stamp(clock)
+    // Either the machine has slept or its wall clock was set: only a renewal can tell which.
+    if (sent.wallMs - this.#confirmed.wallMs >= GIVE_UP_AT * this.#ttlMs) {
+      this.#setDeadline(Math.min(this.#deadlineMs, sent.monotonicMs + WALL_GRACE_MS))
+    }
+    try {
+      await renew({ timeoutMs: Math.ceil(RENEW_AT * this.#ttlMs) })
+      if (!this.#isStopped) this.#confirm(sent)
+    } catch (error) {
+      if (this.#isStopped) return
+      this.#lastError = error
+      if (!isTransient(error)) return this.#lose(`its renewal was refused: ${(error as Error).message}`)
+      this.#renewTimer = this.#at(clock.monotonicMs() + this.#backoff.next(), () => void this.#renew())
+    }
+  }
+
+  #expire(): void {
+    const now = stamp(this.#parts.clock)
+    const sinceMs = now.monotonicMs - this.#confirmed.monotonicMs
+    const sleptMs = now.wallMs - this.#confirmed.wallMs - sinceMs
+    const lateMs = now.monotonicMs - this.#deadlineMs
+    const reasons = [
+      `no renewal was confirmed for ${Math.round(sinceMs)} ms, with a ttl of ${this.#parts.ttl} s`,
+    ]
+    if (sleptMs > RENEW_AT * this.#ttlMs) reasons.push(`the machine slept for ${Math.round(sleptMs)} ms`)
+    if (this.#lastError instanceof Error) reasons.push(`the last attempt failed: ${this.#lastError.message}`)
+    if (this.#lastError === undefined && lateMs > (1 - GIVE_UP_AT) * this.#ttlMs) {
+      reasons.push('this process was paused, or its event loop was blocked')
+    } else if (this.#lastError === undefined || (this.#lastError as ConcordError).code === 'TIMEOUT') {
+      reasons.push(
+        'writes are slow: check the network, the disk, and whether the thread pool of a node is full',
+      )
+    }
+    this.#lose(reasons.join('; '))
+  }
+
+  #lose(why: string): void {
+    this.stop()
+    this.#parts.onLost(why, this.#lastError)
+  }
+}
