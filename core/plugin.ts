@@ -4,7 +4,7 @@
  *
  * A plugin extends a node in up to four places, which its definition shows: before a call and after a change, through
  * the hooks that it taps in `setup`; in the state machine, through its `slice`; and outside, through the service that it
- * returns and its `commands`. The guide is docs/plugins.md.
+ * returns, its `commands`, and its `methods` in the caller's process. The guide is docs/plugins.md.
  */
 import './base/supported-node.cts'
 import { checkDefinition } from './host/definition.ts'
@@ -59,7 +59,7 @@ export type * from './host/contract.ts'
 export type * from './host/context-types.ts'
 export type { OptionsOfSchema } from './host/schema-types.ts'
 export type { MemberFigures, NodeFigures } from './node/status/figures.ts'
-export type { Clock, Timer } from './ports.ts'
+export type { Clock, Entropy, Timer } from './ports.ts'
 
 // Contract: the store and its errors
 export { ConcordError, AbortError } from './errors.ts'

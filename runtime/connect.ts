@@ -16,7 +16,8 @@ import { dialPath } from './local-socket.ts'
 import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
-import type { BuiltinPlugins } from '../core/plugin.ts'
+import type { BuiltinPlugins, ClientPlugin, Log } from '../core/plugin.ts'
+import { checkUse, remoteMethods } from './client/remote-methods.ts'
 import { RemoteStore } from './client/remote-store.ts'
 import { outside, systemPorts } from './open/system-ports.ts'
 
@@ -33,6 +34,10 @@ export interface ConnectOptions {
    * true. False: they use the same node as all other calls.
    */
   readonly spreadReads?: boolean | undefined
+  /** Third-party plugins whose `methods` this client calls. Those of built-in plugins are loaded when they are called. */
+  readonly use?: readonly ClientPlugin[] | undefined
+  /** A pino logger for what methods of plugins log, such as a lost lock. Default: warnings and errors go to stderr. */
+  readonly logger?: Log | undefined
 }
 
 const OPTIONS: ReadonlySet<string> = new Set([
@@ -40,6 +45,8 @@ const OPTIONS: ReadonlySet<string> = new Set([
   'timeoutMs',
   'ca',
   'spreadReads',
+  'use',
+  'logger',
 ] satisfies (keyof ConnectOptions)[])
 const RULES: CallRules = {
   nowMs: () => systemPorts.clock.monotonicMs(),
@@ -73,11 +80,15 @@ export async function connectTo(
   if (/^(?:[\w.-]+|\[[\da-f:]+\]):\d{1,5}\/?$/i.test(target) && !(await exists(resolve(target)))) {
     throw invalidTarget(`${target} is not a directory: was the URL http://${target} meant?`)
   }
-  return connectToDirectory(await dataDirectory(resolve(target), context.builtins), options)
+  return connectToDirectory(await dataDirectory(resolve(target), context.builtins), options, context.builtins)
 }
 
 /** As `connectTo`, when the data directory is known. */
-export async function connectToDirectory(dir: string, options: ConnectOptions = {}): Promise<RemoteStore> {
+export async function connectToDirectory(
+  dir: string,
+  options: ConnectOptions = {},
+  builtins: BuiltinPlugins = {},
+): Promise<RemoteStore> {
   // If the process that listens there does not respond, connecting again would reach the same one.
   const dialer = {
     alternatives: 1,
@@ -85,7 +96,7 @@ export async function connectToDirectory(dir: string, options: ConnectOptions = 
     dial: () => outside(dial, dir),
     moveOn: () => undefined,
   }
-  return storeOver(dialer, checkOptions(options))
+  return storeOver(dialer, checkOptions(options), builtins)
 }
 
 /** @param targets URLs, and the paths of directories. */
@@ -95,7 +106,8 @@ async function connectToEndpoints(
   builtins: BuiltinPlugins,
 ): Promise<RemoteStore> {
   if (targets.length === 0) throw invalidTarget('found an empty array, expected one URL or more')
-  const { token, ca, timeoutMs = RULES.timeoutMs, spreadReads = true } = checkOptions(options)
+  const checked = checkOptions(options)
+  const { token, ca, timeoutMs = RULES.timeoutMs, spreadReads = true } = checked
   const endpointOf = async (target: URL | string): Promise<Endpoint> => {
     if (typeof target === 'string') {
       const dir = await dataDirectory(resolve(target), builtins)
@@ -107,13 +119,14 @@ async function connectToEndpoints(
   }
   const endpoints = await Promise.all(targets.map(endpointOf))
   const readDialers = spreadReads ? endpoints.map((one) => dialerOf([one], timeoutMs)) : []
-  return storeOver(dialerOf(endpoints, timeoutMs), { token, timeoutMs }, readDialers)
+  return storeOver(dialerOf(endpoints, timeoutMs), checked, builtins, readDialers)
 }
 
 /** @param readDialers one for each endpoint of `dialer`, if eventual reads are spread over them. */
 async function storeOver(
   dialer: Dialer,
-  { token, timeoutMs = RULES.timeoutMs }: ConnectOptions,
+  { token, timeoutMs = RULES.timeoutMs, use, logger }: ConnectOptions,
+  builtins: BuiltinPlugins,
   readDialers: readonly Dialer[] = [],
 ): Promise<RemoteStore> {
   const client = new EndpointClient(dialer, systemPorts)
@@ -123,16 +136,28 @@ async function storeOver(
       const readers = readDialers.map((one) => new EndpointClient(one, systemPorts, client))
       client.spread = new ReadSpread(client, readers)
     }
-    return new RemoteStore(client, hello, token === undefined ? {} : { token })
+    const methods = remoteMethods(hello, {
+      ...systemPorts,
+      builtins,
+      use,
+      createLog: () => clientLog(logger),
+    })
+    return new RemoteStore(client, hello, token === undefined ? {} : { token }, methods)
   } catch (error) {
     await client.close()
     throw error
   }
 }
 
+/** Most clients never log, and do not wait for pino to load. */
+async function clientLog(logger: Log | undefined): Promise<Log> {
+  const { createLog } = await import('./open/node-log.ts')
+  return createLog({ node: 'client', level: 'warn', logger }).log
+}
+
 /** A copy, checked as the options of a call are. */
 function checkOptions(options: ConnectOptions): ConnectOptions {
-  const { token, timeoutMs, ca, spreadReads } = checkCall(RULES, {}, options, OPTIONS)
+  const { token, timeoutMs, ca, spreadReads, use, logger } = checkCall(RULES, {}, options, OPTIONS)
     .options as ConnectOptions
   if (spreadReads !== undefined && typeof spreadReads !== 'boolean')
     throw invalidOption('spreadReads', spreadReads, 'a boolean')
@@ -144,7 +169,10 @@ function checkOptions(options: ConnectOptions): ConnectOptions {
   if (ca !== undefined && typeof ca !== 'string') throw invalidOption('ca', ca, 'PEM text')
   if (ca !== undefined && !holdsCertificate(ca))
     throw invalidOption('ca', shown(ca), 'the PEM text of a certificate')
-  return { token, timeoutMs, ca, spreadReads }
+  checkUse(use)
+  if (logger !== undefined && typeof logger?.child !== 'function')
+    throw invalidOption('logger', logger, 'a pino logger')
+  return { token, timeoutMs, ca, spreadReads, use, logger }
 }
 
 /** The head of a PEM text, or what looks like the path of one: anything else may be a secret. */

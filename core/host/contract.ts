@@ -2,7 +2,9 @@
  * A plugin for its host, as types: its definition, and the registry that maps its name to its type. The context that its
  * `setup` gets is in context-types.ts. `core/plugin.ts` exports all of it to plugins.
  */
-import type { Context } from './context-types.ts'
+import type { Store } from '../api/store.ts'
+import type { Clock, Entropy } from '../ports.ts'
+import type { Context, Log } from './context-types.ts'
 import type { NeededPackage } from './needed-package.ts'
 import type { DeclareOperation, MethodOf, Operation } from './operations/operation.ts'
 import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
@@ -65,6 +67,42 @@ type FirstWord<Name> = Name extends `${infer First}.${string}` ? First : Name
 /** The operations of a plugin with this service, by name. */
 export type Operations<Service = never> = { readonly [name: string]: Operation<never, unknown, Service> }
 
+/** What a function in `methods` gets before the caller's arguments. */
+export interface MethodContext {
+  /** The store that the method was called on, with its defaults and its token. */
+  readonly store: Store
+  /** The clock of the node or client; simulated in `testCluster`. */
+  readonly clock: Clock
+  /** Random numbers and ids; seeded in `testCluster`. */
+  readonly entropy: Entropy
+  /** The log of the node. In a client: the `logger` given to `connect`, else warnings and errors on stderr. */
+  readonly log: Log
+  /** Aborts with `STOPPED` when `close()` is called, or the node stops. One object for all stores of a node or client. */
+  readonly signal: AbortSignal
+  /**
+   * Runs `fn` in `close()`, after `signal` has aborted and while the store still takes calls. All such functions run at
+   * once, and `close()` waits at most 2 s for them; their errors are logged. They do not run when the node fails.
+   * Returns a function that removes `fn`.
+   */
+  readonly onClose: (fn: () => unknown) => () => void
+}
+
+/** Functions that run in the caller's process, by name: `hello`, or `tickets.hold` for `db.tickets.hold`. */
+export type ClientMethods = { readonly [name: string]: (ctx: MethodContext, ...given: never[]) => unknown }
+
+/** A function in `methods` as the store has it: `interface StoreOperations { hold: ClientMethodOf<typeof hold> }`. */
+export type ClientMethodOf<F> = F extends (ctx: MethodContext, ...given: infer Given) => infer Result
+  ? (...given: Given) => Promise<Awaited<Result>>
+  : never
+
+/** An entry of `use` in the options of `connect`: a plugin, or only the part of it that clients need. */
+export interface ClientPlugin {
+  /** The name of the plugin. */
+  readonly name: string
+  /** The `methods` of its definition. */
+  readonly methods?: ClientMethods | undefined
+}
+
 /** The config's field `plugins`: on, off, or on with these options. */
 export type PluginsConfig = { readonly [N in PluginName]?: boolean | OptionsOf<N> | undefined }
 
@@ -96,6 +134,10 @@ export interface BuiltinPlugin {
   (): Promise<object>
   /** The operations of its definition, for nodes on which the plugin is off. Default: none. */
   readonly operations?: OperationNames | undefined
+  /** The names of its `methods`, and how a client loads the module that exports only them. Default: none. */
+  readonly methods?:
+    | { readonly names: readonly string[]; readonly load: () => Promise<{ readonly methods: ClientMethods }> }
+    | undefined
   /** The `callOptions` of its definition, for nodes on which the plugin is off. Default: none. */
   readonly callOptions?: readonly string[] | undefined
   /**
@@ -131,6 +173,8 @@ export interface PluginDefinition<
   packages?(options: NoInfer<Full>): readonly NeededPackage[]
   /** Plugins that must be on, and are set up before this one. */
   readonly requires?: readonly string[] | undefined
+  /** Like `requires`, but a plugin that the config does not mention is turned on, with its default options. */
+  readonly enables?: readonly string[] | undefined
   /** Plugins that are set up before this one if they are on. */
   readonly after?: readonly string[] | undefined
   /**
@@ -153,6 +197,12 @@ export interface PluginDefinition<
     | Operations<NoInfer<Awaited<S>>>
     | ((operation: NoInfer<DeclareOperation<Awaited<S>, Command, Result>>) => Ops & Operations)
     | undefined
+  /**
+   * Methods of every store that run in the caller's process, so they may take callbacks and return live objects. On the
+   * store each returns a promise. Their arguments arrive unchecked. Keep them in a module of their own that imports little:
+   * clients pass them to `connect` in `use`.
+   */
+  readonly methods?: ClientMethods | undefined
   /** Verbs of the `concord` command, under the plugin's name. */
   readonly commands?: readonly PluginCommand<NoInfer<Awaited<S>>>[] | undefined
   /**

@@ -3,14 +3,14 @@
  * because a plugin may come from another copy of this package, or be a plain object.
  */
 import type { Context } from './context-types.ts'
-import type { JsonSchema, Plugin } from './contract.ts'
+import type { ClientMethods, JsonSchema, Plugin } from './contract.ts'
 import type { NeededPackage } from './needed-package.ts'
 import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
 import type { CommandOption, PluginCommand } from './operations/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
 import { checkFields, isPlainObject, invalid, CORE_VERBS } from './definition-checks.ts'
 import { type Operation, operation } from './operations/operation.ts'
-import { checkOperations } from './operations/operation-definition.ts'
+import { checkMethods, checkOperations } from './operations/operation-definition.ts'
 import { PERMISSIONS } from './operations/routes.ts'
 
 /** A definition without its type arguments. */
@@ -21,11 +21,14 @@ export interface AnyDefinition {
   readonly options?: { readonly json: JsonSchema } | undefined
   readonly packages?: ((options: object) => readonly NeededPackage[]) | undefined
   readonly requires?: readonly string[] | undefined
+  /** Also listed in `requires`. */
+  readonly enables?: readonly string[] | undefined
   readonly after?: readonly string[] | undefined
   readonly slice?: Slice<unknown, unknown> | undefined
   readonly setup: (ctx: Context<unknown, unknown>, options: object) => unknown
   readonly callOptions?: readonly string[] | undefined
   readonly operations?: Readonly<Record<string, Operation>> | undefined
+  readonly methods?: ClientMethods | undefined
   readonly commands?: readonly PluginCommand[] | undefined
   readonly checks?: ((call: ChecksCall) => Promise<readonly CheckResult[]>) | undefined
 }
@@ -37,11 +40,13 @@ const FIELDS = [
   'options',
   'packages',
   'requires',
+  'enables',
   'after',
   'callOptions',
   'slice',
   'setup',
   'operations',
+  'methods',
   'commands',
   'checks',
 ]
@@ -94,6 +99,7 @@ export function checkDefinition<N extends string, O, S, Ops>(definition: object)
     throw invalid(name, 'packages', packages, 'a function of the options')
   checkOptions(name, definition['options'])
   checkNames(name, 'requires', definition['requires'])
+  checkNames(name, 'enables', definition['enables'])
   checkNames(name, 'after', definition['after'])
   checkCallOptions(name, definition['callOptions'])
   checkSlice(name, definition['slice'])
@@ -101,12 +107,13 @@ export function checkDefinition<N extends string, O, S, Ops>(definition: object)
   const operations: unknown = typeof declared === 'function' ? declared(operation) : declared
   checkOperations(name, operations)
   checkCommands(name, definition['commands'])
-  return Object.freeze({ ...definition, ...(declared !== undefined && { operations }) }) as unknown as Plugin<
-    N,
-    O,
-    S,
-    Ops
-  >
+  checkMethods(name, definition['methods'])
+  const { requires = [], enables } = definition as Pick<AnyDefinition, 'requires' | 'enables'>
+  return Object.freeze({
+    ...definition,
+    ...(declared !== undefined && { operations }),
+    ...(enables !== undefined && { requires: [...new Set([...requires, ...enables])] }),
+  }) as unknown as Plugin<N, O, S, Ops>
 }
 
 function checkOptions(plugin: string, options: unknown): void {

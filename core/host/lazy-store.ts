@@ -33,6 +33,10 @@ export class LazyStore extends StoreMethods {
     return method.isStream ? new OperationStream(rejectNotReady) : rejectNotReady()
   }
 
+  override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#found()?.invokeMethod(name, given)
+  }
+
   /** Based on the actual store as soon as the node runs. */
   override with(defaults: StoreDefaults): Store {
     return this.#found()?.with(defaults) ?? new LazyStore(() => this.#find().with(defaults))

@@ -40,7 +40,7 @@ import {
 import { wantsEntries } from './entry-reads.ts'
 import { get, getEntry, put } from './key-operations.ts'
 import type { Backend, StoreOperation } from './operation.ts'
-import type { CalledStore, PluginCalls } from './plugin-calls.ts'
+import type { CalledStore, MethodCalls, PluginCalls } from './plugin-calls.ts'
 import { ABSENT, entryAt, localReads, readAccess, readEntries, slotNow } from './read.ts'
 import { type CalledOn, ReportedCall, isInvalidCall } from './reported-call.ts'
 import { KeyScan } from './scan/key-scan.ts'
@@ -59,6 +59,8 @@ export interface KvParts extends Omit<Backend, 'buffers'> {
   readonly events: CallEvents
   /** The operations of the plugins of this node. */
   readonly operations: PluginCalls
+  /** Their methods. Default: none. */
+  readonly methods?: MethodCalls | undefined
   /** The error for new calls, once the node accepts no more from the users of this store; calls in progress are finished. */
   readonly refusal: () => Error | undefined
   /** Delays the results of calls that may write. */
@@ -326,6 +328,10 @@ export class Kv extends StoreMethods {
   override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
     this.#called ??= this.#asCalled()
     return this.#parts.operations.invoke(name, method, given, this.#called)
+  }
+
+  override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#parts.methods?.call(name, this, given)
   }
 
   #asCalled(): CalledStore {

@@ -18,6 +18,12 @@ export interface PluginCalls {
   whileAuthorized<T>(source: AsyncIterable<T>, admitted: Admitted, store: CalledStore): AsyncIterable<T>
 }
 
+/** Runs the `methods` of plugins. */
+export interface MethodCalls {
+  /** Undefined if no plugin has a method of that name. Never throws. */
+  call(name: string, store: Store, given: readonly unknown[]): Promise<unknown> | undefined
+}
+
 /** What a store provides for the operations that are called on it. */
 export interface CalledStore {
   readonly caller: Caller

@@ -20,7 +20,7 @@ export interface PluginMethod {
   readonly isStream: boolean
 }
 
-type Method = (first?: unknown, second?: unknown, third?: unknown) => unknown
+type Method = (...given: unknown[]) => unknown
 
 abstract class Methods {
   /** Objects such as `db.cluster`, created on first access. */
@@ -36,6 +36,9 @@ abstract class Methods {
 
   /** Runs an operation of a plugin: a promise, or a stream. Never throws. */
   abstract invokePlugin(name: string, method: PluginMethod, given: unknown): unknown
+
+  /** Runs one of the `methods` of a plugin, in this process. Undefined if the store has none of that name. Never throws. */
+  abstract invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined
 
   /** `db.cluster`, `db.tokens`: their methods work without `this`, too. */
   group(name: string): object {
@@ -107,7 +110,7 @@ export const ownNames: ReadonlySet<string> = new Set([
 const ofPlugins = new Map<string, PluginMethod>()
 
 /**
- * Adds an operation of a plugin to all stores. It never replaces a property of the store: names also come from packages whose
+ * Adds an operation or a method of a plugin to all stores. It never replaces a property of the store: names also come from packages whose
  * code is not loaded, and from nodes of other versions.
  */
 export function addPluginMethod(name: string, method: PluginMethod): void {
@@ -115,8 +118,8 @@ export function addPluginMethod(name: string, method: PluginMethod): void {
   if (known?.plugin === method.plugin && known.isStream === method.isStream) return
   if (ownNames.has(name.split('.')[0]!)) return
   ofPlugins.set(name, method)
-  define(name, function (this: Methods, given) {
-    return this.invokePlugin(name, method, given)
+  define(name, function (this: Methods, ...given) {
+    return this.invokeMethod(name, given) ?? this.invokePlugin(name, method, given[0])
   })
 }
 

@@ -45,7 +45,7 @@ async function connected(cli: Cli, options: ConnectOptions): Promise<RemoteStore
   const { endpoints, data } = cli
   if (endpoints !== undefined) return connectTo(endpoints, { ...options, ca: await cli.ca() }, { builtins })
   return data === undefined
-    ? connectToDirectory(await directoryOfConfig(cli), options)
+    ? connectToDirectory(await directoryOfConfig(cli), options, builtins)
     : connectTo(data, options, { builtins })
 }
 

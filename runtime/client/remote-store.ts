@@ -9,6 +9,7 @@ import { fromCaller } from '../../core/base/late-rejection.ts'
 import { Writer } from '../../core/codec/bytes.ts'
 import { checkKey, encodeValue } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
+import type { MethodRunner } from '../../core/host/client-methods.ts'
 import { BESIDE_INPUT, splitGiven, withTimeOf } from '../../core/host/operations/operation-calls.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { ResultFormat, VerbDescription } from '../../core/host/operations/verb-description.ts'
@@ -39,7 +40,10 @@ import { traced } from './tracing.ts'
 
 /** The store of a node in another process, with methods to close the connection. */
 export interface Remote extends Store, AsyncDisposable {
-  /** Calls in flight reject with `CONNECTION_LOST`, later ones with `STOPPED`. */
+  /**
+   * Ends what methods of plugins hold, such as mirrors and locks (for at most 2 s). Then calls in flight reject with
+   * `CONNECTION_LOST`, and later ones with `STOPPED`.
+   */
   close(): Promise<void>
 }
 
@@ -55,25 +59,35 @@ export class RemoteStore extends StoreMethods implements Remote {
   readonly clusterId: string | undefined
   readonly #calls: RemoteCalls
   readonly #hello: NodeHello
+  readonly #methods: MethodRunner | undefined
   readonly #operations: NodeHello['operations']
   override readonly with: (defaults: StoreDefaults) => RemoteStore
 
-  constructor(client: EndpointClient, hello: NodeHello, defaults: StoreDefaults = {}) {
+  constructor(
+    client: EndpointClient,
+    hello: NodeHello,
+    defaults: StoreDefaults = {},
+    methods?: MethodRunner,
+  ) {
     super()
     const { timeoutMs, consistency, callOptions, offPlugins: off, batch, clusterId, operations } = hello
     this.batch = batch
     this.clusterId = clusterId
     this.#hello = hello
+    this.#methods = methods
     this.#operations = operations
     addMethodsOfOffPlugins(off)
     for (const [name, offered] of Object.entries(operations ?? {})) addPluginMethod(name, offered)
     const pluginOptions = new Map(Object.entries(callOptions))
     const rules = { nowMs: () => client.nowMs(), timeoutMs, consistency, pluginOptions, off }
     this.#calls = new RemoteCalls(client, rules, defaults)
-    this.with = (changed) => new RemoteStore(client, hello, { ...defaults, ...checkDefaults(rules, changed) })
+    this.with = (changed) =>
+      new RemoteStore(client, hello, { ...defaults, ...checkDefaults(rules, changed) }, methods)
   }
 
   async close(): Promise<void> {
+    const cleanup = this.#methods?.close()
+    if (cleanup !== undefined) await cleanup
     await this.#calls.client.close()
   }
 
@@ -138,6 +152,10 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   // ------------------------------------------------------------------------------------ plugins
+
+  override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#methods?.call(name, this, given)
+  }
 
   override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
     // Another node in this process may have a plugin with an operation of that name, and of the other kind.

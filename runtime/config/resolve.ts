@@ -175,7 +175,7 @@ async function gather(raw: Raw): Promise<Gathered> {
   const below = [...written, ...ofCore.layers]
 
   const switched = pluginsIn(mergeLayers(below), names)
-  const { definitions, problems } = await loadPlugins(switched.on, known)
+  const { definitions, problems } = await loadPlugins(switched, known)
   const pluginOptions = optionsOfPlugins(definitions)
   const ofPlugins = environmentLayers(env, pluginOptions, below)
   return {

@@ -24,6 +24,7 @@ import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
+import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import type { DeclaredMetric, Plugin, PluginName, ServiceOf, StatusReader } from '../../core/plugin.ts'
 import type { Clock, Failure, Timer } from '../../core/ports.ts'
@@ -61,6 +62,7 @@ export interface Concord extends Store, AsyncDisposable {
   /** Resolves when this node has stopped, whatever the reason; never rejects. */
   readonly closed: Promise<Closed>
   /**
+   * Ends what methods of plugins hold, such as mirrors and locks (for at most 2 s).
    * Finishes the calls in progress (for at most `shutdownMs`), closes the plugins in reverse order, and marks the log as
    * cleanly stopped. Later calls reject with `STOPPED`. May be called again. When it resolves, the data directory can be
    * opened again, unless the disk has not responded for 30 s: then `close` stops waiting, and the directory stays locked
@@ -74,6 +76,7 @@ export interface NodeParts {
   readonly config: ResolvedConfig
   readonly clock: Clock
   readonly host: PluginHost
+  readonly methods: MethodRunner
   readonly rules: CallRules
   readonly nodeLog: NodeLog
   readonly telemetry: Telemetry
@@ -125,6 +128,7 @@ export class OpenNode extends Kv implements Concord {
       rules,
       events,
       operations,
+      methods: parts.methods,
       iterators,
       keyLocks: new KeyLocks(parts.clock),
       hold: holdingAnswers(host.holds),
@@ -195,7 +199,8 @@ export class OpenNode extends Kv implements Concord {
   }
 
   close(): Promise<void> {
-    return this.stop({ reason: 'closed' })
+    const stop = (): Promise<void> => this.stop({ reason: 'closed' })
+    return this.#parts.methods.close()?.then(stop) ?? stop()
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -313,6 +318,7 @@ export class OpenNode extends Kv implements Concord {
   async #shutDown(why: Closed): Promise<void> {
     const { host, nodeLog, config, clock } = this.#parts
     this.#lastError = why.error
+    this.#parts.methods.abort(why.error)
     if (why.error !== undefined) {
       this.#failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
     }

@@ -15,6 +15,8 @@ export interface SessionsParts {
   readonly config: ResolvedConfig
   readonly clock: Clock
   readonly host: PluginHost
+  /** See `NodeHello`. */
+  readonly methods: Readonly<Record<string, string>>
   readonly log: Log
   readonly telemetry: Telemetry
   readonly node: OpenNode
@@ -64,6 +66,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
           return [name, { plugin, effect, ...marks }]
         }),
       ),
+      methods: parts.methods,
       offPlugins: config.offPlugins,
     },
     progress: () => ({ revision: machine().revision, contactMs: contactMs() }),

@@ -11,6 +11,7 @@ import { type RepairableEndpoint, openEndpoint } from '../server/socket-server.t
 import type { Sessions } from '../server/sessions.ts'
 import { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { MethodRunner, loadedMethods } from '../../core/host/client-methods.ts'
 import { PluginHost } from '../../core/host/host.ts'
 import { checkTimers } from './fake-timers.ts'
 import { type NodeLog, createLog } from './node-log.ts'
@@ -113,6 +114,7 @@ class NodeBuilder {
   readonly telemetry: Telemetry
   readonly nodeLog: NodeLog
   readonly host: PluginHost
+  readonly methods: MethodRunner
   readonly rules: CallRules
   readonly #system: OpenPorts
   readonly #act: StartAct
@@ -183,6 +185,10 @@ class NodeBuilder {
       stepTimeoutMs: config.pluginTimeoutMs,
       stepClock: system.stepClock,
     })
+    this.methods = new MethodRunner(
+      Object.values(config.definitions).map(({ name, methods }) => loadedMethods(name, methods)),
+      { clock, entropy: system.entropy, logOf: (plugin) => this.nodeLog.log.child({ plugin }) },
+    )
     for (const { name, version } of this.host.slices) versions.set(name, version)
     for (const [option, plugin] of this.host.callOptions) pluginOptions.set(option, plugin)
   }
@@ -244,6 +250,7 @@ class NodeBuilder {
       config,
       clock,
       host,
+      methods: this.methods.owners,
       log: nodeLog.log,
       telemetry: this.telemetry,
       node,

@@ -43,6 +43,8 @@ export interface NodeHello {
    * them.
    */
   readonly operations?: Readonly<Record<string, OfferedOperation>> | undefined
+  /** The `methods` of the plugins that are on there: method -> plugin. Absent on nodes of versions without them. */
+  readonly methods?: Readonly<Record<string, string>> | undefined
   /** Plugins that are off on that node, for the error about an option of theirs. */
   readonly offPlugins?: OffPlugins | undefined
   /**

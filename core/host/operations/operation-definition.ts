@@ -1,4 +1,4 @@
-/** Validates the operations of a plugin's definition. */
+/** Validates the operations and methods of a plugin's definition. */
 import { checkFields, isPlainObject, invalid, CORE_FLAGS, CORE_VERBS } from '../definition-checks.ts'
 import type { OperationNames } from '../contract.ts'
 import type { AnyDefinition } from '../definition.ts'
@@ -51,6 +51,20 @@ export const operationNames = ({ operations = {} }: Pick<AnyDefinition, 'operati
   Object.fromEntries(
     Object.entries(operations).map(([name, { stream }]) => [name, stream === true ? 'stream' : 'promise']),
   )
+
+/** Methods as operations, for a store on which their plugin is off: both fail alike. */
+export const methodNames = (names: readonly string[]): OperationNames =>
+  Object.fromEntries(names.map((name) => [name, 'promise']))
+
+export function checkMethods(plugin: string, methods: unknown): void {
+  if (methods === undefined) return
+  if (!isPlainObject(methods)) throw invalid(plugin, 'methods', methods, '{ name: (ctx, …) => … }')
+  for (const [name, method] of Object.entries(methods)) {
+    if (!isOperationName(name))
+      throw invalid(plugin, 'methods', name, 'names such as "hold" or "tickets.hold"')
+    if (typeof method !== 'function') throw invalid(plugin, `methods.${name}`, method, 'a function')
+  }
+}
 
 export function checkOperations(plugin: string, operations: unknown): void {
   if (operations === undefined) return

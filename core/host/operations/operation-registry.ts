@@ -54,10 +54,32 @@ export function operationsOf(
       })
     }
   }
+  checkMethodNames(definitions, found)
   for (const { name, plugin, operation } of found.values()) {
     addPluginMethod(name, { plugin, isStream: operation.stream === true })
   }
   return found
+}
+
+/** Methods share their names with operations, and with the members of the store. */
+function checkMethodNames(
+  definitions: readonly AnyDefinition[],
+  operations: ReadonlyMap<string, Registered>,
+): void {
+  const taken = [...operations.keys()]
+  for (const { name: plugin, methods = {} } of definitions) {
+    for (const name of Object.keys(methods)) {
+      const [first] = name.split('.') as [string]
+      const other = ownNames.has(first)
+        ? first
+        : taken.find((known) => known === name || known === first || known.startsWith(`${name}.`))
+      if (other !== undefined) {
+        const text = `plugin "${plugin}": method ${name}: the store has db.${other} already`
+        throw new ConcordError('PLUGIN_INVALID', text, { details: { plugin, operation: name } })
+      }
+      taken.push(name)
+    }
+  }
 }
 
 /** The operations of the store, then those of the plugins. */

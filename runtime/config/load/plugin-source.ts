@@ -10,7 +10,11 @@ import * as nodeModule from 'node:module'
 import { pathToFileURL } from 'node:url'
 import { ConcordError } from '../../../core/errors.ts'
 import { type AnyDefinition, checkDefinition } from '../../../core/host/definition.ts'
-import { isOperationName, operationNames } from '../../../core/host/operations/operation-definition.ts'
+import {
+  isOperationName,
+  methodNames,
+  operationNames,
+} from '../../../core/host/operations/operation-definition.ts'
 import type { BuiltinPlugin, OperationNames } from '../../../core/plugin.ts'
 import { addCommand, packageManagerOf } from '../packages/package-manager.ts'
 import { importByUrl } from './import-by-url.ts'
@@ -21,7 +25,7 @@ export interface Candidate {
   readonly name: string
   /** Options of the store's calls that it declares; undefined if they cannot be known without its code. */
   readonly callOptions?: readonly string[] | undefined
-  /** The operations that it adds to the store, as far as they are known without its code. */
+  /** The operations and methods that it adds to the store, as far as they are known without its code. */
   readonly operations?: OperationNames | undefined
   /** For messages: `built in`, `use[0]`, `use[0] (concord-plugin-acme)`. */
   readonly source: string
@@ -39,7 +43,8 @@ export interface Candidate {
 export function builtinPlugin(name: string, builtin: BuiltinPlugin): Candidate {
   const source = 'built in'
   const load = async () => named(name, source, await importing(name, source, builtin))
-  return { name, callOptions: builtin.callOptions ?? [], operations: builtin.operations, source, load }
+  const operations = { ...builtin.operations, ...methodNames(builtin.methods?.names ?? []) }
+  return { name, callOptions: builtin.callOptions ?? [], operations, source, load }
 }
 
 /**
@@ -66,7 +71,7 @@ export async function usedPlugin(item: unknown, place: string, from: string): Pr
 
 function loaded(definition: AnyDefinition, source: string): Candidate {
   const { name, callOptions = [] } = definition
-  const operations = operationNames(definition)
+  const operations = { ...operationNames(definition), ...methodNames(Object.keys(definition.methods ?? {})) }
   return { name, callOptions, operations, source, load: () => Promise.resolve(definition) }
 }
 

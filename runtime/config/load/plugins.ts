@@ -53,9 +53,9 @@ export async function knownPlugins(
   return { candidates, used, problems }
 }
 
-/** Imports those that are on, in the order of the config. */
+/** Imports those that are on, in the order of the config, then those that they enable and that are not turned off. */
 export async function loadPlugins(
-  on: readonly string[],
+  { on, off }: { readonly on: readonly string[]; readonly off: readonly string[] },
   { candidates }: KnownPlugins,
 ): Promise<{
   readonly definitions: ReadonlyMap<string, AnyDefinition>
@@ -63,9 +63,14 @@ export async function loadPlugins(
 }> {
   const definitions = new Map<string, AnyDefinition>()
   const problems: Problem[] = []
-  for (const name of on) {
+  const wanted = new Set(on)
+  for (const name of wanted) {
     try {
-      definitions.set(name, await candidates.get(name)!.load())
+      const definition = await candidates.get(name)!.load()
+      definitions.set(name, definition)
+      // The host reports one that is unknown or turned off, as for `requires`.
+      for (const other of definition.enables ?? [])
+        if (candidates.has(other) && !off.includes(other)) wanted.add(other)
     } catch (error) {
       const path = `plugins.${name}`
       problems.push({ path, message: messageOf(error, path) })

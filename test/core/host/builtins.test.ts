@@ -18,12 +18,14 @@ import { fails } from './host-fixture.ts'
 const isDefinition = (found: unknown): found is AnyDefinition =>
   typeof found === 'object' && found !== null && 'apiVersion' in found
 
-test('the table of built-ins matches their operations and call options', async () => {
+test('the table of built-ins matches their operations, methods and call options', async () => {
   let count = 0
   for (const [name, builtin] of Object.entries(builtins)) {
     const [definition] = Object.values(await builtin()).filter(isDefinition)
     assert.deepEqual(builtin.operations ?? {}, operationNames(definition!), name)
     assert.deepEqual(builtin.callOptions ?? [], definition!.callOptions ?? [], name)
+    assert.deepEqual(builtin.methods?.names ?? [], Object.keys(definition!.methods ?? {}), name)
+    assert.equal((await builtin.methods?.load())?.methods, definition!.methods, name)
     count += Object.keys(builtin.operations ?? {}).length
   }
   assert.ok(count > 0)

@@ -4,7 +4,9 @@ import { test } from 'node:test'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import { createLog } from '../../../runtime/open/node-log.ts'
 import type { NodeStorage } from '../../../runtime/open/node-storage.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
 import { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import { MethodRunner } from '../../../core/host/client-methods.ts'
 import { PluginHost } from '../../../core/host/host.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
 import { builtins } from '../../../plugins/index.ts'
@@ -60,8 +62,9 @@ async function nodeThat(close: NodeStorage['close']) {
     pluginOptions: new Map(),
   }
   const storage = { name: 'n1', log, close } as unknown as NodeStorage
+  const methods = new MethodRunner([], { ...systemPorts, logOf: notUsed })
   const node = new OpenNode(
-    { config, clock, host, rules, nodeLog, telemetry, peers: undefined },
+    { config, clock, host, methods, rules, nodeLog, telemetry, peers: undefined },
     driver,
     storage,
     'n1/x',

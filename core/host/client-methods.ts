@@ -1,0 +1,114 @@
+/**
+ * The `methods` of plugins: functions that run in the caller's process, on a node and in a client. Unlike operations they
+ * may take callbacks and return live objects, and they reach the node only through the store that they were called on.
+ */
+import { setMaxListeners } from 'node:events'
+import type { Store } from '../api/store.ts'
+import { withDeadline } from '../base/time.ts'
+import { ConcordError } from '../errors.ts'
+import type { Clock, Entropy } from '../ports.ts'
+import { addPluginMethod } from '../store/store-methods.ts'
+import type { Log } from './context-types.ts'
+import type { ClientMethods, MethodContext } from './contract.ts'
+
+/** Time limit of all `onClose` functions together: without a leader they must not hold up a shutdown. */
+const CLOSE_MS = 2000
+
+/** The methods of one plugin. */
+export interface MethodSource {
+  readonly plugin: string
+  readonly names: readonly string[]
+  /** Called for each call of a method. Throws if the plugin cannot be used. */
+  readonly load: (name: string) => ClientMethods | Promise<ClientMethods>
+}
+
+export interface MethodPorts {
+  readonly clock: Clock
+  readonly entropy: Entropy
+  /** Called once for each plugin whose methods are used. */
+  readonly logOf: (plugin: string) => Log | Promise<Log>
+}
+
+/** Runs the methods of one node or client, for all stores that `with` derives from it. */
+export class MethodRunner {
+  readonly #ports: MethodPorts
+  readonly #sources = new Map<string, MethodSource>()
+  readonly #logs = new Map<string, Log | Promise<Log>>()
+  readonly #closing = new AbortController()
+  readonly #onClose = new Set<() => Promise<void>>()
+  #closed: Promise<void> | undefined
+
+  /** @throws `PLUGIN_INVALID` - two plugins have a method of the same name. */
+  constructor(sources: readonly MethodSource[], ports: MethodPorts) {
+    this.#ports = ports
+    setMaxListeners(0, this.#closing.signal)
+    for (const source of sources) {
+      const { plugin } = source
+      for (const name of source.names) {
+        const other = this.#sources.get(name)?.plugin
+        if (other !== undefined) {
+          const text = `plugin "${plugin}": method ${name}: the plugin "${other}" has one of that name`
+          throw new ConcordError('PLUGIN_INVALID', text, { details: { plugin, operation: name } })
+        }
+        this.#sources.set(name, source)
+        addPluginMethod(name, { plugin, isStream: false })
+      }
+    }
+  }
+
+  /** The plugin of each method, by the method's name. */
+  get owners(): Record<string, string> {
+    return Object.fromEntries([...this.#sources].map(([name, { plugin }]) => [name, plugin]))
+  }
+
+  /** Undefined if no plugin has a method of that name. Never throws. */
+  call(name: string, store: Store, given: readonly unknown[]): Promise<unknown> | undefined {
+    const source = this.#sources.get(name)
+    return source && this.#run(source, name, store, given)
+  }
+
+  /** Aborts the signal of all methods, without running their `onClose` functions. */
+  abort(cause?: unknown): void {
+    this.#closing.abort(new ConcordError('STOPPED', 'the store has been closed', { cause }))
+  }
+
+  /** Aborts the signal, then runs the `onClose` functions. Undefined if there is nothing to wait for. Never rejects. */
+  close(): Promise<void> | undefined {
+    if (this.#closing.signal.aborted) return this.#closed
+    // Copied first, because a listener of the signal may remove its function.
+    const functions = [...this.#onClose]
+    this.abort()
+    if (functions.length === 0) return undefined
+    const all = Promise.all(functions.map((fn) => fn())).then(() => undefined)
+    this.#closed = withDeadline(this.#ports.clock, CLOSE_MS, all, () => undefined)
+    return this.#closed
+  }
+
+  async #run(source: MethodSource, name: string, store: Store, given: readonly unknown[]): Promise<unknown> {
+    const { clock, entropy, logOf } = this.#ports
+    const { signal } = this.#closing
+    const methods = await source.load(name)
+    if (!this.#logs.has(source.plugin)) this.#logs.set(source.plugin, logOf(source.plugin))
+    const log = await this.#logs.get(source.plugin)!
+    signal.throwIfAborted()
+    const onClose: MethodContext['onClose'] = (fn) => {
+      const logged = async (): Promise<void> => {
+        try {
+          await fn()
+        } catch (error) {
+          log.warn({ err: error }, `db.${name} could not clean up while the store closed`)
+        }
+      }
+      this.#onClose.add(logged)
+      return () => void this.#onClose.delete(logged)
+    }
+    return methods[name]!({ store, clock, entropy, log, signal, onClose }, ...(given as never[]))
+  }
+}
+
+/** The source of methods whose code is loaded. */
+export const loadedMethods = (plugin: string, methods: ClientMethods = {}): MethodSource => ({
+  plugin,
+  names: Object.keys(methods),
+  load: () => methods,
+})
