@@ -8,6 +8,7 @@ export const coordination = definePlugin({
   version: '1.0.0',
   apiVersion: 1,
   options,
+  enables: ['event-stream'],
   setup() {},
 })
 
