@@ -87,7 +87,7 @@ describe('a method of a plugin', () => {
     for (const name of ['put', 'watch', 'desk']) {
       const greedy = definePlugin({ ...base, name: 'greedy', methods: { [name]: () => 1 } })
       const plugins = { desk: true, 'event-stream': true, greedy: true }
-      const opening = open({ storage: 'memory', use: [desk, greedy], plugins } as Config)
+      const opening = open({ storage: 'memory', use: [desk, greedy], plugins })
       await fails(opening, 'PLUGIN_INVALID', new RegExp(`method ${name}: the store has db\\.${name}`))
     }
   })
