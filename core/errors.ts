@@ -64,6 +64,12 @@ export const ERROR_CODES = {
   /** A plugin's slice refused the change. The message has the key and the reason. */
   RULE_BROKEN: never,
 
+  // Locks
+  /** Another caller held the lock until `waitMs` had passed. */
+  LOCK_HELD: later,
+  /** The lock was not renewed in time, or its key was removed. Another caller may hold it now. */
+  LOCK_LOST: never,
+
   // State of the cluster or node
   /** No leader is known: an election is in progress, or a majority is unreachable. */
   NO_LEADER: later,

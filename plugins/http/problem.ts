@@ -36,6 +36,8 @@ export const STATUS: Record<ErrorCode, number> = {
   TIMEOUT: 408,
   CHANGE_REFUSED: 409,
   CONFLICT: 409,
+  LOCK_HELD: 409,
+  LOCK_LOST: 409,
   NOT_UNIQUE: 409,
   RULE_BROKEN: 409,
   SETTING_REFUSED: 409,

@@ -30,6 +30,8 @@ export const ERROR_TYPES: Readonly<Record<FailureCode, 'client' | 'server'>> = {
   NOT_READY: 'server',
   OVERLOADED: 'server',
   CONFLICT: 'client',
+  LOCK_HELD: 'client',
+  LOCK_LOST: 'client',
   STORAGE_FULL: 'server',
   MEMORY_FULL: 'server',
   STOPPED: 'server',

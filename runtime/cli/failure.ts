@@ -77,6 +77,8 @@ export function exitCodeOf(error: unknown, verb?: string): number {
     case 'CANNOT_CONNECT':
     case 'CONNECTION_LOST':
       return EXIT.cannotConnect
+    case 'LOCK_HELD':
+    case 'LOCK_LOST':
     case 'NOT_UNIQUE':
     case 'RULE_BROKEN':
       return EXIT.conflict
