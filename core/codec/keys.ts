@@ -7,7 +7,7 @@
 import { isThenable } from '../base/guards.ts'
 import { ConcordError } from '../errors.ts'
 
-const MAX_KEY_BYTES = 1024
+export const MAX_KEY_BYTES = 1024
 
 /**
  * Returns the key if it is valid. Throws `INVALID_KEY` (not applied, not retryable) unless it is a string of 1 to

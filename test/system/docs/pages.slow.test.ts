@@ -30,12 +30,14 @@ function blocksOf(page: string): Block[] {
 
 const pages = [
   'README.md',
+  'docs/adapters.md',
   'docs/api.md',
   'docs/audit.md',
   'docs/auth.md',
   'docs/backup.md',
   'docs/compression.md',
   'docs/from-elixir.md',
+  'docs/guides/sessions.md',
   'docs/http.md',
   'docs/metrics.md',
   'docs/query.md',
@@ -43,6 +45,19 @@ const pages = [
   'docs/testing.md',
   'docs/tracing.md',
   'docs/watch.md',
+]
+
+/** The packages that the examples import, as an application would have them. */
+const DEPENDENCIES = [
+  '@fastify',
+  '@opentelemetry',
+  '@types',
+  'express',
+  'express-session',
+  'fastify',
+  'keyv',
+  'pino',
+  'unstorage',
 ]
 
 describe('the pages for users', () => {
@@ -54,7 +69,7 @@ describe('the pages for users', () => {
   let at: Project
   before(() => {
     at = project()
-    for (const beside of ['pino', 'fastify', '@opentelemetry']) at.link(beside) // dependencies of an application
+    for (const beside of DEPENDENCIES) at.link(beside)
     for (const { folder, file, text } of blocks) at.write(join(folder, file), text)
   })
   after(() => at[Symbol.dispose]())

@@ -1,0 +1,56 @@
+/** The arguments that all adapters share, and their checks. An adapter throws for bad ones when it is created. */
+import type { Store } from '../../core/api/store.ts'
+import { checkFields, invalidArgument } from '../../core/base/arguments.ts'
+import { isThenable } from '../../core/base/guards.ts'
+import { numberHint } from '../../core/base/hints.ts'
+import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+
+/**
+ * A store of any kind, or the promise of `open()` or `connect()`, which a CommonJS module cannot await. An adapter never
+ * closes it.
+ */
+export type StoreSource = Store | PromiseLike<Store>
+
+/** Leaves room in a key for a namespace and a hash. */
+const MAX_PREFIX_BYTES = 256
+
+export function checkStore(db: StoreSource): void {
+  if (isThenable(db) || typeof (db as Partial<Store> | null | undefined)?.getEntry === 'function') return
+  // A string may be a URL with a token.
+  const isText = typeof db === 'string'
+  throw invalidArgument('db', isText ? 'a string' : db, 'the result of open() or connect()', {
+    described: isText,
+  })
+}
+
+export function checkOptions(options: unknown, known: readonly string[]): void {
+  if (typeof options !== 'object' || options === null) {
+    throw invalidArgument('options', options, 'an object', { code: 'INVALID_OPTION' })
+  }
+  checkFields(options, known, 'options', { code: 'INVALID_OPTION' })
+}
+
+/** Without its separator, the prefix `cache` would also own, and clear, the keys below `cached/`. */
+export function checkPrefix(prefix: unknown): string {
+  if (
+    typeof prefix === 'string' &&
+    /[/:]$/.test(prefix) &&
+    prefix.isWellFormed() &&
+    Buffer.byteLength(prefix) <= MAX_PREFIX_BYTES
+  ) {
+    return prefix
+  }
+  const expected = `a string of at most ${MAX_PREFIX_BYTES} bytes that ends in "/" or ":"`
+  throw invalidArgument('prefix', prefix, expected, { code: 'INVALID_OPTION' })
+}
+
+export function checkSeconds(option: string, seconds: unknown, { allowZero = false } = {}): number {
+  if (typeof seconds === 'number' && (allowZero ? seconds >= 0 : seconds > 0) && seconds <= MAX_TTL_SECONDS) {
+    return seconds
+  }
+  const expected = `seconds, ${allowZero ? 'at least' : 'more than'} 0 and at most ${MAX_TTL_SECONDS}`
+  throw invalidArgument(option, seconds, expected, {
+    code: 'INVALID_OPTION',
+    hint: numberHint(seconds, 'seconds'),
+  })
+}

@@ -1,0 +1,120 @@
+/**
+ * The keys of one adapter: values by name, below a prefix.
+ *
+ * The libraries accept any string as a name, such as a long URL. A name that cannot be part of a key is replaced by `#` and
+ * its SHA-256, and is stored beside its value, so that it can still be listed. Names that begin with `#` are hashed too:
+ * no name can address the hash of another one, or the other keys that an adapter keeps below `#`.
+ */
+import { createHash } from 'node:crypto'
+import type { Entry, Value } from '../../core/api/types.ts'
+import { invalidArgument } from '../../core/base/arguments.ts'
+import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import { MAX_KEY_BYTES } from '../../core/codec/keys.ts'
+import type { StoreSource } from './arguments.ts'
+
+const HASHED = /^#[0-9a-f]{64}$/
+
+/** Calls in flight for one batch. Single calls share a write to the disk as well, and do not depend on `limits.batch`. */
+const WINDOW = 128
+
+interface Named {
+  readonly name: string
+  readonly value: unknown
+}
+
+/** `name` itself if it is well-formed and has at most `maxBytes`, otherwise its hash of 65 bytes. */
+export function keyPart(name: string, maxBytes: number): string {
+  if (typeof name !== 'string') throw invalidArgument('key', name, 'a string', { code: 'INVALID_KEY' })
+  if (!name.startsWith('#') && name.isWellFormed() && Buffer.byteLength(name) <= maxBytes) return name
+  // UTF-8 would give all lone surrogates the same bytes.
+  return `#${createHash('sha256').update(name, 'utf16le').digest('hex')}`
+}
+
+/** Like `Promise.all` over `items`, with a bounded number of calls in flight. */
+export async function mapInWindows<T, R>(items: readonly T[], run: (item: T) => Promise<R>): Promise<R[]> {
+  const results: R[] = []
+  for (let at = 0; at < items.length; at += WINDOW) {
+    results.push(...(await Promise.all(items.slice(at, at + WINDOW).map((item) => run(item)))))
+  }
+  return results
+}
+
+export class Collection<T = unknown> {
+  readonly #db: StoreSource
+  readonly #prefix: string
+  readonly #maxNameBytes: number
+
+  constructor(db: StoreSource, prefix: string) {
+    this.#db = db
+    this.#prefix = prefix
+    this.#maxNameBytes = MAX_KEY_BYTES - Buffer.byteLength(prefix)
+  }
+
+  keyOf(name: string): string {
+    return this.#prefix + keyPart(name, this.#maxNameBytes)
+  }
+
+  /** The key and the value that the store holds for `name`. */
+  itemOf(name: string, value: T): { readonly key: string; readonly value: Value } {
+    const key = this.keyOf(name)
+    return { key, value: this.#isHashed(key) ? { name, value } : (value as Value) }
+  }
+
+  async getEntry(name: string): Promise<Entry<T> | undefined> {
+    const entry = await (await this.#db).getEntry(this.keyOf(name))
+    if (entry === undefined || !this.#isHashed(entry.key)) return entry as Entry<T> | undefined
+    return { ...entry, value: (entry.value as Named).value as T }
+  }
+
+  async get(name: string): Promise<T | undefined> {
+    return (await this.getEntry(name))?.value
+  }
+
+  async has(name: string): Promise<boolean> {
+    return (await (await this.#db).ttl(this.keyOf(name))) !== undefined
+  }
+
+  /** `ttl` in seconds. A value whose time is over already deletes the previous one. */
+  async put(name: string, value: T, ttl: number | undefined): Promise<void> {
+    if (typeof ttl === 'number' && ttl <= 0) return void (await this.delete(name))
+    const item = this.itemOf(name, value)
+    const isEndless = typeof ttl === 'number' && ttl > MAX_TTL_SECONDS
+    await (await this.#db).put(item.key, item.value, { ttl: isEndless ? undefined : ttl })
+  }
+
+  async delete(name: string): Promise<boolean> {
+    return (await (await this.#db).delete(this.keyOf(name))).deleted
+  }
+
+  /** The names that begin with `base`, with their values. */
+  async *entries(base = ''): AsyncGenerator<[name: string, value: T], void> {
+    const db = await this.#db
+    const hashes = `${this.#prefix}#`
+    // If `base` itself has to be hashed, so has every name that begins with it.
+    const plain = keyPart(base, this.#maxNameBytes) === base ? [this.#prefix + base] : []
+    for (const prefix of base === '' ? plain : [...plain, hashes]) {
+      for await (const { key, value } of db.entries({ prefix })) {
+        if (!key.startsWith(hashes)) yield [key.slice(this.#prefix.length), value as T]
+        else if (this.#isHashed(key) && (value as Named).name.startsWith(base)) {
+          yield [(value as Named).name, (value as Named).value as T]
+        }
+      }
+    }
+  }
+
+  async names(base = ''): Promise<string[]> {
+    const names: string[] = []
+    for await (const [name] of this.entries(base)) names.push(name)
+    return names
+  }
+
+  /** Deletes the names that begin with `base` and exist at the call. Not atomic. */
+  async clear(base = ''): Promise<void> {
+    // Deleting during the iteration would make the node keep every deleted value for it: `SNAPSHOT_TOO_OLD`.
+    await mapInWindows(await this.names(base), (name) => this.delete(name))
+  }
+
+  #isHashed(key: string): boolean {
+    return HASHED.test(key.slice(this.#prefix.length))
+  }
+}

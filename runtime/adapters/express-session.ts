@@ -1,0 +1,92 @@
+/** `concord-kv/adapters/express-session`: a store for express-session. */
+import '../../core/base/supported-node.cts'
+import { invalidArgument } from '../../core/base/arguments.ts'
+import type { StoreSource } from './arguments.ts'
+import { type Callback, type SessionLike, type SessionStoreOptions, Sessions, settle } from './sessions.ts'
+
+/** Options of `sessionStore`. */
+export interface ExpressSessionStoreOptions extends SessionStoreOptions {
+  /**
+   * Whether a request that does not change its session renews it, at the cost of one write. Default true. With `false` a
+   * session ends when the cookie that was last saved does.
+   */
+  readonly touch?: boolean | undefined
+}
+
+/** The class `Store` of express-session, as far as it is needed here. */
+interface BaseStore {
+  createSession(request: never, data: never): object
+}
+
+/** The store of express-session, with those of its optional methods that are always there. */
+export type ExpressSessionStore<Base> = Base & Required<Pick<Base, keyof Base & ('all' | 'length' | 'clear')>>
+
+/**
+ * A store for express-session: `session({ store: sessionStore(session, db), … })`. Sessions are stored in their JSON form,
+ * and expire with their cookies. Errors of the store reach the callbacks, and so the application's error handler.
+ *
+ * @param library the module `express-session`, whose class `Store` every store has to extend.
+ * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
+ */
+export function sessionStore<Base extends BaseStore>(
+  library: { readonly Store: abstract new () => Base },
+  db: StoreSource,
+  options: ExpressSessionStoreOptions = {},
+): ExpressSessionStore<Base> {
+  if (typeof (library as Partial<typeof library> | undefined)?.Store !== 'function') {
+    throw invalidArgument('library', library, 'the module express-session, as in sessionStore(session, db)')
+  }
+  const sessions = new Sessions(db, options, ['touch'])
+  const { touch = true } = options
+  if (typeof touch !== 'boolean') {
+    throw invalidArgument('touch', touch, 'true or false', { code: 'INVALID_OPTION' })
+  }
+  const loadedMaxAges = new WeakMap<object, number | null>()
+
+  class ConcordSessionStore extends (library.Store as unknown as new () => BaseStore) {
+    // express-session makes the call only if the method exists.
+    readonly touch = touch
+      ? (id: string, session: SessionLike, callback?: Callback): void =>
+          settle(sessions.touch(id, session, loadedMaxAges.get(session)), callback)
+      : undefined
+
+    override createSession(request: never, data: never): object {
+      const session: SessionLike = super.createSession(request, data)
+      loadedMaxAges.set(session, session.cookie?.originalMaxAge ?? null)
+      return session
+    }
+
+    get(id: string, callback: Callback<SessionLike | undefined>): void {
+      settle(sessions.live.get(id), callback)
+    }
+
+    set(id: string, session: SessionLike, callback?: Callback): void {
+      settle(sessions.set(id, session), callback)
+    }
+
+    destroy(id: string, callback?: Callback): void {
+      settle(sessions.destroy(id), callback)
+    }
+
+    all(callback: Callback<Record<string, SessionLike>>): void {
+      const collect = async (): Promise<Record<string, SessionLike>> => {
+        const all = Object.create(null) as Record<string, SessionLike>
+        for await (const [id, session] of sessions.live.entries()) all[id] = session
+        return all
+      }
+      settle(collect(), callback)
+    }
+
+    length(callback: Callback<number>): void {
+      settle(
+        sessions.live.names().then((ids) => ids.length),
+        callback,
+      )
+    }
+
+    clear(callback?: Callback<void>): void {
+      settle(sessions.live.clear(), callback)
+    }
+  }
+  return new ConcordSessionStore() as unknown as ExpressSessionStore<Base>
+}

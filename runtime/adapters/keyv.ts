@@ -1,0 +1,145 @@
+/** `concord-kv/adapters/keyv`: storage adapters for keyv 6 and keyv 5, which differ in the unit of expiry and in results. */
+import '../../core/base/supported-node.cts'
+import { EventEmitter } from 'node:events'
+import { ConcordError } from '../../core/errors.ts'
+import { systemPorts } from '../open/system-ports.ts'
+import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
+import { Collection, keyPart, mapInWindows } from './collection.ts'
+
+/** Options of `keyvStore` and `keyv5Store`. */
+export interface KeyvStoreOptions {
+  /** The beginning of its keys: at most 256 bytes, ending in `/` or `:`. Default `keyv/`. */
+  readonly prefix?: string | undefined
+}
+
+const MAX_NAMESPACE_BYTES = 256
+
+// prettier-ignore
+const METHODS = [
+  'get', 'getMany', 'has', 'hasMany', 'set', 'setMany', 'delete', 'deleteMany', 'clear', 'disconnect', 'iterator',
+] as const
+
+/** What both versions of keyv call alike. Errors of the store are rejections, which keyv emits as `error`. */
+abstract class KeyvAdapter extends EventEmitter {
+  /** Set by keyv. Each namespace has its own keys, so each instance of keyv needs its own adapter. */
+  namespace: string | undefined = undefined
+  /** Narrower than in the types of Node.js, as the interface of keyv 6 demands. */
+  declare listeners: (event: string | symbol) => (() => void)[]
+  declare rawListeners: (event: string | symbol) => (() => void)[]
+  readonly #db: StoreSource
+  readonly #prefix: string
+
+  constructor(db: StoreSource, options: KeyvStoreOptions) {
+    super()
+    checkStore(db)
+    checkOptions(options, ['prefix'])
+    this.#db = db
+    this.#prefix = checkPrefix(options.prefix ?? 'keyv/')
+  }
+
+  async get<Value>(key: string): Promise<Value | undefined> {
+    return (await this.#values().get(key)) as Value | undefined
+  }
+
+  async getMany<Value>(keys: string[]): Promise<(Value | undefined)[]> {
+    return mapInWindows(keys, (key) => this.get<Value>(key))
+  }
+
+  async has(key: string): Promise<boolean> {
+    return this.#values().has(key)
+  }
+
+  async hasMany(keys: string[]): Promise<boolean[]> {
+    return mapInWindows(keys, (key) => this.has(key))
+  }
+
+  async delete(key: string): Promise<boolean> {
+    return this.#values().delete(key)
+  }
+
+  /** Deletes the keys of this namespace only. */
+  async clear(): Promise<void> {
+    await this.#values().clear()
+  }
+
+  iterator<Value>(): AsyncGenerator<(string | Awaited<Value>)[], void> {
+    return this.#values().entries() as AsyncGenerator<[string, Awaited<Value>], void>
+  }
+
+  /** Leaves the store open: it belongs to the application. */
+  async disconnect(): Promise<void> {}
+
+  protected async put(key: string, value: unknown, ttlMs: number | undefined): Promise<boolean> {
+    await this.#values().put(key, value, typeof ttlMs === 'number' ? ttlMs / 1000 : undefined)
+    return true
+  }
+
+  #values(): Collection {
+    // With a slash in it, one namespace would contain another.
+    const escaped = (this.namespace ?? '').replaceAll('%', '%25').replaceAll('/', '%2F')
+    return new Collection(this.#db, `${this.#prefix}${keyPart(escaped, MAX_NAMESPACE_BYTES)}/`)
+  }
+}
+
+class Keyv6Adapter extends KeyvAdapter {
+  /** `expires` makes keyv pass points in time instead of durations. */
+  readonly capabilities = {
+    compatible: true,
+    store: 'keyvStorage' as const,
+    methods: Object.fromEntries(
+      METHODS.map((name) => [name, { exists: true, methodType: 'async' }]),
+    ) as Record<(typeof METHODS)[number], { exists: boolean; methodType: 'async' }>,
+    expires: true,
+  }
+
+  /** Only keyv 5 reads this, in its constructor. Its durations would be taken for times in 1970, and nothing be stored. */
+  get opts(): never {
+    throw new ConcordError('INVALID_ARGUMENT', 'keyvStore() is for keyv 6: use keyv5Store() with keyv 5')
+  }
+
+  /** `expires` in ms since 1970. */
+  async set(key: string, value: unknown, expires?: number): Promise<boolean> {
+    return this.put(
+      key,
+      value,
+      typeof expires === 'number' ? expires - systemPorts.clock.wallMs() : undefined,
+    )
+  }
+
+  async setMany(
+    entries: { key: string; value: unknown; expires?: number | undefined }[],
+  ): Promise<boolean[]> {
+    return mapInWindows(entries, ({ key, value, expires }) => this.set(key, value, expires))
+  }
+
+  async deleteMany(keys: string[]): Promise<boolean[]> {
+    return mapInWindows(keys, (key) => this.delete(key))
+  }
+}
+
+/** Without `setMany` and `deleteMany`, keyv 5 makes the single calls in parallel. */
+class Keyv5Adapter extends KeyvAdapter {
+  /** keyv 5 offers `iterator()` only for the dialects on a list of its own. */
+  readonly opts = { dialect: 'etcd' }
+
+  /** `ttl` in ms. */
+  async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
+    return this.put(key, value, ttl)
+  }
+}
+
+/**
+ * A storage adapter for keyv 6: `new Keyv(keyvStore(db))`. keyv 5 throws an error that names `keyv5Store`.
+ *
+ * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
+ */
+export const keyvStore = (db: StoreSource, options: KeyvStoreOptions = {}): Keyv6Adapter =>
+  new Keyv6Adapter(db, options)
+
+/**
+ * A storage adapter for keyv 5: `new Keyv(keyv5Store(db))`.
+ *
+ * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
+ */
+export const keyv5Store = (db: StoreSource, options: KeyvStoreOptions = {}): Keyv5Adapter =>
+  new Keyv5Adapter(db, options)

@@ -1,0 +1,124 @@
+/** Sessions with a TTL that follows their cookie: what the adapters for express-session and @fastify/session share. */
+import type { TxnOperation } from '../../core/api/types.ts'
+import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import { systemPorts } from '../open/system-ports.ts'
+import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
+import { Collection } from './collection.ts'
+
+/** Options of a session store. */
+export interface SessionStoreOptions {
+  /** The beginning of its keys: at most 256 bytes, ending in `/` or `:`. Default `sessions/`. */
+  readonly prefix?: string | undefined
+  /** Seconds that a session lives after its last use, if its cookie has no end. More than 0; default 86400. */
+  readonly ttl?: number | undefined
+  /**
+   * For this many seconds after a session was destroyed, a request that is still running cannot save it again. Default 300.
+   * Pass 0 if your generator of ids can return the id of a destroyed session.
+   */
+  readonly tombstoneTtl?: number | undefined
+}
+
+/** A session of either library, or its JSON form. */
+export interface SessionLike {
+  readonly cookie?: {
+    readonly maxAge?: unknown
+    readonly originalMaxAge?: number | null
+    readonly expires?: Date | string | null
+  }
+  readonly save?: unknown
+}
+
+/** A callback of a store, as the libraries pass it. */
+export type Callback<T = undefined> = (error?: unknown, result?: T) => void
+
+/** Both libraries' sessions and cookies are class instances, which the store refuses. */
+export const toJson = <T>(value: T): T => JSON.parse(JSON.stringify(value)) as T
+
+/** Reports the outcome to `callback`, once. Without one, a failure becomes a warning: a logout must not fail silently. */
+export function settle<T>(work: Promise<T>, callback: Callback<T> | undefined): void {
+  work.then(
+    (result) => callback?.(null, result),
+    (error: Error) => (callback === undefined ? process.emitWarning(error) : callback(error)),
+  )
+}
+
+export class Sessions {
+  readonly live: Collection<SessionLike>
+  readonly #tombstones: Collection<true>
+  readonly #db: StoreSource
+  readonly #defaultTtl: number
+  readonly #tombstoneTtl: number
+
+  /** @param otherOptions the options that the adapter handles itself. */
+  constructor(db: StoreSource, options: SessionStoreOptions, otherOptions: readonly string[] = []) {
+    checkStore(db)
+    checkOptions(options, ['prefix', 'ttl', 'tombstoneTtl', ...otherOptions])
+    const { prefix = 'sessions/', ttl = 86_400, tombstoneTtl = 300 } = options
+    this.#db = db
+    this.live = new Collection(db, checkPrefix(prefix))
+    this.#tombstones = new Collection(db, `${prefix}#destroyed/`)
+    this.#defaultTtl = checkSeconds('ttl', ttl)
+    this.#tombstoneTtl = checkSeconds('tombstoneTtl', tombstoneTtl, { allowZero: true })
+  }
+
+  /** The session of a request is not saved over a tombstone; plain data, which the application passes itself, is. */
+  async set(id: string, session: SessionLike): Promise<undefined> {
+    const write = this.#write(id, toJson(session), this.#ttlOf(session))
+    const isOfRequest = typeof session.save === 'function'
+    const compare = isOfRequest ? [{ key: this.#tombstones.keyOf(id), revision: 0 }] : []
+    await (await this.#db).txn({ compare, success: [write] })
+  }
+
+  /**
+   * Stores the cookie of `session`, and nothing else of it, if the session still exists.
+   *
+   * @param loadedMaxAge the `originalMaxAge` of the cookie when the request began; undefined if that is not known.
+   */
+  async touch(id: string, session: SessionLike, loadedMaxAge: number | null | undefined): Promise<undefined> {
+    const db = await this.#db
+    const isUnchanged = loadedMaxAge !== undefined && hasMaxAge(session, loadedMaxAge)
+    // An attempt fails only if another request has written meanwhile, which has renewed the session too.
+    for (let attempts = isUnchanged ? 1 : 10; attempts > 0; attempts--) {
+      const entry = await this.live.getEntry(id)
+      if (entry === undefined) return
+      // A parallel request has given the cookie another lifetime.
+      if (isUnchanged && !hasMaxAge(entry.value, loadedMaxAge)) return
+      const value = { ...entry.value, ...toJson({ cookie: session.cookie }) } as SessionLike
+      const { succeeded } = await db.txn({
+        compare: [{ key: entry.key, revision: entry.revision }],
+        success: [this.#write(id, value, this.#ttlOf(session))],
+      })
+      if (succeeded) return
+    }
+  }
+
+  async destroy(id: string): Promise<undefined> {
+    const success: TxnOperation[] = [{ op: 'delete', key: this.live.keyOf(id) }]
+    if (this.#tombstoneTtl > 0) {
+      success.push({ op: 'put', key: this.#tombstones.keyOf(id), value: true, ttl: this.#tombstoneTtl })
+    }
+    await (await this.#db).txn({ success })
+  }
+
+  #write(id: string, value: SessionLike, ttl: number): TxnOperation {
+    return ttl > 0
+      ? { op: 'put', ...this.live.itemOf(id, value), ttl }
+      : { op: 'delete', key: this.live.keyOf(id) }
+  }
+
+  /** Seconds until the cookie ends; 0 or less if it has ended. */
+  #ttlOf({ cookie }: SessionLike): number {
+    // `maxAge` comes first: the library computes it with the clock that set `expires`, which a test may have replaced.
+    const leftMs =
+      typeof cookie?.maxAge === 'number'
+        ? cookie.maxAge
+        : new Date(cookie?.expires ?? Number.NaN).getTime() - systemPorts.clock.wallMs()
+    return Number.isNaN(leftMs) ? this.#defaultTtl : Math.min(leftMs / 1000, MAX_TTL_SECONDS)
+  }
+}
+
+/** express-session derives `originalMaxAge` from two readings of the clock on every request, so it drifts a little. */
+function hasMaxAge({ cookie }: SessionLike, maxAge: number | null): boolean {
+  const found = cookie?.originalMaxAge ?? null
+  return found === null || maxAge === null ? found === maxAge : Math.abs(found - maxAge) < 500
+}

@@ -1,0 +1,151 @@
+/** The adapters for keyv and unstorage, through these libraries. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { Keyv, type KeyvStorageAdapter } from 'keyv'
+import { Keyv as Keyv5, type KeyvStoreAdapter } from 'keyv-5'
+import { type Driver, type Storage, createStorage } from 'unstorage'
+import { keyv5Store, keyvStore } from '../../../runtime/adapters/keyv.ts'
+import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
+import type { Store } from '../../../runtime/index.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { memoryNode } from '../../support/node.ts'
+import { seeds } from '../../support/seeds.ts'
+import { AWKWARD_NAMES, keysOf } from './support.ts'
+
+const HOUR_MS = 3_600_000
+const VALUES = [0, '', 'text', '12', false, null, { a: [1, { b: 'c' }] }]
+const byKey = (a: unknown[], b: unknown[]) => (String(a[0]) < String(b[0]) ? -1 : 1)
+
+/** Without `db`, on the library's memory store. The calls that the tests make are the same in both versions. */
+const versions: Record<string, (namespace: string, db?: Store) => Keyv> = {
+  'keyv 6': (namespace, db) =>
+    new Keyv(db ? (keyvStore(db) satisfies KeyvStorageAdapter) : new Map(), { namespace }),
+  'keyv 5': (namespace, db) =>
+    new Keyv5(db ? (keyv5Store(db) satisfies KeyvStoreAdapter) : new Map(), { namespace }) as unknown as Keyv,
+}
+
+async function listed(keyv: Keyv): Promise<unknown[][]> {
+  const entries: unknown[][] = []
+  for await (const entry of keyv.iterator()) entries.push(entry)
+  return entries.sort(byKey)
+}
+
+for (const [version, create] of Object.entries(versions)) {
+  describe(version, () => {
+    for (const seed of seeds(20)) {
+      test(`answers like the memory store, in namespaces that look nested (seed ${seed})`, async (t) => {
+        const db = await memoryNode(t, { limits: { batch: 2 } })
+        await db.put('keyv', 'of the application')
+        const pairs = ['a', 'a/b', 'a%2Fb', 'n'.repeat(2000)].map((name) => [create(name), create(name, db)])
+        const random = new Stream(seed, 'keyv')
+        const name = () => random.pick(['k', 'b/k', 'b:k', ...AWKWARD_NAMES])
+        for (let step = 0; step < 400; step++) {
+          const [key, keys] = [name(), [...new Set([name(), name(), name()])]]
+          const value = random.pick([...VALUES, Buffer.from('bytes')])
+          const ttl = random.pick([undefined, 0, HOUR_MS, 1e15])
+          const clears = random.chance(0.2)
+          const call = random.pick<(keyv: Keyv) => Promise<unknown>>([
+            (keyv) => keyv.set(key, value, ttl),
+            (keyv) => keyv.setMany(keys.map((each) => ({ key: each, value }))),
+            (keyv) => keyv.get(key),
+            (keyv) => keyv.getMany(keys),
+            (keyv) => keyv.has(key),
+            (keyv) => keyv.hasMany(keys),
+            (keyv) => keyv.delete(key),
+            (keyv) => keyv.deleteMany(keys),
+            (keyv) => (clears ? keyv.clear() : listed(keyv)),
+          ])
+          const [expected, actual] = random.pick(pairs)
+          assert.deepEqual(await call(actual!), await call(expected!), `step ${step}: ${String(call)}`)
+        }
+        for (const [, keyv] of pairs) await keyv!.clear()
+        await pairs[0]![1]!.disconnect()
+        assert.deepEqual(await keysOf(db), ['keyv'])
+      })
+    }
+
+    test('a TTL in ms becomes that of the key, and nothing outlives the key', async (t) => {
+      const clock = stopSystemClock(t)
+      const db = await memoryNode(t)
+      const keyv = create('a', db)
+      await keyv.set('k', 1, HOUR_MS)
+      await keyv.setMany([{ key: 'l', value: 1, ttl: 2 * HOUR_MS }])
+      const hours = (await db.entries().toArray()).map(({ ttl }) => Math.round(ttl! / 3600))
+      assert.deepEqual(hours, [1, 2])
+      await clock.advance(3 * HOUR_MS)
+      assert.deepEqual(await keysOf(db), [])
+    })
+
+    test('a failure of the store is emitted as an error', async (t) => {
+      const db = await memoryNode(t)
+      const keyv = create('a', db)
+      const codes: unknown[] = []
+      keyv.on('error', (error: { code: string }) => codes.push(error.code))
+      await db.close()
+      assert.equal(await keyv.set('k', 1), false)
+      assert.deepEqual(codes, ['STOPPED'])
+    })
+  })
+}
+
+test('keyv 5 refuses the adapter for keyv 6', async (t) => {
+  const store = keyvStore(await memoryNode(t))
+  assert.throws(() => new Keyv5({ store }), /use keyv5Store\(\) with keyv 5/)
+})
+
+describe('unstorage', () => {
+  for (const seed of seeds(20)) {
+    test(`answers like the memory driver, also as a mount (seed ${seed})`, async (t) => {
+      const db = await memoryNode(t, { limits: { batch: 2 } })
+      await db.put('unstorage2/a', 'of the application')
+      const expected = createStorage().mount('m', createStorage().getMount().driver)
+      const actual = createStorage({ driver: storageDriver(db) satisfies Driver })
+      actual.mount('m', storageDriver(db, { prefix: 'mounted:' }))
+      const random = new Stream(seed, 'unstorage')
+      const bases = ['', 'a', 'a:b', 'ab', 'm', 'm:a', '#a', 'x'.repeat(2000)]
+      const name = () => `${random.pick(bases)}/${random.pick(['k', ...AWKWARD_NAMES])}`
+      for (let step = 0; step < 500; step++) {
+        const [key, keys, base, value] = [
+          name(),
+          [name(), name(), name()],
+          random.pick(bases),
+          random.pick(VALUES),
+        ]
+        const clears = random.chance(0.2)
+        const call = random.pick<(storage: Storage) => Promise<unknown>>([
+          (storage) => storage.setItem(key, value),
+          (storage) => storage.setItems(keys.map((each) => ({ key: each, value }))),
+          (storage) => storage.setItemRaw(key, Buffer.from([step % 256, 255])),
+          (storage) => storage.setMeta(key, { step }),
+          (storage) => storage.getItem(key),
+          (storage) => storage.getItems(keys),
+          (storage) => storage.getItemRaw(key),
+          async (storage) => storage.getMeta(key),
+          (storage) => storage.hasItem(key),
+          (storage) => storage.removeItem(key),
+          async (storage) => (await storage.getKeys(base)).sort(),
+          async (storage) =>
+            clears ? storage.clear(base) : (await storage.getKeys('', { maxDepth: 1 })).sort(),
+        ])
+        assert.deepEqual(await call(actual), await call(expected), `step ${step}: ${String(call)}`)
+      }
+      await actual.clear()
+      assert.deepEqual(await keysOf(db), ['unstorage2/a'])
+    })
+  }
+
+  test('TTLs are in seconds, and disposing keeps the items and the store', async (t) => {
+    const clock = stopSystemClock(t)
+    const db = await memoryNode(t)
+    const storage = createStorage({ driver: storageDriver(db, { ttl: 60 }) })
+    await storage.setItem('default', 1)
+    await storage.setItems([{ key: 'own', value: 1 }], { ttl: 600 })
+    await storage.setItem('endless', 1, { ttl: 0 })
+    await assert.rejects(storage.setItem('bad', 1, { ttl: '1h' }), { code: 'INVALID_TTL' })
+    await clock.advance(100_000)
+    assert.equal(Math.round((await storage.getMeta('own')).ttl!), 500)
+    await storage.dispose()
+    assert.deepEqual(await keysOf(db), ['unstorage/endless', 'unstorage/own'])
+  })
+})

@@ -1,0 +1,261 @@
+/** The session stores, through express-session and @fastify/session. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { type TestContext, describe, test } from 'node:test'
+import { promisify } from 'node:util'
+import fastifyCookie from '@fastify/cookie'
+import fastifySession from '@fastify/session'
+import express from 'express'
+import session from 'express-session'
+import fastify from 'fastify'
+import { sessionStore as expressStore } from '../../../runtime/adapters/express-session.ts'
+import { type SessionStoreOptions, sessionStore } from '../../../runtime/adapters/fastify-session.ts'
+import { type Store, connect } from '../../../runtime/index.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { seeds } from '../../support/seeds.ts'
+import { AWKWARD_NAMES, keysOf, serve } from './support.ts'
+
+const secret = 'a secret that has more than 32 characters'
+const HOUR_MS = 3_600_000
+
+interface Data {
+  count?: number
+  cookie: { maxAge?: number | undefined }
+  destroy(callback: () => void): unknown
+  regenerate(callback: () => void): unknown
+}
+
+type Send = (action: string, cookie: string) => Promise<{ body: string; cookie: string | undefined }>
+
+/** The routes of both applications. `slow` does not answer until the test lets it. */
+class Actions {
+  readonly entered = Promise.withResolvers<void>()
+  readonly released = Promise.withResolvers<void>()
+
+  async run(action: string, data: Data): Promise<string> {
+    if (action.startsWith('slow')) {
+      this.entered.resolve()
+      await this.released.promise
+    }
+    if (action.endsWith('count')) data.count = (data.count ?? 0) + 1
+    if (action.startsWith('remember')) data.cookie.maxAge = 1000 * HOUR_MS
+    if (action === 'logout') await new Promise<void>((resolve) => void data.destroy(resolve))
+    if (action === 'regenerate') await new Promise<void>((resolve) => void data.regenerate(resolve))
+    return String(data.count ?? 0)
+  }
+}
+
+/** A browser: it keeps its cookie, also after a logout. */
+function browser(send: Send): (action: string) => Promise<string> {
+  let cookie = ''
+  return async (action) => {
+    const answer = await send(action, cookie)
+    cookie = answer.cookie?.split(';')[0] ?? cookie
+    return answer.body
+  }
+}
+
+interface Setup {
+  /** Without it, the library's memory store. */
+  readonly db?: Store
+  readonly options?: SessionStoreOptions & { readonly touch?: boolean }
+  readonly cookie?: { readonly maxAge?: number }
+  readonly actions?: Actions
+}
+
+async function expressApp(t: TestContext, setup: Setup): Promise<Send> {
+  const { db, options, cookie = { maxAge: HOUR_MS }, actions = new Actions() } = setup
+  const store: session.Store = db ? expressStore(session, db, options) : new session.MemoryStore()
+  const app = express()
+  app.use(session({ store, secret, cookie, resave: false, saveUninitialized: false }))
+  app.get('/:action', (request, response, next) => {
+    actions.run(request.params.action, request.session).then((body) => response.send(body), next)
+  })
+  app.use((error: { code: string }, _: unknown, response: express.Response, _next: unknown) => {
+    response.status(500).send(error.code)
+  })
+  const url = await serve(t, app)
+  return async (action, sent) => {
+    const response = await fetch(`${url}/${action}`, { headers: { cookie: sent } })
+    return { body: await response.text(), cookie: response.headers.getSetCookie()[0] }
+  }
+}
+
+async function fastifyApp(t: TestContext, setup: Setup): Promise<Send> {
+  const { db, options, cookie = { maxAge: HOUR_MS }, actions = new Actions() } = setup
+  const app = fastify()
+  atEnd(t, () => app.close())
+  await app.register(fastifyCookie)
+  const store: fastifySession.SessionStore = db ? sessionStore(db, options) : new fastifySession.MemoryStore()
+  await app.register(fastifySession, {
+    store,
+    secret,
+    cookie: { ...cookie, secure: false },
+    saveUninitialized: false,
+  })
+  app.setErrorHandler((error: { code: string }) => error.code)
+  app.get<{ Params: { action: string } }>('/:action', (request) =>
+    actions.run(request.params.action, request.session),
+  )
+  return async (action, sent) => {
+    const response = await app.inject({ url: `/${action}`, headers: { cookie: sent } })
+    return { body: response.body, cookie: [response.headers['set-cookie']].flat().at(-1) }
+  }
+}
+
+/** The hours that the only session has left. */
+async function hoursLeft(db: Store): Promise<number> {
+  const [entry, ...others] = await db.entries({ prefix: 'sessions/' }).toArray()
+  assert.deepEqual(others, [])
+  return Math.round(entry!.ttl! / 3600)
+}
+
+for (const [name, start] of Object.entries({
+  'express-session': expressApp,
+  '@fastify/session': fastifyApp,
+})) {
+  describe(name, () => {
+    for (const seed of seeds(20)) {
+      test(`answers like the memory store, through connect() under a narrow token (seed ${seed})`, async (t) => {
+        const dir = await temporary(t)
+        const node = await fileNode(t, dir, { plugins: { auth: true } })
+        const grants = [{ prefix: 'sessions/', permissions: ['read', 'write', 'delete'] as const }]
+        const { token } = await node.plugin('auth').createToken({ name: 'app', grants })
+        const remote = await connect(join(dir, 'data'), { token, timeoutMs: 60_000 })
+        atEnd(t, () => remote.close())
+        const apps = [await start(t, {}), await start(t, { db: remote })]
+        const users = [1, 2].map(() => apps.map(browser))
+        const random = new Stream(seed, 'sessions')
+        for (let step = 0; step < 30; step++) {
+          const [expected, actual] = random.pick(users)
+          const action = random.pick(['count', 'count', 'count', 'read', 'remember', 'logout', 'regenerate'])
+          assert.equal(await actual!(action), await expected!(action), `step ${step}: ${action}`)
+        }
+      })
+    }
+
+    test('the TTL follows the cookie, is renewed by use, and ends the session', async (t) => {
+      const clock = stopSystemClock(t)
+      const db = await memoryNode(t)
+      const visit = browser(await start(t, { db, cookie: { maxAge: 10 * HOUR_MS } }))
+      await visit('count')
+      await clock.advance(4 * HOUR_MS)
+      assert.equal(await hoursLeft(db), 6)
+      await visit('read')
+      assert.equal(await hoursLeft(db), 10)
+      await visit('remember')
+      assert.equal(await visit('read'), '1')
+      assert.equal(await hoursLeft(db), 1000)
+      await clock.advance(1001 * HOUR_MS)
+      assert.equal(await visit('read'), '0')
+    })
+
+    test('a cookie without an end gets the default TTL', async (t) => {
+      const db = await memoryNode(t)
+      await browser(await start(t, { db, cookie: {} }))('count')
+      assert.equal(await hoursLeft(db), 24)
+    })
+
+    for (const late of ['slow', 'slow-count']) {
+      test(`a request that ends after the logout does not revive the session (${late})`, async (t) => {
+        const actions = new Actions()
+        const visit = browser(await start(t, { db: await memoryNode(t), actions }))
+        await visit('count')
+        const slow = visit(late)
+        await actions.entered.promise
+        await visit('logout')
+        actions.released.resolve()
+        await slow
+        assert.equal(await visit('read'), '0')
+      })
+    }
+
+    test('a failure of the store is an error, not a new session', async (t) => {
+      const db = await memoryNode(t)
+      const visit = browser(await start(t, { db }))
+      await visit('count')
+      await db.close()
+      assert.equal(await visit('read'), 'STOPPED')
+    })
+  })
+}
+
+describe('the store of express-session', () => {
+  test('a late touch keeps the data and the lifetime that a parallel request saved', async (t) => {
+    for (const [parallel, hours] of [
+      ['count', 1],
+      ['remember-count', 1000],
+    ] as const) {
+      const [db, actions] = [await memoryNode(t), new Actions()]
+      const visit = browser(await expressApp(t, { db, actions }))
+      await visit('count')
+      const slow = visit('slow')
+      await actions.entered.promise
+      await visit(parallel)
+      actions.released.resolve()
+      await slow
+      assert.equal(await hoursLeft(db), hours)
+      assert.equal(await visit('read'), '2')
+    }
+  })
+
+  test('with touch: false a request that only reads writes nothing', async (t) => {
+    const db = await memoryNode(t)
+    const visit = browser(await expressApp(t, { db, options: { touch: false } }))
+    await visit('count')
+    const { revision } = await db.status()
+    assert.equal(await visit('read'), '1')
+    assert.equal((await db.status()).revision, revision)
+  })
+
+  for (const seed of seeds(20)) {
+    test(`its methods match the memory store's, and touch no other keys (seed ${seed})`, async (t) => {
+      const opening = memoryNode(t)
+      const stores = [new session.MemoryStore(), expressStore(session, opening)]
+      const db = await opening
+      await db.put('sessions2/a', 1)
+      const random = new Stream(seed, 'methods')
+      for (let step = 0; step < 300; step++) {
+        const id = random.pick(['a', 'b', '', ...AWKWARD_NAMES])
+        const expires = random.pick([null, new Date(0), new Date('2100-01-01'), new Date('9999-01-01')])
+        const data = { step, at: new Date(step), cookie: { originalMaxAge: null, expires } }
+        const [method, ...args] = random.pick<[string, ...unknown[]]>([
+          ['set', id, data],
+          ['set', id, data],
+          ['touch', id, data],
+          ['get', id],
+          ['destroy', id],
+          ['all'],
+          [random.chance(0.2) ? 'clear' : 'length'],
+        ])
+        const [expected, actual] = await Promise.all(
+          stores.map((store) => promisify(Reflect.get(store, method) as () => void).apply(store, args as [])),
+        )
+        assert.deepEqual(actual, expected, `step ${step}: ${method}`)
+      }
+      assert.deepEqual(await keysOf(db, 'sessions2/'), ['sessions2/a'])
+    })
+  }
+
+  test('bad arguments are refused when the store is created', async (t) => {
+    const db = await memoryNode(t)
+    assert.throws(() => expressStore(db as never, db), /library: found an object, expected the module/)
+    assert.throws(
+      () => sessionStore('http://t@a' as never),
+      /db: found a string, expected the result of open/,
+    )
+    for (const [options, message] of [
+      [{ prefix: '' }, /prefix: found "", expected .* ends in "\/" or ":"/],
+      [{ prefix: 'sess' }, /prefix: found "sess"/],
+      [{ ttl: 0 }, /ttl: found 0, expected seconds, more than 0/],
+      [{ ttl: '1h' }, /Write 3600/],
+      [{ tombstoneTtl: -1 }, /tombstoneTtl: found -1/],
+      [{ touch: 'no' }, /touch: found "no"/],
+      [{ prefx: 'a/' }, /Did you mean "prefix"/],
+    ] as const) {
+      assert.throws(() => expressStore(session, db, options as never), { code: 'INVALID_OPTION', message })
+    }
+  })
+})

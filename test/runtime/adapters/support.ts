@@ -1,0 +1,34 @@
+/** What the tests of the adapters share. */
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
+import type { TestContext } from 'node:test'
+import type { Express } from 'express'
+import type { Store } from '../../../runtime/index.ts'
+import { atEnd } from '../../support/node.ts'
+
+/** Names that are no keys of the store as they are, or that look like the adapters' own keys. */
+export const AWKWARD_NAMES: readonly string[] = [
+  'x'.repeat(2000),
+  `${'x'.repeat(2000)}y`,
+  'é'.repeat(600),
+  'lone\ud800',
+  'lone\ud801',
+  `#${'0'.repeat(64)}`,
+  '#destroyed/a',
+  '__proto__',
+]
+
+export async function keysOf(db: Store, prefix = ''): Promise<string[]> {
+  return (await db.entries({ prefix }).toArray()).map(({ key }) => key)
+}
+
+/** Serves `app` on a free port until the test ends, and returns its URL. */
+export async function serve(t: TestContext, app: Express): Promise<string> {
+  const server = app.listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  atEnd(t, async () => {
+    server.closeAllConnections()
+    await server[Symbol.asyncDispose]()
+  })
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+}
