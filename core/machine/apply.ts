@@ -8,7 +8,7 @@
  */
 import { assert, assertNever } from '../base/assert.ts'
 import type { Entry } from '../raft/types.ts'
-import type { Command, DecodedOp, Guard, HashTable } from './commands/command.ts'
+import type { Command, DecodedOp, RightsRevision, HashTable } from './commands/command.ts'
 import { decodeCommands } from './commands/decode.ts'
 import { activateSlice, makeSpace, retireSlice, setSettings } from './facts.ts'
 import type { Keyspace } from './keyspace/keyspace.ts'
@@ -125,15 +125,15 @@ function applyCommand(run: Run, command: Command): CommandResult {
   run.header = command.header
   run.effects = 0
   if (machine.revision > LAST_REVISION) return refusal('REVISION_EXHAUSTED', { revision: machine.revision })
-  const { guard, requestId } = command.header
-  // The guard of a restore was checked before it began, and the restore may have replaced the tokens themselves.
-  if (guard !== undefined && command.kind !== 'restore' && !guardHolds(machine, guard))
+  const { rights, requestId } = command.header
+  // The rights revision of a restore was checked before it began, and the restore may have replaced the tokens themselves.
+  if (rights !== undefined && command.kind !== 'restore' && !rightsHold(machine, rights))
     return refusal('RIGHTS_CHANGED', {})
   return requestId === undefined ? perform(run, command) : performOnce(run, command)
 }
 
 /** Whether the key that authorized a command is still at the same revision. */
-export function guardHolds(machine: Machine, { space: id, key, revision }: Guard): boolean {
+export function rightsHold(machine: Machine, { space: id, key, revision }: RightsRevision): boolean {
   const space = spaceOf(machine, id)
   const slot = space === undefined ? -1 : find(space, key)
   return revision === (space === undefined || slot < 0 ? 0 : revisionAt(space, slot))

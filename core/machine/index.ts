@@ -1,6 +1,6 @@
 /** The interface of the machine for the running node, the store and the test kit. */
-export { apply, type Applied, guardHolds } from './apply.ts'
-export type { Command, Compare, Guard, HashTable, Header, Op } from './commands/command.ts'
+export { apply, type Applied, rightsHold } from './apply.ts'
+export type { Command, Compare, RightsRevision, HashTable, Header, Op } from './commands/command.ts'
 export {
   appendCommand,
   encodeBatch,

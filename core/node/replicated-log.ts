@@ -3,7 +3,7 @@
  * that opens a node. Neither needs anything else, so another log could take the place of Raft.
  */
 import type { Writer } from '../codec/bytes.ts'
-import type { CommandResult, Guard, Machine } from '../machine/index.ts'
+import type { CommandResult, RightsRevision, Machine } from '../machine/index.ts'
 import type { Deadline } from '../ports.ts'
 import type { Consistency, Member, MemberStatus, Status } from '../api/types.ts'
 import type { DueKey } from './expiry.ts'
@@ -22,7 +22,7 @@ export interface CallDeadline extends Deadline {
 
 /** A call, and the state that authorized it: the node that carries it out checks whether that still holds. */
 export interface AuthorizedCall extends CallDeadline {
-  readonly guard?: Guard | undefined
+  readonly rights?: RightsRevision | undefined
 }
 
 export interface ReplicatedLog {

@@ -8,11 +8,11 @@ import type { Call } from './call-options.ts'
 import { openStored } from '../codec/index.ts'
 import type { PackingCompressor } from '../hooks/compressor.ts'
 import { type Hooks, callWrite } from '../hooks/hooks.ts'
-import { GuardedOrder } from './write/guarded-order.ts'
+import { RightsOrder } from './write/rights-order.ts'
 import type { Access, CallRequest, Write } from '../api/hook-events.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import {
-  type Guard,
+  type RightsRevision,
   type Header,
   type Keyspace,
   type Machine,
@@ -31,10 +31,10 @@ const HELD_BYTES = 64 * 1024 * 1024
 /** At most this many headers are cached, one for each actor. */
 const MAX_HEADERS = 1000
 
-/** An admitted call, and the guard that admitted it, for the command that results. */
+/** An admitted call, and the rights revision that admitted it, for the command that results. */
 export interface Admitted {
   readonly request: CallRequest
-  readonly guard: Guard | undefined
+  readonly rights: RightsRevision | undefined
 }
 
 export class Admission {
@@ -49,7 +49,7 @@ export class Admission {
   /** The order of writes that are not ready yet. */
   readonly writeOrder: WriteOrder
   /** The order of writes that were admitted by rights that may change. */
-  readonly guardedOrder: GuardedOrder
+  readonly rightsOrder: RightsOrder
   /** Reused to encode commands without a header. */
   readonly scratch = new Writer()
   /** A plugin taps `write`. */
@@ -64,11 +64,11 @@ export class Admission {
   readonly hasNoReadTaps: boolean
   /** No plugin taps `authorize`, `write` or `read`. */
   readonly hasNoTaps: boolean
-  /** The latest guard, and the revision of the store for which it was made: most calls between two changes share it. */
+  /** The latest rights revision, and the revision of the store for which it was made: most calls between two changes share it. */
   #latest: Latest | undefined
-  /** Headers by actor, for one guard. */
+  /** Headers by actor, for one rights revision. */
   readonly #headers = new Map<string | undefined, Header>()
-  #headersUnder: Guard | undefined
+  #headersUnder: RightsRevision | undefined
 
   /**
    * @param machine this node's applied state, as it is now.
@@ -78,7 +78,7 @@ export class Admission {
     this.#hooks = hooks
     this.#machine = machine
     this.writeOrder = new WriteOrder(limitBytes)
-    this.guardedOrder = new GuardedOrder(limitBytes)
+    this.rightsOrder = new RightsOrder(limitBytes)
     this.authorizes = hooks.authorize.isUsed()
     this.hasNoWriteTaps = !hooks.authorize.isUsed() && !hooks.write.isUsed()
     this.hasWriteHooks = hooks.write.isUsed()
@@ -105,7 +105,7 @@ export class Admission {
   }
 
   /**
-   * Like `admit`, for a read that completes within this tick and therefore needs no guard. False: this node's state refuses
+   * Like `admit`, for a read that completes within this tick and therefore needs no rights revision. False: this node's state refuses
    * it, and `admitOrRefresh` has to check whether that state is current.
    */
   admitsNow(
@@ -147,12 +147,12 @@ export class Admission {
   }
 
   /**
-   * Authorizes a call again if its guard has changed on this node since: for a call that has waited for the
+   * Authorizes a call again if its rights revision has changed on this node since: for a call that has waited for the
    * moment at which the answer is decided. Throws if it is refused now.
    */
   recheck(admitted: Admitted): Admitted {
-    const { request, guard } = admitted
-    if (guard === undefined || this.#guardNow(request.decidedBy!)?.revision === guard.revision)
+    const { request, rights } = admitted
+    if (rights === undefined || this.#rightsNow(request.decidedBy!)?.revision === rights.revision)
       return admitted
     return this.reauthorize(request)
   }
@@ -192,35 +192,35 @@ export class Admission {
       throw error
     }
     const { decidedBy } = request
-    return { request, guard: decidedBy === undefined ? undefined : this.#guardNow(decidedBy) }
+    return { request, rights: decidedBy === undefined ? undefined : this.#rightsNow(decidedBy) }
   }
 
-  /** The current guard for a key of a plugin's space; undefined if the space has not been written to yet. */
-  #guardNow(decidedBy: DecidedBy): Guard | undefined {
+  /** The current rights revision for a key of a plugin's space; undefined if the space has not been written to yet. */
+  #rightsNow(decidedBy: DecidedBy): RightsRevision | undefined {
     const machine = this.#machine()
     const latest = this.#latest
-    if (latest?.decidedBy === decidedBy && latest.storeRevision === machine.revision) return latest.guard
+    if (latest?.decidedBy === decidedBy && latest.storeRevision === machine.revision) return latest.rights
     const space = pluginSpace(machine, decidedBy.plugin)
     if (space === undefined) return undefined
     const { key } = decidedBy
     const revision = revisionOf(space, key)
-    const isSame = latest?.decidedBy === decidedBy && latest.guard.revision === revision
-    const guard = isSame ? latest.guard : { space: space.id, key, revision }
-    this.#latest = { decidedBy, storeRevision: machine.revision, guard }
-    return guard
+    const isSame = latest?.decidedBy === decidedBy && latest.rights.revision === revision
+    const rights = isSame ? latest.rights : { space: space.id, key, revision }
+    this.#latest = { decidedBy, storeRevision: machine.revision, rights }
+    return rights
   }
 
   /**
    * The header of a command without request id and trace: one object for all writes of an actor between two changes
    * of rights.
    */
-  headerOf(actor: string | undefined, guard: Guard): Header {
-    if (this.#headersUnder !== guard) this.#headers.clear()
-    this.#headersUnder = guard
+  headerOf(actor: string | undefined, rights: RightsRevision): Header {
+    if (this.#headersUnder !== rights) this.#headers.clear()
+    this.#headersUnder = rights
     const known = this.#headers.get(actor)
     if (known !== undefined) return known
     if (this.#headers.size >= MAX_HEADERS) this.#headers.clear()
-    const header = sharedHeader({ space: USERS, actor, guard })
+    const header = sharedHeader({ space: USERS, actor, rights })
     this.#headers.set(actor, header)
     return header
   }
@@ -265,7 +265,7 @@ export function admitLinearizably(
   call: Call,
 ): Admitted | Promise<Admitted> {
   const admitting = admission.admitOrRefresh(log, operation, access, call)
-  return !(admitting instanceof Promise) && admitting.guard === undefined
+  return !(admitting instanceof Promise) && admitting.rights === undefined
     ? admitting
     : recheckAtReadPoint(log, admission, admitting, call)
 }
@@ -286,7 +286,7 @@ type DecidedBy = NonNullable<CallRequest['decidedBy']>
 interface Latest {
   readonly decidedBy: DecidedBy
   readonly storeRevision: number
-  readonly guard: Guard
+  readonly rights: RightsRevision
 }
 
 const requestOf = (

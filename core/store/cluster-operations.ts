@@ -26,7 +26,7 @@ async function operate(
   const { log } = backend
   const admitted = await admit(backend, name, call)
   return continueInBackground(log, call, 'the change of the cluster', () =>
-    withCurrentRights(backend, admitted, call, ({ guard }) => log.operate(change, { ...call, guard })),
+    withCurrentRights(backend, admitted, call, ({ rights }) => log.operate(change, { ...call, rights })),
   )
 }
 
@@ -143,8 +143,8 @@ export const clusterOperations: readonly StoreOperation[] = [
     run: (backend, call, plugin) => {
       checkPluginName(plugin)
       const retire = async (admitted: Admitted): Promise<unknown> => {
-        const done = await withCurrentRights(backend, admitted, call, ({ request, guard }) => {
-          const header = { space: USERS, actor: request.actor, guard }
+        const done = await withCurrentRights(backend, admitted, call, ({ request, rights }) => {
+          const header = { space: USERS, actor: request.actor, rights }
           return backend.log.propose<RetireDone>((writer) => encodeSliceRetire(writer, header, plugin), call)
         })
         const pending = await backend.log.confirmRetirement(call)

@@ -68,7 +68,7 @@ export interface WriteAuthority {
 export type CallerState = PluginSpace & Pick<PluginState, 'proposeSlice'>
 
 /** The fields of a command's header that name the caller and its rights. */
-type Origin = Pick<Header, 'actor' | 'guard'>
+type Origin = Pick<Header, 'actor' | 'rights'>
 
 export class PluginState implements PluginSpace {
   readonly #plugin: string
@@ -245,7 +245,7 @@ export class PluginState implements PluginSpace {
     for (;;) {
       const entering = this.#authority?.admit()
       const admitted = entering instanceof Promise ? await entering : entering
-      const origin = { actor: admitted?.request.actor, guard: admitted?.guard }
+      const origin = { actor: admitted?.request.actor, rights: admitted?.rights }
       try {
         return await log.propose<R>((writer) => encode(writer, origin, log.machine), call)
       } catch (error) {

@@ -213,7 +213,7 @@ export class StateOfCluster implements WholeState {
     const attempt = async (): Promise<RestoreDone> => {
       const admitted = token === undefined ? undefined : await admit(`${this.#plugin}.restore`, token)
       const space = log.machine.spaceIds.get(this.#plugin)!
-      const header = { space, actor: actor ?? admitted?.request.actor, guard: admitted?.guard }
+      const header = { space, actor: actor ?? admitted?.request.actor, rights: admitted?.rights }
       try {
         return await log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
       } catch (error) {

@@ -1,7 +1,7 @@
 /**
  * Commands: the operations in a log entry, as data. encode.ts encodes them, decode.ts decodes them.
  *
- * A command is `version kind flags space [actor] [requestId] [trace] [guard] [fingerprint] body`. An entry's data is
+ * A command is `version kind flags space [actor] [requestId] [trace] [rights] [fingerprint] body`. An entry's data is
  * a sequence of commands, each preceded by its length (`appendCommand`). Conditions are revisions, never functions: no
  * user code and no clock runs in `apply`.
  */
@@ -34,7 +34,7 @@ export const KIND = {
 
 export const OP = { put: 1, delete: 2, touch: 3, increment: 4, get: 5 } as const
 
-export const FLAG = { actor: 1, requestId: 2, trace: 4, fingerprint: 8, ttl: 16, guard: 32 } as const
+export const FLAG = { actor: 1, requestId: 2, trace: 4, fingerprint: 8, ttl: 16, rights: 32 } as const
 
 export interface Header {
   /** The space of the keys: 0 for the users', else a plugin's, by the id that a `space` command has assigned. */
@@ -54,13 +54,13 @@ export interface Header {
    * The key and revision that authorized the command: if the key has changed since, the command is refused
    * (`RIGHTS_CHANGED`).
    */
-  readonly guard?: Guard | undefined
+  readonly rights?: RightsRevision | undefined
   /** The encoded fields of a header that `sharedHeader` has prepared for many commands. */
   readonly encoded?: Uint8Array | undefined
 }
 
 /** A key of any space, with the revision of its last change; 0: it is absent. */
-export interface Guard extends Compare {
+export interface RightsRevision extends Compare {
   readonly space: number
 }
 

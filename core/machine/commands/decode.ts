@@ -6,14 +6,14 @@
 import { MalformedError, NewerFormatError, Reader } from '../../codec/bytes.ts'
 import type { Stored } from '../../codec/index.ts'
 import { readEncoded, readStored } from '../../codec/index.ts'
-import type { Command, CommandHeader, Compare, DecodedOp, Guard, HashTable } from './command.ts'
+import type { Command, CommandHeader, Compare, DecodedOp, RightsRevision, HashTable } from './command.ts'
 import { COMMAND_VERSION, FLAG, FLAGS_AT, KIND, KIND_AT, OP } from './command.ts'
 import { fold, hashText } from '../keyspace/hash.ts'
 import { checkSettings } from '../settings.ts'
 import { UnknownCommand } from '../unsupported.ts'
 
 const MAX_KEY_BYTES = 1024
-const ALL_FLAGS = FLAG.actor | FLAG.requestId | FLAG.trace | FLAG.guard | FLAG.fingerprint | FLAG.ttl
+const ALL_FLAGS = FLAG.actor | FLAG.requestId | FLAG.trace | FLAG.rights | FLAG.fingerprint | FLAG.ttl
 
 /** The header of most commands: the users' space and nothing else. One object for all of them. */
 const PLAIN: CommandHeader = Object.freeze({
@@ -21,7 +21,7 @@ const PLAIN: CommandHeader = Object.freeze({
   actor: undefined,
   requestId: undefined,
   trace: undefined,
-  guard: undefined,
+  rights: undefined,
   fingerprint: undefined,
   call: '',
 })
@@ -123,7 +123,7 @@ function readNextHeader(reader: Reader, kind: number, flags: number, last?: Last
 }
 
 /** The other fields differ from command to command. */
-const SHARED_FIELDS = FLAG.actor | FLAG.guard
+const SHARED_FIELDS = FLAG.actor | FLAG.rights
 
 /** Whether the last header is repeated here. If so, it is skipped. */
 function isSameAgain(reader: Reader, { from, to }: LastHeader): boolean {
@@ -141,13 +141,13 @@ function readHeader(reader: Reader, kind: number, flags: number): CommandHeader 
   const actor = (flags & FLAG.actor) === 0 ? undefined : reader.utf8()
   const requestId = (flags & FLAG.requestId) === 0 ? undefined : reader.utf8()
   const trace = (flags & FLAG.trace) === 0 ? undefined : reader.utf8()
-  const guard = (flags & FLAG.guard) === 0 ? undefined : readGuard(reader)
+  const rights = (flags & FLAG.rights) === 0 ? undefined : readRights(reader)
   const fingerprint = (flags & FLAG.fingerprint) === 0 ? undefined : reader.utf8()
   const call = requestId === undefined ? '' : (fingerprint ?? bodyHash(reader, space, kind))
-  return { space, actor, requestId, trace, guard, fingerprint, call }
+  return { space, actor, requestId, trace, rights, fingerprint, call }
 }
 
-const readGuard = (reader: Reader): Guard => ({
+const readRights = (reader: Reader): RightsRevision => ({
   space: reader.varint(),
   key: readKey(reader),
   revision: reader.varint(),

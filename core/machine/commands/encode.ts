@@ -9,7 +9,7 @@ import {
   COMMAND_VERSION,
   type Compare,
   FLAG,
-  type Guard,
+  type RightsRevision,
   type HashTable,
   type Header,
   KIND,
@@ -20,7 +20,7 @@ import type { RestorePlan } from '../snapshot/restore-plan.ts'
 
 /** Numbers, and bigints of up to about 8,000 bits. */
 const MAX_BY_BYTES = 1024
-/** Enough for most shared headers: an actor and a guard. */
+/** Enough for most shared headers: an actor and a rights revision. */
 const SHARED_HEADER_BYTES = 64
 
 /** Appends one encoded command to the data of an entry. */
@@ -226,12 +226,12 @@ export function encodeRestore(writer: Writer, header: Header, plan: RestorePlan)
 }
 
 export function writeHeader(writer: Writer, kind: number, flags: number, header: Header): void {
-  const { actor, requestId, trace, guard, fingerprint, encoded } = header
+  const { actor, requestId, trace, rights, fingerprint, encoded } = header
   const fields =
     (actor === undefined ? 0 : FLAG.actor) |
     (requestId === undefined ? 0 : FLAG.requestId) |
     (trace === undefined ? 0 : FLAG.trace) |
-    (guard === undefined ? 0 : FLAG.guard) |
+    (rights === undefined ? 0 : FLAG.rights) |
     (fingerprint === undefined ? 0 : FLAG.fingerprint)
   writer.u8(COMMAND_VERSION)
   writer.u8(kind)
@@ -249,16 +249,16 @@ export function sharedHeader(header: Header): Header {
 }
 
 function writeFields(writer: Writer, header: Header): void {
-  const { space, actor, requestId, trace, guard, fingerprint } = header
+  const { space, actor, requestId, trace, rights, fingerprint } = header
   writer.varint(space)
   if (actor !== undefined) writer.utf8(actor)
   if (requestId !== undefined) writer.utf8(requestId)
   if (trace !== undefined) writer.utf8(trace)
-  if (guard !== undefined) writeGuard(writer, guard)
+  if (rights !== undefined) writeRights(writer, rights)
   if (fingerprint !== undefined) writer.utf8(fingerprint)
 }
 
-function writeGuard(writer: Writer, { space, key, revision }: Guard): void {
+function writeRights(writer: Writer, { space, key, revision }: RightsRevision): void {
   writer.varint(space)
   writer.utf8(key)
   writer.varint(revision)

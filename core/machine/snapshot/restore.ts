@@ -9,7 +9,7 @@
 import { MalformedError, type Reader } from '../../codec/bytes.ts'
 import { openStored, isBytes } from '../../codec/index.ts'
 import type { Entry } from '../../raft/types.ts'
-import { guardHolds } from '../apply.ts'
+import { rightsHold } from '../apply.ts'
 import type { Command, DecodedOp } from '../commands/command.ts'
 import { restoreIn } from '../commands/decode.ts'
 import { makeSpace } from '../facts.ts'
@@ -70,8 +70,8 @@ export function* restoring(
   history?: SliceHistory,
 ): Generator<void, Restored> {
   const { header } = command
-  const { guard } = header
-  if (guard !== undefined && !guardHolds(machine, guard))
+  const { rights } = header
+  if (rights !== undefined && !rightsHold(machine, rights))
     return { machine, result: refusal('RIGHTS_CHANGED', {}) }
   const copy = yield* copied(machine)
   const unobserved = { changes: undefined, recorder: undefined }

@@ -23,7 +23,7 @@ import type {
 import { type Leader, type AdminResult, type AdminRequest, execute } from './admin.ts'
 import { decodeAdminResult } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
-import { type Guard, guardHolds } from '../../machine/index.ts'
+import { type RightsRevision, rightsHold } from '../../machine/index.ts'
 import type { AuthorizedCall } from '../replicated-log.ts'
 import type { RaftNode } from '../node.ts'
 
@@ -36,7 +36,7 @@ export type ChangeRequest = (current: CurrentMembership) => MembershipChange | u
 interface Pending {
   readonly request: ChangeRequest
   readonly deadlineMs: number
-  readonly guard: Guard | undefined
+  readonly rights: RightsRevision | undefined
   readonly resolve: () => void
   readonly reject: (error: Error) => void
   proposed: boolean
@@ -99,7 +99,7 @@ export class ClusterChanges implements Leader {
   async #operateAtLeader(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
     const leader = this.leader()
     if (this.#node.leads || leader === null) return this.operateHere(operation, call)
-    const request = encodeCall({ kind: 'operate', operation, guard: call.guard })
+    const request = encodeCall({ kind: 'operate', operation, rights: call.rights })
     return decodeAdminResult(await this.#node.ports.network.call(leader, request, call))
   }
 
@@ -114,10 +114,10 @@ export class ClusterChanges implements Leader {
    * here. Proposed changes are authorized again by `#advanceOne`.
    */
   async #authorized(call: AuthorizedCall): Promise<void> {
-    while (call.guard !== undefined) {
+    while (call.rights !== undefined) {
       if (!this.#node.leads) throw new ConcordError('NOT_LEADER', 'this node does not lead')
       await this.#node.readPoint('strong', 0, call)
-      if (this.#isAuthorized(call.guard, 'not-applied')) return
+      if (this.#isAuthorized(call.rights, 'not-applied')) return
     }
   }
 
@@ -125,10 +125,10 @@ export class ClusterChanges implements Leader {
    * False: not known yet. Checked against the committed state, which has every revocation that was ever
    * confirmed.
    */
-  #isAuthorized(guard: Guard, outcome: Outcome): boolean {
+  #isAuthorized(rights: RightsRevision, outcome: Outcome): boolean {
     const { machine, raft } = this.#node
     if (machine.appliedIndex < status(raft).commitIndex) return false
-    if (guardHolds(machine, guard)) return true
+    if (rightsHold(machine, rights)) return true
     const why = 'permissions have changed since the call was authorized'
     throw new ConcordError('RIGHTS_CHANGED', why, { outcome, retryable: true })
   }
@@ -148,7 +148,7 @@ export class ClusterChanges implements Leader {
   }
 
   /** Resolves when the membership is as requested, and committed. */
-  change(request: ChangeRequest, { deadlineMs, guard }: AuthorizedCall): Promise<void> {
+  change(request: ChangeRequest, { deadlineMs, rights }: AuthorizedCall): Promise<void> {
     if (!this.#node.leads) {
       return Promise.reject(new ConcordError('NOT_LEADER', 'this node does not lead'))
     }
@@ -156,7 +156,7 @@ export class ClusterChanges implements Leader {
       return Promise.reject(new ConcordError('OVERLOADED', 'too many membership changes are waiting'))
     }
     const done = new Promise<void>((resolve, reject) => {
-      this.#pending.push({ request, deadlineMs, guard, resolve, reject, proposed: false })
+      this.#pending.push({ request, deadlineMs, rights, resolve, reject, proposed: false })
     })
     this.advance()
     return done
@@ -194,8 +194,8 @@ export class ClusterChanges implements Leader {
     try {
       const change = pending.request(membershipNow(this.#node.raft))
       if (change !== undefined) {
-        const { guard } = pending
-        return (guard === undefined || this.#isAuthorized(guard, outcome)) && this.#propose(pending, change)
+        const { rights } = pending
+        return (rights === undefined || this.#isAuthorized(rights, outcome)) && this.#propose(pending, change)
       }
       pending.resolve()
     } catch (error) {

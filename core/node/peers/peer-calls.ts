@@ -7,7 +7,7 @@
  */
 import { MalformedError, Reader, Writer } from '../../codec/bytes.ts'
 import { decodeValue, encodeValue } from '../../codec/index.ts'
-import type { Guard } from '../../machine/index.ts'
+import type { RightsRevision } from '../../machine/index.ts'
 import type { Index, NodeId } from '../../raft/index.ts'
 import { type AdminRequest, adminRequestOf } from '../cluster/admin.ts'
 import { type SettingValues, settingValuesOf } from '../cluster/member-data.ts'
@@ -19,8 +19,8 @@ export type PeerCall =
   | { readonly kind: 'read'; readonly level: 'leader' | 'strong' }
   /** Expire keys that are due. Answer: `ReadPoint`, at whose index they are deleted. */
   | { readonly kind: 'expire'; readonly keys: readonly { readonly space: number; readonly key: string }[] }
-  /** An operation on the cluster, and the guard that authorized it. Answer: `AdminResult`. */
-  | { readonly kind: 'operate'; readonly operation: AdminRequest; readonly guard?: Guard | undefined }
+  /** An operation on the cluster, and the rights revision that authorized it. Answer: `AdminResult`. */
+  | { readonly kind: 'operate'; readonly operation: AdminRequest; readonly rights?: RightsRevision | undefined }
   /** The hash of the state of `member`, a voter, at `index`. Answer: nothing. */
   | { readonly kind: 'hash'; readonly member: NodeId; readonly index: Index; readonly hash: string }
   /** The state of the called node, whether or not it leads. Answer: `MemberState`. */
@@ -59,8 +59,8 @@ const HASH = 5
 const STATE = 6
 const SETTINGS = 7
 const SLICE = 8
-/** A separate kind, so that a node which cannot check the guard refuses the call. */
-const OPERATE_GUARDED = 9
+/** A separate kind, so that a node which cannot check the rights revision refuses the call. */
+const OPERATE_WITH_RIGHTS = 9
 const CHANGES = 10
 const RETIRED = 11
 const SLICE_SETTINGS = 12
@@ -97,8 +97,8 @@ export function encodeCall(call: PeerCall): Uint8Array {
       }
       break
     case 'operate':
-      writer.u8(call.guard === undefined ? OPERATE : OPERATE_GUARDED)
-      if (call.guard !== undefined) writeGuard(writer, call.guard)
+      writer.u8(call.rights === undefined ? OPERATE : OPERATE_WITH_RIGHTS)
+      if (call.rights !== undefined) writeRights(writer, call.rights)
       encodeValue(writer, call.operation, MAX_OPERATION_BYTES)
       break
     case 'hash':
@@ -165,9 +165,9 @@ function readCall(reader: Reader): PeerCall {
       }
     case OPERATE:
       return { kind: 'operate', operation: readOperation(reader) }
-    case OPERATE_GUARDED: {
-      const guard = { space: reader.varint(), key: reader.utf8(), revision: reader.varint() }
-      return { kind: 'operate', guard, operation: readOperation(reader) }
+    case OPERATE_WITH_RIGHTS: {
+      const rights = { space: reader.varint(), key: reader.utf8(), revision: reader.varint() }
+      return { kind: 'operate', rights, operation: readOperation(reader) }
     }
     case HASH:
       return { kind: 'hash', member: reader.utf8(), index: reader.varint(), hash: reader.utf8() }
@@ -193,7 +193,7 @@ function readCall(reader: Reader): PeerCall {
   }
 }
 
-function writeGuard(writer: Writer, { space, key, revision }: Guard): void {
+function writeRights(writer: Writer, { space, key, revision }: RightsRevision): void {
   writer.varint(space)
   writer.utf8(key)
   writer.varint(revision)

@@ -82,7 +82,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
       return encodePoint({ index: node.machine.appliedIndex, clusterTime: node.clusterTimeNow() })
     case 'operate':
       return encodeAdminResult(
-        await node.changes.operateHere(call.operation, { ...deadline, guard: call.guard }),
+        await node.changes.operateHere(call.operation, { ...deadline, rights: call.rights }),
       )
     case 'hash':
       memberQueries.divergence.reported(call.member, call.index, call.hash)

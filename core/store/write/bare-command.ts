@@ -17,7 +17,7 @@ import {
 import type { Call } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
 import { copyWrites } from './copied-values.ts'
-import { PLAIN_HEADER } from './guarded-write.ts'
+import { PLAIN_HEADER } from './revocable-write.ts'
 
 /** Encodes the writes of a call as one command. `maxBytes` is the limit of each value. */
 export type Encode = (writer: Writer, header: Header, writes: readonly Write[], maxBytes: number) => void

@@ -3,7 +3,7 @@
  * command once, directly into the log entry that is being filled. `put` is the fast path through both steps.
  *
  * A command that cannot be proposed at once is encoded without its header (bare-command.ts), and later writes to its keys
- * wait for it (write-order.ts). A write whose permissions may change before it is applied has a guard (guarded-write.ts).
+ * wait for it (write-order.ts). A write whose permissions may change before it is applied has a rights revision (revocable-write.ts).
  */
 import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
 import type { Key, PutResult } from '../../api/types.ts'
@@ -25,7 +25,7 @@ import { type Call, checkTtl, withGrace } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
 import { type BareCommand, type Encode, type PendingCommand, compressed, encodeBare } from './bare-command.ts'
 import { copyWrites, fingerprintOf } from './copied-values.ts'
-import { type EncodeUnder, GuardedWrite, type MapResult, UnguardedWrite, headerOf } from './guarded-write.ts'
+import { type EncodeUnder, RevocableWrite, type MapResult, AuthorizedWrite, headerOf } from './revocable-write.ts'
 import { asPromise } from './write-order.ts'
 import { PostponedProposal } from '../../node/replicated-log.ts'
 
@@ -159,9 +159,9 @@ function propose<R>(
   map: MapResult<R> | undefined,
 ): Promise<R> {
   const { log, admission } = backend
-  const { request, guard } = admitted
+  const { request, rights } = admitted
   const compressor = admission.compressorOf(call)
-  if (guard === undefined) {
+  if (rights === undefined) {
     const header = headerOf(call, admission.traceOf(request.operation, call), request.actor)
     const mapped = map && ((done: CommandResult) => map(done, request))
     const encodeCommand = (writer: Writer): void => {
@@ -173,9 +173,9 @@ function propose<R>(
     }
     return log.propose<R>(encodeCommand, call, mapped, observerOf(admission, request))
   }
-  if (admission.guardedOrder.isTurnOf(guard) && writes.every((each) => canEncodeLater(each, compressor))) {
+  if (admission.rightsOrder.isTurnOf(rights) && writes.every((each) => canEncodeLater(each, compressor))) {
     const again: EncodeUnder = (writer, header) => encode(writer, header, writes, maxValueBytes(backend))
-    return new GuardedWrite(log, admission, admitted, again, call, map).propose()
+    return new RevocableWrite(log, admission, admitted, again, call, map).propose()
   }
   // Encoded now, because the caller may change its objects later, and the command may have to be proposed again.
   return asPromise(() => {
@@ -194,8 +194,8 @@ function proposeBare<R>(
   { command, call }: BareCommand,
   map: MapResult<R> | undefined,
 ): Promise<R> {
-  const { request, guard } = admitted
-  if (guard === undefined) {
+  const { request, rights } = admitted
+  if (rights === undefined) {
     const header = headerOf(call, admission.traceOf(request.operation, call), request.actor)
     return log.propose<R>(
       (writer) => encodeUnder(writer, header, command),
@@ -206,9 +206,9 @@ function proposeBare<R>(
   }
   const again: EncodeUnder = (writer, header) => encodeUnder(writer, header, command)
   const proposeAs = (current: Admitted): Promise<R> =>
-    new GuardedWrite(log, admission, current, again, call, map).propose()
-  if (admission.guardedOrder.isTurnOf(guard)) return proposeAs(admitted)
-  return admission.guardedOrder.inTurn(
+    new RevocableWrite(log, admission, current, again, call, map).propose()
+  if (admission.rightsOrder.isTurnOf(rights)) return proposeAs(admitted)
+  return admission.rightsOrder.inTurn(
     command.length,
     (turn) => log.within(turn, call),
     () => proposeAs(admission.recheck(admitted)),
@@ -310,6 +310,6 @@ function canEncodeLater(one: Write, compressor: PackingCompressor | undefined): 
 }
 
 const observerOf = (admission: Admission, request: CallRequest | undefined): Observer | undefined =>
-  request !== undefined && admission.authorizes ? new UnguardedWrite(admission, request) : undefined
+  request !== undefined && admission.authorizes ? new AuthorizedWrite(admission, request) : undefined
 
 const maxValueBytes = ({ log }: Backend): number => log.machine.settings.valueBytes

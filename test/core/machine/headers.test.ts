@@ -19,7 +19,7 @@ import { pick, random, type Random } from './harness.ts'
 const anyHeader = (chance: Random): Header => ({
   space: pick(chance, [0, 0, 7, 300]),
   actor: pick(chance, [undefined, 'token:a', 'token:b', 'token:é']),
-  guard: pick(chance, [undefined, ...[1, 2, 300].map((revision) => ({ space: 9, key: 'epoch', revision }))]),
+  rights: pick(chance, [undefined, ...[1, 2, 300].map((revision) => ({ space: 9, key: 'epoch', revision }))]),
   requestId: chance(8) === 0 ? 'r1' : undefined,
   trace: chance(8) === 0 ? '00-aa-bb-01' : undefined,
 })

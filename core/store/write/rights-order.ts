@@ -6,16 +6,16 @@
  */
 import { inMicrotask } from '../../base/deferred.ts'
 import { ConcordError } from '../../errors.ts'
-import type { Guard } from '../../machine/index.ts'
+import type { RightsRevision } from '../../machine/index.ts'
 import { asPromise } from './write-order.ts'
 
 /** Memory of a waiting write, besides its command. */
 const WAITING_BYTES = 512
 
-export class GuardedOrder {
+export class RightsOrder {
   readonly #limitBytes: number
-  /** The guard that admitted the writes in progress. */
-  #guard: Guard | undefined
+  /** The rights revision that admitted the writes in progress. */
+  #rights: RightsRevision | undefined
   #inProgress = 0
   #waiting = new Set<() => void>()
   #waitingBytes = 0
@@ -26,13 +26,13 @@ export class GuardedOrder {
   }
 
   /** Whether no earlier call would be overtaken. */
-  isTurnOf(guard: Guard | undefined): boolean {
-    return this.#waiting.size === 0 && (this.#inProgress === 0 || same(guard, this.#guard))
+  isTurnOf(rights: RightsRevision | undefined): boolean {
+    return this.#waiting.size === 0 && (this.#inProgress === 0 || same(rights, this.#rights))
   }
 
   /** Counts a write as in progress, until `end`. */
-  begin(guard: Guard | undefined): void {
-    this.#guard = guard
+  begin(rights: RightsRevision | undefined): void {
+    this.#rights = rights
     this.#inProgress++
   }
 
@@ -81,7 +81,7 @@ export class GuardedOrder {
   }
 }
 
-const same = (a: Guard | undefined, b: Guard | undefined): boolean =>
+const same = (a: RightsRevision | undefined, b: RightsRevision | undefined): boolean =>
   a?.revision === b?.revision && a?.key === b?.key && a?.space === b?.space
 
 const tooManyWait = (): ConcordError =>

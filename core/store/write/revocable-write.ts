@@ -9,7 +9,7 @@ import type { Admitted, Admission } from '../admission.ts'
 import type { ErrorCode } from '../../errors.ts'
 import type { CallRequest } from '../../api/hook-events.ts'
 import { hiddenViolation } from '../hidden-keys.ts'
-import { type CommandResult, type Guard, type Header, USERS } from '../../machine/index.ts'
+import { type CommandResult, type RightsRevision, type Header, USERS } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Observer } from '../../node/waiters.ts'
 
@@ -21,7 +21,7 @@ export type MapResult<R> = (done: CommandResult, request: CallRequest) => R
 
 type Details = Readonly<Record<string, unknown>>
 
-export class GuardedWrite<R> implements Observer {
+export class RevocableWrite<R> implements Observer {
   readonly #log: ReplicatedLog
   readonly #admission: Admission
   readonly #encode: EncodeUnder
@@ -48,18 +48,18 @@ export class GuardedWrite<R> implements Observer {
 
   /** Called once. The write counts as in progress until it completes. */
   propose(): Promise<R> {
-    this.#admission.guardedOrder.begin(this.#admitted.guard)
+    this.#admission.rightsOrder.begin(this.#admitted.rights)
     this.#isInProgress = true
     return this.#propose()
   }
 
   #propose(): Promise<R> {
-    const { request, guard } = this.#admitted
+    const { request, rights } = this.#admitted
     const trace = this.#admission.traceOf(request.operation, this.#call)
     const header =
       trace === undefined && this.#call.requestId === undefined
-        ? this.#admission.headerOf(request.actor, guard!)
-        : headerOf(this.#call, trace, request.actor, guard)
+        ? this.#admission.headerOf(request.actor, rights!)
+        : headerOf(this.#call, trace, request.actor, rights)
     const map = this.#map
     return this.#log.propose<R>(
       (writer) => this.#encode(writer, header),
@@ -100,12 +100,12 @@ export class GuardedWrite<R> implements Observer {
   #end(): void {
     if (!this.#isInProgress) return
     this.#isInProgress = false
-    this.#admission.guardedOrder.end()
+    this.#admission.rightsOrder.end()
   }
 }
 
-/** Observes a write that a plugin has authorized without a guard: its refusal must not name unreadable keys either. */
-export class UnguardedWrite implements Observer {
+/** Observes a write that a plugin has authorized without a rights revision: its refusal must not name unreadable keys either. */
+export class AuthorizedWrite implements Observer {
   readonly #admission: Admission
   readonly #request: CallRequest
 
@@ -126,9 +126,9 @@ export class UnguardedWrite implements Observer {
 
 export const PLAIN_HEADER: Header = { space: USERS }
 
-export function headerOf(call: Call, trace: string | undefined, actor?: string, guard?: Guard): Header {
+export function headerOf(call: Call, trace: string | undefined, actor?: string, rights?: RightsRevision): Header {
   const { requestId, fingerprint } = call
-  return requestId === undefined && trace === undefined && actor === undefined && guard === undefined
+  return requestId === undefined && trace === undefined && actor === undefined && rights === undefined
     ? PLAIN_HEADER
-    : { space: USERS, actor, requestId, trace, guard, fingerprint }
+    : { space: USERS, actor, requestId, trace, rights, fingerprint }
 }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { GuardedOrder } from '../../../core/store/write/guarded-order.ts'
+import { RightsOrder } from '../../../core/store/write/rights-order.ts'
 import { rejection } from '../../support/node.ts'
 
 const old = { space: 1, key: 'epoch', revision: 5 }
@@ -14,13 +14,13 @@ const ever = (turn: Promise<void>): Promise<void> => turn
 const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /** Counts a write as under way until `answer` settles. */
-function count<R>(order: GuardedOrder, guard: typeof old, answer: Promise<R>): Promise<R> {
-  order.begin(guard)
+function count<R>(order: RightsOrder, rights: typeof old, answer: Promise<R>): Promise<R> {
+  order.begin(rights)
   return answer.finally(() => order.end())
 }
 
 function world(limitBytes = 1024 * 1024) {
-  const order = new GuardedOrder(limitBytes)
+  const order = new RightsOrder(limitBytes)
   const done: string[] = []
   const say = (word: string) => (): Promise<string> => {
     done.push(word)
