@@ -63,6 +63,8 @@ export const ERROR_CODES = {
   NOT_UNIQUE: never,
   /** A plugin's slice refused the change. The message has the key and the reason. */
   RULE_BROKEN: never,
+  /** The key of the write's `guard` was deleted, has expired, or was created again. */
+  GUARD_FAILED: never,
 
   // Locks
   /** Another caller held the lock until `waitMs` had passed. */
@@ -256,6 +258,11 @@ const REFUSALS: Partial<Record<ErrorCode, string>> = {
 export function refusedAs(code: ErrorCode, details: Readonly<Record<string, unknown>>): ConcordError {
   if (code === 'NOT_UNIQUE' || code === 'RULE_BROKEN') {
     return new ConcordError(code, brokenRule(details as unknown as BrokenRule), { details })
+  }
+  if (code === 'GUARD_FAILED') {
+    const { key, createRevision } = details
+    const text = `the guard does not hold: no key ${JSON.stringify(key)} with createRevision ${String(createRevision)} exists`
+    return new ConcordError(code, text, { details })
   }
   if (code === 'PLUGIN_FAILED') {
     const { why, ...facts } = details

@@ -12,6 +12,7 @@
  * - `MEMORY_FULL`: the write would exceed the memory quota of `details.member`. Nothing was applied; may be retried after deletes.
  * - `CONFLICT`: other calls were changing `details.key` until the deadline. Nothing was applied; may be retried. Only for
  *   transaction functions, and for `putIf` and `deleteIf` with `expected` or `condition`.
+ * - `GUARD_FAILED`: the `guard` of the write does not hold. Nothing was applied.
  * - `TIMEOUT`, `LEADERSHIP_LOST`, `CONNECTION_LOST`: check `outcome`. `unknown`: the call may have
  *   taken effect, or may still do so; retry only with the same `requestId`.
  * - `STOPPED`: this node has stopped; `cause` says why.
@@ -26,6 +27,8 @@ import type {
   Entries,
   EntriesOptions,
   Entry,
+  Guard,
+  GuardedOptions,
   IncrementOptions,
   IncrementResult,
   Key,
@@ -65,6 +68,8 @@ export interface StoreDefaults {
   readonly signal?: AbortSignal | undefined
   /** The caller's token, when auth is on. */
   readonly token?: string | undefined
+  /** The guard of every write. Reads ignore it; changes of the cluster, such as a restore, are refused. */
+  readonly guard?: Guard | undefined
 }
 
 /** The store. Every value that it returns is a copy. Methods of plugins are in `StoreOperations`. */
@@ -142,7 +147,7 @@ export interface Store extends StoreOperations {
    *
    * @throws `CONFLICT` - other calls were changing `details.key` until the deadline. Nothing was written; may be retried.
    */
-  txn<R>(run: (tx: Transaction) => R | Promise<R>, options?: CallOptions): Promise<R>
+  txn<R>(run: (tx: Transaction) => R | Promise<R>, options?: GuardedOptions): Promise<R>
   txn(request: TxnRequest, options?: WriteOptions): Promise<TxnResult>
 
   /**

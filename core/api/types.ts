@@ -49,8 +49,29 @@ export interface ReadOptions extends CallOptions {
   readonly minRevision?: Revision | undefined
 }
 
-/** Options of every write. */
-export interface WriteOptions extends CallOptions {
+/**
+ * One life of a key, from its creation until it is deleted or expires. Changes of its value or TTL do not end it. An
+ * `Entry` is a guard, too.
+ */
+export interface Guard {
+  /** One of the users' keys. The caller needs the permission `read` for it. */
+  readonly key: Key
+  /** Revision of the change that created the key, more than 0. */
+  readonly createRevision: Revision
+}
+
+/** Options of every write, including those without a `requestId`. */
+export interface GuardedOptions extends CallOptions {
+  /**
+   * The write is applied only if, at its place in the log, this key exists with this `createRevision` and its TTL has not
+   * ended. Otherwise it rejects with `GUARD_FAILED`. The retry of an applied write with its `requestId` still gets the
+   * first result.
+   */
+  readonly guard?: Guard | undefined
+}
+
+/** Options of a write that is one command. */
+export interface WriteOptions extends GuardedOptions {
   /** 1 to 128 characters. A retry with the same id is applied only once, for `requests.keepMs` (10 minutes). */
   readonly requestId?: string | undefined
 }

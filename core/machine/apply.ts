@@ -8,9 +8,10 @@
  */
 import { assert, assertNever } from '../base/assert.ts'
 import type { Entry } from '../raft/types.ts'
-import type { Command, DecodedOp, RightsRevision, HashTable } from './commands/command.ts'
+import type { Command, DecodedOp, RightsRevision, HashTable, Header } from './commands/command.ts'
 import { decodeCommands } from './commands/decode.ts'
 import { activateSlice, makeSpace, retireSlice, setSettings } from './facts.ts'
+import { createRevisionAt } from './keyspace/columns.ts'
 import type { Keyspace } from './keyspace/keyspace.ts'
 import { dueAt, find, revisionAt } from './keyspace/keyspace.ts'
 import type { Machine } from './machine.ts'
@@ -126,10 +127,21 @@ function applyCommand(run: Run, command: Command): CommandResult {
   run.effects = 0
   if (machine.revision > LAST_REVISION) return refusal('REVISION_EXHAUSTED', { revision: machine.revision })
   const { rights, requestId } = command.header
-  // The rights revision of a restore was checked before it began, and the restore may have replaced the tokens themselves.
+  // The rights of a restore were checked before it began, and the restore may have replaced the tokens themselves.
   if (rights !== undefined && command.kind !== 'restore' && !rightsHold(machine, rights))
     return refusal('RIGHTS_CHANGED', {})
-  return requestId === undefined ? perform(run, command) : performOnce(run, command)
+  if (requestId !== undefined) return performOnce(run, command)
+  return checkGuard(machine, command.header) ?? perform(run, command)
+}
+
+/** The refusal of a command whose guard does not hold. A key that is due stays: a refused command changes nothing. */
+function checkGuard({ users, clusterTime }: Machine, { guard }: Header): Refused | undefined {
+  if (guard === undefined) return undefined
+  const { key, createRevision } = guard
+  const slot = find(users, key)
+  const holds =
+    slot >= 0 && !dueAt(users, slot, clusterTime) && createRevisionAt(users.columns, slot) === createRevision
+  return holds ? undefined : refusal('GUARD_FAILED', { key, createRevision })
 }
 
 /** Whether the key that authorized a command is still at the same revision. */
@@ -139,7 +151,10 @@ export function rightsHold(machine: Machine, { space: id, key, revision }: Right
   return revision === (space === undefined || slot < 0 ? 0 : revisionAt(space, slot))
 }
 
-/** Looks up the request id before anything is evaluated; only an attempt that took effect is stored. */
+/**
+ * Looks up the request id before anything is evaluated, including the guard: the retry of an applied command must not be
+ * refused. Only an attempt that took effect is stored.
+ */
 function performOnce(run: Run, command: Command): CommandResult {
   const { machine } = run
   const { header } = command
@@ -149,6 +164,8 @@ function performOnce(run: Run, command: Command): CommandResult {
       ? known.result
       : refusal('REQUEST_ID_REUSED', { requestId: header.requestId })
   }
+  const lost = checkGuard(machine, header)
+  if (lost !== undefined) return lost
   if (isFull(machine)) return refusal('REQUEST_TABLE_FULL', { max: machine.settings['requests.max'] })
   const unbounded = checkResultSize(machine, command)
   if (unbounded !== undefined) return unbounded

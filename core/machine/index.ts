@@ -77,7 +77,14 @@ export {
 } from './snapshot/restore.ts'
 export { MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './snapshot/restore-plan.ts'
 export type * from './commands/result.ts'
-export { BUFFER_VERSION, DEFAULT_SETTINGS, SETTING_BOUNDS, type Settings, checkSettings } from './settings.ts'
+export {
+  BUFFER_VERSION,
+  DEFAULT_SETTINGS,
+  GUARD_VERSION,
+  SETTING_BOUNDS,
+  type Settings,
+  checkSettings,
+} from './settings.ts'
 export type { Slice, SliceMeta } from './slices/slice.ts'
 export type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
 export { RecordedHistory, type SliceRecord, encodeSliceRecord } from './slices/slice-records.ts'

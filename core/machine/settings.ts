@@ -11,11 +11,15 @@ import { UnsupportedByThisNode } from './unsupported.ts'
 /** The first apply version in which a `Buffer` keeps its type, instead of becoming a `Uint8Array`. */
 export const BUFFER_VERSION = 4
 
+/** The first apply version in which a command may have a guard. */
+export const GUARD_VERSION = 6
+
 /**
  * The newest rules of `apply` that this build supports. Version 2 adds restores, version 3 restores that continue the
- * revisions of another cluster, version 4 Buffers, version 5 restores of the keys of slices that observe changes.
+ * revisions of another cluster, version 4 Buffers, version 5 restores of the keys of slices that observe changes,
+ * version 6 guards.
  */
-export const APPLY_VERSION = 5
+export const APPLY_VERSION = 6
 
 export interface Settings {
   /** The version of the rules that `apply` follows; raised when every member supports the new one. */

@@ -10,11 +10,13 @@ import { checkFields, describe, invalidArgument } from '../base/arguments.ts'
 import type { Caller } from '../api/hook-events.ts'
 import type { StoreDefaults } from '../api/store.ts'
 import type { PluginMethod } from './store-methods.ts'
+import { checkGuard } from './write/guard.ts'
 import { MAX_TTL_SECONDS } from '../base/time.ts'
 import { didYouMeanOption, numberHint, optionElsewhere, secondsIn } from '../base/hints.ts'
 import type {
   Consistency,
   EntriesOptions,
+  Guard,
   IncrementOptions,
   Key,
   PutItem,
@@ -28,12 +30,15 @@ const MAX_REQUEST_ID_LENGTH = 128
 
 const CALL_OPTIONS = ['timeoutMs', 'signal']
 const READ_OPTIONS = [...CALL_OPTIONS, 'consistency', 'minRevision']
-const WRITE_OPTIONS = [...CALL_OPTIONS, 'requestId']
+const WRITE_OPTIONS = [...CALL_OPTIONS, 'requestId', 'guard']
 
 /** The options of each method, besides those that plugins declare. */
 export const OPTIONS = {
   defaults: new Set([...CALL_OPTIONS, 'consistency']),
   call: new Set(CALL_OPTIONS),
+  /** The defaults of `with`. */
+  with: new Set([...CALL_OPTIONS, 'consistency', 'guard']),
+  txnFunction: new Set([...CALL_OPTIONS, 'guard']),
   /** Ignores a default `consistency`: a node without a leader has to report its status. */
   status: new Set([...CALL_OPTIONS, 'consistency']),
   read: new Set(READ_OPTIONS),
@@ -64,6 +69,8 @@ export interface Call {
   readonly ownConsistency?: Consistency | undefined
   readonly minRevision: number
   readonly requestId: string | undefined
+  /** That of the call, or else of its store; reads ignore it. */
+  readonly guard?: Guard | undefined
   /** Who uses the store. */
   readonly caller: Caller
   /** Distinguishes this call from another with the same request id, if its command does not. */
@@ -128,6 +135,7 @@ export function checkCall(
     consistency: defaults.consistency ?? rules.consistency,
     minRevision: 0,
     requestId: undefined,
+    guard: defaults.guard,
     caller: rules.caller ?? 'application',
     options: defaults as CopiedOptions,
     record: start?.record,
@@ -150,7 +158,10 @@ function checkGiven(
   const timeoutMs = given.timeoutMs ?? defaults.timeoutMs ?? rules.timeoutMs
   const consistency = given.consistency ?? defaults.consistency ?? rules.consistency
   checkTypes({ timeoutMs, consistency, minRevision, requestId, signal })
-  const options: CopiedOptions = { ...defaults, ...given }
+  // `guard: undefined` must not remove the guard of the store.
+  const guard = given.guard === undefined ? defaults.guard : checkGuard(given.guard)
+  const options: CopiedOptions =
+    guard === undefined ? { ...defaults, ...given } : { ...defaults, ...given, guard }
   const caller = rules.caller ?? 'application'
   return {
     deadlineMs: (start?.startedMs ?? rules.nowMs()) + timeoutMs,
@@ -159,6 +170,7 @@ function checkGiven(
     ownConsistency: given.consistency,
     minRevision,
     requestId,
+    guard,
     caller,
     options,
     record: start?.record,
@@ -251,7 +263,7 @@ export const NO_DETAILS = { details: null } as const
 
 /** Defaults of `with`, copied and checked once, as the options of a call are. */
 export function checkDefaults(rules: CallRules, defaults: StoreDefaults): StoreDefaults {
-  return checkCall(rules, {}, defaults, OPTIONS.defaults).options
+  return checkCall(rules, {}, defaults, OPTIONS.with).options
 }
 
 /** Milliseconds of a TTL in seconds; undefined for none. */

@@ -9,12 +9,15 @@ import type { AdminRequest, AdminResult } from '../node/cluster/admin.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import { restrictedMember, restrictedStatus } from './hidden-keys.ts'
 import { storeOperation, type Backend, type StoreOperation } from './operation.ts'
+import { cannotBeGuarded } from './write/guard.ts'
 
 const ADMIN = [{ permission: 'admin' }] as const
 const READ = [{ permission: 'read' }] as const
 
-const admit = ({ log, admission }: Backend, name: string, call: Call): Admitted | Promise<Admitted> =>
-  admitLinearizably(log, admission, name, ADMIN, call)
+function admit({ log, admission }: Backend, name: string, call: Call): Admitted | Promise<Admitted> {
+  if (call.guard !== undefined) throw cannotBeGuarded(`cluster.${name}`)
+  return admitLinearizably(log, admission, name, ADMIN, call)
+}
 
 /** Has the leader carry out an operation, from any node. */
 async function operate(

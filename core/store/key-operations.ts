@@ -104,7 +104,7 @@ export const getEntry = storeOperation<Key>({
 export const runTxn = storeOperation<(tx: Transaction) => unknown>({
   name: 'txn',
   params: { run: 'data' },
-  options: OPTIONS.call,
+  options: OPTIONS.txnFunction,
   effect: 'write',
   result: 'value',
   run: runTxnFunction,

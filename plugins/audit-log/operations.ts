@@ -54,6 +54,7 @@ export const operations = {
     },
     access: [],
     effect: 'write',
+    guard: false,
     verb: false,
     route: { path: '/audit', tag, method: 'POST' },
     run: ({ service, actor }: Call, entry) => service.log(entry, actor),

@@ -8,7 +8,7 @@
  * - `INVALID_ARGUMENT`: a field is invalid, or no token has the id. Nothing was changed.
  * - `TIMEOUT` and other errors of the store: see their `outcome`.
  */
-import type { CallOptions, Permission } from '../../core/plugin.ts'
+import type { CallOptions, GuardedOptions, Permission } from '../../core/plugin.ts'
 import type { Decision, NewToken, TokenInfo } from './index.ts'
 import type { Grant, Role } from './policy.ts'
 
@@ -22,7 +22,7 @@ export interface TokenMethods {
    *
    * @throws `INVALID_ARGUMENT` - also if a role does not exist. Nothing was changed.
    */
-  create(token: NewToken & CallOptions): Promise<TokenInfo & { readonly token: string }>
+  create(token: NewToken & GuardedOptions): Promise<TokenInfo & { readonly token: string }>
   /**
    * Revokes a token. Once the promise has resolved, no call of the token is applied any more; every node with contact
    * to a leader refuses the token within a second. `revoked` is false if there is no such token.
@@ -30,20 +30,20 @@ export interface TokenMethods {
    * @throws `CHANGE_REFUSED` - no other token with the permission `admin` that does not expire would be left; `force`
    *   overrides this. `INVALID_ARGUMENT` - `id` is the name of a token, not an id. Nothing was changed.
    */
-  revoke(input: OfToken & Forced & CallOptions): Promise<{ readonly revoked: boolean }>
+  revoke(input: OfToken & Forced & GuardedOptions): Promise<{ readonly revoked: boolean }>
   /**
    * Creates a new secret for the same id: `token` in the result, which is returned only this once. The old secret
    * remains valid for `overlap` seconds; with the default 0 it becomes invalid at once.
    */
   rotate(
-    input: OfToken & { readonly overlap?: number | undefined } & CallOptions,
+    input: OfToken & { readonly overlap?: number | undefined } & GuardedOptions,
   ): Promise<TokenInfo & { readonly token: string }>
   /**
    * Replaces the token's own grants; those of its roles are unchanged.
    *
    * @throws `CHANGE_REFUSED` - as for `revoke`.
    */
-  grant(input: OfToken & { readonly grants: readonly Grant[] } & Forced & CallOptions): Promise<void>
+  grant(input: OfToken & { readonly grants: readonly Grant[] } & Forced & GuardedOptions): Promise<void>
 }
 
 /** `db.roles`. */
@@ -51,21 +51,21 @@ export interface RoleMethods {
   /** All roles, the predefined ones first. */
   list(options?: CallOptions): Promise<Role[]>
   /** Creates a role. @throws `CHANGE_REFUSED` - the role already exists. Nothing was changed. */
-  create(role: Role & CallOptions): Promise<Role>
+  create(role: Role & GuardedOptions): Promise<Role>
   /**
    * Deletes a role; tokens with this role lose its grants. `deleted` is false if the role did not exist.
    *
    * @throws `CHANGE_REFUSED` - the role is predefined, or as for `tokens.revoke`. Nothing was changed.
    */
-  delete(input: OfRole & Forced & CallOptions): Promise<{ readonly deleted: boolean }>
+  delete(input: OfRole & Forced & GuardedOptions): Promise<{ readonly deleted: boolean }>
   /**
    * Assigns a role to a token, in addition to its other roles. Takes effect at once.
    *
    * @throws `INVALID_ARGUMENT` - the role does not exist.
    */
-  grant(input: OfRole & OfToken & CallOptions): Promise<void>
+  grant(input: OfRole & OfToken & GuardedOptions): Promise<void>
   /** Removes a role from a token. @throws `CHANGE_REFUSED` - as for `tokens.revoke`. Nothing was changed. */
-  revoke(input: OfRole & OfToken & Forced & CallOptions): Promise<void>
+  revoke(input: OfRole & OfToken & Forced & GuardedOptions): Promise<void>
 }
 
 /** Selects a token. */

@@ -24,6 +24,7 @@ export const ERROR_TYPES: Readonly<Record<FailureCode, 'client' | 'server'>> = {
   SETTING_REFUSED: 'client',
   NOT_UNIQUE: 'client',
   RULE_BROKEN: 'client',
+  GUARD_FAILED: 'client',
   NO_LEADER: 'server',
   NOT_LEADER: 'server',
   CHANGE_REFUSED: 'client',

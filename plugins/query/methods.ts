@@ -12,7 +12,7 @@
  *   requested no entry for a minute; in key order, pass `details.cursor` as `after` to continue.
  * - `TIMEOUT` and other errors of the store: see their `outcome`. Streams have no deadline.
  */
-import type { CallOptions, Consistency, Entry, Key, Revision } from '../../core/plugin.ts'
+import type { CallOptions, Consistency, Entry, GuardedOptions, Key, Revision } from '../../core/plugin.ts'
 import type { Deletion } from './delete.ts'
 import type { Order } from './order.ts'
 import type { Page } from './page.ts'
@@ -107,5 +107,5 @@ export interface QueryMethods {
    * @throws `TIMEOUT` and other errors with the outcome `unknown` - some keys may be deleted. Repeat the call to
    *   delete the others.
    */
-  deleteWhere<T = unknown>(selection: DeleteSelection<T> & QueryOptions): Promise<Deletion>
+  deleteWhere<T = unknown>(selection: DeleteSelection<T> & QueryOptions & GuardedOptions): Promise<Deletion>
 }

@@ -108,6 +108,8 @@ function addNode(program: Command, run: Run): void {
 }
 
 const requestId = (): Option => new Option('--request-id <id>', 'a retry under the same id applies once')
+const guard = (): Option =>
+  new Option('--guard <revision:key>', 'only while this key exists with this create revision')
 
 function addKeys(program: Command, run: Run): void {
   const data = () => import('./commands/keys.ts')
@@ -126,6 +128,7 @@ function addKeys(program: Command, run: Run): void {
     .option('--if-absent', 'only if the key does not exist')
     .option('--if-revision <n>', 'only if this is its revision')
     .addOption(requestId())
+    .addOption(guard())
     .action(run(async () => (await data()).put))
   program
     .command('del <KEY...>')
@@ -134,11 +137,13 @@ function addKeys(program: Command, run: Run): void {
     .option('--if-revision <n>', 'only if this is its revision')
     .option('--dry-run', 'print what would be deleted')
     .addOption(requestId())
+    .addOption(guard())
     .action(run(async () => (await data()).del))
   program
     .command('touch <KEY...>')
     .description('Set the time to live of existing keys.')
     .requiredOption('--ttl <duration>', 'the keys expire after this')
+    .addOption(guard())
     .action(run(async () => (await data()).touch))
   program
     .command('ttl <KEY>')
@@ -157,6 +162,7 @@ function addKeys(program: Command, run: Run): void {
     .description('Run a transaction, given as JSON: { compare, success, failure }.')
     .option('-f, --file <file>', 'the file to read; default stdin')
     .addOption(requestId())
+    .addOption(guard())
     .addHelpText('after', TXN)
     .action(run(async () => (await import('./commands/txn.ts')).txn))
   const transfer = () => import('./commands/export-import.ts')

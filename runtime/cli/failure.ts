@@ -81,6 +81,7 @@ export function exitCodeOf(error: unknown, verb?: string): number {
     case 'LOCK_LOST':
     case 'NOT_UNIQUE':
     case 'RULE_BROKEN':
+    case 'GUARD_FAILED':
       return EXIT.conflict
     case 'CHANGE_REFUSED':
       return retryable ? EXIT.unavailable : EXIT.conflict

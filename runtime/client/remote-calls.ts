@@ -52,7 +52,9 @@ export class RemoteCalls {
 
   async send(sending: Sending): Promise<Reply> {
     const { method, fields, values = [], call, isWrite = false, isBound = false } = sending
-    const { timeoutMs: _, signal: __, ...options } = call.options
+    // Reads ignore the guard of their store.
+    const sent = isWrite || call.guard === undefined ? call : withoutOption(call, 'guard')
+    const { timeoutMs: _, signal: __, ...options } = sent.options
     const head: RequestHead = { ...fields, ...traceFields(), method, options }
     const { deadlineMs, signal, requestId } = call
     const request = { head, values, isWrite, hasRequestId: requestId !== undefined, deadlineMs, signal }

@@ -145,7 +145,9 @@ function isTxnWrite({ request }: RequestHead): boolean {
  */
 async function runOperation({ node, head, values, options, iterators, abort }: Request): Promise<Answer> {
   const input = record(values[0] ?? {}, 'input')
-  const result = callPlugin(node, String(head['name']), { ...input, ...options })
+  // The guard of the call is in the input, that of the client's store in the options.
+  const given = { ...input, ...options, ...(input['guard'] !== undefined && { guard: input['guard'] }) }
+  const result = callPlugin(node, String(head['name']), given)
   if (result instanceof OperationStream) {
     await result.opened()
     const { calledAt: revision } = result

@@ -3,6 +3,7 @@ import { RECHECK_MS, type Monitoring } from '../../store/access-monitor.ts'
 import type { Admitted } from '../../store/admission.ts'
 import type { Call } from '../../store/call-options.ts'
 import type { CalledStore } from '../../store/plugin-calls.ts'
+import { withGuardAccess } from '../../store/write/guard.ts'
 import type { Registered } from './operation-calls.ts'
 
 export class CallRights {
@@ -54,7 +55,9 @@ export class CallRights {
   admitWrite(): Admitted | Promise<Admitted> | undefined {
     const { name, operation } = this.#operation
     if (this.#admitted !== undefined) return this.#store.admission.reauthorize(this.#admitted.request)
-    return operation.access === 'public' ? undefined : this.#store.admit(name, [], this.#call)
+    const access = withGuardAccess([], this.#call.guard)
+    if (operation.access === 'public' && access.length === 0) return undefined
+    return this.#store.admit(name, access, this.#call)
   }
 
   /** A call that declares no permissions depends on those of its first scan, with which a new call would begin. */

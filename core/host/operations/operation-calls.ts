@@ -13,6 +13,7 @@ import { authorizedStream, type Opened, OperationStream } from './operation-stre
 import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
 import { type Fields, type Operation, type OperationCall, targetIn } from './operation.ts'
 import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
+import { acceptsGuard } from './operation-guard.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
 import type { Clock } from '../../ports.ts'
 import {
@@ -24,6 +25,7 @@ import {
 } from '../../store/call-events.ts'
 import { type Call, type CallRules, OPTIONS, isIgnoredToken } from '../../store/call-options.ts'
 import type { Monitoring } from '../../store/access-monitor.ts'
+import { cannotBeGuarded, withGuardAccess } from '../../store/write/guard.ts'
 import type { CallerState, WriteAuthority } from '../state/space.ts'
 import type { FollowedCall } from '../../tracing.ts'
 import { type PluginMethod, pluginIsOff } from '../../store/store-methods.ts'
@@ -42,9 +44,12 @@ export interface Registered {
   readonly stateFor: (authority: WriteAuthority) => CallerState
 }
 
-/** Options that are passed together with an input, so no input field may have one of these names. */
-export const BESIDE_INPUT: ReadonlySet<string> = new Set([...OPTIONS.read, ...OPTIONS.write])
-const WITH_REQUEST_ID: ReadonlySet<string> = new Set([...OPTIONS.defaults, 'requestId'])
+/**
+ * Options that are passed together with an input, so no input field may have one of these names. `guard` is not among them:
+ * clients send it with the input, and it is an option unless the operation has such a field.
+ */
+export const BESIDE_INPUT: ReadonlySet<string> = new Set([...OPTIONS.read, 'requestId'])
+const WITH_REQUEST_ID: ReadonlySet<string> = new Set([...OPTIONS.with, 'requestId'])
 /** A call of an operation, as it was made. */
 interface Called {
   readonly given: unknown
@@ -251,20 +256,25 @@ export class OperationCalls implements PluginCalls {
       store.rules,
       given,
       toleratedFields(operation),
-      operation.input,
+      operation.input ?? {},
     )
-    const checked = store.check(options, operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.defaults)
+    const checked = store.check(options, operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.with)
+    // A read ignores the guard of its store.
+    const hasGuard = (operation.effect === 'read' ? options['guard'] : checked.guard) !== undefined
+    if (hasGuard && !acceptsGuard(operation)) throw cannotBeGuarded(name)
+    const guard = hasGuard ? checked.guard : undefined
     if (operation.target !== undefined) record.target = targetIn(operation.target, fields)
     const input = checkedInput(one, fields, () => {
       record.actor = store.actorOf(name, options)
     })
     if (operation.isPart?.(input as never) === true) record.isPart = true
     const isDryRun = (input as { readonly dryRun?: unknown }).dryRun === true
-    const call = { ...withTimeOf(operation, checked, store.rules), record, isDryRun }
+    const call = { ...withTimeOf(operation, checked, store.rules), record, isDryRun, guard }
     const access = accessOf(operation, input)
     // The calls that `run` makes are authorized, but the events of this call name its caller, too.
     if (access === undefined) record.actor = store.actorOf(name, options)
-    const admitted = access === undefined ? undefined : await store.admit(name, access, call)
+    const admitted =
+      access === undefined ? undefined : await store.admit(name, withGuardAccess(access, guard), call)
     const rights = new CallRights(one, store, call, admitted, monitoring)
     const limits = (): Pick<StoreDefaults, 'signal' | 'timeoutMs'> => {
       // A stream has no deadline: each of its store calls has its own.
@@ -274,7 +284,11 @@ export class OperationCalls implements PluginCalls {
         timeoutMs: Math.max(1, Math.min(call.deadlineMs - this.#clock.monotonicMs(), 2 ** 31 - 1)),
       }
     }
-    const { requestId: _, ...ofStore } = { ...options, ...limits() } as StoreDefaults & {
+    const { requestId: _, ...ofStore } = {
+      ...options,
+      ...limits(),
+      ...(hasGuard && { guard }),
+    } as StoreDefaults & {
       readonly requestId?: string
     }
     let isChanged = false
@@ -283,7 +297,11 @@ export class OperationCalls implements PluginCalls {
       isChanged = true
       store.changed?.()
     }
-    const state = one.stateFor({ defaults: limits, admit: () => rights.admitWrite(), changed })
+    const state = one.stateFor({
+      defaults: () => ({ ...limits(), guard }),
+      admit: () => rights.admitWrite(),
+      changed,
+    })
     const scanParts = { plugin, clock: this.#clock, onAdmitted: rights.onScan }
     const operationCall: OperationCall = {
       service: service(),
@@ -334,7 +352,7 @@ export function withTimeOf(
 
 /** A slice refuses a command by its result, which `run` turns into an error: that command has changed nothing. */
 const mayBeAnswerOfSlice = (error: unknown): boolean =>
-  ConcordError.is(error) && !error.retryable && error.code !== 'UNAUTHORIZED'
+  ConcordError.is(error) && !error.retryable && error.code !== 'UNAUTHORIZED' && error.code !== 'GUARD_FAILED'
 
 /** The permissions to check here; undefined: none. */
 function accessOf({ access }: Operation, input: object): readonly Access[] | undefined {
@@ -354,7 +372,7 @@ export function splitGiven(
   rules: CallRules,
   given: unknown,
   tolerated: readonly string[] | undefined,
-  declared: Fields = {},
+  declared?: Fields,
 ): { readonly options: Record<string, unknown>; readonly input: Record<string, unknown> } {
   if (given !== undefined && (typeof given !== 'object' || given === null || Array.isArray(given))) {
     const text = `${name}: found ${describe(given)}, expected an object`
@@ -363,10 +381,12 @@ export function splitGiven(
   const options: [string, unknown][] = []
   const input: [string, unknown][] = []
   for (const [field, value] of Object.entries(given ?? {})) {
+    const isDeclared = declared !== undefined && Object.hasOwn(declared, field)
     const isOption =
       BESIDE_INPUT.has(field) ||
+      (field === 'guard' && !isDeclared && (declared !== undefined || value === undefined)) ||
       rules.pluginOptions.has(field) ||
-      (isIgnoredToken(rules, field) && !Object.hasOwn(declared, field))
+      (isIgnoredToken(rules, field) && !isDeclared)
     // An undefined option of a plugin that is off, such as `token: process.env.TOKEN`, selects nothing.
     const isTolerated =
       tolerated === undefined ||

@@ -15,6 +15,7 @@ const FIELDS = [
   'target',
   'isPart',
   'requestId',
+  'guard',
   'timeoutMs',
   'strict',
   'result',

@@ -9,10 +9,13 @@ import type { JsonSchema } from '../contract.ts'
 import type { Access } from '../../api/hook-events.ts'
 import { AbortError, ConcordError } from '../../errors.ts'
 import type { Registered } from './operation-calls.ts'
+import { GUARD_IN_BODY, GUARD_IN_QUERY, acceptsGuard } from './operation-guard.ts'
 import { capitalized, schemaOf, toleratedFields } from './operation-input.ts'
 import { type Field, type Fields, type Operation, isRequired, kebab } from './operation.ts'
 import type { OperationStream } from './operation-stream.ts'
 import { type Route, type RouteCall, type RoutePermission, answer } from './routes.ts'
+import { invalidOption } from '../../store/call-options.ts'
+import { parseGuard } from '../../store/write/guard.ts'
 import { callPlugin } from '../../store/store-methods.ts'
 
 const LINES = 'application/x-ndjson'
@@ -71,6 +74,11 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
   // Without fields in the query, unknown parameters are ignored. Strict operations refuse them: `?dryRun=true` besides a
   // body must not be ignored silently.
   const ignoresUnknown = inQuery.length === 0 && toleratedFields(operation) === undefined
+  // A guard is only offered where nodes of earlier versions refuse it, instead of ignoring it.
+  const guardInBody = acceptsGuard(operation) && inBody.length > 0 && { guard: GUARD_IN_BODY }
+  const guardInQuery = acceptsGuard(operation) &&
+    inBody.length === 0 &&
+    !ignoresUnknown && { guard: GUARD_IN_QUERY }
   return {
     method,
     path,
@@ -82,13 +90,15 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
     needs: needsOf(access),
     ...(inPath.size > 0 && { params: partOf(schema, [...inPath]) }),
     query: {
-      ...partOf(schema, inQuery, OF_EVERY_CALL),
+      ...partOf(schema, inQuery, { ...OF_EVERY_CALL, ...guardInQuery }),
       ...(ignoresUnknown && { additionalProperties: true }),
     },
-    ...(inBody.length > 0 && { body: partOf(schema, inBody, durationsOrNull(input, schema, inBody)) }),
+    ...(inBody.length > 0 && {
+      body: partOf(schema, inBody, { ...durationsOrNull(input, schema, inBody), ...guardInBody }),
+    }),
     ...(requestId === true && { headers: OF_A_REQUEST }),
     responses: { ...route.responses, 200: { ...response(operation), ...route.responses?.[200] } },
-    handle: (call) => handle(name, operation, new Set(inQuery), call),
+    handle: (call) => handle(name, operation, new Set(inQuery), guardInQuery !== false, call),
   }
 }
 
@@ -137,6 +147,7 @@ async function handle(
   name: string,
   operation: Registered['operation'],
   inQuery: ReadonlySet<string>,
+  hasGuardInQuery: boolean,
   call: RouteCall,
 ): Promise<unknown> {
   const { params, query, body, headers, signal } = call
@@ -148,6 +159,19 @@ async function handle(
   }
   const given: Record<string, unknown> = { signal }
   if (operation.requestId === true) given['requestId'] = headers['idempotency-key']
+  if (acceptsGuard(operation))
+    given['guard'] = hasGuardInQuery ? parseGuard(query['guard'] as string | undefined) : found['guard']
+  if (
+    query['guard'] !== undefined &&
+    operation.effect !== 'read' &&
+    !hasGuardInQuery &&
+    !inQuery.has('guard')
+  )
+    throw invalidOption(
+      'guard',
+      query['guard'],
+      'none in the query of this route; see whether its body takes one',
+    )
   for (const [field, declared] of Object.entries(operation.input ?? {})) {
     if (found[field] === undefined || (found[field] === null && mayBeNull(declared))) continue
     given[field] = declared.type === 'value' ? fromJson(found[field]) : found[field]

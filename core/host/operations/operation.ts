@@ -9,7 +9,7 @@ import type { CommandArgument, CommandCall, PluginCommand } from './plugin-comma
 import type { RouteExample, RouteResponse } from './routes.ts'
 import type { Effect, KeyRange, Scan, ScannedRecord } from '../../api/operations.ts'
 import type { Store } from '../../api/store.ts'
-import type { CallOptions, Consistency, Key, Revision } from '../../api/types.ts'
+import type { CallOptions, Consistency, Guard, Key, Revision } from '../../api/types.ts'
 
 /**
  * One field of an operation's input: the part of JSON Schema from which a type, a flag of the command line and a
@@ -94,7 +94,7 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
   readonly space: PluginSpace
   /**
    * Proposes a command to the plugin's slice for the caller, and resolves with what `apply` returned. The command has the
-   * `actor`, `requestId`, deadline and signal of this call, unless `options` replace them. It is applied only if the caller
+   * `actor`, `requestId`, `guard`, deadline and signal of this call, unless `options` replace them. It is applied only if the caller
    * still has the permissions in `access` at its place in the log; with `access: 'store'` a valid token is enough, and with
    * `'public'` nothing is checked.
    *
@@ -220,6 +220,11 @@ export interface OperationDeclaration<F extends Fields, Input> {
    * changes nothing. Default: the option is refused.
    */
   readonly requestId?: true | undefined
+  /**
+   * With the effect `write`, callers may pass a `guard`, which every write through `call.store`, `call.space` and `call.propose`
+   * carries. Set `false` if `run` makes its change in another way: a call with a guard is then refused.
+   */
+  readonly guard?: false | undefined
   /** Timeout in ms of calls for which neither the call nor its store sets one. Default: `timeoutMs` of the config. */
   readonly timeoutMs?: number | undefined
   /**
@@ -263,6 +268,8 @@ export interface OperationOptions extends CallOptions {
   readonly consistency?: Consistency | undefined
   /** Makes a retry of the same call safe, if the operation accepts a request id. */
   readonly requestId?: string | undefined
+  /** The guard of each write that the operation makes, if its effect is `write`. */
+  readonly guard?: Guard | undefined
 }
 
 /** The method of a declared operation: `interface StoreOperations { hello: MethodOf<typeof hello> }`. */

@@ -3,9 +3,17 @@
  * users' keys, and applies its changes without plugin code; the first write creates it.
  */
 import type { Admitted } from '../../store/admission.ts'
-import { type Call, type CallRules, OPTIONS, checkCall, checkTtl } from '../../store/call-options.ts'
+import {
+  type Call,
+  type CallRules,
+  OPTIONS,
+  checkCall,
+  checkTtl,
+  withGrace,
+} from '../../store/call-options.ts'
 import { toEntry } from '../../store/results.ts'
 import { checkTxn } from '../../store/txn/conditions.ts'
+import { enableGuards, mustEnableGuards } from '../../store/write/guard.ts'
 import { checkKey, openStored } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import { retireCommand } from '../../base/hints.ts'
@@ -57,8 +65,8 @@ const SCAN_STEP = 256
 
 /** The caller for whom an operation writes to its plugin's space and slice. */
 export interface WriteAuthority {
-  /** The signal and the remaining time of the operation. */
-  defaults(): Pick<StoreDefaults, 'signal' | 'timeoutMs'>
+  /** The signal, the remaining time and the guard of the operation. */
+  defaults(): Pick<StoreDefaults, 'signal' | 'timeoutMs' | 'guard'>
   /** Authorizes the caller by this node's current state; undefined for a public operation. Throws if it is refused. */
   admit(): Admitted | Promise<Admitted> | undefined
   /** Called when keys of the space have been written. */
@@ -245,6 +253,7 @@ export class PluginState implements PluginSpace {
     for (;;) {
       const entering = this.#authority?.admit()
       const admitted = entering instanceof Promise ? await entering : entering
+      if (mustEnableGuards(log, call.guard)) await log.within(enableGuards(log, call), withGrace(call))
       const origin = { actor: admitted?.request.actor, rights: admitted?.rights }
       try {
         return await log.propose<R>((writer) => encode(writer, origin, log.machine), call)
@@ -304,8 +313,9 @@ function visibleIn(space: Keyspace | undefined, key: Key, clusterTime: number): 
   return space === undefined || slot === -1 || dueAt(space, slot, clusterTime) ? -1 : slot
 }
 
-const headerOf = (space: number, { requestId }: Call, origin: Origin): Header => ({
+const headerOf = (space: number, { requestId, guard }: Call, origin: Origin): Header => ({
   space,
   requestId,
+  guard,
   ...origin,
 })

@@ -100,6 +100,10 @@ function skipHeader(reader: Reader, flags: number): number {
     reader.varint()
   }
   if ((flags & FLAG.fingerprint) !== 0) skipText(reader)
+  if ((flags & FLAG.guard) !== 0) {
+    skipText(reader)
+    reader.varint()
+  }
   return space
 }
 

@@ -1,9 +1,9 @@
 /**
  * Commands: the operations in a log entry, as data. encode.ts encodes them, decode.ts decodes them.
  *
- * A command is `version kind flags space [actor] [requestId] [trace] [rights] [fingerprint] body`. An entry's data is
- * a sequence of commands, each preceded by its length (`appendCommand`). Conditions are revisions, never functions: no
- * user code and no clock runs in `apply`.
+ * A command is `version kind flags space [actor] [requestId] [trace] [rights] [fingerprint] [guard] body`. An entry's
+ * data is a sequence of commands, each preceded by its length (`appendCommand`). Conditions are revisions, never functions:
+ * no user code and no clock runs in `apply`.
  */
 import type { Encoded, Stored } from '../../codec/index.ts'
 
@@ -34,7 +34,15 @@ export const KIND = {
 
 export const OP = { put: 1, delete: 2, touch: 3, increment: 4, get: 5 } as const
 
-export const FLAG = { actor: 1, requestId: 2, trace: 4, fingerprint: 8, ttl: 16, rights: 32 } as const
+export const FLAG = {
+  actor: 1,
+  requestId: 2,
+  trace: 4,
+  fingerprint: 8,
+  ttl: 16,
+  rights: 32,
+  guard: 64,
+} as const
 
 export interface Header {
   /** The space of the keys: 0 for the users', else a plugin's, by the id that a `space` command has assigned. */
@@ -55,6 +63,11 @@ export interface Header {
    * (`RIGHTS_CHANGED`).
    */
   readonly rights?: RightsRevision | undefined
+  /**
+   * A key of the users' space, whatever `space` is: unless it exists with this `createRevision` and is not due, the
+   * command is refused (`GUARD_FAILED`). Needs `GUARD_VERSION`.
+   */
+  readonly guard?: { readonly key: string; readonly createRevision: number } | undefined
   /** The encoded fields of a header that `sharedHeader` has prepared for many commands. */
   readonly encoded?: Uint8Array | undefined
 }

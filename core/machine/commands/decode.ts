@@ -13,7 +13,8 @@ import { checkSettings } from '../settings.ts'
 import { UnknownCommand } from '../unsupported.ts'
 
 const MAX_KEY_BYTES = 1024
-const ALL_FLAGS = FLAG.actor | FLAG.requestId | FLAG.trace | FLAG.rights | FLAG.fingerprint | FLAG.ttl
+const ALL_FLAGS =
+  FLAG.actor | FLAG.requestId | FLAG.trace | FLAG.rights | FLAG.fingerprint | FLAG.ttl | FLAG.guard
 
 /** The header of most commands: the users' space and nothing else. One object for all of them. */
 const PLAIN: CommandHeader = Object.freeze({
@@ -23,6 +24,7 @@ const PLAIN: CommandHeader = Object.freeze({
   trace: undefined,
   rights: undefined,
   fingerprint: undefined,
+  guard: undefined,
   call: '',
 })
 
@@ -123,7 +125,7 @@ function readNextHeader(reader: Reader, kind: number, flags: number, last?: Last
 }
 
 /** The other fields differ from command to command. */
-const SHARED_FIELDS = FLAG.actor | FLAG.rights
+const SHARED_FIELDS = FLAG.actor | FLAG.rights | FLAG.guard
 
 /** Whether the last header is repeated here. If so, it is skipped. */
 function isSameAgain(reader: Reader, { from, to }: LastHeader): boolean {
@@ -143,8 +145,10 @@ function readHeader(reader: Reader, kind: number, flags: number): CommandHeader 
   const trace = (flags & FLAG.trace) === 0 ? undefined : reader.utf8()
   const rights = (flags & FLAG.rights) === 0 ? undefined : readRights(reader)
   const fingerprint = (flags & FLAG.fingerprint) === 0 ? undefined : reader.utf8()
+  const guard =
+    (flags & FLAG.guard) === 0 ? undefined : { key: readKey(reader), createRevision: reader.varint() }
   const call = requestId === undefined ? '' : (fingerprint ?? bodyHash(reader, space, kind))
-  return { space, actor, requestId, trace, rights, fingerprint, call }
+  return { space, actor, requestId, trace, rights, fingerprint, guard, call }
 }
 
 const readRights = (reader: Reader): RightsRevision => ({

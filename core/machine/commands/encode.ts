@@ -226,13 +226,14 @@ export function encodeRestore(writer: Writer, header: Header, plan: RestorePlan)
 }
 
 export function writeHeader(writer: Writer, kind: number, flags: number, header: Header): void {
-  const { actor, requestId, trace, rights, fingerprint, encoded } = header
+  const { actor, requestId, trace, rights, fingerprint, guard, encoded } = header
   const fields =
     (actor === undefined ? 0 : FLAG.actor) |
     (requestId === undefined ? 0 : FLAG.requestId) |
     (trace === undefined ? 0 : FLAG.trace) |
     (rights === undefined ? 0 : FLAG.rights) |
-    (fingerprint === undefined ? 0 : FLAG.fingerprint)
+    (fingerprint === undefined ? 0 : FLAG.fingerprint) |
+    (guard === undefined ? 0 : FLAG.guard)
   writer.u8(COMMAND_VERSION)
   writer.u8(kind)
   writer.u8(flags | fields)
@@ -249,13 +250,17 @@ export function sharedHeader(header: Header): Header {
 }
 
 function writeFields(writer: Writer, header: Header): void {
-  const { space, actor, requestId, trace, rights, fingerprint } = header
+  const { space, actor, requestId, trace, rights, fingerprint, guard } = header
   writer.varint(space)
   if (actor !== undefined) writer.utf8(actor)
   if (requestId !== undefined) writer.utf8(requestId)
   if (trace !== undefined) writer.utf8(trace)
   if (rights !== undefined) writeRights(writer, rights)
   if (fingerprint !== undefined) writer.utf8(fingerprint)
+  if (guard !== undefined) {
+    writer.utf8(guard.key)
+    writer.varint(guard.createRevision)
+  }
 }
 
 function writeRights(writer: Writer, { space, key, revision }: RightsRevision): void {

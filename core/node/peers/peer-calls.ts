@@ -20,7 +20,11 @@ export type PeerCall =
   /** Expire keys that are due. Answer: `ReadPoint`, at whose index they are deleted. */
   | { readonly kind: 'expire'; readonly keys: readonly { readonly space: number; readonly key: string }[] }
   /** An operation on the cluster, and the rights revision that authorized it. Answer: `AdminResult`. */
-  | { readonly kind: 'operate'; readonly operation: AdminRequest; readonly rights?: RightsRevision | undefined }
+  | {
+      readonly kind: 'operate'
+      readonly operation: AdminRequest
+      readonly rights?: RightsRevision | undefined
+    }
   /** The hash of the state of `member`, a voter, at `index`. Answer: nothing. */
   | { readonly kind: 'hash'; readonly member: NodeId; readonly index: Index; readonly hash: string }
   /** The state of the called node, whether or not it leads. Answer: `MemberState`. */

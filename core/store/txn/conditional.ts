@@ -24,6 +24,7 @@ import { appliedEntry, readAccess } from '../read.ts'
 import { toConditional } from '../results.ts'
 import type { Encode } from '../write/bare-command.ts'
 import { copyOf, fingerprintOf } from '../write/copied-values.ts'
+import { withGuardAccess } from '../write/guard.ts'
 import { write, writeAccess } from '../write/write.ts'
 import { type CheckedCondition, checkCondition } from './conditions.ts'
 import { expecting, satisfying, writeIfPermitted } from './optimistic.ts'
@@ -54,7 +55,7 @@ async function writeIfValue(
   call: Call,
 ): Promise<ConditionalResult> {
   // A caller that may not write must not learn whether the condition holds.
-  const access = [writeAccess(change), readAccess(change.key)]
+  const access = withGuardAccess([writeAccess(change), readAccess(change.key)], call.guard)
   const admitting = backend.admission.admitOrRefresh(backend.log, name, access, call)
   // Copied now: the caller may change its objects while the condition is checked.
   const requested = operationOf(change)

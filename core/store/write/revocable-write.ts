@@ -57,7 +57,7 @@ export class RevocableWrite<R> implements Observer {
     const { request, rights } = this.#admitted
     const trace = this.#admission.traceOf(request.operation, this.#call)
     const header =
-      trace === undefined && this.#call.requestId === undefined
+      trace === undefined && this.#call.requestId === undefined && this.#call.guard === undefined
         ? this.#admission.headerOf(request.actor, rights!)
         : headerOf(this.#call, trace, request.actor, rights)
     const map = this.#map
@@ -126,9 +126,18 @@ export class AuthorizedWrite implements Observer {
 
 export const PLAIN_HEADER: Header = { space: USERS }
 
-export function headerOf(call: Call, trace: string | undefined, actor?: string, rights?: RightsRevision): Header {
-  const { requestId, fingerprint } = call
-  return requestId === undefined && trace === undefined && actor === undefined && rights === undefined
+export function headerOf(
+  call: Call,
+  trace: string | undefined,
+  actor?: string,
+  rights?: RightsRevision,
+): Header {
+  const { requestId, fingerprint, guard } = call
+  return requestId === undefined &&
+    trace === undefined &&
+    actor === undefined &&
+    rights === undefined &&
+    guard === undefined
     ? PLAIN_HEADER
-    : { space: USERS, actor, requestId, trace, rights, fingerprint }
+    : { space: USERS, actor, requestId, trace, rights, fingerprint, guard }
 }

@@ -3,7 +3,8 @@
  * command once, directly into the log entry that is being filled. `put` is the fast path through both steps.
  *
  * A command that cannot be proposed at once is encoded without its header (bare-command.ts), and later writes to its keys
- * wait for it (write-order.ts). A write whose permissions may change before it is applied has a rights revision (revocable-write.ts).
+ * wait for it (write-order.ts). A write whose permissions may change before it is applied has a rights revision
+ * (revocable-write.ts).
  */
 import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
 import type { Key, PutResult } from '../../api/types.ts'
@@ -25,7 +26,14 @@ import { type Call, checkTtl, withGrace } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
 import { type BareCommand, type Encode, type PendingCommand, compressed, encodeBare } from './bare-command.ts'
 import { copyWrites, fingerprintOf } from './copied-values.ts'
-import { type EncodeUnder, RevocableWrite, type MapResult, AuthorizedWrite, headerOf } from './revocable-write.ts'
+import {
+  type EncodeUnder,
+  RevocableWrite,
+  type MapResult,
+  AuthorizedWrite,
+  headerOf,
+} from './revocable-write.ts'
+import { enableGuards, mustEnableGuards, withGuardAccess } from './guard.ts'
 import { asPromise } from './write-order.ts'
 import { PostponedProposal } from '../../node/replicated-log.ts'
 
@@ -49,7 +57,7 @@ export function put(
   const ttlMs = checkTtl(call.options.ttl)
   checkKey(key)
   const { admission } = backend
-  if (admission.hasNoWriteTaps && admission.writeOrder.isIdle)
+  if (admission.hasNoWriteTaps && admission.writeOrder.isIdle && !mustEnableGuards(backend.log, call.guard))
     return proposePut(backend, call, key, value, ttlMs, observer)
   return observe(write(backend, 'put', [{ op: 'put', key, value, ttlMs }], call, encodeOne), observer)
 }
@@ -91,12 +99,30 @@ export function write<R>(
   reads = NO_ACCESS,
 ): Promise<R> {
   const { log, admission } = backend
-  const access = admission.hasNoTaps ? NO_ACCESS : accessOf(writes, reads)
-  const admitted = admission.admitOrRefresh(log, operation, access, call)
+  const access = admission.hasNoTaps ? NO_ACCESS : withGuardAccess(accessOf(writes, reads), call.guard)
+  const admitting = admission.admitOrRefresh(log, operation, access, call)
+  const admitted = mustEnableGuards(log, call.guard)
+    ? afterEnablingGuards(backend, admitting, call)
+    : admitting
   const isReady = !admission.hasWriteHooks && !(admitted instanceof Promise)
   return isReady && admission.writeOrder.isTurnOf(call.options.token, writes)
     ? propose(backend, admitted, writes, call, encode, map)
     : writeInOrder(backend, operation, admitted, writes, call, encode, map)
+}
+
+/** Only an authorized caller may raise the apply version. */
+function afterEnablingGuards(
+  { log }: Backend,
+  admitting: Admitted | Promise<Admitted>,
+  call: Call,
+): Promise<Admitted> {
+  const late = Promise.resolve(admitting).then(async (admitted) => {
+    await enableGuards(log, call)
+    return admitted
+  })
+  // The write may fail for another reason before it awaits this promise.
+  late.catch(() => undefined)
+  return late
 }
 
 /** A write that is ready to be proposed. */

@@ -18,17 +18,16 @@ import {
   idempotencyKey,
   key,
   object,
+  posting,
   revision,
   ttl,
   ttlOrNone,
   writing,
 } from './schemas.ts'
 import { jsonFields, jsonObject } from './value-body.ts'
+import { writeOptionsOf } from './write-options.ts'
 
 const TAG = 'Bulk Operations'
-
-const requestIdOf = ({ headers }: RouteCall): string | undefined =>
-  headers['idempotency-key'] as string | undefined
 
 interface PutOperation {
   readonly key: string
@@ -44,14 +43,14 @@ async function bulkPut(call: RouteCall): Promise<unknown> {
     value: fromJson(value) as Value,
     ttl: seconds ?? undefined,
   }))
-  const results = await call.store.putMany(items, { requestId: requestIdOf(call) })
+  const results = await call.store.putMany(items, writeOptionsOf(call))
   return allDone(items, results.at(-1)!.revision)
 }
 
 async function bulkTouch(call: RouteCall): Promise<unknown> {
   const { operations } = call.body as { operations: readonly { key: string; ttl: number }[] }
   notEmpty(operations, 'Operations')
-  const results = await call.store.touchMany(operations, { requestId: requestIdOf(call) })
+  const results = await call.store.touchMany(operations, writeOptionsOf(call))
   const fields = operations.map(
     ({ key: at }, place) => [at, results[place]!.touched ? '"ok"' : '"not_found"'] as const,
   )
@@ -79,7 +78,7 @@ function foundText(entry: Entry | undefined, withTtl: boolean): string {
 async function bulkDelete(call: RouteCall): Promise<unknown> {
   const { keys } = call.body as { keys: readonly string[] }
   notEmpty(keys, 'Keys')
-  const results = await call.store.deleteMany(keys, { requestId: requestIdOf(call) })
+  const results = await call.store.deleteMany(keys, writeOptionsOf(call))
   return keys.map((at, place) => ({ key: at, status: 'ok', deleted: results[place]!.deleted }))
 }
 
@@ -139,7 +138,7 @@ export const bulkRoutes: readonly Route[] = [
     ...common,
     path: '/kv/bulk/get',
     summary: 'Read a consistent snapshot of many keys',
-    query: writing({
+    query: posting({
       consistency: {
         enum: ['leader', 'strong'],
         description: 'Both are linearizable; `strong` does not rely on clocks.',

@@ -14,21 +14,17 @@ import { DOTS } from '../server/not-found.ts'
 import { HttpError } from '../problem.ts'
 import { valueText } from './reply.ts'
 import { readPutBody, jsonObject, rawBody } from './value-body.ts'
+import { writeOptionsOf } from './write-options.ts'
 
 const keyOf = ({ params, query }: RouteCall): string => {
   if (params['key'] === '') throw new ConcordError('INVALID_KEY', `the path has no key${DOTS}`)
   return params['key'] ?? (query['key'] as string)
 }
 
-const requestIdOf = ({ headers }: RouteCall): string | undefined => {
-  const id = headers['idempotency-key']
-  return Array.isArray(id) ? id.join(', ') : id
-}
-
 export async function put(call: RouteCall): Promise<unknown> {
   const key = keyOf(call)
   const { value, ttl: seconds } = readPutBody(call)
-  const options = { ttl: seconds, requestId: requestIdOf(call), ...compressOf(call) }
+  const options = { ttl: seconds, ...writeOptionsOf(call), ...compressOf(call) }
   const condition = writeCondition(call)
   const revision =
     condition === undefined
@@ -44,15 +40,15 @@ function compressOf({ query }: RouteCall): object {
 
 export async function remove(call: RouteCall): Promise<unknown> {
   const key = keyOf(call)
-  const requestId = requestIdOf(call)
+  const options = writeOptionsOf(call)
   const condition = writeCondition(call)
   if (condition === undefined) {
-    const { deleted, revision } = await call.store.delete(key, { requestId })
+    const { deleted, revision } = await call.store.delete(key, options)
     return answer({ headers: { 'concord-revision': String(revision) }, data: { deleted, revision } })
   }
   if ('ifAbsent' in condition)
     throw new HttpError('INVALID_REQUEST', 'DELETE does not accept If-None-Match; use If-Match')
-  const revision = revisionOrThrow(await call.store.deleteIf(key, { requestId, ...condition }), key, call)
+  const revision = revisionOrThrow(await call.store.deleteIf(key, { ...options, ...condition }), key, call)
   return answer({ headers: { 'concord-revision': String(revision) }, data: { deleted: true, revision } })
 }
 
@@ -100,9 +96,7 @@ async function found<T>(
 
 export async function touch(call: RouteCall): Promise<unknown> {
   const { ttl: seconds } = call.body as { ttl: number }
-  const { touched, revision } = await call.store.touch(keyOf(call), seconds, {
-    requestId: requestIdOf(call),
-  })
+  const { touched, revision } = await call.store.touch(keyOf(call), seconds, writeOptionsOf(call))
   if (!touched) throw new HttpError('NOT_FOUND', 'Failed to extend TTL: the key is absent, or has expired')
   return writtenAt(revision)
 }

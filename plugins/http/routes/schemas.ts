@@ -61,7 +61,14 @@ const readQuery = {
   min_revision: { ...revision, description: 'Waits until the node that responds has reached this revision.' },
 } as const
 
-const writeQuery = { timeout_ms: timeoutMs, forward } as const
+/** Not a header: nodes of earlier versions would ignore that, but they refuse an unknown parameter. */
+const guard = {
+  type: 'string',
+  description:
+    '`CREATE_REVISION:KEY`: the write is applied only while this key exists with this `createRevision`; otherwise 409 `GUARD_FAILED`.',
+} as const
+
+const writeQuery = { timeout_ms: timeoutMs, forward, guard } as const
 
 export function object(properties: Record<string, unknown>, required: readonly string[] = []): JsonSchema {
   return { type: 'object', additionalProperties: false, properties, required }
@@ -74,6 +81,10 @@ export const reading = (more: Record<string, unknown> = {}, required: readonly s
 /** The query of a write, with additional parameters. */
 export const writing = (more: Record<string, unknown> = {}, required: readonly string[] = []): JsonSchema =>
   object({ ...writeQuery, ...more }, required)
+
+/** The query of a read that has a body, with additional parameters. */
+export const posting = (more: Record<string, unknown>): JsonSchema =>
+  object({ timeout_ms: timeoutMs, forward, ...more })
 
 export const idempotencyKey: Record<string, RouteHeader> = {
   'idempotency-key': {

@@ -10,6 +10,7 @@ import {
   toJson,
 } from '../../../core/plugin.ts'
 import { anyJson, idempotencyKey, key, object, revision, ttl, ttlOrNone, writing } from './schemas.ts'
+import { writeOptionsOf } from './write-options.ts'
 
 interface Body {
   readonly compare?: TxnRequest['compare']
@@ -19,9 +20,8 @@ interface Body {
 
 async function transact(call: RouteCall): Promise<unknown> {
   const { compare = [], success, failure = [] } = call.body as Body
-  const requestId = call.headers['idempotency-key'] as string | undefined
   const request = { compare, success: success.map(operationOf), failure: failure.map(operationOf) }
-  const result = await call.store.txn(request, { requestId })
+  const result = await call.store.txn(request, writeOptionsOf(call))
   return answer({ headers: { 'concord-revision': String(result.revision) }, json: resultText(result) })
 }
 

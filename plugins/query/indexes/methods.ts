@@ -1,5 +1,5 @@
 /** `db.indexes`. With auth on, its calls need the permission `admin`. */
-import type { CallOptions, WriteOptions } from '../../../core/plugin.ts'
+import type { CallOptions, GuardedOptions, WriteOptions } from '../../../core/plugin.ts'
 import type { NewIndex } from './definition.ts'
 
 /** An index and its state. */
@@ -27,7 +27,7 @@ export interface IndexMethods {
    *   `other`) if the caller may read both. It was not created. `INVALID_ARGUMENT` - another index with this name exists, and stays; or a field is
    *   invalid. `SLICE_MISSING` - a member of the cluster does not support indexes, or has query off.
    */
-  create(index: NewIndex & CallOptions): Promise<{ readonly created: boolean }>
+  create(index: NewIndex & GuardedOptions): Promise<{ readonly created: boolean }>
   /** All indexes known to this node. */
   list(options?: CallOptions): Promise<readonly IndexInfo[]>
   /** Drops an index. `dropped` is false if no index has this name. */

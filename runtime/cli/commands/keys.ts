@@ -4,6 +4,7 @@ import { UndecodableText, decodeText } from '../../../core/base/text.ts'
 import { parseJson, toJson } from '../../../core/codec/tagged-json.ts'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import type { ConditionalResult, Entry, Revision } from '../../../core/api/types.ts'
+import { parseGuard } from '../../../core/store/write/guard.ts'
 import { type Cli, seconds, whole } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { withNode } from '../connection.ts'
@@ -139,12 +140,17 @@ export interface PutFlags {
   readonly ifAbsent?: boolean | undefined
   readonly ifRevision?: string | undefined
   readonly requestId?: string | undefined
+  readonly guard?: string | undefined
 }
 
 export async function put(cli: Cli, key: string, given: string, flags: PutFlags): Promise<void> {
   const { ifAbsent, ifRevision, requestId } = flags
   const value = (await givenValue(cli, given, flags.type)) as {}
-  const options = { requestId, ttl: flags.ttl === undefined ? undefined : seconds('--ttl', flags.ttl) }
+  const options = {
+    requestId,
+    guard: parseGuard(flags.guard),
+    ttl: flags.ttl === undefined ? undefined : seconds('--ttl', flags.ttl),
+  }
   await withNode(cli, async (node) => {
     if (ifAbsent !== true && ifRevision === undefined) {
       const done = await node.put(key, value, options)
@@ -163,6 +169,7 @@ export interface DelFlags {
   readonly prefix?: boolean | undefined
   readonly ifRevision?: string | undefined
   readonly requestId?: string | undefined
+  readonly guard?: string | undefined
   readonly dryRun?: boolean | undefined
 }
 
@@ -171,7 +178,9 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
   if ((prefix === true || ifRevision !== undefined) && keys.length !== 1) {
     throw new CliError('USAGE', `--prefix and --if-revision take one key, found ${keys.length}`)
   }
-  await withNode(cli, async (node) => {
+  const guard = parseGuard(flags.guard)
+  await withNode(cli, async (connected) => {
+    const node = connected.with({ guard })
     const [only] = keys
     if (prefix === true) return delPrefix(cli, node, only!, flags.dryRun === true)
     if (flags.dryRun === true) return dryDel(cli, node, keys, ifRevision)
@@ -255,10 +264,12 @@ function showKeys(cli: Cli, keys: readonly string[]): void {
 export async function touch(
   cli: Cli,
   keys: readonly string[],
-  flags: { readonly ttl: string },
+  flags: { readonly ttl: string; readonly guard?: string | undefined },
 ): Promise<void> {
   const left = seconds('--ttl', flags.ttl)
-  const results = await withNode(cli, (node) => node.touchMany(keys.map((key) => ({ key, ttl: left }))))
+  const guard = parseGuard(flags.guard)
+  const items = keys.map((key) => ({ key, ttl: left }))
+  const results = await withNode(cli, (node) => node.touchMany(items, { guard }))
   const rows = keys.map((key, at) => ({ key, ...results[at]! }))
   const texts = rows.map(({ key, touched }) =>
     touched ? `${inCell(key)} expires in ${duration(left)}` : `${inCell(key)} does not exist`,

@@ -1,5 +1,6 @@
 /** `concord txn`: runs a transaction that is given as JSON, in a file or on stdin. */
 import type { TxnRequest, TxnResult } from '../../../core/api/types.ts'
+import { parseGuard } from '../../../core/store/write/guard.ts'
 import type { Cli } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { jsonIn, readInput, textIn } from '../input.ts'
@@ -9,11 +10,12 @@ import { inCell } from '../text.ts'
 export interface TxnFlags {
   readonly file?: string | undefined
   readonly requestId?: string | undefined
+  readonly guard?: string | undefined
 }
 
 const EXAMPLE = `{"compare":[{"key":"a","revision":3}],"success":[{"op":"put","key":"a","value":1}],"failure":[{"op":"get","key":"a"}]}`
 
-export async function txn(cli: Cli, { file, requestId }: TxnFlags): Promise<void> {
+export async function txn(cli: Cli, { file, requestId, guard }: TxnFlags): Promise<void> {
   if (file === undefined && process.stdin.isTTY) {
     const example = `echo '${EXAMPLE}' | ${COMMAND} txn${cli.again}`
     throw new CliError('USAGE', 'no transaction was given', `-f FILE, or on stdin: ${example}`)
@@ -23,7 +25,7 @@ export async function txn(cli: Cli, { file, requestId }: TxnFlags): Promise<void
   const source = isStdin ? 'stdin' : file
   // The store validates it and reports what is wrong.
   const request = jsonIn(textIn(bytes, source), source) as TxnRequest
-  const result = await withNode(cli, (node) => node.txn(request, { requestId }))
+  const result = await withNode(cli, (node) => node.txn(request, { requestId, guard: parseGuard(guard) }))
   cli.show(result, () => describe(result))
   if (!result.succeeded) {
     throw new CliError(

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Concord, ConcordError } from '../../../runtime/index.ts'
+import { GUARD_IN_BODY } from '../../../core/host/operations/operation-guard.ts'
 import { orders } from '../../support/fixtures/operations/orders.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { rejection } from '../../support/node.ts'
@@ -126,6 +127,7 @@ test('an operation on every surface', async (t) => {
         labels: { type: 'array', items: { type: 'string' } },
         isGift: { type: 'boolean' },
         note: {},
+        guard: GUARD_IN_BODY,
       },
       required: ['item'],
     })

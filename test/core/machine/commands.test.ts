@@ -484,7 +484,7 @@ describe('settings', () => {
   })
 
   for (const values of [
-    { applyVersion: 6 },
+    { applyVersion: 7 },
     { valueBytes: 2 ** 25 },
     { batch: 0.5 },
     { auth: 1 },

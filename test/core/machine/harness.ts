@@ -14,8 +14,8 @@ export type Encode = (writer: Writer) => void
 type Options = Partial<Header> & { readonly ttlMs?: number | undefined }
 
 function head(options: Options = {}): Header {
-  const { space = 0, actor, requestId, trace, fingerprint } = options
-  return { space, actor, requestId, trace, fingerprint }
+  const { space = 0, actor, requestId, trace, fingerprint, guard } = options
+  return { space, actor, requestId, trace, fingerprint, guard }
 }
 
 /** Short forms of the encoders of commands. */

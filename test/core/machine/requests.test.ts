@@ -16,6 +16,21 @@ describe('requestId', () => {
     assert.equal(log.machine.revision, 2)
   })
 
+  test('a guard ends with the TTL of its key, before the key is removed; a retry is still answered', () => {
+    const log = new Log()
+    log.one(c.put('lock', 1, { ttlMs: 100 }))
+    const guard = { key: 'lock', createRevision: 1 }
+    const call = c.increment('n', 5, { requestId: 'r1', guard })
+    log.clusterTime += 99
+    const first = log.one(call)
+    log.clusterTime += 1
+    const refusal = { refused: 'GUARD_FAILED', details: guard }
+    assert.deepEqual(log.one(c.increment('n', 5, { guard })), refusal)
+    assert.deepEqual(log.one(c.increment('n', 5, { requestId: 'r2', guard })), refusal)
+    assert.deepEqual(log.one(call), first)
+    assert.deepEqual([first, log.machine.revision], [{ ok: true, value: 5, revision: 2 }, 2])
+  })
+
   test('H70: also within one entry', () => {
     const log = new Log()
     const call = c.increment('n', 5, { requestId: 'r1' })

@@ -1,6 +1,7 @@
 // The contract of the store, on every surface of surfaces.ts. limits.slow.test.ts has the largest limits.
 
 import { errorTests } from './errors.ts'
+import { guardTests } from './guards.ts'
 import { methodTests } from './methods.ts'
 import { optionTests } from './options.ts'
 import { selectionTests } from './selections.ts'
@@ -11,6 +12,7 @@ onEverySurface({}, (subject, surface) => {
   if (surface.api === 'full') methodTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)
+  guardTests(subject, surface)
   selectionTests(subject)
   errorTests(subject, surface)
 })

@@ -1,6 +1,6 @@
 /** The JSON API as a store: the calls that have a route of the same meaning, made with `fetch`. */
 import { ConcordError, type ErrorCode, type ErrorOptions, fromJson, toJson } from '../../../core/plugin.ts'
-import type { Store } from '../../../runtime/index.ts'
+import type { Guard, Store } from '../../../runtime/index.ts'
 
 type Fields = Readonly<Record<string, unknown>>
 type Failure = ErrorOptions & { readonly code: ErrorCode; readonly message: string }
@@ -21,7 +21,11 @@ export function plainHttpStore(url: string, defaults: Fields): Store {
     const body: Record<string, unknown> = {}
     for (const [name, value] of Object.entries(fields)) {
       if (value === undefined) continue
-      if (name in PARAMETERS || name === 'key' || method === 'GET')
+      if (name === 'guard' && path !== 'delete-where') {
+        const { key, createRevision } = value as Guard
+        if (method === 'PUT' || path === 'txn' || path === 'kv/bulk')
+          query.set(name, `${createRevision}:${key}`)
+      } else if (name in PARAMETERS || name === 'key' || method === 'GET')
         query.set(PARAMETERS[name] ?? name, typeof value === 'string' ? value : JSON.stringify(value))
       else body[name] = toJson(value)
     }

@@ -1,0 +1,10 @@
+/** The options that every route which writes keys takes from its request. */
+import { parseGuard, type RouteCall, type WriteOptions } from '../../../core/plugin.ts'
+
+export function writeOptionsOf({ headers, query }: RouteCall): Pick<WriteOptions, 'requestId' | 'guard'> {
+  const id = headers['idempotency-key']
+  return {
+    requestId: Array.isArray(id) ? id.join(', ') : id,
+    guard: parseGuard(query['guard'] as string | undefined),
+  }
+}

@@ -1,0 +1,145 @@
+/** Every write takes a guard, as an option and from `with`. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import type { Guard, Store } from '../../../runtime/index.ts'
+import type { Subject, Surface } from './surfaces.ts'
+
+type Writes = Readonly<Record<string, (db: Store, options: { readonly guard?: Guard }) => Promise<unknown>>>
+
+const key = 'guards/data/k'
+const LOCK = 'guards/lock: é&'
+const put = { op: 'put', key, value: 2 } as const
+
+const JSON_WRITES: Writes = {
+  put: (db, options) => db.put(key, 2, options),
+  'a compressed put': (db, options) => db.put(key, 'x'.repeat(4000), options),
+  putMany: (db, options) => db.putMany([{ key, value: 2 }], options),
+  'txn as data': (db, options) => db.txn({ success: [put] }, options),
+  'the failure branch': (db, options) =>
+    db.txn({ compare: [{ key, revision: 0 }], success: [], failure: [put] }, options),
+  deleteWhere: (db, options) => db.deleteWhere({ prefix: 'guards/data/', ...options }),
+}
+const WRITES: Writes = {
+  ...JSON_WRITES,
+  'a put of a Buffer': (db, options) => db.put(key, Buffer.from('hi'), options),
+  delete: (db, options) => db.delete(key, options),
+  touch: (db, options) => db.touch(key, 3600, options),
+  increment: (db, options) => db.increment(key, options),
+  'putIf with expected': (db, options) => db.putIf(key, 2, { expected: 1, ...options }),
+  'putIf with condition': (db, options) => db.putIf(key, 2, { condition: () => true, ...options }),
+  deleteIf: async (db, options) =>
+    db.deleteIf(key, { ifRevision: (await db.getEntry(key))!.revision, ...options }),
+  deleteMany: (db, options) => db.deleteMany([key], options),
+  touchMany: (db, options) => db.touchMany([{ key, ttl: 3600 }], options),
+  'txn as a function': (db, options) =>
+    db.txn(async (tx) => tx.put(key, (await tx.get<number>(key))! + 1), options),
+}
+
+export function guardTests(subject: Subject, { api }: Surface): void {
+  const writes = Object.entries(api === 'full' ? WRITES : JSON_WRITES)
+  const revisionOfKey = async (): Promise<number | undefined> =>
+    (await subject.direct.getEntry(key))?.revision
+
+  /** Creates the lock's key anew, which voids earlier guards. */
+  async function newGuard(): Promise<Guard> {
+    await subject.direct.delete(LOCK)
+    return { key: LOCK, createRevision: (await subject.direct.put(LOCK, 'holder')).revision }
+  }
+
+  describe('guards', () => {
+    test('a write is applied while the key exists, also after the key has changed', async () => {
+      const guard = await newGuard()
+      await subject.direct.put(LOCK, 'changed', { ttl: 3600 })
+      for (const [name, write] of writes) {
+        const { revision } = await subject.direct.put(key, 1)
+        await write(subject.db, { guard })
+        assert.notEqual(await revisionOfKey(), revision, name)
+      }
+    })
+
+    test('a write is refused once the key is deleted or created again', async () => {
+      const guard = await newGuard()
+      const { revision } = await subject.direct.put(key, 1)
+      const refusal = { code: 'GUARD_FAILED', outcome: 'not-applied', retryable: false, details: guard }
+      await subject.direct.delete(LOCK)
+      for (const [name, write] of writes) await assert.rejects(write(subject.db, { guard }), refusal, name)
+      await newGuard()
+      for (const [name, write] of writes)
+        await assert.rejects(write(subject.db.with({ guard }), {}), refusal, name)
+      assert.equal(await revisionOfKey(), revision)
+    })
+
+    test('the guard of a call replaces that of its store, and reads ignore it', async () => {
+      const db = subject.db.with({ guard: await newGuard() })
+      const guard = await newGuard()
+      await db.put(key, 5, { guard })
+      assert.deepEqual([await db.get(key), await db.getMany([key])], [5, [5]])
+      assert.equal((await db.queryPage({ prefix: key })).entries.length, 1)
+      assert.equal((await db.deleteWhere({ prefix: key, guard })).deleted, 1)
+    })
+
+    test('the retry of an applied write gets its result although the guard is lost', async () => {
+      const options = { guard: await newGuard(), requestId: 'guards/retry' }
+      const first = await subject.db.put(key, 3, options)
+      await newGuard()
+      assert.deepEqual(await subject.db.put(key, 3, options), first)
+      await assert.rejects(subject.db.put(key, 3, { ...options, requestId: 'guards/new' }), {
+        code: 'GUARD_FAILED',
+      })
+    })
+
+    test("the caller needs the permission to read the guard's key", async () => {
+      const guard = await newGuard()
+      const data = { prefix: 'guards/data/', permissions: ['read', 'write', 'delete'] } as const
+      const { token } = await subject.direct.tokens.create({ name: 'guards', grants: [data] })
+      await subject.direct.put(key, 1)
+      for (const [name, write] of writes)
+        await assert.rejects(write(subject.db.with({ token }), { guard }), { code: 'FORBIDDEN' }, name)
+      const grants = [data, { prefix: LOCK, permissions: ['read'] }] as const
+      const reader = await subject.direct.tokens.create({ name: 'guards-reader', grants })
+      await subject.db.put(key, 2, { guard, token: reader.token })
+    })
+
+    if (api !== 'full') return
+
+    test('guard: undefined keeps the guard of the store', async () => {
+      const db = subject.db.with({ guard: await newGuard() })
+      await newGuard()
+      await subject.direct.put(key, 1)
+      await assert.rejects(db.put(key, 2, { guard: undefined }), { code: 'GUARD_FAILED' })
+      await assert.rejects(db.deleteWhere({ prefix: key, guard: undefined }), { code: 'GUARD_FAILED' })
+    })
+
+    test("a guard covers a plugin's own keys and the commands of its slice", async () => {
+      const lost = await newGuard()
+      const guard = await newGuard()
+      const index = { name: 'guarded', prefix: 'guards/', path: 'a' }
+      const role = { name: 'guarded', grants: [] }
+      const refusal = { code: 'GUARD_FAILED', outcome: 'not-applied' }
+      await assert.rejects(subject.db.indexes.create({ ...index, guard: lost }), refusal)
+      await assert.rejects(subject.db.with({ guard: lost }).roles.create(role), refusal)
+      await subject.db.indexes.create({ ...index, guard })
+      await subject.db.roles.create({ ...role, guard })
+      await subject.db.indexes.drop({ name: 'guarded' })
+    })
+
+    test('a change of the cluster refuses a guard', async () => {
+      const db = subject.db.with({ guard: await newGuard() })
+      await assert.rejects(db.cluster.snapshot(), { code: 'INVALID_OPTION', details: { option: 'guard' } })
+      await db.cluster.members()
+    })
+
+    test('an invalid guard is refused by its field', async () => {
+      for (const [guard, message] of [
+        [null, /^guard: found null, expected \{ key, createRevision \}/],
+        [{ key: '', createRevision: 1 }, /^guard\.key: /],
+        [{ key: LOCK, revision: 1 }, /^guard\.createRevision: found undefined/],
+        [{ key: LOCK, createRevision: 0 }, /^guard\.createRevision: found 0/],
+      ] as const) {
+        const refusal = { code: 'INVALID_OPTION', message }
+        await assert.rejects(subject.db.put(key, 1, { guard } as never), refusal)
+        await assert.rejects(subject.db.deleteWhere({ prefix: key, guard } as never), refusal)
+      }
+    })
+  })
+}
