@@ -28,6 +28,12 @@ export type {} from './coordination/index.ts'
 export type {
   EventStream,
   EventStreamStats,
+  Mirror,
+  MirrorChange,
+  MirrorEvents,
+  MirrorOptions,
+  SchemaIssue,
+  StandardSchema,
   Subscription,
   Watch,
   WatchBatch,
@@ -101,6 +107,7 @@ export const builtins: BuiltinPlugins = {
   coordination: Object.assign(() => import('./coordination/index.ts'), { operations: ofCoordination }),
   'event-stream': Object.assign(() => import('./event-stream/index.ts'), {
     operations: { watch: 'stream' } satisfies OperationNames,
+    methods: { names: ['mirror'], load: () => import('./event-stream/mirror/mirror.ts') },
   }),
   http: () => import('./http/index.ts'),
   otel: () => import('./otel/index.ts'),

@@ -1,11 +1,13 @@
 /**
- * Watches for committed changes of keys, for applications and other processes: `db.watch`. It reads the node's change
+ * Watches for committed changes of keys, for applications and other processes: `db.watch` and `db.mirror`. It reads the node's change
  * log, so a watch can be resumed after a restart and on another node.
  */
 import { definePlugin, type Context } from '../../core/plugin.ts'
 import { watchRoutes } from './http/routes.ts'
 import { Tickets } from './http/tickets.ts'
 import type { WatchMethod } from './methods.ts'
+import { methods } from './mirror/mirror.ts'
+import type { MirrorMethod } from './mirror/types.ts'
 import { OpenWatches } from './open-watches.ts'
 import { options, type EventStreamConfig } from './options.ts'
 import { serviceOf, type EventStream } from './service.ts'
@@ -21,6 +23,7 @@ export type {
   WatchOptions,
   WatchSelection,
 } from './methods.ts'
+export type * from './mirror/types.ts'
 export type { EventStream, EventStreamStats } from './service.ts'
 export type { Subscription } from './service.ts'
 
@@ -33,6 +36,7 @@ export const eventStream = definePlugin({
   packages: () => [{ name: 're2js', version: '^2', for: '`regex` as text in a watch', optional: true }],
   after: ['auth'],
   operations: { watch },
+  methods,
   setup(ctx: Context, { retainBytes, retainMs, watchesPerCaller }: EventStreamConfig): EventStream {
     const { changes, clock, log } = ctx
     ctx.keepChanges({ retainBytes, retainMs })
@@ -57,5 +61,6 @@ declare module '../../core/plugin.ts' {
   }
   interface StoreOperations {
     watch: WatchMethod
+    mirror: MirrorMethod
   }
 }

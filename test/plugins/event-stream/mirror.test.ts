@@ -1,0 +1,238 @@
+/** `db.mirror` through outages, expiry and invalid values. test/system/contract has what holds on every surface. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import * as valibot from 'valibot'
+import { z } from 'zod'
+import type { Mirror } from '../../../plugins/index.ts'
+import { type Config, connect, open } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { fails } from '../../core/host/host-fixture.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { atEnd, memoryNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+import { config } from './store.ts'
+
+const on: Config = { plugins: { 'event-stream': true } }
+
+/** The events of a mirror as text: `a=1 b=undefined`, `stale`, `invalid a`. */
+function eventsOf(mirror: Mirror): string[] {
+  const events: string[] = []
+  mirror.on('change', ({ changes }) =>
+    events.push(
+      changes
+        .map(({ key, value }) => `${key}=${JSON.stringify(value)}`)
+        .toSorted()
+        .join(' '),
+    ),
+  )
+  mirror.on('invalid', ({ key }) => events.push(`invalid ${key}`))
+  for (const event of ['stale', 'fresh', 'error'] as const) mirror.on(event, () => events.push(event))
+  return events
+}
+
+describe('a mirror', () => {
+  test('that is cut off keeps its keys, expires them on time, and announces what it missed', async () => {
+    await using cluster = await testCluster({ nodes: 3, config: on })
+    const { db, name: leader } = await cluster.leader()
+    const follower = cluster.nodes.find(({ name }) => name !== leader)!
+    await db.put('m/stays', 1)
+    await db.put('m/renewed', 1, { ttl: 6 })
+    await db.put('m/far', 1, { ttl: 40 * 86_400 })
+    const mirror = await follower.db.mirror({ prefix: 'm/', stripPrefix: true })
+    const patient = await follower.db.mirror({ prefix: 'm/', localExpiry: false })
+    const events = eventsOf(mirror)
+    await db.put('m/short', 1, { ttl: 10 })
+    const expiresAt = cluster.now + 10_000
+    await cluster.advance(4000)
+    assert.ok(mirror.staleMs <= 1000 && !mirror.isStale)
+
+    cluster.partition([follower.name])
+    await db.touch('m/renewed', 60)
+    const { revision } = await db.put('m/missed', 1)
+    await cluster.advance(expiresAt - cluster.now - 100)
+    assert.deepEqual([...mirror.keys()].toSorted(), ['far', 'short', 'stays'])
+    assert.ok(mirror.isStale && mirror.staleMs > 3000)
+    await cluster.advance(200)
+    assert.equal(mirror.has('short'), false)
+    assert.equal(patient.size, 4)
+    await fails(cluster.settle(mirror.reached(revision, { timeoutMs: 50 })), 'TIMEOUT', /current \d+ ms ago/)
+
+    cluster.heal()
+    await cluster.until(() => !mirror.isStale && mirror.revision > revision)
+    const expected = [
+      'short=1',
+      'renewed=undefined',
+      'stale',
+      'short=undefined',
+      'renewed=1',
+      'missed=1',
+      'fresh',
+    ]
+    assert.deepEqual(events, expected)
+    await cluster.until(() => !patient.has('m/short'))
+  })
+
+  test('does not drop a renewed key because its process was paused', async () => {
+    await using cluster = await testCluster({ nodes: 3, config: on })
+    const { db, name: leader } = await cluster.leader()
+    const follower = cluster.nodes.find(({ name }) => name !== leader)!
+    await db.put('k', 1, { ttl: 1 })
+    const events = eventsOf(await follower.db.mirror({ prefix: '' }))
+    cluster.pause(follower.name)
+    await db.touch('k', 60)
+    await cluster.advance(2000)
+    cluster.resume(follower.name)
+    await cluster.advance(500)
+    assert.deepEqual(events, [])
+  })
+
+  test('of a client expires keys without a node, and reloads when the missed changes are gone', async (t) => {
+    const clock = stopSystemClock(t)
+    const dir = await temporary(t)
+    const start = async () => {
+      const node = await open({
+        ...config(dir, { retainBytes: 65_536, retainMs: 0 }),
+        storage: { dir, fsync: 'never' },
+      })
+      atEnd(t, () => node.close())
+      return node
+    }
+    const first = await start()
+    await first.putMany(['same', 'changed', 'deleted'].map((key) => ({ key: `m/${key}`, value: { n: 1 } })))
+    await first.put('m/short', 1, { ttl: 5 })
+    const client = await connect(dir)
+    atEnd(t, () => client.close())
+    const mirror = await client.mirror({ prefix: 'm/', stripPrefix: true })
+    const [events, same] = [eventsOf(mirror), mirror.get('same')]
+    await first.close()
+    await clock.advanceUntil('the key has expired', () => !mirror.has('short'), 200)
+    assert.deepEqual(events.splice(0), ['stale', 'short=undefined'])
+
+    // The clock stands still, so the client does not connect yet.
+    const second = await start()
+    await second.put('m/changed', 2)
+    await second.deleteMany(['m/deleted', 'm/short'])
+    for (let i = 0; i < 40; i++) await second.put('other', 'x'.repeat(50_000))
+    await clock.advanceUntil('the mirror is current', () => !mirror.isStale, 200)
+    assert.deepEqual(events, ['changed=2 deleted=undefined', 'fresh'])
+    assert.equal(mirror.get('same'), same)
+  })
+
+  test('shows a restore as one change', async (t) => {
+    const db = await memoryNode(t, { plugins: { ...on.plugins, backup: { dir: await temporary(t) } } })
+    await db.putMany(['a', 'b'].map((key) => ({ key, value: 1 })))
+    const { name } = await db.backup.create()
+    await db.putMany(['b', 'c'].map((key) => ({ key, value: 2 })))
+    const events = eventsOf(await db.mirror({ prefix: '', heartbeatMs: 60_000 }))
+    await db.backup.restore({ name })
+    await until('the mirror has changed', () => events.length > 0)
+    assert.deepEqual(events, ['b=1 c=undefined'])
+  })
+
+  test('holds the output of its schema, and the last valid value of a key', async (t) => {
+    const db = await memoryNode(t, on)
+    const schemas = {
+      zod: z.object({ n: z.number(), unit: z.string().default('s') }),
+      valibot: valibot.objectAsync({ n: valibot.number(), unit: valibot.optional(valibot.string(), 's') }),
+    }
+    for (const [prefix, schema] of Object.entries(schemas)) {
+      await db.put(`${prefix}bad`, 'text')
+      await db.put(`${prefix}a`, { n: 1 })
+      await using mirror = await db.mirror({ prefix, stripPrefix: true, schema, heartbeatMs: 60_000 })
+      const events = eventsOf(mirror)
+      assert.deepEqual([...mirror.invalid.keys()], ['bad'])
+      await db.put(`${prefix}a`, { n: 'two' })
+      await mirror.reached((await db.touch(`${prefix}a`, 600)).revision)
+      const typed: { n: number; unit: string } | undefined = mirror.get('a')
+      assert.deepEqual(typed, { n: 1, unit: 's' })
+      assert.match(mirror.invalid.get('a')![0]!.message, /number/)
+      await db.delete(`${prefix}a`)
+      await mirror.reached((await db.put(`${prefix}bad`, { n: 3 })).revision)
+      assert.deepEqual(events, ['invalid a', 'a=undefined', 'bad={"n":3,"unit":"s"}'])
+      assert.equal(mirror.invalid.size, 0)
+    }
+  })
+
+  test('survives a schema and listeners that throw, and freezes only its own copy', async (t) => {
+    const db = await memoryNode(t, on)
+    const schema = z.unknown().refine((value) => value !== 0 || assert.fail('zero'))
+    const mirror = await db.mirror({ prefix: '', schema })
+    mirror.on('change', () => assert.fail('at once'))
+    mirror.on('change', () => Promise.reject(new Error('later')))
+    await using watch = db.watch()
+    await watch.next()
+    await db.put('a', { list: [] })
+    await mirror.reached((await db.put('a', 0)).revision)
+    assert.ok(Object.isFrozen(mirror.get('a')))
+    assert.equal(Object.isFrozen((await watch.next()).value!.changes[0]!.value), false)
+    assert.deepEqual(mirror.invalid.get('a'), [{ message: 'zero' }])
+  })
+
+  test('fails beyond its limits, and keeps the last whole revision', async (t) => {
+    const db = await memoryNode(t, on)
+    const mirror = await db.mirror({ prefix: '', maxKeys: 2, maxBytes: 2000, heartbeatMs: 60_000 })
+    const events = eventsOf(mirror)
+    // Replaced and deleted values no longer count.
+    for (let i = 0; i < 5; i++) {
+      await db.put('a', String(i).repeat(1000))
+      await db.delete('a')
+    }
+    await mirror.reached((await db.put('a', 'x'.repeat(1000))).revision)
+    const [written] = await db.putMany(['b', 'c'].map((key) => ({ key, value: 1 })))
+    await fails(mirror.reached(written!.revision), 'BATCH_TOO_LARGE', /more than 2 keys\. Raise maxKeys/)
+    assert.deepEqual([[...mirror.keys()], events.slice(-2)], [['a'], ['error', 'stale']])
+    await fails(db.mirror({ prefix: '', maxBytes: 1000 }), 'BATCH_TOO_LARGE', /1000 bytes\. Raise maxBytes/)
+    await until('no watch is left', () => db.plugin('event-stream').stats().watches === 0)
+  })
+
+  test('ends by close, by its signal, and with its store', async (t) => {
+    const db = await memoryNode(t, on)
+    await db.put('a', 1)
+    const stop = new AbortController()
+    const [closed, aborted, last] = await Promise.all(
+      [undefined, stop.signal, undefined].map((signal) => db.mirror({ prefix: '', signal })),
+    )
+    const waits = Promise.all([
+      fails(closed!.reached(9), 'STOPPED', /mirror has been closed/),
+      assert.rejects(aborted!.reached(9), { name: 'AbortError' }),
+      fails(last!.reached(9, { timeoutMs: 60_000 }), 'STOPPED', /store has been closed/),
+    ])
+    await closed!.close()
+    stop.abort()
+    await until('one watch is left', () => db.plugin('event-stream').stats().watches === 1)
+    await db.close()
+    await waits
+    assert.deepEqual([last!.get('a'), last!.isStale, last!.error], [1, true, undefined])
+  })
+
+  test('needs a leader to load, unless it reads eventually', async () => {
+    await using cluster = await testCluster({ nodes: 3, config: on })
+    const { db } = cluster.node('n1')
+    await db.put('a', 1)
+    cluster.partition(['n1'])
+    await cluster.advance(10_000)
+    await assert.rejects(db.mirror({ prefix: '' }), { code: 'NO_LEADER' })
+    const mirror = await db.mirror({ prefix: '', consistency: 'eventual' })
+    await cluster.advance(1100)
+    assert.deepEqual([mirror.get('a'), mirror.isStale], [1, true])
+  })
+
+  test('refuses invalid options, and names the line of config that it needs', async (t) => {
+    const db = await memoryNode(t, on)
+    for (const [options, message] of [
+      ['flags/', /options: found "flags\/", expected an object/],
+      [{}, /prefix: found undefined/],
+      [{ prefix: '', shema: 1 }, /"shema".*"schema"/],
+      [{ prefix: '', schema: { type: 'object' } }, /schema: found an object, expected a Standard Schema/],
+      [{ prefix: '', heartbeatMs: 5 }, /heartbeatMs: found 5, expected a whole number from 100/],
+      [{ prefix: '', consistency: 'weak' }, /consistency: found "weak"/],
+    ] as const) {
+      await fails(db.mirror(options as never), 'INVALID_OPTION', message)
+    }
+    const mirror = await db.mirror({ prefix: '' })
+    await fails(mirror.reached({ revision: 1 } as never), 'INVALID_ARGUMENT', /revision: found an object/)
+    assert.throws(() => mirror.on('changed' as never, () => 0), /event: found "changed"/)
+    const without = await memoryNode(t)
+    await fails(without.mirror({ prefix: '' }), 'PLUGIN_NOT_ENABLED', /^db\.mirror .*"event-stream": true/)
+  })
+})
