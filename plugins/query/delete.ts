@@ -51,6 +51,11 @@ export interface Deletion {
    * further segment are counted for the prefix itself.
    */
   readonly segments: readonly { readonly prefix: string; readonly keys: number }[]
+  /**
+   * True if a dry run has not checked the rules of plugins, so that they may still refuse the deletion: the node had no
+   * memory for a copy of its state, or another dry run held one. Otherwise absent.
+   */
+  readonly hasSkippedRules?: true
 }
 
 interface Candidate {
@@ -132,7 +137,8 @@ export async function deleteWhere(
     await trial?.end()
   }
   const matches = Math.max(0, search.matches - offset)
-  return { deleted: batches.deleted, matches, ...report.summary }
+  const skipped = trial?.hasSkippedRules === true && { hasSkippedRules: true as const }
+  return { deleted: batches.deleted, matches, ...report.summary, ...skipped }
 }
 
 /** Reads which keys of a batch still have the revision at which they were selected. */

@@ -63,13 +63,21 @@ export const explanationSchema = object({
   revision: number,
 })
 
-export const deletionSchema = object({
+const aboutDeletion = {
   deleted: number,
   matches: number,
   first: textOrNull,
   last: textOrNull,
   segments: { type: 'array', items: object({ prefix: text, keys: number }) },
-})
+} as const
+
+export const deletionSchema: JsonSchema = {
+  ...object(aboutDeletion),
+  properties: {
+    ...aboutDeletion,
+    hasSkippedRules: { type: 'boolean', description: 'The dry run could not check the rules of plugins.' },
+  },
+}
 
 const flag = { type: 'boolean' } as const
 

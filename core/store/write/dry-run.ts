@@ -25,13 +25,15 @@ import { checkFits } from '../../node/memory-quota.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { admitLinearizably } from '../admission.ts'
 import { type Call, OPTIONS } from '../call-options.ts'
+import { hiddenViolation } from '../hidden-keys.ts'
 import { type Backend, type StoreOperation, storeOperation } from '../operation.ts'
 import { readAccess } from '../read.ts'
 import type { StoreMethods } from '../store-methods.ts'
 import { checkTxn } from '../txn/conditions.ts'
 import { writeAccess } from './write.ts'
 
-const MAX_RUNS = 16
+/** A run takes a few hundred bytes, except the one that has the copy. */
+const MAX_RUNS = 10_000
 /** A run without a further batch is forgotten after this time. */
 const IDLE_MS = 30_000
 
@@ -135,10 +137,13 @@ async function checkBatch(
     const command = decodeCommand(writer.buffer.subarray(0, writer.length)) as Command & { kind: 'batch' }
     checkMemory(log, run, command)
     if (mayBreakRules(log.machine, command)) {
-      run.trial ??= newTrial(log, [...runs.byId.values()])
+      run.trial ??= newTrial(log, runs.byId.values())
       hasSkippedRules = run.trial === undefined
-      const refused = (await run.trial)?.batch(command)
-      if (refused !== undefined) throw refusedAs(refused.refused, refused.details)
+      const result = (await run.trial)?.batch(command)
+      if (result !== undefined) {
+        const { refused, details } = result
+        throw hiddenViolation(admission, admitted.request, refused, details) ?? refusedAs(refused, details)
+      }
     }
   } catch (error) {
     runs.byId.delete(id)
@@ -171,7 +176,7 @@ const mayBreakRules = ({ rules }: Machine, { ops }: Command & { kind: 'batch' })
   )
 
 /** A node holds one copy at most, and only if it fits. */
-function newTrial(log: ReplicatedLog, open: readonly OpenRun[]): Promise<Trial> | undefined {
+function newTrial(log: ReplicatedLog, open: IteratorObject<OpenRun>): Promise<Trial> | undefined {
   if (open.some(({ trial }) => trial !== undefined)) return undefined
   const use = memoryUse(log.machine)
   try {
