@@ -1,7 +1,7 @@
 /**
  * Spreads the eventual reads of a client over its endpoints, in turn. A node takes part while it belongs to the
- * client's cluster and keeps up with its leader. A read that a node does not answer quickly goes to the next one, and
- * finally takes the path of all other calls, so spreading never adds a failure.
+ * client's cluster and keeps up with its leader. A read that a node does not answer quickly also goes to the next one, and
+ * finally takes the path of all other calls. The first answer counts, because all nodes may be equally slow.
  */
 import { within } from '../../core/base/deadline.ts'
 import { Backoff } from '../../core/base/time.ts'
@@ -16,7 +16,7 @@ import type { ClientRequest, Link, Reply } from './request.ts'
 /** Reads that end with one answer. A listing could not continue after the loss of its node. */
 export const SPREAD_METHODS: ReadonlySet<string> = new Set(['get', 'getEntry', 'getMany', 'ttl'])
 
-/** Longest wait for one node; also at most this share of the time that the call has left. */
+/** Longest wait for a node before the next one is asked; also at most this share of the time that the call has left. */
 const ATTEMPT_MS = 500
 const ATTEMPT_SHARE = 1 / 3
 /** A node whose state was last up to date with a leader longer ago than this is left out. */
@@ -61,12 +61,16 @@ export class ReadSpread {
 
   async send(request: ClientRequest): Promise<Reply> {
     const isNoted = this.#unnotedWrite === undefined || (await this.#noteLastWrite(request))
+    const earlier: Promise<Reply>[] = []
+    const { clock } = this.#main
     for (let tries = 0; isNoted && tries < this.#nodes.length; tries++) {
       const node = this.#next()
       if (node === undefined) break
+      const answer = node.send(this.#attempt(request))
       try {
-        return await node.send(this.#attempt(request))
+        return await within(clock, attemptDeadline(clock, request), orEarlier(answer, earlier))
       } catch (error) {
+        earlier.push(answer)
         if (!ConcordError.is(error)) throw error
         if (error.retryable || UNAVAILABLE.has(error.code)) node.leaveOut()
         else if (node.isMain) throw error
@@ -74,7 +78,7 @@ export class ReadSpread {
         else break
       }
     }
-    return sendWithFailover(this.#main, request)
+    return orEarlier(sendWithFailover(this.#main, request), earlier)
   }
 
   #next(): ReadNode | undefined {
@@ -93,7 +97,7 @@ export class ReadSpread {
     const { head } = request
     const minRevision = Math.max(this.#revision, (head.options?.['minRevision'] as number | undefined) ?? 0)
     const options = { ...head.options, consistency: 'eventual', minRevision }
-    return { ...request, ...attemptDeadline(this.#main.clock, request), head: { ...head, options } }
+    return { ...request, head: { ...head, options } }
   }
 
   /** False if the revision is unknown: the read is then not spread. */
@@ -200,6 +204,15 @@ class ReadNode {
   close(): Promise<void> {
     return this.#own.close()
   }
+}
+
+/** Settles like `answer`, unless an earlier attempt succeeds first. */
+function orEarlier(answer: Promise<Reply>, earlier: readonly Promise<Reply>[]): Promise<Reply> {
+  if (earlier.length === 0) return answer
+  return new Promise((resolve, reject) => {
+    answer.then(resolve, reject)
+    for (const one of earlier) one.then(resolve, () => undefined)
+  })
 }
 
 /** Never reaches the caller: the read continues at another node. */

@@ -25,6 +25,8 @@ interface Script {
   mode?: 'silent' | 'broken' | 'old' | ConcordError | undefined
   /** Reads that it has left unanswered. */
   unanswered?: number
+  /** If set, it collects the answers to reads, for the test to send. */
+  held?: (() => void)[]
 }
 
 async function clientOf(
@@ -51,6 +53,7 @@ async function clientOf(
         else if (method === 'put') answer({ revision })
         else if (method === 'delete') answer({ deleted: false, revision })
         else if (mode instanceof Error) fail(mode)
+        else if (script.held !== undefined) script.held.push(() => answer(0, [name]))
         else answer(0, [name])
       },
       undefined,
@@ -102,6 +105,19 @@ test('a node that breaks or falls silent fails no read, even the main one', asyn
   await clock.advance(500)
   assert.equal(await reading, 'cccccc')
   assert.equal(a.unanswered, 1)
+})
+
+test('a read succeeds if all nodes need most of its time', async (t) => {
+  const clock = stopSystemClock(t)
+  const held: (() => void)[] = []
+  const db = await clientOf(t, { a: { held }, b: { held } })
+  const reading = db.get('k', { ...EVENTUAL, timeoutMs: 300 })
+  for (const asked of [1, 2, 3]) {
+    await until('the next node is asked', () => held.length === asked)
+    await clock.advance(asked === 1 ? 100 : 70)
+  }
+  held[0]!()
+  assert.equal(await reading, 'a')
 })
 
 test('reads are answered even if no node has a leader', async (t) => {
