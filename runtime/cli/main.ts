@@ -82,10 +82,8 @@ async function parseWithPlugins(argv: readonly string[], unknown: CommanderError
   }
   const word = /'([^']*)'/.exec(last.message)?.[1] ?? ''
   const failed = errors.get(isRemote ? 'node' : 'config')
-  // The node may have the verb: a script has to learn that it is down, not that the command line is wrong.
-  if (isRemote && failed !== undefined && verbFor(word, verbsBeside(program)) === undefined) throw failed
-  const why =
-    failed && `. Verbs of your own plugins are unknown, because the config has an error: ${failed.message}`
+  const cause = isRemote ? 'the node could not be asked' : 'the config has an error'
+  const why = failed && `. Verbs of your own plugins are unknown, because ${cause}: ${failed.message}`
   throw unknownVerb(program, word, why)
 }
 

@@ -122,7 +122,9 @@ cliTest("a third party's verbs work without its package and without a config", a
   assert.match(String(await known('shop', 'sales', 'tea')), /"revision":1000,"item":"tea"/)
   assert.match(String(await known('help', 'shop')), /^0,.*Buy an item/s)
   assert.match(String(await known('shop', 'by')), /^2,.*Did you mean "buy"/)
-  assert.equal((await run(['shop', 'count', ...at])).code, 4)
+  const withoutToken = await run(['shop', 'count', ...at])
+  assert.equal(withoutToken.code, 2)
+  assert.match(withoutToken.stderr, /unknown verb "shop".*could not be asked: .*token/)
   const piped = await run(['shop', 'count', '--token-stdin', '--data', join(home, 'data')], { input: token })
   assert.equal(piped.stdout, '{"total":2}\n')
 
@@ -135,7 +137,8 @@ cliTest("a third party's verbs work without its package and without a config", a
   assert.deepEqual(await known('shop', 'print'), [0, '"at the client"\n'])
 
   await db.close()
-  assert.equal((await known('shop', 'count'))[0], 5)
+  assert.match(String(await known('shop', 'count')), /^2,.*could not be asked/)
+  assert.equal((await known('token', 'list'))[0], 5)
 })
 
 cliTest('an invalid endpoint, and a verb that takes none, are refused', async (t, inDirectory) => {
