@@ -176,8 +176,8 @@ const mayBreakRules = ({ rules }: Machine, { ops }: Command & { kind: 'batch' })
   )
 
 /** A node holds one copy at most, and only if it fits. */
-function newTrial(log: ReplicatedLog, open: IteratorObject<OpenRun>): Promise<Trial> | undefined {
-  if (open.some(({ trial }) => trial !== undefined)) return undefined
+function newTrial(log: ReplicatedLog, open: Iterable<OpenRun>): Promise<Trial> | undefined {
+  if ([...open].some(({ trial }) => trial !== undefined)) return undefined
   const use = memoryUse(log.machine)
   try {
     checkFits('a dry run', log.status().memory, noUse(), addUse({ ...use }, use))
