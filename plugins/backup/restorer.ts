@@ -36,6 +36,8 @@ export class Restorer {
   readonly #ctx: Context
   readonly #keyring: Keyring
   readonly #auth
+  /** Settles when the last dry run has ended. */
+  #dryRuns: Promise<unknown> = Promise.resolve()
 
   constructor(ctx: Context, keyring: Keyring) {
     this.#ctx = ctx
@@ -49,7 +51,21 @@ export class Restorer {
    *   outcome.
    * @throws `CHANGE_REFUSED` - the backup has no permanent token with the permission `admin`.
    */
-  async restore(file: string, request: RestoreRequest, store: Store, caller: Caller): Promise<RestoreReport> {
+  restore(file: string, request: RestoreRequest, store: Store, caller: Caller): Promise<RestoreReport> {
+    const run = (): Promise<RestoreReport> => this.#restore(file, request, store, caller)
+    if (request.dryRun !== true) return run()
+    // One at a time: each holds a copy of the state, and the check of the memory allows for one.
+    const report = this.#dryRuns.then(run)
+    this.#dryRuns = report.catch(() => undefined)
+    return report
+  }
+
+  async #restore(
+    file: string,
+    request: RestoreRequest,
+    store: Store,
+    caller: Caller,
+  ): Promise<RestoreReport> {
     const { name, prefix = '', dryRun = false } = request
     const { endedTokens, ...difference } = await this.#opened(file, (saved) =>
       this.#check(saved, request, store),

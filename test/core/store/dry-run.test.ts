@@ -1,9 +1,10 @@
 /** A dry run refuses what the real writes would, reveals no more than they do, and reports what it has not checked. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Trial } from '../../../core/machine/index.ts'
 import { ConcordError, DryRun, type SliceChange, definePlugin } from '../../../core/plugin.ts'
 import type { Value } from '../../../runtime/index.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
 
 const putOf = (key: string, value: Value) => ({ success: [{ op: 'put', key, value } as const] })
 
@@ -72,4 +73,20 @@ test('deleteWhere reports that it has not checked the rules, also in a burst', a
     assert.equal(hasSkippedRules, true)
   await holder.end()
   await assert.rejects(dry(), { code: 'RULE_BROKEN' })
+})
+
+test('concurrent dry runs of a restore hold one copy of the state at a time', async (t) => {
+  const db = await fileNode(t, await temporary(t), { plugins: { backup: true } })
+  await db.put('k', 1)
+  const { name } = await db.backup.create()
+  const copies = t.mock.method(Trial, 'of')
+  const copiesAtEnd: number[] = []
+  const dry = () => db.backup.restore({ name, dryRun: true })
+  const { restore } = Object.getOwnPropertyDescriptors(Trial.prototype)
+  t.mock.method(Trial.prototype, 'restore', function (this: Trial, ...given: Parameters<Trial['restore']>) {
+    copiesAtEnd.push(copies.mock.callCount())
+    return restore.value!.apply(this, given)
+  })
+  await Promise.all([dry(), dry(), dry()])
+  assert.deepEqual(copiesAtEnd, [1, 2, 3])
 })
