@@ -100,7 +100,7 @@ export const ownNames: ReadonlySet<string> = new Set([
   ...'forPlugins forClients socketPath attach attachSocket emitEvent emitLeader stop refusalOfClients callsUnderWay'.split(
     ' ',
   ),
-  ...'invoke invokePlugin keyLocks clusterId stateReplaced'.split(' '),
+  ...'invoke invokePlugin keyLocks clusterId stateReplaced pluginMetrics'.split(' '),
   ...'then catch finally toJSON'.split(' '),
 ])
 

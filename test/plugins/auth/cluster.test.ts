@@ -486,8 +486,9 @@ describe('changes of rights', () => {
   })
 })
 
-test('status waits for the cluster only if the call itself has a consistency', async () => {
-  await using t = await testCluster({ seed: 4, config })
+test('status waits for the cluster only if the call itself has a consistency', async (context) => {
+  const t = await testCluster({ seed: 4, config })
+  context.after(() => t.close())
   const leader = await t.leader()
   const { token } = await leader.db.plugin('auth').bootstrap()
   const behind = t.nodes.find(({ name }) => name !== leader.name)!

@@ -323,8 +323,9 @@ describe('in the process', () => {
     const headers = { authorization: `Bearer ${token}`, connection: 'close' }
     assert.equal((await fetch(`${url}/api/v1/kv/a`, { headers })).status, 200)
     assert.equal(warnings().length, 1)
-    await using local = await connect(`${dir}/data`, { token })
-    await using remote = await connect(url, { token })
+    const local = await connect(`${dir}/data`, { token })
+    const remote = await connect(url, { token })
+    t.after(() => Promise.all([local.close(), remote.close()]))
     for (const store of [db, db.with({ token }), local, remote]) {
       await store.put('a', 2)
       assert.equal(await store.get('a', { token }), 2)
