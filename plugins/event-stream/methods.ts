@@ -29,8 +29,8 @@ export interface WatchOptions extends CallOptions {
    */
   readonly prefix?: string | undefined
   /**
-   * Only this key, which need not exist. The caller needs the permission `read` on it alone. `undefined` is refused: the
-   * watch would select all keys.
+   * Only this key, which need not exist. The caller needs the permission `read` on it alone. `undefined` counts as left
+   * out, as for `prefix`: the watch then selects all keys.
    */
   readonly key?: Key
   /** Like `key`, and instead of it, for 1 to 500 keys; the limit applies to all selections of a watch together. */

@@ -89,23 +89,6 @@ export const watch = operation({
       description: 'replace a batch that is larger than this, in bytes, by a snapshot',
     },
   },
-  // With a `key` or `keys` that is undefined by mistake, the watch would select all keys.
-  strict: {
-    except: [
-      'prefix',
-      'glob',
-      'regex',
-      'pattern',
-      'types',
-      'selections',
-      'except',
-      'after',
-      'snapshot',
-      'previous',
-      'heartbeatMs',
-      'maxBatchBytes',
-    ],
-  },
   access: (input) => selectionOf(input).access,
   effect: 'read',
   stream: true,

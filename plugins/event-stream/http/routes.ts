@@ -14,8 +14,6 @@ export function watchRoutes(owner: WatchOwner): readonly Route[] {
   return [
     {
       ...route,
-      // `requestOf` refuses options of the watch in the query; other parameters are ignored.
-      query: { ...derived.query, additionalProperties: true },
       body: { ...body, properties: { ...inBody, wait } },
       handle: (call) => answerWatch(owner, 'body', call),
     },

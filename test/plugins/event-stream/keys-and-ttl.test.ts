@@ -90,10 +90,9 @@ test('a token for two keys watches exactly those, on every surface', async (t) =
     ]
     assert.deepEqual(keysIn(await snapshotOf(store, { selections })), ['a,1', 'end'])
     assert.equal((await rejection(store.watch({ keys: ['end', 'b'] }).next())).code, 'FORBIDDEN')
-    assert.match(
-      (await rejection(store.watch({ key: undefined as never }).next())).message,
-      /key: found undefined/,
-    )
+    assert.equal((await rejection(store.watch({ key: undefined as never }).next())).code, 'FORBIDDEN')
+    const withUnknown = { key: 'end', label: undefined }
+    assert.deepEqual(keysIn(await snapshotOf(store, withUnknown)), ['end'])
   }
   const polled = async (query: string): Promise<string[]> => {
     const { body, text } = await apiOf(db).call('GET', `/api/v1/watch?snapshot=true&wait=1s&${query}`, {
