@@ -4,6 +4,7 @@ import { dirname, join, resolve } from 'node:path'
 import type { Cli } from '../cli.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { CORE_VERBS } from '../../../core/host/definition-checks.ts'
+import { commandsOf } from '../../../core/host/operations/operation-verb.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { Store } from '../../../core/api/store.ts'
 import { CliError, COMMAND } from '../failure.ts'
@@ -42,7 +43,7 @@ export async function list(cli: Cli): Promise<void> {
       on: definition !== undefined,
       version: definition?.version ?? null,
       from: use.includes(name) ? 'use' : 'built in',
-      commands: definition?.commands?.map((command) => command.name) ?? [],
+      commands: definition === undefined ? [] : commandsOf(definition).map((command) => command.name),
     }
   })
   cli.rows(rows, COLUMNS)

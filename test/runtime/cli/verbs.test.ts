@@ -430,10 +430,11 @@ cliTest('plugin: list, new, retire', async () => {
   const listed = (await json(['plugin', 'list', '--config', 'new.config.js'])) as {
     name: string
     on: boolean
+    commands: string[]
   }[]
   assert.deepEqual(
-    listed.filter(({ on }) => on).map(({ name }) => name),
-    ['ticket-shop'],
+    listed.filter(({ on }) => on).map((row) => [row.name, row.commands]),
+    [['ticket-shop', ['ticket-shop changes', 'ticket-shop next']]],
   )
   assert.match(await failure(['plugin', 'new', 'ticket-shop'], 2), /^ALREADY_THERE/)
   for (const name of ['Ticket Shop', 'ticket--shop', 'backup', 'status'])
