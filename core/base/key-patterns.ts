@@ -5,7 +5,8 @@
  */
 import { isRegExp } from 'node:util/types'
 import type * as Re2js from 're2js'
-import { missingPackage } from './optional-package.ts'
+import { ConcordError } from '../errors.ts'
+import { isMissing } from './optional-package.ts'
 
 /** Limits of the text that selects keys. */
 export const SELECTOR_LIMITS = Object.freeze({
@@ -101,6 +102,10 @@ async function loadRe2js(user: string): Promise<typeof Re2js> {
   try {
     return await import('re2js')
   } catch (error) {
-    throw missingPackage(error, user, 're2js@2')
+    if (!isMissing(error, 're2js')) throw error
+    // No install command: the caller may be on another machine, and the node's package manager is not known here.
+    throw new ConcordError('PLUGIN_FAILED', `${user} needs re2js: install re2js@2 on the node`, {
+      cause: error,
+    })
   }
 }

@@ -19,12 +19,16 @@ const NOT_FOUND = new Set<unknown>(['ERR_MODULE_NOT_FOUND', 'MODULE_NOT_FOUND'])
  * @param packages All that `user` needs, as `npm install` takes them: a name, or `name@version`.
  */
 export function missingPackage(error: unknown, user: string, ...packages: readonly string[]): unknown {
-  const { code, message } = error as NodeJS.ErrnoException
-  if (!NOT_FOUND.has(code)) return error
-  const name = packages.map(withoutVersion).find((each) => message.includes(`'${each}'`))
+  const name = packages.map(withoutVersion).find((each) => isMissing(error, each))
   if (name === undefined) return error
   const text = `${user} needs ${name}: npm install ${packages.join(' ')}`
   return new ConcordError('PLUGIN_FAILED', text, { cause: error })
+}
+
+/** Whether an import has failed because the package of this name is not installed. */
+export function isMissing(error: unknown, name: string): boolean {
+  const { code, message } = error as NodeJS.ErrnoException
+  return NOT_FOUND.has(code) && message.includes(`'${name}'`)
 }
 
 /** The name of a scoped package begins with an `@` that does not start the version. */

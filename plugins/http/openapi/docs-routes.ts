@@ -55,7 +55,10 @@ export const hasPage = (): boolean => findPackage() !== undefined
 function packageDir(): string {
   const dir = findPackage()
   if (dir !== undefined) return dir
-  throw new HttpError('NOT_FOUND', 'the documentation page needs a package: npm install swagger-ui-dist')
+  throw new HttpError(
+    'NOT_FOUND',
+    'the documentation page needs a package: install swagger-ui-dist@5 on the node',
+  )
 }
 
 /** Resolved from this file, or from the working directory if this file is part of a bundle. */

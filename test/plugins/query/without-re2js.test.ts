@@ -18,7 +18,7 @@ test('without re2js only text patterns fail, with an install hint', async (t) =>
   await db.put('a1', 1)
   await assert.rejects(db.count({ pattern: 'a' }), {
     code: 'PLUGIN_FAILED',
-    message: 'plugin "query": a pattern as text needs re2js: npm install re2js@2',
+    message: 'plugin "query": a pattern as text needs re2js: install re2js@2 on the node',
   })
   assert.equal(await db.count({ pattern: /\d$/, contains: 'a' }), 1)
 })

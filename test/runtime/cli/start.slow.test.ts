@@ -117,7 +117,7 @@ describe('concord start', () => {
     const [, url] = /^ +http +(http:\/\/127\.0\.0\.1:\d+)$/m.exec(await node.ready) ?? []
     const page = await fetch(`${url}/api/docs`)
     assert.equal(page.status, 404)
-    assert.match(await page.text(), /npm install swagger-ui-dist/)
+    assert.match(await page.text(), /install swagger-ui-dist@5 on the node/)
   })
 
   test('SIGKILL: the next start replaces the stale socket', async (t) => {
