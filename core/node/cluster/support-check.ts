@@ -55,7 +55,7 @@ export function throwIfSliceMissing(name: string, version: number, found: readon
   const { member, reason, isAnswer } = objection
   const details = { plugin: name, version, member }
   if (!isAnswer) {
-    const text = `plugin "${name}": its first command waits until every member has confirmed version ${version} of the plugin; ${member}: ${reason}`
+    const text = `plugin "${name}": every member has to confirm version ${version} of the plugin first; ${member}: ${reason}`
     throw new ConcordError('NOT_READY', text, { details })
   }
   const text = `plugin "${name}": ${member} cannot apply its commands (version ${version}): ${reason}. Turn it on at every member, learners too, and call again`

@@ -40,7 +40,10 @@ export async function localPlace(call: Call): Promise<BackupPlace | undefined> {
   const { config = {}, node } = await call.local()
   const dir = directoryOf(node, config as BackupConfig)
   // More likely a wrong directory than a node without backups: `connect` throws the error that says so.
-  if (dir !== undefined && !(await exists(dir))) await call.connect()
+  if (dir !== undefined && !(await exists(dir))) {
+    call.hint(`No backups here: ${dir} does not exist. For those in another directory, use --path DIR`)
+    await call.connect()
+  }
   const place = await placeOf({ ...call, node }, config as BackupConfig)
   call.hint(`No node is running: reading the backups in ${place.name}`)
   return place

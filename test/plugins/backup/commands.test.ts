@@ -118,7 +118,9 @@ suite('the command line of backups', () => {
     const run = (...words: string[]) => command(['backup', ...words], { env: { CONCORD_BACKUP_KEY: key } })
     const file = join('data', 'backups', name)
     assert.equal(JSON.parse((await run('list')).stdout)[0].keys, 1)
-    assert.equal((await run('list', '--data', 'mistyped')).code, 5)
+    const mistyped = await run('list', '--data', 'mistyped')
+    assert.equal(mistyped.code, 5)
+    assert.match(mistyped.stderr, /^No backups here: .*mistyped.backups does not exist/)
     assert.equal((await run('verify', name)).code, 0)
     assert.match((await command(['backup', 'verify', file])).stderr, /is encrypted with the key/)
 
