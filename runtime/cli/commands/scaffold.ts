@@ -239,6 +239,8 @@ Once the package is installed, write \`'${pkg}'\` in place of both paths.
 \`await db.${member}.next({ sequence: 'orders' })\` and \`concord ${name} next orders\` take the next number of a sequence.
 
 The plugin has replicated state: turn it on on every member, and run \`concord plugin retire ${name}\` before you turn it off.
+Once it has run on data that you keep, increase \`slice.version\` when you change its commands or settings. List new operations in
+\`concord.operations\` of \`package.json\`, so that calls name the plugin while it is off.
 
 ## Development
 
