@@ -24,7 +24,18 @@ export type {
   RestoreRequest,
 } from './backup/index.ts'
 export type { CompressedValue, CompressionService, CompressionStats } from './compression/index.ts'
-export type {} from './coordination/index.ts'
+export type {
+  Candidacy,
+  ElectOptions,
+  HeldLock,
+  Leader,
+  LeaderObserver,
+  Lock,
+  LockCaller,
+  LockInfo,
+  LockOptions,
+  ObserveLeaderOptions,
+} from './coordination/index.ts'
 export type {
   EventStream,
   EventStreamStats,
@@ -81,7 +92,13 @@ const ofBackup: OperationNames = {
   'backup.cleanup': 'promise',
 }
 
-const ofCoordination: OperationNames = {}
+const ofCoordination: OperationNames = {
+  'locks.enqueue': 'promise',
+  'locks.wait': 'stream',
+  'locks.renew': 'promise',
+  'locks.release': 'promise',
+  'locks.list': 'promise',
+}
 
 const ofQuery: OperationNames = {
   query: 'stream',
@@ -104,7 +121,13 @@ export const builtins: BuiltinPlugins = {
   }),
   backup: Object.assign(() => import('./backup/index.ts'), { operations: ofBackup }),
   compression: Object.assign(() => import('./compression/index.ts'), { callOptions: ['compress'] }),
-  coordination: Object.assign(() => import('./coordination/index.ts'), { operations: ofCoordination }),
+  coordination: Object.assign(() => import('./coordination/index.ts'), {
+    operations: ofCoordination,
+    methods: {
+      names: ['lock', 'elect', 'leader', 'observeLeader'],
+      load: () => import('./coordination/methods.ts'),
+    },
+  }),
   'event-stream': Object.assign(() => import('./event-stream/index.ts'), {
     operations: { watch: 'stream' } satisfies OperationNames,
     methods: { names: ['mirror'], load: () => import('./event-stream/mirror/mirror.ts') },

@@ -1,6 +1,12 @@
 /** Locks, leader election, rate limits and service discovery, built on the public plugin contract alone. */
-import { definePlugin } from '../../core/plugin.ts'
-import { options } from './options.ts'
+import { definePlugin, type Context } from '../../core/plugin.ts'
+import { lockOperations, type LockOperations } from './locks/operations.ts'
+import { setUpLocks } from './locks/service.ts'
+import type { ElectionMethods, LockMethod } from './locks/types.ts'
+import { methods } from './methods.ts'
+import { options, type CoordinationConfig } from './options.ts'
+
+export type * from './locks/types.ts'
 
 /** The plugin. `plugins.coordination` turns it on by its name; applications need not import it. */
 export const coordination = definePlugin({
@@ -9,11 +15,19 @@ export const coordination = definePlugin({
   apiVersion: 1,
   options,
   enables: ['event-stream'],
-  setup() {},
+  setup(ctx: Context, config: CoordinationConfig) {
+    return { locks: setUpLocks(ctx, config) }
+  },
+  operations: { ...lockOperations },
+  methods,
 })
 
 declare module '../../core/plugin.ts' {
   interface PluginRegistry {
     coordination: typeof coordination
+  }
+  interface StoreOperations extends ElectionMethods {
+    lock: LockMethod
+    locks: LockOperations
   }
 }

@@ -207,6 +207,8 @@ const EARLIER_CODES: { readonly [Code in ErrorCode]?: ErrorCode } = {
   RULE_BROKEN: 'INVALID_ARGUMENT',
   GUARD_FAILED: 'INVALID_ARGUMENT',
   MEMORY_FULL: 'STORAGE_FULL',
+  LOCK_HELD: 'TIMEOUT',
+  LOCK_LOST: 'INVALID_ARGUMENT',
 }
 
 interface Failure {

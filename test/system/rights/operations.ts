@@ -31,6 +31,7 @@ const ofNode = (one: Example): Example => ({ ...one, scope: 'node' })
 
 const KEY = 'app/k'
 const NUMBER = 'app/n'
+const ON_LOCK = on('read', 'write', 'delete').map((access) => ({ ...access, prefix: 'locks/app/job/' }))
 const SELECTION = { prefix: 'app/', where: { path: 'group', eq: 'a' } }
 
 /** By the name of the operation. Further examples of one operation follow the first in a list. */
@@ -98,6 +99,12 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   canI: example([], { permission: 'read', key: KEY }),
 
   watch: example(on('read'), { prefix: 'app/', snapshot: true }),
+
+  'locks.enqueue': example(ON_LOCK, { name: 'app/job', id: 'a' }),
+  'locks.wait': example(ON_LOCK, { keys: ['locks/app/job/gone'], fencingTokens: [1] }),
+  'locks.renew': example(ON_LOCK, { name: 'app/job', id: 'a', fencingToken: 2 ** 40 }),
+  'locks.release': example(ON_LOCK, { name: 'app/job', id: 'a' }),
+  'locks.list': example(ON_LOCK.slice(0, 1), { name: 'app/job' }),
 
   query: [example(on('read'), SELECTION), example(on('read'), {})],
   queryPage: example(on('read'), { order: { by: 'rank' }, limit: 3 }),

@@ -1,0 +1,102 @@
+/** Waits for a lock, and turns each way of not getting it into its own error. */
+import { AbortError, ConcordError, withDeadline, type Clock } from '../../../core/plugin.ts'
+import { isTransient } from '../renewal.ts'
+import { Claim, type ClaimContext } from './claim.ts'
+import { toCallerError } from './errors.ts'
+import { type LockRequest, MAX_WAIT_MS } from './input.ts'
+
+/** Tickets in a row that may be lost before their creation is confirmed: the TTL is too short for this cluster then. */
+const MAX_EARLY_LOSSES = 3
+
+/** Keeps the process alive until the returned function is called. */
+export function keepAlive(clock: Clock): () => void {
+  let timer = clock.after(MAX_WAIT_MS, renew, { keepAlive: true })
+  function renew(): void {
+    timer = clock.after(MAX_WAIT_MS, renew, { keepAlive: true })
+  }
+  return () => clock.cancel(timer)
+}
+
+/** Settles as `work` does, unless the signal aborts first. */
+function abortable<R>(work: Promise<R>, signal: AbortSignal | undefined): Promise<R> {
+  if (signal === undefined) return work
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(new AbortError(signal.reason, 'not-applied'))
+    if (signal.aborted) abort()
+    signal.addEventListener('abort', abort)
+    void work.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort))
+  })
+}
+
+export interface AcquireHooks {
+  /** Called when the caller has a place in the queue. */
+  readonly onQueued?: (() => void) | undefined
+  /** Disposes of the claim after an error or an abort. Default: releases it. */
+  readonly onFailed?: ((claim: Claim) => void) | undefined
+}
+
+/** Resolves with a claim that holds the lock. A waiter that loses its place joins the queue again. */
+export async function acquire(
+  ctx: ClaimContext,
+  request: LockRequest,
+  { onQueued, onFailed = (claim) => void claim.release() }: AcquireHooks = {},
+): Promise<Claim> {
+  const { clock } = ctx
+  const { signal } = request
+  const deadlineMs = clock.monotonicMs() + request.waitMs
+  const allowExit = keepAlive(clock)
+  try {
+    for (let earlyLosses = 0; ;) {
+      if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+      ctx.signal.throwIfAborted()
+      const claim = new Claim(ctx, request)
+      try {
+        await abortable(claim.enqueue(), signal)
+        earlyLosses = claim.loss === undefined ? 0 : earlyLosses + 1
+        if (claim.state === 'waiting' || claim.state === 'held') onQueued?.()
+        if (claim.state === 'waiting') await waitForTurn(claim, clock, deadlineMs, signal)
+        if (claim.loss === undefined && claim.state === 'held') return claim
+        const { loss } = claim
+        const releasing = claim.release()
+        ctx.signal.throwIfAborted()
+        if (loss === undefined) throw refusalOf(claim, request, await abortable(releasing, signal))
+        const isRefused = loss.cause !== undefined && !isTransient(loss.cause)
+        if (isRefused) throw loss.cause
+        if (earlyLosses === MAX_EARLY_LOSSES || request.id !== undefined) throw loss
+      } catch (error) {
+        onFailed(claim)
+        throw await toCallerError(ctx.store, request.call.token, error)
+      }
+    }
+  } finally {
+    allowExit()
+  }
+}
+
+async function waitForTurn(
+  claim: Claim,
+  clock: Clock,
+  deadlineMs: number,
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  const leftMs = deadlineMs - clock.monotonicMs()
+  if (leftMs === Infinity) await abortable(claim.wait(), signal)
+  else if (leftMs > 0) await withDeadline(clock, leftMs, claim.wait(), () => undefined, { signal })
+}
+
+/** @param releaseError without a quorum the holder may be gone, so that error is the answer. */
+function refusalOf({ state, permitsFound }: Claim, request: LockRequest, releaseError: unknown): unknown {
+  const { name, permits, waitMs } = request
+  const subject = `the lock ${JSON.stringify(name)}`
+  if (state === 'mismatch') {
+    const theirs = permitsFound === permits ? 'another number' : permitsFound
+    const text = `permits: found ${permits}, but the holder of ${subject} has ${theirs}; all its callers must agree`
+    return new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'permits', name } })
+  }
+  if (state === 'full') {
+    const text = `${subject} has as many waiters as plugins.coordination.waitersPerLock allows`
+    return new ConcordError('OVERLOADED', text, { details: { name } })
+  }
+  const text = `${subject} is held by another caller${waitMs === 0 ? '' : `, after ${waitMs} ms of waiting`}`
+  return releaseError ?? new ConcordError('LOCK_HELD', text, { details: { name } })
+}

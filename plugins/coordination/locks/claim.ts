@@ -1,0 +1,201 @@
+/** One ticket in the caller's process, from joining the queue of a lock until it is released or lost. */
+import {
+  Backoff,
+  ConcordError,
+  sleep,
+  type Key,
+  type MethodContext,
+  type Revision,
+} from '../../../core/plugin.ts'
+import { isTransient, Renewal, stamp } from '../renewal.ts'
+import { lockLost } from './errors.ts'
+import type { LockRequest } from './input.ts'
+import { prefixOf, type TicketState } from './queue.ts'
+import type { HeldLock } from './types.ts'
+import { Wakeups } from './wakeups.ts'
+
+export type ClaimContext = Pick<MethodContext, 'store' | 'clock' | 'signal' | 'onClose'> & {
+  readonly entropy: Pick<MethodContext['entropy'], 'id'>
+}
+
+const ENQUEUE_ATTEMPTS = 3
+
+/** By the signal of a store's handle, which all its views share. */
+const wakeupsByHandle = new WeakMap<AbortSignal, Wakeups>()
+
+function wakeupsOf({ signal, clock }: ClaimContext): Wakeups {
+  if (!wakeupsByHandle.has(signal)) wakeupsByHandle.set(signal, new Wakeups(clock))
+  return wakeupsByHandle.get(signal)!
+}
+
+/** The answer may have been lost while there was time left: the same id finds the ticket again. */
+const isInterrupted = (error: unknown): boolean =>
+  ConcordError.is(error) && error.outcome === 'unknown' && error.code !== 'TIMEOUT'
+
+export class Claim {
+  readonly id: string
+  token: Revision = 0
+  state: TicketState | 'full' = 'waiting'
+  /** The permits of the first ticket, when this one joined. */
+  permitsFound = 0
+  /** What still runs under the lock: a closing store releases it only after that. */
+  work: Promise<unknown> | undefined
+  readonly #ctx: ClaimContext
+  readonly #request: LockRequest
+  readonly #key: Key
+  readonly #lost = new AbortController()
+  readonly #decided = Promise.withResolvers<void>()
+  readonly #removeOnClose: () => void
+  #enqueuing: Promise<unknown> | undefined
+  #mayExist = false
+  #renewal: Renewal | undefined
+  #stopWaiting: (() => void) | undefined
+  #isStopped = false
+  #released: Promise<unknown> | undefined
+
+  constructor(ctx: ClaimContext, request: LockRequest) {
+    this.#ctx = ctx
+    this.#request = request
+    this.id = request.id ?? ctx.entropy.id()
+    this.#key = prefixOf(request.name) + this.id
+    ctx.signal.addEventListener('abort', this.#onStoreClosed)
+    this.#removeOnClose = ctx.onClose(async () => {
+      await this.work
+      await this.release()
+    })
+  }
+
+  get lock(): HeldLock {
+    const guard = Object.freeze({ key: this.#key, createRevision: this.token })
+    return { name: this.#request.name, token: this.token, guard, signal: this.#lost.signal }
+  }
+
+  /** The error once the ticket is lost; looks at the clock. */
+  get loss(): ConcordError | undefined {
+    this.#renewal?.check()
+    return this.#lost.signal.reason as ConcordError | undefined
+  }
+
+  /** Joins the queue, and starts the renewals. */
+  enqueue(): Promise<void> {
+    const enqueuing = this.#enqueue()
+    this.#enqueuing = enqueuing.catch(() => undefined)
+    return enqueuing
+  }
+
+  /** Resolves when the state is no longer `waiting`. */
+  wait(): Promise<void> {
+    const { permits, call } = this.#request
+    if (this.state === 'waiting' && !this.#isStopped) {
+      this.#stopWaiting ??= wakeupsOf(this.#ctx).add({
+        key: this.#key,
+        token: this.token,
+        permits,
+        store: this.#ctx.store,
+        authToken: call.token,
+        wake: (state) => this.#setState(state),
+      })
+    }
+    return this.#decided.promise
+  }
+
+  /** Ends the renewals, and leaves the ticket to its TTL. */
+  abandon(): void {
+    this.#stop()
+    this.#removeOnClose()
+  }
+
+  /** Removes the ticket. Resolves after the first attempt, with its error if it has failed; repeats it in the background. */
+  release(): Promise<unknown> {
+    this.#stop()
+    return (this.#released ??= new Promise((settled) => void this.#release(settled)))
+  }
+
+  async #enqueue(): Promise<void> {
+    const { store, clock, signal } = this.#ctx
+    const { name, ttl, permits, value, call } = this.#request
+    const sent = stamp(clock)
+    for (let attempt = 1; ; attempt++) {
+      try {
+        const found = await store.locks.enqueue({ name, id: this.id, ttl, permits, value, ...call })
+        this.#mayExist ||= found.token > 0
+        this.token = found.token
+        this.permitsFound = found.permits
+        this.#setState(found.state)
+        break
+      } catch (error) {
+        this.#mayExist ||= (error as ConcordError).outcome !== 'not-applied'
+        if (!isInterrupted(error) || attempt === ENQUEUE_ATTEMPTS || this.#isStopped || signal.aborted)
+          throw error
+      }
+    }
+    if (this.#isStopped) return
+    this.#renewal = new Renewal({
+      clock,
+      ttl,
+      sent,
+      keepAlive: false,
+      renew: async (options) => {
+        const { state } = await store.locks.renew({
+          name,
+          id: this.id,
+          fencingToken: this.token,
+          ttl,
+          ...call,
+          ...options,
+        })
+        this.#setState(state)
+      },
+      onLost: (why, cause) => this.#lose(why, cause),
+    })
+  }
+
+  #setState(state: Claim['state']): void {
+    if (state === 'lost') return this.#lose('its key has expired, was deleted, or was replaced by a restore')
+    if (state === 'waiting' || this.state !== 'waiting') return
+    this.state = state
+    this.#stopWaiting?.()
+    this.#decided.resolve()
+  }
+
+  readonly #onStoreClosed = (): void => this.#lose('the store was closed', this.#ctx.signal.reason)
+
+  #lose(why: string, cause?: unknown): void {
+    if (this.#isStopped) return
+    this.#stop()
+    this.state = 'lost'
+    this.#decided.resolve()
+    this.#lost.abort(lockLost(this.#request.name, why, cause))
+  }
+
+  #stop(): void {
+    this.#isStopped = true
+    this.#renewal?.stop()
+    this.#stopWaiting?.()
+    this.#ctx.signal.removeEventListener('abort', this.#onStoreClosed)
+  }
+
+  async #release(settled: (error: unknown) => void): Promise<void> {
+    const { store, clock, signal } = this.#ctx
+    const { name, ttl, call } = this.#request
+    // A delete that overtakes the put would leave an orphan.
+    await this.#enqueuing
+    const untilMs = clock.monotonicMs() + ttl * 1000
+    const backoff = new Backoff(50, 500)
+    while (this.#mayExist) {
+      try {
+        // Its own signal replaces that of the store, which may have aborted.
+        await store.locks.release({ name, id: this.id, ...call, signal: new AbortController().signal })
+        break
+      } catch (error) {
+        settled(error)
+        // The caller may queue an id of its own again, which a later attempt would remove.
+        if (this.#request.id !== undefined) break
+        if (!isTransient(error) || signal.aborted || clock.monotonicMs() >= untilMs) break
+        await sleep(clock, backoff.next(), { signal, keepAlive: false }).catch(() => undefined)
+      }
+    }
+    settled(undefined)
+    this.#removeOnClose()
+  }
+}

@@ -1,0 +1,170 @@
+/** `db.elect`: a candidate holds the lock of the election's name for as long as it can, and queues again after a loss. */
+import {
+  AbortError,
+  Backoff,
+  sleep,
+  untraced,
+  withDeadline,
+  type MethodContext,
+} from '../../../core/plugin.ts'
+import { isTransient } from '../renewal.ts'
+import { acquire, keepAlive } from './acquire.ts'
+import type { Claim } from './claim.ts'
+import { lockLost } from './errors.ts'
+import { CALL_OPTIONS, checkOptions, type LockRequest, lockRequest } from './input.ts'
+import { release } from './lock.ts'
+import type { Candidacy, ElectOptions } from './types.ts'
+
+export async function elect(
+  ctx: MethodContext,
+  name: string,
+  options: ElectOptions = {},
+): Promise<Candidacy> {
+  checkOptions('elect', options, ['value', 'ttl', ...CALL_OPTIONS], ['onLeader', 'onError'])
+  const candidate = new Candidate(ctx, lockRequest('elect', name, options), { ...options })
+  await candidate.started
+  const close = (): Promise<void> => candidate.close()
+  return {
+    get isLeader() {
+      return candidate.isLeader
+    },
+    close,
+    [Symbol.asyncDispose]: close,
+  }
+}
+
+class Candidate {
+  readonly #ctx: MethodContext
+  readonly #request: LockRequest
+  readonly #options: ElectOptions
+  readonly #closing = new AbortController()
+  readonly #started = Promise.withResolvers<void>()
+  readonly #ended: Promise<void>
+  #isStarted = false
+  #leading: Claim | undefined
+  /** The release of the last ticket that was not elected. */
+  #leaving: Promise<unknown> | undefined
+
+  constructor(ctx: MethodContext, request: LockRequest, options: ElectOptions) {
+    this.#ctx = ctx
+    this.#request = { ...request, signal: this.#closing.signal }
+    this.#options = options
+    this.#ended = untraced(() => this.#run())
+  }
+
+  get started(): Promise<void> {
+    return this.#started.promise
+  }
+
+  get isLeader(): boolean {
+    return this.#leading !== undefined && this.#leading.loss === undefined
+  }
+
+  close(): Promise<void> {
+    this.#closing.abort()
+    return this.#ended
+  }
+
+  async #run(): Promise<void> {
+    const signals = [this.#ctx.signal, this.#options.signal]
+    const abort = (): void => this.#closing.abort(signals.find((signal) => signal?.aborted)?.reason)
+    for (const signal of signals) signal?.addEventListener('abort', abort)
+    if (signals.some((signal) => signal?.aborted)) abort()
+    const allowExit = keepAlive(this.#ctx.clock)
+    try {
+      await this.#campaign()
+      const { reason } = this.#closing.signal
+      this.#started.reject(this.#ctx.signal.aborted ? reason : new AbortError(reason, 'not-applied'))
+      await this.#leaving
+    } catch (error) {
+      this.#started.reject(error)
+    } finally {
+      for (const signal of signals) signal?.removeEventListener('abort', abort)
+      allowExit()
+    }
+  }
+
+  /** Returns when the candidacy is closed. Throws if its first attempt is refused for good. */
+  async #campaign(): Promise<void> {
+    const { signal } = this.#closing
+    const backoff = new Backoff(100, 2000)
+    let isFailing = false
+    const start = (): void => {
+      this.#isStarted = true
+      this.#started.resolve()
+    }
+    const hooks = {
+      onQueued(): void {
+        isFailing = false
+        start()
+      },
+      onFailed: (claim: Claim): void => void (this.#leaving = claim.release()),
+    }
+    while (!signal.aborted) {
+      try {
+        if (await this.#lead(await acquire(this.#ctx, this.#request, hooks))) {
+          backoff.reset()
+          continue
+        }
+      } catch (error) {
+        if (signal.aborted) return
+        if (!this.#isStarted && !isTransient(error)) throw error
+        if (!isFailing) this.#report(error, 'cannot stand for the election; trying again')
+        isFailing = true
+        start()
+      }
+      await sleep(this.#ctx.clock, backoff.next(), { signal }).catch(() => undefined)
+    }
+  }
+
+  /** One leadership, from its start to its end. False if `onLeader` has failed. */
+  async #lead(claim: Claim): Promise<boolean> {
+    const { clock } = this.#ctx
+    const { name, ttl } = this.#request
+    const { lock } = claim
+    const leadership = new AbortController()
+    const ended = Promise.withResolvers<void>()
+    const end = (reason: unknown): void => {
+      this.#leading = undefined
+      leadership.abort(reason)
+      ended.resolve()
+    }
+    const resign = (): void => end(claim.loss ?? lockLost(name, 'the candidate has resigned'))
+    const signals = [lock.signal, this.#closing.signal]
+    for (const signal of signals) signal.addEventListener('abort', resign)
+    this.#leading = claim
+    if (signals.some((signal) => signal.aborted)) resign()
+    let hasFailed = false
+    const work = async (): Promise<void> => {
+      // `await db.elect(…)` returns first, so that `onLeader` can use the candidacy.
+      await new Promise<void>((resolve) => clock.soon(resolve))
+      try {
+        if (this.#leading === claim && claim.loss === undefined) {
+          await this.#options.onLeader?.({ ...lock, signal: leadership.signal })
+        }
+      } catch (error) {
+        const { aborted, reason } = leadership.signal
+        // A function that passes its signal on ends with that signal's reason.
+        if (aborted && (error === reason || (error as Error | undefined)?.cause === reason)) return
+        hasFailed = true
+        end(lockLost(name, 'onLeader has failed', error))
+        this.#report(error, 'onLeader has failed')
+      }
+    }
+    claim.work = work()
+    await ended.promise
+    for (const signal of signals) signal.removeEventListener('abort', resign)
+    await withDeadline(clock, ttl * 1000, claim.work, () => undefined, { keepAlive: false })
+    await release(claim)
+    return !hasFailed
+  }
+
+  #report(error: unknown, what: string): void {
+    const { log } = this.#ctx
+    const election = this.#request.name
+    const { onError = (err) => log.warn({ err, election }, what) } = this.#options
+    void (async () => onError(error))().catch((err: unknown) =>
+      log.warn({ err, election }, 'onError has failed'),
+    )
+  }
+}

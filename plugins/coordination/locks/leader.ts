@@ -1,0 +1,99 @@
+/** `db.leader` and `db.observeLeader`: who holds the lock of an election. */
+import { AbortError, type CallOptions, type MethodContext } from '../../../core/plugin.ts'
+import { checkName } from '../input.ts'
+import { toCallerError } from './errors.ts'
+import { CALL_OPTIONS, checkOptions } from './input.ts'
+import { nameOf, prefixOf, Queue, ticketIn } from './queue.ts'
+import type { Leader, LeaderObserver, ObserveLeaderOptions } from './types.ts'
+
+const HEARTBEAT_MS = 1000
+
+const leaderOf = (
+  first: { readonly value?: unknown; readonly token: number } | undefined,
+): Leader | undefined => first && { value: first.value, token: first.token }
+
+export async function leader(
+  { store }: MethodContext,
+  name: string,
+  options: CallOptions = {},
+): Promise<Leader | undefined> {
+  checkOptions('leader', options, CALL_OPTIONS)
+  const [lock] = await store.locks
+    .list({ name: checkName('leader: name', name), ...options })
+    .catch(async (error: unknown) => {
+      throw await toCallerError(store, options.token, error)
+    })
+  return leaderOf(lock?.holders[0])
+}
+
+export async function observeLeader(
+  ctx: MethodContext,
+  name: string,
+  options: ObserveLeaderOptions = {},
+): Promise<LeaderObserver> {
+  checkOptions('observeLeader', options, CALL_OPTIONS, ['onChange', 'onError'])
+  const { onChange, onError, signal, ...call } = options
+  const prefix = prefixOf(checkName('observeLeader: name', name))
+  const closing = new AbortController()
+  const abort = (): void => closing.abort(ctx.signal.reason ?? signal?.reason)
+  const loaded = Promise.withResolvers<void>()
+  let state: { readonly leader: Leader | undefined; readonly isStale: boolean } | undefined
+
+  const notify = <T>(what: string, listener: ((value: T) => unknown) | undefined, value: T): void =>
+    void (async () => listener?.(value))().catch((err: unknown) =>
+      ctx.log.warn({ err, election: name }, `${what} has failed`),
+    )
+  const update = (current: Leader | undefined, isStale: boolean): void => {
+    if (state?.isStale === isStale && state.leader?.token === current?.token) return
+    state = { leader: current, isStale }
+    notify('onChange', onChange, state)
+    loaded.resolve()
+  }
+  const follow = async (): Promise<void> => {
+    let queue = new Queue()
+    let isLoading = true
+    const watch = { ...call, prefix, snapshot: true, heartbeatMs: HEARTBEAT_MS, signal: closing.signal }
+    for await (const { changes, snapshot, leaderlessMs = 0, disconnectedMs = 0 } of ctx.store.watch(watch)) {
+      if (snapshot === 'begin') queue = new Queue()
+      if (snapshot !== undefined) isLoading = snapshot !== 'end'
+      for (const change of changes) {
+        const ticket = nameOf(change.key) === name ? ticketIn(change) : undefined
+        if (ticket === undefined) queue.delete(change.key)
+        else queue.set(ticket)
+      }
+      const isStale = leaderlessMs > 0 || disconnectedMs > 0
+      if (!isLoading) update(leaderOf(queue.tickets[0]), isStale)
+      else if (isStale && state !== undefined) update(state.leader, true)
+    }
+  }
+
+  if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+  for (const one of [ctx.signal, signal]) one?.addEventListener('abort', abort)
+  const ended = follow()
+    .catch((error: unknown) => {
+      if (state === undefined) return loaded.reject(ctx.signal.reason ?? error)
+      if (closing.signal.aborted) return
+      update(state.leader, true)
+      const log = (err: unknown): void => ctx.log.warn({ err, election: name }, 'observeLeader has ended')
+      notify('onError', onError ?? log, error)
+    })
+    .finally(() => {
+      state &&= { ...state, isStale: true }
+      for (const one of [ctx.signal, signal]) one?.removeEventListener('abort', abort)
+    })
+  await loaded.promise
+  const close = (): Promise<void> => {
+    closing.abort()
+    return ended
+  }
+  return {
+    get leader() {
+      return state!.leader
+    },
+    get isStale() {
+      return state!.isStale
+    },
+    close,
+    [Symbol.asyncDispose]: close,
+  }
+}

@@ -1,0 +1,50 @@
+/** `db.lock`. */
+import { invalidArgument, type MethodContext } from '../../../core/plugin.ts'
+import { acquire, keepAlive } from './acquire.ts'
+import type { Claim } from './claim.ts'
+import { CALL_OPTIONS, checkOptions, lockRequest } from './input.ts'
+import type { HeldLock, Lock, LockOptions } from './types.ts'
+
+type Section = (lock: HeldLock) => unknown
+
+const OPTIONS: readonly string[] = ['ttl', 'waitMs', 'permits', 'value', ...CALL_OPTIONS]
+
+export async function lock(
+  ctx: MethodContext,
+  name: string,
+  second?: LockOptions | Section,
+  third?: Section,
+): Promise<unknown> {
+  const isShort = typeof second === 'function' && third === undefined
+  const [options = {}, run] = isShort ? [undefined, second] : [second as LockOptions | undefined, third]
+  checkOptions('lock', options, OPTIONS)
+  if (run !== undefined && typeof run !== 'function') {
+    throw invalidArgument('the last argument', run, 'a function', { prefix: 'lock' })
+  }
+  const claim = await acquire(ctx, lockRequest('lock', name, options))
+  if (run === undefined) return handleOf(claim)
+  const allowExit = keepAlive(ctx.clock)
+  const ended = Promise.withResolvers<void>()
+  claim.work = ended.promise
+  try {
+    const result = await run(claim.lock)
+    if (claim.loss !== undefined) throw claim.loss
+    return result
+  } finally {
+    ended.resolve()
+    await release(claim)
+    allowExit()
+  }
+}
+
+/** The caller does not wait for the release of a lost lock: the cluster may be unreachable. */
+export async function release(claim: Claim): Promise<void> {
+  const isLost = claim.loss !== undefined
+  const releasing = claim.release()
+  if (!isLost) await releasing
+}
+
+function handleOf(claim: Claim): Lock {
+  const dispose = (): Promise<void> => release(claim)
+  return { ...claim.lock, release: dispose, [Symbol.asyncDispose]: dispose }
+}

@@ -1,0 +1,276 @@
+/**
+ * The node's side of locks. Each operation can be repeated, also at another node, and none renews for its caller: a lock
+ * lives exactly as long as the process that holds it.
+ */
+import {
+  compareKeys,
+  invalidArgument,
+  operation,
+  withDeadline,
+  type Access,
+  type Entry,
+  type Key,
+  type MethodOf,
+  type OperationCall,
+  type Revision,
+} from '../../../core/plugin.ts'
+import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
+import { checkId, checkValue, MAX_PERMITS } from './input.ts'
+import {
+  idOf,
+  LOCKS,
+  nameOf,
+  prefixOf,
+  type Queue,
+  queueFor,
+  type Ticket,
+  ticketIn,
+  type TicketState,
+} from './queue.ts'
+import type { LockService } from './service.ts'
+import type { LockCaller, LockInfo } from './types.ts'
+import { HEARTBEAT_MS, TICKETS_PER_STREAM } from './wakeups.ts'
+
+type Call = OperationCall<{ readonly locks: LockService }>
+
+const LISTED_WAITERS = 100
+
+export const FIELDS = {
+  name: { type: 'string', minLength: 1, description: 'the name of the lock' },
+  id: { type: 'string', minLength: 1, description: 'identifies one acquisition' },
+  fencingToken: { type: 'integer', minimum: 1, description: 'the token of the acquisition' },
+  ttl: {
+    type: 'duration',
+    default: DEFAULT_TTL,
+    description: 'seconds that the lock lasts without a renewal',
+  },
+  permits: {
+    type: 'integer',
+    minimum: 1,
+    maximum: MAX_PERMITS,
+    default: 1,
+    description: 'how many callers may hold the lock at once',
+  },
+  value: { type: 'value', optional: true, description: 'describes the caller' },
+} as const
+
+/** One grant for all steps: a caller that could acquire a lock but not release it would block the others. */
+function accessTo(method: string, name: string): Access[] {
+  const prefix = prefixOf(checkName(`${method}: name`, name))
+  return (['read', 'write', 'delete'] as const).map((permission) => ({ permission, prefix }))
+}
+
+const keyOf = (method: string, { name, id }: { readonly name: string; readonly id: string }): Key =>
+  prefixOf(name) + checkId(method, id)
+
+const enqueue = operation({
+  summary: 'join the queue of a lock, or find an earlier attempt with the same id',
+  input: { name: FIELDS.name, id: FIELDS.id, ttl: FIELDS.ttl, permits: FIELDS.permits, value: FIELDS.value },
+  access: ({ name }) => accessTo('locks.enqueue', name),
+  effect: 'write',
+  route: false,
+  verb: false,
+  // Refusals after the write are results: an error would have an unknown outcome.
+  async run(call: Call, input): Promise<{ token: Revision; state: TicketState | 'full'; permits: number }> {
+    const { table, waitersPerLock, requests } = call.service.locks
+    const { name, permits } = input
+    const key = keyOf('locks.enqueue', input)
+    const ttl = checkTtl('locks.enqueue: ttl', input.ttl)
+    const value = checkValue('locks.enqueue', input.value)
+    const isFull = (): boolean => {
+      const queue = table.queues?.get(name)
+      if (queue === undefined) return false
+      const ticket = queue.get(key)
+      return (ticket ? queue.placeOf(ticket) : queue.tickets.length) - queue.holding >= waitersPerLock
+    }
+    if (isFull()) return { token: 0, state: 'full', permits }
+    const stored = value === undefined ? { permits } : { permits, value }
+    const put = await call.store.putIf(key, stored, { ifAbsent: true, ttl })
+    const token = put.ok ? put.revision : put.current!.createRevision
+    const found = table.stateOf(key, token) ?? (await firstState(call, key, token))
+    const state = found === 'waiting' && isFull() ? 'full' : found
+    requests.add(1, { result: state })
+    return { token, state, permits: table.queues?.get(name)?.tickets[0]?.permits ?? permits }
+  },
+})
+
+/** Waits until the table has reached the creation of the ticket. */
+function firstState({ service, signal }: Call, key: Key, token: Revision): Promise<TicketState> {
+  const { table } = service.locks
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted()
+    const stop = table.listen(key, () => {
+      const state = table.stateOf(key, token)
+      if (state !== undefined) resolve(state)
+    })
+    // The signal also aborts when the call is over.
+    signal.addEventListener('abort', () => {
+      stop()
+      reject(signal.reason)
+    })
+  })
+}
+
+/** The new states of tickets, by their keys. */
+type Turns = readonly { readonly key: Key; readonly state: TicketState }[]
+
+const wait = operation({
+  summary: 'report tickets of locks as they stop waiting',
+  input: {
+    keys: { type: 'array', items: { type: 'string' }, description: 'the keys of the tickets' },
+    fencingTokens: { type: 'array', items: { type: 'integer' }, description: 'their tokens' },
+  },
+  access({ keys, fencingTokens }) {
+    const isValid =
+      keys.length > 0 &&
+      keys.length <= TICKETS_PER_STREAM &&
+      keys.length === fencingTokens.length &&
+      keys.every((key) => key.startsWith(LOCKS))
+    if (isValid) return [...new Set(keys.map(nameOf))].flatMap((name) => accessTo('locks.wait', name))
+    const expected = `1 to ${TICKETS_PER_STREAM} keys below ${LOCKS}, each with a token`
+    throw invalidArgument('keys', keys, expected, { prefix: 'locks.wait' })
+  },
+  effect: 'read',
+  stream: true,
+  route: false,
+  verb: false,
+  async *run({ service, signal }: Call, { keys, fencingTokens }): AsyncGenerator<Turns> {
+    const { table, clock, wakeups } = service.locks
+    const waiting = new Map(keys.map((key, at) => [key, fencingTokens[at]!]))
+    const turns: Turns[number][] = []
+    let woken = Promise.withResolvers<void>()
+    const check = (key: Key): void => {
+      const state = waiting.has(key) ? table.stateOf(key, waiting.get(key)!) : undefined
+      if (state === undefined || state === 'waiting') return
+      waiting.delete(key)
+      turns.push({ key, state })
+      wakeups.add(1)
+      woken.resolve()
+    }
+    const stops = keys.map((key) => table.listen(key, () => check(key)))
+    try {
+      for (const key of keys) check(key)
+      while (waiting.size > 0 || turns.length > 0) {
+        // An empty record shows the client that the node is alive.
+        await withDeadline(clock, HEARTBEAT_MS, woken.promise, () => undefined, { signal, keepAlive: false })
+        woken = Promise.withResolvers()
+        yield turns.splice(0)
+      }
+    } finally {
+      for (const stop of stops) stop()
+    }
+  },
+})
+
+export const renew = operation({
+  summary: 'renew a lock',
+  input: { name: FIELDS.name, id: FIELDS.id, fencingToken: FIELDS.fencingToken, ttl: FIELDS.ttl },
+  access: ({ name }) => accessTo('locks.renew', name),
+  effect: 'write',
+  route: false,
+  verb: false,
+  // It compares the token itself: the first `guard` of a cluster needs every member, and a renewal only a quorum.
+  async run({ service, store }: Call, input): Promise<{ state: TicketState }> {
+    const { table, losses } = service.locks
+    const key = keyOf('locks.renew', input)
+    const ttl = checkTtl('locks.renew: ttl', input.ttl)
+    const isRenewed = async (): Promise<boolean> => {
+      const { results } = await store.txn({
+        success: [
+          { op: 'touch', key, ttl },
+          { op: 'get', key },
+        ],
+      })
+      return (results[1] as { readonly entry?: Entry }).entry?.createRevision === input.fencingToken
+    }
+    const isLost = table.stateOf(key, input.fencingToken) === 'lost' || !(await isRenewed())
+    const state = isLost ? 'lost' : (table.stateOf(key, input.fencingToken) ?? 'waiting')
+    if (state === 'lost') losses.add(1)
+    return { state }
+  },
+})
+
+const release = operation({
+  summary: 'release a lock, or leave its queue',
+  input: { name: FIELDS.name, id: FIELDS.id },
+  access: ({ name }) => accessTo('locks.release', name),
+  effect: 'write',
+  result: { type: 'object', required: ['released'], properties: { released: { type: 'boolean' } } },
+  route: { tag: 'Locks', examples: [{ summary: 'an unknown id', body: { name: 'report', id: 'unknown' } }] },
+  verb: false,
+  run: async ({ store }: Call, input): Promise<{ released: boolean }> => ({
+    released: (await store.delete(keyOf('locks.release', input))).deleted,
+  }),
+})
+
+type Listed = Ticket & Pick<LockCaller, 'ttl'>
+
+const callerOf = ({ key, token, ttl, value }: Listed): LockCaller => ({
+  id: idOf(key),
+  token,
+  ttl,
+  ...(value !== undefined && { value }),
+})
+
+const infoOf = (name: string, { tickets, holding }: Queue<Listed>): LockInfo => ({
+  name,
+  permits: tickets[0]!.permits,
+  holders: tickets.slice(0, holding).map(callerOf),
+  waiters: tickets.slice(holding, holding + LISTED_WAITERS).map(callerOf),
+  waiting: tickets.length - holding,
+})
+
+const list = operation({
+  summary: 'list locks and elections, with their holders and waiters',
+  input: {
+    prefix: { type: 'string', default: '', description: 'only names that start with this' },
+    name: { ...FIELDS.name, optional: true, description: 'only this lock' },
+    after: { type: 'string', optional: true, description: 'only names after this one' },
+    limit: { type: 'integer', minimum: 1, maximum: 1000, default: 1000, description: 'at most this many' },
+  },
+  access: 'store',
+  effect: 'read',
+  result: { type: 'array', items: { type: 'object' } },
+  route: { path: '/locks', tag: 'Locks', examples: [{ summary: 'all locks' }] },
+  async run(call: Call, { prefix, name: only, after, limit }): Promise<LockInfo[]> {
+    const range = {
+      prefix: only === undefined ? LOCKS + prefix : prefixOf(checkName('locks.list: name', only)),
+    }
+    const isSelected = (name: string): boolean =>
+      name === (only ?? name) &&
+      name.startsWith(prefix) &&
+      (after === undefined || compareKeys(name, after) > 0)
+    const pages = call.scan(range, (record): Listed | undefined => {
+      if (!isSelected(nameOf(record.key))) return undefined
+      const entry = record.entry()
+      const ticket = ticketIn(entry)
+      return ticket && { ...ticket, ttl: entry.ttl }
+    })
+    const queues = new Map<string, Queue<Listed>>()
+    for await (const page of pages) for (const ticket of page) queueFor(queues, ticket.key).set(ticket)
+    const names = [...queues.keys()].sort(compareKeys).slice(0, limit)
+    return names.map((name) => infoOf(name, queues.get(name)!))
+  },
+})
+
+export const lockOperations = {
+  'locks.enqueue': enqueue,
+  'locks.wait': wait,
+  'locks.renew': renew,
+  'locks.release': release,
+  'locks.list': list,
+}
+
+/** `db.locks`. Applications need only `list`; the others are the steps of `db.lock`. */
+export interface LockOperations {
+  /** The locks and elections whose keys the caller may read, in the order of their names. */
+  readonly list: MethodOf<typeof list>
+  /** Removes the holder or waiter with this `id`. A holder learns of it at its next renewal. */
+  readonly release: MethodOf<typeof release>
+  /** Joins the queue under a new `id`; a repetition finds the same place. */
+  readonly enqueue: MethodOf<typeof enqueue>
+  /** Reports tickets as they stop waiting, and ends after the last. */
+  readonly wait: MethodOf<typeof wait>
+  /** Sets the TTL of a ticket again, unless its state is `lost`. */
+  readonly renew: MethodOf<typeof renew>
+}

@@ -1,0 +1,135 @@
+/** Acquire and renew over plain HTTP. The node waits in the queue for as long as the request is open. */
+import { randomUUID } from 'node:crypto'
+import { fromJson, operationRoute, type Context, type Route, type RouteCall } from '../../../core/plugin.ts'
+import { acquire } from './acquire.ts'
+import type { Claim } from './claim.ts'
+import { lockLost } from './errors.ts'
+import { checkId, lockRequest, MAX_WAIT_MS } from './input.ts'
+import { FIELDS, renew } from './operations.ts'
+import type { LockOptions } from './types.ts'
+
+type RouteContext = Pick<Context, 'name' | 'clock'>
+type AcquireBody = LockOptions & { readonly name: string; readonly id?: string }
+type RenewBody = {
+  readonly name: string
+  readonly id: string
+  readonly fencingToken: number
+  readonly ttl?: number
+}
+
+const VALID_MS = {
+  type: 'integer',
+  description: 'How long the lock is safe, counted from the sending of the request.',
+}
+
+const ACQUIRED = {
+  type: 'object',
+  required: ['name', 'id', 'fencingToken', 'guard', 'validMs'],
+  properties: {
+    name: { type: 'string' },
+    id: { type: 'string' },
+    fencingToken: { type: 'integer' },
+    guard: {
+      type: 'string',
+      description: 'The value of the header `Concord-Guard` for writes under this lock.',
+    },
+    validMs: VALID_MS,
+  },
+}
+
+export function lockRoutes(ctx: RouteContext): Route[] {
+  const acquiring = operationRoute(ctx.name, 'locks.acquire', {
+    ...renew,
+    summary: 'acquire a lock',
+    input: {
+      name: FIELDS.name,
+      ttl: FIELDS.ttl,
+      waitMs: {
+        type: 'integer',
+        minimum: 0,
+        maximum: MAX_WAIT_MS,
+        default: 0,
+        description: 'how long to wait for other holders',
+      },
+      permits: FIELDS.permits,
+      value: FIELDS.value,
+      id: {
+        ...FIELDS.id,
+        optional: true,
+        description: 'new for each acquisition; a retry with it finds the lock again',
+      },
+    },
+    result: ACQUIRED,
+    route: {
+      tag: 'Locks',
+      responses: { 409: { description: '`LOCK_HELD`: `waitMs` has passed.' } },
+      examples: [{ summary: 'a free lock', body: { name: 'report', ttl: 30 } }],
+    },
+  })
+  const renewing = operationRoute(ctx.name, 'locks.renew', {
+    ...renew,
+    result: { type: 'object', required: ['validMs'], properties: { validMs: VALID_MS } },
+    route: {
+      tag: 'Locks',
+      responses: { 409: { description: '`LOCK_LOST`: stop the work.' } },
+      examples: [
+        { summary: 'a lost lock', body: { name: 'report', id: 'old', fencingToken: 1 }, status: 409 },
+      ],
+    },
+  })
+  return [
+    { ...acquiring, handle: (call) => acquireFor(ctx, call) },
+    { ...renewing, handle: async (call) => ({ validMs: await renewFor(call, call.body as RenewBody) }) },
+  ]
+}
+
+/** Resolves with the TTL in ms. */
+async function renewFor({ store }: RouteCall, input: RenewBody): Promise<number> {
+  const { state } = await store.locks.renew(input)
+  if (state === 'lost')
+    throw lockLost(input.name, 'it has expired, was released, or was replaced by a restore')
+  return Math.floor((input.ttl ?? FIELDS.ttl.default) * 1000)
+}
+
+async function acquireFor({ clock }: RouteContext, call: RouteCall): Promise<object> {
+  const { name, id, value, ttl, permits, waitMs = 0 } = call.body as AcquireBody
+  const { store, streamSignal: signal } = call
+  const startedMs = clock.monotonicMs()
+  const options = {
+    ttl,
+    permits,
+    waitMs,
+    signal,
+    value: value === undefined ? value : (fromJson(value) as {}),
+  }
+  const request = { ...lockRequest('locks.acquire', name, options), id: id && checkId('locks.acquire', id) }
+  // A caller with an id of its own may be retrying on another connection, and must find its ticket there.
+  const leave = (claim: Claim): void => (id === undefined ? void claim.release() : claim.abandon())
+  const ctx = {
+    store,
+    clock,
+    entropy: { id: randomUUID },
+    signal: new AbortController().signal,
+    onClose: () => () => {},
+  }
+  const claim = await acquire(ctx, request, { onFailed: leave })
+  const { token: fencingToken, guard } = claim.lock
+  const waitedMs = clock.monotonicMs() - startedMs
+  // The holder is to get nearly its whole TTL; a ticket that was found again is of unknown age.
+  const mustRenew = id !== undefined || waitedMs > request.ttl * 100
+  try {
+    if (mustRenew) await renewFor(call, { name, id: claim.id, fencingToken, ttl: request.ttl })
+    call.signal.throwIfAborted()
+  } catch (error) {
+    leave(claim)
+    throw error
+  }
+  claim.abandon()
+  return {
+    name,
+    id: claim.id,
+    fencingToken,
+    guard: `${fencingToken}:${encodeURIComponent(guard.key)}`,
+    validMs: Math.floor(request.ttl * 1000 + (mustRenew ? waitedMs : 0)),
+  }
+}

@@ -1,0 +1,158 @@
+/** The public types of locks and elections. */
+import type { CallOptions, Key, Revision, Value } from '../../../core/plugin.ts'
+
+/** Options of `db.lock`. */
+export interface LockOptions extends CallOptions {
+  /** Seconds for which the lock outlives its last renewal, 0.1 to 86,400. Default 10. */
+  readonly ttl?: number | undefined
+  /** How long to wait for other holders, in ms, up to 2^31-1; 0 tries once. Default: without a limit. */
+  readonly waitMs?: number | undefined
+  /** How many callers may hold the lock at once, 1 to 10,000; the same for all its callers. Default 1. */
+  readonly permits?: number | undefined
+  /** Describes the caller in `db.locks.list()`; at most 4 KiB encoded. */
+  readonly value?: Value | undefined
+  /** Ends the waiting, with an `AbortError`. Has no effect once the lock is held. */
+  readonly signal?: AbortSignal | undefined
+  /** How long the cluster may take to queue the caller, and to release the lock, in ms. Default: that of the store. */
+  readonly timeoutMs?: number | undefined
+}
+
+/** One holding of a lock. */
+export interface HeldLock {
+  /** The name of the lock. */
+  readonly name: string
+  /** The fencing token: the same during one holding, and higher for each later one. */
+  readonly token: Revision
+  /** For the option `guard` of writes: they are refused with `GUARD_FAILED` once this holding has ended. */
+  readonly guard: { readonly key: Key; readonly createRevision: Revision }
+  /**
+   * Aborts with `LOCK_LOST` when no renewal was confirmed for 90 % of the TTL, when a renewal is refused, and when the
+   * store closes.
+   */
+  readonly signal: AbortSignal
+}
+
+/** A lock that is renewed until it is released. Declared with `await using`, it is released with its block. */
+export interface Lock extends HeldLock, AsyncDisposable {
+  /**
+   * Passes the lock on. Never rejects: a release that fails is repeated in the background until the TTL has ended.
+   * Resolves at once if the lock is lost.
+   */
+  release(): Promise<void>
+}
+
+/** `db.lock`. */
+export interface LockMethod {
+  /**
+   * Waits for the lock `name` (1 to 512 bytes) in the order of arrival, runs the function while the lock is renewed, and
+   * releases it. Resolves or rejects as the function does. Locks are not reentrant.
+   *
+   * @throws `LOCK_HELD` - `waitMs` has passed. `LOCK_LOST` - the function has returned, but the lock was lost before.
+   *   `INVALID_ARGUMENT` - the holder has another number of `permits`. `OVERLOADED` - `waitersPerLock` callers wait
+   *   already. `NO_LEADER`, `TIMEOUT` and the other errors of a write: the function was not called.
+   */
+  <R>(name: string, options: LockOptions | undefined, run: (lock: HeldLock) => R): Promise<Awaited<R>>
+  /** The same with default options. */
+  <R>(name: string, run: (lock: HeldLock) => R): Promise<Awaited<R>>
+  /** Resolves with the lock once it is held; the caller releases it. */
+  (name: string, options?: LockOptions): Promise<Lock>
+}
+
+/** A caller that holds a lock or waits for it. */
+export interface LockCaller<T = unknown> {
+  /** The last part of its key, `locks/NAME/ID`. */
+  readonly id: string
+  /** Its fencing token, which is also its place in the queue. */
+  readonly token: Revision
+  /** Seconds until it is removed unless it renews; null if its key was written without a TTL. */
+  readonly ttl: number | null
+  /** Its option `value`. */
+  readonly value?: T | undefined
+}
+
+/** A lock, as `db.locks.list()` returns it. */
+export interface LockInfo {
+  /** The name of the lock. */
+  readonly name: string
+  /** How many callers may hold it at once. */
+  readonly permits: number
+  /** At least one, oldest first. */
+  readonly holders: readonly LockCaller[]
+  /** The first 100 waiters, in their order. */
+  readonly waiters: readonly LockCaller[]
+  /** The number of all waiters. */
+  readonly waiting: number
+}
+
+/** Options of `db.elect`. */
+export interface ElectOptions extends Pick<LockOptions, 'ttl' | 'timeoutMs' | 'token'> {
+  /** What `db.leader` returns while this candidate leads, such as its address; at most 4 KiB encoded. */
+  readonly value?: Value | undefined
+  /**
+   * Called each time this candidate is elected. Its leadership lasts until `signal` aborts, even if the function returns
+   * earlier. If the function throws, the candidate resigns, and stands again.
+   */
+  readonly onLeader?: ((leadership: HeldLock) => unknown) | undefined
+  /** Gets the errors of `onLeader`, and the first of a series of failures to stand. Default: they are logged. */
+  readonly onError?: ((error: unknown) => void) | undefined
+  /** Ends the candidacy, like `close`. */
+  readonly signal?: AbortSignal | undefined
+}
+
+/** A candidate of an election. It keeps the process alive until it is closed. */
+export interface Candidacy extends AsyncDisposable {
+  /** Whether this candidate leads, by its own clock. */
+  readonly isLeader: boolean
+  /**
+   * Withdraws. A leader's signal aborts first; the next candidate is elected when `onLeader` has settled, or after the
+   * TTL. Never rejects.
+   */
+  close(): Promise<void>
+}
+
+/** The elected candidate. `T` is the expected type of its value; it is not checked. */
+export interface Leader<T = unknown> {
+  /** Its option `value`. */
+  readonly value: T
+  /** Its fencing token: higher for each later leader. */
+  readonly token: Revision
+}
+
+/** Options of `db.observeLeader`. */
+export interface ObserveLeaderOptions<T = unknown> extends CallOptions {
+  /** Called at the start, and then whenever `leader` or `isStale` changes. What it throws is logged. */
+  readonly onChange?:
+    | ((state: { readonly leader: Leader<T> | undefined; readonly isStale: boolean }) => unknown)
+    | undefined
+  /** Gets the error that has ended the observer, such as `UNAUTHORIZED`. Default: it is logged. */
+  readonly onError?: ((error: unknown) => void) | undefined
+  /** Ends the observer, like `close`. */
+  readonly signal?: AbortSignal | undefined
+}
+
+/** A live view of an election. */
+export interface LeaderObserver<T = unknown> extends AsyncDisposable {
+  /** Undefined: there is no candidate. */
+  readonly leader: Leader<T> | undefined
+  /** `leader` may be out of date: the node is unreachable, the cluster has no Raft leader, or the observer has ended. */
+  readonly isStale: boolean
+  /** Stops observing. */
+  close(): Promise<void>
+}
+
+/** The methods of elections. An election is the lock of the same name, held for as long as possible. */
+export interface ElectionMethods {
+  /**
+   * Stands for the election `name` until the candidacy is closed, and again after each loss or outage. Resolves once the
+   * candidate is queued, or the first attempt has failed for a reason that may pass.
+   *
+   * @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `INVALID_TTL`, `UNAUTHORIZED`, `FORBIDDEN`, `AbortError`.
+   */
+  elect(name: string, options?: ElectOptions): Promise<Candidacy>
+  /**
+   * The elected candidate; undefined if there is none. Rejects like a read, with `NO_LEADER` if the cluster has no quorum.
+   */
+  leader<T = unknown>(name: string, options?: CallOptions): Promise<Leader<T> | undefined>
+  /** Follows an election. Resolves when the current leader is known, and rejects like `leader` before that. */
+  observeLeader<T = unknown>(name: string, options?: ObserveLeaderOptions<T>): Promise<LeaderObserver<T>>
+}

@@ -1,0 +1,6 @@
+/** The methods that run in the caller's process. Clients load this module, so it imports nothing of the node's side. */
+import { elect } from './locks/election.ts'
+import { leader, observeLeader } from './locks/leader.ts'
+import { lock } from './locks/lock.ts'
+
+export const methods = { lock, elect, leader, observeLeader }
