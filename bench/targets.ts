@@ -103,6 +103,7 @@ export const TARGETS: readonly Target[] = [
     undefined,
     1.1,
   ),
+  target('P21', 'mirror.get', 'Map', 'mirror.get / Map.get', 0.5),
 ]
 
 function target(

@@ -35,6 +35,10 @@ export type {
   LockInfo,
   LockOptions,
   ObserveLeaderOptions,
+  RegisterOptions,
+  Registration,
+  ServiceInstance,
+  ServicesOptions,
 } from './coordination/index.ts'
 export type {
   EventStream,
@@ -124,7 +128,7 @@ export const builtins: BuiltinPlugins = {
   coordination: Object.assign(() => import('./coordination/index.ts'), {
     operations: ofCoordination,
     methods: {
-      names: ['lock', 'elect', 'leader', 'observeLeader'],
+      names: ['lock', 'elect', 'leader', 'observeLeader', 'register', 'services'],
       load: () => import('./coordination/methods.ts'),
     },
   }),

@@ -9,6 +9,7 @@ export const SUITES: Readonly<Record<string, () => Promise<Suite>>> = {
   query: async () => (await import('./query.ts')).querySuite,
   indexes: async () => (await import('./indexes.ts')).indexesSuite,
   events: async () => (await import('./events.ts')).eventsSuite,
+  coordination: async () => (await import('./coordination.ts')).coordinationSuite,
   recovery: async () => (await import('./recovery.ts')).recoverySuite,
   sizing: async () => (await import('./sizing.ts')).sizingSuite,
   backup: async () => (await import('./backup.ts')).backupSuite,

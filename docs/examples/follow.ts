@@ -1,5 +1,5 @@
 /**
- * A watch that continues after restarts of the node, lost connections and deleted history. The other examples use it.
+ * A watch that continues after restarts of the node, lost connections and deleted history. capture.ts uses it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ConcordError, type Store, type WatchBatch, type WatchOptions } from 'concord-kv'

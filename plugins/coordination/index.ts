@@ -5,8 +5,10 @@ import { setUpLocks } from './locks/service.ts'
 import type { ElectionMethods, LockMethod } from './locks/types.ts'
 import { methods } from './methods.ts'
 import { options, type CoordinationConfig } from './options.ts'
+import type { RegistryMethods } from './registry.ts'
 
 export type * from './locks/types.ts'
+export type { RegisterOptions, Registration, ServiceInstance, ServicesOptions } from './registry.ts'
 
 /** The plugin. `plugins.coordination` turns it on by its name; applications need not import it. */
 export const coordination = definePlugin({
@@ -26,7 +28,7 @@ declare module '../../core/plugin.ts' {
   interface PluginRegistry {
     coordination: typeof coordination
   }
-  interface StoreOperations extends ElectionMethods {
+  interface StoreOperations extends ElectionMethods, RegistryMethods {
     lock: LockMethod
     locks: LockOperations
   }

@@ -2,5 +2,6 @@
 import { elect } from './locks/election.ts'
 import { leader, observeLeader } from './locks/leader.ts'
 import { lock } from './locks/lock.ts'
+import { register, services } from './registry.ts'
 
-export const methods = { lock, elect, leader, observeLeader }
+export const methods = { lock, elect, leader, observeLeader, register, services }

@@ -3,6 +3,7 @@
 import { errorTests } from './errors.ts'
 import { guardTests } from './guards.ts'
 import { methodTests } from './methods.ts'
+import { mirrorTests } from './mirrors.ts'
 import { optionTests } from './options.ts'
 import { selectionTests } from './selections.ts'
 import { onEverySurface } from './surfaces.ts'
@@ -10,6 +11,7 @@ import { valueTests } from './values.ts'
 
 onEverySurface({}, (subject, surface) => {
   if (surface.api === 'full') methodTests(subject)
+  if (surface.api === 'full') mirrorTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)
   guardTests(subject, surface)

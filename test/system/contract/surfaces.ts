@@ -106,6 +106,7 @@ export function onEverySurface(config: Config, declare: (subject: Subject, surfa
         const plugins = {
           auth: true,
           compression: true,
+          coordination: true,
           query: true,
           'event-stream': true,
           http: { port: 0 },

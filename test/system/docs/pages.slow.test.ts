@@ -37,6 +37,8 @@ const pages = [
   'docs/backup.md',
   'docs/compression.md',
   'docs/from-elixir.md',
+  'docs/guides/feature-flags.md',
+  'docs/guides/service-discovery.md',
   'docs/guides/sessions.md',
   'docs/http.md',
   'docs/metrics.md',
@@ -58,6 +60,7 @@ const DEPENDENCIES = [
   'keyv',
   'pino',
   'unstorage',
+  'zod',
 ]
 
 describe('the pages for users', () => {

@@ -1,0 +1,280 @@
+/**
+ * Service discovery. An instance is the key `services/NAME/ID` with a TTL, which its process renews; the list of a service
+ * is a mirror of these keys. The id is random, so only one process ever writes a key, and its writes need no guard.
+ */
+import {
+  AbortError,
+  Backoff,
+  checkFields,
+  type ConcordError,
+  invalidArgument,
+  type Key,
+  type Log,
+  LogThrottle,
+  type MethodContext,
+  type Revision,
+  type Timer,
+  untraced,
+} from '../../core/plugin.ts'
+import type { Mirror, MirrorOptions, StandardSchema } from '../event-stream/index.ts'
+import { checkName, checkTtl } from './input.ts'
+import { Renewal, stamp } from './renewal.ts'
+
+const MAX_ADDRESS_LENGTH = 2048
+const MAX_PAUSE_MS = 5000
+
+/** The options of `db.register`. */
+export interface RegisterOptions {
+  /** Where the instance can be reached, such as a URL or `host:port`; 1 to 2048 characters. */
+  readonly address: string
+  /** Any value that `put` accepts, such as a version or a zone. */
+  readonly meta?: unknown
+  /** How long the instance stays listed without a heartbeat, in seconds; 0.1 to 86,400, default 10. */
+  readonly ttl?: number | undefined
+  /** Time limit of the first write, in ms. Default: that of the store. */
+  readonly timeoutMs?: number | undefined
+  /** Aborts the call, and later closes the registration. */
+  readonly signal?: AbortSignal | undefined
+}
+
+/** A registered instance. Its heartbeats do not keep the process alive. */
+export interface Registration extends AsyncDisposable {
+  /** Random; the key of the instance in `db.services`. */
+  readonly id: string
+  /** Revision of the write that last registered it, for `reached` of a list. */
+  readonly revision: Revision
+  /**
+   * Removes the instance; closing the store does the same. Never rejects: a failure is logged, and the instance then
+   * vanishes at the end of its TTL.
+   */
+  close(): Promise<void>
+}
+
+/** An instance of a service. `Meta` is not checked. */
+export interface ServiceInstance<Meta = unknown> {
+  /** The `id` of its registration. */
+  readonly id: string
+  /** As it was registered. */
+  readonly address: string
+  /** As it was registered. */
+  readonly meta: Meta
+}
+
+/** The options of `db.services`: those of a mirror that do not select keys or values. */
+export type ServicesOptions = Omit<MirrorOptions, 'prefix' | 'stripPrefix' | 'schema'>
+
+/** The methods of the store for service discovery. */
+export interface RegistryMethods {
+  /**
+   * Lists an instance of a service until it is closed, with a heartbeat at each third of its TTL. If its entry is lost, it
+   * is registered again, with no limit on attempts. Needs the permissions `write` and `delete` on `services/NAME/`.
+   *
+   * @param service 1 to 512 bytes of UTF-8, without `/`.
+   * @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `INVALID_TTL`, and the errors of `put`. Nothing is renewed then.
+   */
+  register(service: string, options: RegisterOptions): Promise<Registration>
+  /**
+   * A mirror of the instances of a service, by id. Needs the permission `read` on `services/NAME/`.
+   *
+   * @throws `INVALID_ARGUMENT`, and the errors of `mirror`.
+   */
+  services<Meta = unknown>(service: string, options?: ServicesOptions): Promise<Mirror<ServiceInstance<Meta>>>
+}
+
+export async function register(
+  ctx: MethodContext,
+  service: string,
+  options: RegisterOptions,
+): Promise<Registration> {
+  const prefix = prefixOf('register', service)
+  checkObject('register', options)
+  checkFields(options, ['address', 'meta', 'ttl', 'timeoutMs', 'signal'], 'options', optionOf('register'))
+  const { address, meta, timeoutMs, signal } = options
+  if (typeof address !== 'string' || address === '' || address.length > MAX_ADDRESS_LENGTH) {
+    const expected = `a string of 1 to ${MAX_ADDRESS_LENGTH} characters, such as "http://10.0.0.2:8080"`
+    throw invalidArgument('address', address, expected, optionOf('register'))
+  }
+  if (signal !== undefined && typeof signal?.addEventListener !== 'function')
+    throw invalidArgument('signal', signal, 'an AbortSignal', optionOf('register'))
+  const ttl = checkTtl('register: ttl', options.ttl)
+  const id = ctx.entropy.id()
+  const registration = new LiveRegistration(ctx, {
+    key: prefix + id,
+    instance: { id, address, meta },
+    ttl,
+    signal,
+  })
+  await registration.start(timeoutMs)
+  return registration
+}
+
+export async function services(
+  { store }: MethodContext,
+  service: string,
+  options: ServicesOptions = {},
+): Promise<Mirror<ServiceInstance>> {
+  const prefix = prefixOf('services', service)
+  checkObject('services', options)
+  const own = { prefix, stripPrefix: true, schema: INSTANCE }
+  const taken = Object.keys(own).find((name) => name in options)
+  if (taken !== undefined) {
+    throw invalidArgument('options', taken, 'none of prefix, stripPrefix and schema', optionOf('services'))
+  }
+  return store.mirror({ ...options, ...own })
+}
+
+/** With a slash in a name, one service would list the instances of another. */
+function prefixOf(call: string, service: unknown): string {
+  const name = checkName(`${call}: service`, service)
+  if (name.includes('/')) throw invalidArgument('service', name, 'a name without "/"', { prefix: call })
+  return `services/${name}/`
+}
+
+const optionOf = (call: string) => ({ code: 'INVALID_OPTION', prefix: call }) as const
+
+function checkObject(call: string, options: unknown): void {
+  if (typeof options !== 'object' || options === null)
+    throw invalidArgument('options', options, 'an object', optionOf(call))
+}
+
+/** Keeps other values that were written below the prefix out of the list. */
+const INSTANCE: StandardSchema<ServiceInstance> = {
+  '~standard': {
+    version: 1,
+    validate(value) {
+      const { id, address } = Object(value) as Record<string, unknown>
+      return typeof id === 'string' && typeof address === 'string'
+        ? { value: value as ServiceInstance }
+        : { issues: [{ message: 'expected an instance: { id, address, meta }' }] }
+    },
+  },
+}
+
+interface RegistrationParts {
+  readonly key: Key
+  readonly instance: ServiceInstance
+  /** In seconds. */
+  readonly ttl: number
+  readonly signal: AbortSignal | undefined
+}
+
+class LiveRegistration implements Registration {
+  readonly id: string
+  readonly #ctx: MethodContext
+  readonly #parts: RegistrationParts
+  readonly #log: Log
+  readonly #failureLines: LogThrottle
+  readonly #backoff: Backoff
+  readonly #forgetOnClose: () => void
+  #instance: ServiceInstance
+  #revision: Revision = 0
+  #renewal: Renewal | undefined
+  #retryTimer: Timer
+  #isStopped = false
+  #closed: Promise<void> | undefined
+
+  constructor(ctx: MethodContext, parts: RegistrationParts) {
+    this.id = parts.instance.id
+    this.#ctx = ctx
+    this.#parts = parts
+    this.#instance = parts.instance
+    this.#log = ctx.log.child({ key: parts.key })
+    this.#failureLines = new LogThrottle(ctx.clock)
+    this.#backoff = new Backoff(25, Math.min(MAX_PAUSE_MS, (parts.ttl * 1000) / 3))
+    this.#forgetOnClose = ctx.onClose(() => this.close())
+    ctx.signal.addEventListener('abort', this.#stop)
+  }
+
+  get revision(): Revision {
+    return this.#revision
+  }
+
+  async start(timeoutMs: number | undefined): Promise<void> {
+    const { signal } = this.#parts
+    try {
+      await this.#put({
+        ...(timeoutMs !== undefined && { timeoutMs }),
+        ...(signal !== undefined && { signal }),
+      })
+    } catch (error) {
+      if ((error as ConcordError).outcome === 'unknown') void this.close()
+      else this.#stop()
+      throw error
+    }
+    this.#ctx.signal.throwIfAborted()
+    // The caller may change its `meta` before the instance is registered again.
+    this.#instance = structuredClone(this.#instance)
+    if (signal?.aborted === true) this.#onAbort()
+    else signal?.addEventListener('abort', this.#onAbort)
+  }
+
+  close(): Promise<void> {
+    this.#closed ??= this.#remove()
+    return this.#closed
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  async #put(options: Pick<RegisterOptions, 'timeoutMs' | 'signal'> = {}): Promise<void> {
+    const { store, clock } = this.#ctx
+    const { key, ttl } = this.#parts
+    const sent = stamp(clock)
+    this.#revision = (await store.put(key, this.#instance, { ...options, ttl })).revision
+    if (this.#isStopped) return
+    this.#renewal = new Renewal({
+      clock,
+      ttl,
+      sent,
+      keepAlive: false,
+      renew: async (call) => {
+        const { touched } = await store.touch(key, ttl, call)
+        if (!touched) throw new Error('the entry has expired, or was deleted')
+      },
+      onLost: (why) => {
+        this.#log.warn(`an instance of a service is registered again: ${why}`)
+        this.#backoff.reset()
+        void this.#registerAgain()
+      },
+    })
+  }
+
+  async #registerAgain(): Promise<void> {
+    const { clock, entropy } = this.#ctx
+    try {
+      await untraced(() => this.#put())
+      this.#failureLines.reset()
+      if (!this.#isStopped) this.#log.info('the instance is listed again')
+    } catch (error) {
+      // After the signal of `db.with` has aborted, no call can succeed.
+      if (error instanceof AbortError) this.#stop()
+      if (this.#isStopped) return
+      const count = this.#failureLines.add()
+      if (count > 0)
+        this.#log.warn({ err: error, count }, 'an instance could not be registered; trying again')
+      const delayMs = this.#backoff.next() * (0.5 + entropy.random() / 2)
+      this.#retryTimer = clock.after(delayMs, () => void this.#registerAgain())
+    }
+  }
+
+  async #remove(): Promise<void> {
+    this.#stop()
+    try {
+      await this.#ctx.store.delete(this.#parts.key)
+    } catch (error) {
+      this.#log.warn({ err: error }, 'an instance could not be removed, and stays listed until its TTL ends')
+    }
+  }
+
+  readonly #onAbort = (): void => void this.close()
+
+  readonly #stop = (): void => {
+    this.#isStopped = true
+    this.#renewal?.stop()
+    this.#ctx.clock.cancel(this.#retryTimer)
+    this.#ctx.signal.removeEventListener('abort', this.#stop)
+    this.#parts.signal?.removeEventListener('abort', this.#onAbort)
+    this.#forgetOnClose()
+  }
+}

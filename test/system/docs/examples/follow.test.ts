@@ -1,0 +1,26 @@
+// How docs/examples/follow.ts ends. capture.test.ts has restarts of the node, and missing history.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { follow } from '../../../../docs/examples/follow.ts'
+import { memoryNode } from '../../../support/node.ts'
+
+const LIMIT = { timeout: 60_000 }
+const { signal } = new AbortController()
+
+test('a permanent error is reported', LIMIT, async (t) => {
+  await assert.rejects(follow(await memoryNode(t), { signal }).next(), { code: 'PLUGIN_NOT_ENABLED' })
+})
+
+test('a watch ends when its store is closed', LIMIT, async (t) => {
+  const db = await memoryNode(t, { plugins: { 'event-stream': true } })
+  const batches = follow(db, { signal, retryMs: 1 })
+  await batches.next()
+  await db.close()
+  await assert.rejects(
+    async () => {
+      for await (const _ of batches);
+    },
+    { code: 'STOPPED' },
+  )
+})
