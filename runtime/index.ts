@@ -1,8 +1,10 @@
 /** The package's entry: `import { open, defineConfig } from 'concord-kv'`. Re-exports only. */
 import '../core/base/supported-node.cts'
 import { builtins } from '../plugins/index.ts'
-import { openConfigured } from './open/open.ts'
-import type { Config } from './config/index.ts'
+import { configToOpen, openResolved } from './open/open.ts'
+import type { Shared } from './shared/handle.ts'
+import { openShared } from './shared/open-shared.ts'
+import type { ConfigWith } from './config/index.ts'
 import { fromCaller } from '../core/base/late-rejection.ts'
 import { type ConnectOptions, connectTo } from './connect.ts'
 import type { StartAct } from './open/accept-loss.ts'
@@ -16,6 +18,9 @@ import type { Remote } from './client/remote-store.ts'
  * Resolves when the node has recovered its data and its plugins are set up. It installs no signal handlers and never ends
  * the process: after a fatal error the node stops, and every call rejects with `STOPPED`.
  *
+ * With `shared: true`, any number of processes may open the directory: one runs the node, and another takes over when that one
+ * ends. The result is then a `Shared`. If the option is in a config file, `open<true>()` gives that type.
+ *
  * If it rejects, nothing was applied, and whatever was started has been closed again.
  *
  * @param act options of this start only: `acceptLoss`.
@@ -23,13 +28,21 @@ import type { Remote } from './client/remote-store.ts'
  * @throws `PLUGIN_…` - a plugin could not be loaded or set up.
  * @throws `SLICE_MISSING`, `UNSUPPORTED` - the data needs a plugin or a version of Concord that this process lacks.
  * @throws `INVALID_OPTION` - every user can write to the data directory, or `act` has an unknown option.
- * @throws `DIRECTORY_LOCKED` - another process, or this one, uses the directory; `connect(dir)` connects to its node.
+ * @throws `DIRECTORY_LOCKED` - another process, or this one, uses the directory: see `shared` and `connect(dir)`. With
+ *   `shared`, this or `CANNOT_CONNECT` means that the process which has the directory has not answered for 30 s.
  * @throws `CORRUPTED`, `IDENTITY_MISMATCH`, `DIVERGED` - the files are damaged, belong to another node, or were set aside
  *   because their state differs from that of the cluster. They were not changed.
  * @throws `STORAGE_FAILED`, `STORAGE_FULL` - no permission, no directory, no space, or an error of the disk.
  */
-export const open = (config?: Config, act: StartAct = {}): Promise<Concord> =>
-  openConfigured(config, act, { builtins })
+export async function open<IsShared extends boolean | undefined = undefined>(
+  config?: ConfigWith<IsShared>,
+  act: StartAct = {},
+): Promise<[IsShared] extends [true] ? Shared : Concord> {
+  const resolved = await configToOpen(config, { builtins })
+  return (await (resolved.shared
+    ? openShared(resolved, act, builtins)
+    : openResolved(resolved, {}, act))) as never
+}
 
 /**
  * Connects to the node that runs on a data directory of this machine (`./data`, or a directory with a config that names
@@ -57,9 +70,10 @@ export async function connect(target: string | readonly string[], options?: Conn
 
 export type { ConnectOptions } from './connect.ts'
 export type { Remote } from './client/remote-store.ts'
+export type { OwnedNode, Shared } from './shared/handle.ts'
 export type { StartAct } from './open/accept-loss.ts'
 export type { Concord, ConcordEvents } from './open/embedded-node.ts'
-export { type Config, defineConfig } from './config/index.ts'
+export { type Config, type ConfigWith, defineConfig } from './config/index.ts'
 export { AbortError, ConcordError, ERROR_CODES } from '../core/errors.ts'
 export type { ErrorCode, Outcome } from '../core/errors.ts'
 export type { Plugin, PluginName, ServiceOf } from '../core/plugin.ts'

@@ -14,6 +14,22 @@ export function dialPath(path: string): Promise<Socket> {
   })
 }
 
+/**
+ * Node.js destroys a socket when a write fails, together with the data that has arrived and is not read yet. This socket
+ * ends by its reading side instead, so that the last answers of a peer that has closed are not lost.
+ */
+export function ignoreFailedWrites(socket: Socket): Socket {
+  /* oxlint-disable no-underscore-dangle -- the interface of Node.js for implementing a stream */
+  const write = socket._write.bind(socket)
+  const writev = socket._writev!.bind(socket)
+  const ignoring = (done: (error?: Error | null) => void) => (error?: NodeJS.ErrnoException | null) =>
+    done(error?.code === 'EPIPE' ? null : error)
+  socket._write = (chunk, encoding, done) => write(chunk, encoding, ignoring(done))
+  socket._writev = (chunks, done) => writev(chunks, ignoring(done))
+  /* oxlint-enable no-underscore-dangle */
+  return socket
+}
+
 /** Whether a process listens at the path. `onError` decides what a failure to connect means. */
 export const isListening = (path: string, onError: (error: unknown) => boolean): Promise<boolean> =>
   dialPath(path).then((socket) => {

@@ -103,7 +103,10 @@ export const ownNames: ReadonlySet<string> = new Set([
   ...'forPlugins forClients socketPath attach attachSocket emitEvent emitLeader stop refusalOfClients callsUnderWay'.split(
     ' ',
   ),
-  ...'invoke invokePlugin invokeMethod describeVerbs pluginMetrics keyLocks clusterId stateReplaced'.split(' '),
+  ...'invoke invokePlugin invokeMethod describeVerbs pluginMetrics keyLocks clusterId stateReplaced'.split(
+    ' ',
+  ),
+  ...'appliedRevision isOwner'.split(' '),
   ...'then catch finally toJSON'.split(' '),
 ])
 

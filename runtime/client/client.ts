@@ -11,6 +11,7 @@ import { Connection, cannotConnect } from './connection.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import type { ReadSpread } from './read-spread.ts'
 import type { NodeHello, RequestHead } from '../protocol/messages.ts'
+import type { Candidacy, ClosingNotice, HelloToStandby } from '../protocol/standby.ts'
 
 /** Timeout for the node's hello, when the call itself has no deadline. */
 const HANDSHAKE_MS = 5000
@@ -34,6 +35,21 @@ export interface Dialer {
   readonly index?: number | undefined
   /** The next dial begins with another endpoint, if there is one. */
   moveOn(): void
+  readonly standby?: Standby | undefined
+}
+
+/**
+ * For a node that is replaced at the same address when it ends, possibly by this process. The client then connects again
+ * at once, even while it is idle, and calls wait for that.
+ */
+export interface Standby {
+  /** For the hello of the next connection. */
+  hello(): Candidacy
+  connected(hello: HelloToStandby): void
+  /** The node has announced that it closes. */
+  closing(notice: ClosingNotice): void
+  /** Resolves when the next attempt to connect is due. Rejects if the error is final, or the signal aborts. */
+  beforeRetry(error: unknown, signal: AbortSignal): Promise<void>
 }
 
 export class EndpointClient implements Links {
@@ -63,6 +79,9 @@ export class EndpointClient implements Links {
   /** The cluster id that the first node in a cluster reported. */
   #clusterId: string | undefined
 
+  /** End the pauses of streams that wait for the successor of their node. */
+  readonly #awaitingTakeover = new Set<() => void>()
+
   readonly #main: EndpointClient | undefined
 
   /** @param main the client for which this one makes spread reads, and to whose cluster it is bound. */
@@ -80,6 +99,10 @@ export class EndpointClient implements Links {
 
   get alternatives(): number {
     return this.#dialer.alternatives
+  }
+
+  get awaitsTakeover(): boolean {
+    return this.#dialer.standby !== undefined
   }
 
   /** The endpoint in use; undefined for a node on this machine. */
@@ -130,6 +153,11 @@ export class EndpointClient implements Links {
   }
 
   leave(link: Link): void {
+    // Another connection would reach the same node.
+    if (!this.awaitsTakeover) this.#leave(link)
+  }
+
+  #leave(link: Link): void {
     const connection = this.#open
     if (connection !== link || connection === undefined) return
     this.#open = undefined
@@ -141,18 +169,24 @@ export class EndpointClient implements Links {
   /**
    * Resolves after a random time from half of `longestMs` up to all of it, so that clients do not all return
    * at once. Sooner when the signal aborts or this client is closed: the next call then reports that.
+   *
+   * @param failed the connection that was used last. The pause also ends when a takeover has replaced it.
    */
-  pause(longestMs: number, signal: AbortSignal | undefined): Promise<void> {
+  pause(longestMs: number, signal: AbortSignal | undefined, failed?: Link): Promise<void> {
+    const endsAtTakeover = this.awaitsTakeover && failed !== undefined
+    if (endsAtTakeover && this.#open !== undefined && this.#open !== failed) return Promise.resolve()
     const delayMs = longestMs * (0.5 + this.#entropy.random() / 2)
     return new Promise((resolve) => {
       const signals = signal === undefined ? [this.#closing.signal] : [this.#closing.signal, signal]
       const end = (): void => {
         this.clock.cancel(timer)
+        this.#awaitingTakeover.delete(end)
         for (const each of signals) each.removeEventListener('abort', end)
         resolve()
       }
       const timer = this.clock.after(delayMs, end, { keepAlive: true })
       for (const each of signals) each.addEventListener('abort', end)
+      if (endsAtTakeover) this.#awaitingTakeover.add(end)
       if (signals.some(({ aborted }) => aborted)) end()
     })
   }
@@ -184,7 +218,8 @@ export class EndpointClient implements Links {
 
   async #connectOnce(): Promise<Connection> {
     try {
-      const connection = await this.#connect()
+      const { standby } = this.#dialer
+      const connection = await (standby === undefined ? this.#connect() : this.#awaitTakeover(standby))
       this.#refused = undefined
       return connection
     } catch (error) {
@@ -194,6 +229,31 @@ export class EndpointClient implements Links {
       this.#connecting = undefined
       this.#handshaking = undefined
     }
+  }
+
+  async #awaitTakeover(standby: Standby): Promise<Connection> {
+    for (;;) {
+      try {
+        const connection = await this.#connect()
+        if (connection.isLost) throw cannotConnect(new Error('the node is closing'))
+        standby.connected(connection.hello)
+        for (const end of this.#awaitingTakeover) end()
+        return connection
+      } catch (error) {
+        this.#refused = error
+        await standby.beforeRetry(error, this.#closing.signal).catch(() => {
+          throw this.isClosed ? closed() : error
+        })
+      }
+    }
+  }
+
+  /** A standby must not wait for the next call: an idle node still votes, expires keys and serves its ports. */
+  #reconnect(): void {
+    if (!this.awaitsTakeover || this.isClosed) return
+    this.#connecting ??= this.#connectOnce()
+    // The next call tries again, and reports the error.
+    this.#connecting.catch(() => undefined)
   }
 
   /** The error of the previous attempt says more than that the current one is still in progress. */
@@ -232,6 +292,11 @@ export class EndpointClient implements Links {
       endsInSilence: this.#dialer.endsInSilence,
       onLost: () => this.#lost(connection),
       onSuspect: () => this.leave(connection),
+      onClosing: (notice) => {
+        this.#dialer.standby?.closing(notice)
+        this.#leave(connection)
+        this.#reconnect()
+      },
     })
     this.#handshaking = connection
     if (this.isClosed) connection.close()
@@ -243,7 +308,7 @@ export class EndpointClient implements Links {
    * limited.
    */
   async #completeHandshake(connection: Connection): Promise<void> {
-    const handshake = connection.handshake()
+    const handshake = connection.handshake(this.#dialer.standby?.hello())
     const noAnswer = (): ConcordError => cannotConnect(new Error('the node sends no hello'))
     const deadlineMs = this.nowMs() + HANDSHAKE_MS / this.alternatives
     await (this.#dialer.endsInSilence ? within(this.clock, { deadlineMs }, handshake, noAnswer) : handshake)
@@ -271,6 +336,7 @@ export class EndpointClient implements Links {
     if (connection !== this.#open && connection !== this.#handshaking) return
     this.#open = undefined
     this.#dialer.moveOn()
+    this.#reconnect()
   }
 }
 

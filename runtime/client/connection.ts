@@ -20,7 +20,6 @@ import {
 } from '../protocol/frames.ts'
 import { type ClientRequest, type Link, type Reply, late, lostConnection, withTimeLeft } from './request.ts'
 import {
-  type ClientHello,
   ITERATOR_IDLE_MS,
   type NodeHello,
   carriesRecords,
@@ -28,6 +27,7 @@ import {
   iteratorIn,
 } from '../protocol/messages.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
+import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby.ts'
 import { Keepalive } from './keepalive.ts'
 
 /** After an abort, time for the node to report whether the write takes effect. */
@@ -55,6 +55,8 @@ export interface ConnectionOptions {
   readonly onLost: () => void
   /** The connection may be dead: new calls use another one. */
   readonly onSuspect: () => void
+  /** The node starts no further requests. Only a client that has sent `standby` in its hello is told. */
+  readonly onClosing?: ((notice: ClosingNotice) => void) | undefined
 }
 
 export class Connection implements Link {
@@ -63,6 +65,7 @@ export class Connection implements Link {
   readonly #clock: Clock
   readonly #onLost: () => void
   readonly #onSuspect: () => void
+  readonly #onClosing: ConnectionOptions['onClosing']
   readonly #keepalive: Keepalive | undefined
   readonly #reader = new FrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
@@ -74,12 +77,15 @@ export class Connection implements Link {
   #idle: Timer | undefined
   #isLeft = false
   #error: Error | undefined
+  /** Set when the node has announced that it closes. */
+  #closing: Error | undefined
 
-  constructor(socket: Socket, { clock, endsInSilence, onLost, onSuspect }: ConnectionOptions) {
+  constructor(socket: Socket, { clock, endsInSilence, onLost, onSuspect, onClosing }: ConnectionOptions) {
     this.#socket = socket
     this.#clock = clock
     this.#onLost = onLost
     this.#onSuspect = onSuspect
+    this.#onClosing = onClosing
     if (endsInSilence) this.#keepalive = this.#makeKeepalive()
     // The timers of calls in flight keep the process alive, not the socket.
     socket.unref()
@@ -88,8 +94,9 @@ export class Connection implements Link {
     socket.on('close', () => this.#end(new Error('the node closed the connection')))
   }
 
+  /** No request can be sent any more. */
   get isLost(): boolean {
-    return this.#error !== undefined
+    return this.#error !== undefined || this.#closing !== undefined
   }
 
   #makeKeepalive(): Keepalive {
@@ -115,8 +122,14 @@ export class Connection implements Link {
     }
   }
 
-  async handshake(): Promise<void> {
-    const head: ClientHello = { protocols: [PROTOCOL], version: VERSION, buffers: true, records: true }
+  async handshake(standby?: Candidacy): Promise<void> {
+    const head: StandbyHello = {
+      protocols: [PROTOCOL],
+      version: VERSION,
+      buffers: true,
+      records: true,
+      ...(standby && { standby }),
+    }
     this.#send({ kind: KIND.hello, id: 0, head, values: [] }, HELLO_BYTES)
     await this.#handshake.promise
   }
@@ -128,7 +141,8 @@ export class Connection implements Link {
       if (request.signal?.aborted === true)
         return reject(new AbortError(request.signal.reason, 'not-applied'))
       if (leftMs <= 0) return reject(late(request, 'not-applied'))
-      if (this.#error !== undefined) return reject(lostConnection(request, this.#error, 'not-applied'))
+      const lost = this.#error ?? this.#closing
+      if (lost !== undefined) return reject(lostConnection(request, lost, 'not-applied'))
       if (this.#socket.writableLength > this.hello.frameBytes) {
         return reject(new ConcordError('OVERLOADED', 'too many requests wait for the connection; slow down'))
       }
@@ -254,8 +268,20 @@ export class Connection implements Link {
     } else if (kind === KIND.failure) {
       const pending = this.#settle(id)
       pending?.resolve(lateRejection(errorOf(head, pending.request.signal?.reason)))
+    } else if (kind === KIND.closing) {
+      this.#receiveClosing(head as ClosingNotice)
     } else {
       throw new MalformedError(`expected an answer, found kind ${kind}`, 0)
+    }
+  }
+
+  /** The node answers the requests that it has started. The others certainly have no effect. */
+  #receiveClosing(notice: ClosingNotice): void {
+    const cause = (this.#closing = new Error('the node is closing'))
+    this.#onClosing?.(notice)
+    for (const [id, { request }] of this.#pending) {
+      if (id > notice.lastId)
+        this.#settle(id)?.resolve(lateRejection(lostConnection(request, cause, 'not-applied')))
     }
   }
 

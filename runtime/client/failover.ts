@@ -1,7 +1,7 @@
 /**
  * With several endpoints, a call that has failed at one of them is repeated at the next, within its own
  * deadline: if it certainly had no effect, or if it is safe to repeat (a read, or a write with a request id;
- * thesis, 6.3). No sockets here.
+ * thesis, 6.3). The same holds for the successor of a shared node. No sockets here.
  */
 import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { within } from '../../core/base/deadline.ts'
@@ -26,6 +26,8 @@ export async function sendWithFailover(links: Links, request: ClientRequest): Pr
       if (link !== undefined && UNAVAILABLE.has(error.code)) links.leave(link)
       if (!mayContinue(links, request, error, failures)) throw isUnknown ? inDoubt(error, request) : error
       isUnknown ||= error.outcome === 'unknown'
+      // Without a pause, so that the calls reach the successor in their order.
+      if (links.awaitsTakeover === true && error.code === 'CONNECTION_LOST') continue
       // Without a link, all endpoints have been tried.
       if (link !== undefined && failures % links.alternatives !== 0) continue
       await pause(links, request).catch((aborted: unknown) => {
@@ -36,7 +38,7 @@ export async function sendWithFailover(links: Links, request: ClientRequest): Pr
 }
 
 function mayContinue(links: Links, request: ClientRequest, error: ConcordError, failures: number): boolean {
-  if (links.isClosed || links.alternatives < 2) return false
+  if (links.isClosed || (links.alternatives < 2 && links.awaitsTakeover !== true)) return false
   if (request.deadlineMs - links.clock.monotonicMs() <= PAUSE_MS) return false
   const { code, outcome, retryable } = error
   if (outcome === 'unknown') return LOST.has(code) && (!request.isWrite || request.hasRequestId === true)

@@ -42,6 +42,8 @@ export interface Links {
   readonly clock: Clock
   /** The number of endpoints of the cluster. */
   readonly alternatives: number
+  /** A node that ends is replaced at the same address: calls wait for the next one. */
+  readonly awaitsTakeover?: boolean | undefined
   /** No more requests are sent. */
   readonly isClosed: boolean
   /**

@@ -80,7 +80,8 @@ export class ResumableStream {
         this.#handleFailure(error, reply !== undefined)
       }
       reply = undefined
-      yield* this.#outage.during(this.#calls.client.pause(this.#backoff.next(), this.#call.signal))
+      const pause = this.#calls.client.pause(this.#backoff.next(), this.#call.signal, this.#link)
+      yield* this.#outage.during(pause)
     }
   }
 

@@ -43,5 +43,16 @@ export interface ConfigSection extends Omit<CoreOptions, 'cluster' | 'log'> {
 
 type Part<T> = { readonly [K in keyof T]?: T[K] | undefined }
 
+/** A config whose type tells whether `shared` is set. */
+export interface ConfigWith<IsShared extends boolean | undefined> extends Config {
+  /**
+   * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of
+   * them takes over when it ends. Default false.
+   */
+  readonly shared?: IsShared | undefined
+}
+
 /** Gives a config its types in an editor; returns it unchanged. */
-export const defineConfig = (config: Config): Config => config
+export const defineConfig = <IsShared extends boolean | undefined = undefined>(
+  config: ConfigWith<IsShared>,
+): [IsShared] extends [true] ? ConfigWith<true> : Config => config as never

@@ -1,6 +1,6 @@
 /** The interface of the config modules, for the rest of Concord and for its users. */
 export { DRIFT_MS } from './validate/checks.ts'
-export { defineConfig, type Config, type ConfigSection } from './config.ts'
+export { defineConfig, type Config, type ConfigSection, type ConfigWith } from './config.ts'
 export { CLI_VARIABLES, type Environment } from './load/environment.ts'
 export { explain, optionPaths, printable, type Explanation } from './explain.ts'
 export type { Layer } from './load/layers.ts'

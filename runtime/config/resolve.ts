@@ -114,7 +114,7 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
 
   const oddPaths: Problem[] = []
   const config = finish(raw, values, sources, definitions, plugins, oddPaths)
-  const together = [...oddPaths, ...checkTogether(config, sources)]
+  const together = [...oddPaths, ...checkTogether(config, sources, plugins)]
   if (together.length > 0) throw invalid(where, together)
 
   const resolved: ResolvedConfig = Object.freeze({

@@ -45,7 +45,8 @@ const fileStorage = {
   properties: {
     dir: {
       type: 'string',
-      description: 'Directory of the log and the snapshots. Only one process can use it at a time.',
+      description:
+        'Directory of the log and the snapshots. Only one process can use it at a time, unless `shared` is set.',
       default: './data',
       minLength: 1,
       'x-path': true,
@@ -430,6 +431,13 @@ export const configSchema = {
         "Where the data lives: a directory, or `'memory'` for none, in which case every start is empty.",
       'x-env': 'CONCORD_STORAGE',
       anyOf: [{ type: 'string', const: 'memory' }, fileStorage],
+    },
+    shared: {
+      type: 'boolean',
+      description:
+        'Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends.',
+      default: false,
+      'x-env': 'CONCORD_SHARED',
     },
     cluster,
     reads: { ...reads, description: 'Reads, when the call does not say otherwise.' },

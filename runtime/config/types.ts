@@ -9,6 +9,10 @@ export interface CoreOptions {
    * Where the data lives: a directory, or `'memory'` for none, in which case every start is empty.
    */
   readonly storage?: 'memory' | FileStorageOptions | undefined
+  /**
+   * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends. (default false)
+   */
+  readonly shared?: boolean | undefined
   readonly cluster?: ClusterOptions | undefined
   readonly reads?: ReadsOptions | undefined
   /**
@@ -40,7 +44,7 @@ export interface NodeOptions {
 }
 export interface FileStorageOptions {
   /**
-   * Directory of the log and the snapshots. Only one process can use it at a time. (default "./data")
+   * Directory of the log and the snapshots. Only one process can use it at a time, unless `shared` is set. (default "./data")
    */
   readonly dir?: string | undefined
   /**
@@ -237,6 +241,10 @@ export interface CoreConfig {
    * Where the data lives: a directory, or `'memory'` for none, in which case every start is empty.
    */
   readonly storage: 'memory' | FileStorageConfig
+  /**
+   * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends. (default false)
+   */
+  readonly shared: boolean
   readonly cluster?: ClusterConfig | undefined
   readonly reads: ReadsConfig
   /**
@@ -268,7 +276,7 @@ export interface NodeConfig {
 }
 export interface FileStorageConfig {
   /**
-   * Directory of the log and the snapshots. Only one process can use it at a time. (default "./data")
+   * Directory of the log and the snapshots. Only one process can use it at a time, unless `shared` is set. (default "./data")
    */
   readonly dir: string
   /**

@@ -13,7 +13,7 @@ import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { DevNode } from './messages.ts'
 
 /** Environment variables for the user's own node, which do not apply to these. */
-const NOT_OURS = /^CONCORD_(?:NODE_ID|DATA_DIR|STORAGE|CLUSTER_\w+)$/
+const NOT_OURS = /^CONCORD_(?:NODE_ID|DATA_DIR|STORAGE|SHARED|CLUSTER_\w+)$/
 
 /** @throws what loadConfig does. */
 export async function configOf(
@@ -53,6 +53,7 @@ function oursIn(written: Tree, { name, dir, members, secret }: DevNode): Tree {
     ...rest,
     ...(modes === undefined ? { env } : { env: Object.fromEntries(modes) as Tree }),
     node: { id: name },
+    shared: false,
     storage: { ...(isPlainObject(storage) ? storage : {}), dir },
     cluster: { name: 'dev', members, listen: '127.0.0.1:0', secret },
   }
@@ -61,7 +62,7 @@ function oursIn(written: Tree, { name, dir, members, secret }: DevNode): Tree {
 /** A section of a mode without the identity of a node. */
 function without({ storage, ...rest }: Tree): Tree {
   const others = Object.fromEntries(
-    Object.entries(rest).filter(([key]) => key !== 'node' && key !== 'cluster'),
+    Object.entries(rest).filter(([key]) => !['node', 'shared', 'cluster'].includes(key)),
   )
   if (!isPlainObject(storage)) return others
   const kept = Object.fromEntries(Object.entries(storage).filter(([key]) => key !== 'dir'))

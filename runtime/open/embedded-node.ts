@@ -102,6 +102,7 @@ export class OpenNode extends Kv implements Concord {
   readonly #storage: NodeStorage
   readonly #listeners = new Map<keyof ConcordEvents, Set<(event: never) => void>>()
   #resolveClosed!: (closed: Closed) => void
+  #closing: Promise<void> | undefined
   #stopping: Promise<void> | undefined
   #lastError: Error | undefined
   /** The failure that ended this run. */
@@ -200,7 +201,9 @@ export class OpenNode extends Kv implements Concord {
 
   close(): Promise<void> {
     const stop = (): Promise<void> => this.stop({ reason: 'closed' })
-    return this.#parts.methods.close()?.then(stop) ?? stop()
+    // Before the node refuses calls: an operation of a plugin may consist of several.
+    const dismiss = (): Promise<void> => this.#sessions?.dismissStandbys()?.then(stop) ?? stop()
+    return (this.#closing ??= this.#parts.methods.close()?.then(dismiss) ?? dismiss())
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -220,6 +223,11 @@ export class OpenNode extends Kv implements Concord {
   /** For `testCluster`, whose nodes record them without an exporter. */
   get pluginMetrics(): readonly DeclaredMetric[] {
     return this.#parts.host.metrics.all
+  }
+
+  /** The revision of the store, as applied on this node. */
+  get appliedRevision(): number {
+    return this.#replicatedLog.machine.revision
   }
 
   /** The socket at which other processes reach this node. */
@@ -319,6 +327,7 @@ export class OpenNode extends Kv implements Concord {
     const { host, nodeLog, config, clock } = this.#parts
     this.#lastError = why.error
     this.#parts.methods.abort(why.error)
+    void this.#sessions?.dismissStandbys()
     if (why.error !== undefined) {
       this.#failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
     }

@@ -1,6 +1,7 @@
 /** The sessions of a node's clients, and the data that a client gets when it connects. */
 import { RECORD_BYTES, frameBytes } from '../protocol/frames.ts'
 import { Sessions } from '../server/sessions.ts'
+import { digestsOf } from '../config/digests.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { VERSION } from '../../core/base/version.ts'
 import type { Log } from '../../core/host/context-types.ts'
@@ -70,6 +71,8 @@ export function sessionsOf(parts: SessionsParts): Sessions {
       offPlugins: config.offPlugins,
     },
     progress: () => ({ revision: machine().revision, contactMs: contactMs() }),
+    configDigests: () => digestsOf(config),
+    ready: (options) => node.ready(options),
     connections: limits.connections,
     log,
     tracer: telemetry.tracer,

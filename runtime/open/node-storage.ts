@@ -1,5 +1,6 @@
 /** The storage of a node, in files or in memory: its identity, its log, its snapshots. */
 import { assert } from '../../core/base/assert.ts'
+import { ConcordError } from '../../core/errors.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import type { ChangeStore, Entropy, IdentityStore, LogStore, SnapshotStore } from '../../core/ports.ts'
 import {
@@ -48,6 +49,7 @@ export async function filesOf(
   { node, storage }: ResolvedConfig,
   { clock, entropy }: SystemPorts,
   host?: StorageHost,
+  mayBlock = true,
 ): Promise<NodeStorage> {
   assert(storage !== 'memory', 'a node in memory has no files')
   const opened = await openFileStorage({
@@ -59,6 +61,7 @@ export async function filesOf(
     fsyncIntervalMs: storage.intervalMs,
     segmentBytes: storage.segmentBytes,
     host,
+    mayBlock,
   })
   return {
     warning: host === undefined ? await groupWarning(opened.dir) : undefined,
@@ -77,6 +80,19 @@ export async function filesOf(
     changes: opened.changes,
     settle: () => opened.settle(),
     close: (clean) => opened.close(clean),
+  }
+}
+
+/** Opens the files on this machine, or returns the error `DIRECTORY_LOCKED`. Never blocks the thread to wait for the lock. */
+export async function filesIfFree(
+  config: ResolvedConfig,
+  system: SystemPorts,
+): Promise<NodeStorage | ConcordError> {
+  try {
+    return await filesOf(config, system, undefined, false)
+  } catch (error) {
+    if (ConcordError.is(error) && error.code === 'DIRECTORY_LOCKED') return error
+    throw error
   }
 }
 

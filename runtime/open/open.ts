@@ -27,7 +27,7 @@ import {
 } from './node-peers.ts'
 import { sessionsOf } from './node-sessions.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
-import { type Concord, OpenNode } from './embedded-node.ts'
+import { OpenNode } from './embedded-node.ts'
 import { hostPortsOf } from './host-ports.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { Clock, IdentityStore } from '../../core/ports.ts'
@@ -41,16 +41,15 @@ export interface OpenContext {
   readonly builtins: BuiltinPlugins
 }
 
-/** Implements `open` (see runtime/index.ts), with the plugins that a config may name. */
-export async function openConfigured(
+/** The config that `open` (see runtime/index.ts) runs with, given its argument and the plugins that a config may name. */
+export async function configToOpen(
   config: Config | undefined,
-  act: StartAct,
   context: OpenContext,
-): Promise<Concord> {
+): Promise<ResolvedConfig> {
   if (config?.env !== undefined) throw envOfNoMode()
   const resolved = config === undefined ? await loadConfig(context) : await resolveConfig(config, context)
   await checkTimers(systemPorts.clock, resolved.storage !== 'memory' || resolved.cluster !== undefined)
-  return openResolved(resolved, {}, act)
+  return resolved
 }
 
 /** The environment is ignored for a config that is passed to `open`, so no section of `env` could ever apply. */
@@ -77,7 +76,7 @@ export interface OpenPorts extends SystemPorts {
 const SYSTEM: OpenPorts = { ...systemPorts, openStorage, openTransport, openEndpoint }
 
 /**
- * Like `openConfigured`, with a config that has been loaded already. The caller may replace any part of `system`; the
+ * Opens a node in this process, whether or not the config has `shared`. The caller may replace any part of `system`; the
  * default is the system's.
  */
 export async function openResolved(

@@ -4,6 +4,7 @@
  * end at once, and so do all of them when it disconnects. Invalid data ends its connection, and nothing else.
  */
 import type { Socket } from 'node:net'
+import type { CallOptions } from '../../core/api/types.ts'
 import { TimeSlice, withDeadline } from '../../core/base/time.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
@@ -21,13 +22,13 @@ import {
 import {
   type Answer,
   carriesRecords,
-  type ClientHello,
   failureOf,
   type NodeHello,
   type NodeProgress,
   type RequestHead,
   type TraceFields,
 } from '../protocol/messages.ts'
+import type { Candidacy, ClosingNotice, HelloToStandby, StandbyHello } from '../protocol/standby.ts'
 import { ClientLocks } from './client-locks.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { Iterators } from './iterators.ts'
@@ -59,12 +60,16 @@ export interface ClientSessionOptions {
   readonly clock: Clock
   readonly hello: NodeHello
   readonly progress: () => NodeProgress
+  /** `ready` of the node, for standbys. */
+  readonly ready: ((options: CallOptions) => Promise<void>) | undefined
   readonly requestLimit: RequestLimit
   /** From the plugin for tracing, if there is one. */
   readonly tracer?: Tracer | undefined
   readonly answered: TelemetryEvent<TelemetryEvents['request.answered']>
   /** The client came through the node's own socket. */
   readonly isLocal: boolean
+  /** What a standby gets in addition to `hello`; undefined once the node is closing. */
+  readonly standbyHello: () => Partial<HelloToStandby> | undefined
   readonly iteratorIdleMs?: number | undefined
   /** Called once, when the session has ended; with a reason if the client has caused it. */
   readonly ended: (reason: string | undefined) => void
@@ -78,6 +83,7 @@ interface InFlight {
    * a limit of their own.
    */
   readonly isWaiting: boolean
+  readonly head: RequestHead
 }
 
 interface Waiting {
@@ -104,6 +110,11 @@ export class ClientSession {
   #isKnown = false
   #isOver = false
   #idle: (() => void) | undefined
+  /** Undefined unless the client is a process that shares the node. */
+  standby: Candidacy | undefined
+  #lastStartedId = 0
+  #isDismissed = false
+  #onWritesAnswered: (() => void) | undefined
 
   constructor(socket: Socket, options: ClientSessionOptions) {
     this.#socket = socket
@@ -126,6 +137,24 @@ export class ClientSession {
     socket.on('end', () => this.#end(undefined))
     socket.on('error', () => this.#end(undefined))
     socket.on('close', () => this.#end(undefined))
+  }
+
+  /**
+   * Tells a standby that the node closes, and starts none of its further requests: it sends them to the next node.
+   *
+   * @returns resolves when its writes in flight are answered; undefined if there are none.
+   */
+  dismiss(isSuccessor: boolean): Promise<void> | undefined {
+    if (this.#isDismissed) return undefined
+    this.#isDismissed = true
+    this.#waiting.length = this.#waitingBytes = 0
+    const head: ClosingNotice = { lastId: this.#lastStartedId, isSuccessor }
+    this.#send({ kind: KIND.closing, id: 0, head, values: [] })
+    return this.#hasWrites ? new Promise((resolve) => (this.#onWritesAnswered = resolve)) : undefined
+  }
+
+  get #hasWrites(): boolean {
+    return [...this.#inFlight.values()].some(({ head }) => isWrite(head))
   }
 
   /**
@@ -193,6 +222,7 @@ export class ClientSession {
     const { kind, id, head, values } = message
     if (kind === KIND.cancel) return this.#cancel(id)
     if (kind !== KIND.request) throw new MalformedError(`expected a request, found kind ${kind}`, 0)
+    if (this.#isDismissed) return
     if (this.#inFlight.has(id) || this.#waiting.some((waiting) => waiting.id === id))
       throw new MalformedError(`request ${id} is already in flight`, 1)
     this.#waiting.push({ id, head: checkHead(head), values, bytes })
@@ -219,31 +249,34 @@ export class ClientSession {
   }
 
   #receiveHello(message: Message): void {
-    const { protocols, version, buffers, records } = (message.head ?? {}) as Partial<ClientHello>
+    const { protocols, version, buffers, records, standby } = (message.head ?? {}) as Partial<StandbyHello>
     if (message.kind !== KIND.hello || !Array.isArray(protocols))
       throw new MalformedError('expected a hello', 0)
     if (!protocols.includes(PROTOCOL)) {
       const { version: own } = this.#options.hello
       const text = `the node speaks protocol ${PROTOCOL} (concord-kv ${own}), the client ${protocols.join(', ')} (${version})`
-      this.#send({
-        kind: KIND.failure,
-        id: 0,
-        head: failureOf(new ConcordError('CANNOT_CONNECT', text, { retryable: false })),
-        values: [],
-      })
+      this.#fail(0, new ConcordError('CANNOT_CONNECT', text, { retryable: false }))
       return this.#end(text)
     }
+    const isStandby = this.#options.isLocal && typeof standby === 'object' && standby !== null
+    const added = isStandby ? this.#options.standbyHello() : {}
+    if (added === undefined) {
+      this.#fail(0, new ConcordError('CANNOT_CONNECT', 'the node is closing'))
+      return this.#end(undefined)
+    }
+    if (isStandby) this.standby = standby
     this.#isKnown = true
     const recordBytes = records === true ? this.#options.hello.recordBytes : undefined
     this.#encoder.formats = { keepsBuffers: buffers === true, recordBytes }
     this.#reader.maxBytes = this.#options.hello.frameBytes
-    this.#send({ kind: KIND.hello, id: 0, head: this.#options.hello, values: [] })
+    this.#send({ kind: KIND.hello, id: 0, head: { ...this.#options.hello, ...added }, values: [] })
   }
 
   #start({ id, head, values, bytes }: Waiting): void {
     const abort = new AbortController()
     const isWaiting = head.method === 'next' && this.#iterators.isStream(head['iterator'])
-    const request = { abort, bytes, isWaiting }
+    const request = { abort, bytes, isWaiting, head }
+    this.#lastStartedId = id
     this.#inFlight.set(id, request)
     this.#inFlightBytes += bytes
     if (isWaiting) this.#waitingForRecords++
@@ -261,8 +294,12 @@ export class ClientSession {
     const { node, isLocal, progress } = this.#options
     // Like the hello, it describes the node, and is no call of the store.
     if (head.method === 'progress') return { head: progress(), values: [] }
-    const method = methodOf(head)
     const { timeoutMs } = head
+    if (head.method === 'ready' && this.standby !== undefined) {
+      await this.#options.ready?.({ timeoutMs, signal: abort.signal })
+      return { head: null, values: [] }
+    }
+    const method = methodOf(head)
     const given = { ...head.options, ...(timeoutMs === undefined ? {} : { timeoutMs }) }
     // A `signal` from the client is not an AbortSignal, and the store refuses it.
     const options = {
@@ -319,6 +356,7 @@ export class ClientSession {
     else this.#options.requestLimit.end()
     if (this.#waiting.length > 0 || this.#socket.isPaused()) this.#pump()
     if (this.#inFlight.size === 0) this.#idle?.()
+    if (this.#isDismissed && !this.#hasWrites) this.#onWritesAnswered?.()
   }
 
   /** Returns the size of the message; 0 when the client has disconnected. */
@@ -352,6 +390,15 @@ function inTrace<R>(tracer: Tracer | undefined, { traceparent, tracestate }: Tra
   if (typeof traceparent !== 'string' || tracer?.within === undefined) return run()
   const state = typeof tracestate === 'string' ? tracestate : undefined
   return tracer.within({ traceparent, tracestate: state }, run)
+}
+
+/** False for a request that is no call of the store, and for an unknown method. */
+function isWrite(head: RequestHead): boolean {
+  try {
+    return methodOf(head).isWrite(head)
+  } catch {
+    return false
+  }
 }
 
 function checkHead(head: unknown): RequestHead {

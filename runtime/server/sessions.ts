@@ -3,6 +3,7 @@
  * by the node's own socket or by a plugin that takes connections from a network.
  */
 import type { Socket } from 'node:net'
+import { withDeadline } from '../../core/base/time.ts'
 import { Writer } from '../../core/codec/bytes.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
@@ -11,9 +12,10 @@ import type { Tracer } from '../../core/tracing.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import { HELLO_BYTES, KEEP_ALIVE_MS, KIND, PROTOCOL, writeMessage } from '../protocol/frames.ts'
 import type { EndpointNode } from './methods.ts'
-import { ClientSession } from './session.ts'
+import { ClientSession, type ClientSessionOptions } from './session.ts'
 import { RequestLimit } from './request-limit.ts'
 import { type NodeHello, type NodeProgress, failureOf } from '../protocol/messages.ts'
+import type { HelloToStandby } from '../protocol/standby.ts'
 
 /** Time for requests in flight when the node stops. */
 const FINISH_MS = 1000
@@ -27,6 +29,9 @@ export interface SessionsOptions {
   /** For the timeouts of silent clients, of idle iterators, and of requests in flight at the end. */
   readonly clock: Clock
   readonly hello: Omit<NodeHello, 'protocol' | 'turns'>
+  /** See `HelloToStandby`. */
+  readonly configDigests?: (() => HelloToStandby['config']) | undefined
+  readonly ready?: ClientSessionOptions['ready']
   readonly progress: () => NodeProgress
   readonly connections: number
   readonly log: Log
@@ -43,6 +48,7 @@ export class Sessions {
   readonly #sessions = new Set<ClientSession>()
   readonly #requestLimit: RequestLimit
   #isOpen = true
+  #acceptsStandbys = true
   #warnedAtMs = -Infinity
 
   constructor(options: SessionsOptions) {
@@ -77,10 +83,12 @@ export class Sessions {
       clock,
       hello: { protocol: PROTOCOL, turns: true, buffers: true, ...hello },
       progress,
+      ready: this.#options.ready,
       requestLimit: this.#requestLimit,
       tracer,
       answered: telemetry.event('request.answered'),
       isLocal,
+      standbyHello: () => (this.#acceptsStandbys ? { config: this.#options.configDigests?.() } : undefined),
       iteratorIdleMs,
       ended: (reason) => {
         this.#sessions.delete(session)
@@ -89,6 +97,22 @@ export class Sessions {
     })
     this.#sessions.add(session)
     return { finish: () => session.finish(FINISH_MS) }
+  }
+
+  /**
+   * Tells the processes that share the node that it closes, and which of them takes over: the youngest, because a rolling
+   * restart ends the older ones next.
+   *
+   * @returns resolves when their writes in flight are answered, or after a time limit; undefined if there are none.
+   */
+  dismissStandbys(): Promise<unknown> | undefined {
+    this.#acceptsStandbys = false
+    const standbys = [...this.#sessions].filter(({ standby }) => standby !== undefined)
+    const sinceMs = ({ standby }: ClientSession): number => standby?.sinceMs ?? 0
+    const successor = standbys.toSorted((a, b) => sinceMs(a) - sinceMs(b)).at(-1)
+    const writing = standbys.flatMap((session) => session.dismiss(session === successor) ?? [])
+    if (writing.length === 0) return undefined
+    return withDeadline(this.#options.clock, FINISH_MS, Promise.all(writing), () => undefined)
   }
 
   /** Answers the requests in flight, and refuses new clients. Never rejects. */

@@ -27,7 +27,11 @@ export function problemsOfPromises(
 }
 
 /** Problems between options of a config whose defaults are filled in. */
-export function checkTogether(config: CoreConfig, sources: ReadonlyMap<string, Layer>): Problem[] {
+export function checkTogether(
+  config: CoreConfig,
+  sources: ReadonlyMap<string, Layer>,
+  plugins: Readonly<Record<string, Tree | false>>,
+): Problem[] {
   const problems: Problem[] = []
   const wrong = (path: string, message: string) =>
     problems.push({ path: placeOf(path, sourceOf(sources, path)), message })
@@ -53,6 +57,18 @@ export function checkTogether(config: CoreConfig, sources: ReadonlyMap<string, L
   if (limits.queueBytes < limits.valueBytes) {
     const { queueBytes, valueBytes } = limits
     wrong('limits.queueBytes', `expected at least limits.valueBytes (${valueBytes}), found ${queueBytes}`)
+  }
+  if (config.shared && config.storage === 'memory') {
+    wrong(
+      'shared',
+      "expected false with storage: 'memory', because processes share a node through its directory; found true",
+    )
+  }
+  for (const path of config.shared ? randomPorts(config, plugins) : []) {
+    wrong(
+      path,
+      'expected a fixed port with shared: true, because port 0 would change at each takeover; found 0',
+    )
   }
   if (cluster === undefined) return problems
 
@@ -108,6 +124,13 @@ export function checkTogether(config: CoreConfig, sources: ReadonlyMap<string, L
     )
   }
   return problems
+}
+
+/** The options that let the system choose a port. By convention, a plugin listens on its option `port`. */
+function randomPorts({ cluster }: CoreConfig, plugins: Readonly<Record<string, Tree | false>>): string[] {
+  const names = Object.keys(plugins).filter((name) => valueAt(plugins, [name, 'port']) === 0)
+  const ofPeers = cluster?.listen.endsWith(':0') === true ? ['cluster.listen'] : []
+  return [...ofPeers, ...names.map((name) => `plugins.${name}.port`)]
 }
 
 /** The members that have the address of an earlier one. */

@@ -111,7 +111,7 @@ function notOpened(dir: string, error: ConcordError): ConcordError {
     return new ConcordError(code, message, { outcome: 'not-applied', retryable, details, cause })
   }
   if (code !== 'DIRECTORY_LOCKED') return error
-  const text = `${message}; in an application, connect('${dir}') reaches the node that has it`
+  const text = `${message}; several processes can use one node with open({ shared: true }), and connect('${dir}') reaches the node that has it`
   return new ConcordError(code, text, { retryable, details, cause })
 }
 

@@ -24,7 +24,7 @@ import { type Identity, type IdentityFile, mayHaveLost, type Run } from './ident
 import { type DirectoryLock, SystemLock, lockDirectory } from './lock/lock.ts'
 import { FileLog, type FsyncMode } from './log/log-store.ts'
 import { FileSnapshots } from './snapshots/snapshot-store.ts'
-import { identityPath, latestIdentityPath } from './layout.ts'
+import { DATA_LOCK, identityPath, latestIdentityPath } from './layout.ts'
 import { RetryingDisk } from './retrying-disk.ts'
 import { Space } from './space.ts'
 import { type Repairable, type RepairListener, Watchdog, verifyingDisk } from './watchdog.ts'
@@ -39,7 +39,7 @@ const DEFAULT_INTERVAL_MS = 100
 /** The disk and the machine, which tests can replace. */
 export interface StorageHost {
   readonly disk: Disk
-  lock(dir: string): Promise<DirectoryLock>
+  lock(dir: string, mayBlock?: boolean): Promise<DirectoryLock>
   prepare(dir: string): Promise<void>
   /** Resolves symbolic links. Absent on a disk that has none. */
   realPath?(dir: string): Promise<string>
@@ -49,7 +49,7 @@ export interface StorageHost {
 
 const thisMachine: StorageHost = {
   disk: nodeDisk,
-  lock: lockDirectory,
+  lock: (dir, mayBlock) => lockDirectory(dir, DATA_LOCK, mayBlock),
   prepare: (dir) => prepareDirectory(nodeDisk, dir),
   realPath: (dir) => fs.promises.realpath(dir),
   bootId,
@@ -69,6 +69,8 @@ export interface FileStorageOptions {
   /** Largest segment; smaller ones are used on small volumes and while the log is young. Default 64 MiB. */
   readonly segmentBytes?: number | undefined
   readonly host?: StorageHost | undefined
+  /** See `lockDirectory`. Default true. */
+  readonly mayBlock?: boolean | undefined
 }
 
 export interface FileStorage {
@@ -120,7 +122,7 @@ export async function openFileStorage(options: FileStorageOptions): Promise<File
     await host.prepare(options.dir)
     const dir = (await host.realPath?.(options.dir)) ?? options.dir
     await checkNotForeign(host.disk, dir)
-    lock = await host.lock(dir)
+    lock = await host.lock(dir, options.mayBlock)
     const content = await identify(host.disk, dir, options.name, options)
     await checkChangeFormat(host.disk, dir)
     await sweepDirectory(host.disk, dir)

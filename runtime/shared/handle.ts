@@ -1,0 +1,335 @@
+/**
+ * The handle that `open` returns for a node which may run elsewhere, and may be replaced. It does not know who runs the node:
+ * calls go directly to a node in this thread, and otherwise through the client. Streams always use the client, which resumes
+ * them at the next node.
+ */
+import { isRegExp } from 'node:util/types'
+import type { Store, StoreDefaults } from '../../core/api/store.ts'
+import type {
+  CallOptions,
+  Closed,
+  Entries,
+  EntriesOptions,
+  Entry,
+  Key,
+  PutOptions,
+  PutResult,
+  ReadOptions,
+  Value,
+} from '../../core/api/types.ts'
+import { describe } from '../../core/base/arguments.ts'
+import { inMicrotask } from '../../core/base/deferred.ts'
+import { withDeadline } from '../../core/base/time.ts'
+import { ConcordError } from '../../core/errors.ts'
+import type { MethodRunner } from '../../core/host/client-methods.ts'
+import type { Log } from '../../core/host/context-types.ts'
+import { OperationStream } from '../../core/host/operations/operation-stream.ts'
+import { OPTIONS, checkCall } from '../../core/store/call-options.ts'
+import type { Kv } from '../../core/store/kv.ts'
+import type { StoreOperation } from '../../core/store/operation.ts'
+import { type PluginMethod, StoreMethods } from '../../core/store/store-methods.ts'
+import { EndpointClient } from '../client/client.ts'
+import { dialerOf } from '../client/dialer.ts'
+import { sendWithFailover } from '../client/failover.ts'
+import { RemoteStore } from '../client/remote-store.ts'
+import { type StreamInput, beginsAtCall } from '../client/stream-position.ts'
+import type { Concord, OpenNode } from '../open/embedded-node.ts'
+import { systemPorts } from '../open/system-ports.ts'
+import type { NodeHello } from '../protocol/messages.ts'
+
+/** What only the process that runs a shared node can use. It stops working when `closed` resolves. */
+export type OwnedNode = Pick<Concord, 'local' | 'plugin' | 'on' | 'closed'>
+
+/** The store on a node that several processes share. It keeps working when another process takes over. */
+export interface Shared extends Store, AsyncDisposable {
+  /** Whether this process runs the node at the moment. */
+  readonly isOwner: boolean
+  /**
+   * Resolves once a leader is known and the node has caught up.
+   *
+   * @throws `NOT_READY`, `CANNOT_CONNECT` - not within `timeoutMs` (default 5000); try again. `STOPPED`, `AbortError`.
+   */
+  ready(options?: CallOptions): Promise<void>
+  /**
+   * Calls `fn` whenever this process begins to run the node, and at once if it does already. Errors of `fn` are logged.
+   * Returns a function that removes the listener.
+   */
+  on(event: 'owner', fn: (node: OwnedNode) => void): () => void
+  /** Resolves when this handle has been closed; never rejects. */
+  readonly closed: Promise<Closed>
+  /**
+   * Ends the mirrors, locks and streams of this handle, and finishes its calls in progress (for at most `shutdownMs`). Later
+   * calls reject with `STOPPED`. The last handle of the owner also closes the node, and another process takes over. May be
+   * called again.
+   */
+  close(): Promise<void>
+}
+
+/** The way to a node, for any number of handles. */
+export interface NodeAccess {
+  readonly client: EndpointClient
+  /** Of the node to which the client was last connected. */
+  readonly hello: NodeHello
+  /** The node, while it runs in this thread. */
+  readonly node: OpenNode | undefined
+  readonly log: Log
+  /** Reports each new `node`. Returns a function that removes the listener. */
+  onOwner(listener: (node: OpenNode) => void): () => void
+}
+
+export interface HandleParts {
+  readonly access: NodeAccess
+  readonly methods: MethodRunner
+  /** Longest wait for calls in progress when the handle is closed. */
+  readonly shutdownMs: number
+  /** Called once, when `close` begins. The handle no longer needs `access` when `finished` has resolved. */
+  readonly release: (finished: Promise<void>) => Promise<void>
+}
+
+/** What a handle has in common with the stores that `with` derives from it. */
+class Usage {
+  readonly parts: HandleParts
+  /** Replaces the client when the handle is closed, and refuses all calls. */
+  closedClient: EndpointClient | undefined
+  #calls = 0
+  #onIdle: (() => void) | undefined
+  /** Weak, because a reader may drop a stream without ending it. */
+  readonly #streams = new Set<WeakRef<OperationStream>>()
+  readonly #dropped = new FinalizationRegistry<WeakRef<OperationStream>>((ref) => this.#streams.delete(ref))
+
+  constructor(parts: HandleParts) {
+    this.parts = parts
+  }
+
+  get client(): EndpointClient {
+    return this.closedClient ?? this.parts.access.client
+  }
+
+  async trackCall<R>(call: Promise<R>): Promise<R> {
+    this.#calls++
+    try {
+      return await call
+    } finally {
+      if (--this.#calls === 0) this.#onIdle?.()
+    }
+  }
+
+  trackStream(stream: OperationStream): OperationStream {
+    const ref = new WeakRef(stream)
+    this.#streams.add(ref)
+    this.#dropped.register(stream, ref)
+    return stream
+  }
+
+  async finish(): Promise<void> {
+    const { access, methods, shutdownMs } = this.parts
+    const cleanup = methods.close()
+    if (cleanup !== undefined) await cleanup
+    this.closedClient = new EndpointClient(dialerOf([], 0), systemPorts)
+    void this.closedClient.close()
+    for (const ref of this.#streams)
+      ref.deref()?.end(new ConcordError('STOPPED', 'the store has been closed'))
+    if (this.#calls === 0) return
+    const idle = new Promise<void>((resolve) => (this.#onIdle = resolve))
+    await withDeadline(access.client.clock, shutdownMs, idle, () => undefined)
+  }
+}
+
+class SharedStore extends StoreMethods {
+  readonly #usage: Usage
+  readonly #access: NodeAccess
+  readonly #defaults: StoreDefaults
+  #remote:
+    | { readonly hello: NodeHello; readonly client: EndpointClient; readonly store: RemoteStore }
+    | undefined
+  #direct: { readonly node: OpenNode; readonly store: Kv | undefined } | undefined
+
+  constructor(usage: Usage, defaults: StoreDefaults) {
+    super()
+    this.#usage = usage
+    this.#access = usage.parts.access
+    this.#defaults = defaults
+    // Defines the methods of the node's plugins.
+    if (this.#access.node === undefined) this.#remoteStore()
+  }
+
+  /** Renewed after a takeover, because the new node may have other plugins and limits. */
+  #remoteStore(): RemoteStore {
+    const { hello } = this.#access
+    const { client } = this.#usage
+    if (this.#remote?.hello !== hello || this.#remote.client !== client)
+      this.#remote = { hello, client, store: new RemoteStore(client, hello, this.#defaults) }
+    return this.#remote.store
+  }
+
+  /** Undefined unless the node runs in this thread. Hooks see the same kind of caller in every process. */
+  #directStore(): Kv | undefined {
+    const { node } = this.#access
+    if (node === undefined || this.#usage.closedClient !== undefined) return undefined
+    if (this.#direct?.node !== node)
+      this.#direct = { node, store: withDefaults(node.forClients, this.#defaults) }
+    return this.#direct.store
+  }
+
+  override with(defaults: StoreDefaults): Store {
+    // Throws if they are invalid.
+    ;(this.#directStore() ?? this.#remoteStore()).with(defaults)
+    return new SharedStore(this.#usage, { ...this.#defaults, ...defaults })
+  }
+
+  override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
+    return this.#directStore()?.get<T>(key, options) ?? super.get<T>(key, options)
+  }
+
+  override getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
+    return this.#directStore()?.getEntry<T>(key, options) ?? super.getEntry<T>(key, options)
+  }
+
+  override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
+    return this.#directStore()?.put(key, value, options) ?? super.put(key, value, options)
+  }
+
+  override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
+    return (this.#directStore() ?? this.#remoteStore()).entries<T>(options)
+  }
+
+  override invoke(
+    operation: StoreOperation,
+    first?: unknown,
+    second?: unknown,
+    third?: unknown,
+  ): Promise<unknown> {
+    return this.#usage.trackCall(
+      (this.#directStore() ?? this.#remoteStore()).invoke(operation, first, second, third),
+    )
+  }
+
+  override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
+    const offered = this.#access.hello.operations?.[name]
+    const direct = offered?.isStream === false && !hasCode(given) ? this.#directStore() : undefined
+    const input = offered?.isResumable === true ? this.#fromCurrentRevision(given) : given
+    const result = (direct ?? this.#remoteStore()).invokePlugin(name, method, input)
+    if (result instanceof OperationStream) return this.#usage.trackStream(result)
+    // A read with a deadline of its own may wait for long, and must not delay `close`.
+    const isLongRead = offered?.effect === 'read' && offered.timeoutMs !== undefined
+    return isLongRead ? result : this.#usage.trackCall(result as Promise<unknown>)
+  }
+
+  override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#usage.parts.methods.call(name, this, given)
+  }
+
+  /** A stream begins at its call. Direct writes that follow could otherwise overtake the request that opens it. */
+  #fromCurrentRevision(given: unknown = {}): unknown {
+    const { node } = this.#access
+    const isInput = typeof given === 'object' && given !== null && !Array.isArray(given)
+    if (node === undefined || !isInput || !beginsAtCall(given as StreamInput)) return given
+    return { ...given, after: node.appliedRevision }
+  }
+}
+
+export class SharedHandle extends SharedStore implements Shared {
+  readonly #usage: Usage
+  readonly #closed = Promise.withResolvers<Closed>()
+  readonly #listeners = new Set<(node: OwnedNode) => void>()
+  readonly #stopListening: () => void
+  #closing: Promise<void> | undefined
+
+  constructor(parts: HandleParts) {
+    const usage = new Usage(parts)
+    super(usage, {})
+    this.#usage = usage
+    this.#stopListening = parts.access.onOwner((node) => {
+      for (const fn of this.#listeners) this.#notify(fn, node)
+    })
+  }
+
+  get isOwner(): boolean {
+    return this.#usage.parts.access.node !== undefined && this.#usage.closedClient === undefined
+  }
+
+  get closed(): Promise<Closed> {
+    return this.#closed.promise
+  }
+
+  /** For programs whose types do not show that the config has `shared`. */
+  get local(): Concord['local'] {
+    const refuse = (): never => {
+      throw onlyForOwner('db.local', 'db.mirror({ prefix }) gives synchronous reads in every process')
+    }
+    return { get: refuse, getEntry: refuse } as never
+  }
+
+  plugin(): never {
+    throw onlyForOwner('db.plugin()', "use db.on('owner', (node) => node.plugin(name))")
+  }
+
+  async ready(options?: CallOptions): Promise<void> {
+    const { client, parts } = this.#usage
+    const { timeoutMs, consistency, callOptions, offPlugins: off } = parts.access.hello
+    const pluginOptions = new Map(Object.entries(callOptions))
+    const rules = { nowMs: () => client.nowMs(), timeoutMs, consistency, pluginOptions, off }
+    const { deadlineMs, signal } = checkCall(rules, {}, options, OPTIONS.call)
+    await sendWithFailover(client, {
+      head: { method: 'ready' },
+      values: [],
+      isWrite: false,
+      deadlineMs,
+      signal,
+    })
+  }
+
+  on(event: 'owner', fn: (node: OwnedNode) => void): () => void {
+    if (event !== 'owner' || typeof fn !== 'function') {
+      const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" and a function. With shared: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
+      throw new ConcordError('INVALID_ARGUMENT', text)
+    }
+    // A copy for each registration, so that each can be removed alone.
+    const listener = (node: OwnedNode): void => fn(node)
+    this.#listeners.add(listener)
+    const { node } = this.#usage.parts.access
+    if (node !== undefined) this.#notify(listener, node)
+    return () => void this.#listeners.delete(listener)
+  }
+
+  #notify(listener: (node: OwnedNode) => unknown, node: OpenNode): void {
+    const call = async (): Promise<unknown> =>
+      this.#listeners.has(listener) && this.#closing === undefined ? listener(node) : undefined
+    const report = (err: unknown): void =>
+      this.#usage.parts.access.log.error({ err, event: 'owner' }, 'a listener of db.on failed')
+    inMicrotask(() => void call().catch(report))
+  }
+
+  close(): Promise<void> {
+    return (this.#closing ??= this.#close())
+  }
+
+  async #close(): Promise<void> {
+    this.#stopListening()
+    await this.#usage.parts.release(this.#usage.finish())
+    this.#closed.resolve({ reason: 'closed' })
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+}
+
+/** Undefined if this node lacks a plugin that the defaults need: the client then reports that at each call. */
+function withDefaults(store: Kv, defaults: StoreDefaults): Kv | undefined {
+  try {
+    return Object.keys(defaults).length === 0 ? store : store.with(defaults)
+  } catch {
+    return undefined
+  }
+}
+
+/** The client refuses such an input. The owner must do the same, or the call would work only in one of the processes. */
+const hasCode = (input: unknown): boolean =>
+  Object.values(Object(input) as object).some((value) => typeof value === 'function' || isRegExp(value))
+
+const onlyForOwner = (what: string, advice: string): ConcordError =>
+  new ConcordError(
+    'UNSUPPORTED',
+    `${what} is not available with shared: true, because the node may run in another process: ${advice}`,
+  )

@@ -1,0 +1,189 @@
+/**
+ * Decides which process runs a shared node. Every process is a client of the node's socket. When no socket answers, it tries
+ * the lock of the directory, and opens the node if it gets it: the kernel elects the owner.
+ */
+import { stat } from 'node:fs/promises'
+import type { Socket } from 'node:net'
+import { join } from 'node:path'
+import { Backoff, sleep } from '../../core/base/time.ts'
+import { ConcordError, messageOf } from '../../core/errors.ts'
+import type { Log } from '../../core/host/context-types.ts'
+import type { ResolvedConfig } from '../config/index.ts'
+import { dialPath, ignoreFailedWrites } from '../local-socket.ts'
+import type { StartAct } from '../open/accept-loss.ts'
+import type { OpenNode } from '../open/embedded-node.ts'
+import { type NodeStorage, filesIfFree } from '../open/node-storage.ts'
+import { openResolved } from '../open/open.ts'
+import { type SystemPorts, outside } from '../open/system-ports.ts'
+import { foreignOrigin, readEndpointFile } from '../protocol/socket-path.ts'
+
+/** The pause between two attempts to connect is a tenth of the time without a node, within these bounds. */
+const MIN_POLL_MS = 10
+const MAX_POLL_MS = 250
+/** A refused attempt to lock costs some synchronous file calls, so it is repeated less often. */
+const LOCK_RETRY_MS = 50
+const SUCCESSOR_MS = 300
+/** After this process has failed to run the node, the others go first. */
+const FIRST_FAILURE_PAUSE_MS = 200
+const MAX_FAILURE_PAUSE_MS = 10_000
+/** A node that has run for this long resets that pause. */
+const STABLE_MS = 60_000
+
+export interface OwnershipParts extends SystemPorts {
+  readonly dir: string
+  readonly log: Log
+  /** The config for the next node that this process opens. */
+  readonly config: () => ResolvedConfig
+  /** Applies only if this process opens the node before it has seen another one. */
+  readonly act: StartAct
+  /** Time that an appointed successor has for locking the directory, before this process tries. Default 300. */
+  readonly successorMs?: number | undefined
+}
+
+export class Ownership {
+  /** The node, while this process runs it. */
+  node: OpenNode | undefined
+  /** Why no node could be reached or opened at the last attempt. */
+  obstacle: ConcordError | undefined
+  readonly #parts: OwnershipParts
+  readonly #failurePause = new Backoff(FIRST_FAILURE_PAUSE_MS, MAX_FAILURE_PAUSE_MS)
+  #opening: Promise<void> | undefined
+  #hasSeenNode = false
+  #isWithdrawn = false
+  #defersToSuccessor = false
+  #lockAtMs = -Infinity
+  #withoutNodeSinceMs: number | undefined
+
+  constructor(parts: OwnershipParts) {
+    this.#parts = parts
+  }
+
+  get isOpening(): boolean {
+    return this.#opening !== undefined
+  }
+
+  /** Whether this process would take over. */
+  get isCandidate(): boolean {
+    return this.node === undefined && !this.#isWithdrawn
+  }
+
+  /**
+   * Connects to the node, after opening it if no other process has.
+   *
+   * @throws the errors of `open`, for the first node; later `CANNOT_CONNECT` with such an error as its cause.
+   */
+  async dial(signal: AbortSignal): Promise<Socket> {
+    const { clock, dir, successorMs = SUCCESSOR_MS } = this.#parts
+    for (;;) {
+      signal.throwIfAborted()
+      const socket = await outside(dialOwner, dir)
+      if (socket !== undefined) return ignoreFailedWrites(socket)
+      if (this.#defersToSuccessor)
+        this.#lockAtMs = Math.max(this.#lockAtMs, clock.monotonicMs() + successorMs)
+      this.#defersToSuccessor = false
+      if (this.isCandidate && clock.monotonicMs() >= this.#lockAtMs) {
+        await (this.#opening = outside(() => this.#tryToOpen()).finally(() => (this.#opening = undefined)))
+        if (this.node !== undefined) continue
+      }
+      await this.pause(signal)
+    }
+  }
+
+  /** The pause between two attempts to connect. It does not keep the process alive. */
+  async pause(signal: AbortSignal): Promise<void> {
+    const { clock, entropy } = this.#parts
+    const nowMs = clock.monotonicMs()
+    const waitedMs = nowMs - (this.#withoutNodeSinceMs ??= nowMs)
+    const pauseMs = Math.min(MAX_POLL_MS, Math.max(MIN_POLL_MS, waitedMs / 10))
+    await sleep(clock, pauseMs * (0.5 + entropy.random() / 2), { signal, keepAlive: false })
+  }
+
+  /** A node has answered. */
+  connected(): void {
+    this.#hasSeenNode = true
+    this.#defersToSuccessor = false
+    this.#withoutNodeSinceMs = this.obstacle = undefined
+    this.#lockAtMs = -Infinity
+  }
+
+  /** The node closes, and has appointed another process. */
+  deferToSuccessor(): void {
+    this.#defersToSuccessor = true
+  }
+
+  /** From now on this process does not take over. */
+  withdraw(): void {
+    this.#isWithdrawn = true
+  }
+
+  /** Closes the node, if this process runs it. */
+  async close(): Promise<void> {
+    this.withdraw()
+    await this.#opening?.catch(() => undefined)
+    await this.node?.close()
+  }
+
+  async #tryToOpen(): Promise<void> {
+    const { clock, entropy, dir, log } = this.#parts
+    try {
+      if (this.#hasSeenNode) await checkHasData(dir)
+      const config = this.#parts.config()
+      const storage = await filesIfFree(config, this.#parts)
+      if (ConcordError.is(storage)) {
+        this.obstacle = storage
+        // Processes that ask at the same moment may refuse each other.
+        this.#lockAtMs = clock.monotonicMs() + LOCK_RETRY_MS * (0.5 + entropy.random())
+      } else this.#own(await openOn(storage, config, this.#hasSeenNode ? {} : this.#parts.act))
+    } catch (cause) {
+      if (!this.#hasSeenNode) throw cause
+      this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
+      log.error({ err: cause }, 'this process cannot take over the shared node, and will try again')
+      const text = `no process runs the shared node, and this one cannot take over: ${messageOf(cause)}`
+      throw new ConcordError('CANNOT_CONNECT', text, { cause, details: { dir } })
+    }
+  }
+
+  #own(node: OpenNode): void {
+    const { clock } = this.#parts
+    const sinceMs = clock.monotonicMs()
+    this.node = node
+    void node.closed.then(() => {
+      this.node = undefined
+      if (clock.monotonicMs() - sinceMs >= STABLE_MS) this.#failurePause.reset()
+      this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
+    })
+  }
+}
+
+/** Undefined if no node listens. A failure for another reason, such as a missing permission, is reported by the lock. */
+async function dialOwner(dir: string): Promise<Socket | undefined> {
+  const endpoint = await readEndpointFile(dir)
+  if (endpoint === undefined || (await foreignOrigin(dir, endpoint)) !== undefined) return undefined
+  return dialPath(endpoint.path).catch(() => undefined)
+}
+
+/** A takeover must not replace the store by an empty one. */
+async function checkHasData(dir: string): Promise<void> {
+  await stat(join(dir, 'identity.json')).catch((cause: NodeJS.ErrnoException) => {
+    if (cause.code !== 'ENOENT') return
+    const text = `the data in ${dir} was deleted or moved. Put it back, or restart the application for an empty store`
+    throw new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied', cause })
+  })
+}
+
+/** Opens a node on storage that is locked already, so that a process which loses the election builds none. */
+async function openOn(storage: NodeStorage, config: ResolvedConfig, act: StartAct): Promise<OpenNode> {
+  let isHandedOver = false
+  const openStorage = async (): Promise<NodeStorage> => {
+    isHandedOver = true
+    return storage
+  }
+  const node = await openResolved(config, { openStorage }, act).catch(async (error: unknown) => {
+    if (!isHandedOver) await storage.close(false)
+    throw error
+  })
+  if (node.socketPath !== undefined) return node
+  await node.close()
+  const text = `shared: the node cannot create its socket, in ${storage.dir} or in the temporary directory; its log has the reason`
+  throw new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied' })
+}

@@ -1,0 +1,21 @@
+/** Parties that share a node within the process of a test. Each has its own connection and candidacy, as a process has. */
+import { builtins } from '../../../plugins/index.ts'
+import { resolveConfig } from '../../../runtime/config/index.ts'
+import type { Config, Shared } from '../../../runtime/index.ts'
+import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { SharedDirectory } from '../../../runtime/shared/open-shared.ts'
+
+/**
+ * Like `open({ shared: true })` in another process.
+ *
+ * @param successorMs by default so long that the appointed successor wins on a slow machine, too.
+ */
+export async function openParty(config: Config, successorMs = 60_000): Promise<Shared> {
+  const resolved = await resolveConfig({ ...config, shared: true }, { builtins })
+  return new SharedDirectory(
+    resolved,
+    { ...systemPorts, act: {}, successorMs },
+    builtins,
+    () => undefined,
+  ).open(resolved)
+}
