@@ -73,6 +73,9 @@ interface Entered {
 /** How long a call may occupy the event loop before `pause` yields. */
 const SLICE_MS = 5
 
+/** One for all calls: capturing a stack takes longer than a small write. */
+const CALL_IS_OVER = new Error('the call is over')
+
 /** All operations of the plugins of one node. */
 export class OperationCalls implements PluginCalls {
   readonly whileAuthorized = authorizedStream
@@ -185,7 +188,7 @@ export class OperationCalls implements PluginCalls {
     } finally {
       this.#running.delete(abort)
       call.signal?.removeEventListener('abort', forwardAbort)
-      abort.abort(new Error('the call is over'))
+      abort.abort(CALL_IS_OVER)
     }
   }
 
@@ -378,9 +381,10 @@ export function splitGiven(
     const text = `${name}: found ${describe(given)}, expected an object`
     throw new ConcordError('INVALID_ARGUMENT', text)
   }
-  const options: [string, unknown][] = []
-  const input: [string, unknown][] = []
-  for (const [field, value] of Object.entries(given ?? {})) {
+  const options: Record<string, unknown> = {}
+  const input: Record<string, unknown> = {}
+  for (const field of Object.keys(given ?? {})) {
+    const value = (given as Record<string, unknown>)[field]
     const isDeclared = declared !== undefined && Object.hasOwn(declared, field)
     const isOption =
       BESIDE_INPUT.has(field) ||
@@ -392,9 +396,13 @@ export function splitGiven(
       tolerated === undefined ||
       (value === undefined && (tolerated.includes(field) || Object.hasOwn(rules.off?.options ?? {}, field)))
     if (!isTolerated && !isOption) checkDefined(name, field, value)
-    if (value !== undefined) (isOption ? options : input).push([field, value])
+    if (value === undefined) continue
+    if (isOption) options[field] = value
+    // An assignment would replace the prototype.
+    else if (field === '__proto__') Object.defineProperty(input, field, { value, enumerable: true })
+    else input[field] = value
   }
-  return { options: Object.fromEntries(options), input: Object.fromEntries(input) }
+  return { options, input }
 }
 
 /** @param onInvalid called before the error about an invalid input is thrown. */

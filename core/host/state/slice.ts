@@ -6,8 +6,15 @@ import type { IndexRange } from '../../api/operations.ts'
 export interface SliceSpace {
   /** Undefined when the key is absent. */
   get<T = unknown>(key: Key): T | undefined
-  /** Throws `INVALID_KEY`, `INVALID_VALUE` or `VALUE_TOO_LARGE`, the same on every node. */
-  put(key: Key, value: Value): void
+  /** Milliseconds of cluster time until the key expires, more than 0; null if it does not expire, undefined if it is absent. */
+  ttlMs(key: Key): number | null | undefined
+  /**
+   * With `ttlMs` (more than 0, at most 100 years) the key is absent from `meta.clusterTime + ttlMs` on, and is then removed
+   * without a call of the slice. Without it the key does not expire, even if it did before.
+   *
+   * Throws `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL` or `VALUE_TOO_LARGE`, the same on every node.
+   */
+  put(key: Key, value: Value, options?: { readonly ttlMs?: number | undefined }): void
   /** Returns whether the key existed. */
   delete(key: Key): boolean
   /** In key order. */

@@ -11,7 +11,7 @@ import { type Refused, refusal } from '../commands/result.ts'
 import { type PredictedChange, type Observer, setRules } from '../rules.ts'
 import { type DerivedSpace, type SeenChange, type Slice, metaOf, requireSlice } from './slice.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
-import { encode, usersKeys, valueIn } from './slice-space.ts'
+import { encode, ttlMsIn, ttlMsOf, usersKeys, valueIn } from './slice-space.ts'
 import type { Run } from '../write.ts'
 import { deleteKey, nextRevision, putKey } from '../write.ts'
 
@@ -34,7 +34,7 @@ class SliceObserver implements Observer {
   readonly #space: Keyspace
   readonly prefix: string
   /** Writes that are set aside. Undefined: the key is deleted. */
-  readonly #written = new Map<string, Encoded | undefined>()
+  readonly #written = new Map<string, { readonly value: Encoded; readonly ttlMs: number } | undefined>()
 
   constructor(slice: Slice, active: ActiveSlice, space: Keyspace) {
     this.#slice = slice
@@ -98,14 +98,23 @@ class SliceObserver implements Observer {
     const get = (key: string): unknown => {
       if (!written.has(key)) return valueIn(this.#space, machine.clusterTime, sliceRun, key)
       checkRunning(sliceRun)
-      const value = written.get(key)
+      const value = written.get(key)?.value
       return value === undefined ? undefined : openEncoded(value.buffer, value.from, value.to)
     }
     return {
       get: <T>(key: string) => get(key) as T | undefined,
-      put: (key, value) => {
+      ttlMs: (key) => {
+        if (!written.has(key)) return ttlMsIn(this.#space, machine.clusterTime, sliceRun, key)
         checkRunning(sliceRun)
-        written.set(checkKey(key), encode(value, machine.settings.valueBytes))
+        const ttlMs = written.get(key)?.ttlMs
+        return ttlMs === 0 ? null : ttlMs
+      },
+      put: (key, value, options) => {
+        checkRunning(sliceRun)
+        written.set(checkKey(key), {
+          value: encode(value, machine.settings.valueBytes),
+          ttlMs: ttlMsOf(options),
+        })
       },
       delete: (key) => {
         const isThere = get(key) !== undefined
@@ -118,9 +127,9 @@ class SliceObserver implements Observer {
 
   #write(run: Run, revision: number): void {
     const space = this.#space
-    for (const [key, value] of this.#written) {
+    for (const [key, put] of this.#written) {
       const slot = find(space, key)
-      if (value !== undefined) putKey(run, space, slot, key, value, 0, revision)
+      if (put !== undefined) putKey(run, space, slot, key, put.value, put.ttlMs, revision)
       else if (slot >= 0) deleteKey(run, space, slot, revision)
     }
     this.#written.clear()

@@ -1,8 +1,10 @@
 /** A slice's own keys as its code sees them: synchronously, for one command, with all changes at one revision. */
+import { checkFields, invalidArgument } from '../../base/arguments.ts'
+import { MAX_TTL_SECONDS } from '../../base/time.ts'
 import { Writer } from '../../codec/bytes.ts'
 import { Encoded, checkKey, encodeValue, openStored } from '../../codec/index.ts'
 import type { Keyspace, ScanOptions } from '../keyspace/keyspace.ts'
-import { dueAt, find, openAt, scan } from '../keyspace/keyspace.ts'
+import { dueAt, expiresAt, find, openAt, scan } from '../keyspace/keyspace.ts'
 import type { Machine } from '../machine.ts'
 import { type SliceRun, checkRunning } from './slice-failure.ts'
 import type { Undo } from './undo.ts'
@@ -12,8 +14,10 @@ import { deleteKey, expireKey, nextRevision, putKey } from '../write.ts'
 /** The slice's own keys. Values are copies: changing one has no effect until it is `put`. */
 export interface SliceSpace {
   get<T = unknown>(key: string): T | undefined
-  /** Throws `INVALID_KEY`, `INVALID_VALUE` and `VALUE_TOO_LARGE`. */
-  put(key: string, value: unknown): void
+  /** Milliseconds until the key expires; null if it does not, undefined if it is absent. */
+  ttlMs(key: string): number | null | undefined
+  /** Throws `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL` and `VALUE_TOO_LARGE`. */
+  put(key: string, value: unknown, options?: { readonly ttlMs?: number | undefined }): void
   /** Returns whether the key existed. */
   delete(key: string): boolean
   /** In key order, each key as it is when it is reached. */
@@ -49,10 +53,12 @@ export function sliceSpace(run: Run, space: Keyspace, sliceRun: SliceRun, undo: 
   }
   return {
     get: <T>(key: string) => valueIn(space, machine.clusterTime, sliceRun, key) as T | undefined,
-    put: (key, value) => {
+    ttlMs: (key) => ttlMsIn(space, machine.clusterTime, sliceRun, key),
+    put: (key, value, options) => {
       checkRunning(sliceRun)
+      const ttlMs = ttlMsOf(options)
       const encoded = encode(value, machine.settings.valueBytes)
-      putKey(run, space, meet(checkKey(key)), key, encoded, 0, revision)
+      putKey(run, space, meet(checkKey(key)), key, encoded, ttlMs, revision)
       machine.revision = revision
     },
     delete: (key) => {
@@ -81,6 +87,37 @@ export function valueIn(space: Keyspace, clusterTime: number, sliceRun: SliceRun
   return slot < 0 || dueAt(space, slot, clusterTime) ? undefined : openAt(space, slot)
 }
 
+/** Implements `SliceSpace.ttlMs`. */
+export function ttlMsIn(
+  space: Keyspace,
+  clusterTime: number,
+  sliceRun: SliceRun,
+  key: string,
+): number | null | undefined {
+  checkRunning(sliceRun)
+  const slot = find(space, key)
+  if (slot < 0 || dueAt(space, slot, clusterTime)) return undefined
+  const deadline = expiresAt(space, slot)
+  return deadline === 0 ? null : deadline - clusterTime
+}
+
+const PUT_OPTIONS = ['ttlMs']
+const MAX_TTL_MS = MAX_TTL_SECONDS * 1000
+
+/** The TTL in the options of a put; 0 for none. */
+export function ttlMsOf(options: Parameters<SliceSpace['put']>[2]): number {
+  if (options === undefined) return 0
+  if (typeof options !== 'object' || options === null)
+    throw invalidArgument('space.put: options', options, '{ ttlMs }')
+  checkFields(options, PUT_OPTIONS, 'space.put')
+  const { ttlMs } = options
+  if (ttlMs === undefined) return 0
+  if (typeof ttlMs === 'number' && ttlMs > 0 && ttlMs <= MAX_TTL_MS) return ttlMs
+  throw invalidArgument('ttlMs', ttlMs, `milliseconds, more than 0 and at most ${MAX_TTL_MS}`, {
+    code: 'INVALID_TTL',
+  })
+}
+
 function* scanValues<T>(
   space: Keyspace,
   clusterTime: number,
@@ -90,17 +127,28 @@ function* scanValues<T>(
   checkRunning(sliceRun)
   let left = options.limit ?? Infinity
   if (left <= 0) return
-  for (const { key, value, expiresAt } of scan(space, { ...options, limit: undefined })) {
-    if (expiresAt !== 0 && expiresAt <= clusterTime) continue
+  for (const { key, value, expiresAt: deadline } of scan(space, { ...options, limit: undefined })) {
+    if (deadline !== 0 && deadline <= clusterTime) continue
     yield { key, value: openStored(value) as T }
     if (--left <= 0) return
     checkRunning(sliceRun)
   }
 }
 
-/** In a buffer of its own. Throws like `encodeValue`. */
+const SLAB_BYTES = 8192
+/** Small values are encoded one after another: allocating a buffer for each takes longer than encoding it. */
+let slab = new Writer(SLAB_BYTES)
+
+/** In bytes that no later call overwrites. Throws like `encodeValue`. */
 export function encode(value: unknown, maxBytes?: number): Encoded {
-  const writer = new Writer(256)
-  encodeValue(writer, value, maxBytes)
-  return new Encoded(writer.buffer, 0, writer.length)
+  // Busy: a getter of the value that is being encoded has called the space.
+  const writer = slab.busy ? new Writer(256) : slab
+  const from = writer.length
+  try {
+    encodeValue(writer, value, maxBytes)
+    return new Encoded(writer.buffer, from, writer.length)
+  } finally {
+    if (writer === slab && (slab.length > SLAB_BYTES / 2 || slab.buffer.length > SLAB_BYTES))
+      slab = new Writer(SLAB_BYTES)
+  }
 }

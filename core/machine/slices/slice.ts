@@ -6,8 +6,7 @@
  * it has finished: its later effects would be outside of the log, and different on every node.
  */
 import { isThenable } from '../../base/guards.ts'
-import { Writer } from '../../codec/bytes.ts'
-import { encodeValue, openStored } from '../../codec/index.ts'
+import { openStored } from '../../codec/index.ts'
 import { messageOf } from '../../errors.ts'
 import type { Command } from '../commands/command.ts'
 import {
@@ -25,7 +24,7 @@ import type { ActiveSlice, Machine } from '../machine.ts'
 import type { IndexDefinition } from '../indexes/field-index.ts'
 import type { Refused, SliceDone } from '../commands/result.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
-import { type SliceSpace, sliceSpace } from './slice-space.ts'
+import { type SliceSpace, encode, sliceSpace } from './slice-space.ts'
 import { Undo } from './undo.ts'
 import { UnsupportedByThisNode } from '../unsupported.ts'
 import type { Run } from '../write.ts'
@@ -146,7 +145,9 @@ function runOrUndo(
 ): SliceDone | Refused {
   const undo = new Undo(run)
   const done = runSliceCode(run, name, step, undefined, (sliceRun) => {
-    const own = { ...sliceSpace(run, space, sliceRun, undo), indexes: sliceIndexes(run, sliceRun, undo) }
+    const own = Object.assign(sliceSpace(run, space, sliceRun, undo), {
+      indexes: sliceIndexes(run, sliceRun, undo),
+    })
     return { answer: checkAnswer(code(own)), revision: run.machine.revision }
   })
   if (!(done instanceof Failed)) return done
@@ -162,7 +163,7 @@ function checkAnswer(answer: unknown): unknown {
     throw new InvalidResult('returned a promise; it must be synchronous')
   }
   try {
-    encodeValue(new Writer(64), answer)
+    encode(answer)
   } catch (cause) {
     throw new InvalidResult(`returned something that is not a value: ${messageOf(cause)}`, { cause })
   }

@@ -286,7 +286,7 @@ class Restore {
   #addRecord(space: Keyspace, { key, value, deadline }: SavedRecord): void {
     const ttlMs = this.#ttlMsOf(deadline)
     if (ttlMs === undefined) {
-      this.expired++
+      if (space.id === USERS) this.expired++
       return
     }
     const { machine } = this.#run

@@ -6,6 +6,7 @@ import { MalformedError } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import {
   UnsupportedByThisNode,
+  collectDue,
   createMachine,
   pluginSpace,
   scan,
@@ -35,6 +36,55 @@ const votes: Slice = {
     return { n: entry.n, seen: space.get('last') }
   },
 }
+
+describe('a key of a slice with a TTL', () => {
+  const leases: Slice = {
+    name: 'leases',
+    version: 1,
+    apply(space: SliceSpace, options: { ttlMs?: number } | null) {
+      if (options !== null) space.put('k', 1, options)
+      return [space.get('k'), space.ttlMs('k'), [...space.scan()].length]
+    },
+    change(space, { key }) {
+      space.put(`seen/${key}`, 1, { ttlMs: 50 })
+      return space.ttlMs(`seen/${key}`) === 50 ? undefined : 'its own write has another TTL'
+    },
+  }
+  function started() {
+    const log = new Log([leases])
+    log.one(c.sliceRegister('leases', 1))
+    const answer = (options: unknown): unknown => Object(log.one(c.slice(16, 1, options)))['answer']
+    return { log, answer }
+  }
+
+  test('is absent from its deadline on, also in a snapshot, and is collected for expiry', () => {
+    const { log, answer } = started()
+    assert.deepEqual(answer({ ttlMs: 100 }), [1, 100, 1])
+    log.one(c.put('user', 1))
+    log.clusterTime += 49
+    assert.deepEqual(answer(null), [1, 51, 2])
+    log.clusterTime += 1
+    assert.deepEqual(answer(null), [1, 50, 1])
+    const loaded = load(snapshotBytes(log.machine), [leases])
+    log.clusterTime += 50
+    assert.deepEqual(answer(null), [undefined, undefined, 0])
+    const due = collectDue(loaded, log.clusterTime, 10).map(({ key }) => key)
+    assert.deepEqual(due.toSorted(), ['k', 'seen/user'])
+    assert.deepEqual(
+      [answer({ ttlMs: 5 }), answer({})],
+      [
+        [1, 5, 1],
+        [1, null, 1],
+      ],
+    )
+  })
+
+  test('fails the command if the TTL is invalid or misspelt', () => {
+    const { log } = started()
+    for (const options of [{ ttlMs: 0 }, { ttlMs: NaN }, { ttlMs: '5' }, { ttlMs: 1e13 }, { ttl: 5 }, 5])
+      assert.match(JSON.stringify(log.one(c.slice(16, 1, options))), /PLUGIN_FAILED.*ttlMs/)
+  })
+})
 
 describe('spaces', () => {
   test('are assigned once by name, and have keys separate from those of users', () => {
