@@ -102,6 +102,8 @@ const ofCoordination: OperationNames = {
   'locks.renew': 'promise',
   'locks.release': 'promise',
   'locks.list': 'promise',
+  'limits.take': 'promise',
+  'limits.reset': 'promise',
 }
 
 const ofQuery: OperationNames = {
@@ -128,7 +130,7 @@ export const builtins: BuiltinPlugins = {
   coordination: Object.assign(() => import('./coordination/index.ts'), {
     operations: ofCoordination,
     methods: {
-      names: ['lock', 'elect', 'leader', 'observeLeader', 'register', 'services'],
+      names: ['lock', 'elect', 'leader', 'observeLeader', 'register', 'services', 'limit', 'resetLimit'],
       load: () => import('./coordination/methods.ts'),
     },
   }),

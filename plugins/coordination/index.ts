@@ -1,5 +1,8 @@
 /** Locks, leader election, rate limits and service discovery, built on the public plugin contract alone. */
 import { definePlugin, type Context } from '../../core/plugin.ts'
+import { limitOperations } from './limit-operations.ts'
+import { slice } from './limit-slice.ts'
+import type { LimitMethods } from './limit-types.ts'
 import { lockOperations, type LockOperations } from './locks/operations.ts'
 import { setUpLocks } from './locks/service.ts'
 import type { ElectionMethods, LockMethod } from './locks/types.ts'
@@ -7,6 +10,7 @@ import { methods } from './methods.ts'
 import { options, type CoordinationConfig } from './options.ts'
 import type { RegistryMethods } from './registry.ts'
 
+export type * from './limit-types.ts'
 export type * from './locks/types.ts'
 export type { RegisterOptions, Registration, ServiceInstance, ServicesOptions } from './registry.ts'
 
@@ -17,10 +21,11 @@ export const coordination = definePlugin({
   apiVersion: 1,
   options,
   enables: ['event-stream'],
+  slice,
   setup(ctx: Context, config: CoordinationConfig) {
     return { locks: setUpLocks(ctx, config) }
   },
-  operations: { ...lockOperations },
+  operations: { ...lockOperations, ...limitOperations },
   methods,
 })
 
@@ -28,7 +33,7 @@ declare module '../../core/plugin.ts' {
   interface PluginRegistry {
     coordination: typeof coordination
   }
-  interface StoreOperations extends ElectionMethods, RegistryMethods {
+  interface StoreOperations extends ElectionMethods, LimitMethods, RegistryMethods {
     lock: LockMethod
     locks: LockOperations
   }

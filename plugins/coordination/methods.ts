@@ -1,7 +1,8 @@
 /** The methods that run in the caller's process. Clients load this module, so it imports nothing of the node's side. */
+import { limit, resetLimit } from './limit-methods.ts'
 import { elect } from './locks/election.ts'
 import { leader, observeLeader } from './locks/leader.ts'
 import { lock } from './locks/lock.ts'
 import { register, services } from './registry.ts'
 
-export const methods = { lock, elect, leader, observeLeader, register, services }
+export const methods = { lock, elect, leader, observeLeader, register, services, limit, resetLimit }

@@ -38,6 +38,7 @@ const pages = [
   'docs/compression.md',
   'docs/from-elixir.md',
   'docs/guides/feature-flags.md',
+  'docs/guides/rate-limits.md',
   'docs/guides/service-discovery.md',
   'docs/guides/sessions.md',
   'docs/http.md',

@@ -31,6 +31,7 @@ const ofNode = (one: Example): Example => ({ ...one, scope: 'node' })
 
 const KEY = 'app/k'
 const NUMBER = 'app/n'
+const ON_LIMIT: readonly Access[] = [{ permission: 'write', prefix: 'limits/app/' }]
 const ON_LOCK = on('read', 'write', 'delete').map((access) => ({ ...access, prefix: 'locks/app/job/' }))
 const SELECTION = { prefix: 'app/', where: { path: 'group', eq: 'a' } }
 
@@ -100,6 +101,8 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
 
   watch: example(on('read'), { prefix: 'app/', snapshot: true }),
 
+  'limits.take': example(ON_LIMIT, { key: 'app/login', limit: 100, window: 600 }),
+  'limits.reset': example(ON_LIMIT, { key: 'app/login' }),
   'locks.enqueue': example(ON_LOCK, { name: 'app/job', id: 'a' }),
   'locks.wait': example(ON_LOCK, { keys: ['locks/app/job/gone'], fencingTokens: [1] }),
   'locks.renew': example(ON_LOCK, { name: 'app/job', id: 'a', fencingToken: 2 ** 40 }),

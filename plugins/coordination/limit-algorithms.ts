@@ -1,0 +1,108 @@
+/**
+ * The arithmetic of rate limits. A counter is a list of numbers whose times are relative to the present, so that it stays
+ * valid when a restore moves it to another cluster's clock. All times are whole milliseconds.
+ */
+
+/** At most `limit` units in `windowMs`. */
+export interface Rate {
+  readonly limit: number
+  readonly windowMs: number
+}
+
+/** Empty: nothing is counted. */
+export type Counter = readonly number[]
+
+export interface Algorithm {
+  /** The counter `elapsedMs` later. It is not empty, and not due yet. */
+  advance(counter: Counter, elapsedMs: number, rate: Rate): Counter
+  /** The whole units that count against the limit. */
+  used(counter: Counter): number
+  /** A negative cost takes units back, at most those that are counted. */
+  add(counter: Counter, cost: number, rate: Rate): Counter
+  /** The time until at most `units` are used. With 0: until the counter can be forgotten. */
+  waitMs(counter: Counter, units: number, rate: Rate): number
+}
+
+/** `[leftMs, used]`. The window begins with its first call. */
+const fixedWindow: Algorithm = {
+  advance: ([leftMs = 0, used = 0], elapsedMs) => [leftMs - elapsedMs, used],
+  used: ([, used = 0]) => used,
+  add: ([leftMs, used = 0], cost, { windowMs }) => [leftMs ?? windowMs, Math.max(0, used + cost)],
+  waitMs: ([leftMs = 0]) => leftMs,
+}
+
+/** Up to this limit, a sliding window keeps the time of every call; above it, about this many groups of calls. */
+const GROUPS = 32
+
+/**
+ * `[openMs, leftMs, units, leftMs, units, …]`: groups of calls, oldest first. The last group takes further calls for `openMs`.
+ * A group counts until a window after its last call, so grouping may delay a call but never admits too many.
+ */
+const slidingWindow: Algorithm = {
+  advance(counter, elapsedMs) {
+    const next = [counter[0]! - elapsedMs]
+    for (let at = 1; at < counter.length; at += 2)
+      if (counter[at]! > elapsedMs) next.push(counter[at]! - elapsedMs, counter[at + 1]!)
+    return next
+  },
+  used(counter) {
+    let used = 0
+    for (let at = 2; at < counter.length; at += 2) used += counter[at]!
+    return used
+  },
+  add(counter, cost, { limit, windowMs }) {
+    if (cost < 0) return withoutLatest(counter, -cost)
+    if (counter.length > 1 && counter[0]! >= 0)
+      return [...counter.slice(0, -2), windowMs, counter.at(-1)! + cost]
+    return [limit <= GROUPS ? 0 : Math.floor(windowMs / GROUPS), ...counter.slice(1), windowMs, cost]
+  },
+  waitMs(counter, units) {
+    let later = 0
+    for (let at = counter.length - 1; at > 0; at -= 2) {
+      later += counter[at]!
+      if (later > units) return counter[at - 1]!
+    }
+    return 0
+  },
+}
+
+function withoutLatest(counter: Counter, units: number): Counter {
+  const next = [...counter]
+  for (let left = units; left > 0 && next.length > 1;) {
+    const last = next.at(-1)!
+    if (last > left) next[next.length - 1] = last - left
+    else {
+      // The group before it is closed.
+      next[0] = -1
+      next.length -= 2
+    }
+    left -= last
+  }
+  return next
+}
+
+/**
+ * `[used, refilled]`: `used - refilled / windowMs` tokens are missing from a full bucket. Whole numbers, so that no
+ * rounding error accumulates; products are bigints, since they may exceed 2^53.
+ */
+const tokenBucket: Algorithm = {
+  advance([used = 0, refilled = 0], elapsedMs, { limit, windowMs }) {
+    const total = BigInt(refilled) + BigInt(elapsedMs) * BigInt(limit)
+    // A bucket whose limit was lowered is at most empty.
+    const left = Math.min(used, limit) - Number(total / BigInt(windowMs))
+    return left > 0 ? [left, Number(total % BigInt(windowMs))] : []
+  },
+  used: ([used = 0]) => used,
+  add: ([used = 0, refilled = 0], cost) => (used + cost > 0 ? [used + cost, refilled] : []),
+  waitMs([used = 0, refilled = 0], units, { limit, windowMs }) {
+    if (used <= units) return 0
+    const missing = BigInt(used - units) * BigInt(windowMs) - BigInt(refilled)
+    return Number((missing + BigInt(limit - 1)) / BigInt(limit))
+  },
+}
+
+export const ALGORITHMS = {
+  'fixed-window': fixedWindow,
+  'sliding-window': slidingWindow,
+  'token-bucket': tokenBucket,
+} as const

@@ -1,0 +1,56 @@
+/** The types of rate limits, and the methods that they add to the store. */
+import type { WriteOptions } from '../../core/plugin.ts'
+
+/**
+ * `fixed-window`: the window begins with its first call. `sliding-window`: no period of the window's length has more than the
+ * limit. `token-bucket`: bursts up to the limit, which is refilled evenly within one window.
+ */
+export type LimitAlgorithm = 'fixed-window' | 'sliding-window' | 'token-bucket'
+
+/** A rate limit, and the cost of one call. Each `algorithm` and `window` of a key has its own counter. */
+export interface LimitOptions extends WriteOptions {
+  /** Units per window, a whole number from 1. A changed limit applies at once to what is already counted. */
+  readonly limit: number
+  /** Seconds, from 0.001 to 100 years; rounded to milliseconds. */
+  readonly window: number
+  /** Default `fixed-window`. */
+  readonly algorithm?: LimitAlgorithm | undefined
+  /**
+   * Units that the call takes: a whole number, at most `limit`. Default 1. 0 counts nothing, and tells whether a cost of 1
+   * would pass. A negative cost gives units back.
+   */
+  readonly cost?: number | undefined
+}
+
+/** The decision of a rate limit. */
+export interface LimitResult {
+  /** Whether the call is within the limit. If not, nothing was counted. */
+  readonly ok: boolean
+  /** Units that are left after this call. */
+  readonly remaining: number
+  /** Milliseconds, never negative. If `ok`: until the whole limit is available again. Otherwise: until this cost would pass. */
+  readonly resetMs: number
+  /** Units that are counted after this call; above `limit` only after the limit was lowered. */
+  readonly used: number
+}
+
+/** What the plugin `coordination` adds to the store for rate limits. The caller needs `write` for the key `limits/KEY`. */
+export interface LimitMethods {
+  /**
+   * Counts a call against a limit that all nodes share, in one command. A failure of the store rejects like a write; it is
+   * never `ok: false`.
+   *
+   * @param key 1 to 512 bytes of UTF-8.
+   * @throws `INVALID_ARGUMENT` - the key or an option is invalid. `MEMORY_FULL` - the counters have reached the memory quota.
+   */
+  limit(key: string, options: LimitOptions): Promise<LimitResult>
+  /** Forgets all counters of a key. Resolves with whether it had one. */
+  resetLimit(key: string, options?: WriteOptions): Promise<boolean>
+  /** The same as operations, which are also HTTP routes and commands. */
+  readonly limits: {
+    /** See `limit`. */
+    take(input: { readonly key: string } & LimitOptions): Promise<LimitResult>
+    /** See `resetLimit`. */
+    reset(input: { readonly key: string } & WriteOptions): Promise<{ readonly reset: boolean }>
+  }
+}

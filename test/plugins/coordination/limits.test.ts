@@ -1,0 +1,118 @@
+// Rate limits in a cluster and on a node. limit-slice.test.ts has the algorithms.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ConcordError } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { memoryNode } from '../../support/node.ts'
+
+const ALGORITHMS = ['fixed-window', 'sliding-window', 'token-bucket'] as const
+const plugins = { coordination: true } as const
+
+test('a limit is exact over all nodes through crashes, partitions and pauses', async (t) => {
+  const cluster = await testCluster({ config: { plugins, log: { level: 'silent' } } })
+  t.after(() => cluster.close())
+  await cluster.leader()
+  const limit = 30
+  const admitted = new Map<string, number[]>(ALGORITHMS.map((algorithm) => [algorithm, []]))
+  const failed = new Map<string, { algorithm: (typeof ALGORITHMS)[number]; requestId: string }>()
+  let calls = 0
+  let failures = 0
+  async function take(node: string, call: NonNullable<ReturnType<typeof failed.get>>): Promise<void> {
+    failed.delete(call.requestId)
+    try {
+      const { ok, used } = await cluster
+        .node(node)
+        .db.limit('k', { limit, window: 86_400, timeoutMs: 1500, ...call })
+      if (ok) admitted.get(call.algorithm)!.push(used)
+    } catch (error) {
+      assert.ok(ConcordError.is(error), String(error))
+      failures++
+      failed.set(call.requestId, call)
+    }
+  }
+  const burst = (): Promise<void[]> =>
+    Promise.all(
+      cluster.nodes.flatMap(({ name }) =>
+        [...ALGORITHMS, ...ALGORITHMS].map((algorithm) =>
+          take(name, { algorithm, requestId: `r${++calls}` }),
+        ),
+      ),
+    )
+  await cluster.settle(burst())
+  const faults: [(name: string) => void, (name: string) => unknown][] = [
+    [(name) => cluster.crash(name, { power: true }), (name) => cluster.start(name)],
+    [(name) => cluster.partition([name]), () => cluster.heal()],
+    [(name) => cluster.pause(name), (name) => cluster.resume(name)],
+  ]
+  for (const [begin, end] of faults) {
+    const { name } = await cluster.leader()
+    const during = burst()
+    await cluster.advance(1)
+    begin(name)
+    await cluster.advance(2000)
+    await end(name)
+    await cluster.settle(during)
+  }
+  const { name } = await cluster.leader()
+  await cluster.settle(Promise.all([...failed.values()].map((call) => take(name, call))))
+  await cluster.settle(Promise.all([burst(), burst()]))
+  assert.ok(failures > 0, 'the faults made calls fail')
+  const eachOnce = Array.from({ length: limit }, (_, at) => at + 1)
+  for (const [algorithm, used] of admitted)
+    assert.deepEqual(
+      used.toSorted((a, b) => a - b),
+      eachOnce,
+      algorithm,
+    )
+})
+
+test('a counter is no key of the users, and ends by itself', async (t) => {
+  const cluster = await testCluster({ nodes: 1, config: { plugins, log: { level: 'silent' } } })
+  t.after(() => cluster.close())
+  const { db } = await cluster.leader()
+  const { revision: after } = await db.status()
+  assert.equal((await db.limit('k', { limit: 1, window: 2 })).ok, true)
+  assert.equal((await db.limit('k', { limit: 1, window: 2 })).ok, false)
+  const { revision } = await db.status()
+  await cluster.until(async () => (await db.status()).revision > revision)
+  assert.equal(await db.resetLimit('k'), false)
+  await db.put('user', 1)
+  for await (const { changes } of db.watch({ after })) {
+    if (changes.length === 0) continue
+    assert.deepEqual(
+      changes.map(({ key }) => key),
+      ['user'],
+    )
+    break
+  }
+})
+
+test('invalid limits are refused before anything is proposed; the grant follows from the key', async (t) => {
+  const db = await memoryNode(t, { plugins: { ...plugins, auth: { embedded: 'trusted' } } })
+  const grants = [{ prefix: 'limits/login/', permissions: ['write'] }] as const
+  const { token } = await db.tokens.create({ name: 'login', grants })
+  const { lastIndex } = await db.status()
+  const valid = { limit: 5, window: 60 }
+  for (const [key, options, message] of [
+    ['', valid, /key: found/],
+    ['x'.repeat(513), valid, /key: found .* 512 bytes/],
+    ['k', undefined, /options: found undefined/],
+    ['k', { ...valid, limit: 0 }, /limit: found 0/],
+    ['k', { ...valid, limit: 1.5 }, /limit: found 1.5/],
+    ['k', { ...valid, window: '1m' }, /window: found "1m"/],
+    ['k', { ...valid, window: 1e-4 }, /window: found 0.0001/],
+    ['k', { limit: 5, windowMs: 1000 }, /found "windowMs"/],
+    ['k', { ...valid, cost: 6 }, /cost: found 6, expected at most the limit, 5/],
+    ['k', { ...valid, algorithm: 'leaky' }, /algorithm: found "leaky"/],
+  ] as const)
+    await assert.rejects(db.limit(key, options as never), {
+      code: 'INVALID_ARGUMENT',
+      outcome: 'not-applied',
+      message,
+    })
+  await assert.rejects(db.limit('api/ada', { ...valid, token }), { code: 'FORBIDDEN' })
+  assert.equal((await db.status()).lastIndex, lastIndex)
+  assert.equal((await db.limit('login/ada', { ...valid, token })).remaining, 4)
+  assert.equal(await db.resetLimit('login/ada', { token }), true)
+})
