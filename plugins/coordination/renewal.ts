@@ -57,6 +57,11 @@ export class Renewal {
     this.#confirm(parts.sent)
   }
 
+  /** Until when the key certainly has not expired, on the monotonic clock. */
+  get deadlineMs(): number {
+    return this.#deadlineMs
+  }
+
   /** Reports the loss now if the deadline has passed: after a pause, other callbacks may run before the timer. */
   check(): void {
     if (!this.#isStopped && this.#parts.clock.monotonicMs() >= this.#deadlineMs) this.#expire()

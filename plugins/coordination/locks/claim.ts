@@ -8,7 +8,7 @@ import {
   type Revision,
 } from '../../../core/plugin.ts'
 import { isTransient, Renewal, stamp } from '../renewal.ts'
-import { lockLost } from './errors.ts'
+import { KEY_GONE, lockLost } from './errors.ts'
 import type { LockRequest } from './input.ts'
 import { prefixOf, type TicketState } from './queue.ts'
 import type { HeldLock } from './types.ts'
@@ -40,6 +40,8 @@ export class Claim {
   permitsFound = 0
   /** What still runs under the lock: a closing store releases it only after that. */
   work: Promise<unknown> | undefined
+  /** The release has found the key gone before its TTL could end, so it may have gone while it was in use. */
+  wasRemoved = false
   readonly #ctx: ClaimContext
   readonly #request: LockRequest
   readonly #key: Key
@@ -151,7 +153,7 @@ export class Claim {
   }
 
   #setState(state: Claim['state']): void {
-    if (state === 'lost') return this.#lose('its key has expired, was deleted, or was replaced by a restore')
+    if (state === 'lost') return this.#lose(KEY_GONE)
     if (state === 'waiting' || this.state !== 'waiting') return
     this.state = state
     this.#stopWaiting?.()
@@ -185,7 +187,13 @@ export class Claim {
     while (this.#mayExist) {
       try {
         // Its own signal replaces that of the store, which may have aborted.
-        await store.locks.release({ name, id: this.id, ...call, signal: new AbortController().signal })
+        const { released } = await store.locks.release({
+          name,
+          id: this.id,
+          ...call,
+          signal: new AbortController().signal,
+        })
+        this.wasRemoved = !released && clock.monotonicMs() < (this.#renewal?.deadlineMs ?? 0)
         break
       } catch (error) {
         settled(error)

@@ -108,6 +108,8 @@ class Candidate {
         }
       } catch (error) {
         if (signal.aborted) return
+        // The signal that the store has from `with` ends the candidacy, too.
+        if (error instanceof AbortError) return this.#closing.abort(error.cause)
         if (!this.#isStarted && !isTransient(error)) throw error
         if (!isFailing) this.#report(error, 'cannot stand for the election; trying again')
         isFailing = true

@@ -4,6 +4,8 @@ import { ConcordError, type Store } from '../../../core/plugin.ts'
 /** A node reports its status at once. */
 const STATUS_MS = 250
 
+export const KEY_GONE = 'its key has expired, was deleted, or was replaced by a restore'
+
 export const lockLost = (name: string, why: string, cause?: unknown): ConcordError =>
   new ConcordError('LOCK_LOST', `the lock ${JSON.stringify(name)} is lost: ${why}`, {
     cause,

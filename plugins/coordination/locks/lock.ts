@@ -2,6 +2,7 @@
 import { invalidArgument, type MethodContext } from '../../../core/plugin.ts'
 import { acquire, keepAlive } from './acquire.ts'
 import type { Claim } from './claim.ts'
+import { KEY_GONE, lockLost } from './errors.ts'
 import { CALL_OPTIONS, checkOptions, lockRequest } from './input.ts'
 import type { HeldLock, Lock, LockOptions } from './types.ts'
 
@@ -26,15 +27,17 @@ export async function lock(
   const allowExit = keepAlive(ctx.clock)
   const ended = Promise.withResolvers<void>()
   claim.work = ended.promise
+  let result: unknown
   try {
-    const result = await run(claim.lock)
+    result = await run(claim.lock)
     if (claim.loss !== undefined) throw claim.loss
-    return result
   } finally {
     ended.resolve()
     await release(claim)
     allowExit()
   }
+  if (claim.wasRemoved) throw lockLost(name, KEY_GONE)
+  return result
 }
 
 /** The caller does not wait for the release of a lost lock: the cluster may be unreachable. */

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { fromJson, operationRoute, type Context, type Route, type RouteCall } from '../../../core/plugin.ts'
 import { acquire } from './acquire.ts'
 import type { Claim } from './claim.ts'
-import { lockLost } from './errors.ts'
+import { KEY_GONE, lockLost } from './errors.ts'
 import { checkId, lockRequest, MAX_WAIT_MS } from './input.ts'
 import { FIELDS, renew } from './operations.ts'
 import type { LockOptions } from './types.ts'
@@ -86,8 +86,7 @@ export function lockRoutes(ctx: RouteContext): Route[] {
 /** Resolves with the TTL in ms. */
 async function renewFor({ store }: RouteCall, input: RenewBody): Promise<number> {
   const { state } = await store.locks.renew(input)
-  if (state === 'lost')
-    throw lockLost(input.name, 'it has expired, was released, or was replaced by a restore')
+  if (state === 'lost') throw lockLost(input.name, KEY_GONE)
   return Math.floor((input.ttl ?? FIELDS.ttl.default) * 1000)
 }
 

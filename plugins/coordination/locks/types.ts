@@ -1,5 +1,5 @@
 /** The public types of locks and elections. */
-import type { CallOptions, Key, Revision, Value } from '../../../core/plugin.ts'
+import type { CallOptions, Guard, Revision, Value } from '../../../core/plugin.ts'
 
 /** Options of `db.lock`. */
 export interface LockOptions extends CallOptions {
@@ -24,7 +24,7 @@ export interface HeldLock {
   /** The fencing token: the same during one holding, and higher for each later one. */
   readonly token: Revision
   /** For the option `guard` of writes: they are refused with `GUARD_FAILED` once this holding has ended. */
-  readonly guard: { readonly key: Key; readonly createRevision: Revision }
+  readonly guard: Guard
   /**
    * Aborts with `LOCK_LOST` when no renewal was confirmed for 90 % of the TTL, when a renewal is refused, and when the
    * store closes.

@@ -68,6 +68,14 @@ test('a candidacy can be cancelled in every state', async (t) => {
   await cluster.settle(leading.close())
   assert.deepEqual(await a.db.locks.list(), [])
 
+  const ofStore = new AbortController()
+  await a.db
+    .with({ signal: ofStore.signal })
+    .elect('other', { ttl: 0.3, onError: () => events.push('error') })
+  ofStore.abort()
+  await cluster.advance(200)
+  assert.deepEqual(await a.db.locks.list(), [])
+
   cluster.partition([a.name])
   const failing = await a.db.elect('cron', { ...noting(events, 'failing'), timeoutMs: 100, onError() {} })
   await cluster.settle(failing.close())

@@ -147,6 +147,15 @@ describe('a lock', () => {
     }
   })
 
+  test('that was broken during its function is reported as lost', async (t) => {
+    const { db } = (await coordinated(t, 1)).leader
+    const section = db.lock('job', async () => {
+      const [info] = await db.locks.list()
+      await db.locks.release({ name: 'job', id: info!.holders[0]!.id })
+    })
+    await assert.rejects(section, { code: 'LOCK_LOST', message: /was deleted/ })
+  })
+
   test('a closing store aborts its holder, and releases when the function has ended', async (t) => {
     const { cluster, leader, a } = await coordinated(t)
     const events: string[] = []
@@ -225,6 +234,19 @@ describe('under faults', () => {
     await cluster.settle(next.release())
     await cluster.until(() => waiter.isDone, 100)
     assert.ok(waiter.value!.token > next.token, 'the paused waiter has joined the queue again')
+  })
+
+  test('the guard of a paused holder fails after its TTL, even without a successor', async (t) => {
+    const { cluster, a, b } = await coordinated(t)
+    const { guard } = await a.db.lock('job', { ttl: 1 })
+    await cluster.advance(1200)
+    await a.db.put('result', 'in time', { guard })
+    cluster.pause(a.name)
+    await cluster.advance(1010)
+    const late = assert.rejects(a.db.put('result', 'late', { guard }), { code: 'GUARD_FAILED' })
+    cluster.resume(a.name)
+    await late
+    assert.equal(await b.db.get('result'), 'in time')
   })
 
   test('one Raft election costs no lock and no place at the default TTL', async (t) => {

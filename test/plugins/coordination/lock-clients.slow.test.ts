@@ -14,6 +14,7 @@ test('locks of other processes', async (t) => {
   const client = await connect(dir, { timeoutMs: 60_000 })
   atEnd(t, () => client.close())
   const ttl = 3600
+  const untilKeys = (count: number) => until(`${count} keys`, async () => (await db.status()).keys === count)
   const waiting = async (prefix: string): Promise<number> =>
     (await db.locks.list({ prefix })).reduce((sum, lock) => sum + lock.waiting, 0)
 
@@ -24,7 +25,7 @@ test('locks of other processes', async (t) => {
     const waiters = views.map((view) =>
       track(view.lock('one', { ttl, signal: AbortSignal.any([abort.signal]) })),
     )
-    await until('all wait', async () => (await waiting('one')) === 1000)
+    await untilKeys(1001)
     await first.release()
     await until('one holds', () => waiters[0]!.isDone)
     await waiters[0]!.value!.release()
@@ -32,14 +33,14 @@ test('locks of other processes', async (t) => {
     assert.equal(waiters.filter(({ isDone }) => isDone).length, 2)
     assert.match(await db.plugin('prometheus').text(), /^concord_coordination_lock_wakeups_total 2$/m)
     abort.abort()
-    await until('all have left', async () => (await waiting('one')) === 0)
+    await untilKeys(1)
   })
 
   await t.test('one connection waits for more locks than it has streams and requests', async () => {
     const keys = Array.from({ length: 300 }, (_, at) => `locks/many/${at}/holder`)
     await db.putMany(keys.map((key) => ({ key, value: { permits: 1 } })))
     const sections = keys.map((_, at) => client.lock(`many/${at}`, { ttl }, () => at))
-    await until('all wait', async () => (await waiting('many/')) === 300)
+    await untilKeys(601)
     await db.deleteMany(keys)
     assert.deepEqual(await Promise.all(sections), [...keys.keys()])
   })

@@ -1,0 +1,63 @@
+// When a renewal gives up, and which cause it names.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { type Clock, ConcordError } from '../../../core/plugin.ts'
+import { Renewal, stamp } from '../../../plugins/coordination/renewal.ts'
+import { ManualClock } from '../../support/clock.ts'
+
+/** A renewal with a TTL of 9 s. `sleep` advances only the wall clock. */
+function renewing(renew: (clock: Clock) => Promise<unknown>) {
+  const manual = new ManualClock()
+  let sleptMs = 0
+  const clock: Clock = {
+    monotonicMs: () => manual.monotonicMs(),
+    wallMs: () => manual.wallMs() + sleptMs,
+    after: (delayMs, run) => manual.after(delayMs, run),
+    cancel: (timer) => manual.cancel(timer),
+    soon: (run) => manual.soon(run),
+  }
+  const losses: string[] = []
+  const onLost = (why: string): unknown => losses.push(why)
+  void new Renewal({ clock, ttl: 9, sent: stamp(clock), keepAlive: false, renew: () => renew(clock), onLost })
+  const advance = async (ms: number): Promise<void> => {
+    for (let passed = 0; passed < ms; passed += 100) {
+      await manual.advance(100)
+    }
+  }
+  return { losses, advance, sleep: (ms: number): number => (sleptMs += ms) }
+}
+
+const never = (): Promise<never> => new Promise(() => {})
+
+test('the deadline counts from the sending of the last confirmed renewal', async () => {
+  let calls = 0
+  const { losses, advance } = renewing((clock) =>
+    calls++ === 0 ? new Promise<void>((resolve) => clock.after(2000, resolve)) : never(),
+  )
+  await advance(3000 + 8000)
+  assert.deepEqual(losses, [])
+  await advance(100)
+  assert.match(losses.join(), /^no renewal was confirmed for 8100 ms.* thread pool of a node is full$/)
+})
+
+test('a failed renewal is repeated while time is left', async () => {
+  let isDown = true
+  const { losses, advance } = renewing(async () => {
+    if (isDown) throw new ConcordError('NO_LEADER', 'no leader')
+  })
+  await advance(7500)
+  isDown = false
+  await advance(7000)
+  assert.deepEqual(losses, [])
+})
+
+test('after a sleep of the machine one renewal decides, within a second', async () => {
+  const [confirmed, unanswered] = [renewing(async () => {}), renewing(never)]
+  for (const { sleep, advance } of [confirmed, unanswered]) {
+    sleep(3_600_000)
+    await advance(4000)
+  }
+  assert.deepEqual(confirmed.losses, [])
+  assert.match(unanswered.losses.join(), /the machine slept for 3600000 ms/)
+})
