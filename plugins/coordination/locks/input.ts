@@ -28,6 +28,12 @@ export interface LockRequest {
 const invalidOption = (method: string, field: string, found: unknown, expected: string): Error =>
   invalidArgument(field, found, expected, { code: 'INVALID_OPTION', prefix: method })
 
+/** Checks the fields, not the class, because jsdom has its own `AbortSignal`. */
+function isSignal(given: unknown): boolean {
+  const { aborted, addEventListener } = Object(given) as Partial<AbortSignal>
+  return typeof aborted === 'boolean' && typeof addEventListener === 'function'
+}
+
 /** @param callbacks the options that are functions. */
 export function checkOptions(
   method: string,
@@ -40,7 +46,7 @@ export function checkOptions(
   }
   checkFields(options, [...known, ...callbacks], 'options', { code: 'INVALID_OPTION', prefix: method })
   const given = options as Readonly<Record<string, unknown>>
-  if (given['signal'] !== undefined && !(given['signal'] instanceof AbortSignal)) {
+  if (given['signal'] !== undefined && !isSignal(given['signal'])) {
     throw invalidOption(method, 'signal', given['signal'], 'an AbortSignal')
   }
   for (const name of callbacks) {

@@ -49,6 +49,12 @@ const USAGES: Readonly<Record<string, Usage>> = {
       assert.ok((await db.plugin('compression').stats(TEXT)).savingsBytes > 0)
     },
   },
+  coordination: {
+    use: async (db, round) => {
+      await db.lock('job', ({ guard }) => db.put('locked', round, { guard }))
+      assert.equal(await db.get('locked'), round)
+    },
+  },
   'event-stream': {
     use: async (db, round) => {
       const { revision } = await db.put('watched', round)

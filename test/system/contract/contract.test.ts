@@ -2,6 +2,7 @@
 
 import { errorTests } from './errors.ts'
 import { guardTests } from './guards.ts'
+import { lockTests } from './locks.ts'
 import { methodTests } from './methods.ts'
 import { mirrorTests } from './mirrors.ts'
 import { optionTests } from './options.ts'
@@ -12,6 +13,7 @@ import { valueTests } from './values.ts'
 onEverySurface({}, (subject, surface) => {
   if (surface.api === 'full') methodTests(subject)
   if (surface.api === 'full') mirrorTests(subject)
+  if (surface.api === 'full') lockTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)
   guardTests(subject, surface)

@@ -1,0 +1,45 @@
+/** Locks and elections are the same on every surface that has methods. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { until } from '../../support/until.ts'
+import type { Subject } from './surfaces.ts'
+
+const ttl = 3600
+
+export function lockTests(subject: Subject): void {
+  test('a lock excludes others, passes on, and guards writes', async () => {
+    const { db, direct } = subject
+    const first = await direct.lock('contract', { ttl })
+    await assert.rejects(db.lock('contract', { ttl, waitMs: 0 }), {
+      code: 'LOCK_HELD',
+      outcome: 'not-applied',
+    })
+    const next = db.lock('contract', { ttl, value: new Date(0) }, async ({ token, guard }) => {
+      await db.put('contract/locked', token, { guard })
+      return guard
+    })
+    await until('it waits', async () => (await db.locks.list({ name: 'contract' }))[0]!.waiting === 1)
+    assert.deepEqual((await db.locks.list({ name: 'contract' }))[0]!.waiters[0]!.value, new Date(0))
+    await first[Symbol.asyncDispose]()
+    const guard = await next
+    assert.ok((await db.get<number>('contract/locked'))! > first.token)
+    await assert.rejects(db.put('contract/locked', 0, { guard }), { code: 'GUARD_FAILED' })
+  })
+
+  test('an election has a leader that can be read and followed', async () => {
+    const { db } = subject
+    const observer = await db.observeLeader('contract')
+    const elected = Promise.withResolvers<number>()
+    const candidacy = await db.elect('contract', {
+      ttl,
+      value: 'me',
+      onLeader: ({ token }) => elected.resolve(token),
+    })
+    assert.deepEqual(await db.leader('contract'), { value: 'me', token: await elected.promise })
+    await until('it is seen', () => observer.leader?.value === 'me')
+    await candidacy.close()
+    assert.equal(await db.leader('contract'), undefined)
+    await until('its end is seen', () => observer.leader === undefined)
+    await observer.close()
+  })
+}
