@@ -111,9 +111,16 @@ const RETURNS_METHODS: ReadonlySet<string | symbol> = new Set(['with', 'plugin']
 
 function answer(method: string | symbol, value: unknown, holding: Holding): unknown {
   if (typeof value !== 'object' || value === null) return value
-  if (isPromise(value)) return holding.waiting.for(Promise.race([value, holding.killed]))
+  if (isPromise(value)) {
+    const result = Promise.race([value, holding.killed])
+    return holding.waiting.for(result.then((found) => (isHandle(found) ? held(found, holding) : found)))
+  }
   return RETURNS_METHODS.has(method) || Symbol.asyncIterator in value ? held(value, holding) : value
 }
+
+/** A live object that a method of a plugin has resolved to, such as a mirror or a lock. */
+const isHandle = (value: unknown): value is object =>
+  typeof value === 'object' && value !== null && Symbol.asyncDispose in value
 
 /** An object that groups methods, such as `db.cluster` and `db.tokens`. */
 function isGroup(value: unknown): value is object {

@@ -55,7 +55,7 @@ describe('a mirror', () => {
     await cluster.advance(200)
     assert.equal(mirror.has('short'), false)
     assert.equal(patient.size, 4)
-    await fails(cluster.settle(mirror.reached(revision, { timeoutMs: 50 })), 'TIMEOUT', /current \d+ ms ago/)
+    await fails(mirror.reached(revision, { timeoutMs: 50 }), 'TIMEOUT', /current \d+ ms ago/)
 
     cluster.heal()
     await cluster.until(() => !mirror.isStale && mirror.revision > revision)
