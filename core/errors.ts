@@ -115,7 +115,7 @@ export const ERROR_CODES = {
   DIVERGED: never,
   /** A disk, or the storage for backups, failed. A node whose own files fail stops. */
   STORAGE_FAILED: unknown,
-  /** Another node or plugin has the directory open. To share a node between processes, use `connect()`. */
+  /** Another node or plugin has the directory open. To share a node between processes, use `open({ shared: true })`. */
   DIRECTORY_LOCKED: later,
   /** The data directory belongs to another node or cluster than the config names. */
   IDENTITY_MISMATCH: never,

@@ -136,7 +136,7 @@ async function storeOver(
       const readers = readDialers.map((one) => new EndpointClient(one, systemPorts, client))
       client.spread = new ReadSpread(client, readers)
     }
-    const methods = remoteMethods(hello, {
+    const methods = remoteMethods(() => hello, {
       ...systemPorts,
       builtins,
       use,

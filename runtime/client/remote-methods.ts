@@ -18,7 +18,7 @@ export interface RemoteMethodsParts {
 }
 
 /** One runner serves a client for its whole life, whichever nodes it connects to later. */
-export function remoteMethods(hello: NodeHello, parts: RemoteMethodsParts): MethodRunner {
+export function remoteMethods(hello: () => NodeHello, parts: RemoteMethodsParts): MethodRunner {
   const { clock, entropy, builtins, use = [], createLog } = parts
   const ofBuiltins = Object.entries(builtins).flatMap(([plugin, { methods }]): MethodSource[] => {
     if (methods === undefined) return []
@@ -28,7 +28,7 @@ export function remoteMethods(hello: NodeHello, parts: RemoteMethodsParts): Meth
   })
   const known = [...ofBuiltins, ...use.map(({ name, methods }) => loadedMethods(name, methods))]
   const sources = known.map((source) => checkedAtCall(source, hello))
-  for (const [name, plugin] of Object.entries(hello.methods ?? {})) {
+  for (const [name, plugin] of Object.entries(hello().methods ?? {})) {
     if (!known.some(({ names }) => names.includes(name))) sources.push(withoutCode(name, plugin, builtins))
   }
   let log: Promise<Log> | undefined
@@ -36,9 +36,9 @@ export function remoteMethods(hello: NodeHello, parts: RemoteMethodsParts): Meth
   return new MethodRunner(sources, { clock, entropy, logOf })
 }
 
-function checkedAtCall(source: MethodSource, hello: NodeHello): MethodSource {
+function checkedAtCall(source: MethodSource, hello: () => NodeHello): MethodSource {
   const load: MethodSource['load'] = (name) => {
-    checkOffered(name, source.plugin, hello)
+    checkOffered(name, source.plugin, hello())
     return source.load(name)
   }
   return { ...source, load }

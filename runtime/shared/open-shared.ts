@@ -54,7 +54,7 @@ export class SharedDirectory {
     try {
       await this.#joined
       access.reconfigure(config)
-      const methods = remoteMethods(access.hello, {
+      const methods = remoteMethods(() => access.hello, {
         ...systemPorts,
         builtins: this.#builtins,
         use: Object.values(config.definitions).filter(({ name }) => config.use.includes(name)),

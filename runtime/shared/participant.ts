@@ -3,6 +3,7 @@ import { ConcordError } from '../../core/errors.ts'
 import { EndpointClient, type Standby } from '../client/client.ts'
 import { type ConfigDigests, differences, digestsOf } from '../config/digests.ts'
 import type { ResolvedConfig } from '../config/index.ts'
+import { preloadPackages } from '../config/packages/unmet.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { type NodeLog, createLog } from '../open/node-log.ts'
 import type { HelloToStandby } from '../protocol/standby.ts'
@@ -72,7 +73,9 @@ export class Participant implements NodeAccess {
     const waitMs = Math.max(JOIN_MS, this.#config.timeoutMs)
     for (;;) {
       try {
-        return void (await this.client.hello(waitMs))
+        await this.client.hello(waitMs)
+        // Loading them takes longer than the rest of a takeover.
+        return await preloadPackages(this.#config)
       } catch (error) {
         if (!ConcordError.is(error) || error.code !== 'CANNOT_CONNECT' || !error.retryable) throw error
         // The own recovery may take any time, as in `open`.

@@ -21,7 +21,7 @@ import { FramedSocket } from './framed-socket.ts'
 const KEEP_ALIVE_MS = 15_000
 
 const FOR_WORKERS =
-  '. Each worker of node:cluster or pm2 that calls open() is a member with its own node.id, directory and port; or open the store in one process, and use connect() in the workers'
+  '. Each worker of node:cluster or pm2 that calls open() is a member with its own node.id, directory and port; or let the workers share one member: open({ shared: true })'
 
 export interface ListenerOwner {
   otherRuns(id: NodeId, runId: string): HandshakeInfo['otherRuns']

@@ -276,7 +276,7 @@ function urlOf({ tls }: HttpConfig, { address, family, port }: AddressInfo): str
 }
 
 const FOR_WORKERS =
-  '. Workers of node:cluster or pm2 can share this port only if their nodes are members of one Concord cluster; or open the store in one process, and use connect() in the workers'
+  '. Workers of node:cluster or pm2 can share this port only if their nodes are members of one Concord cluster; or let the workers share one node: open({ shared: true })'
 
 function cannotListen({ host, port }: HttpConfig, error: NodeJS.ErrnoException): ConcordError {
   const why =

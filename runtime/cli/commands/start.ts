@@ -24,12 +24,15 @@ import { ignoredDotenv } from '../dotenv.ts'
 import { missingPackages, textOf } from '../missing-packages.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
 import { facts } from '../text.ts'
+import { openDedicated } from '../../shared/dedicated.ts'
 import { systemPorts } from '../../open/system-ports.ts'
 
-/** Ends the process; only a failure to start returns. */
+type Closable = Pick<OpenNode, 'close'>
+
+/** Ends the process; returns only after a failure to start, or when it is stopped while it stands by. */
 export async function start(cli: Cli, act: StartAct): Promise<number> {
   ignoreOutputErrors()
-  const opening = Promise.withResolvers<OpenNode>()
+  const opening = Promise.withResolvers<Closable>()
   let logFormat: LogConfig['format'] = 'auto'
   const note: Note = (text) => cli.hint(isTextOnStderr(logFormat) ? text : asLogLine(text))
   const stop = stopper(note, opening.promise)
@@ -47,13 +50,15 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     logFormat = config.log.format
     if (config.storage !== 'memory') dir = config.storage.dir
     const memory = memoryWarning(config, memoryOfProcess()) ?? []
-    const node = await openResolved(
-      { ...config, warnings: [ignored ?? [], config.warnings, memory].flat() },
-      {},
-      { acceptLoss: act.acceptLoss },
-    ).catch((error: unknown) => {
+    const warned = { ...config, warnings: [ignored ?? [], config.warnings, memory].flat() }
+    const node = await openOrStandBy(warned, { acceptLoss: act.acceptLoss }, (standby) => {
+      opening.resolve(standby)
+      note('another process runs the shared node; this one takes over when it ends')
+      void notifySystemd(`Node ${config.node.id} runs in another process; standing by`)
+    }).catch((error: unknown) => {
       throw withAllPackages(error, config)
     })
+    if (node === undefined) return EXIT.ok
     opening.resolve(node)
     // Does not wait for a leader: machines that are started one after the other would wait for each other.
     void notifySystemd(`Node ${config.node.id} runs`).then(
@@ -72,6 +77,9 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     unwatch()
   }
 }
+
+const openOrStandBy: typeof openDedicated = (config, act, onStandby) =>
+  config.shared ? openDedicated(config, act, onStandby) : openResolved(config, {}, act)
 
 /** An error about required packages, with the optional ones added: one install is to be enough. */
 function withAllPackages(error: unknown, config: ResolvedConfig): unknown {
@@ -96,7 +104,7 @@ const asLogLine = (msg: string): string =>
   JSON.stringify({ level: INFO, time: systemPorts.clock.wallMs(), msg })
 
 /** The first signal closes the node; a later one ends the process, unless it duplicates the first. */
-function stopper(note: Note, node: Promise<OpenNode>): (why: string, signal?: number) => void {
+function stopper(note: Note, node: Promise<Closable>): (why: string, signal?: number) => void {
   let since: number | undefined
   return (why, signal) => {
     const now = systemPorts.clock.monotonicMs()

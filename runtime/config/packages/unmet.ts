@@ -8,6 +8,7 @@ import {
   isInRange,
   type NeededPackage,
 } from '../../../core/host/needed-package.ts'
+import { importByUrl } from '../load/import-by-url.ts'
 import type { ResolvedConfig } from '../resolve.ts'
 import { installedPackage, isNotFound } from './installed.ts'
 import { addCommand, packageManagerOf } from './package-manager.ts'
@@ -99,6 +100,21 @@ export async function withPackages(config: Plugins, setup: () => Promise<void>):
     const isDeclared = isNotFound(cause) && unmet.some(({ name }) => messageOf(cause).includes(name))
     throw isDeclared ? failure(cause) : error
   }
+}
+
+/**
+ * Imports the packages that the built-in plugins need to start, so that a later start need not wait for them. Never rejects:
+ * that start reports what is missing.
+ */
+export async function preloadPackages(config: Plugins): Promise<void> {
+  if (isBundled()) return
+  const builtIn = Object.entries(config.definitions).filter(([plugin]) => !config.use.includes(plugin))
+  const needed = builtIn.flatMap(([plugin, definition]) =>
+    declaredBy(definition, config.plugins[plugin] as object),
+  )
+  await Promise.allSettled(
+    needed.filter(({ optional }) => optional !== true).map(({ name }) => importByUrl(name)),
+  )
 }
 
 /** In a bundle, the packages on the disk say nothing about those in use. A CommonJS bundle has no `import.meta.url`. */

@@ -1,4 +1,4 @@
-// `open({ shared: true })` within one process.
+// `open({ shared: true })` within one process. processes.slow.test.ts has real processes, kills and clusters.
 
 import assert from 'node:assert/strict'
 import { rm, writeFile } from 'node:fs/promises'

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { after, before, describe } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
 import { type Concord, type Config, type Store, connect, open } from '../../../runtime/index.ts'
+import { openParty } from '../../runtime/shared/parties.ts'
 import { plainHttpStore } from './plain-http.ts'
 
 export interface Surface {
@@ -36,6 +37,20 @@ const ofNode =
     return { db, direct: node.with({ token }) }
   }
 
+/** The owner calls its node directly, and reads streams through the socket. In other processes a handle is a client. */
+const afterTakeover: Surface['start'] = async (config, dir, end) => {
+  const shared: Config = { ...config, storage: { dir, fsync: 'never' } }
+  const first = await open(shared)
+  end(() => first.close())
+  const { token } = await first.plugin('auth').bootstrap()
+  const handle = await openParty(shared)
+  end(() => handle.close())
+  const db = handle.with({ token })
+  await first.close()
+  await handle.ready()
+  return { db, direct: db }
+}
+
 /** Starting the HTTP server takes longer than most of the tests. */
 const withoutHttp =
   (start: Surface['start']): Surface['start'] =>
@@ -47,6 +62,7 @@ const timeoutMs = 60_000
 
 const SURFACES: readonly Surface[] = [
   { name: 'open()', api: 'full', start: withoutHttp(ofNode((node, { token }) => node.with({ token }))) },
+  { name: 'open() with shared, after a takeover', api: 'full', start: withoutHttp(afterTakeover) },
   {
     name: 'connect() by socket',
     api: 'full',
