@@ -349,6 +349,7 @@ describe('a semaphore', () => {
     assert.equal((await db.locks.enqueue({ name: 'pool', id: 'other' })).state, 'mismatch')
     const behind = track(db.lock('pool', { permits: 3, waitMs: 1000 }))
     await assert.rejects(db.lock('pool', { permits: 3, waitMs: 10 }), { code: 'LOCK_HELD' })
+    assert.equal(behind.isDone, false)
     await db.locks.release({ name: 'pool', id: 'other' })
     await db.lock('pool', { permits: 3, waitMs: 10 })
     assert.ok(behind.value)
