@@ -10,7 +10,7 @@ import { dirname, join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { environment, INSTALL, ok, pack, root } from './shell.ts'
+import { BEFORE_RELEASE, environment, INSTALL, ok, pack, root } from './shell.ts'
 
 const MISSING = 'plugin "http" needs fastify: npm install fastify@5'
 
@@ -120,7 +120,7 @@ describe('without the optional packages', () => {
     assert.equal(built('webpack', 'without', '--mode', 'production', '--no-optimization-minimize'), said)
   })
 
-  test('Rollup', () => {
+  test('Rollup', BEFORE_RELEASE, () => {
     assert.equal(built('rollup', 'without'), said)
   })
 
@@ -129,17 +129,21 @@ describe('without the optional packages', () => {
   })
 })
 
-test('webpack, with tracing by the application and no exporters: no package of OpenTelemetry is missing', () => {
-  ok('npm', [...INSTALL, '--ignore-scripts', '@opentelemetry/api@1'], project)
-  const out = join(temp, 'webpack-traced')
-  const webpack = join(project, 'node_modules/.bin/webpack')
-  const said = ok(webpack, ['--entry', './traced.mjs', '--target', 'node', '-o', out], project)
-  assert.doesNotMatch(said, /resolve '@(?:opentelemetry|grpc)/)
-  assert.match(
-    output(join(out, 'main.js')),
-    /^concord\.api\.put .*'otlp' needs @opentelemetry\/.+: npm install @opentelemetry/,
-  )
-})
+test(
+  'webpack, with tracing by the application and no exporters: no package of OpenTelemetry is missing',
+  BEFORE_RELEASE,
+  () => {
+    ok('npm', [...INSTALL, '--ignore-scripts', '@opentelemetry/api@1'], project)
+    const out = join(temp, 'webpack-traced')
+    const webpack = join(project, 'node_modules/.bin/webpack')
+    const said = ok(webpack, ['--entry', './traced.mjs', '--target', 'node', '-o', out], project)
+    assert.doesNotMatch(said, /resolve '@(?:opentelemetry|grpc)/)
+    assert.match(
+      output(join(out, 'main.js')),
+      /^concord\.api\.put .*'otlp' needs @opentelemetry\/.+: npm install @opentelemetry/,
+    )
+  },
+)
 
 describe('with the optional packages', () => {
   const said = 'hello 1970-01-01T00:00:00.000Z from-the-config 200 200\n'
@@ -152,11 +156,11 @@ describe('with the optional packages', () => {
     assert.equal(built('webpack', 'with', '--mode', 'development'), said)
   })
 
-  test('Rollup', () => {
+  test('Rollup', BEFORE_RELEASE, () => {
     assert.equal(built('rollup', 'with'), said)
   })
 
-  test('Next.js, where the data of the last run is still there', async () => {
+  test('Next.js, where the data of the last run is still there', BEFORE_RELEASE, async () => {
     assert.deepEqual(await servedByNext(), [3, 4, ['from-the-config', 200]])
   })
 })

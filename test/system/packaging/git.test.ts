@@ -5,7 +5,7 @@ import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, symlinkSync, wri
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { ok, root } from './shell.ts'
+import { BEFORE_RELEASE, ok, root } from './shell.ts'
 
 const readme = readFileSync(join(root, 'README.md'), 'utf8')
 const blockWith = (text: string): string => {
@@ -43,7 +43,7 @@ after(() => {
   rmSync(temp, { recursive: true, force: true })
 })
 
-test('the quick start runs in a package that npm init has made', () => {
+test('the quick start runs in a package that npm init has made', BEFORE_RELEASE, () => {
   ok('sh', ['-euc', blockWith('git+file://')], clone)
   const application = join(temp, 'hello-concord')
   writeFileSync(join(application, 'quickstart.mts'), blockWith('fencing token'))
@@ -52,13 +52,17 @@ test('the quick start runs in a package that npm init has made', () => {
   assert.ok(!existsSync(join(clone, 'dist')), 'nothing is built in the clone itself')
 })
 
-test('an install in the clone itself builds only where something asks for dist/ and can build it', () => {
-  const prepare = (command: string): boolean => {
-    ok('sh', ['-euc', `npm_command=${command} node scripts/prepare.js`], clone)
-    return existsSync(join(clone, 'dist'))
-  }
-  assert.equal(prepare('install'), false, 'without the development dependencies')
-  symlinkSync(join(root, 'node_modules'), join(clone, 'node_modules'), 'junction')
-  assert.equal(prepare('ci'), false)
-  assert.equal(prepare('install'), true)
-})
+test(
+  'an install in the clone itself builds only where something asks for dist/ and can build it',
+  BEFORE_RELEASE,
+  () => {
+    const prepare = (command: string): boolean => {
+      ok('sh', ['-euc', `npm_command=${command} node scripts/prepare.js`], clone)
+      return existsSync(join(clone, 'dist'))
+    }
+    assert.equal(prepare('install'), false, 'without the development dependencies')
+    symlinkSync(join(root, 'node_modules'), join(clone, 'node_modules'), 'junction')
+    assert.equal(prepare('ci'), false)
+    assert.equal(prepare('install'), true)
+  },
+)

@@ -7,6 +7,9 @@ import { fileURLToPath } from 'node:url'
 
 export const root = fileURLToPath(new URL('../../..', import.meta.url))
 
+/** The options of a test that is too costly for every run of the gate. */
+export const BEFORE_RELEASE = { skip: process.env['SKIP_RELEASE_TESTS'] ? 'in .ci/run --release' : false }
+
 /** Installs what is said, with no more than errors on the screen. */
 export const INSTALL = [
   'install',
