@@ -35,7 +35,7 @@ const fixedWindow: Algorithm = {
 const GROUPS = 32
 
 /**
- * `[openMs, leftMs, units, leftMs, units, …]`: groups of calls, oldest first. The last group takes further calls for `openMs`.
+ * The time for which the last group takes further calls, then `leftMs, units` of each group of calls, oldest first.
  * A group counts until a window after its last call, so grouping may delay a call but never admits too many.
  */
 const slidingWindow: Algorithm = {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { collectDue, type Slice } from '../../../core/machine/index.ts'
+import { collectDue } from '../../../core/machine/index.ts'
 import { slice } from '../../../plugins/coordination/limit-slice.ts'
 import type { LimitAlgorithm, LimitResult } from '../../../plugins/coordination/limit-types.ts'
 import { Log, c, pick, random } from '../../core/machine/harness.ts'
@@ -11,7 +11,7 @@ const ALGORITHMS = ['fixed-window', 'sliding-window', 'token-bucket'] as const
 const DAY_MS = 86_400_000
 
 function limiter(algorithm: LimitAlgorithm, defaults: { limit: number; windowMs: number }) {
-  const log = new Log([{ name: 'coordination', ...slice } as Slice])
+  const log = new Log([{ name: 'coordination', ...slice }])
   log.one(c.sliceRegister('coordination', 1))
   const start = log.clusterTime
   const send = (command: unknown): unknown => Object(log.one(c.slice(16, 1, command)))['answer']

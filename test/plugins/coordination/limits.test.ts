@@ -116,3 +116,16 @@ test('invalid limits are refused before anything is proposed; the grant follows 
   assert.equal((await db.limit('login/ada', { ...valid, token })).remaining, 4)
   assert.equal(await db.resetLimit('login/ada', { token }), true)
 })
+
+test('at the memory quota a new counter is an error, and reads and resets continue', async (t) => {
+  const db = await memoryNode(t, { plugins, limits: { memoryBytes: 1 << 20 } })
+  const options = { limit: 1, window: 3600 }
+  const keyOf = (at: number): string => String(at).padEnd(512, 'x')
+  const fill = async (): Promise<void> => {
+    for (let from = 0; from < 5000; from += 100)
+      await Promise.all(Array.from({ length: 100 }, (_, at) => db.limit(keyOf(from + at), options)))
+  }
+  await assert.rejects(fill(), { code: 'MEMORY_FULL', outcome: 'not-applied' })
+  assert.equal((await db.limit(keyOf(0), { ...options, cost: 0 })).used, 1)
+  assert.equal(await db.resetLimit(keyOf(0)), true)
+})
