@@ -262,14 +262,14 @@ describe('variables', () => {
   test('that are unknown cause a warning, with a suggestion', async (t) => {
     const env = {
       CONCORD_STORAGE_FSNYC: 'never',
-      CONCORD_WHATEVER: '1',
+      CONCORD_UNHEARD_OF_THING: '1',
       OTHER: '1',
       CONCORDE: '1',
     }
     const config = await loadConfig({ cwd: project(t, { 'concord.config.json': '{}' }), env })
     assert.deepEqual(config.warnings, [
       'CONCORD_STORAGE_FSNYC is not a variable of Concord. Did you mean "CONCORD_STORAGE_FSYNC"?',
-      'CONCORD_WHATEVER is not a variable of Concord.',
+      'CONCORD_UNHEARD_OF_THING is not a variable of Concord.',
     ])
   })
 

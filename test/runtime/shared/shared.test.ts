@@ -114,6 +114,23 @@ test('an idle party takes over and gets the owner event; a closing one does not'
   assert.deepEqual(await closing.closed, { reason: 'closed' })
 })
 
+test('a lock and its waiter outlast a takeover, and closing a handle releases its lock', async (t) => {
+  const { party } = await setUp(t, { plugins: { coordination: true } })
+  const [owner, waiter, holder] = [await party(), await party(), await party()]
+  const held = await holder.lock('job', { ttl: 600 })
+  const waiting = waiter.lock('job', { ttl: 600 })
+  await until(
+    'the waiter is in the queue',
+    async () => (await owner.entries({ prefix: 'locks/' }).toArray()).length === 2,
+  )
+  await owner.close()
+  await holder.put('key', 1, { guard: held.guard })
+  assert.deepEqual([holder.isOwner, held.signal.aborted], [true, false])
+  await waiter.ready()
+  await holder.close()
+  assert.ok((await waiting).token > held.token)
+})
+
 test('an iteration across a takeover fails with its cursor', async (t) => {
   const { party } = await setUp(t)
   const [owner, reader] = [await party(), await party()]
