@@ -9,6 +9,7 @@ const RENEW_AT = 1 / 3
 const GIVE_UP_AT = 0.9
 /** How long a renewal may take when only the wall clock says that the TTL has ended. */
 const WALL_GRACE_MS = 1000
+const FIRST_ATTEMPT_MS = 1000
 /** Failures that are not marked as retryable, but end when a node has restarted or taken over. */
 const TRANSIENT: ReadonlySet<string> = new Set(['TIMEOUT', 'STOPPED'])
 
@@ -103,7 +104,7 @@ export class Renewal {
       this.#setDeadline(Math.min(this.#deadlineMs, sent.monotonicMs + WALL_GRACE_MS))
     }
     try {
-      await renew({ timeoutMs: Math.ceil(RENEW_AT * this.#ttlMs) })
+      await renew({ timeoutMs: Math.ceil(this.#timeoutMs) })
       if (!this.#isStopped) this.#confirm(sent)
     } catch (error) {
       if (this.#isStopped) return
@@ -111,6 +112,16 @@ export class Renewal {
       if (!isTransient(error)) return this.#lose(`its renewal was refused: ${(error as Error).message}`)
       this.#renewTimer = this.#at(clock.monotonicMs() + this.#backoff.next(), () => void this.#renew())
     }
+  }
+
+  /**
+   * A client leaves a silent node only 3 s after a call has timed out there, so the first attempt is short: that leaves
+   * time to renew at another node. Later attempts wait longer, for a cluster that is merely slow.
+   */
+  get #timeoutMs(): number {
+    const longestMs = RENEW_AT * this.#ttlMs
+    if (this.#lastError !== undefined) return longestMs
+    return Math.min(longestMs, Math.max(FIRST_ATTEMPT_MS, this.#ttlMs / 10))
   }
 
   #expire(): void {

@@ -4,10 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Clock, ConcordError } from '../../../core/plugin.ts'
 import { Renewal, stamp } from '../../../plugins/coordination/renewal.ts'
+import { SILENCE_MS } from '../../../runtime/client/keepalive.ts'
 import { ManualClock } from '../../support/clock.ts'
 
 /** A renewal with a TTL of 9 s. `sleep` advances only the wall clock. */
-function renewing(renew: (clock: Clock) => Promise<unknown>) {
+function renewing(renew: (clock: Clock, timeoutMs: number) => Promise<unknown>) {
   const manual = new ManualClock()
   let sleptMs = 0
   const clock: Clock = {
@@ -19,7 +20,14 @@ function renewing(renew: (clock: Clock) => Promise<unknown>) {
   }
   const losses: string[] = []
   const onLost = (why: string): unknown => losses.push(why)
-  void new Renewal({ clock, ttl: 9, sent: stamp(clock), keepAlive: false, renew: () => renew(clock), onLost })
+  void new Renewal({
+    clock,
+    ttl: 9,
+    sent: stamp(clock),
+    keepAlive: false,
+    renew: ({ timeoutMs }) => renew(clock, timeoutMs),
+    onLost,
+  })
   const advance = async (ms: number): Promise<void> => {
     for (let passed = 0; passed < ms; passed += 100) {
       await manual.advance(100)
@@ -49,6 +57,36 @@ test('a failed renewal is repeated while time is left', async () => {
   await advance(7500)
   isDown = false
   await advance(7000)
+  assert.deepEqual(losses, [])
+})
+
+/** A call that ends after `ms`, unless it times out before. */
+const ending = (clock: Clock, ms: number, timeoutMs: number, error?: ConcordError): Promise<void> =>
+  new Promise((resolve, reject) => {
+    if (ms > timeoutMs) clock.after(timeoutMs, () => reject(new ConcordError('TIMEOUT', 'no answer')))
+    else clock.after(ms, () => (error === undefined ? resolve() : reject(error)))
+  })
+
+test('a client has the time to leave a silent node, and to renew at another', async () => {
+  let leavesAtMs: number | undefined
+  const { losses, advance } = renewing((clock, timeoutMs) => {
+    leavesAtMs ??= clock.monotonicMs() + timeoutMs + SILENCE_MS
+    const leftMs = leavesAtMs - clock.monotonicMs()
+    if (leftMs <= 0) return ending(clock, 200, timeoutMs)
+    return ending(
+      clock,
+      leftMs,
+      timeoutMs,
+      new ConcordError('CONNECTION_LOST', 'silent', { outcome: 'unknown' }),
+    )
+  })
+  await advance(20_000)
+  assert.deepEqual(losses, [])
+})
+
+test('writes that take almost a third of the TTL cost no lock', async () => {
+  const { losses, advance } = renewing((clock, timeoutMs) => ending(clock, 2900, timeoutMs))
+  await advance(30_000)
   assert.deepEqual(losses, [])
 })
 
