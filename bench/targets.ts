@@ -104,6 +104,11 @@ export const TARGETS: readonly Target[] = [
     1.1,
   ),
   target('P21', 'mirror.get', 'Map', 'mirror.get / Map.get', 0.5),
+  target('P22', 'uncontended lock', 'commands', 'commands per uncontended lock', undefined, 2),
+  target('P22', 'release, 1000 waiters', 'wakeups', 'wakeups per release, 1000 waiters', undefined, 1),
+  ...['fixed-window', 'sliding-window', 'token-bucket'].map((name) =>
+    target('P23', `limit, ${name}`, 'increment', `CPU time: limit, ${name} / increment`, undefined, 6),
+  ),
 ]
 
 function target(
