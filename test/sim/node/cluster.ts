@@ -10,6 +10,8 @@ import type { Stream } from '../../../runtime/testing/prng.ts'
 import { Simulation } from '../../../runtime/testing/simulation.ts'
 import { MemoryNetwork } from '../../../runtime/transport/memory.ts'
 import { mixText } from '../raft/hash.ts'
+import { CoordinationChecker } from '../../support/coordination/checker.ts'
+import type { CoordinationWorkload } from '../../support/coordination/workload.ts'
 import type { WatchChecker } from '../../support/watches/watch-checker.ts'
 import { type Counters, createCounters } from './counters.ts'
 import { DurableLog } from './durable-log.ts'
@@ -21,6 +23,8 @@ export interface Member {
   readonly computer: Computer
   readonly log: DurableLog
   node: OpenNode | undefined
+  /** The application in its process that uses locks and limits. */
+  workload: CoordinationWorkload | undefined
   /** It was removed from the cluster, and is never started again. */
   isGone: boolean
   /** Its disk was replaced, and the cluster has not accepted the new computer yet. */
@@ -44,6 +48,8 @@ export interface SimulatedCluster {
   readonly history: History
   /** Of the applications that watch keys, one each. */
   readonly watchers: WatchChecker[]
+  /** Undefined if the plugin `coordination` is off in this run. */
+  readonly coordination: CoordinationChecker | undefined
   /**
    * Streams of these applications. Those of killed processes end with the run, because a pending stream is
    * kept until it ends.
@@ -108,6 +114,7 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     members: [],
     history: new History(),
     watchers: [],
+    coordination: profile.hasCoordination ? new CoordinationChecker() : undefined,
     streams: new Set(),
     counters,
     states: new Map(),
@@ -153,6 +160,7 @@ export function addMember(cluster: SimulatedCluster): Member {
       cluster.voters = Math.min(cluster.voters, membership.voters.length)
     }),
     node: undefined,
+    workload: undefined,
     isGone: false,
     isReplaced: false,
     hasBug: false,

@@ -56,6 +56,15 @@ export function createCounters() {
     indexesMade: 0,
     valuesTaken: 0,
     lookUpsByIndex: 0,
+    locksGranted: 0,
+    locksLost: 0,
+    lockFailovers: 0,
+    guardedWrites: 0,
+    guardsFailed: 0,
+    guardsFailedAfterLoss: 0,
+    limitsAdmitted: 0,
+    limitsRefused: 0,
+    mirrorsCompared: 0,
   }
 }
 
@@ -106,4 +115,11 @@ export const expected: Partial<Record<Counter, number>> = {
   indexesMade: 250,
   valuesTaken: 80,
   lookUpsByIndex: 1000,
+  locksGranted: 200,
+  locksLost: 10,
+  guardedWrites: 350,
+  guardsFailed: 40,
+  limitsAdmitted: 150,
+  limitsRefused: 200,
+  mirrorsCompared: 1200,
 }

@@ -4,7 +4,6 @@
  */
 import { Violation } from '../raft/invariants.ts'
 import { readAll } from './change-reader.ts'
-import { repair } from './faults.ts'
 import { checkIndexes } from './indexed.ts'
 import { passes } from './passing.ts'
 import { differenceOfCopies } from './watchers.ts'
@@ -21,7 +20,6 @@ const ANSWER_MS = 60_000
 
 /** Every member accepts a write, and all members reach the same state. */
 export async function requireProgress(cluster: SimulatedCluster): Promise<void> {
-  repair(cluster)
   const waiting = new Map<Member, Asked>()
   const isServed = (): boolean => {
     mendStarted(cluster)

@@ -3,10 +3,12 @@ import { pino, type Logger } from 'pino'
 import { type ResolvedConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
+import { coordination } from '../../../plugins/coordination/index.ts'
 import { eventStream } from '../../../plugins/event-stream/index.ts'
 import { query } from '../../../plugins/query/index.ts'
 import { DIRECTORY } from '../../../runtime/testing/computer.ts'
 import { Violation } from '../raft/invariants.ts'
+import { startWorkload } from './coordination.ts'
 import { LostTail } from './durable-log.ts'
 import { observerOf } from './observer.ts'
 import { addressOf, fail, type Member, log, type SimulatedCluster } from './cluster.ts'
@@ -24,6 +26,7 @@ export function start(cluster: SimulatedCluster, member: Member): void {
       // The changed byte was unused, or in truncated data that was never reported as durable.
       if (cluster.wounded === name && !member.isReplaced) cluster.wounded = undefined
       cluster.counters.restarts++
+      startWorkload(cluster, member, node)
       void node.closed.then(({ error }) => ended(cluster, member, error))
     },
     (error: unknown) => {
@@ -65,6 +68,7 @@ export function kill(cluster: SimulatedCluster, member: Member, power = false): 
   if (member.computer.process === undefined) return
   log(cluster, `${member.name} ${power ? 'loses power' : 'is killed'}`)
   member.node = undefined
+  member.workload = undefined
   if (power) member.computer.cutPower()
   else member.computer.kill()
 }
@@ -133,12 +137,14 @@ function configOf(cluster: SimulatedCluster, member: Member): ResolvedConfig {
       observer: {},
       'event-stream': { retainBytes, retainMs: 0 },
       query: { indexes: [] },
+      ...(cluster.coordination && { coordination: {} }),
     },
     definitions: {
       ...config.definitions,
       observer: observerOf(cluster, member),
       'event-stream': eventStream as unknown as AnyDefinition,
       query: query as unknown as AnyDefinition,
+      ...(cluster.coordination && { coordination: coordination as unknown as AnyDefinition }),
     },
   }
 }

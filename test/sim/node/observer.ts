@@ -5,6 +5,7 @@ import { MalformedError } from '../../../core/codec/bytes.ts'
 import type { AppliedBatch } from '../../../core/api/hook-events.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { type ChangeLog, definePlugin } from '../../../core/plugin.ts'
+import { observeApplied } from '../../support/coordination/observations.ts'
 import { Violation } from '../raft/invariants.ts'
 import { isPastItsLife } from './call.ts'
 import { readChanges } from './change-reader.ts'
@@ -65,7 +66,9 @@ function hearOfLeader(
 }
 
 /** Records the changes of one entry, revision by revision. */
-function hear(cluster: SimulatedCluster, name: string, { changes, replay, clusterTime }: AppliedBatch): void {
+function hear(cluster: SimulatedCluster, name: string, batch: AppliedBatch): void {
+  const { changes, replay, clusterTime } = batch
+  if (cluster.coordination) for (const applied of observeApplied(batch)) cluster.coordination.observe(applied)
   if (replay) cluster.counters.replayedBatches++
   for (let at = 0; at < changes.length;) {
     const { revision } = changes[at]!

@@ -28,7 +28,14 @@ export interface Profile {
   readonly valueBytes: number
   /** The limit of the change log. */
   readonly retainBytes: number
+  /** Applications use locks, limits and mirrors, in place of most other operations. */
+  readonly hasCoordination: boolean
+  /** The run ends with lock-failover.ts, which takes as many events again. */
+  readonly hasLockFailover: boolean
 }
+
+/** With `--directed`, every seed has `hasCoordination`, or also `hasLockFailover`. */
+export const DIRECTIONS = ['coordination', 'lock-failover'] as const
 
 export type OperationKind = (typeof OPERATIONS)[number]
 
@@ -91,7 +98,7 @@ export function drawPlan(options: PlanOptions): Plan {
     options,
     profile,
     faults: drawFaults(options.seed, swarm, profile, horizonMs),
-    operations: drawOperations(options.seed, swarm, horizonMs),
+    operations: drawOperations(options.seed, swarm, horizonMs, profile.hasCoordination ? 0.1 : 1),
     watches: drawWatches(new Stream(options.seed, 'watches')),
     horizonMs,
   }
@@ -101,6 +108,7 @@ function drawProfile(options: PlanOptions, swarm: Stream): Profile {
   const drawnNodes = swarm.pick([1, 3, 3, 3, 3, 3, 3, 4, 5])
   const calm = swarm.chance(0.1)
   const history = new Stream(options.seed, 'history')
+  const coordination = new Stream(options.seed, 'coordination').float()
   const noisy = (probability = 0.5) => swarm.chance(probability) && !calm
   return {
     nodes: options.nodes || drawnNodes,
@@ -116,11 +124,13 @@ function drawProfile(options: PlanOptions, swarm: Stream): Profile {
     entryBytes: swarm.chance(0.5) ? 1 << 20 : Math.floor(swarm.scaled(1024, 8192)),
     valueBytes: swarm.chance(0.7) ? 8 : Math.floor(swarm.scaled(8, 2000)),
     retainBytes: history.chance(0.5) ? 1 << 26 : Math.floor(history.scaled(4096, 65_536)),
+    hasCoordination: options.directed !== undefined || coordination < 0.2,
+    hasLockFailover: options.directed === 'lock-failover' || coordination < 0.04,
   }
 }
 
-function drawOperations(seed: number, swarm: Stream, horizonMs: number): readonly Operation[] {
-  const perSecond = swarm.scaled(10, 150)
+function drawOperations(seed: number, swarm: Stream, horizonMs: number, share: number): readonly Operation[] {
+  const perSecond = swarm.scaled(10, 150) * share
   const levels = swarm.pick([['leader'], ['strong'], ['leader', 'strong'], ['leader', 'strong', 'eventual']])
   const stream = new Stream(seed, 'operations')
   const operations: Operation[] = []

@@ -8,9 +8,11 @@ import { mix } from '../raft/hash.ts'
 import { Violation } from '../raft/invariants.ts'
 import type { Failure, Outcome } from '../raft/simulator.ts'
 import { placeCall } from './clients.ts'
+import { checkCoordination, endWorkloads } from './coordination.ts'
 import type { Counters } from './counters.ts'
-import { applyFault } from './faults.ts'
+import { applyFault, repair } from './faults.ts'
 import { requireAnswers, requireProgress } from './liveness.ts'
+import { requireLockFailover } from './lock-failover.ts'
 import { passes, step } from './passing.ts'
 import type { Plan } from './plan.ts'
 import { kill, prepareConfigs, start } from './nodes.ts'
@@ -29,8 +31,13 @@ export async function run(plan: Plan, trace?: (line: string) => void): Promise<O
   try {
     await found(cluster)
     await play(cluster)
+    repair(cluster)
+    checkCoordination(cluster)
+    await endWorkloads(cluster)
     await requireProgress(cluster)
     await requireAnswers(cluster)
+    checkCoordination(cluster)
+    if (plan.profile.hasLockFailover) await requireLockFailover(cluster)
     await look(cluster)
   } catch (error) {
     const at = { atEvent: simulation.events, atMs: simulation.now }

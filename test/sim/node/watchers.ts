@@ -7,6 +7,7 @@ import type { WatchBatch } from '../../../plugins/event-stream/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Stream } from '../../../runtime/testing/prng.ts'
 import { Violation } from '../raft/invariants.ts'
+import { TICKETS } from '../../support/coordination/observations.ts'
 import { WatchChecker } from '../../support/watches/watch-checker.ts'
 import { seenOf } from '../../support/watches/change-history.ts'
 import { mayBeGone } from './change-reader.ts'
@@ -41,7 +42,7 @@ export function placeWatchers(cluster: SimulatedCluster): void {
     const name = `watcher ${at + 1}`
     const checker = new WatchChecker(name, wish, cluster.history, {
       isGone: () => mayBeGone(cluster),
-      isOverdue: ({ value }) => isPastItsLife(cluster, value),
+      isOverdue: ({ key, value }) => key.startsWith(TICKETS) || isPastItsLife(cluster, value),
     })
     cluster.watchers.push(checker)
     const random = streamOf(cluster, name)

@@ -7,6 +7,7 @@
  */
 import { parseArgs } from 'node:util'
 import { changeMutants } from './mutants/changes.ts'
+import { coordinationMutants } from './mutants/coordination.ts'
 import { hunt } from './mutants/hunt.ts'
 import type { Mutant } from './mutants/mutant.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
@@ -21,7 +22,13 @@ const { values } = parseArgs({
 })
 const only = values.only?.split(',')
 const isWanted = ({ id }: { readonly id: string }) => !only || only.includes(id)
-const wanted = [...coreMutants, ...otherMutants, ...nodeMutants, ...changeMutants].filter(isWanted)
+const wanted = [
+  ...coreMutants,
+  ...otherMutants,
+  ...nodeMutants,
+  ...changeMutants,
+  ...coordinationMutants,
+].filter(isWanted)
 
 const counts: number[] = []
 for (const mutant of wanted) {

@@ -7,6 +7,7 @@ import { EventQueue } from '../../../runtime/testing/event-queue.ts'
 import { simulator } from './core.ts'
 import { formatIndexes, narrow, parseIndexes } from './narrow.ts'
 import { changeMutants } from './mutants/changes.ts'
+import { coordinationMutants } from './mutants/coordination.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { otherMutants } from './mutants/others.ts'
 import { drawPlan } from './plan.ts'
@@ -70,7 +71,13 @@ test('each of the 24 numbered bugs is in the table, and each patch still matches
   const numbers = [...coreMutants, ...nodeMutants].map(({ id }) => id.slice(0, 3))
   const expected = Array.from({ length: 24 }, (_, i) => `M${String(i + 1).padStart(2, '0')}`)
   assert.deepEqual([...new Set(numbers)].toSorted(), expected)
-  for (const { id, edits } of [...coreMutants, ...otherMutants, ...nodeMutants, ...changeMutants]) {
+  for (const { id, edits } of [
+    ...coreMutants,
+    ...otherMutants,
+    ...nodeMutants,
+    ...changeMutants,
+    ...coordinationMutants,
+  ]) {
     for (const { file, find } of edits) {
       const source = readFileSync(new URL(`../../../${file}`, import.meta.url), 'utf8')
       assert.equal(source.split(find).length, 2, `${id} in ${file}: ${find}`)

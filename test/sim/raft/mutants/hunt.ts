@@ -17,6 +17,7 @@ const NODE = [
   'package.json',
   'test/sim/raft',
   'test/sim/node',
+  'test/support/coordination',
   'test/support/watches',
 ]
 

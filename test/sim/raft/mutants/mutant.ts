@@ -1,4 +1,5 @@
 /** A known bug: a patch of the source. */
+import type { DIRECTIONS } from '../../node/plan.ts'
 import type { Direction } from '../directed.ts'
 
 export interface Edit {
@@ -15,7 +16,7 @@ export interface Mutant {
   /** A star in the test plan: the bug needs a rare coincidence. */
   readonly starred?: true
   /** The coincidence that reveals it; without one, random faults are sufficient. */
-  readonly directed?: Direction
+  readonly directed?: Direction | (typeof DIRECTIONS)[number]
   /** The code is outside the Raft core, and runs only in the simulator of whole nodes. */
   readonly needs?: 'node'
   readonly edits: readonly Edit[]

@@ -2,6 +2,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Observation } from '../../../support/coordination/observations.ts'
 import { childEnvironment } from '../process.ts'
 import { STOPPED_MS, watchEventLoop } from '../watchdog.ts'
 import type { Command, Orders, Report } from './application.ts'
@@ -19,7 +20,12 @@ export class ApplicationProcess {
   #signal: NodeJS.Signals | undefined
 
   /** @param records the directory for its log. */
-  constructor(orders: Orders, records: string, onViolation: (message: string) => void) {
+  constructor(
+    orders: Orders,
+    records: string,
+    onViolation: (message: string) => void,
+    onObservation: (observation: Observation) => void,
+  ) {
     const violation = (message: string): void => onViolation(`${orders.name}: ${message}`)
     const log = openSync(join(records, `${orders.name}.log`), 'a')
     const child = spawn(process.execPath, [SCRIPT, JSON.stringify(orders)], {
@@ -30,6 +36,7 @@ export class ApplicationProcess {
     this.#child = child
     child.on('message', (report: Report) => {
       if (report.kind === 'counts') this.counts = report.counts
+      else if (report.kind === 'observation') onObservation(report.observation)
       else if (report.kind === 'violation') violation(report.message)
       else if (report.kind === 'ready' || report.kind === 'done') this.#answered.resolve()
     })

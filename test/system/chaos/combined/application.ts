@@ -2,7 +2,9 @@
  * A process of the combined workload: a member that runs the workload on its own node, or a client. Its argument is a
  * JSON `Orders`. It uses only the public API, so that it also runs on another version of Concord.
  */
+import { definePlugin } from '../../../../core/plugin.ts'
 import type * as Concord from '../../../../runtime/index.ts'
+import { type Observation, observeApplied } from '../../../support/coordination/observations.ts'
 import { sendHeartbeats } from '../watchdog.ts'
 import { Workload } from './workload.ts'
 
@@ -14,6 +16,8 @@ export interface Orders {
   readonly role: { readonly config: Concord.Config } | { readonly connectTo: string | readonly string[] }
   readonly isOperator: boolean
   readonly burstKeys: number
+  /** Whether all members have the plugin `coordination`. */
+  readonly hasCoordination: boolean
 }
 
 export type Command = 'stop writing' | 'check'
@@ -21,18 +25,34 @@ export type Command = 'stop writing' | 'check'
 export type Report =
   | { readonly kind: 'ready' | 'done' }
   | { readonly kind: 'counts'; readonly counts: Readonly<Record<string, number>> }
+  | { readonly kind: 'observation'; readonly observation: Observation }
   | { readonly kind: 'violation'; readonly message: string }
 
 const START_MS = 120_000
 
-const { name, entry, token, role, isOperator, burstKeys } = JSON.parse(process.argv[2]!) as Orders
+const { name, entry, token, role, isOperator, burstKeys, hasCoordination } = JSON.parse(
+  process.argv[2]!,
+) as Orders
 const say = (report: Report): void => void process.send!(report, () => {})
 const violation = (message: string): void => say({ kind: 'violation', message })
+const observe = (observation: Observation): void => say({ kind: 'observation', observation })
 process.once('disconnect', () => process.exit(1))
 sendHeartbeats()
 
 const { open, connect } = (await import(entry)) as typeof Concord
-const node = 'config' in role ? await open(role.config) : undefined
+const observer = definePlugin({
+  name: 'observer',
+  version: '1.0.0',
+  apiVersion: 1,
+  setup: (ctx) => ctx.hooks.applied.tap((batch) => observeApplied(batch).forEach(observe)),
+})
+const withCoordination = (config: Concord.Config): Concord.Config => ({
+  ...config,
+  use: [observer],
+  plugins: { ...config.plugins, coordination: true, observer: true } as Concord.Config['plugins'],
+})
+const node =
+  'config' in role ? await open(hasCoordination ? withCoordination(role.config) : role.config) : undefined
 await node?.ready({ timeoutMs: START_MS })
 const store = 'config' in role ? node! : await connect(role.connectTo, { token, timeoutMs: START_MS })
 const db = store.with({ token })
@@ -45,7 +65,13 @@ while (
 )
   await new Promise((resolve) => setTimeout(resolve, 100))
 
-const workload = new Workload(db, { name, isOperator, burstKeys, violation })
+const workload = new Workload(db, {
+  name,
+  isOperator,
+  burstKeys,
+  violation,
+  observe: hasCoordination ? observe : undefined,
+})
 const sayCounts = (): void => say({ kind: 'counts', counts: workload.counts })
 setInterval(sayCounts, 1000)
 void node?.closed.then(({ error }) => error && violation(`the node has stopped: ${error.stack}`))

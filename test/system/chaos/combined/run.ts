@@ -1,5 +1,5 @@
 /**
- * The combined workload: three members with all nine plugins, each of which is also an application, and clients by
+ * The combined workload: three members with all plugins, each of which is also an application, and clients by
  * socket and by HTTP. Members are killed, paused and restarted in turn, while their metrics are scraped and a collector
  * receives their spans. With `from`, the cluster begins in that version and is upgraded member by member instead.
  */
@@ -12,6 +12,7 @@ import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type { Config } from '../../../../runtime/index.ts'
 import { Stream } from '../../../../runtime/testing/prng.ts'
+import { CoordinationChecker } from '../../../support/coordination/checker.ts'
 import { addresses } from '../../cluster/local-cluster.ts'
 import { pause } from '../node-cluster.ts'
 import { ApplicationProcess } from './application-process.ts'
@@ -22,7 +23,7 @@ const TOKEN = 'sk_concord_the.first.token.of.the.combined.workload'
 const THIS_VERSION = import.meta.resolve('../../../../runtime/index.ts')
 /** Time without a fault, in which every part of the workload runs. */
 const CALM_MS = 8000
-/** Longer than an election timeout. */
+/** Longer than an election timeout, and than the TTL of the workload's locks. */
 const PAUSE_MS = 2500
 /** Starting, or the last checks, never take this long unless something hangs. */
 const STEP_MS = 300_000
@@ -38,6 +39,13 @@ const REQUIRED = [
   'scrapes',
   'exports',
   'faults',
+]
+const REQUIRED_OF_COORDINATION = [
+  'guardedWrites',
+  'guardsFailed',
+  'limitsAdmitted',
+  'limitsRefused',
+  'mirrorsCompared',
 ]
 
 export interface CombinedPlan {
@@ -68,12 +76,7 @@ export async function runCombined(plan: CombinedPlan): Promise<CombinedResult> {
   })
   await once(collector.listen(0, '127.0.0.1'), 'listening')
   const where = { peers: await addresses(MEMBERS), http: await addresses(MEMBERS) }
-  const fleet = new Fleet(
-    dir,
-    where,
-    `http://127.0.0.1:${(collector.address() as AddressInfo).port}`,
-    plan.burstKeys,
-  )
+  const fleet = new Fleet(dir, where, `http://127.0.0.1:${(collector.address() as AddressInfo).port}`, plan)
   const scraper = setInterval(() => void fleet.scrape(), 1000)
   try {
     await play(fleet, plan)
@@ -109,6 +112,7 @@ async function play(fleet: Fleet, { seed, seconds, from, tell }: CombinedPlan): 
   await fleet.askAll('stop writing')
   await fleet.askAll('check')
   await inTime('closing', fleet.endAll('SIGTERM'))
+  fleet.coordination?.check(true)
 }
 
 type Fault = readonly [what: string, run: () => Promise<void>]
@@ -141,6 +145,8 @@ class Fleet {
   readonly violations: string[] = []
   /** What this process has done or received. */
   readonly own = { scrapes: 0, exports: 0, faults: 0 }
+  /** Undefined during an upgrade: the earlier version lacks the plugin. */
+  readonly coordination: CoordinationChecker | undefined
   readonly #dir: string
   readonly #where: Addresses
   readonly #collectorUrl: string
@@ -148,7 +154,8 @@ class Fleet {
   readonly #running = new Map<string, ApplicationProcess>()
   readonly #all: ApplicationProcess[] = []
 
-  constructor(dir: string, where: Addresses, collectorUrl: string, burstKeys: number) {
+  constructor(dir: string, where: Addresses, collectorUrl: string, { burstKeys, from }: CombinedPlan) {
+    this.coordination = from === undefined ? new CoordinationChecker() : undefined
     this.#burstKeys = burstKeys
     this.#dir = dir
     this.#where = where
@@ -165,7 +172,9 @@ class Fleet {
 
   get missing(): string[] {
     const { counts } = this
-    return REQUIRED.filter((what) => !counts[what])
+    return [...REQUIRED, ...(this.coordination ? REQUIRED_OF_COORDINATION : [])].filter(
+      (what) => !counts[what],
+    )
   }
 
   startMember(name: string, entry: string): Promise<void> {
@@ -185,8 +194,14 @@ class Fleet {
       role,
       isOperator: name === 'http',
       burstKeys: this.#burstKeys,
+      hasCoordination: this.coordination !== undefined,
     }
-    const application = new ApplicationProcess(orders, this.#dir, (message) => this.violations.push(message))
+    const application = new ApplicationProcess(
+      orders,
+      this.#dir,
+      (message) => this.violations.push(message),
+      (observation) => this.coordination?.observe(observation),
+    )
     this.#all.push(application)
     this.#running.set(name, application)
     return inTime(`the start of ${name}`, application.ready)

@@ -1,11 +1,14 @@
 /**
  * What one application does with one store, all at once: bursts of writes, many filtered watches, queries, a unique
- * index, counters, tokens that end, and backups. It checks the results itself. Errors that a fault explains are
+ * index, counters, tokens that end, backups, locks and limits. It checks the results itself. Errors that a fault explains are
  * counted; any other is a violation.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { ConcordError, Store } from '../../../../runtime/index.ts'
+import { Stream } from '../../../../runtime/testing/prng.ts'
+import type { Observation } from '../../../support/coordination/observations.ts'
+import { CoordinationWorkload } from '../../../support/coordination/workload.ts'
 
 /** A burst goes to one group of keys, so that several watches each get more changes at once than the node notes for them. */
 const GROUPS = 2
@@ -13,6 +16,8 @@ const WATCHES = 16
 const GET_KEYS = 500
 /** In seconds. Keys of an application that was killed expire. */
 const TTL = 90
+/** In seconds; shorter than the pauses of members. */
+const LOCK_TTL = 2
 /** Compressed, because it is above the threshold of the plugin. */
 const LONG_TEXT = 'a line that compresses well\n'.repeat(100)
 /** How long watches and reads may take to agree once the faults have ended. */
@@ -41,6 +46,8 @@ export interface WorkloadPlan {
   /** Number of puts that it makes at once. */
   readonly burstKeys: number
   readonly violation: (message: string) => void
+  /** Reports to the checker of locks, limits and mirrors; undefined if the cluster has none of them. */
+  readonly observe: ((observation: Observation) => void) | undefined
 }
 
 interface Burst {
@@ -60,6 +67,7 @@ export class Workload {
   readonly #copies: Map<string, number>[] = []
   readonly #writers: Promise<void>[]
   readonly #watchers: Promise<void>[]
+  readonly #coordination: CoordinationWorkload | undefined
   /** Of the last burst. */
   #acknowledged: Burst = { round: 0, beganMs: 0, keys: [] }
   readonly #increments = { least: 0, most: 0 }
@@ -79,11 +87,25 @@ export class Workload {
     this.#watchers = Array.from({ length: WATCHES }, (_, n) =>
       this.#repeat(this.#watching.signal, 200, () => this.#watch(n)),
     )
+    const { name, observe } = plan
+    this.#coordination =
+      observe &&
+      new CoordinationWorkload(db, {
+        name,
+        random: new Stream(process.pid, name),
+        ttl: LOCK_TTL,
+        // The monotonic clock of the machine, which all its processes share.
+        nowMs: () => Number(process.hrtime.bigint()) / 1e6,
+        sleep: (ms) => sleep(ms).then(() => setImmediate()),
+        observe,
+        count: (what) => this.#count(what),
+        onError: (error) => this.#failed(error),
+      })
   }
 
   async stopWriting(): Promise<void> {
     this.#writing.abort()
-    await Promise.all(this.#writers)
+    await Promise.all([...this.#writers, this.#coordination?.stop()])
   }
 
   /** To be called when no application writes any more, and all members run. */
@@ -94,6 +116,10 @@ export class Workload {
       const found = (await this.#db.get<number>(this.#counterKey, { consistency: 'strong' })) ?? 0
       if (found < least || found > most)
         this.#plan.violation(`the counter is ${found}, not ${least} to ${most}`)
+      return true
+    })
+    await this.#eventually('the mirror has caught up', async () => {
+      await this.#coordination?.closeMirror()
       return true
     })
     for (let n = 0; n < WATCHES; n++) {

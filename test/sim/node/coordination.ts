@@ -1,0 +1,78 @@
+/** Runs the coordination workload (test/support/coordination) in the process of every node, and checks it at the end. */
+import { ConcordError } from '../../../core/errors.ts'
+import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
+import { CoordinationWorkload } from '../../support/coordination/workload.ts'
+import { Violation } from '../raft/invariants.ts'
+import { fail, type Member, running, type SimulatedCluster, streamOf } from './cluster.ts'
+import { passes } from './passing.ts'
+
+/** In seconds: as long as an election or a typical pause, so that faults cost locks. */
+const TTL = 1
+/** The time limit for each step at the end. */
+const END_MS = 60_000
+/** Errors of a node that a fault has ended. They are not marked as retryable. */
+const ENDED: ReadonlySet<string> = new Set([
+  'STOPPED',
+  'TIMEOUT',
+  'STORAGE_FAILED',
+  'STORAGE_FULL',
+  'NODE_REMOVED',
+])
+
+/** The application is paused and killed with the process of its node. */
+export function startWorkload(cluster: SimulatedCluster, member: Member, node: OpenNode): void {
+  const { simulation, counters, coordination } = cluster
+  const { process } = member.computer
+  if (coordination === undefined || process === undefined || cluster.isHealed) return
+  const name = `${member.name}.${counters.restarts}`
+  member.workload = new CoordinationWorkload(node, {
+    name,
+    random: streamOf(cluster, `coordination:${name}`),
+    ttl: TTL,
+    nowMs: () => simulation.now,
+    sleep: (ms) => new Promise((resolve) => void process.clock.after(ms, resolve)),
+    observe: (observation) => process.isAlive && coordination.observe(observation),
+    count: (what) => counters[what]++,
+    onError(error) {
+      const isExplained =
+        ConcordError.is(error) && (error.retryable || error.outcome === 'unknown' || ENDED.has(error.code))
+      if (!isExplained && process.isAlive) fail(cluster, error)
+    },
+  })
+}
+
+/** In a repaired cluster, every waiter gets its turn, every mirror catches up, and no ticket stays. */
+export async function endWorkloads(cluster: SimulatedCluster): Promise<void> {
+  if (cluster.coordination === undefined) return
+  const requireOfAll = async (
+    invariant: string,
+    step: (member: Member) => Promise<void> | undefined,
+  ): Promise<void> => {
+    const pending = new Map(running(cluster).map((member) => [member.node, member]))
+    const run = async (member: Member): Promise<void> => {
+      const { node } = member
+      try {
+        await step(member)
+        pending.delete(node)
+      } catch (error) {
+        // A stop or an election that a fault has begun may still be under way.
+        if (!ConcordError.is(error)) return fail(cluster, error)
+        cluster.simulation.after(100, () => member.node === node && void run(member))
+      }
+    }
+    for (const member of running(cluster)) void run(member)
+    const left = (): string[] =>
+      [...pending].flatMap(([node, member]) => (member.node === node ? [member.name] : []))
+    if (!(await passes(cluster, END_MS, () => left().length === 0)))
+      throw new Violation(invariant, `still pending at ${left().join(', ')}`)
+  }
+  await requireOfAll('no waiter is forgotten', ({ workload }) => workload?.stop())
+  await requireOfAll('a mirror catches up', ({ workload }) => workload?.closeMirror())
+  await requireOfAll('no ticket outlives its caller', async ({ node }) => {
+    if ((await node!.locks.list()).length > 0) throw new ConcordError('LOCK_HELD', 'a ticket is left')
+  })
+}
+
+export function checkCoordination({ coordination, counters }: SimulatedCluster): void {
+  coordination?.check(counters.suspend + counters['wall-step'] === 0)
+}

@@ -1,0 +1,56 @@
+/** Bugs in guards, locks, limits and mirrors. */
+import type { Mutant } from './mutant.ts'
+
+const mutant = (
+  id: string,
+  name: string,
+  [file, find, put]: readonly [string, string, string],
+  directed: Mutant['directed'] = 'coordination',
+): Mutant => ({ id, name, needs: 'node', directed, edits: [{ file, find, put }] })
+
+const LOCKS = 'plugins/coordination/locks'
+
+export const coordinationMutants: readonly Mutant[] = [
+  mutant('L01', 'ignores guards', [
+    'core/machine/apply.ts',
+    'return holds ? undefined :',
+    'return holds || slot < 0 ? undefined :',
+  ]),
+  mutant('L02', 'accepts the guard of a key that is due', [
+    'core/machine/apply.ts',
+    'slot >= 0 && !dueAt(users, slot, clusterTime) && createRevisionAt',
+    'slot >= 0 && createRevisionAt',
+  ]),
+  mutant('L03', 'grants a lock to one caller too many', [
+    `${LOCKS}/queue.ts`,
+    "this.placeOf(ticket) < this.holding ? 'held'",
+    "this.placeOf(ticket) <= this.holding ? 'held'",
+  ]),
+  mutant(
+    'L04',
+    'does not wake the next waiter',
+    [`${LOCKS}/table.ts`, 'at < affected; at++', 'at < affected - 1; at++'],
+    'lock-failover',
+  ),
+  mutant('L05', "aborts a holder's signal after the TTL", [
+    'plugins/coordination/renewal.ts',
+    'const GIVE_UP_AT = 0.9',
+    'const GIVE_UP_AT = 3',
+  ]),
+  mutant(
+    'L06',
+    'gives up a lock at the first failed renewal',
+    ['plugins/coordination/renewal.ts', 'if (!isTransient(error)) return this.#lose(', 'return this.#lose('],
+    'lock-failover',
+  ),
+  mutant('L07', 'forgets a counter of a limit in half its time', [
+    'plugins/coordination/limit-slice.ts',
+    'ttlMs: waitMs - fractionMs',
+    'ttlMs: waitMs / 2',
+  ]),
+  mutant('L08', 'keeps deleted keys in a mirror', [
+    'plugins/event-stream/mirror/content.ts',
+    '      update.slots.set(key, slot)',
+    '      if (slot !== undefined) update.slots.set(key, slot)',
+  ]),
+]
