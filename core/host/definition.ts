@@ -61,6 +61,7 @@ const COMMAND_FIELDS = [
   'runHere',
   'runAtClient',
   'runStandalone',
+  'takesCommand',
   'isText',
   'text',
   'progress',
@@ -210,6 +211,10 @@ function checkCommands(plugin: string, commands: unknown): void {
       const found = command[optional]
       if (found !== undefined && typeof found !== 'function')
         throw invalid(plugin, `${field}.${optional}`, found, 'a function')
+    }
+    const takesCommand = command['takesCommand']
+    if (takesCommand !== undefined && (takesCommand !== true || command['runStandalone'] === undefined)) {
+      throw invalid(plugin, `${field}.takesCommand`, takesCommand, 'true, for a verb with runStandalone')
     }
     const may = command['permission']
     if (may !== undefined && !PERMISSIONS.includes(may)) {

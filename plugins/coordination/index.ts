@@ -6,6 +6,7 @@ import type { LimitMethods } from './limit-types.ts'
 import { lockOperations, type LockOperations } from './locks/operations.ts'
 import { setUpLocks } from './locks/service.ts'
 import type { ElectionMethods, LockMethod } from './locks/types.ts'
+import { lockVerb } from './locks/verb.ts'
 import { methods } from './methods.ts'
 import { options, type CoordinationConfig } from './options.ts'
 import type { RegistryMethods } from './registry.ts'
@@ -26,6 +27,7 @@ export const coordination = definePlugin({
     return { locks: setUpLocks(ctx, config) }
   },
   operations: { ...lockOperations, ...limitOperations },
+  commands: [lockVerb],
   methods,
 })
 

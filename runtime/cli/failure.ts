@@ -21,6 +21,9 @@ export const EXIT = {
   unknown: 8,
   checkFailed: 9,
   limit: 10,
+  // `concord lock` also exits with the code of its command, and commands rarely use these two.
+  lockHeld: 75,
+  lockLost: 76,
 } as const
 
 /** Exit codes of `start`, `fsck` and `recover`: they describe the node, not a call. */
@@ -78,7 +81,9 @@ export function exitCodeOf(error: unknown, verb?: string): number {
     case 'CONNECTION_LOST':
       return EXIT.cannotConnect
     case 'LOCK_HELD':
+      return EXIT.lockHeld
     case 'LOCK_LOST':
+      return EXIT.lockLost
     case 'NOT_UNIQUE':
     case 'RULE_BROKEN':
     case 'GUARD_FAILED':

@@ -44,8 +44,11 @@ async function parse(program: Program, argv: readonly string[]): Promise<number>
 
 /** Runs the verb and returns its exit code, or returns the parse error. */
 async function attempt(program: Program, argv: readonly string[]): Promise<number | CommanderError> {
+  // For an unknown verb, commander would print its help because of `-- du -h`.
+  const [word] = argv.includes('--') ? wordsOf(beforeDashes(argv)) : []
+  const isUnknown = word !== undefined && !program.command.commands.some((verb) => verb.name() === word)
   try {
-    await program.command.parseAsync(argv, { from: 'user' })
+    await program.command.parseAsync(isUnknown ? beforeDashes(argv) : argv, { from: 'user' })
     return program.exitCode()
   } catch (error) {
     if (!(error instanceof CommanderError)) return fail(error, program)
@@ -106,7 +109,10 @@ async function addVerbs(
   heading?: string,
 ): Promise<readonly string[]> {
   const { addPluginVerb, isWatch, runPluginVerb } = await import('./plugin-verbs.ts')
-  const { line, behind } = divided(argv, verbs.filter(isWatch))
+  const { line, behind } = divided(
+    argv,
+    verbs.filter((verb) => isWatch(verb) || verb.takesCommand === true),
+  )
   for (const verb of verbs) {
     const run = async (parsed: Parsed): Promise<void> =>
       program.endWith(await runPluginVerb(cli, verb, parsed, behind))
@@ -121,11 +127,11 @@ async function addVerbs(
  */
 function divided(
   argv: readonly string[],
-  watches: readonly PluginVerb[],
+  withCommand: readonly PluginVerb[],
 ): { readonly line: readonly string[]; readonly behind: readonly string[] | undefined } {
   const at = argv.indexOf('--')
   const words = at < 0 ? '' : `${wordsOf(argv.slice(0, at)).join(' ')} `
-  const runsCommand = watches.some(({ name }) => words.startsWith(`${name} `))
+  const runsCommand = withCommand.some(({ name }) => words.startsWith(`${name} `))
   if (!runsCommand || argv[at + 1]?.startsWith('-') === true) return { line: argv, behind: undefined }
   return { line: argv.slice(0, at), behind: argv.slice(at + 1) }
 }
@@ -160,10 +166,14 @@ async function addVerbsForHelp(program: Program, argv: readonly string[]): Promi
 /** Help that names no built-in verb also lists the verbs of plugins. */
 function asksForPlugins({ command }: Program, argv: readonly string[]): boolean {
   if (argv.length === 0) return true
-  if (!argv.some((word) => word === '-h' || word === '--help' || word === 'help')) return false
+  if (!beforeDashes(argv).some((word) => word === '-h' || word === '--help' || word === 'help')) return false
   const words = wordsOf(argv)
   return !command.commands.some((verb) => words.includes(verb.name()))
 }
+
+/** What follows `--` is neither a flag nor a verb. */
+const beforeDashes = (argv: readonly string[]): readonly string[] =>
+  argv.includes('--') ? argv.slice(0, argv.indexOf('--')) : argv
 
 /** Words that may be verbs: neither global flags nor their values. None when a flag is invalid; parsing reports that. */
 function wordsOf(argv: readonly string[]): string[] {

@@ -84,6 +84,7 @@ export function addPluginVerb(
   for (const argument of given) command.argument(placeOf(argument), argument.summary)
   for (const [name, option] of Object.entries(verb.options ?? {})) command.addOption(optionOf(name, option))
   if (isWatch(verb)) addWatchFlags(command)
+  if (verb.takesCommand === true) command.usage(`${command.usage()} -- COMMAND...`)
   command.action(async () => {
     const named = given.map(({ name }, at) => [name, command.processedArgs[at]] as const)
     await run({ arguments: Object.fromEntries(named), options: command.opts() })
@@ -124,7 +125,7 @@ export async function runPluginVerb(
   const verb = await withCodeIfNeeded(cli, found)
   const { confirm } = verb
   if ('run' in verb && verb.runStandalone !== undefined) {
-    return runStandalone(cli, verb, parsed, {
+    return runStandalone(cli, verb, parsed, behind, {
       runOn: (node, given) => runOnNode(node, verb, given),
       print: (result) => print(cli, verb, result),
     })

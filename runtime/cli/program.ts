@@ -96,7 +96,7 @@ Durations: 500ms, 30s, 5m, 2h, 7d; a plain number is in seconds.
 Variables: CONCORD_OUTPUT, _DATA_DIR, _CONFIG, _ENV, _TIMEOUT, _CONSISTENCY, _TOKEN, _TOKEN_FILE,
            _ENDPOINTS, _CACERT, _YES; NO_COLOR.
 Exit codes: 0 ok, 1 unexpected, 2 usage, 3 not found, 4 not allowed, 5 cannot connect, 6 conflict, 7 unavailable,
-            8 outcome unknown, 9 check failed, 10 limit reached (docs/cli.md).
+            8 outcome unknown, 9 check failed, 10 limit reached, 75 lock held, 76 lock lost (docs/cli.md).
 
   ${COMMAND} start                          run a node here; then, in another terminal:
   ${COMMAND} put flags/beta '{"on":true}'   put a value; JSON is parsed

@@ -3,6 +3,7 @@ import { ConcordError } from '../../core/errors.ts'
 import type { ConnectedNode, StandaloneCommandCall } from '../../core/plugin.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { systemPorts } from '../open/system-ports.ts'
+import { VerbCommand } from './child/verb-command.ts'
 import type { Cli } from './cli.ts'
 import { connectNode, localNode } from './connection.ts'
 import type { VerbWithCode } from './plugin-verbs.ts'
@@ -15,14 +16,21 @@ interface Steps {
   readonly print: (result: unknown) => Promise<number>
 }
 
-/** Closes the connection, and a node that was started, after the result is printed. Returns the exit code. */
+/**
+ * Closes the connection, and a node that was started, after the result is printed.
+ *
+ * @param behind the command after `--`.
+ * @returns the exit code.
+ */
 export async function runStandalone(
   cli: Cli,
   verb: VerbWithCode,
   parsed: Parsed,
+  behind: readonly string[] | undefined,
   { runOn, print }: Steps,
 ): Promise<number> {
   const ended = new AbortController()
+  const command = verb.takesCommand === true ? new VerbCommand(cli, behind, () => ended.abort()) : undefined
   const opened: { close(): Promise<void> }[] = []
   let connecting: Promise<ConnectedNode> | undefined
   const connect = (): Promise<ConnectedNode> =>
@@ -45,10 +53,18 @@ export async function runStandalone(
       opened.push(started)
       return started
     },
+    async runCommand(options) {
+      if (command !== undefined) return command.run(options)
+      throw new ConcordError('INVALID_ARGUMENT', `runCommand: the verb "${verb.name}" lacks takesCommand`)
+    },
   }
   try {
-    return await print(await verb.runStandalone!(call))
+    return (await print(await verb.runStandalone!(call))) || (command?.exitCode ?? 0)
+  } catch (error) {
+    if (command?.isInterrupted === true) return command.exitCode
+    throw error
   } finally {
+    await command?.close()
     ended.abort()
     for (const one of opened) await one.close()
   }

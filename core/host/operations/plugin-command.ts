@@ -101,6 +101,11 @@ export interface PluginCommand<Service = unknown> {
    * the question of `confirm` by itself. What it returns is printed in the same way.
    */
   runStandalone?(call: StandaloneCommandCall<Service>): unknown
+  /**
+   * The verb requires a command after `--`, which `runStandalone` starts with `call.runCommand`. The exit code of the
+   * verb is that of the command. Default: `--` only ends the options.
+   */
+  readonly takesCommand?: true | undefined
   /** Text is printed unchanged, also from a stream: without quotes and added line ends. */
   readonly isText?: true | undefined
   /**
@@ -145,6 +150,19 @@ export interface StandaloneCommandCall<Service = unknown> extends Pick<
    * cluster.
    */
   start(options?: { readonly isDryRun?: boolean | undefined }): Promise<StartedNode<Service>>
+  /**
+   * For a verb with `takesCommand`: runs the command without a shell, in a process group of its own, and forwards SIGINT,
+   * SIGTERM and SIGHUP to the group. Processes that are left in the group when the command exits are stopped. Then it
+   * resolves with the exit code, 128 plus its number for a signal. Rejects if the command cannot be started.
+   */
+  runCommand(options?: {
+    /** Added to the command's environment. */
+    readonly env?: Readonly<Record<string, string>> | undefined
+    /** Stops the group when it aborts. */
+    readonly signal?: AbortSignal | undefined
+    /** The time between SIGTERM and SIGKILL when the group is stopped, in ms. Default 5000. */
+    readonly graceMs?: number | undefined
+  }): Promise<number>
 }
 
 /** A running node, as `runStandalone` reaches it. */

@@ -12,7 +12,7 @@ import type { PluginCommand } from './plugin-command.ts'
 /** A verb without its functions. */
 export interface VerbDescription extends Pick<
   PluginCommand,
-  'name' | 'summary' | 'arguments' | 'options' | 'confirm' | 'isText'
+  'name' | 'summary' | 'arguments' | 'options' | 'confirm' | 'isText' | 'takesCommand'
 > {
   readonly plugin: string
   readonly hasText: boolean
@@ -39,7 +39,7 @@ export function describeVerbs(definition: AnyDefinition): VerbDescription[] {
     ([, { resumable }]) => resumable === true,
   )
   return commandsOf(definition).map((command) => {
-    const { name, summary, arguments: given, options, confirm, isText } = command
+    const { name, summary, arguments: given, options, confirm, isText, takesCommand } = command
     const isWritten = definition.commands?.includes(command) === true
     const [method, operation] = watches.find((watch) => verbName(...watch) === name) ?? []
     const { input: convert, show, arguments: placed } = operation?.verb || {}
@@ -71,6 +71,7 @@ export function describeVerbs(definition: AnyDefinition): VerbDescription[] {
       options,
       confirm,
       isText,
+      takesCommand,
       ...marks,
       watch,
     }

@@ -5,11 +5,9 @@
 import { ConcordError } from '../../../core/errors.ts'
 import { type Batch, Batches, type Line } from './batches.ts'
 import type { Cli } from '../cli.ts'
-import { CommandRun, codeOfSignal } from './command-run.ts'
+import { CommandRun, FORWARDED_SIGNALS, codeOfSignal } from '../child/command-run.ts'
 import { CliError } from '../failure.ts'
 import { type Position, readPosition, writePosition } from './position-file.ts'
-
-const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
 export interface WatchRunsOptions {
   /** The program and its arguments. */
@@ -47,14 +45,14 @@ export class WatchRuns {
    */
   async follow(watch: Watch, isFresh: boolean): Promise<number> {
     const position = await this.#position(isFresh)
-    for (const signal of SIGNALS) process.on(signal, this.#catch)
+    for (const signal of FORWARDED_SIGNALS) process.on(signal, this.#catch)
     try {
       const batches = new Batches(this.#opened(watch, position, isFresh), this.#options.latest)
       while (this.#caught === undefined) await this.#processBatch(await batches.take())
     } catch (error) {
       if (this.#caught === undefined) throw error
     } finally {
-      for (const signal of SIGNALS) process.off(signal, this.#catch)
+      for (const signal of FORWARDED_SIGNALS) process.off(signal, this.#catch)
       this.#stop.abort()
     }
     return codeOfSignal(this.#caught)
@@ -104,7 +102,10 @@ export class WatchRuns {
 
   async #runFor(lines: readonly Line[]): Promise<number> {
     const { command } = this.#options
-    this.#run = new CommandRun(command, lines, this.#cli.environment)
+    this.#run = new CommandRun(command, {
+      env: { ...this.#cli.environment, ...variablesOf(lines) },
+      input: lines.map(({ json }) => `${json}\n`).join(''),
+    })
     try {
       return await this.#run.ended
     } finally {
@@ -128,6 +129,19 @@ export class WatchRuns {
     if (state === undefined || revision === this.#kept) return
     await writePosition(state, { clusterId, revision })
     this.#kept = revision
+  }
+}
+
+/** Key and type are set only for a run with a single change. */
+function variablesOf(lines: readonly Line[]): Record<string, string> {
+  const changes = lines.flatMap(({ batch }) => batch.changes ?? [])
+  const { key, type } = changes.length === 1 ? changes[0]! : {}
+  return {
+    CONCORD_WATCH_REVISION: String(lines.at(-1)!.batch.revision),
+    CONCORD_WATCH_CHANGES: String(changes.length),
+    // No variable can hold a NUL.
+    CONCORD_WATCH_KEY: typeof key === 'string' && !key.includes('\0') ? key : '',
+    CONCORD_WATCH_TYPE: typeof type === 'string' ? type : '',
   }
 }
 

@@ -6,6 +6,7 @@ import { type Command, Option } from 'commander'
 import type { CommandCall, PluginCommand } from '../../../core/plugin.ts'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import type { Batch } from './batches.ts'
+import { checkCommand } from '../child/command-run.ts'
 import type { Cli } from '../cli.ts'
 import { CliError } from '../failure.ts'
 import { WatchRuns } from './watch-runs.ts'
@@ -50,7 +51,7 @@ export async function runWatch(
   }
   const { latest, 'keep-going': keepGoing, state, snapshot } = parsed.options
   if (command !== undefined) {
-    if (command.length === 0) throw new CliError('USAGE', '--: found nothing after it, expected a command')
+    checkCommand(command)
     const { clusterId } = node
     const options = { command, latest: latest === true, keepGoing: keepGoing === true, clusterId }
     const runs = new WatchRuns(cli, { ...options, state: state as string | undefined })

@@ -184,16 +184,16 @@ export function pluginSwitch(name: string): Option {
   }
 }
 
-/** Prefix of the variables that `concord watch` sets for the command that it runs. */
-const OF_WATCH = 'CONCORD_WATCH_'
+/** The variables that `concord watch` and `concord lock` set for the command that they run. */
+const FOR_COMMAND = /^CONCORD_(?:WATCH|LOCK)_/
 
 /**
- * The sorted names of unknown `CONCORD_*` variables, without those that Kubernetes injects or that `concord watch` sets
+ * The sorted names of unknown `CONCORD_*` variables, without those that Kubernetes injects or that a verb sets
  * for its command.
  */
 export function strayVariables(env: Environment, isKnown: (name: string) => boolean): string[] {
   const names = Object.keys(env).filter((name) => name.startsWith('CONCORD_') && !isKnown(name))
-  return names.filter((name) => !name.startsWith(OF_WATCH) && !isOfKubernetes(name, env[name])).sort()
+  return names.filter((name) => !FOR_COMMAND.test(name) && !isOfKubernetes(name, env[name])).sort()
 }
 
 /** A warning for each `CONCORD_*` that is not read. */
