@@ -2,6 +2,7 @@
 
 export type { Clock, Deadline, Timer } from '../base/time.ts'
 
+/** Random numbers and identifiers. */
 export interface Entropy {
   /** A float in [0, 1). */
   random(): number
