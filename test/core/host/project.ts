@@ -26,9 +26,11 @@ export const acmePackage = join(root, 'test/support/fixtures/concord-plugin-acme
 const ENTRIES = {
   '.': 'runtime/index.ts',
   './plugin': 'core/plugin.ts',
+  './adapters/express-rate-limit': 'runtime/adapters/express-rate-limit.ts',
   './adapters/express-session': 'runtime/adapters/express-session.ts',
   './adapters/fastify-session': 'runtime/adapters/fastify-session.ts',
   './adapters/keyv': 'runtime/adapters/keyv.ts',
+  './adapters/openfeature': 'runtime/adapters/openfeature.ts',
   './adapters/unstorage': 'runtime/adapters/unstorage.ts',
   './testing': 'runtime/testing/index.ts',
 } as const

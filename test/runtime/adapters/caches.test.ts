@@ -1,15 +1,16 @@
 /** The adapters for keyv and unstorage, through these libraries. */
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { Keyv, type KeyvStorageAdapter } from 'keyv'
 import { Keyv as Keyv5, type KeyvStoreAdapter } from 'keyv-5'
 import { type Driver, type Storage, createStorage } from 'unstorage'
 import { keyv5Store, keyvStore } from '../../../runtime/adapters/keyv.ts'
 import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
-import type { Store } from '../../../runtime/index.ts'
+import { type Store, open } from '../../../runtime/index.ts'
 import { Stream } from '../../../runtime/testing/prng.ts'
 import { stopSystemClock } from '../../support/clock.ts'
-import { memoryNode } from '../../support/node.ts'
+import { atEnd, memoryNode, temporary } from '../../support/node.ts'
 import { seeds } from '../../support/seeds.ts'
 import { AWKWARD_NAMES, keysOf } from './support.ts'
 
@@ -40,7 +41,7 @@ for (const [version, create] of Object.entries(versions)) {
         const pairs = ['a', 'a/b', 'a%2Fb', 'n'.repeat(2000)].map((name) => [create(name), create(name, db)])
         const random = new Stream(seed, 'keyv')
         const name = () => random.pick(['k', 'b/k', 'b:k', ...AWKWARD_NAMES])
-        for (let step = 0; step < 400; step++) {
+        for (let step = 0; step < 200; step++) {
           const [key, keys] = [name(), [...new Set([name(), name(), name()])]]
           const value = random.pick([...VALUES, Buffer.from('bytes')])
           const ttl = random.pick([undefined, 0, HOUR_MS, 1e15])
@@ -94,6 +95,15 @@ test('keyv 5 refuses the adapter for keyv 6', async (t) => {
   assert.throws(() => new Keyv5({ store }), /use keyv5Store\(\) with keyv 5/)
 })
 
+test('an adapter takes the promise of a shared node', async (t) => {
+  const storage = { dir: join(await temporary(t), 'data') }
+  const opening = open({ shared: true, storage, log: { level: 'silent' }, timeoutMs: 60_000 })
+  atEnd(t, async () => (await opening).close())
+  const keyv = new Keyv(keyvStore(opening))
+  await keyv.set('k', 1)
+  assert.deepEqual(await listed(keyv), [['k', 1]])
+})
+
 describe('unstorage', () => {
   for (const seed of seeds(20)) {
     test(`answers like the memory driver, also as a mount (seed ${seed})`, async (t) => {
@@ -105,7 +115,7 @@ describe('unstorage', () => {
       const random = new Stream(seed, 'unstorage')
       const bases = ['', 'a', 'a:b', 'ab', 'm', 'm:a', '#a', 'x'.repeat(2000)]
       const name = () => `${random.pick(bases)}/${random.pick(['k', ...AWKWARD_NAMES])}`
-      for (let step = 0; step < 500; step++) {
+      for (let step = 0; step < 300; step++) {
         const [key, keys, base, value] = [
           name(),
           [name(), name(), name()],

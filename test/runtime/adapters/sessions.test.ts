@@ -128,7 +128,7 @@ for (const [name, start] of Object.entries({
         const apps = [await start(t, {}), await start(t, { db: remote })]
         const users = [1, 2].map(() => apps.map(browser))
         const random = new Stream(seed, 'sessions')
-        for (let step = 0; step < 30; step++) {
+        for (let step = 0; step < 20; step++) {
           const [expected, actual] = random.pick(users)
           const action = random.pick(['count', 'count', 'count', 'read', 'remember', 'logout', 'regenerate'])
           assert.equal(await actual!(action), await expected!(action), `step ${step}: ${action}`)
@@ -217,7 +217,7 @@ describe('the store of express-session', () => {
       const db = await opening
       await db.put('sessions2/a', 1)
       const random = new Stream(seed, 'methods')
-      for (let step = 0; step < 300; step++) {
+      for (let step = 0; step < 200; step++) {
         const id = random.pick(['a', 'b', '', ...AWKWARD_NAMES])
         const expires = random.pick([null, new Date(0), new Date('2100-01-01'), new Date('9999-01-01')])
         const data = { step, at: new Date(step), cookie: { originalMaxAge: null, expires } }

@@ -53,9 +53,11 @@ const pages = [
 /** The packages that the examples import, as an application would have them. */
 const DEPENDENCIES = [
   '@fastify',
+  '@openfeature',
   '@opentelemetry',
   '@types',
   'express',
+  'express-rate-limit',
   'express-session',
   'fastify',
   'keyv',

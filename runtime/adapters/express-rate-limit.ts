@@ -1,0 +1,95 @@
+/** `concord-kv/adapters/express-rate-limit`: a store for express-rate-limit that counts with `db.limit`. */
+import '../../core/base/supported-node.cts'
+import { invalidArgument } from '../../core/base/arguments.ts'
+import { systemPorts } from '../open/system-ports.ts'
+import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
+import { keyPart } from './collection.ts'
+
+/** Options of `rateLimitStore`. */
+export interface RateLimitStoreOptions {
+  /**
+   * The beginning of its keys for `db.limit`: at most 256 bytes, ending in `/` or `:`. Default `express/`. Limiters with the
+   * same prefix and the same `windowMs` share their counts, in all processes.
+   */
+  readonly prefix?: string | undefined
+}
+
+/** The hits of a client in its current window. */
+export interface ClientHits {
+  /** Includes refused requests. */
+  totalHits: number
+  /** The end of the window, by this process's clock. */
+  resetTime: Date
+}
+
+/** Together with the prefix and the window, it fits into the key of a limit. */
+const MAX_CLIENT_BYTES = 200
+
+class ConcordRateLimitStore {
+  /** The counts are shared with other processes. */
+  readonly localKeys = false
+  /** With the window, once that is known. The library warns of a request that is counted twice under one prefix. */
+  prefix: string
+  readonly #db: StoreSource
+  readonly #basePrefix: string
+  #windowMs: number | undefined
+
+  constructor(db: StoreSource, options: RateLimitStoreOptions) {
+    checkStore(db)
+    checkOptions(options, ['prefix'])
+    this.#db = db
+    this.prefix = this.#basePrefix = checkPrefix(options.prefix ?? 'express/')
+  }
+
+  init({ windowMs }: { readonly windowMs: number }): void {
+    if (!Number.isFinite(windowMs) || windowMs < 1) {
+      throw invalidArgument('windowMs', windowMs, 'milliseconds, at least 1', { code: 'INVALID_OPTION' })
+    }
+    this.#windowMs = windowMs
+    this.prefix = `${this.#basePrefix}${windowMs}/`
+  }
+
+  async get(client: string): Promise<ClientHits | undefined> {
+    const hits = await this.#count(client, 0)
+    return hits.totalHits === 0 ? undefined : hits
+  }
+
+  async increment(client: string): Promise<ClientHits> {
+    return this.#count(client, 1)
+  }
+
+  async decrement(client: string): Promise<void> {
+    await this.#count(client, -1)
+  }
+
+  async resetKey(client: string): Promise<void> {
+    await (await this.#db).resetLimit(this.#keyOf(client))
+  }
+
+  async #count(client: string, cost: number): Promise<ClientHits> {
+    if (this.#windowMs === undefined) {
+      throw invalidArgument('windowMs', undefined, 'a valid one in the options of rateLimit()', {
+        code: 'INVALID_OPTION',
+      })
+    }
+    // The library compares the hits with its limit, which may differ for each request.
+    const options = { limit: Number.MAX_SAFE_INTEGER, window: this.#windowMs / 1000, cost }
+    const { used, resetMs } = await (await this.#db).limit(this.#keyOf(client), options)
+    return { totalHits: used, resetTime: new Date(systemPorts.clock.wallMs() + resetMs) }
+  }
+
+  /** The memory store accepts whatever the application's function returns as a key, such as the number of a user. */
+  #keyOf(client: unknown): string {
+    return this.prefix + keyPart(String(client), MAX_CLIENT_BYTES)
+  }
+}
+
+/**
+ * A store for express-rate-limit: `rateLimit({ store: rateLimitStore(db), … })`. Needs the plugin `coordination`. Each request
+ * is one write. A failure of the store is an error, never the status 429: the library's option passOnStoreError decides
+ * whether the request passes.
+ *
+ * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
+ */
+export const rateLimitStore = (db: StoreSource, options: RateLimitStoreOptions = {}): ConcordRateLimitStore =>
+  new ConcordRateLimitStore(db, options)

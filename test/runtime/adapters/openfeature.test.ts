@@ -1,0 +1,129 @@
+/** The provider of flags, through @openfeature/server-sdk. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import {
+  type Client,
+  OpenFeature,
+  type Provider,
+  ProviderEvents,
+  TypedInMemoryProvider,
+} from '@openfeature/server-sdk'
+import { flagProvider } from '../../../runtime/adapters/openfeature.ts'
+import { type Store, connect } from '../../../runtime/index.ts'
+import { Stream } from '../../../runtime/testing/prng.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { seeds } from '../../support/seeds.ts'
+import { until } from '../../support/until.ts'
+
+// Every test with a mirror stops the clock: a watch cancels its last timer a turn later, perhaps on the next test's clock.
+const config = { plugins: { 'event-stream': true } }
+
+async function clientOf(t: TestContext, provider: Provider, domain = t.name): Promise<Client> {
+  atEnd(t, () => OpenFeature.clearProviders())
+  await OpenFeature.setProviderAndWait(domain, provider)
+  const ignore = () => undefined
+  return OpenFeature.getClient(domain).setLogger({ error: ignore, warn: ignore, info: ignore, debug: ignore })
+}
+
+async function evaluateAll(client: Client, flag: string): Promise<unknown[]> {
+  const all = await Promise.all([
+    client.getBooleanDetails(flag, false),
+    client.getStringDetails(flag, 'default'),
+    client.getNumberDetails(flag, -1),
+    client.getObjectDetails(flag, { isDefault: true }),
+  ])
+  return all.map(({ value, variant, reason, errorCode }) => ({ value, variant, reason, errorCode }))
+}
+
+for (const seed of seeds(20)) {
+  test(`flags evaluate like those of the in-memory provider (seed ${seed})`, async (t) => {
+    stopSystemClock(t)
+    const db = await memoryNode(t, config)
+    const random = new Stream(seed, 'flags')
+    const value = () => random.pick([true, false, 0, 1.5, '', 'on', null, [1], { a: { b: 2 } }])
+    const flags: Record<string, never> = {}
+    for (let n = 0; n < 30; n++) {
+      const variants = { a: value(), b: value() }
+      const flag = {
+        variants,
+        defaultVariant: random.pick(['a', 'b', 'b', 'c']),
+        disabled: random.chance(0.1),
+      }
+      flags[`f${n}`] = flag as never
+      await db.put(`flags/f${n}`, flag)
+    }
+    const expected = await clientOf(t, new TypedInMemoryProvider(flags), 'memory')
+    const actual = await clientOf(t, flagProvider(db))
+    for (const flag of [...Object.keys(flags), 'absent', '', 'x'.repeat(2000)]) {
+      assert.deepEqual(await evaluateAll(actual, flag), await evaluateAll(expected, flag), flag)
+    }
+    assert.equal(actual.providerStatus, 'READY')
+  })
+}
+
+test('the change event names the flags of a transaction when they are readable', async (t) => {
+  stopSystemClock(t)
+  const db = await memoryNode(t, config)
+  const client = await clientOf(t, flagProvider(db, { prefix: 'app/' }))
+  const seen = Promise.withResolvers<unknown>()
+  client.addHandler(ProviderEvents.ConfigurationChanged, (details) => {
+    const values = [client.getBooleanValue('dark', false), client.getNumberValue('size', 0)]
+    seen.resolve(Promise.all(values).then((read) => [details?.flagsChanged, ...read]))
+  })
+  await db.put('other', 1)
+  await db.putMany([
+    { key: 'app/dark', value: true },
+    { key: 'app/size', value: 3 },
+  ])
+  assert.deepEqual(await seen.promise, [['dark', 'size'], true, 3])
+  const { value, errorCode } = await client.getStringDetails('dark', 'default')
+  assert.deepEqual([value, errorCode, client.providerStatus], ['default', 'TYPE_MISMATCH', 'READY'])
+})
+
+test('initialization ends at its deadline, and the provider becomes ready later', async (t) => {
+  const clock = stopSystemClock(t)
+  const db = await memoryNode(t, config)
+  await db.put('flags/dark', true)
+  const opening = Promise.withResolvers<Store>()
+  const refused = assert.rejects(clientOf(t, flagProvider(opening.promise, { timeoutMs: 100 })), {
+    code: 'TIMEOUT',
+  })
+  await clock.advance(100)
+  await refused
+  const client = OpenFeature.getClient(t.name)
+  assert.equal((await client.getBooleanDetails('dark', false)).errorCode, 'PROVIDER_NOT_READY')
+  opening.resolve(db)
+  await until('the provider is ready', () => client.providerStatus.valueOf() === 'READY')
+  assert.equal(await client.getBooleanValue('dark', false), true)
+})
+
+test('initialization names a missing plugin', async (t) => {
+  await assert.rejects(clientOf(t, flagProvider(await memoryNode(t))), { code: 'PLUGIN_NOT_ENABLED' })
+})
+
+test('flags stay while the node is down, and a revoked token is an error of the provider', async (t) => {
+  const clock = stopSystemClock(t)
+  const dir = await temporary(t)
+  const withAuth = { plugins: { ...config.plugins, auth: { embedded: 'trusted' } } } as const
+  const first = await fileNode(t, dir, withAuth)
+  const grants = [{ prefix: 'flags/', permissions: ['read'] as const }]
+  const { token, id } = await first.plugin('auth').createToken({ name: 'app', grants })
+  await first.put('flags/dark', true)
+  const remote = await connect(join(dir, 'data'), { token, timeoutMs: 3_600_000 })
+  atEnd(t, () => remote.close())
+  const client = await clientOf(t, flagProvider(remote))
+  const becomes = (status: string) =>
+    clock.advanceUntil(status, () => client.providerStatus.valueOf() === status, 250)
+
+  await first.close()
+  await becomes('STALE')
+  const { value, reason } = await client.getBooleanDetails('dark', false)
+  assert.deepEqual([value, reason], [true, 'STALE'])
+  const second = await fileNode(t, dir, withAuth)
+  await becomes('READY')
+  await second.plugin('auth').revokeToken(id)
+  await becomes('ERROR')
+  assert.equal(await client.getBooleanValue('dark', false), true)
+})
