@@ -5,9 +5,14 @@ import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { atEnd } from './node.ts'
 import { until } from './until.ts'
 
-interface PendingTimer {
+class PendingTimer {
   readonly atMs: number
   readonly run: () => void
+
+  constructor(atMs: number, run: () => void) {
+    this.atMs = atMs
+    this.run = run
+  }
 }
 
 /** Time advances only when the test says so. I/O and `soon` are real. */
@@ -24,7 +29,7 @@ export class ManualClock implements Clock {
   }
 
   after(delayMs: number, run: () => void): unknown {
-    const timer = { atMs: this.nowMs + delayMs, run }
+    const timer = new PendingTimer(this.nowMs + delayMs, run)
     this.#timers.add(timer)
     return timer
   }
@@ -76,7 +81,8 @@ export function stopSystemClock(t: TestContext): ManualClock {
     monotonicMs: () => startMs + manual.nowMs,
     wallMs: () => startWallMs + manual.nowMs,
     after: (delayMs, run) => manual.after(delayMs, run),
-    cancel: (timer) => manual.cancel(timer),
+    // The test before may still have a real timer to cancel.
+    cancel: (timer) => (timer instanceof PendingTimer ? manual.cancel(timer) : real.cancel(timer)),
   }
   Object.assign(systemPorts.clock, stopped)
   // Stopped timers do not keep the process alive while the test waits for a socket.

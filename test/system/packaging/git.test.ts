@@ -46,8 +46,8 @@ after(() => {
 test('the quick start runs in a package that npm init has made', BEFORE_RELEASE, () => {
   ok('sh', ['-euc', blockWith('git+file://')], clone)
   const application = join(temp, 'hello-concord')
-  writeFileSync(join(application, 'quickstart.mts'), blockWith('fencing token'))
-  assert.equal(ok(process.execPath, ['quickstart.mts'], application), 'fencing token 2\n')
+  writeFileSync(join(application, 'quickstart.mts'), blockWith('nightly-report'))
+  assert.equal(ok(process.execPath, ['quickstart.mts'], application), blockWith('new checkout: true'))
   assert.match(ok('npx', ['--no', 'concord-kv', '--version'], application), /^\d+\.\d+\.\d+/)
   assert.ok(!existsSync(join(clone, 'dist')), 'nothing is built in the clone itself')
 })
