@@ -38,6 +38,8 @@ const pages = [
   'docs/compression.md',
   'docs/from-elixir.md',
   'docs/guides/feature-flags.md',
+  'docs/guides/leader-election.md',
+  'docs/guides/locks.md',
   'docs/guides/rate-limits.md',
   'docs/guides/service-discovery.md',
   'docs/guides/sessions.md',
