@@ -31,11 +31,17 @@ export class ProcessGroup {
     }
     const { pid } = this.#run
     if (pid !== undefined) watchdog?.stdin?.write(`${pid}\n`)
-    this.ended = this.#run.ended.finally(async () => {
+    this.ended = this.#waitForEnd(watchdog)
+  }
+
+  async #waitForEnd(watchdog: ChildProcess | undefined): Promise<number> {
+    try {
+      return await this.#run.ended
+    } finally {
       this.#isGone ||= !HAS_GROUPS
       await this.stop()
-      watchdog?.stdin?.end(pid === undefined ? '' : '\n')
-    })
+      watchdog?.stdin?.end(this.#run.pid === undefined ? '' : '\n')
+    }
   }
 
   /** Returns whether the group still has a process. */
