@@ -1,0 +1,125 @@
+/** An Express application with sessions, a flag, a rate limit and a periodic job. Every worker of pm2 runs this file. */
+/* oxlint-disable oxc/no-async-endpoint-handlers -- Express 5 passes a rejection to the error handler */
+import cluster from 'node:cluster'
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { ConcordError, open } from 'concord-kv'
+import { sessionStore } from 'concord-kv/adapters/express-session'
+import express from 'express'
+import session from 'express-session'
+
+declare module 'express-session' {
+  interface SessionData {
+    user: string
+    visits: number
+  }
+}
+
+const { PORT = '3000', REPORT_MS = '60000', TIMEOUT_MS = '5000', SESSION_SECRET } = process.env
+if (SESSION_SECRET === undefined) throw new Error('SESSION_SECRET is not set')
+
+const db = await open({
+  shared: true,
+  timeoutMs: Number(TIMEOUT_MS),
+  storage: { dir: './data' },
+  plugins: { coordination: true },
+})
+db.on('owner', () => console.log(`worker ${process.pid} runs the node`))
+const flags = await db.mirror({ prefix: 'flags/' })
+const stopping = new AbortController()
+
+const app = express()
+app.use(
+  session({
+    store: sessionStore(session, db),
+    secret: SESSION_SECRET,
+    cookie: { maxAge: 3_600_000 },
+    resave: false,
+    saveUninitialized: false,
+  }),
+)
+
+// Five attempts an hour, over all workers. A real application also checks a password.
+app.post('/login/:user', async (request, response) => {
+  const { user } = request.params
+  const { ok, resetMs } = await db.limit(`login/${user}`, { limit: 5, window: 3600 })
+  if (ok) request.session.user = user
+  else response.set('Retry-After', String(Math.ceil(resetMs / 1000)))
+  response.sendStatus(ok ? 200 : 429)
+})
+
+app.get('/', (request, response) => {
+  const { user, visits = 0 } = request.session
+  if (user === undefined) return void response.sendStatus(401)
+  request.session.visits = visits + 1
+  response.json({ user, visits: visits + 1, theme: flags.get('flags/theme') ?? 'light' })
+})
+
+// With a request id the write applies once, even if the owner is killed or the browser repeats the request.
+app.post('/tickets', async (request, response) => {
+  const result = await db.increment('tickets', { requestId: request.get('Idempotency-Key') })
+  if (!result.ok) throw new Error(`tickets: ${result.reason}`)
+  response.json({ ticket: result.value })
+})
+
+// Server-sent events. The watch continues across takeovers; when this worker ends, the browser resumes at another.
+app.get('/tickets/events', async (request, response) => {
+  const last = request.get('Last-Event-ID')
+  const closed = new AbortController()
+  response.once('close', () => closed.abort())
+  const signal = AbortSignal.any([closed.signal, stopping.signal])
+  const watch = db.watch({ key: 'tickets', after: last === undefined ? undefined : Number(last), signal })
+  response.type('text/event-stream').set('Connection', 'close').flushHeaders()
+  try {
+    for await (const { changes } of watch) {
+      for (const { revision, value } of changes)
+        if (!response.write(`id: ${revision}\ndata: ${JSON.stringify(value)}\n\n`))
+          await once(response, 'drain', { signal })
+    }
+  } catch (error) {
+    if (!signal.aborted) throw error
+  }
+  response.end()
+})
+
+/** The lock keeps two workers from reporting at once. The stored report keeps a later one from repeating it. */
+async function report(time: Date): Promise<void> {
+  const key = `reports/${time.toISOString()}`
+  await db.lock('report', { waitMs: 0 }, async ({ guard }) => {
+    if ((await db.get(key)) !== undefined) return
+    await db.put(key, { tickets: (await db.get<number>('tickets')) ?? 0 }, { guard, ttl: 86_400 })
+  })
+}
+
+async function reportPeriodically(everyMs: number, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    const dueMs = (Math.floor(Date.now() / everyMs) + 1) * everyMs
+    try {
+      await sleep(dueMs - Date.now(), undefined, { signal })
+      await report(new Date(dueMs))
+    } catch (error) {
+      const isHeld = ConcordError.is(error) && error.code === 'LOCK_HELD'
+      if (!isHeld && !signal.aborted) console.error('the report failed:', error)
+    }
+  }
+}
+
+const reporting = reportPeriodically(Number(REPORT_MS), stopping.signal)
+const server = app.listen(Number(PORT), '127.0.0.1')
+await once(server, 'listening')
+
+// pm2 sends SIGINT once the replacement of this worker is ready.
+process.once('SIGINT', () => void stop())
+console.log(`worker ${process.pid} listens on port ${(server.address() as AddressInfo).port}`)
+process.send?.('ready')
+
+/** The store closes last: requests and the job still use it. */
+async function stop(): Promise<void> {
+  stopping.abort()
+  await Promise.all([reporting, once(server.close(), 'close')])
+  await db.close()
+  // Returns a connection that pm2 has already sent to this worker. After a plain exit its client would wait for ever.
+  if (cluster.worker !== undefined) await once(cluster.worker.disconnect(), 'disconnect')
+  process.exit(0)
+}

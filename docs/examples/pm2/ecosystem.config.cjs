@@ -1,0 +1,17 @@
+module.exports = {
+  apps: [
+    {
+      name: 'app',
+      script: 'app.ts',
+      interpreter: 'node',
+      exec_mode: 'cluster',
+      instances: 4,
+      // A reload stops the old worker when the new one has sent 'ready', or after listen_timeout.
+      wait_ready: true,
+      listen_timeout: 60_000,
+      // SIGKILL follows SIGINT after this time. The default of 1.6 s may cut off requests and db.close().
+      kill_timeout: 60_000,
+      merge_logs: true,
+    },
+  ],
+}
