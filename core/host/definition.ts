@@ -2,6 +2,7 @@
  * Validates a plugin's definition: in `definePlugin`, where its author sees the error, and again in the host,
  * because a plugin may come from another copy of this package, or be a plain object.
  */
+import { APPLY_VERSION, checkSettings } from '../machine/settings.ts'
 import type { Context } from './context-types.ts'
 import type { ClientMethods, JsonSchema, Plugin } from './contract.ts'
 import type { NeededPackage } from './needed-package.ts'
@@ -148,6 +149,7 @@ function checkSlice(plugin: string, slice: unknown): void {
   if (!isPlainObject(slice)) throw invalid(plugin, 'slice', slice, '{ version, apply }')
   checkFields(plugin, 'slice.', slice, [
     'version',
+    'applyVersion',
     'settings',
     'configure',
     'apply',
@@ -155,9 +157,13 @@ function checkSlice(plugin: string, slice: unknown): void {
     'change',
     'check',
   ])
-  const { version, settings, configure, apply, prefix, change, check } = slice
+  const { version, applyVersion, settings, configure, apply, prefix, change, check } = slice
   if (!Number.isSafeInteger(version) || (version as number) < 1) {
     throw invalid(plugin, 'slice.version', version, 'a whole number from 1')
+  }
+  if (applyVersion !== undefined && checkSettings({ applyVersion: applyVersion as number }) !== undefined) {
+    const expected = `a whole number from 1 to ${APPLY_VERSION}; a higher one needs a newer version of Concord`
+    throw invalid(plugin, 'slice.applyVersion', applyVersion, expected)
   }
   if (typeof apply !== 'function') throw invalid(plugin, 'slice.apply', apply, 'a function')
   if (settings !== undefined && typeof settings !== 'function')

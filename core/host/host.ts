@@ -306,12 +306,13 @@ export function slicesOf(
 ): ({ readonly name: string } & Slice<unknown, unknown>)[] {
   return definitions.flatMap(({ name, slice }) => {
     if (slice === undefined) return []
-    const { version, prefix } = slice
+    const { version, applyVersion, prefix } = slice
     const change = slice.change?.bind(slice)
     const check = slice.check?.bind(slice)
     const observer = change && { prefix, change, ...(check && { check }) }
     const configure = slice.configure?.bind(slice)
-    return [{ name, version, apply: slice.apply.bind(slice), ...(configure && { configure }), ...observer }]
+    const optional = { ...(applyVersion && { applyVersion }), ...(configure && { configure }), ...observer }
+    return [{ name, version, apply: slice.apply.bind(slice), ...optional }]
   })
 }
 

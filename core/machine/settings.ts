@@ -14,10 +14,13 @@ export const BUFFER_VERSION = 4
 /** The first apply version in which a command may have a guard. */
 export const GUARD_VERSION = 6
 
+/** The first apply version in which the keys of a slice may have a TTL. */
+export const SLICE_TTL_VERSION = 6
+
 /**
  * The newest rules of `apply` that this build supports. Version 2 adds restores, version 3 restores that continue the
  * revisions of another cluster, version 4 Buffers, version 5 restores of the keys of slices that observe changes,
- * version 6 guards.
+ * version 6 guards, and TTLs in slices.
  */
 export const APPLY_VERSION = 6
 

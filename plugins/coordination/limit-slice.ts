@@ -21,6 +21,9 @@ const prefixOf = (key: string): string => `${key.length}:${key}`
 
 export const slice: Slice<LimitCommand, LimitAnswer> = {
   version: 1,
+  applyVersion: 6,
+  // A slice with settings becomes active as soon as all members have it. Limits and guards then need only a quorum.
+  settings: () => ({}),
   apply(space, command, { clusterTime }) {
     if (!Array.isArray(command) || typeof command[1] !== 'string') return undefined
     const known = command as LimitCommand

@@ -6,11 +6,15 @@ import type { IndexRange } from '../../api/operations.ts'
 export interface SliceSpace {
   /** Undefined when the key is absent. */
   get<T = unknown>(key: Key): T | undefined
-  /** Milliseconds of cluster time until the key expires, more than 0; null if it does not expire, undefined if it is absent. */
+  /**
+   * Milliseconds of cluster time until the key expires, more than 0; null if it does not expire, undefined if it is absent.
+   * Throws `PLUGIN_INVALID` unless the slice has `applyVersion: 6`.
+   */
   ttlMs(key: Key): number | null | undefined
   /**
    * With `ttlMs` (more than 0, at most 100 years) the key is absent from `meta.clusterTime + ttlMs` on, and is then removed
-   * without a call of the slice. Without it the key does not expire, even if it did before.
+   * without a call of the slice. Without it the key does not expire, even if it did before. `ttlMs` needs
+   * `applyVersion: 6` in the slice (`PLUGIN_INVALID`).
    *
    * Throws `INVALID_KEY`, `INVALID_VALUE`, `INVALID_TTL` or `VALUE_TOO_LARGE`, the same on every node.
    */
@@ -168,6 +172,11 @@ export interface Slice<Command, Result, Settings = unknown, Options = Settings> 
    * version and all earlier ones, because logs and snapshots may be older than the program.
    */
   readonly version: number
+  /**
+   * The apply version that the plugin needs: 6 for TTLs in `space`, and for guards. The cluster is raised to it before the slice
+   * becomes active, and versions of Concord that lack it refuse the plugin. To add or change it, raise `version`.
+   */
+  readonly applyVersion?: number | undefined
   /**
    * Selects the options that the slice needs, as JSON data of at most 256 KiB; never a secret. They enter the log when all
    * members have the same, and are then `meta.settings`, with sorted keys. That also activates the slice. Until then, the

@@ -104,8 +104,8 @@ class SliceObserver implements Observer {
     return {
       get: <T>(key: string) => get(key) as T | undefined,
       ttlMs: (key) => {
-        if (!written.has(key)) return ttlMsIn(this.#space, machine.clusterTime, sliceRun, key)
-        checkRunning(sliceRun)
+        const storedMs = ttlMsIn(this.#space, machine, sliceRun, key)
+        if (!written.has(key)) return storedMs
         const ttlMs = written.get(key)?.ttlMs
         return ttlMs === 0 ? null : ttlMs
       },
@@ -113,7 +113,7 @@ class SliceObserver implements Observer {
         checkRunning(sliceRun)
         written.set(checkKey(key), {
           value: encode(value, machine.settings.valueBytes),
-          ttlMs: ttlMsOf(options),
+          ttlMs: ttlMsOf(machine, sliceRun, options),
         })
       },
       delete: (key) => {

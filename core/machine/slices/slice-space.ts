@@ -3,9 +3,11 @@ import { checkFields, invalidArgument } from '../../base/arguments.ts'
 import { MAX_TTL_SECONDS } from '../../base/time.ts'
 import { Writer } from '../../codec/bytes.ts'
 import { Encoded, checkKey, encodeValue, openStored } from '../../codec/index.ts'
+import { ConcordError } from '../../errors.ts'
 import type { Keyspace, ScanOptions } from '../keyspace/keyspace.ts'
 import { dueAt, expiresAt, find, openAt, scan } from '../keyspace/keyspace.ts'
 import type { Machine } from '../machine.ts'
+import { SLICE_TTL_VERSION } from '../settings.ts'
 import { type SliceRun, checkRunning } from './slice-failure.ts'
 import type { Undo } from './undo.ts'
 import type { Run } from '../write.ts'
@@ -53,10 +55,10 @@ export function sliceSpace(run: Run, space: Keyspace, sliceRun: SliceRun, undo: 
   }
   return {
     get: <T>(key: string) => valueIn(space, machine.clusterTime, sliceRun, key) as T | undefined,
-    ttlMs: (key) => ttlMsIn(space, machine.clusterTime, sliceRun, key),
+    ttlMs: (key) => ttlMsIn(space, machine, sliceRun, key),
     put: (key, value, options) => {
       checkRunning(sliceRun)
-      const ttlMs = ttlMsOf(options)
+      const ttlMs = ttlMsOf(machine, sliceRun, options)
       const encoded = encode(value, machine.settings.valueBytes)
       putKey(run, space, meet(checkKey(key)), key, encoded, ttlMs, revision)
       machine.revision = revision
@@ -90,23 +92,41 @@ export function valueIn(space: Keyspace, clusterTime: number, sliceRun: SliceRun
 /** Implements `SliceSpace.ttlMs`. */
 export function ttlMsIn(
   space: Keyspace,
-  clusterTime: number,
+  machine: Machine,
   sliceRun: SliceRun,
   key: string,
 ): number | null | undefined {
   checkRunning(sliceRun)
+  if (!hasTtls(machine, sliceRun)) throw undeclaredTtl()
+  const { clusterTime } = machine
   const slot = find(space, key)
   if (slot < 0 || dueAt(space, slot, clusterTime)) return undefined
   const deadline = expiresAt(space, slot)
   return deadline === 0 ? null : deadline - clusterTime
 }
 
+/** Earlier versions ignore a TTL, and would diverge. They refuse a plugin whose slice has an `applyVersion`. */
+const hasTtls = ({ slices }: Machine, { slice }: SliceRun): boolean =>
+  (slices.get(slice)?.applyVersion ?? 0) >= SLICE_TTL_VERSION
+
+const undeclaredTtl = (): ConcordError =>
+  new ConcordError('PLUGIN_INVALID', `ttlMs needs applyVersion: ${SLICE_TTL_VERSION} in the slice`)
+
 const PUT_OPTIONS = ['ttlMs']
 const MAX_TTL_MS = MAX_TTL_SECONDS * 1000
 
 /** The TTL in the options of a put; 0 for none. */
-export function ttlMsOf(options: Parameters<SliceSpace['put']>[2]): number {
+export function ttlMsOf(
+  machine: Machine,
+  sliceRun: SliceRun,
+  options: Parameters<SliceSpace['put']>[2],
+): number {
   if (options === undefined) return 0
+  if (!hasTtls(machine, sliceRun)) {
+    // Any other third argument is ignored, as on members of earlier versions.
+    if (options?.ttlMs === undefined) return 0
+    throw undeclaredTtl()
+  }
   if (typeof options !== 'object' || options === null)
     throw invalidArgument('space.put: options', options, '{ ttlMs }')
   checkFields(options, PUT_OPTIONS, 'space.put')

@@ -48,6 +48,8 @@ export interface Slice {
   readonly name: string
   /** The highest version of state and commands that this code supports; it supports all earlier ones. */
   readonly version: number
+  /** The cluster is raised to this apply version before the slice is activated. */
+  readonly applyVersion?: number | undefined
   apply(space: SliceSpace & { readonly indexes: SliceIndexes }, command: never, meta: SliceMeta): unknown
   /** Called when `meta.settings` take effect. */
   configure?(space: SliceSpace & { readonly indexes: SliceIndexes }, meta: SliceMeta): unknown

@@ -33,7 +33,7 @@ export class MemberQueries {
     this.#urls = start.urls
     this.divergence = new Divergence(node)
     this.agreement = new SettingsAgreement(node, start.wanted ?? {})
-    this.sliceAgreement = new SliceAgreement(node, start.sliceSettings ?? new Map())
+    this.sliceAgreement = new SliceAgreement(node, this.agreement, start.sliceSettings ?? new Map())
   }
 
   /** The state that this node reports to other members on request. */

@@ -7,7 +7,7 @@ import { USERS, activeSlice, encodeSliceConfigure } from '../../machine/index.ts
 import type { NodeState } from '../node-state.ts'
 import type { PeerCall } from '../peers/peer-calls.ts'
 import type { CallDeadline } from '../replicated-log.ts'
-import { ROUND_MS } from './agreement.ts'
+import { ROUND_MS, type SettingsAgreement } from './agreement.ts'
 import { objections, throwIfSliceMissing } from './support-check.ts'
 
 type Question = PeerCall & { readonly kind: 'sliceSettings' }
@@ -17,6 +17,7 @@ const NOT_YET = 'the cluster uses other values until every member has the same'
 
 export class SliceAgreement {
   readonly #node: NodeState
+  readonly #agreement: SettingsAgreement
   readonly #wanted: ReadonlyMap<string, string>
   /** Slices that were active in this run. If one is not any more, it was retired, and only a command brings it back. */
   readonly #wereActive = new Set<string>()
@@ -28,8 +29,9 @@ export class SliceAgreement {
   #asking = false
 
   /** @param wanted the settings that this node's config requests, as text, by slice. */
-  constructor(node: NodeState, wanted: ReadonlyMap<string, string>) {
+  constructor(node: NodeState, agreement: SettingsAgreement, wanted: ReadonlyMap<string, string>) {
     this.#node = node
+    this.#agreement = agreement
     this.#wanted = wanted
   }
 
@@ -64,13 +66,21 @@ export class SliceAgreement {
   }
 
   /**
-   * Activates a slice that has settings, for a command that needs this version. Does nothing for other slices.
+   * Activates a slice that has settings, for a command that needs this version. For other slices it only raises the apply
+   * version.
    *
    * @throws `SLICE_MISSING`, `NOT_READY` - a member has other options, or could not be asked. `PLUGIN_FAILED`.
    */
   async activate(name: string, version: number, deadline: CallDeadline): Promise<void> {
     if (this.#wanted.has(name) && (activeSlice(this.#node.machine, name)?.version ?? 0) < version)
       await this.#configure(name, true, deadline)
+    else if (version > 0) await this.#raiseApplyVersion(name, deadline)
+  }
+
+  async #raiseApplyVersion(name: string, deadline: CallDeadline): Promise<void> {
+    const { slices, settings } = this.#node.machine
+    const applyVersion = slices.get(name)?.applyVersion ?? 0
+    if (settings.applyVersion < applyVersion) await this.#agreement.raise({ applyVersion }, deadline)
   }
 
   /** Why this node does not agree to these settings; empty if it does. */
@@ -96,6 +106,7 @@ export class SliceAgreement {
         details: { plugin: name, version, member },
       })
     }
+    await this.#raiseApplyVersion(name, deadline)
     try {
       await node.proposeInternal(
         (writer) => encodeSliceConfigure(writer, { space: USERS }, name, version, settings),

@@ -41,6 +41,7 @@ describe('a key of a slice with a TTL', () => {
   const leases: Slice = {
     name: 'leases',
     version: 1,
+    applyVersion: 6,
     apply(space: SliceSpace, options: { ttlMs?: number } | null) {
       if (options !== null) space.put('k', 1, options)
       return [space.get('k'), space.ttlMs('k'), [...space.scan()].length]
@@ -77,6 +78,16 @@ describe('a key of a slice with a TTL', () => {
         [1, null, 1],
       ],
     )
+  })
+
+  test('is refused in a slice that versions without TTLs would accept', () => {
+    const apply = (space: SliceSpace, options: object | null): unknown =>
+      options === null ? space.ttlMs('k') : space.put('k', 1, options)
+    const log = new Log([{ name: 'leases', version: 1, apply }])
+    log.one(c.sliceRegister('leases', 1))
+    for (const options of [{ ttlMs: 5 }, null])
+      assert.match(JSON.stringify(log.one(c.slice(16, 1, options))), /PLUGIN_FAILED.*needs applyVersion: 6/)
+    assert.equal('refused' in log.one(c.slice(16, 1, { other: 1 })), false)
   })
 
   test('fails the command if the TTL is invalid or misspelt', () => {

@@ -67,6 +67,16 @@ test('a limit is exact over all nodes through crashes, partitions and pauses', a
     )
 })
 
+test('the first limit and the first guard of a cluster need only a quorum', async (t) => {
+  const cluster = await testCluster({ config: { plugins, log: { level: 'silent' } } })
+  t.after(() => cluster.close())
+  const leader = await cluster.leader()
+  cluster.crash(leader.name)
+  const { db } = await cluster.leader()
+  await cluster.settle(db.lock('job', ({ guard }) => db.put('done', 1, { guard })))
+  assert.equal((await cluster.settle(db.limit('k', { limit: 2, window: 60 }))).remaining, 1)
+})
+
 test('a counter is no key of the users, and ends by itself', async (t) => {
   const cluster = await testCluster({ nodes: 1, config: { plugins, log: { level: 'silent' } } })
   t.after(() => cluster.close())
