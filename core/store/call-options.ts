@@ -135,7 +135,7 @@ export function checkCall(
     consistency: defaults.consistency ?? rules.consistency,
     minRevision: 0,
     requestId: undefined,
-    guard: defaults.guard,
+    guard: guardIn(rules, defaults.guard),
     caller: rules.caller ?? 'application',
     options: defaults as CopiedOptions,
     record: start?.record,
@@ -159,7 +159,7 @@ function checkGiven(
   const consistency = given.consistency ?? defaults.consistency ?? rules.consistency
   checkTypes({ timeoutMs, consistency, minRevision, requestId, signal })
   // `guard: undefined` must not remove the guard of the store.
-  const guard = given.guard === undefined ? defaults.guard : checkGuard(given.guard)
+  const guard = guardIn(rules, given.guard) ?? guardIn(rules, defaults.guard)
   const options: CopiedOptions =
     guard === undefined ? { ...defaults, ...given } : { ...defaults, ...given, guard }
   const caller = rules.caller ?? 'application'
@@ -175,6 +175,12 @@ function checkGiven(
     options,
     record: start?.record,
   }
+}
+
+/** A plugin may declare a call option `guard` of its own: it gets the values that have no `createRevision`. */
+function guardIn({ pluginOptions }: CallRules, given: unknown): Guard | undefined {
+  if (given === undefined) return undefined
+  return pluginOptions.has('guard') && !('createRevision' in Object(given)) ? undefined : checkGuard(given)
 }
 
 function copyOf(options: object, allowed: ReadonlySet<string>): CopiedOptions {

@@ -46,8 +46,10 @@ abstract class Methods {
     if (known !== undefined) return known
     const methods = [...(groups.get(name) ?? [])].map(([own, method]) => [own, method.bind(this)])
     const group = Object.fromEntries(methods) as object
-    this.#groups.set(name, group)
-    return group
+    const alone = undotted.get(name)?.bind(this)
+    if (alone !== undefined) Object.defineProperties(alone, Object.getOwnPropertyDescriptors(group))
+    this.#groups.set(name, alone ?? group)
+    return alone ?? group
   }
 
   get cluster(): Cluster {
@@ -58,19 +60,19 @@ abstract class Methods {
 /** By the word before the dot; the methods by the word after it. */
 const groups = new Map<string, Map<string, Method>>()
 
+/** The methods without a dot. A name may be in both maps: the plugins of all nodes in this process, on or off, share them. */
+const undotted = new Map<string, Method>()
+
 function define(name: string, method: Method): void {
   const [first, second] = name.split('.') as [string, string?]
-  if (second === undefined) {
+  const group = groups.get(first)
+  if (second === undefined) undotted.set(first, method)
+  else groups.set(first, (group ?? new Map<string, Method>()).set(second, method))
+  if (!groups.has(first)) {
     Object.defineProperty(Methods.prototype, first, { value: method, configurable: true, writable: true })
     return
   }
-  const group = groups.get(first)
-  if (group !== undefined) {
-    group.set(second, method)
-    return
-  }
-  groups.set(first, new Map([[second, method]]))
-  if (first in Methods.prototype) return
+  if (group !== undefined) return
   const get = function (this: Methods): object {
     return this.group(first)
   }

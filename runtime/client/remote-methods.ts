@@ -24,7 +24,10 @@ export function remoteMethods(hello: () => NodeHello, parts: RemoteMethodsParts)
     if (methods === undefined) return []
     let loading: Promise<ClientMethods> | undefined
     const load = (): Promise<ClientMethods> => (loading ??= methods.load().then((module) => module.methods))
-    return [{ plugin, names: methods.names, load }]
+    // Another plugin of the node may have an operation or a method of such a name.
+    const { operations = {}, methods: owners = {} } = hello()
+    const names = methods.names.filter((name) => !operations[name] && (owners[name] ?? plugin) === plugin)
+    return [{ plugin, names, load }]
   })
   const known = [...ofBuiltins, ...use.map(({ name, methods }) => loadedMethods(name, methods))]
   const sources = known.map((source) => checkedAtCall(source, hello))

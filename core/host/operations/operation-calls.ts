@@ -263,7 +263,7 @@ export class OperationCalls implements PluginCalls {
     )
     const checked = store.check(options, operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.with)
     // A read ignores the guard of its store.
-    const hasGuard = (operation.effect === 'read' ? options['guard'] : checked.guard) !== undefined
+    const hasGuard = checked.guard !== undefined && (operation.effect !== 'read' || 'guard' in options)
     if (hasGuard && !acceptsGuard(operation)) throw cannotBeGuarded(name)
     const guard = hasGuard ? checked.guard : undefined
     if (operation.target !== undefined) record.target = targetIn(operation.target, fields)

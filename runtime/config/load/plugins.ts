@@ -56,7 +56,7 @@ export async function knownPlugins(
 /** Imports those that are on, in the order of the config, then those that they enable and that are not turned off. */
 export async function loadPlugins(
   { on, off }: { readonly on: readonly string[]; readonly off: readonly string[] },
-  { candidates }: KnownPlugins,
+  { candidates, used }: KnownPlugins,
 ): Promise<{
   readonly definitions: ReadonlyMap<string, AnyDefinition>
   readonly problems: readonly Problem[]
@@ -76,7 +76,24 @@ export async function loadPlugins(
       problems.push({ path, message: messageOf(error, path) })
     }
   }
+  for (const [name, definition] of definitions)
+    if (!used.includes(name))
+      definitions.set(name, withoutTakenMethods(definition, [...definitions.values()]))
   return { definitions, problems }
+}
+
+/**
+ * A built-in plugin may get a method whose name an application's plugin has for an operation, which then keeps it. Plugins
+ * that are joined by `enables` call these methods, so for them the host reports the conflict.
+ */
+function withoutTakenMethods(builtin: AnyDefinition, all: readonly AnyDefinition[]): AnyDefinition {
+  const { name, methods = {}, enables } = builtin
+  if (enables !== undefined || all.some((other) => other.enables?.includes(name))) return builtin
+  const taken = all.flatMap(({ operations = {} }) => Object.keys(operations).map((one) => one.split('.')[0]))
+  const free = Object.entries(methods).filter(([method]) => !taken.includes(method))
+  return free.length === Object.keys(methods).length
+    ? builtin
+    : { ...builtin, methods: Object.fromEntries(free) }
 }
 
 function messageOf(error: unknown, path: string): string {

@@ -4,7 +4,13 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { pino } from 'pino'
-import { type ClientMethodOf, type MethodContext, definePlugin, sleep } from '../../../core/plugin.ts'
+import {
+  type ClientMethodOf,
+  type MethodContext,
+  definePlugin,
+  operation,
+  sleep,
+} from '../../../core/plugin.ts'
 import { type Config, type Store, connect, open } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { fakeNode } from '../../runtime/client/endpoint.ts'
@@ -91,6 +97,29 @@ describe('a method of a plugin', () => {
       await fails(opening, 'PLUGIN_INVALID', new RegExp(`method ${name}: the store has db\\.${name}`))
     }
   })
+})
+
+test('a plugin keeps the names that built-in methods and the option guard have, too', async (t) => {
+  const names = ['lock', 'mirror', 'leader.who']
+  const answering = (name: string) =>
+    [
+      name,
+      operation({ summary: name, access: 'public', effect: 'read', verb: false, run: () => name }),
+    ] as const
+  const operations = Object.fromEntries(names.map(answering))
+  const use = [definePlugin({ ...base, name: 'own', callOptions: ['guard'], operations })]
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir, { use, plugins: { own: true, 'event-stream': true } } as Config)
+  const client = await connect(join(dir, 'data'))
+  atEnd(t, () => client.close())
+  const own = { guard: 'strict' as never }
+  for (const db of [node, client]) {
+    const { lock, mirror, leader } = Object(db.with(own)) as Record<string, Function & { who(): unknown }>
+    assert.deepEqual(await Promise.all([lock!.call(db, own), mirror!.call(db), leader!.who()]), names)
+    await db.put('a', 1, own)
+    await db.with(own).put('a', 2)
+    await fails(db.put('a', 3, { guard: { key: 'absent', createRevision: 1 } }), 'GUARD_FAILED', /absent/)
+  }
 })
 
 test('enables turns a plugin on, unless the config turns it off', async (t) => {

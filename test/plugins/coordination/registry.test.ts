@@ -70,6 +70,7 @@ describe('an instance', () => {
 
   test('with an invalid name, address or TTL is refused before anything is written', async (t) => {
     const db = await memoryNode(t, { plugins })
+    const { revision } = await db.status()
     const address = 'a'
     await fails(db.register('', { address }), 'INVALID_ARGUMENT', /register: service: found ""/)
     await fails(db.register('a/b', { address }), 'INVALID_ARGUMENT', /expected a name without "\/"/)
@@ -78,6 +79,6 @@ describe('an instance', () => {
     await fails(db.register('a', { address, mata: 1 } as never), 'INVALID_OPTION', /"mata".*"meta"/)
     await fails(db.register('a', { address, meta: { fn() {} } }), 'INVALID_VALUE', /meta\.fn/)
     await fails(db.services('a', { prefix: '' } as never), 'INVALID_OPTION', /found "prefix"/)
-    assert.equal((await db.status()).revision, 0)
+    assert.equal((await db.status()).revision, revision)
   })
 })
