@@ -87,7 +87,7 @@ describe('a key of a slice with a TTL', () => {
     log.one(c.sliceRegister('leases', 1))
     for (const options of [{ ttlMs: 5 }, null])
       assert.match(JSON.stringify(log.one(c.slice(16, 1, options))), /PLUGIN_FAILED.*needs applyVersion: 6/)
-    assert.equal('refused' in log.one(c.slice(16, 1, { other: 1 })), false)
+    assert.doesNotMatch(JSON.stringify(log.one(c.slice(16, 1, { other: 1 }))), /refused/)
   })
 
   test('fails the command if the TTL is invalid or misspelt', () => {
