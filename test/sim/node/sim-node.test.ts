@@ -2,6 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { CoordinationChecker } from '../../support/coordination/checker.ts'
+import { LIMITS, type Observation } from '../../support/coordination/observations.ts'
 import { History, type ReportedChange } from './history.ts'
 import { drawPlan } from './plan.ts'
 import { run } from './run.ts'
@@ -33,4 +35,33 @@ test('the history accepts only values that were in the store at the same moment,
   assert.throws(() => history.report('n2', 2, [put('a', '9')]), /one order of changes/)
   assert.throws(() => history.report('n2', 3, [put('a', '9')]), /one order of changes/)
   assert.throws(() => history.refuse('3'), /refused is not applied/)
+})
+
+test('the checker of coordination refuses overlapping holders, falling tokens and exceeded limits', () => {
+  const check = (observations: readonly Observation[]): void => {
+    const checker = new CoordinationChecker()
+    for (const observation of observations) checker.observe(observation)
+    checker.check(true)
+  }
+  const held = (lock: string, token: number, fromMs: number): Observation => {
+    return { kind: 'held', lock, ticket: `${token}`, token, fromMs, untilMs: fromMs + 10 }
+  }
+  check([held('mutex', 1, 0), held('mutex', 2, 10), held('semaphore', 4, 0), held('semaphore', 3, 5)])
+  assert.throws(() => check([held('mutex', 1, 0), held('mutex', 2, 9)]), /at most `permits` holders/)
+  assert.throws(() => check([1, 2, 3].map((n) => held('semaphore', n, n))), /at most `permits` holders/)
+  assert.throws(() => check([held('mutex', 2, 0), held('mutex', 1, 10)]), /tokens rise/)
+  for (const [index, { limit, window }] of LIMITS.entries()) {
+    const calls = Array.from({ length: limit + 1 }, (_, n): Observation => {
+      return {
+        kind: 'admitted',
+        limit: index,
+        startMs: n,
+        endMs: n + 1,
+        used: (n % limit) + 1,
+        resetMs: window * 1000,
+      }
+    })
+    check(calls.slice(0, limit))
+    assert.throws(() => check(calls), /a limit is never exceeded/)
+  }
 })

@@ -32,11 +32,12 @@ export const coordinationMutants: readonly Mutant[] = [
     [`${LOCKS}/table.ts`, 'at < affected; at++', 'at < affected - 1; at++'],
     'lock-failover',
   ),
-  mutant('L05', "aborts a holder's signal after the TTL", [
-    'plugins/coordination/renewal.ts',
-    'const GIVE_UP_AT = 0.9',
-    'const GIVE_UP_AT = 3',
-  ]),
+  mutant(
+    'L05',
+    "aborts a holder's signal after the TTL",
+    ['plugins/coordination/renewal.ts', 'const GIVE_UP_AT = 0.9', 'const GIVE_UP_AT = 3'],
+    'lock-failover',
+  ),
   mutant(
     'L06',
     'gives up a lock at the first failed renewal',
