@@ -31,7 +31,7 @@ const ACQUIRED = {
     fencingToken: { type: 'integer' },
     guard: {
       type: 'string',
-      description: 'The value of the header `Concord-Guard` for writes under this lock.',
+      description: 'The query parameter `guard` for writes under this lock; it is URL-encoded already.',
     },
     validMs: VALID_MS,
   },

@@ -53,7 +53,7 @@ test('locks of other processes', async (t) => {
       signal,
     })
     const { data, error } = (await response.json()) as {
-      data: { id: string; fencingToken: number; validMs: number; released: boolean }
+      data: { id: string; fencingToken: number; guard: string; validMs: number; released: boolean }
       error?: { code: string }
     }
     return { ...data, outcome: `${response.status} ${error?.code ?? 'ok'}` }
@@ -71,6 +71,23 @@ test('locks of other processes', async (t) => {
     assert.equal((await post('release', { id })).released, true)
     assert.ok((await next).fencingToken > fencingToken)
     assert.equal((await post('renew', { id, fencingToken })).outcome, '409 LOCK_LOST')
+  })
+
+  await t.test('the guard from acquire goes into the query of a write as it is', async () => {
+    const name = 'a&b c/100%'
+    const { id, guard } = await post('acquire', { name, ttl })
+    const put = async (): Promise<number> => {
+      const response = await fetch(`${db.plugin('http').url}/api/v1/kv/report?guard=${guard}`, {
+        method: 'PUT',
+        headers: { 'content-type': 'application/json' },
+        body: '{"value":1}',
+      })
+      await response.text()
+      return response.status
+    }
+    assert.equal(await put(), 200)
+    await post('release', { name, id })
+    assert.equal(await put(), 409)
   })
 
   await t.test('an HTTP waiter leaves the queue when it disconnects, or its node closes', async () => {
