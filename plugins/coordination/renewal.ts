@@ -43,6 +43,7 @@ export class Renewal {
   readonly #parts: RenewalParts
   readonly #ttlMs: number
   readonly #backoff: Backoff
+  readonly #startedMs: number
   #confirmed: Stamp
   #deadlineMs = 0
   #deadlineTimer: Timer
@@ -54,6 +55,7 @@ export class Renewal {
     this.#parts = parts
     this.#ttlMs = parts.ttl * 1000
     this.#backoff = new Backoff(Math.min(25, this.#ttlMs / 20), Math.min(500, this.#ttlMs / 20))
+    this.#startedMs = parts.clock.monotonicMs()
     this.#confirmed = parts.sent
     this.#confirm(parts.sent)
   }
@@ -128,7 +130,8 @@ export class Renewal {
     const now = stamp(this.#parts.clock)
     const sinceMs = now.monotonicMs - this.#confirmed.monotonicMs
     const sleptMs = now.wallMs - this.#confirmed.wallMs - sinceMs
-    const lateMs = now.monotonicMs - this.#deadlineMs
+    // If the first write took longer than the TTL, the deadline had passed before there was a timer that could be late.
+    const lateMs = now.monotonicMs - Math.max(this.#deadlineMs, this.#startedMs)
     const reasons = [
       `no renewal was confirmed for ${Math.round(sinceMs)} ms, with a ttl of ${this.#parts.ttl} s`,
     ]

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Clock, ConcordError } from '../../../core/plugin.ts'
-import { Renewal, stamp } from '../../../plugins/coordination/renewal.ts'
+import { Renewal } from '../../../plugins/coordination/renewal.ts'
 import { SILENCE_MS } from '../../../runtime/client/keepalive.ts'
 import { ManualClock } from '../../support/clock.ts'
 
-/** A renewal with a TTL of 9 s. `sleep` advances only the wall clock. */
-function renewing(renew: (clock: Clock, timeoutMs: number) => Promise<unknown>) {
+/** A renewal with a TTL of 9 s. `sleep` advances only the wall clock; `firstWriteMs` is how long the first write took. */
+function renewing(renew: (clock: Clock, timeoutMs: number) => Promise<unknown>, firstWriteMs = 0) {
   const manual = new ManualClock()
   let sleptMs = 0
   const clock: Clock = {
@@ -23,7 +23,7 @@ function renewing(renew: (clock: Clock, timeoutMs: number) => Promise<unknown>) 
   void new Renewal({
     clock,
     ttl: 9,
-    sent: stamp(clock),
+    sent: { monotonicMs: clock.monotonicMs() - firstWriteMs, wallMs: clock.wallMs() - firstWriteMs },
     keepAlive: false,
     renew: ({ timeoutMs }) => renew(clock, timeoutMs),
     onLost,
@@ -47,6 +47,12 @@ test('the deadline counts from the sending of the last confirmed renewal', async
   assert.deepEqual(losses, [])
   await advance(100)
   assert.match(losses.join(), /^no renewal was confirmed for 8100 ms.* thread pool of a node is full$/)
+})
+
+test('a first write that outlasts the TTL is reported as slow, not as a pause of the process', async () => {
+  const { losses, advance } = renewing(never, 20_000)
+  await advance(100)
+  assert.match(losses.join(), /with a ttl of 9 s; writes are slow/)
 })
 
 test('a failed renewal is repeated while time is left', async () => {
