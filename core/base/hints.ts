@@ -76,7 +76,8 @@ export function didYouMeanOption(name: string, known: Iterable<string>): string 
   const option = same ?? closestTo(name, options)
   if (option === undefined) return ''
   // Most other names of a TTL are of milliseconds, or of a point in time.
-  return ` Did you mean ${JSON.stringify(option)}${option === 'ttl' && same !== undefined ? ', in seconds' : ''}?`
+  const isOtherUnit = (option === 'ttl' && same !== undefined) || name === `${option}Ms`
+  return ` Did you mean ${JSON.stringify(option)}${isOtherUnit ? ', in seconds' : ''}?`
 }
 
 /** Seconds per unit of a duration; without a unit it is in seconds. */

@@ -84,7 +84,7 @@ function expectedOf(field: Field, found: unknown): string | undefined {
       return isText(field, found)
         ? undefined
         : field.enum === undefined
-          ? `a string${(field.minLength ?? 0) > 0 ? `, at least ${field.minLength} long` : ''}`
+          ? stringOf(field.minLength)
           : `one of ${field.enum.join(', ')}`
     case 'boolean':
       return typeof found === 'boolean' ? undefined : 'a boolean'
@@ -104,6 +104,11 @@ function expectedOf(field: Field, found: unknown): string | undefined {
         ? undefined
         : `${field.type === 'integer' ? 'a whole number' : 'a number'}${boundsOf(field)}`
   }
+}
+
+function stringOf(minLength = 0): string {
+  if (minLength === 0) return 'a string'
+  return minLength === 1 ? 'a non-empty string' : `a string of at least ${minLength} characters`
 }
 
 function isText(field: Field & { readonly type: 'string' }, found: unknown): boolean {

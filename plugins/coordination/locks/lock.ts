@@ -16,7 +16,11 @@ export async function lock(
   second?: LockOptions | Section,
   third?: Section,
 ): Promise<unknown> {
-  const isShort = typeof second === 'function' && third === undefined
+  const isShort = typeof second === 'function'
+  if (isShort && third !== undefined) {
+    const expected = 'the function: the options come before it, as in lock(name, options, fn)'
+    throw invalidArgument('the last argument', third, expected, { prefix: 'lock' })
+  }
   const [options = {}, run] = isShort ? [undefined, second] : [second as LockOptions | undefined, third]
   checkOptions('lock', options, OPTIONS)
   if (run !== undefined && typeof run !== 'function') {

@@ -113,6 +113,7 @@ describe('a lock', () => {
       await assert.rejects(db.lock('a', options as LockOptions), { code: 'INVALID_OPTION' })
     await assert.rejects(db.lock('a', { value: 'x'.repeat(5000) }), { code: 'VALUE_TOO_LARGE' })
     await assert.rejects(db.lock('a', {}, 1 as never), { code: 'INVALID_ARGUMENT' })
+    await assert.rejects(db.lock('a', (() => {}) as never, { ttl: 5 } as never), /the options come before it/)
     await assert.rejects(db.locks.enqueue({ name: 'a', id: 'b/c' }), { code: 'INVALID_ARGUMENT' })
     await assert.rejects(db.elect('a', { onLeader: 1 as never }), { code: 'INVALID_OPTION' })
     assert.equal((await db.status()).lastIndex, lastIndex)
