@@ -21,7 +21,7 @@ export async function lock(
     const expected = 'the function: the options come before it, as in lock(name, options, fn)'
     throw invalidArgument('the last argument', third, expected, { prefix: 'lock' })
   }
-  const [options = {}, run] = isShort ? [undefined, second] : [second as LockOptions | undefined, third]
+  const [options = {}, run] = isShort ? [undefined, second] : [second, third]
   checkOptions('lock', options, OPTIONS)
   if (run !== undefined && typeof run !== 'function') {
     throw invalidArgument('the last argument', run, 'a function', { prefix: 'lock' })

@@ -105,14 +105,14 @@ test('invalid limits are refused before anything is proposed; the grant follows 
   const { lastIndex } = await db.status()
   const valid = { limit: 5, window: 60 }
   for (const [key, options, message] of [
-    ['', valid, /key: found/],
+    ['', valid, /key: found "", expected a non-empty string/],
     ['x'.repeat(513), valid, /key: found .* 512 bytes/],
     ['k', undefined, /options: found undefined/],
     ['k', { ...valid, limit: 0 }, /limit: found 0/],
     ['k', { ...valid, limit: 1.5 }, /limit: found 1.5/],
     ['k', { ...valid, window: '1m' }, /window: found "1m"/],
     ['k', { ...valid, window: 1e-4 }, /window: found 0.0001/],
-    ['k', { limit: 5, windowMs: 1000 }, /found "windowMs"/],
+    ['k', { limit: 5, windowMs: 1000 }, /found "windowMs".* Did you mean "window", in seconds\?/],
     ['k', { ...valid, cost: 6 }, /cost: found 6, expected at most the limit, 5/],
     ['k', { ...valid, algorithm: 'leaky' }, /algorithm: found "leaky"/],
   ] as const)
