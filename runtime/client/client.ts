@@ -143,7 +143,9 @@ export class EndpointClient implements Links {
   }
 
   async link(deadline: Deadline): Promise<Connection> {
-    return this.#open ?? (await this.#connected(deadline))
+    // Calls that wait for this connection go first.
+    const open = this.#connecting === undefined ? this.#open : undefined
+    return open ?? (await this.#connected(deadline))
   }
 
   /** Sends a request that needs no answer, if there is a connection. */

@@ -91,6 +91,8 @@ class Usage {
   readonly parts: HandleParts
   /** Replaces the client when the handle is closed, and refuses all calls. */
   closedClient: EndpointClient | undefined
+  /** Writes in progress through the client. After a takeover, direct ones must not overtake them. */
+  clientWrites = 0
   #calls = 0
   #onIdle: (() => void) | undefined
   /** Weak, because a reader may drop a stream without ending it. */
@@ -105,11 +107,13 @@ class Usage {
     return this.closedClient ?? this.parts.access.client
   }
 
-  async trackCall<R>(call: Promise<R>): Promise<R> {
+  async trackCall<R>(call: Promise<R>, isClientWrite: boolean): Promise<R> {
     this.#calls++
+    if (isClientWrite) this.clientWrites++
     try {
       return await call
     } finally {
+      if (isClientWrite) this.clientWrites--
       if (--this.#calls === 0) this.#onIdle?.()
     }
   }
@@ -165,7 +169,8 @@ class SharedStore extends StoreMethods {
   /** Undefined unless the node runs in this thread. Hooks see the same kind of caller in every process. */
   #directStore(): Kv | undefined {
     const { node } = this.#access
-    if (node === undefined || this.#usage.closedClient !== undefined) return undefined
+    const { closedClient, clientWrites } = this.#usage
+    if (node === undefined || closedClient !== undefined || clientWrites > 0) return undefined
     if (this.#direct?.node !== node)
       this.#direct = { node, store: withDefaults(node.forClients, this.#defaults) }
     return this.#direct.store
@@ -199,9 +204,11 @@ class SharedStore extends StoreMethods {
     second?: unknown,
     third?: unknown,
   ): Promise<unknown> {
-    return this.#usage.trackCall(
-      (this.#directStore() ?? this.#remoteStore()).invoke(operation, first, second, third),
-    )
+    const direct = this.#directStore()
+    // The function of a transaction may run for long, and has no place in the order of writes.
+    const isWrite = operation.effect !== 'read' && typeof first !== 'function'
+    const call = (direct ?? this.#remoteStore()).invoke(operation, first, second, third)
+    return this.#usage.trackCall(call, isWrite && direct === undefined)
   }
 
   override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
@@ -212,7 +219,8 @@ class SharedStore extends StoreMethods {
     if (result instanceof OperationStream) return this.#usage.trackStream(result)
     // A read with a deadline of its own may wait for long, and must not delay `close`.
     const isLongRead = offered?.effect === 'read' && offered.timeoutMs !== undefined
-    return isLongRead ? result : this.#usage.trackCall(result as Promise<unknown>)
+    const isClientWrite = direct === undefined && offered?.effect === 'write'
+    return isLongRead ? result : this.#usage.trackCall(result as Promise<unknown>, isClientWrite)
   }
 
   override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {

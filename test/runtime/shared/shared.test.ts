@@ -84,6 +84,8 @@ test('across orderly closes every write applies once and in order, and a watch h
     const closed = owner.close()
     for (let i = 0; i < 20; i++) await new Promise(setImmediate).then(write)
     await closed
+    // This write could go directly to the node, while those above are still on their way through the socket.
+    if (!hasSuccessor) writer.on('owner', write)
     await Promise.all(results)
     await until('the youngest party has taken over', () => successor.isOwner)
     owner = successor
