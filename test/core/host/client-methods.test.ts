@@ -60,8 +60,9 @@ describe('a method of a plugin', () => {
     assert.match(lines.join(), /"plugin":"desk".*no luck.*could not clean up/)
   })
 
-  test('has the simulated clock, and delays close by at most 2 s', async () => {
-    await using cluster = await testCluster({ nodes: 1, config })
+  test('has the simulated clock, and delays close by at most 2 s', async (t) => {
+    const cluster = await testCluster({ nodes: 1, config })
+    t.after(() => cluster.close())
     const { clock, onClose } = await deskOf(cluster.node('n1').db).context()
     const start = cluster.now
     await cluster.settle(sleep(clock, 30_000))

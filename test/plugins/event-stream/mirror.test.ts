@@ -31,8 +31,9 @@ function eventsOf(mirror: Mirror): string[] {
 }
 
 describe('a mirror', () => {
-  test('that is cut off keeps its keys, expires them on time, and announces what it missed', async () => {
-    await using cluster = await testCluster({ nodes: 3, config: on })
+  test('that is cut off keeps its keys, expires them on time, and announces what it missed', async (t) => {
+    const cluster = await testCluster({ nodes: 3, config: on })
+    t.after(() => cluster.close())
     const { db, name: leader } = await cluster.leader()
     const follower = cluster.nodes.find(({ name }) => name !== leader)!
     await db.put('m/stays', 1)
@@ -72,8 +73,9 @@ describe('a mirror', () => {
     await cluster.until(() => !patient.has('m/short'))
   })
 
-  test('does not drop a renewed key because its process was paused', async () => {
-    await using cluster = await testCluster({ nodes: 3, config: on })
+  test('does not drop a renewed key because its process was paused', async (t) => {
+    const cluster = await testCluster({ nodes: 3, config: on })
+    t.after(() => cluster.close())
     const { db, name: leader } = await cluster.leader()
     const follower = cluster.nodes.find(({ name }) => name !== leader)!
     await db.put('k', 1, { ttl: 1 })
@@ -138,7 +140,8 @@ describe('a mirror', () => {
     for (const [prefix, schema] of Object.entries(schemas)) {
       await db.put(`${prefix}bad`, 'text')
       await db.put(`${prefix}a`, { n: 1 })
-      await using mirror = await db.mirror({ prefix, stripPrefix: true, schema, heartbeatMs: 60_000 })
+      const mirror = await db.mirror({ prefix, stripPrefix: true, schema, heartbeatMs: 60_000 })
+      t.after(() => mirror.close())
       const events = eventsOf(mirror)
       assert.deepEqual([...mirror.invalid.keys()], ['bad'])
       await db.put(`${prefix}a`, { n: 'two' })
@@ -159,7 +162,8 @@ describe('a mirror', () => {
     const mirror = await db.mirror({ prefix: '', schema })
     mirror.on('change', () => assert.fail('at once'))
     mirror.on('change', () => Promise.reject(new Error('later')))
-    await using watch = db.watch()
+    const watch = db.watch()
+    t.after(() => watch[Symbol.asyncDispose]())
     await watch.next()
     await db.put('a', { list: [] })
     await mirror.reached((await db.put('a', 0)).revision)
@@ -205,8 +209,9 @@ describe('a mirror', () => {
     assert.deepEqual([last!.get('a'), last!.isStale, last!.error], [1, true, undefined])
   })
 
-  test('needs a leader to load, unless it reads eventually', async () => {
-    await using cluster = await testCluster({ nodes: 3, config: on })
+  test('needs a leader to load, unless it reads eventually', async (t) => {
+    const cluster = await testCluster({ nodes: 3, config: on })
+    t.after(() => cluster.close())
     const { db } = cluster.node('n1')
     await db.put('a', 1)
     cluster.partition(['n1'])

@@ -4,12 +4,13 @@ import { test } from 'node:test'
 import type { Subject } from './surfaces.ts'
 
 export function mirrorTests(subject: Subject): void {
-  test('a mirror has the keys of its prefix, frozen, and shows a transaction whole', async () => {
+  test('a mirror has the keys of its prefix, frozen, and shows a transaction whole', async (t) => {
     const { db, direct } = subject
     const value = { list: [{ at: new Date(0) }], big: 1n, text: 'x'.repeat(5000) }
     await direct.put('mirror/a', value)
     await direct.put('mirror/gone', null)
-    await using mirror = await db.mirror<unknown>({ prefix: 'mirror/', heartbeatMs: 100 })
+    const mirror = await db.mirror<unknown>({ prefix: 'mirror/', heartbeatMs: 100 })
+    t.after(() => mirror.close())
     assert.deepEqual(Object.fromEntries(mirror), { 'mirror/a': value, 'mirror/gone': null })
     assert.throws(() => (mirror.get('mirror/a') as typeof value).list.pop(), TypeError)
     assert.deepEqual([mirror.has('mirror/gone'), mirror.has('mirror/b'), mirror.size], [true, false, 2])
@@ -34,9 +35,10 @@ export function mirrorTests(subject: Subject): void {
     assert.ok(mirror.revision >= outside.revision)
   })
 
-  test('an instance of a service is listed until it is closed', async () => {
+  test('an instance of a service is listed until it is closed', async (t) => {
     const { db } = subject
-    await using list = await db.services('contract')
+    const list = await db.services('contract')
+    t.after(() => list.close())
     const registration = await db.register('contract', { address: 'a:1', meta: { zone: 'z' }, ttl: 600 })
     const { id, revision } = registration
     await list.reached(revision, { timeoutMs: 60_000 })
