@@ -152,7 +152,11 @@ function checkGiven(
   for (const name of Object.keys(given)) {
     if (allowed.has(name) || rules.pluginOptions.has(name)) continue
     if (!isIgnoredToken(rules, name)) throw unknownOption(name, allowed, rules.off)
-    if (given[name] !== undefined) rules.onIgnoredToken?.()
+    if (given[name] === undefined) continue
+    // A fencing token in this place would leave the write unguarded.
+    if (typeof given[name] === 'number')
+      throw invalidOption(name, given[name], 'a string; a lock protects a write by its guard')
+    rules.onIgnoredToken?.()
   }
   const { minRevision = 0, requestId, signal = defaults.signal } = given
   const timeoutMs = given.timeoutMs ?? defaults.timeoutMs ?? rules.timeoutMs

@@ -52,8 +52,9 @@ export class RemoteCalls {
 
   async send(sending: Sending): Promise<Reply> {
     const { method, fields, values = [], call, isWrite = false, isBound = false } = sending
-    // Reads ignore the guard of their store.
-    const sent = isWrite || call.guard === undefined ? call : withoutOption(call, 'guard')
+    // Reads ignore the guard of their store, and earlier versions refuse the option even if it is undefined.
+    const isGuardUnused = call.options.guard === undefined || (call.guard !== undefined && !isWrite)
+    const sent = isGuardUnused && 'guard' in call.options ? withoutOption(call, 'guard') : call
     const { timeoutMs: _, signal: __, ...options } = sent.options
     const head: RequestHead = { ...fields, ...traceFields(), method, options }
     const { deadlineMs, signal, requestId } = call

@@ -333,6 +333,7 @@ describe('in the process', () => {
       assert.equal(await store.txn((tx) => tx.get('a'), { token }), 2)
       await assert.rejects(store.tokens.list(), { code: 'PLUGIN_NOT_ENABLED' })
       await assert.rejects(store.put('a', 1, { compress: true }), { code: 'INVALID_OPTION' })
+      await assert.rejects(store.put('a', 1, { token: 7 as never }), { message: /token.*7.*by its guard/ })
     }
     assert.equal(warnings().length, 1)
     assert.match(warnings()[0]!, /the plugin \\"auth\\" is off/)

@@ -431,6 +431,6 @@ test('separate stores in node:cluster workers do not share a port, and are told 
   const [ports, metrics, http, peers] = JSON.parse(stdout) as [number, string, string, string]
   assert.equal(ports, 4)
   assert.match(metrics, /plugins.prometheus.port. Workers .* add the index of the worker/)
-  assert.match(http, /plugins.http.port. Workers .* use connect\(\)/)
+  assert.match(http, /plugins.http.port. Workers .* open\(\{ shared: true \}\)/)
   assert.match(peers, /cluster.listen. Each worker .* its own node.id, directory and port/)
 })
