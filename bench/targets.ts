@@ -103,11 +103,11 @@ export const TARGETS: readonly Target[] = [
     undefined,
     1.1,
   ),
-  target('P21', 'mirror.get', 'Map', 'mirror.get / Map.get', 0.5),
-  target('P22', 'uncontended lock', 'commands', 'commands per uncontended lock', undefined, 2),
-  target('P22', 'release, 1000 waiters', 'wakeups', 'wakeups per release, 1000 waiters', undefined, 1),
+  target('C1', 'mirror.get', 'Map', 'mirror.get / Map.get', 0.5),
+  target('C2', 'uncontended lock', 'commands', 'commands per uncontended lock', undefined, 2),
+  target('C2', 'release, 1000 waiters', 'wakeups', 'wakeups per release, 1000 waiters', undefined, 1),
   ...['fixed-window', 'sliding-window', 'token-bucket'].map((name) =>
-    target('P23', `limit, ${name}`, 'increment', `CPU time: limit, ${name} / increment`, undefined, 6),
+    target('C3', `limit, ${name}`, 'increment', `CPU time: limit, ${name} / increment`, undefined, 6),
   ),
 ]
 
