@@ -18,6 +18,7 @@ let temp = ''
 let project = ''
 
 before(() => {
+  if (BEFORE_RELEASE.skip) return
   temp = mkdtempSync(join(tmpdir(), 'concord-bundled-'))
   project = join(temp, 'application')
   cpSync(fileURLToPath(new URL('fixtures/bundled', import.meta.url)), project, { recursive: true })
@@ -37,7 +38,7 @@ before(() => {
 })
 
 after(() => {
-  rmSync(temp, { recursive: true, force: true })
+  if (temp !== '') rmSync(temp, { recursive: true, force: true })
 })
 
 /** Runs a bundle from where no package is beside it, in the directory of the application. */
@@ -113,14 +114,14 @@ async function servedByNext(): Promise<unknown[]> {
   }
 }
 
-describe('without the optional packages', () => {
+describe('without the optional packages', BEFORE_RELEASE, () => {
   const said = `hello 1970-01-01T00:00:00.000Z from-the-config ${MISSING}\n`
 
   test('webpack', () => {
     assert.equal(built('webpack', 'without', '--mode', 'production', '--no-optimization-minimize'), said)
   })
 
-  test('Rollup', BEFORE_RELEASE, () => {
+  test('Rollup', () => {
     assert.equal(built('rollup', 'without'), said)
   })
 
@@ -145,7 +146,7 @@ test(
   },
 )
 
-describe('with the optional packages', () => {
+describe('with the optional packages', BEFORE_RELEASE, () => {
   const said = 'hello 1970-01-01T00:00:00.000Z from-the-config 200 200\n'
 
   before(() => {
@@ -156,11 +157,11 @@ describe('with the optional packages', () => {
     assert.equal(built('webpack', 'with', '--mode', 'development'), said)
   })
 
-  test('Rollup', BEFORE_RELEASE, () => {
+  test('Rollup', () => {
     assert.equal(built('rollup', 'with'), said)
   })
 
-  test('Next.js, where the data of the last run is still there', BEFORE_RELEASE, async () => {
+  test('Next.js, where the data of the last run is still there', async () => {
     assert.deepEqual(await servedByNext(), [3, 4, ['from-the-config', 200]])
   })
 })

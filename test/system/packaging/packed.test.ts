@@ -20,7 +20,7 @@ import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import * as shell from './shell.ts'
 
-const { INSTALL, root } = shell
+const { BEFORE_RELEASE, INSTALL, root } = shell
 const fixtures = fileURLToPath(new URL('fixtures', import.meta.url))
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 
@@ -163,7 +163,7 @@ describe('types', () => {
   }
 })
 
-describe('types in a CommonJS project with TypeScript 5.6', () => {
+describe('types in a CommonJS project with TypeScript 5.6', BEFORE_RELEASE, () => {
   for (const module of ['commonjs', 'nodenext']) {
     test(`${module}, with library checks and without any optional peer`, () => {
       const out = join(temp, `compiled-${module}`)
@@ -209,7 +209,7 @@ describe('on a Node.js that is too old', () => {
   })
 })
 
-describe('beside another fastify', () => {
+describe('beside another fastify', BEFORE_RELEASE, () => {
   const version = '4.29.1'
   test(`an application with fastify ${version} can install it, and gets the reason when it turns HTTP on`, () => {
     const shop = join(temp, `shop-${version}`)
