@@ -201,7 +201,7 @@ test(
     await beforeFounding
     await assert.rejects(write(), refusal)
     await nodes[2]!.close()
-    await assert.rejects(write(), { code: 'NOT_READY', message: /until every member .*; n3: / })
+    await assert.rejects(write(), { code: 'NOT_READY', message: /every member has to confirm .*; n3: / })
     const third = await open('n3')
     await third.ready(LONG_TIMEOUT)
     assert.equal(await write(), 'all the same')

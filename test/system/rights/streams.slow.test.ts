@@ -109,11 +109,17 @@ test('open streams', async (t) => {
   place.stall = stall.promise
   atEnd(t, async () => stall.resolve())
 
+  // The example of `locks.wait` ends by itself. Here its lost ticket is the first record, and a second one keeps waiting.
+  await db.locks.enqueue({ name: 'app/held', id: 'holder', ttl: 3600 })
+  const { fencingToken } = await db.locks.enqueue({ name: 'app/held', id: 'waiter', ttl: 3600 })
+  const tickets = { keys: ['locks/app/held/gone', 'locks/app/held/waiter'], fencingTokens: [1, fencingToken] }
+
   const ofStore = async (store: Store): Promise<[string, Rest][]> => {
     const streams: [string, unknown][] = [
       ...calls
-        .filter(({ isStream }) => isStream)
+        .filter(({ isStream, title }) => isStream && title !== 'locks.wait')
         .map((call): [string, unknown] => [call.title, call.start(store, fixture)]),
+      ['locks.wait', store.locks.wait(tickets)],
       ...['idleAdmin', 'idleStore'].map((name): [string, unknown] => [name, callPlugin(store, name, {})]),
     ]
     return Promise.all(streams.map(async ([name, stream]) => [name, await opened(stream)]))
