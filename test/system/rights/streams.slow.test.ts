@@ -111,7 +111,8 @@ test('open streams', async (t) => {
 
   // The example of `locks.wait` ends by itself. Here its lost ticket is the first record, and a second one keeps waiting.
   await db.locks.enqueue({ name: 'app/held', id: 'holder', ttl: 3600 })
-  const { fencingToken } = await db.locks.enqueue({ name: 'app/held', id: 'waiter', ttl: 3600 })
+  await db.locks.enqueue({ name: 'app/held', id: 'waiter', ttl: 3600 })
+  const fencingToken = (await db.getEntry('locks/app/held/waiter'))!.createRevision
   const tickets = { keys: ['locks/app/held/gone', 'locks/app/held/waiter'], fencingTokens: [1, fencingToken] }
 
   const ofStore = async (store: Store): Promise<[string, Rest][]> => {
