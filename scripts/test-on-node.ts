@@ -1,7 +1,7 @@
 // Runs the suite of `npm test` on another version of Node.js, by default the oldest supported one:
 //   npm run test:node            npm run test:node -- 26
 //   npm run test:node -- --platform      the tests, slow or not, that may differ there
-//   npm run test:node -- test/a.test.ts  the named files
+//   npm run test:node -- test/system/contract/contract.test.ts      the named files
 // Installs that version in a temporary directory, with npm's package `node`. dist/ must be built.
 
 import { spawnSync } from 'node:child_process'
