@@ -203,8 +203,12 @@ describe('the test kits', () => {
 
   test('pluginConformance reads them, and finds a collect that throws', async () => {
     const values: unknown[] = []
+    // Only once: logging the failure can be slow on a busy machine, and the kit reports a second delay.
+    const failures = [new Error('no stock')]
     const findings = await pluginConformance(
-      shop(() => assert.fail('no stock')),
+      shop(() => {
+        if (failures.length > 0) throw failures.pop()!
+      }),
       {
         exercise: (sales, _db, { metric }) => {
           sales.add(2, { item: 'tea' })
@@ -213,7 +217,6 @@ describe('the test kits', () => {
       },
     )
     assert.deepEqual(values, [2, 2, 2])
-    // On a busy machine the kit may also report the collector as slow.
-    assert.deepEqual(findings[0], { rule: 'window', message: 'metric stock: no stock' })
+    assert.deepEqual(findings, [{ rule: 'window', message: 'metric stock: no stock' }])
   })
 })
