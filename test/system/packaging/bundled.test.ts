@@ -141,7 +141,7 @@ test(
     assert.doesNotMatch(said, /resolve '@(?:opentelemetry|grpc)/)
     assert.match(
       output(join(out, 'main.js')),
-      /^concord\.api\.put .*'otlp' needs @opentelemetry\/.+: npm install @opentelemetry/,
+      /^concord\.api\.put .*'otlp' needs @opentelemetry\/\S+(?:(?:,| and) @opentelemetry\/\S+)*: npm install @opentelemetry/,
     )
   },
 )
