@@ -22,7 +22,7 @@ export interface Stamp {
 export const stamp = (clock: Clock): Stamp => ({ monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() })
 
 /** Whether an idempotent call that failed with this error is worth repeating. */
-export const isTransient = (error: unknown): boolean =>
+export const isRepeatable = (error: unknown): boolean =>
   ConcordError.is(error) && (error.retryable || error.outcome === 'unknown' || TRANSIENT.has(error.code))
 
 export interface RenewalParts {
@@ -111,7 +111,7 @@ export class Renewal {
     } catch (error) {
       if (this.#isStopped) return
       this.#lastError = error
-      if (!isTransient(error)) return this.#lose(`its renewal was refused: ${(error as Error).message}`)
+      if (!isRepeatable(error)) return this.#lose(`its renewal was refused: ${(error as Error).message}`)
       this.#renewTimer = this.#at(clock.monotonicMs() + this.#backoff.next(), () => void this.#renew())
     }
   }

@@ -1,6 +1,6 @@
 /** Waits for a lock, and turns each way of not getting it into its own error. */
 import { AbortError, ConcordError, withDeadline, type Clock } from '../../../core/plugin.ts'
-import { isTransient } from '../renewal.ts'
+import { isRepeatable } from '../renewal.ts'
 import { Claim, type ClaimContext } from './claim.ts'
 import { toCallerError } from './errors.ts'
 import { type LockRequest, MAX_WAIT_MS } from './input.ts'
@@ -60,7 +60,7 @@ export async function acquire(
         const releasing = claim.release()
         ctx.signal.throwIfAborted()
         if (loss === undefined) throw refusalOf(claim, request, await abortable(releasing, signal))
-        const isRefused = loss.cause !== undefined && !isTransient(loss.cause)
+        const isRefused = loss.cause !== undefined && !isRepeatable(loss.cause)
         if (isRefused) throw loss.cause
         if (earlyLosses === MAX_EARLY_LOSSES || request.id !== undefined) throw loss
       } catch (error) {

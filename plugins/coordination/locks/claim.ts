@@ -7,7 +7,7 @@ import {
   type MethodContext,
   type Revision,
 } from '../../../core/plugin.ts'
-import { isTransient, Renewal, stamp } from '../renewal.ts'
+import { isRepeatable, Renewal, stamp } from '../renewal.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
 import type { LockRequest } from './input.ts'
 import { prefixOf, type TicketState } from './queue.ts'
@@ -199,7 +199,7 @@ export class Claim {
         settled(error)
         // The caller may queue an id of its own again, which a later attempt would remove.
         if (this.#request.id !== undefined) break
-        if (!isTransient(error) || signal.aborted || clock.monotonicMs() >= untilMs) break
+        if (!isRepeatable(error) || signal.aborted || clock.monotonicMs() >= untilMs) break
         await sleep(clock, backoff.next(), { signal, keepAlive: false }).catch(() => undefined)
       }
     }

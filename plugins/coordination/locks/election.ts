@@ -7,7 +7,7 @@ import {
   withDeadline,
   type MethodContext,
 } from '../../../core/plugin.ts'
-import { isTransient } from '../renewal.ts'
+import { isRepeatable } from '../renewal.ts'
 import { acquire, keepAlive } from './acquire.ts'
 import type { Claim } from './claim.ts'
 import { lockLost } from './errors.ts'
@@ -110,7 +110,7 @@ class Candidate {
         if (signal.aborted) return
         // The signal that the store has from `with` ends the candidacy, too.
         if (error instanceof AbortError) return this.#closing.abort(error.cause)
-        if (!this.#isStarted && !isTransient(error)) throw error
+        if (!this.#isStarted && !isRepeatable(error)) throw error
         if (!isFailing) this.#report(error, 'cannot stand for the election; trying again')
         isFailing = true
         start()

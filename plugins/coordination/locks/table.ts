@@ -11,7 +11,7 @@ import {
   type Key,
   type Revision,
 } from '../../../core/plugin.ts'
-import { isTransient } from '../renewal.ts'
+import { isRepeatable } from '../renewal.ts'
 import { LOCKS, nameOf, type Queue, queueFor, type Ticket, ticketIn, type TicketState } from './queue.ts'
 
 type TableContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signal'>
@@ -74,7 +74,7 @@ export class LockTable {
         }
       } catch (error) {
         const isExpected =
-          signal.aborted || isTransient(error) || (error as { code?: string }).code === 'COMPACTED'
+          signal.aborted || isRepeatable(error) || (error as { code?: string }).code === 'COMPACTED'
         if (!isExpected) log.warn({ err: error }, 'cannot read the queues of locks')
         await sleep(clock, isExpected ? backoff.next() : 5000, { signal, keepAlive: false }).catch(
           () => undefined,

@@ -41,7 +41,7 @@ export const coordinationMutants: readonly Mutant[] = [
   mutant(
     'L06',
     'gives up a lock at the first failed renewal',
-    ['plugins/coordination/renewal.ts', 'if (!isTransient(error)) return this.#lose(', 'return this.#lose('],
+    ['plugins/coordination/renewal.ts', 'if (!isRepeatable(error)) return this.#lose(', 'return this.#lose('],
     'lock-failover',
   ),
   mutant('L07', 'forgets a counter of a limit in half its time', [
