@@ -25,7 +25,7 @@ export interface TokenMethods {
   create(token: NewToken & GuardedOptions): Promise<TokenInfo & { readonly token: string }>
   /**
    * Revokes a token. Once the promise has resolved, no call of the token is applied any more; every node with contact
-   * to a leader refuses the token within a second. `revoked` is false if there is no such token.
+   * to a leader refuses the token within a second. `revoked` is false for an unknown token.
    *
    * @throws `CHANGE_REFUSED` - no other token with the permission `admin` that does not expire would be left; `force`
    *   overrides this. `INVALID_ARGUMENT` - `id` is the name of a token, not an id. Nothing was changed.

@@ -49,7 +49,7 @@ export class TemporaryFiles {
   async *read(name: string): AsyncGenerator<Uint8Array, void, undefined> {
     const file = this.take(name)
     if (file === undefined)
-      throw new ConcordError('INVALID_ARGUMENT', `name: ${name} is no longer on this node`)
+      throw new ConcordError('INVALID_ARGUMENT', `name: this node has removed the temporary file ${name}`)
     try {
       yield* createReadStream(file.path)
     } finally {

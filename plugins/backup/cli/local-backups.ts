@@ -90,7 +90,7 @@ async function fileAt(path: string): Promise<LocalBackup> {
 const exists = async (path: string): Promise<boolean> =>
   (await stat(path).catch(() => undefined)) !== undefined
 
-/** The options in the config here. If the plugin is off or there is no config, the keys in the variables still count. */
+/** The plugin's options from the local config, or else the encryption key from `CONCORD_BACKUP_KEY` or `CONCORD_BACKUP_KEY_FILE`. */
 async function localConfig(call: Call): Promise<Partial<BackupConfig>> {
   const { CONCORD_BACKUP_KEY: key, CONCORD_BACKUP_KEY_FILE: keyFile } = process.env
   const { config } = await call.local().catch((error: Error) => {

@@ -85,7 +85,7 @@ export class Claim {
     return enqueuing
   }
 
-  /** Resolves when the state is no longer `waiting`. */
+  /** Resolves when the claim leaves the state `waiting`. */
   wait(): Promise<void> {
     const { permits, call } = this.#request
     if (this.state === 'waiting' && !this.#isStopped) {

@@ -132,7 +132,7 @@ export interface ObserveLeaderOptions<T = unknown> extends CallOptions {
 
 /** A live view of an election. */
 export interface LeaderObserver<T = unknown> extends AsyncDisposable {
-  /** Undefined: there is no candidate. */
+  /** Undefined while no process is a candidate. */
   readonly leader: Leader<T> | undefined
   /** `leader` may be out of date: the node is unreachable, the cluster has no Raft leader, or the observer has ended. */
   readonly isStale: boolean

@@ -93,7 +93,7 @@ export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposabl
   /** The keys whose current values the schema refuses, including those found while loading. */
   readonly invalid: ReadonlyMap<Key, readonly SchemaIssue[]>
   /**
-   * Why the mirror has ended, unless it was closed: `UNAUTHORIZED` or `FORBIDDEN` for a token that is no longer accepted,
+   * Why the mirror has ended, unless it was closed: `UNAUTHORIZED` or `FORBIDDEN` if the node refuses its token,
    * `BATCH_TOO_LARGE` beyond its limits, `CANNOT_CONNECT` for another cluster. It keeps its content.
    */
   readonly error: Error | undefined

@@ -24,7 +24,7 @@ export class VerbCommand {
    * Handles signals until `close`.
    *
    * @param interrupt called for a signal while the command does not run.
-   * @throws `USAGE` - there is no command.
+   * @throws `USAGE` - the arguments have no command after `--`.
    */
   constructor(cli: Cli, command: readonly string[] | undefined, interrupt: () => void) {
     if (command === undefined) {
