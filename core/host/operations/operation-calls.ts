@@ -23,7 +23,7 @@ import {
   callRecord,
   revisionIn,
 } from '../../store/call-events.ts'
-import { type Call, type CallRules, OPTIONS, isIgnoredToken } from '../../store/call-options.ts'
+import { type Call, type CallRules, OPTIONS, isIgnoredToken, withGrace } from '../../store/call-options.ts'
 import type { Monitoring } from '../../store/access-monitor.ts'
 import { cannotBeGuarded, withGuardAccess } from '../../store/write/guard.ts'
 import type { CallerState, WriteAuthority } from '../state/space.ts'
@@ -170,7 +170,8 @@ export class OperationCalls implements PluginCalls {
     call.signal?.addEventListener('abort', forwardAbort)
     this.#running.add(abort)
     try {
-      const deadline = { deadlineMs: call.deadlineMs, signal: abort.signal }
+      // A store call that waits for the same deadline knows the cause, and whether it may have taken effect.
+      const deadline = withGrace({ deadlineMs: call.deadlineMs, signal: abort.signal })
       const result = await within(this.#clock, deadline, Promise.resolve(work()), () => timedOut(one))
       // A call that writes is checked with each command, and may revoke its own token.
       if (mayWrite) store.changed?.()

@@ -2,7 +2,6 @@
 import { AbortError, ConcordError, withDeadline, type Clock } from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
 import { Claim, type ClaimContext } from './claim.ts'
-import { toCallerError } from './errors.ts'
 import { type LockRequest, MAX_WAIT_MS } from './input.ts'
 
 /** Tickets in a row that may be lost before their creation is confirmed: the TTL is too short for this cluster then. */
@@ -65,7 +64,7 @@ export async function acquire(
         if (earlyLosses === MAX_EARLY_LOSSES || request.id !== undefined) throw loss
       } catch (error) {
         onFailed(claim)
-        throw await toCallerError(ctx.store, request.call.token, error)
+        throw error
       }
     }
   } finally {

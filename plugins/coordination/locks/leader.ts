@@ -1,7 +1,6 @@
 /** `db.leader` and `db.observeLeader`: who holds the lock of an election. */
 import { AbortError, type CallOptions, type MethodContext } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
-import { toCallerError } from './errors.ts'
 import { CALL_OPTIONS, checkOptions } from './input.ts'
 import { nameOf, prefixOf, Queue, ticketIn } from './queue.ts'
 import type { Leader, LeaderObserver, ObserveLeaderOptions } from './types.ts'
@@ -18,11 +17,7 @@ export async function leader(
   options: CallOptions = {},
 ): Promise<Leader | undefined> {
   checkOptions('leader', options, CALL_OPTIONS)
-  const [lock] = await store.locks
-    .list({ name: checkName('leader: name', name), ...options })
-    .catch(async (error: unknown) => {
-      throw await toCallerError(store, options.token, error)
-    })
+  const [lock] = await store.locks.list({ name: checkName('leader: name', name), ...options })
   return leaderOf(lock?.holders[0])
 }
 

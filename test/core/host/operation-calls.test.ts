@@ -39,13 +39,13 @@ describe('an operation that does not end', () => {
     ['read', 'not-applied'],
     ['write', 'unknown'],
   ] as const) {
-    test(`rejects at its deadline: ${effect}`, async (t) => {
+    test(`rejects 100 ms after its deadline: ${effect}`, async (t) => {
       const clock = stopSystemClock(t)
       const { run, reason, begun } = endless()
       const db = await nodeWith(t, { hang: declared({ effect, run }) })
       const hanging = rejection(call(db, 'hang', { timeoutMs: 20 }))
       await begun
-      await clock.advance(20)
+      await clock.advance(20 + 100)
       const error = await hanging
       assert.match(error.message, /^hang has not ended in time/)
       assert.deepEqual(await failure(Promise.reject(error)), { code: 'TIMEOUT', outcome })

@@ -77,6 +77,22 @@ test('the first limit and the first guard of a cluster need only a quorum', asyn
   assert.equal((await cluster.settle(db.limit('k', { limit: 2, window: 60 }))).remaining, 1)
 })
 
+test('without a leader, operations reject with NO_LEADER as a put does, and count nothing', async (t) => {
+  const cluster = await testCluster({ config: { plugins, log: { level: 'silent' } } })
+  t.after(() => cluster.close())
+  const { db, name } = await cluster.leader()
+  const options = { limit: 5, window: 600, timeoutMs: 200 }
+  await db.limit('k', options)
+  cluster.partition([name])
+  await cluster.advance(5000)
+  const expected = { code: 'NO_LEADER', outcome: 'not-applied', retryable: true }
+  await assert.rejects(db.put('k', 1, { timeoutMs: 200 }), expected)
+  await assert.rejects(db.limit('k', options), expected)
+  await assert.rejects(db.locks.list({ timeoutMs: 200 }), expected)
+  cluster.heal()
+  assert.equal((await db.limit('k', { ...options, timeoutMs: 10_000 })).remaining, 3)
+})
+
 test('a counter is no key of the users, and ends by itself', async (t) => {
   const cluster = await testCluster({ nodes: 1, config: { plugins, log: { level: 'silent' } } })
   t.after(() => cluster.close())
