@@ -192,15 +192,26 @@ export const renew = operation({
 
 const release = operation({
   summary: 'release a lock, or leave its queue',
-  input: { name: FIELDS.name, id: FIELDS.id },
+  input: {
+    name: FIELDS.name,
+    id: FIELDS.id,
+    fencingToken: {
+      ...FIELDS.fencingToken,
+      optional: true,
+      description: 'only the acquisition with this token',
+    },
+  },
   access: ({ name }) => accessTo('locks.release', name),
   effect: 'write',
   result: { type: 'object', required: ['released'], properties: { released: { type: 'boolean' } } },
   route: { tag: 'Locks', examples: [{ summary: 'an unknown id', body: { name: 'report', id: 'unknown' } }] },
   verb: false,
-  run: async ({ store }: Call, input): Promise<{ released: boolean }> => ({
-    released: (await store.delete(keyOf('locks.release', input))).deleted,
-  }),
+  async run({ store }: Call, input): Promise<{ released: boolean }> {
+    const key = keyOf('locks.release', input)
+    if (input.fencingToken === undefined) return { released: (await store.delete(key)).deleted }
+    const condition = (_: unknown, entry: Entry): boolean => entry.createRevision === input.fencingToken
+    return { released: (await store.deleteIf(key, { condition })).ok }
+  },
 })
 
 type Listed = Ticket & Pick<LockCaller, 'ttl'>
@@ -265,7 +276,10 @@ export const lockOperations = {
 export interface LockOperations {
   /** The locks and elections whose keys the caller may read, in the order of their names. */
   readonly list: MethodOf<typeof list>
-  /** Removes the holder or waiter with this `id`. A holder learns of it at its next renewal. */
+  /**
+   * Removes the holder or waiter with this `id`; with `fencingToken`, only if it has that token. A holder learns of it at
+   * its next renewal.
+   */
   readonly release: MethodOf<typeof release>
   /** Joins the queue under a new `id`; a repetition finds the same place. */
   readonly enqueue: MethodOf<typeof enqueue>

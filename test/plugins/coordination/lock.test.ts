@@ -181,7 +181,7 @@ describe('a lock', () => {
 })
 
 describe('under faults', () => {
-  test('a holder that is cut off aborts before the lock passes on, and its release returns at once', async (t) => {
+  test('H87: a holder that is cut off aborts before the lock passes on, and its release returns at once', async (t) => {
     for (const who of ['a', 'leader'] as const) {
       const { cluster, b, ...nodes } = await coordinated(t)
       const events: string[] = []
@@ -205,7 +205,7 @@ describe('under faults', () => {
     }
   })
 
-  test('a dead holder is replaced within TTL + 0.5 s, also across a change of leader', async (t) => {
+  test('H88: a dead holder is replaced within TTL + 0.5 s, also across a change of leader', async (t) => {
     const { cluster, leader, a } = await coordinated(t)
     await leader.db.lock('job', { ttl: 3 })
     const diedMs = cluster.now
@@ -237,7 +237,7 @@ describe('under faults', () => {
     assert.ok(waiter.value!.token > next.token, 'the paused waiter has joined the queue again')
   })
 
-  test('the guard of a paused holder fails after its TTL, even without a successor', async (t) => {
+  test('H87: the guard of a paused holder fails after its TTL, even without a successor', async (t) => {
     const { cluster, a, b } = await coordinated(t)
     const { guard } = await a.db.lock('job', { ttl: 1 })
     await cluster.advance(1200)
@@ -267,7 +267,7 @@ describe('under faults', () => {
     assert.equal(waiter.value!.token, token)
   })
 
-  test('a restart does not refill the TTL of a dead holder', async (t) => {
+  test('H88: a restart does not refill the TTL of a dead holder', async (t) => {
     const { cluster, leader } = await coordinated(t, 1)
     await leader.db.lock('job', { ttl: 3 })
     const diedMs = cluster.now
@@ -291,6 +291,18 @@ describe('under faults', () => {
     assert.equal((await leader.db.locks.list()).length, 1)
     cluster.heal()
     await leader.db.lock('job', { waitMs: 15_000 })
+  })
+
+  test('H89: a late release with its fencing token spares a later acquisition with the same id', async (t) => {
+    const { locks } = (await coordinated(t, 1)).leader.db
+    const attempt = { name: 'job', id: 'mine' }
+    const first = { ...attempt, fencingToken: (await locks.enqueue(attempt)).token }
+    await locks.renew(first)
+    assert.deepEqual(await locks.release(first), { released: true })
+    assert.deepEqual(await locks.release(first), { released: false })
+    const second = { ...attempt, fencingToken: (await locks.enqueue(attempt)).token }
+    assert.deepEqual(await locks.release(first), { released: false })
+    assert.deepEqual(await locks.renew(second), { state: 'held' })
   })
 
   test('a thousand holders that die together delay no renewal', async (t) => {

@@ -88,7 +88,7 @@ describe('a mirror', () => {
     assert.deepEqual(events, [])
   })
 
-  test('of a client expires keys without a node, and reloads when the missed changes are gone', async (t) => {
+  test('H90: of a client expires keys without a node, and reloads when the missed changes are gone', async (t) => {
     const clock = stopSystemClock(t)
     const dir = await temporary(t)
     const start = async () => {

@@ -47,7 +47,7 @@ function recordedLog(): { readonly log: Config['log']; readonly lines: string[] 
   return { log: { logger: pino({ level: 'warn' }, { write }) }, lines }
 }
 
-test('parties that start together get one owner, and only that one sets up plugins', async (t) => {
+test('H91: parties that start together get one owner, and only that one sets up plugins', async (t) => {
   let setups = 0
   const counted = definePlugin({
     name: 'counted',
@@ -63,7 +63,7 @@ test('parties that start together get one owner, and only that one sets up plugi
   assert.deepEqual(await Promise.all(all.map((db) => db.get('n'))), [3, 3, 3])
 })
 
-test('across orderly closes every write applies once and in order, and a watch has no gap', async (t) => {
+test('H91: across orderly closes every write applies once and in order, and a watch has no gap', async (t) => {
   const { party } = await setUp(t, WATCHING)
   let owner = await party()
   const writer = await party()

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 const root = new URL('../../../', import.meta.url)
 const read = (path: string): string => readFileSync(new URL(path, root), 'utf8')
 const PAGE = 'docs/internals/hazards.md'
-const COUNT = 86
+const COUNT = 91
 
 interface Row {
   readonly id: string
