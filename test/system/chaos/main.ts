@@ -9,8 +9,8 @@
  *
  * `npm run chaos -- combined --minutes 10 [--seed S] [--burst N] [--from DIR]` runs all plugins at once (combined/run.ts).
  *
- * `npm run chaos -- failover | partition | transfer | pause | slow | busy | idle | readers [--tries N]` runs
- * one measurement.
+ * `npm run chaos -- failover | partition | transfer | pause | slow | busy | idle | readers | locks [--tries N]`
+ * runs one measurement.
  */
 import { rmSync } from 'node:fs'
 import { parseArgs } from 'node:util'

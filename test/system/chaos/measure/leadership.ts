@@ -6,32 +6,35 @@ import type { Measured, Measurement } from './measure.ts'
 
 /** SIGKILL of the leader with the default timeouts: the time until the next acknowledged write. */
 export const failover: Measurement = (tries = 50) =>
-  withCluster(async ({ cluster, ready, connect, names }): Promise<Measured> => {
-    const remotes = new Map(
-      await Promise.all(names.map(async (name) => [name, await connect(name)] as const)),
-    )
-    const samples: number[] = []
-    for (let at = 0; at < tries; at++) {
-      const { leader, others } = await ready()
-      // At a random time between two heartbeats.
-      await pause(100 + 50 * Math.random())
-      const killed = cluster.node(leader).kill()
-      samples.push(
-        await untilAcknowledged(
-          others.map((name) => remotes.get(name)!),
-          `kill-${at}`,
-        ),
+  withCluster(
+    async ({ cluster, ready, connect, names }): Promise<Measured> => {
+      const remotes = new Map(
+        await Promise.all(names.map(async (name) => [name, await connect(name)] as const)),
       )
-      await killed
-      await cluster.node(leader).start()
-    }
-    const figures = figuresOf(samples)
-    const failed = [
-      ...(figures.p50Ms < 200 ? [] : [`p50 ${figures.p50Ms} ms, under 200 wanted`]),
-      ...(figures.worstMs < 500 ? [] : [`worst ${figures.worstMs} ms, under 500 wanted`]),
-    ]
-    return { result: { ...figures }, failed }
-  }, true)
+      const samples: number[] = []
+      for (let at = 0; at < tries; at++) {
+        const { leader, others } = await ready()
+        // At a random time between two heartbeats.
+        await pause(100 + 50 * Math.random())
+        const killed = cluster.node(leader).kill()
+        samples.push(
+          await untilAcknowledged(
+            others.map((name) => remotes.get(name)!),
+            `kill-${at}`,
+          ),
+        )
+        await killed
+        await cluster.node(leader).start()
+      }
+      const figures = figuresOf(samples)
+      const failed = [
+        ...(figures.p50Ms < 200 ? [] : [`p50 ${figures.p50Ms} ms, under 200 wanted`]),
+        ...(figures.worstMs < 500 ? [] : [`worst ${figures.worstMs} ms, under 500 wanted`]),
+      ]
+      return { result: { ...figures }, failed }
+    },
+    { isDirect: true },
+  )
 
 /** All messages of the leader are dropped, without a reset of its connections. */
 export const partition: Measurement = (tries = 20) =>
@@ -72,28 +75,31 @@ export const partition: Measurement = (tries = 20) =>
  * responses.
  */
 export const transfer: Measurement = (tries = 50) =>
-  withCluster(async ({ ready, connect, names }): Promise<Measured> => {
-    const calls: number[] = []
-    const gaps: number[] = []
-    const writers = await Promise.all(names.map(connect))
-    const administrator = await Promise.all(names.map(connect))
-    for (let at = 0; at < tries; at++) {
-      const { leader, others } = await ready()
-      const heir = others[at % others.length]!
-      const stream = writing(writers[names.indexOf(heir)]!)
-      await soon(() => stream.count() > 5, 10_000)
-      const beganMs = performance.now()
-      await administrator[names.indexOf(leader)]!.cluster.transferLeadership(heir)
-      calls.push(performance.now() - beganMs)
-      const seen = stream.count()
-      await soon(() => stream.count() > seen + 5, 10_000)
-      gaps.push(await stream.end())
-    }
-    const call = figuresOf(calls)
-    const gap = figuresOf(gaps)
-    const failed = gap.p50Ms < 50 ? [] : [`p50 of the gap ${gap.p50Ms} ms, under 50 wanted`]
-    return { result: { tries, call, gap }, failed }
-  }, true)
+  withCluster(
+    async ({ ready, connect, names }): Promise<Measured> => {
+      const calls: number[] = []
+      const gaps: number[] = []
+      const writers = await Promise.all(names.map(connect))
+      const administrator = await Promise.all(names.map(connect))
+      for (let at = 0; at < tries; at++) {
+        const { leader, others } = await ready()
+        const heir = others[at % others.length]!
+        const stream = writing(writers[names.indexOf(heir)]!)
+        await soon(() => stream.count() > 5, 10_000)
+        const beganMs = performance.now()
+        await administrator[names.indexOf(leader)]!.cluster.transferLeadership(heir)
+        calls.push(performance.now() - beganMs)
+        const seen = stream.count()
+        await soon(() => stream.count() > seen + 5, 10_000)
+        gaps.push(await stream.end())
+      }
+      const call = figuresOf(calls)
+      const gap = figuresOf(gaps)
+      const failed = gap.p50Ms < 50 ? [] : [`p50 of the gap ${gap.p50Ms} ms, under 50 wanted`]
+      return { result: { tries, call, gap }, failed }
+    },
+    { isDirect: true },
+  )
 
 /** Writes one after another; returns the longest time between two acknowledged writes. */
 function writing(remote: Remote): {

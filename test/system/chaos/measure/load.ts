@@ -147,37 +147,40 @@ const GONE_MS = 10_000
 
 /** Two thousand silent connections to the leader's port for peers, while a killed follower returns. */
 export const idle: Measurement = (tries = 2) =>
-  withCluster(async ({ cluster, ready, connect }): Promise<Measured> => {
-    const failed: string[] = []
-    const goneMs: number[] = []
-    const writes: number[] = []
-    for (let at = 0; at < tries; at++) {
-      const { leader, others } = await ready()
-      const remote = await connect(others[0]!)
-      const late = cluster.node(others[1]!)
-      await late.kill()
-      const before = cluster.leaders.size
-      const { address } = cluster.node(leader).plan
-      const beganMs = performance.now()
-      const strangers = await strangersAt(address)
-      const areThere = (): boolean => strangers.some((socket) => !socket.destroyed)
-      const starting = late.start()
-      while (areThere() && performance.now() < beganMs + GONE_MS) {
-        const putMs = performance.now()
-        await remote.put('meanwhile', at)
-        writes.push(performance.now() - putMs)
-        await pause(20)
+  withCluster(
+    async ({ cluster, ready, connect }): Promise<Measured> => {
+      const failed: string[] = []
+      const goneMs: number[] = []
+      const writes: number[] = []
+      for (let at = 0; at < tries; at++) {
+        const { leader, others } = await ready()
+        const remote = await connect(others[0]!)
+        const late = cluster.node(others[1]!)
+        await late.kill()
+        const before = cluster.leaders.size
+        const { address } = cluster.node(leader).plan
+        const beganMs = performance.now()
+        const strangers = await strangersAt(address)
+        const areThere = (): boolean => strangers.some((socket) => !socket.destroyed)
+        const starting = late.start()
+        while (areThere() && performance.now() < beganMs + GONE_MS) {
+          const putMs = performance.now()
+          await remote.put('meanwhile', at)
+          writes.push(performance.now() - putMs)
+          await pause(20)
+        }
+        if (areThere()) failed.push(`strangers were still connected after ${GONE_MS} ms`)
+        goneMs.push(performance.now() - beganMs)
+        for (const socket of strangers) socket.destroy()
+        await starting
+        await ready()
+        const elections = cluster.leaders.size - before
+        if (elections > 0) failed.push(`${elections} elections`)
       }
-      if (areThere()) failed.push(`strangers were still connected after ${GONE_MS} ms`)
-      goneMs.push(performance.now() - beganMs)
-      for (const socket of strangers) socket.destroy()
-      await starting
-      await ready()
-      const elections = cluster.leaders.size - before
-      if (elections > 0) failed.push(`${elections} elections`)
-    }
-    return { result: { strangers: STRANGERS, gone: figuresOf(goneMs), writes: figuresOf(writes) }, failed }
-  }, true)
+      return { result: { strangers: STRANGERS, gone: figuresOf(goneMs), writes: figuresOf(writes) }, failed }
+    },
+    { isDirect: true },
+  )
 
 /**
  * A hundred at a time: the kernel drops connections above its queue only on the side of the node, and the

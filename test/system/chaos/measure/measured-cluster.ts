@@ -5,9 +5,10 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { builtins } from '../../../../plugins/index.ts'
 import { connectToDirectory } from '../../../../runtime/connect.ts'
 import type { Remote } from '../../../../runtime/client/remote-store.ts'
-import { NodeCluster, type WatchOptions, pause, soon } from '../node-cluster.ts'
+import { NodeCluster, type NodeClusterOptions, pause, soon } from '../node-cluster.ts'
 
 const READY_MS = 30_000
 
@@ -23,12 +24,11 @@ export interface MeasuredCluster {
 /** Runs `work` on a ready cluster of three nodes, and removes everything afterwards. */
 export async function withCluster<R>(
   work: (lab: MeasuredCluster) => Promise<R>,
-  isDirect = false,
-  watches?: WatchOptions,
+  options: Pick<NodeClusterOptions, 'isDirect' | 'watches' | 'config'> = {},
 ): Promise<R> {
   const dir = await mkdtemp(join(tmpdir(), 'concord-chaos-'))
   const names = ['n1', 'n2', 'n3']
-  const cluster = await NodeCluster.make({ dir, founders: names, isDirect, watches })
+  const cluster = await NodeCluster.make({ dir, founders: names, ...options })
   const remotes: Remote[] = []
   const interrupt = (): void => {
     for (const node of cluster.nodes.values()) void node.kill()
@@ -42,7 +42,7 @@ export async function withCluster<R>(
       names,
       ready: () => whoLeads(cluster),
       connect: async (name) => {
-        const remote = await connectToDirectory(cluster.node(name).plan.data)
+        const remote = await connectToDirectory(cluster.node(name).plan.data, {}, builtins)
         remotes.push(remote)
         return remote
       },

@@ -1,6 +1,7 @@
 /** All measurements by name. */
 import { busy, idle, slow } from './load.ts'
 import { failover, partition, transfer } from './leadership.ts'
+import { locks } from './locks.ts'
 import type { Measurement } from './measure.ts'
 import { pauses } from './pause.ts'
 import { readers } from './readers.ts'
@@ -14,4 +15,5 @@ export const MEASUREMENTS: Readonly<Record<string, Measurement>> = {
   busy,
   idle,
   readers,
+  locks,
 }

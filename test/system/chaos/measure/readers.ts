@@ -102,8 +102,7 @@ export const readers: Measurement = (tries = 3) =>
         failed,
       }
     },
-    true,
-    { retainBytes: RETAIN_BYTES },
+    { isDirect: true, watches: { retainBytes: RETAIN_BYTES } },
   )
 
 function residentMb(pid: number): number {
