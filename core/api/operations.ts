@@ -25,7 +25,7 @@ export interface KeyRange {
   readonly keys?: readonly Key[] | undefined
   /** Ends after this many picked records; default: no limit. */
   readonly limit?: number | undefined
-  /** Reads only the last keys of the range, this many, still in ascending order. Not together with `index`. */
+  /** Reads only the last keys of the range, this many, still in ascending order; with `index`, the last that it finds. Not together with `index.some`. */
   readonly last?: number | undefined
   /** Consistency of the read. Default: that of the call. */
   readonly consistency?: Consistency | undefined
@@ -54,8 +54,13 @@ export interface IndexRange {
   readonly definition?: Pick<IndexDefinition, 'prefix' | 'paths' | 'multi'> | undefined
   /** Only keys whose indexed fields are in one of these ranges. */
   readonly members: readonly MemberRange[]
-  /** Only about `max` of these keys: the first in the order of their indexed fields, or the last. */
-  readonly some?: { readonly max: number; readonly isFromEnd: boolean } | undefined
+  /**
+   * Only about `max` of these keys: the first in the order of their indexed fields, or the last. All keys with the same
+   * fields as the last one taken are included; with `tiesByKey`, only the first of them in key order.
+   */
+  readonly some?:
+    | { readonly max: number; readonly isFromEnd: boolean; readonly tiesByKey?: boolean | undefined }
+    | undefined
 }
 
 /** A record during a scan. Valid until `pick` returns: keep the values of its fields, not the record. */

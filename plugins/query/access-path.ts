@@ -1,6 +1,6 @@
 /** Decides how a query finds its candidates: in key order, or through an index that has fewer of them. */
 import type { IndexRange, Key, OperationCall, PluginIndexes, Scan, ScannedRecord } from '../../core/plugin.ts'
-import { cheapest, inOrder, Statistics } from './indexes/look-up.ts'
+import { cheapest, inOrder, isExact, Statistics } from './indexes/look-up.ts'
 import type { Sorting } from './order.ts'
 import type { KeyBounds, SelectionInput } from './selection.ts'
 
@@ -40,6 +40,8 @@ const FIRST_CANDIDATES = 4
 const MIN_CANDIDATES = 64
 /** Factor by which the number of candidates grows. */
 const GROWTH = 8
+/** Up to this number, candidates are sorted in about a millisecond. */
+const MAX_SORTED = 4096
 
 type Reader = Pick<OperationCall, 'scan' | 'mayRead'>
 
@@ -48,10 +50,11 @@ export function accessPathOf(call: Reader, plan: Plan, all: PluginIndexes): Acce
   const { prefix } = bounds
   const indexes = new Statistics(all, call, prefix)
   const wanted = { where, prefix, keys: indexes.keys }
-  const found = cheapest(indexes, wanted)
+  const best = cheapest(indexes, wanted)
+  const isByKey = sorting?.names === undefined
+  const found = best !== undefined && isByKey && isScanCheaper(indexes, best, limit) ? undefined : best
   if (sorting !== undefined && limit > 0) {
     const max = Math.max(MIN_CANDIDATES, limit * FIRST_CANDIDATES)
-    const isByKey = sorting.names === undefined
     const ordered = isByKey ? undefined : inOrder(indexes, sorting, wanted)
     const isMore = found !== undefined && indexes.count(found)! <= max
     // How many of the first candidates are readable depends on the unreadable keys among them.
@@ -61,9 +64,19 @@ export function accessPathOf(call: Reader, plan: Plan, all: PluginIndexes): Acce
       const isPart = mayReadPart(ordered.definition!.prefix)
       return isPart ? firstCandidates(call, plan, ordered, max) : pathThrough(call, plan, { index: ordered })
     }
-    if (isByKey && found === undefined && mayReadPart(prefix)) return lastKeys(call, plan, max)
+    if (isByKey && mayReadPart(prefix)) return lastKeys(call, plan, found, max)
   }
   return pathThrough(call, plan, { index: found })
+}
+
+/**
+ * For the first matches in either order of the keys. Candidates with different values must all be sorted by key, whereas a
+ * scan ends early if many keys match.
+ */
+function isScanCheaper(indexes: Statistics, index: IndexRange, limit: number): boolean {
+  if (limit === 0 || isExact(index)) return false
+  const count = indexes.count(index)!
+  return count > Math.max(MAX_SORTED, limit * GROWTH) && count * FIRST_CANDIDATES >= indexes.keys
 }
 
 function pathThrough(
@@ -85,7 +98,7 @@ function pathThrough(
 }
 
 function firstCandidates(call: Reader, plan: Plan, index: IndexRange, max: number): AccessPath {
-  const some = { max, isFromEnd: plan.sorting!.isDescending }
+  const some = { max, isFromEnd: plan.sorting!.isDescending, tiesByKey: true }
   return {
     ...pathThrough(call, plan, { index: { ...index, some } }),
     wider: () => firstCandidates(call, plan, index, max * GROWTH),
@@ -93,7 +106,7 @@ function firstCandidates(call: Reader, plan: Plan, index: IndexRange, max: numbe
 }
 
 /** For the descending order of the keys. */
-const lastKeys = (call: Reader, plan: Plan, max: number): AccessPath => ({
-  ...pathThrough(call, plan, { last: max }),
-  wider: () => lastKeys(call, plan, max * GROWTH),
+const lastKeys = (call: Reader, plan: Plan, index: IndexRange | undefined, max: number): AccessPath => ({
+  ...pathThrough(call, plan, { index, last: max }),
+  wider: () => lastKeys(call, plan, index, max * GROWTH),
 })

@@ -11,6 +11,7 @@ import {
   type TextRange,
   beginningWith,
   createOrder,
+  intersection,
   joined,
   keyAdded,
   keyRemoved,
@@ -18,7 +19,7 @@ import {
   keysFrom,
   merge,
 } from '../keyspace/order.ts'
-import { type IndexedFields, haveSameIndexKeys, keyStart, indexKeysOf } from './index-keys.ts'
+import { type IndexedFields, haveSameIndexKeys, keyStart, indexKeysOf, mayBeTruncated } from './index-keys.ts'
 
 /** When more keys than this have changed, writes update the list themselves. */
 const MAX_CHANGED = 16_384
@@ -36,8 +37,21 @@ export interface IndexDefinition extends IndexedFields {
 export interface IndexLookup {
   /** Ranges in the order of the index keys, none inside another. */
   readonly ranges: readonly TextRange[]
-  /** Only the first or last `max` entries, plus those that share an index key with the last one taken. */
-  readonly some?: { readonly max: number; readonly isFromEnd: boolean } | undefined
+  readonly some?: Part | undefined
+}
+
+/** The first or last `max` entries of a look-up, plus those that share an index key with the last one taken. */
+interface Part {
+  readonly max: number
+  readonly isFromEnd: boolean
+  /** Of the entries that share that index key, only the first ones, from either end. */
+  readonly tiesByKey?: boolean | undefined
+}
+
+/** Entries of an index. */
+export interface EntryRange extends TextRange {
+  /** All have one index key, and keys within the requested bounds. */
+  readonly isInKeyOrder?: boolean | undefined
 }
 
 /** The result of a look-up. */
@@ -153,12 +167,12 @@ export class FieldIndex implements Derived {
   /** Undefined when there are too many entries. The index must be up to date. */
   find({ ranges, some }: IndexLookup): FoundEntries | undefined {
     const count = this.count(ranges)
-    const { max, isFromEnd } = some ?? { max: count, isFromEnd: false }
+    const { max, isFromEnd, tiesByKey } = some ?? { max: count, isFromEnd: false }
     const parts: string[][] = []
     let left = max
     for (const range of isFromEnd ? ranges.toReversed() : ranges) {
       if (left <= 0) break
-      const part = this.#some(range, left, isFromEnd)
+      const part = this.#some(range, { max: left, isFromEnd, tiesByKey })
       if (part === undefined) return undefined
       parts.push(part)
       left -= part.length
@@ -167,27 +181,47 @@ export class FieldIndex implements Derived {
     return { entries, hasMore: entries.length < count }
   }
 
+  /** Like `find`, but may omit entries that are not among those of the last `max` keys. */
+  findLast(ranges: readonly EntryRange[], max: number): FoundEntries | undefined {
+    const parts: string[][] = []
+    let total = 0
+    for (const { from, to, isInKeyOrder } of ranges) {
+      const count = Math.min(countBetween(this.#order, from, to), isInKeyOrder === true ? max : Infinity)
+      if ((total += count) > MAX_MATCHES) return undefined
+      parts.push(keysBefore(this.#order, to, count))
+    }
+    return { entries: joined(parts), hasMore: total < this.count(ranges) }
+  }
+
   /** The key of an entry. */
   keyOf(entry: string): string {
     return entry.slice(keyStart(entry, this.definition.paths.length))
   }
 
-  #some({ from, to }: TextRange, max: number, isFromEnd: boolean): string[] | undefined {
-    const order = this.#order
-    const count = countBetween(order, from, to)
-    if (count <= max) return count > MAX_MATCHES ? undefined : keysFrom(order, from, true, count)
-    // Entries with the same index keys are adjacent, in no particular order except that of their keys.
-    const [edge] = isFromEnd ? keysBefore(order, to, max) : keysFrom(order, from, true, max).slice(-1)
-    const sameIndexKey = beginningWith(this.#indexKeyOf(edge!))
-    return this.#some(
-      isFromEnd ? { from: sameIndexKey.from, to } : { from, to: sameIndexKey.to },
-      Infinity,
-      isFromEnd,
-    )
+  /** The index key of an entry. */
+  indexKeyOf(entry: string): string {
+    return entry.slice(0, keyStart(entry, this.definition.paths.length))
   }
 
-  #indexKeyOf(entry: string): string {
-    return entry.slice(0, keyStart(entry, this.definition.paths.length))
+  #some(range: TextRange, { max, isFromEnd, tiesByKey }: Part): string[] | undefined {
+    const order = this.#order
+    const { from, to } = range
+    if (countBetween(order, from, to) <= max) return this.#all(range)
+    if (max > MAX_MATCHES) return undefined
+    const entries = isFromEnd ? keysBefore(order, to, max) : keysFrom(order, from, true, max)
+    const indexKey = this.indexKeyOf(isFromEnd ? entries[0]! : entries.at(-1)!)
+    const ties = intersection(range, beginningWith(indexKey))
+    // Values with one truncated index key may differ, so their order is not that of their keys.
+    if (tiesByKey !== true || mayBeTruncated(indexKey))
+      return this.#all(isFromEnd ? { from: ties.from, to } : { from, to: ties.to })
+    if (!isFromEnd) return entries
+    const taken = max - countBetween(order, ties.to, to)
+    return joined([keysFrom(order, ties.from, true, taken), entries.slice(taken)])
+  }
+
+  #all({ from, to }: TextRange): string[] | undefined {
+    const count = countBetween(this.#order, from, to)
+    return count > MAX_MATCHES ? undefined : keysFrom(this.#order, from, true, count)
   }
 }
 

@@ -163,6 +163,9 @@ function bigintKey(value: bigint, most: number): string {
 
 // ---------------------------------------------------------------------------------------------- entries
 
+/** False if all values with this index key are equal in the order of values. */
+export const mayBeTruncated = (indexKey: string): boolean => indexKey.length > MAX_UNITS
+
 /** Start of the key in an entry of an index over this many fields. */
 export function keyStart(entry: string, fields: number): number {
   let at = 0

@@ -1,8 +1,8 @@
 /** Translates conditions on fields of values to ranges of an index. */
 import { compareKeys } from '../../codec/index.ts'
-import type { IndexDefinition } from './field-index.ts'
-import { type TextRange, beginningWith } from '../keyspace/order.ts'
-import { between, indexKeyOf } from './index-keys.ts'
+import type { EntryRange, IndexDefinition } from './field-index.ts'
+import { type TextRange, beginningWith, intersection } from '../keyspace/order.ts'
+import { between, indexKeyOf, mayBeTruncated } from './index-keys.ts'
 
 /**
  * Conditions on the fields that an index covers. It may find more, because it distinguishes long text only by its
@@ -19,16 +19,20 @@ export interface MemberRange {
   readonly startsWith?: string | undefined
   /**
    * Only from this field on, in the order of all types; with `isFromEnd`, only up to this field. Undefined is a
-   * missing field. Keys with an equal field are included.
+   * missing field. Keys with an equal field are included. With `key`, the field is that at the last path, and of the keys
+   * with an equal field only those after `key` are needed, from either end.
    */
-  readonly start?: { readonly member: unknown; readonly isFromEnd: boolean } | undefined
+  readonly start?:
+    | { readonly member: unknown; readonly isFromEnd: boolean; readonly key?: string | undefined }
+    | undefined
 }
 
-/** Where the requested keys begin. */
+/** The bounds of the requested keys; `to` is included. */
 export interface KeyStart {
   readonly prefix?: string | undefined
   readonly from?: string | undefined
   readonly after?: string | undefined
+  readonly to?: string | undefined
 }
 
 /** Ranges of the index's entries, in order, none inside another. */
@@ -36,8 +40,8 @@ export function indexRanges(
   { paths }: IndexDefinition,
   ranges: readonly MemberRange[],
   keys: KeyStart = {},
-): readonly TextRange[] {
-  const all = new Map<string, TextRange>()
+): readonly EntryRange[] {
+  const all = new Map<string, EntryRange>()
   for (const { equal = [], least, most, startsWith, start } of ranges) {
     const before = equal.map((field) => indexKeyOf(field)).join('')
     const isWhole = equal.length === paths.length
@@ -47,27 +51,39 @@ export function indexRanges(
       : isBounded
         ? between(before, { least, most, start: startsWith })
         : startingWith(before)
-    const part = start === undefined || isWhole ? range : partOf(range, before, start)
-    all.set(part.from, part)
+    const fixed = isWhole ? before.slice(0, -indexKeyOf(equal.at(-1)).length) : before
+    const hasStart = start !== undefined && (!isWhole || start.key !== undefined)
+    for (const part of hasStart ? rangesFrom(fixed, start).map((one) => intersection(range, one)) : [range]) {
+      if (compareKeys(part.from, part.to) < 0) all.set(part.from, { ...part, isInKeyOrder: isWhole })
+    }
   }
   return [...all.values()].toSorted((a, b) => compareKeys(a.from, b.from))
 }
 
-function partOf(
-  range: TextRange,
+/** The entries that begin with `before` and follow a position in the order. */
+function rangesFrom(
   before: string,
-  { member, isFromEnd }: NonNullable<MemberRange['start']>,
-): TextRange {
-  const alike = beginningWith(before + indexKeyOf(member))
-  if (isFromEnd) return compareKeys(alike.to, range.to) < 0 ? { ...range, to: alike.to } : range
-  return compareKeys(alike.from, range.from) > 0 ? { ...range, from: alike.from } : range
+  { member, isFromEnd, key }: NonNullable<MemberRange['start']>,
+): TextRange[] {
+  const indexKey = before + indexKeyOf(member)
+  const { from, to } = startingWith(before)
+  const ties = beginningWith(indexKey)
+  const tiesFrom = key === undefined || mayBeTruncated(indexKey) ? ties.from : `${indexKey}${key}\0`
+  if (!isFromEnd) return [{ from: tiesFrom, to }]
+  return [
+    { from, to: ties.from },
+    { from: tiesFrom, to: ties.to },
+  ]
 }
 
 /** Entries that have all index keys in common are in the order of their keys. */
-function keysBehind(indexKey: string, { prefix = '', from = '', after = '' }: KeyStart): TextRange {
+function keysBehind(indexKey: string, { prefix = '', from = '', after, to }: KeyStart): TextRange {
   const range = beginningWith(indexKey + prefix)
-  const first = compareKeys(from, after) > 0 ? from : after
-  return compareKeys(first, prefix) > 0 ? { from: indexKey + first, to: range.to } : range
+  const first = after === undefined || compareKeys(from, after) > 0 ? from : `${after}\0`
+  return intersection(range, {
+    from: indexKey + first,
+    to: to === undefined ? range.to : `${indexKey}${to}\0`,
+  })
 }
 
 /** All index keys begin with a letter. */

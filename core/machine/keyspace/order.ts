@@ -237,6 +237,12 @@ export interface TextRange {
   readonly to: string
 }
 
+/** Empty if `from` is not before `to`. */
+export const intersection = (a: TextRange, b: TextRange): TextRange => ({
+  from: compareKeys(a.from, b.from) > 0 ? a.from : b.from,
+  to: compareKeys(a.to, b.to) < 0 ? a.to : b.to,
+})
+
 /** The range of the keys that begin with this text, which must not be empty. */
 export const beginningWith = (start: string): TextRange => ({ from: start, to: endOfPrefix(start) })
 

@@ -133,7 +133,7 @@ export class KeyScan<T> implements Scan<T> {
     const start = found === undefined ? this.#startOfLast() : undefined
     const view = openView(log.machine, { prefix, from: start ?? from, after, budget: iterators })
     try {
-      const keys = found === undefined ? this.#listedKeys() : await KeyRuns.of(index!, found.entries, pause)
+      const keys = found === undefined ? this.#listedKeys() : await this.#keysOf(index!, found, pause)
       return { view, step: new ScanStep(slice, admission, this.#range, this.#pick, clusterTime, keys) }
     } catch (error) {
       view.close()
@@ -144,8 +144,20 @@ export class KeyScan<T> implements Scan<T> {
   /** Undefined if the range has no list of keys. */
   #listedKeys(): SortedKeys | undefined {
     if (this.#range.keys === undefined) return undefined
-    const sorted = [...new Set(this.#range.keys)].sort(compareKeys).values()
-    return { next: () => sorted.next().value }
+    return readerOf([...new Set(this.#range.keys)].sort(compareKeys))
+  }
+
+  async #keysOf(
+    index: FieldIndex,
+    { entries }: FoundEntries,
+    pause: () => Promise<void>,
+  ): Promise<SortedKeys> {
+    const { last } = this.#range
+    if (last === undefined) return KeyRuns.of(index, entries, pause)
+    const runs = await KeyRuns.of(index, entries, pause, 'descending')
+    const keys = await runs.take(last + 1, (key) => isInRange(key, this.#range), pause)
+    this.found = keys.length > last ? 'more' : 'all'
+    return readerOf(keys.slice(0, last).reverse())
   }
 
   /** Undefined if the whole range is wanted. */
@@ -168,14 +180,25 @@ export class KeyScan<T> implements Scan<T> {
 
   #lookUp(index: FieldIndex): FoundEntries | undefined {
     const { members, some } = this.#range.index!
-    const found = index.find({
-      ranges: indexRanges(index.definition, members, this.#range),
-      some,
-    })
+    const { last } = this.#range
+    const ranges = indexRanges(index.definition, members, this.#range)
+    // One key more shows whether there are more.
+    const found = last === undefined ? index.find({ ranges, some }) : index.findLast(ranges, last + 1)
     this.found = found && (found.hasMore ? 'more' : 'all')
     return found
   }
 }
+
+function readerOf(sorted: readonly Key[]): SortedKeys {
+  const keys = sorted.values()
+  return { next: () => keys.next().value }
+}
+
+const isInRange = (key: Key, { prefix = '', from = '', to, after }: KeyRange): boolean =>
+  key.startsWith(prefix) &&
+  compareKeys(key, from) >= 0 &&
+  (to === undefined || compareKeys(key, to) <= 0) &&
+  (after === undefined || compareKeys(key, after) > 0)
 
 type Indexed = Pick<IndexDefinition, 'prefix' | 'paths' | 'multi'>
 

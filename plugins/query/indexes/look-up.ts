@@ -65,15 +65,17 @@ export function inOrder(
     const before = rangesFor({ ...index, paths: index.paths.slice(0, at) }, conditions) ?? [{}]
     const [only] = before
     if (only === undefined || before.length > 1 || (only.equal?.length ?? 0) !== at) continue
-    const [bounds = {}] = rangesFor({ ...index, paths: [by] }, conditions) ?? []
-    const { least, most, startsWith } = bounds
-    const first = start && { member: start.by, isFromEnd: isDescending }
-    const members = [{ ...only, least, most, startsWith, start: first }]
+    const first = start && { member: start.by, key: start.key, isFromEnd: isDescending }
+    const members = (rangesFor(index, conditions) ?? [only]).map((one) => ({ ...one, start: first }))
     const range = { name: index.name, definition: index, members }
     if (indexes.count(range) !== undefined) return range
   }
   return undefined
 }
+
+/** Whether a look-up has a value for every path of its index. */
+export const isExact = ({ definition, members }: IndexRange): boolean =>
+  members.every(({ equal }) => equal?.length === definition!.paths.length)
 
 const isUsable = (index: SliceIndex, prefix: string): boolean =>
   index.isReady && prefix.startsWith(index.prefix)
@@ -162,11 +164,10 @@ export class Statistics {
 
   /** Approximate number of candidates of a look-up; undefined if the index is not built on this node. */
   count(range: IndexRange): number | undefined {
-    const { prefix, paths } = range.definition!
+    const { prefix } = range.definition!
     if (this.#call.mayRead({ prefix })) return this.#indexes.count(range)
     const counted = this.#indexes.count(range, this.#prefix)
-    const isExact = range.members.every(({ equal }) => equal?.length === paths.length)
-    if (counted === undefined || (isExact && this.#mayReadPrefix)) return counted
-    return isExact ? ASSUMED.exact : ASSUMED.other
+    if (counted === undefined || (isExact(range) && this.#mayReadPrefix)) return counted
+    return isExact(range) ? ASSUMED.exact : ASSUMED.other
   }
 }
