@@ -89,7 +89,7 @@ const isAccepted = (write: Promise<unknown>): Promise<boolean> =>
   write.then(
     () => true,
     (error: unknown) => {
-      if (ConcordError.is(error, 'GUARD_FAILED')) return false
+      if (ConcordError.is(error) && error.code === 'GUARD_FAILED') return false
       throw error
     },
   )
