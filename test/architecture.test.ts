@@ -406,6 +406,16 @@ describe('architecture', () => {
     assert.deepEqual(wrong, [], `\n${wrong.join('\n')}\n`)
   })
 
+  test("the audit log's thread loads nothing of core/, which would triple the time of its start", () => {
+    const loaded = new Set(['plugins/audit-log/writer/writer-thread.ts'])
+    for (const file of loaded) {
+      for (const { target, typeOnly } of parse(file, read(file)).imports) {
+        assert.ok(typeOnly || !inCore(target), `${file} imports ${target}`)
+        if (!typeOnly && inPlugins(target)) loaded.add(target)
+      }
+    }
+  })
+
   test('every file that a comment names exists', () => {
     const all = new Set(allFiles)
     const wrong = allFiles.flatMap((file) => missingFiles(file, read(file), all))

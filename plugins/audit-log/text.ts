@@ -1,10 +1,17 @@
 /** Escapes texts from users in log lines, so that they can neither start a new line nor control a terminal. */
-import { escapeLine } from '../../core/plugin.ts'
+
+/**
+ * The characters that core's `escapeLine` escapes; a test compares the two. The writer's thread uses this module, and
+ * an import of core/plugin.ts would load most of core a second time.
+ */
+const CONTROL = /[\p{Cc}\p{Bidi_Control}\u2028\u2029\ufeff]/gu
 
 /** Tokens of the plugin `auth`: callers sometimes pass one where its id belongs. */
 const TOKEN = /sk_concord_[\w.~-]+/g
 
+const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
+
 /** JSON on one line, with all control characters escaped and the secrets of tokens masked. */
 export function jsonOf(value: unknown): string {
-  return escapeLine(JSON.stringify(value)).replace(TOKEN, 'sk_concord_…')
+  return JSON.stringify(value).replace(CONTROL, escaped).replace(TOKEN, 'sk_concord_…')
 }

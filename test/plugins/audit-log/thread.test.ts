@@ -6,6 +6,8 @@ import { readFileSync, readdirSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { before, describe, test } from 'node:test'
 import workerThreads, { Worker } from 'node:worker_threads'
+import { escapeLine } from '../../../core/plugin.ts'
+import { jsonOf } from '../../../plugins/audit-log/text.ts'
 import { type Batch, OWN, entriesIn } from '../../../plugins/audit-log/writer/batch.ts'
 import { RestartingWriter } from '../../../plugins/audit-log/writer/restarting-writer.ts'
 import { unwritten } from '../../../plugins/audit-log/writer/log-writer.ts'
@@ -219,4 +221,9 @@ describe('the next thread', () => {
     const unknown = { after: undefined, ownEntries: 0, batches }
     assert.equal(unwritten(unknown, { seq: 12, hash: '' }).length, 5)
   })
+})
+
+test('the thread escapes the same characters as core', () => {
+  const all = Array.from({ length: 0x10000 }, (_, code) => String.fromCharCode(code)).join('')
+  assert.ok(jsonOf(all) === escapeLine(JSON.stringify(all)))
 })
