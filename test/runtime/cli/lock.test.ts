@@ -147,9 +147,12 @@ cliTest('a lost lock gives 76, and kills a child that ignores SIGTERM', async (t
 
 cliTest('the command does not outlive a concord that is killed', async (t) => {
   const { cwd, line } = await setUp(t)
-  const { child } = launch(t, [...LOCK, ...sh(`${STUBBORN} wait`)], { cwd })
+  const concord = launch(t, [...LOCK, ...sh(`${STUBBORN} wait`)], { cwd })
   const pid = await line('child')
-  child.kill('SIGKILL')
+  // The command may get this far before concord has sent its pid to the watchdog. A reply to a signal comes after that.
+  concord.child.kill('SIGTSTP')
+  await until('concord has replied', () => concord.stderr().includes('cannot be suspended'))
+  concord.child.kill('SIGKILL')
   await until('the child has ended', () => hasEnded(pid))
 })
 
