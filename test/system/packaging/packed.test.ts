@@ -20,7 +20,7 @@ import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import * as shell from './shell.ts'
 
-const { BEFORE_RELEASE, INSTALL, root } = shell
+const { BEFORE_RELEASE, INSTALL, IS_FULL_RUN, root } = shell
 const fixtures = fileURLToPath(new URL('fixtures', import.meta.url))
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 
@@ -136,7 +136,11 @@ describe('what is in the package', () => {
   })
 
   test('the types resolve with every module resolution of TypeScript', () => {
-    ok(bin('attw', root), [tarball, '--profile', 'strict', '--exclude-entrypoints', './config.schema.json'])
+    // Each entry point takes seconds. The root leads to the types of all plugins, and the others have the same shape.
+    const entries = IS_FULL_RUN
+      ? ['--exclude-entrypoints', './config.schema.json']
+      : ['--entrypoints', '.', './plugins/http', './adapters/keyv']
+    ok(bin('attw', root), [tarball, '--profile', 'strict', ...entries])
   })
 })
 
