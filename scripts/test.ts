@@ -6,10 +6,10 @@
 //   --all-times   the CPU time of every file, not only of the costliest
 //
 // The processes of one run load the same sources. They share the compile cache of Node.js (sources
-// without types, compiled) in a directory of the run, which halves the CPU time of a process that opens a node. Four
-// files run at a time, even on two cores, because many wait for timers or the disk; slow files, which start processes
-// of their own, run two at a time. All files of a folder run in one process if their tests do not affect each other
-// (test-files.ts).
+// without types, compiled) in NODE_COMPILE_CACHE or a directory of the run, which halves the CPU time of a process
+// that opens a node. Four files run at a time, even on two cores, because many wait for timers or the disk; slow files,
+// which start processes of their own, run two at a time. All files of a folder run in one process if their tests do not
+// affect each other (test-files.ts).
 
 import { spawn } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -28,7 +28,9 @@ const TIMEOUT_MS = 240_000
  */
 const HAS_SUITES = Number.parseInt(process.versions.node, 10) >= 24
 const TABLE_ROWS = 12
-const PRELOADED = ['use-built-validators.ts', 'test-thread-cache.ts', 'test-cpu-time.ts']
+const PRELOADED = ['test-thread-cache.ts', 'test-cpu-time.ts']
+/** Goes into `NODE_OPTIONS`, so that child processes inherit it. A test that cleans that variable finds it in `TEST_LOADER`. */
+const TEST_LOADER = `--import=${new URL('test-loader.ts', import.meta.url).href}`
 const COVERAGE_OPTIONS = [
   '--experimental-test-coverage',
   ...['core', 'plugins', 'runtime'].map((folder) => `--test-coverage-include=${folder}/**`),
@@ -47,7 +49,7 @@ const hasCoverage = given.includes('--coverage')
 /** V8 counts the branches only of code that it compiles anew. */
 const compileCache = hasCoverage
   ? { NODE_DISABLE_COMPILE_CACHE: '1' }
-  : { NODE_COMPILE_CACHE: join(own, 'compiled') }
+  : { NODE_COMPILE_CACHE: environment['NODE_COMPILE_CACHE'] ?? join(own, 'compiled') }
 
 /** The file to run: the test file itself, or a new one that runs the test files of the folder. */
 function entryOf({ name, files }: TestProcess): string {
@@ -102,7 +104,13 @@ const suite = spawn(
   ],
   {
     cwd: root,
-    env: { ...environment, ...compileCache, CPU_TIMES_FILE: timesFile },
+    env: {
+      ...environment,
+      ...compileCache,
+      NODE_OPTIONS: `${environment['NODE_OPTIONS'] ?? ''} ${TEST_LOADER}`,
+      TEST_LOADER,
+      CPU_TIMES_FILE: timesFile,
+    },
     stdio: 'inherit',
   },
 )

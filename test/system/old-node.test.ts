@@ -13,12 +13,14 @@ const root = fileURLToPath(new URL('../..', import.meta.url))
 const command = join(root, 'dist/runtime/cli/concord.js')
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 const range: string = manifest.engines.node
+/** Without the loader of the tests, which an old Node.js cannot run. */
+const env = { ...process.env, NODE_OPTIONS: '' }
 
 /** Runs the command, as if under another version when one is given. */
 function concord(node: string, pretend?: string) {
   const lie = `Object.defineProperty(process, 'versions', { value: { ...process.versions, node: '${pretend}' } })`
   const preload = pretend === undefined ? [] : ['--import', `data:text/javascript,${encodeURIComponent(lie)}`]
-  return spawnSync(node, [...preload, command, '--version'], { encoding: 'utf8', timeout: 30_000 })
+  return spawnSync(node, [...preload, command, '--version'], { env, encoding: 'utf8', timeout: 30_000 })
 }
 
 /** A Node.js below the supported range among the machine's own, if there is one. */
@@ -27,7 +29,7 @@ function oldNode(): { path: string; version: string } | undefined {
     if (folder === '' || folder.includes('node_modules')) continue
     const path = join(folder, process.platform === 'win32' ? 'node.exe' : 'node')
     if (!existsSync(path)) continue
-    const version = spawnSync(path, ['--version'], { encoding: 'utf8' }).stdout?.trim().slice(1) ?? ''
+    const version = spawnSync(path, ['--version'], { env, encoding: 'utf8' }).stdout?.trim().slice(1) ?? ''
     const major = Number.parseInt(version, 10)
     if (major >= 12 && major < 22) return { path, version }
   }

@@ -17,6 +17,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
+import { cleanEnvironment } from '../../runtime/cli/command.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
 const runBlocks = join(root, 'test/system/docs/run-blocks.ts')
@@ -94,10 +95,7 @@ export function project(): Project {
 
 /** Rejects with the error output when the process fails. */
 async function run(cwd: string, args: readonly string[]): Promise<string> {
-  const kept = Object.entries(process.env).filter(
-    ([name]) => !/^(?:CONCORD_|npm_|NODE_TEST_CONTEXT|NODE_OPTIONS|NODE_ENV|FORCE_COLOR)/.test(name),
-  )
-  const env = Object.fromEntries(kept)
+  const env = cleanEnvironment()
   const { stdout } = await promisify(execFile)(process.execPath, ['--no-warnings', ...args], { cwd, env })
   return stdout
 }

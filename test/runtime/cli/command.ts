@@ -29,12 +29,12 @@ interface Options {
   readonly env?: Readonly<Record<string, string>> | undefined
 }
 
-/** The environment of this process, without the variables of Concord, npm and tests. */
+/** The environment of this process, without the variables of Concord, npm and tests, but with scripts/test-loader.ts. */
 export function cleanEnvironment(extra: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
   const kept = Object.entries(process.env).filter(
     ([name]) => !/^(?:CONCORD_|npm_|NODE_TEST_CONTEXT|NODE_OPTIONS|NODE_ENV|FORCE_COLOR)/.test(name),
   )
-  return { ...Object.fromEntries(kept), ...extra }
+  return { ...Object.fromEntries(kept), NODE_OPTIONS: process.env['TEST_LOADER'], ...extra }
 }
 
 /** Runs one command, which is killed with the test if it does not end. */

@@ -4,6 +4,7 @@ import type { TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { cleanEnvironment } from '../cli/command.ts'
 
 export const bin = fileURLToPath(new URL('../../../runtime/cli/concord.ts', import.meta.url))
 
@@ -25,12 +26,9 @@ export function session(
   args: readonly string[],
   [command, ...before]: readonly [string, ...string[]] = [process.execPath, bin],
 ): Session {
-  const kept = Object.entries(process.env).filter(
-    ([name]) => !/^(?:CONCORD_|npm_|NODE_TEST_CONTEXT|NODE_OPTIONS|NODE_ENV|FORCE_COLOR)/.test(name),
-  )
   const child = spawn(command, [...before, ...args], {
     cwd,
-    env: { ...Object.fromEntries(kept), NO_COLOR: '1', TERM: 'xterm' },
+    env: cleanEnvironment({ NO_COLOR: '1', TERM: 'xterm' }),
     stdio: ['pipe', 'pipe', 'pipe'],
   })
   let said = ''

@@ -53,7 +53,7 @@ export interface ProcessNews {
 /** With a cache, a process need not compile the same sources at each start. */
 export function childEnvironment(records: string): NodeJS.ProcessEnv {
   const { NODE_DISABLE_COMPILE_CACHE: _, NODE_TEST_CONTEXT: __, ...environment } = process.env
-  return { ...environment, NODE_COMPILE_CACHE: join(records, 'compiled') }
+  return { NODE_COMPILE_CACHE: join(records, 'compiled'), ...environment }
 }
 
 export class NodeProcess {

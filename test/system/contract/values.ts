@@ -22,10 +22,14 @@ function everyType(bytes: (text: string) => Uint8Array): unknown[] {
   return [...simple, { all: simple }]
 }
 
+/** Any but a surrogate. For its own unit `binary`, fast-check takes two seconds to build a table of them all. */
+const codePoint = fc
+  .integer({ min: 0, max: 0x10ffff - 0x800 })
+  .map((n) => String.fromCodePoint(n < 0xd800 ? n : n + 0x800))
 const scalar = fc.oneof(
   fc.double(),
   fc.bigInt(),
-  fc.string({ unit: 'binary' }),
+  fc.string({ unit: codePoint }),
   fc.date({ noInvalidDate: true }),
   fc.uint8Array(),
 )

@@ -53,7 +53,7 @@ export async function installPm2(t: TestContext, variables: Readonly<Record<stri
     PM2_DISABLE_VERSION_CHECK: 'true',
     PM2_NO_INTERACTION: 'true',
     // Starting the workers is most of the cost.
-    NODE_COMPILE_CACHE: join(dir, 'compile-cache'),
+    NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'] ?? join(dir, 'compile-cache'),
     ...variables,
   }
   const run = (...args: string[]): Promise<unknown> =>
