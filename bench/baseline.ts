@@ -35,7 +35,7 @@ export async function storeBaseline(run: Run): Promise<string> {
   if (run.settings.quick) throw new Error('a quick run has no meaningful figures, and cannot be the baseline')
   const { cpu, cores, node } = run.environment
   const ratios = Object.fromEntries(
-    ratiosOf(run).map(({ id, ratio, low, high, lowerIsBetter }) => {
+    comparable(run).map(({ id, ratio, low, high, lowerIsBetter }) => {
       const kept = { ratio: round(ratio), low: round(low), high: round(high) }
       return [id, lowerIsBetter === true ? { ...kept, lowerIsBetter } : kept]
     }),
@@ -45,6 +45,8 @@ export async function storeBaseline(run: Run): Promise<string> {
   await writeFile(BASELINE, `${JSON.stringify(baseline, undefined, 2)}\n`)
   return BASELINE
 }
+
+const comparable = (run: Run): Ratio[] => ratiosOf(run).filter(({ absolute }) => absolute !== true)
 
 const round = (figure: number): number => Number(figure.toPrecision(4))
 
@@ -66,7 +68,7 @@ export async function compareWithBaseline(run: Run): Promise<readonly Moved[]> {
   if (text === undefined)
     throw new Error(`no baseline: run "npm run bench -- baseline" to store the newest run as one`)
   const { ratios } = JSON.parse(text) as Baseline
-  return ratiosOf(run).map(({ id, ratio: now }) => {
+  return comparable(run).map(({ id, ratio: now }) => {
     const known = ratios[id]
     if (known === undefined) return { id, before: NaN, now, change: NaN, verdict: 'new' }
     const change = known.lowerIsBetter === true ? known.ratio / now : now / known.ratio

@@ -2,6 +2,7 @@
 import { readFile, statfs } from 'node:fs/promises'
 import { cpus, loadavg, release, tmpdir, totalmem } from 'node:os'
 import { VERSION } from '../core/base/version.ts'
+import { versionOfServer } from './servers.ts'
 
 export interface Environment {
   readonly concord: string
@@ -19,7 +20,8 @@ export interface Environment {
   readonly versions: Readonly<Record<string, string>>
 }
 
-const PACKAGES = ['tinybench', 'hdr-histogram-js', 'msgpackr', 'lmdb', 'classic-level']
+const PACKAGES = ['tinybench', 'hdr-histogram-js', 'msgpackr', 'lmdb', 'classic-level', 'ioredis', 'etcd3']
+const SERVERS = ['redis-server', 'etcd']
 const FILESYSTEMS: Readonly<Record<number, string>> = {
   0xef53: 'ext4',
   0x58465342: 'xfs',
@@ -41,9 +43,11 @@ export async function environment(): Promise<Environment> {
     directory: tmpdir(),
     filesystem: FILESYSTEMS[type] ?? `0x${type.toString(16)}`,
     loadAverage: loadavg().map((load) => Math.round(load * 100) / 100),
-    versions: Object.fromEntries(
-      await Promise.all(PACKAGES.map(async (name) => [name, await versionOf(name)])),
-    ),
+    versions: Object.fromEntries([
+      ...(await Promise.all(PACKAGES.map(async (name) => [name, await versionOf(name)]))),
+      ['SQLite', process.versions['sqlite'] ?? 'not installed'],
+      ...SERVERS.map((name) => [name, versionOfServer(name) ?? 'not installed']),
+    ]),
   }
 }
 

@@ -3,7 +3,7 @@
  * cases that took turns: it is the median of the ratios within a round, with the lowest and the highest of them as its
  * range. The ratio of the medians would depend on the moments at which the machine was fast.
  */
-import { type Measured, spread } from './measure.ts'
+import { type Case, type Measured, spread } from './measure.ts'
 
 export interface Ratio {
   readonly id: string
@@ -14,6 +14,8 @@ export interface Ratio {
   readonly high: number
   /** True when a smaller ratio is better: times and bytes. */
   readonly lowerIsBetter?: boolean | undefined
+  /** True for a figure with a unit, which `id` names. It has a target, but depends on the machine: not in the baseline. */
+  readonly absolute?: boolean | undefined
 }
 
 export interface Comparison {
@@ -21,25 +23,31 @@ export interface Comparison {
   /** Ids of cases. */
   readonly of: string
   readonly against: string
-  /** The figure to beat is this part of what `against` reaches, for a peer that cannot run here. */
-  readonly times?: number | undefined
-  /** The name of that peer. */
-  readonly as?: string | undefined
   /** Default: compares operations per second. `cpu`: operations per second of the main thread's CPU time. */
   readonly by?: 'cpu' | undefined
+  /** Compares the times of an operation instead of the rates. */
+  readonly lowerIsBetter?: boolean | undefined
 }
+
+/** Compares a case of Concord with that of a peer, whose id is the same after the peer's name. */
+export const versus = ({ id }: Case, peer: string): Comparison => ({
+  id: `${id} / ${peer}`,
+  of: id,
+  against: `${peer}: ${id}`,
+})
 
 export function compare(measured: readonly Measured[], comparisons: readonly Comparison[]): Ratio[] {
   const byId = new Map(measured.map((each) => [each.id, each]))
-  return comparisons.flatMap(({ id, of, against, times = 1, as, by }) => {
+  return comparisons.flatMap(({ id, of, against, by, lowerIsBetter }) => {
     const ours = byId.get(of)
     const theirs = byId.get(against)
     if (ours === undefined || theirs === undefined) return []
     const [our, their] = [roundsOf(ours, by), roundsOf(theirs, by)]
-    const perRound = our.map((figure, round) => figure / (their[round]! * times))
+    const perRound = our.map((figure, round) =>
+      lowerIsBetter === true ? their[round]! / figure : figure / their[round]!,
+    )
     const { median: ratio, low, high } = spread(perRound)
-    const name = as === undefined ? against : `${as} (taken as ${times} of: ${against})`
-    return [{ id, of, against: name, ratio, low, high }]
+    return [{ id, of, against, ratio, low, high, ...(lowerIsBetter === true && { lowerIsBetter }) }]
   })
 }
 

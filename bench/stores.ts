@@ -1,8 +1,10 @@
 /** Nodes to measure, in directories of their own that are deleted when the nodes close. */
+import { rmSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Concord, type Config, open } from '../runtime/index.ts'
+import { onEarlyExit } from './cleanup.ts'
 import type { Conditions } from './measure.ts'
 
 export type Durable = Conditions['durable']
@@ -13,7 +15,10 @@ export interface OpenStore extends AsyncDisposable {
 
 export async function temporaryDirectory(): Promise<AsyncDisposable & { readonly dir: string }> {
   const dir = await mkdtemp(join(tmpdir(), 'concord-bench-'))
-  return { dir, [Symbol.asyncDispose]: () => rm(dir, { recursive: true, force: true }) }
+  // A server that has just been killed may still add a file.
+  const options = { recursive: true, force: true, maxRetries: 5 }
+  const forget = onEarlyExit(() => rmSync(dir, options))
+  return { dir, [Symbol.asyncDispose]: () => rm(dir, options).finally(forget) }
 }
 
 export async function openStore(durable: Durable, config: Config = {}): Promise<OpenStore> {

@@ -1,6 +1,6 @@
 /**
- * The performance targets of Concord, as ratios to a floor or a peer in the same run. The numbers are those of the
- * project's list of performance targets; targets that need a cluster are not measured here.
+ * The performance targets of Concord: ratios to a floor or a peer in the same run, and a few absolute figures. P12, the
+ * time of a failover, is measured by `npm run chaos`.
  */
 import type { Ratio } from './ratios.ts'
 
@@ -13,115 +13,109 @@ export interface Target {
   readonly atMost?: number | undefined
 }
 
+type Bound = Pick<Target, 'atLeast' | 'atMost'>
+
+const atLeast = (figure: number): Bound => ({ atLeast: figure })
+const atMost = (figure: number): Bound => ({ atMost: figure })
+
+const PUT_ONE = 'put 100 B, 1 callers, fsync'
 const PUT = 'put 100 B, 256 callers, fsync'
-const MANY = 'putMany of 500 100 B'
+const BATCH = 'putMany of 500 100 B, 1 callers, fsync'
 
 export const TARGETS: readonly Target[] = [
-  target('P1', 'durable put, 1 caller', 'floor', 'put, 1 callers, fsync / floor', 0.8),
-  target('P2', 'durable put, 256 callers', 'ra', `${PUT} / ra`, 2.5),
-  target('P2', 'durable put, 256 callers', 'lmdb', `${PUT} / lmdb: ${PUT}`, 4),
-  target('P3', 'durable put, 2048 callers', 'floor at 256', 'put, 2048 callers, fsync / floor at 256', 0.8),
-  target('P4', 'durable putMany of 500', 'ra', `${MANY}, 16 callers, fsync / ra`, 1.5),
-  target(
-    'P4',
-    'durable putMany of 500',
-    'classic-level',
-    `${MANY}, 1 callers, fsync / classic-level: batches of 500 of 100 B, fsync`,
-    2.4,
+  ...peers('P1', 'put, 1 caller', PUT_ONE, { 'the floor': 1.1, 'classic-level': 1 }),
+  ...peers('P2', 'put, 256 callers', PUT, { 'the floor': 0.7, lmdb: 9, Redis: 4.5, etcd: 60 }),
+  target('P3', 'CPU time of a put, 256 callers', 'the floor', `CPU time: ${PUT} / the floor`, atMost(3)),
+  ...peers('P4', 'putMany of 500', BATCH, { 'classic-level': 2.4 }),
+  target('P4', 'putMany of 500', 'in keys a second', `keys a second: ${BATCH}`, atLeast(621_000)),
+  ...peers('P5', 'put of 1 KiB, 256 callers', 'put 1 KiB, 256 callers, fsync', { Redis: 2.5 }),
+  ...peers('P5', 'put of 10 KiB, 256 callers', 'put 10 KiB, 256 callers, fsync', { Redis: 1.4 }),
+  ...peers('P6', 'put, fsync never, 256 callers', 'put 100 B, 256 callers, write', { 'Map + msgpackr': 0.5 }),
+  ...peers('P7', 'awaited get, 256 callers', 'get 100 B, 256 callers, fsync', { lmdb: 2 }),
+  ...peers('P8', 'local.get of strings', 'local.get 100 B, 1 callers, memory', { Map: 0.8 }),
+  ...peers('P9', 'put with TTL', 'put with TTL 100 B, 256 callers, fsync', { put: 0.9 }),
+  ...peers('P9', 'putIf by revision', 'putIf by revision 100 B, 256 callers, fsync', { put: 0.9 }),
+  ...peers('P10', 'three nodes: put, 1 caller', `three nodes: ${PUT_ONE}`, { etcd: 1.8 }),
+  ...peers('P10', 'three nodes: put, 256 callers', `three nodes: ${PUT}`, { etcd: 40 }),
+  ...peers('P10', 'three nodes: putMany of 500', `three nodes: ${BATCH}`, { etcd: 10 }),
+  target('P13', 'restart with 1,000,000 keys', 'in s', 'restart, s', atMost(2)),
+  target('P14', 'memory per key, 1,000,000 keys', 'in bytes', 'memory per key, B', atMost(320)),
+  ...['a snapshot under load', 'a restart'].map((during) =>
+    target('P15', `longest own step of ${during}`, 'in ms', `longest own step of ${during}, ms`, atMost(10)),
   ),
-  target('P5', 'durable put of 1 KiB, 256 callers', 'ra', 'put 1 KiB, 256 callers, fsync / ra', 1.6),
-  target('P5', 'durable put of 10 KiB, 256 callers', 'ra', 'put 10 KiB, 256 callers, fsync / ra', 1.2),
-  target(
-    'P6',
-    'put, fsync never, 256 callers',
-    'Map + msgpackr',
-    'put 100 B, 256 callers, write / Map + msgpackr',
-    0.7,
-  ),
-  target('P7', 'get of strings, awaited', 'ra, local', 'get 100 B, 256 callers, memory / ra', 3),
-  target(
-    'P7',
-    'get of objects, awaited',
-    'lmdb',
-    'get objects, 256 callers, memory / lmdb: get objects, 256 callers',
-    1.2,
-  ),
-  target('P8', 'local.get of strings', 'Map', 'local.get 100 B, 1 callers, memory / Map', 0.5),
-  target('P9', 'durable delete, 256 callers', 'put', 'delete 100 B, 256 callers, fsync / put', 0.9),
-  target('P9', 'durable put with TTL', 'put', 'put with TTL 100 B, 256 callers, fsync / put', 0.9),
-  target('P9', 'durable putIf by revision', 'put', 'putIf by revision 100 B, 256 callers, fsync / put', 0.8),
-  target(
-    'P13',
-    'restart with 1,000,000 keys',
-    'etcd, 100,000',
-    'restart / etcd with 100,000 keys',
-    undefined,
-    1.5,
-  ),
-  target('P14', 'memory per key', 'etcd', 'bytes per key / etcd', undefined, 0.4),
-  target('P15', 'loop delay p99.9', 'no snapshot', 'loop delay p99.9: snapshot / none', undefined, 1.5),
-  target('P15', 'loop delay worst', 'no snapshot', 'loop delay worst: snapshot / none', undefined, 1.5),
-  target('P16', 'HTTP GET', 'bare fastify', 'HTTP GET: concord / fastify', 0.7),
-  target('P16', 'HTTP PUT', 'bare fastify', 'HTTP PUT: concord / fastify', 0.5),
-  target('P17', 'events to each of 10 watches', '100,000 a second', 'events a second of CPU / 100,000', 1),
+  target('P16', 'HTTP GET, 64 connections', 'bare fastify', 'HTTP GET: concord / fastify', atLeast(0.8)),
+  target('P16', 'HTTP PUT, 64 connections', 'bare fastify', 'HTTP PUT: concord / fastify', atLeast(0.7)),
   target(
     'P17',
-    'put, 1000 watches with prefixes',
+    'put with 1000 watches',
     'no watch',
     'put: 1000 watches with prefixes / none, CPU',
-    0.5,
+    atLeast(0.5),
   ),
-  target(
-    'P17',
-    'durable put, event-stream without a watch',
-    'without it',
-    'put: event-stream, no watch / without, CPU',
-    0.95,
-  ),
-  target('P18', 'put, plugins that tap nothing', 'no plugins', 'put: none that tap / no plugins', 0.99),
-  target('P18', 'get, plugins that tap nothing', 'no plugins', 'get: none that tap / no plugins', 0.99),
-  target('P18', 'put, a plugin that watches', 'no plugins', 'put: one at applied / no plugins', 0.9),
-  target('P19', 'get, a plugin that authorizes', 'no plugins', 'get: one at authorize / no plugins', 0.75),
-  target('P19', 'get with a token', 'auth off', 'get: a token / auth off, CPU', 0.75),
-  target('P19', 'put with a token', 'auth off', 'put: a token / auth off, CPU', 0.9),
-  ...['prometheus', 'otel', 'audit-log'].map((name) =>
-    target('P18', `durable put with ${name}`, 'no plugins', `put: ${name} / no plugins`, 0.9),
-  ),
-  target(
-    'P18',
-    'put of 100 B with compression',
-    'no plugins',
-    'put 100 B: compression / no plugins, CPU',
-    0.97,
-  ),
-  target('P18', 'durable put with all three', 'no plugins', 'put: all / no plugins', 0.8),
+  ...peers('P18', 'put with prometheus, otel and audit-log', 'put: all', { 'no plugins': 0.8 }),
+  target('P19', 'get with a token', 'auth off', 'get: a token / auth off, CPU', atLeast(0.75)),
   target(
     'P20',
     'txn, 500 callers on one key',
     'runs per success',
     'runs per success: txn, 500 callers on 1 key, memory',
-    undefined,
-    1.1,
+    atMost(1.1),
   ),
-  target('C1', 'mirror.get', 'Map', 'mirror.get / Map.get', 0.5),
-  target('C2', 'uncontended lock', 'commands', 'commands per uncontended lock', undefined, 2),
-  target('C2', 'release, 1000 waiters', 'wakeups', 'wakeups per release, 1000 waiters', undefined, 1),
+  target(
+    'P21',
+    'time of a page of 100 among 1,000,000 keys',
+    'among 10,000',
+    'time of a query of 100: out of many / out of few',
+    atMost(1.3),
+  ),
+  busyHost('P22', 'one node', 1.3),
+  busyHost('P22', 'leader', 2.5),
+  busyHost('P22', 'follower', 4),
+  ...['one node', 'leader', 'follower'].map((role) => busyHost('P23', `${role}, thread`, 1.3)),
+  ...['put', 'get'].map((call) => client('P24', call, 256, 1)),
+  ...['put', 'get'].map((call) => client('P25', call, 1, 0.8)),
+  target(
+    'P26',
+    'keys read for a page through an index with equal values',
+    'the page',
+    'keys read for a page through an index / the page',
+    atMost(5),
+  ),
+  target('C1', 'mirror.get', 'Map', 'mirror.get / Map.get', atLeast(0.5)),
+  target('C2', 'uncontended lock', 'commands', 'commands per uncontended lock', atMost(2)),
+  target('C2', 'release, 1000 waiters', 'wakeups', 'wakeups per release, 1000 waiters', atMost(1)),
   ...['fixed-window', 'sliding-window', 'token-bucket'].map((name) =>
-    target('C3', `limit, ${name}`, 'increment', `CPU time: limit, ${name} / increment`, undefined, 6),
+    target('C3', `limit, ${name}`, 'increment', `CPU time: limit, ${name} / increment`, atMost(6)),
   ),
 ]
 
-function target(
-  number: string,
-  what: string,
-  against: string,
-  ratio: string,
-  atLeast?: number,
-  atMost?: number,
-): Target {
-  return { number, what, against, ratio, atLeast, atMost }
+function target(number: string, what: string, against: string, ratio: string, bound: Bound): Target {
+  return { number, what, against, ratio, ...bound }
 }
 
-export function isMet({ atLeast = -Infinity, atMost = Infinity }: Target, { ratio }: Ratio): boolean {
-  return ratio >= atLeast && ratio <= atMost
+/** The least throughput of the case `of`, as a multiple of that of each peer. */
+function peers(number: string, what: string, of: string, least: Readonly<Record<string, number>>): Target[] {
+  return Object.entries(least).map(([peer, figure]) =>
+    target(number, what, peer, `${of} / ${peer}`, atLeast(figure)),
+  )
+}
+
+function busyHost(number: string, where: string, most: number): Target {
+  const ratio = `busy host: put, ${where}, fsync / Redis`
+  return target(number, `busy host: latency of a put, ${where}`, 'Redis', ratio, atMost(most))
+}
+
+function client(number: string, call: string, callers: number, least: number): Target {
+  const what = `connect(): ${call}, ${callers === 1 ? '1 caller' : `${callers} callers`}`
+  return target(
+    number,
+    what,
+    'ioredis',
+    `by socket: ${call} 100 B, ${callers} callers, fsync / Redis`,
+    atLeast(least),
+  )
+}
+
+export function isMet(wanted: Target, { ratio }: Ratio): boolean {
+  return ratio >= (wanted.atLeast ?? -Infinity) && ratio <= (wanted.atMost ?? Infinity)
 }

@@ -6,6 +6,8 @@ export const SUITES: Readonly<Record<string, () => Promise<Suite>>> = {
   ops: async () => (await import('./ops.ts')).opsSuite,
   contention: async () => (await import('./contention.ts')).contentionSuite,
   peers: async () => (await import('./peers.ts')).peersSuite,
+  busy: async () => (await import('./busy.ts')).busySuite,
+  client: async () => (await import('./client.ts')).clientSuite,
   query: async () => (await import('./query.ts')).querySuite,
   indexes: async () => (await import('./indexes.ts')).indexesSuite,
   events: async () => (await import('./events.ts')).eventsSuite,
@@ -19,3 +21,8 @@ export const SUITES: Readonly<Record<string, () => Promise<Suite>>> = {
   auth: async () => (await import('./auth.ts')).authSuite,
   http: async () => (await import('./http.ts')).httpSuite,
 }
+
+/** The suites that run for the given names, each once: `peers` includes the other comparisons with Redis. */
+export const withImplied = (names: readonly string[]): string[] => [
+  ...new Set(names.flatMap((name) => (name === 'peers' ? [name, 'busy', 'client'] : [name]))),
+]

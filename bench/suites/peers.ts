@@ -1,102 +1,156 @@
 /**
- * Concord compared with lmdb and classic-level, and with ra by means of the floor: ra (a Raft library for Erlang)
- * cannot run in this process, but it is known which part of the floor it reaches (README.md, "ra").
+ * Concord beside the floor, lmdb, classic-level, node:sqlite, Redis and etcd, and three members beside three of etcd.
+ * All contain the same records, and have every write on disk before they respond.
  */
-import { interleave, type Case } from '../measure.ts'
-import { operations } from '../operations.ts'
-import { levelBatch, levelPut, lmdbBatch, lmdbGet, lmdbPut, type PeerCase } from '../peers.ts'
-import { compare, type Comparison } from '../ratios.ts'
-import { floor, mapGet } from '../references.ts'
-import { objects, openSubject, strings } from '../subject.ts'
+import { openCluster } from '../cluster/index.ts'
+import { type Case, interleave, type Plan } from '../measure.ts'
+import { operations, verify } from '../operations.ts'
+import { etcdPeer } from '../peers/etcd.ts'
+import { levelPeer } from '../peers/level.ts'
+import { lmdbGetObjects, lmdbPeer } from '../peers/lmdb.ts'
+import { PeerSubject } from '../peers/peer.ts'
+import { redisPeer, startRedis } from '../peers/redis.ts'
+import { sqlitePeer } from '../peers/sqlite.ts'
+import { compare, versus } from '../ratios.ts'
+import { floor } from '../references.ts'
+import { fill, objects, openSubject, QUICK_KEYS, type Records, strings, type Subject } from '../subject.ts'
 import { merge, type Settings, type Suite, type SuiteResult } from '../suite.ts'
 
-/** Throughput of ra 2.17, as a part of the group-commit floor at 256 callers with values of the same size. */
-const RA = { put: 0.16, batches: 0.65, put1KiB: 0.2, put10KiB: 0.48 } as const
-/** Throughput of its local reads, as a part of awaited reads of a `Map` that contains the same string objects. */
-const RA_LOCAL_READS = 0.188
+type Say = (line: string) => void
+type Operation = 'put' | 'putMany' | 'get'
+
+const CALLERS = 256
+const CLUSTER_KEYS = 16_384
 
 export const peersSuite: Suite = async (settings, say) =>
   merge([
-    await writes(settings, say, 100),
-    await writes(settings, say, 1024),
-    await writes(settings, say, 10 * 1024),
-    await single(settings, say),
-    await batches(settings, say),
-    await reads(settings, say),
+    await smallValues(settings, say),
+    await largeValues(settings, say, 1024),
+    await largeValues(settings, say, 10 * 1024),
+    await objectReads(settings, say),
+    await threeNodes(settings, say),
   ])
 
-/** Uses those that are installed. */
-async function use(
+async function smallValues({ plan, quick }: Settings, say: Say): Promise<SuiteResult> {
+  await using stack = new AsyncDisposableStack()
+  say('filling the stores with values of 100 B')
+  const store = await openSubject(stack, 'fsync', strings(100, quick ? QUICK_KEYS : undefined))
+  const { forOne, forMany } = await openPeers(stack, store)
+  say(`gets, ${CALLERS} callers`)
+  const gets = await beside(operations.get(store, CALLERS), 'get', forMany, plan)
+  say(`puts, ${CALLERS} callers`)
+  const puts = await besideFloor(store, CALLERS, forMany, plan)
+  say('puts, 1 caller')
+  const single = await besideFloor(store, 1, forOne, plan)
+  say('batches')
+  const batches = await beside(operations.putMany(store, 1), 'putMany', forOne, plan)
+  await verify(store)
+  const [ours] = batches.measured
+  const { median: ratio, low, high } = ours!.operationsPerSecond
+  const rate = {
+    id: `keys a second: ${ours!.id}`,
+    of: ours!.id,
+    against: '1 s',
+    ratio,
+    low,
+    high,
+    absolute: true,
+  }
+  return merge([single, puts, batches, { measured: [], ratios: [rate] }, gets])
+}
+
+async function largeValues({ plan, quick }: Settings, say: Say, bytes: number): Promise<SuiteResult> {
+  await using stack = new AsyncDisposableStack()
+  const records = strings(bytes, quick ? QUICK_KEYS : undefined)
+  say(`puts of ${records.kind}, ${CALLERS} callers`)
+  const store = await openSubject(stack, 'fsync', records)
+  const { forMany } = await openPeers(stack, records)
+  const result = await besideFloor(store, CALLERS, forMany, plan)
+  await verify(store)
+  return result
+}
+
+async function objectReads({ plan, quick }: Settings, say: Say): Promise<SuiteResult> {
+  await using stack = new AsyncDisposableStack()
+  say('gets of objects')
+  const store = await openSubject(stack, 'fsync', objects(quick ? QUICK_KEYS : undefined))
+  const ours = operations.get(store, CALLERS)
+  const lmdb = await lmdbGetObjects(stack, store, ours)
+  const measured = await interleave(lmdb === undefined ? [ours] : [ours, lmdb], plan)
+  return { measured, ratios: compare(measured, [versus(ours, 'lmdb')]) }
+}
+
+/** The callers are in the process of Concord's leader, and call etcd's leader. */
+async function threeNodes({ plan, quick }: Settings, say: Say): Promise<SuiteResult> {
+  await using stack = new AsyncDisposableStack()
+  say('three nodes')
+  const records = strings(100, quick ? QUICK_KEYS : CLUSTER_KEYS)
+  const cluster = await openCluster(stack, 3)
+  const store: Subject = { ...records, db: cluster.db, durable: 'fsync' }
+  await fill(store.db, records)
+  const etcd = await etcdPeer(stack, 3)
+  const peers = etcd === undefined ? [] : [await PeerSubject.fill(etcd, records)]
+  const results: SuiteResult[] = []
+  for (const [operation, callers] of [
+    ['put', 1],
+    ['put', CALLERS],
+    ['putMany', 1],
+  ] as const) {
+    const ours = operations[operation](store, callers)
+    const atLeader = { ...ours, id: `three nodes: ${ours.id}`, prepare: () => cluster.become('leader') }
+    results.push(await beside(atLeader, operation, peers, plan))
+  }
+  await verify(store)
+  return merge(results)
+}
+
+/** The peers that are installed, filled. Redis has a connection that suits one caller, and one that suits many. */
+async function openPeers(
   stack: AsyncDisposableStack,
-  peers: readonly Promise<PeerCase | undefined>[],
-): Promise<PeerCase[]> {
-  const found = (await Promise.all(peers)).filter((peer) => peer !== undefined)
-  for (const peer of found) stack.use(peer)
-  return found
+  records: Records,
+): Promise<{ readonly forOne: PeerSubject[]; readonly forMany: PeerSubject[] }> {
+  const peers = [
+    await lmdbPeer(stack),
+    await levelPeer(stack),
+    await sqlitePeer(stack, records.valueBytes),
+    await etcdPeer(stack, 1),
+  ]
+  const filled: PeerSubject[] = []
+  for (const peer of peers) if (peer !== undefined) filled.push(await PeerSubject.fill(peer, records))
+  const server = await startRedis(stack, 'tcp')
+  if (server === undefined) return { forOne: filled, forMany: filled }
+  const redis = await PeerSubject.fill(redisPeer(await server.connect({ pipelined: true })), records)
+  const unpipelined = redis.through(redisPeer(await server.connect({ pipelined: false })))
+  return { forOne: [...filled, unpipelined], forMany: [...filled, redis] }
 }
 
-const versus = (ours: Case, peers: readonly Case[]): Comparison[] =>
-  peers.map(({ id }) => ({ id: `${ours.id} / ${id}`, of: ours.id, against: id }))
-
-async function writes({ plan }: Settings, say: (line: string) => void, bytes: number): Promise<SuiteResult> {
-  await using stack = new AsyncDisposableStack()
-  say(`durable puts of ${bytes} bytes, 256 callers`)
-  const store = await openSubject(stack, 'fsync', strings(bytes))
-  const ours = operations.put(store, 256)
-  const peers = await use(stack, [lmdbPut(store, 256, 'fsync'), levelPut(store, 256)])
-  const reference = stack.use(await floor('growing file', 256, store))
-  const measured = await interleave([ours, ...peers, reference], plan)
-  const times = bytes === 100 ? RA.put : bytes === 1024 ? RA.put1KiB : RA.put10KiB
-  const ra = { id: `${ours.id} / ra`, of: ours.id, against: reference.id, times, as: 'ra' }
-  return { measured, ratios: compare(measured, [...versus(ours, peers), ra]) }
-}
-
-async function single({ plan }: Settings, say: (line: string) => void): Promise<SuiteResult> {
-  await using stack = new AsyncDisposableStack()
-  say('durable puts, 1 caller')
-  const store = await openSubject(stack, 'fsync', strings(100))
-  const ours = operations.put(store, 1)
-  const peers = await use(stack, [lmdbPut(store, 1, 'fsync'), levelPut(store, 1)])
-  const measured = await interleave([ours, ...peers], plan)
-  return { measured, ratios: compare(measured, versus(ours, peers)) }
-}
-
-async function batches({ plan }: Settings, say: (line: string) => void): Promise<SuiteResult> {
-  await using stack = new AsyncDisposableStack()
-  say('durable batches of 500')
-  const store = await openSubject(stack, 'fsync', strings(100))
-  const cases = [operations.putMany(store, 1), operations.putMany(store, 16)]
-  const peers = await use(stack, [lmdbBatch(store), levelBatch(store)])
-  const reference = stack.use(await floor('growing file', 256, store))
-  const measured = await interleave([...cases, ...peers, reference], plan)
-  const comparisons = cases.flatMap((ours) => [
-    ...versus(ours, peers),
-    { id: `${ours.id} / ra`, of: ours.id, against: reference.id, times: RA.batches, as: 'ra' },
-  ])
+/** Measures Concord's case in turns with the same operation of each peer, and with the references. */
+async function beside(
+  ours: Case,
+  operation: Operation,
+  peers: readonly PeerSubject[],
+  plan: Plan,
+  references: readonly Case[] = [],
+): Promise<SuiteResult> {
+  const measured = await interleave(
+    [ours, ...references, ...peers.map((peer) => peer[operation](ours))],
+    plan,
+  )
+  for (const peer of peers) await peer.verify()
+  const comparisons = peers.map(({ name }) => versus(ours, name))
   return { measured, ratios: compare(measured, comparisons) }
 }
 
-async function reads({ plan }: Settings, say: (line: string) => void): Promise<SuiteResult> {
-  await using stack = new AsyncDisposableStack()
-  say('awaited reads')
-  const texts = await openSubject(stack, 'memory', strings(100))
-  const records = await openSubject(stack, 'memory', objects())
-  const ofStrings = operations.get(texts, 256)
-  const ofObjects = operations.get(records, 256)
-  const lmdbStrings = await use(stack, [lmdbGet(texts, 256)])
-  const lmdbObjects = await use(stack, [lmdbGet(records, 256)])
-  const reference = mapGet(texts, 'same', 256)
-  const measured = await interleave([ofStrings, ofObjects, ...lmdbStrings, ...lmdbObjects, reference], plan)
-  const ratios = compare(measured, [
-    ...versus(ofStrings, lmdbStrings),
-    ...versus(ofObjects, lmdbObjects),
-    {
-      id: `${ofStrings.id} / ra`,
-      of: ofStrings.id,
-      against: reference.id,
-      times: RA_LOCAL_READS,
-      as: 'ra, local',
-    },
-  ])
-  return { measured, ratios }
+async function besideFloor(
+  store: Subject,
+  callers: number,
+  peers: readonly PeerSubject[],
+  plan: Plan,
+): Promise<SuiteResult> {
+  await using reference = await floor('growing file', callers, store)
+  const ours = operations.put(store, callers)
+  const { measured, ratios } = await beside(ours, 'put', peers, plan, [reference])
+  const pair = { ...versus(ours, 'the floor'), against: reference.id }
+  const cpuTime = { ...pair, id: `CPU time: ${pair.id}`, by: 'cpu', lowerIsBetter: true } as const
+  return { measured, ratios: [...compare(measured, [pair, cpuTime]), ...ratios] }
 }

@@ -1,11 +1,12 @@
 /**
  * Queries for a hundred entries of a prefix, and for as many by an index: among few keys, among many, and compared
- * with lmdb's range read. Also a count that decodes every value, which neither can speed up.
+ * with lmdb's range read. Also a count that decodes every value, which neither can speed up, and how many keys a
+ * page through an index reads.
  */
 import type { Query } from '../../plugins/query/index.ts'
-import { type Case, expect, interleave } from '../measure.ts'
-import { lmdbRange } from '../peers.ts'
-import { compare } from '../ratios.ts'
+import { type Case, expect, interleave, spread } from '../measure.ts'
+import { lmdbRange } from '../peers/lmdb.ts'
+import { compare, type Ratio } from '../ratios.ts'
 import { openSubject, type Records, type Subject } from '../subject.ts'
 import type { Suite } from '../suite.ts'
 import { randomKeys, randomObjects, scatter } from '../values.ts'
@@ -16,6 +17,8 @@ const MANY = 1_000_000
 const MANY_IF_QUICK = 20_000
 /** Number of prefixes that are queried, as a power of 2. */
 const FEW_BITS = 6
+const PAGE = 100
+const PAGED = 20_000
 
 export const querySuite: Suite = async ({ plan, quick }, say) => {
   await using stack = new AsyncDisposableStack()
@@ -25,8 +28,7 @@ export const querySuite: Suite = async ({ plan, quick }, say) => {
   say(`${FEW} and ${large.keys.length} keys are put`)
   const few = await openSubject(stack, 'memory', small, config)
   const many = await openSubject(stack, 'memory', large, config)
-  const lmdb = await lmdbRange(large, large.prefixes, PER_PREFIX)
-  if (lmdb !== undefined) stack.use(lmdb)
+  const lmdb = await lmdbRange(stack, large, large.prefixes, PER_PREFIX)
   const ofFew = queries(few, small.prefixes)
   const ofMany = queries(many, large.prefixes)
   const foundInFew = await lookUps(few)
@@ -37,10 +39,41 @@ export const querySuite: Suite = async ({ plan, quick }, say) => {
   const measured = await interleave(cases, plan)
   const ratios = compare(measured, [
     { id: 'query of 100: out of many / out of few', of: ofMany.id, against: ofFew.id },
+    {
+      id: 'time of a query of 100: out of many / out of few',
+      of: ofMany.id,
+      against: ofFew.id,
+      lowerIsBetter: true,
+    },
     { id: 'entries by an index: out of many / out of few', of: foundInMany.id, against: foundInFew.id },
     ...(lmdb === undefined ? [] : [{ id: 'query of 100 / lmdb getRange', of: ofMany.id, against: lmdb.id }]),
   ])
-  return { measured, ratios }
+  say('pages through an index')
+  return { measured, ratios: [...ratios, await keysPerPage(stack)] }
+}
+
+/** The most keys that `explain` reports for a page, when half of the keys have the same value in the index. */
+async function keysPerPage(stack: AsyncDisposableStack): Promise<Ratio> {
+  const keys = Array.from({ length: PAGED }, (_, i) => `order:${String(i).padStart(8, '0')}`)
+  const records = { keys, values: [{ state: 'open' }, { state: 'paid' }], valueBytes: 16, kind: 'objects' }
+  const { db } = await openSubject(stack, 'memory', records, { plugins: { query: true } })
+  await db.indexes.create({ name: 'state', prefix: 'order:', path: 'state', timeoutMs: 600_000 })
+  const page = { prefix: 'order:', limit: PAGE }
+  const where = { path: 'state', eq: 'open' }
+  const firstPages: Query[] = [
+    { ...page, where },
+    { ...page, where, order: 'descending' },
+    { ...page, order: { by: 'state' } },
+  ]
+  const read: number[] = []
+  for (const first of firstPages) {
+    const { entries, next } = await db.queryPage(first)
+    expect(entries.length === PAGE && next !== undefined, 'queryPage', entries.length)
+    for (const query of [first, { ...first, after: next }]) read.push((await db.explain(query)).keys / PAGE)
+  }
+  const [of, against] = ['keys read for a page through an index', 'the page']
+  const { low, high } = spread(read)
+  return { id: `${of} / ${against}`, of, against, ratio: high, low, high, lowerIsBetter: true }
 }
 
 /** Keys with the same prefix are not adjacent in memory, because the prefixes alternate. */

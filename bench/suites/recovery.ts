@@ -16,8 +16,6 @@ const QUICK_KEYS = 20_000
 /** Minimum time for which the event loop is measured. */
 const PAIR_MS = 3000
 const RESTARTS = 3
-/** What etcd 3.4 needs at most on this kind of machine: memory per key, and time to restart with 100,000 keys. */
-const ETCD = { bytesPerKey: 881, restartMs: 2000 } as const
 
 export const recoverySuite: Suite = async ({ quick }, say) => {
   await using home = await temporaryDirectory()
@@ -41,8 +39,16 @@ export const recoverySuite: Suite = async ({ quick }, say) => {
   return {
     measured: [],
     ratios: [
-      fixed('bytes per key / etcd', kept, ETCD.bytesPerKey),
-      fixed('restart / etcd with 100,000 keys', restartMs.median, ETCD.restartMs),
+      absolute('memory per key, B', [kept]),
+      absolute(
+        'restart, s',
+        restarts.map((each) => each.restartMs / 1000),
+      ),
+      absolute('longest own step of a snapshot under load, ms', snapshotting.map(ownStepOf)),
+      absolute(
+        'longest own step of a restart, ms',
+        restarts.map(({ loop }) => ownStepOf(loop)),
+      ),
       paired(
         'restart / Map from the same bytes',
         restarts,
@@ -91,6 +97,8 @@ type Pair = LoadReport['pairs'][number]
 const delayOf = (side: keyof Pair) => (pair: Pair) => pair[side].delayP999Ms
 const worstOf = (side: keyof Pair) => (pair: Pair) => pair[side].delayWorstMs
 
+const ownStepOf = (loop: LoopReport): number => loop.longestOwnStepMs
+
 const percent = (reports: readonly LoopReport[]): number =>
   100 * spread(reports.map((loop) => loop.collectorShare)).median
 
@@ -106,10 +114,9 @@ function paired<T>(
   return { id, of: ours!, against: theirs!, ratio, low: ratios.low, high: ratios.high, lowerIsBetter: true }
 }
 
-function fixed(id: string, ours: number, theirs: number): Ratio {
-  const [of, against] = id.split(' / ')
-  const ratio = ours / theirs
-  return { id, of: of!, against: against!, ratio, low: ratio, high: ratio, lowerIsBetter: true }
+function absolute(id: string, figures: readonly number[]): Ratio {
+  const { median: ratio, low, high } = spread(figures)
+  return { id, of: id, against: '1', ratio, low, high, lowerIsBetter: true, absolute: true }
 }
 
 const inChild = (
