@@ -4,7 +4,8 @@ import { builtins } from '../plugins/index.ts'
 import { configToOpen, openResolved } from './open/open.ts'
 import type { Shared } from './shared/handle.ts'
 import { openShared } from './shared/open-shared.ts'
-import type { ConfigWith } from './config/index.ts'
+import { openOnThread } from './thread/open-on-thread.ts'
+import type { ConfigWith, Flag } from './config/config.ts'
 import { fromCaller } from '../core/base/late-rejection.ts'
 import { type ConnectOptions, connectTo } from './connect.ts'
 import type { StartAct } from './open/accept-loss.ts'
@@ -19,14 +20,17 @@ import type { Remote } from './client/remote-store.ts'
  * the process: after a fatal error the node stops, and every call rejects with `STOPPED`.
  *
  * With `shared: true`, any number of processes may open the directory: one runs the node, and another takes over when that one
- * ends. The result is then a `Shared`. If the option is in a config file, `open<true>()` gives that type.
+ * ends. With `thread: true`, the node runs on a worker thread, where a busy application does not delay it. With either
+ * option the result is a `Shared`; if the option is in a config file, `open<true>()` gives that type.
  *
  * If it rejects, nothing was applied, and whatever was started has been closed again.
  *
  * @param act options of this start only: `acceptLoss`.
- * @throws `CONFIG_NOT_FOUND`, `CONFIG_NOT_LOADED`, `CONFIG_INVALID` - there is no config, or it cannot be used.
+ * @throws `CONFIG_NOT_FOUND`, `CONFIG_NOT_LOADED`, `CONFIG_INVALID` - there is no config, or it cannot be used. With
+ *   `thread`, an argument must not contain code, such as a plugin or a logger.
  * @throws `PLUGIN_…` - a plugin could not be loaded or set up.
  * @throws `SLICE_MISSING`, `UNSUPPORTED` - the data needs a plugin or a version of Concord that this process lacks.
+ *   `UNSUPPORTED` also for `thread` in a bundle.
  * @throws `INVALID_OPTION` - every user can write to the data directory, or `act` has an unknown option.
  * @throws `DIRECTORY_LOCKED` - another process, or this one, uses the directory: see `shared` and `connect(dir)`. With
  *   `shared`, this or `CANNOT_CONNECT` means that the process which has the directory has not answered for 30 s.
@@ -34,13 +38,14 @@ import type { Remote } from './client/remote-store.ts'
  *   because their state differs from that of the cluster. They were not changed.
  * @throws `STORAGE_FAILED`, `STORAGE_FULL` - no permission, no directory, no space, or an error of the disk.
  */
-export async function open<IsShared extends boolean | undefined = undefined>(
-  config?: ConfigWith<IsShared>,
+export async function open<IsShared extends Flag = undefined, IsThread extends Flag = Flag>(
+  config?: ConfigWith<IsShared, IsThread>,
   act: StartAct = {},
-): Promise<[IsShared] extends [true] ? Shared : Concord> {
+): Promise<[IsShared] extends [true] ? Shared : [IsThread] extends [true] ? Shared : Concord> {
   const resolved = await configToOpen(config, { builtins })
+  if (resolved.thread) return (await openOnThread(resolved, config, act, builtins)) as never
   return (await (resolved.shared
-    ? openShared(resolved, act, builtins)
+    ? openShared(resolved, config, act, builtins)
     : openResolved(resolved, {}, act))) as never
 }
 

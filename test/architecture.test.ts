@@ -107,12 +107,13 @@ const rules: readonly Rule[] = [
     },
   },
   {
-    name: 'of runtime/ only the three entries, runtime/index.ts, runtime/testing/index.ts and runtime/cli/, import plugins/, and of it only plugins/index.ts',
+    name: 'of runtime/ only the entries, runtime/index.ts, runtime/thread/worker.ts, runtime/testing/index.ts and runtime/cli/, import plugins/, and of it only plugins/index.ts',
     holds: inRuntime,
     allows: ({ target }, file) =>
       !inPlugins(target) ||
       (target === 'plugins/index.ts' &&
-        (oneOf('runtime/index.ts', 'runtime/testing/index.ts')(file) || under('runtime/cli')(file))),
+        (oneOf('runtime/index.ts', 'runtime/thread/worker.ts', 'runtime/testing/index.ts')(file) ||
+          under('runtime/cli')(file))),
   },
   {
     name: 'core/raft/ imports only itself and core/base/assert.ts',
@@ -249,7 +250,8 @@ const bans: readonly Ban[] = [
     words: [
       /\bDate\.now\b/,
       /\bMath\.random\b/,
-      /(?<!\.)\b(?:setTimeout|setImmediate)\b/,
+      // Without arguments it is the definition of a method, as of a socket.
+      /(?<!\.)\b(?:setTimeout|setImmediate)\b(?!\(\))/,
       /\bperformance\.(?:now|timeOrigin)\b/,
     ],
   },
@@ -479,8 +481,8 @@ describe('architecture', () => {
         /import neither each other/,
       ],
       ['runtime/config/a.ts', `import { file } from '../storage/memory.ts'`, /put storage/],
-      ['runtime/config/a.ts', `import '../../plugins/http/index.ts'`, /only the three entries/],
-      ['runtime/cli/a.ts', `import { x } from '../../plugins/http/index.ts'`, /only the three entries/],
+      ['runtime/config/a.ts', `import '../../plugins/http/index.ts'`, /only the entries/],
+      ['runtime/cli/a.ts', `import { x } from '../../plugins/http/index.ts'`, /only the entries/],
       ['runtime/open/open.ts', `import { t } from '../testing/index.ts'`, /nothing else in runtime/],
       ['runtime/open/open.ts', `import { t } from '../dev/links.ts'`, /nothing else in runtime/],
       ['runtime/dev/a.ts', `setTimeout(f, 1)`, /only runtime\/open\/system-ports\.ts reads/],

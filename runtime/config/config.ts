@@ -43,16 +43,25 @@ export interface ConfigSection extends Omit<CoreOptions, 'cluster' | 'log'> {
 
 type Part<T> = { readonly [K in keyof T]?: T[K] | undefined }
 
-/** A config whose type tells whether `shared` is set. */
-export interface ConfigWith<IsShared extends boolean | undefined> extends Config {
+/** An option that is on, off or absent. */
+export type Flag = boolean | undefined
+
+/** A config whose type tells whether `shared` or `thread` is set. */
+export interface ConfigWith<IsShared extends Flag, IsThread extends Flag = Flag> extends Config {
   /**
    * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of
    * them takes over when it ends. Default false.
    */
   readonly shared?: IsShared | undefined
+  /** `open()` runs the node on a worker thread, where a busy application does not delay it. Default false. */
+  readonly thread?: IsThread | undefined
 }
 
 /** Gives a config its types in an editor; returns it unchanged. */
-export const defineConfig = <IsShared extends boolean | undefined = undefined>(
-  config: ConfigWith<IsShared>,
-): [IsShared] extends [true] ? ConfigWith<true> : Config => config as never
+export const defineConfig = <IsShared extends Flag = undefined, IsThread extends Flag = Flag>(
+  config: ConfigWith<IsShared, IsThread>,
+): [IsShared] extends [true]
+  ? ConfigWith<true>
+  : [IsThread] extends [true]
+    ? ConfigWith<Flag, true>
+    : Config => config as never

@@ -8,7 +8,7 @@ import { configSchema } from './schema.ts'
 export type ConfigDigests = Readonly<Record<string, string>>
 
 /** Sections that may differ between processes without an effect on the store. */
-const PER_PROCESS: ReadonlySet<string> = new Set(['log', 'shared'])
+const PER_PROCESS: ReadonlySet<string> = new Set(['log', 'shared', 'thread'])
 
 export function digestsOf(config: ResolvedConfig): ConfigDigests {
   // Different paths may lead to the same directory.

@@ -439,6 +439,13 @@ export const configSchema = {
       default: false,
       'x-env': 'CONCORD_SHARED',
     },
+    thread: {
+      type: 'boolean',
+      description:
+        '`open()` runs the node on a worker thread, where a busy application does not delay it. `concord start` ignores it.',
+      default: false,
+      'x-env': 'CONCORD_THREAD',
+    },
     cluster,
     reads: { ...reads, description: 'Reads, when the call does not say otherwise.' },
     timeoutMs: {

@@ -13,6 +13,10 @@ export interface CoreOptions {
    * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends. (default false)
    */
   readonly shared?: boolean | undefined
+  /**
+   * `open()` runs the node on a worker thread, where a busy application does not delay it. `concord start` ignores it. (default false)
+   */
+  readonly thread?: boolean | undefined
   readonly cluster?: ClusterOptions | undefined
   readonly reads?: ReadsOptions | undefined
   /**
@@ -245,6 +249,10 @@ export interface CoreConfig {
    * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends. (default false)
    */
   readonly shared: boolean
+  /**
+   * `open()` runs the node on a worker thread, where a busy application does not delay it. `concord start` ignores it. (default false)
+   */
+  readonly thread: boolean
   readonly cluster?: ClusterConfig | undefined
   readonly reads: ReadsConfig
   /**

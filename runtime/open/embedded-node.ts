@@ -2,6 +2,7 @@
  * A node that runs in this process: the store, and what only the process itself can use: readiness, events,
  * services of plugins, and `close`.
  */
+import type { Socket } from 'node:net'
 import { IN_DOUBT } from './accept-loss.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
@@ -85,6 +86,15 @@ export interface NodeParts {
 }
 
 const EVENTS: readonly (keyof ConcordEvents)[] = ['leader', 'ready', 'stall', 'stopped']
+
+/** Checks the arguments of `on`. */
+export function checkListener(event: keyof ConcordEvents, fn: unknown): void {
+  if (EVENTS.includes(event) && typeof fn === 'function') return
+  throw new ConcordError(
+    'INVALID_ARGUMENT',
+    `db.on: found ${describe(event)} and ${describe(fn)}, expected one of ${EVENTS.join(', ')} and a function`,
+  )
+}
 
 export class OpenNode extends Kv implements Concord {
   readonly closed: Promise<Closed>
@@ -183,12 +193,7 @@ export class OpenNode extends Kv implements Concord {
   }
 
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
-    if (!EVENTS.includes(event) || typeof fn !== 'function') {
-      throw new ConcordError(
-        'INVALID_ARGUMENT',
-        `db.on: found ${describe(event)} and ${describe(fn)}, expected one of ${EVENTS.join(', ')} and a function`,
-      )
-    }
+    checkListener(event, fn)
     const listeners = this.#listeners.get(event) ?? new Set()
     this.#listeners.set(event, listeners.add(fn))
     if (event === 'ready' && this.#wasReady) {
@@ -239,6 +244,11 @@ export class OpenNode extends Kv implements Concord {
   attach(sessions: Sessions): void {
     this.#sessions = sessions
     if (this.#stopping !== undefined) void this.#stopping.then(() => sessions.close())
+  }
+
+  /** Takes over the connection of a client on another thread of this process. */
+  acceptClient(socket: Socket): void {
+    this.#sessions!.accept(socket, true)
   }
 
   /** Adds the endpoint, which closes with the node, before its directory is released. */

@@ -37,10 +37,16 @@ import type { Concord, OpenNode } from '../open/embedded-node.ts'
 import { systemPorts } from '../open/system-ports.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 
-/** What only the process that runs a shared node can use. It stops working when `closed` resolves. */
+/**
+ * What only the process that runs the node can use. It stops working when `closed` resolves. With `thread`, `local` and `plugin`
+ * throw `UNSUPPORTED`, and events arrive asynchronously.
+ */
 export type OwnedNode = Pick<Concord, 'local' | 'plugin' | 'on' | 'closed'>
 
-/** The store on a node that several processes share. It keeps working when another process takes over. */
+/**
+ * The store on a node that several processes share (`shared`), or that runs on a thread of its own (`thread`). With `shared` it
+ * keeps working when another process takes over.
+ */
 export interface Shared extends Store, AsyncDisposable {
   /** Whether this process runs the node at the moment. */
   readonly isOwner: boolean
@@ -55,7 +61,7 @@ export interface Shared extends Store, AsyncDisposable {
    * Returns a function that removes the listener.
    */
   on(event: 'owner', fn: (node: OwnedNode) => void): () => void
-  /** Resolves when this handle has been closed; never rejects. */
+  /** Resolves when this handle has been closed, or when a node that is not shared has failed; never rejects. */
   readonly closed: Promise<Closed>
   /**
    * Ends the mirrors, locks and streams of this handle, and finishes its calls in progress (for at most `shutdownMs`). Later
@@ -65,16 +71,24 @@ export interface Shared extends Store, AsyncDisposable {
   close(): Promise<void>
 }
 
+type Elsewhere = 'shared' | 'thread'
+
 /** The way to a node, for any number of handles. */
 export interface NodeAccess {
+  /** The option that messages name as the reason why the node is out of reach. */
+  readonly option: Elsewhere
   readonly client: EndpointClient
   /** Of the node to which the client was last connected. */
   readonly hello: NodeHello
   /** The node, while it runs in this thread. */
   readonly node: OpenNode | undefined
+  /** The node, while it runs in this process. */
+  readonly owned: OwnedNode | undefined
+  /** Resolves when the node has ended, if it can have no successor. */
+  readonly ended?: Promise<Closed> | undefined
   readonly log: Log
-  /** Reports each new `node`. Returns a function that removes the listener. */
-  onOwner(listener: (node: OpenNode) => void): () => void
+  /** Reports each new `owned`. Returns a function that removes the listener. */
+  onOwner(listener: (node: OwnedNode) => void): () => void
 }
 
 export interface HandleParts {
@@ -125,14 +139,23 @@ class Usage {
     return stream
   }
 
+  /** Ends what would wait for the next node. The client reports the outcomes of calls. */
+  abort(cause: Error | undefined): void {
+    this.parts.methods.abort(cause)
+    this.#endStreams('this node has stopped', cause)
+  }
+
+  #endStreams(message: string, cause?: Error): void {
+    for (const ref of this.#streams) ref.deref()?.end(new ConcordError('STOPPED', message, { cause }))
+  }
+
   async finish(): Promise<void> {
     const { access, methods, shutdownMs } = this.parts
     const cleanup = methods.close()
     if (cleanup !== undefined) await cleanup
     this.closedClient = new EndpointClient(dialerOf([], 0), systemPorts)
     void this.closedClient.close()
-    for (const ref of this.#streams)
-      ref.deref()?.end(new ConcordError('STOPPED', 'the store has been closed'))
+    this.#endStreams('the store has been closed')
     if (this.#calls === 0) return
     const idle = new Promise<void>((resolve) => (this.#onIdle = resolve))
     await withDeadline(access.client.clock, shutdownMs, idle, () => undefined)
@@ -250,26 +273,28 @@ export class SharedHandle extends SharedStore implements Shared {
     this.#stopListening = parts.access.onOwner((node) => {
       for (const fn of this.#listeners) this.#notify(fn, node)
     })
+    void parts.access.ended?.then((closed) => {
+      if (closed.reason === 'closed') return
+      usage.abort(closed.error)
+      this.#closed.resolve(closed)
+    })
   }
 
   get isOwner(): boolean {
-    return this.#usage.parts.access.node !== undefined && this.#usage.closedClient === undefined
+    return this.#usage.parts.access.owned !== undefined && this.#usage.closedClient === undefined
   }
 
   get closed(): Promise<Closed> {
     return this.#closed.promise
   }
 
-  /** For programs whose types do not show that the config has `shared`. */
+  /** For programs whose types do not show that the config has `shared` or `thread`. */
   get local(): Concord['local'] {
-    const refuse = (): never => {
-      throw onlyForOwner('db.local', 'db.mirror({ prefix }) gives synchronous reads in every process')
-    }
-    return { get: refuse, getEntry: refuse } as never
+    return refusedLocal(this.#usage.parts.access.option)
   }
 
   plugin(): never {
-    throw onlyForOwner('db.plugin()', "use db.on('owner', (node) => node.plugin(name))")
+    throw refusedPlugin(this.#usage.parts.access.option)
   }
 
   async ready(options?: CallOptions): Promise<void> {
@@ -289,18 +314,18 @@ export class SharedHandle extends SharedStore implements Shared {
 
   on(event: 'owner', fn: (node: OwnedNode) => void): () => void {
     if (event !== 'owner' || typeof fn !== 'function') {
-      const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" and a function. With shared: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
+      const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" and a function. With ${this.#usage.parts.access.option}: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
       throw new ConcordError('INVALID_ARGUMENT', text)
     }
     // A copy for each registration, so that each can be removed alone.
     const listener = (node: OwnedNode): void => fn(node)
     this.#listeners.add(listener)
-    const { node } = this.#usage.parts.access
-    if (node !== undefined) this.#notify(listener, node)
+    const { owned } = this.#usage.parts.access
+    if (owned !== undefined) this.#notify(listener, owned)
     return () => void this.#listeners.delete(listener)
   }
 
-  #notify(listener: (node: OwnedNode) => unknown, node: OpenNode): void {
+  #notify(listener: (node: OwnedNode) => unknown, node: OwnedNode): void {
     const call = async (): Promise<unknown> =>
       this.#listeners.has(listener) && this.#closing === undefined ? listener(node) : undefined
     const report = (err: unknown): void =>
@@ -336,8 +361,23 @@ function withDefaults(store: Kv, defaults: StoreDefaults): Kv | undefined {
 const hasCode = (input: unknown): boolean =>
   Object.values(Object(input) as object).some((value) => typeof value === 'function' || isRegExp(value))
 
-const onlyForOwner = (what: string, advice: string): ConcordError =>
-  new ConcordError(
-    'UNSUPPORTED',
-    `${what} is not available with shared: true, because the node may run in another process: ${advice}`,
-  )
+export function refusedLocal(option: Elsewhere): Concord['local'] {
+  const refuse = (): never => {
+    throw outOfReach('db.local', option, 'db.mirror({ prefix }) gives synchronous reads in every process')
+  }
+  return { get: refuse, getEntry: refuse } as never
+}
+
+export function refusedPlugin(option: Elsewhere): ConcordError {
+  const advice =
+    option === 'shared'
+      ? "use db.on('owner', (node) => node.plugin(name))"
+      : "call the plugin's operations, which are methods of db, or its commands; a plugin of your own can use its service"
+  return outOfReach('db.plugin()', option, advice)
+}
+
+function outOfReach(what: string, option: Elsewhere, advice: string): ConcordError {
+  const where = option === 'shared' ? 'may run in another process' : 'runs on another thread'
+  const text = `${what} is not available with ${option}: true, because the node ${where}: ${advice}`
+  return new ConcordError('UNSUPPORTED', text)
+}

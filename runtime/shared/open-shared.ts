@@ -5,55 +5,79 @@
 import { VERSION } from '../../core/base/version.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import { remoteMethods } from '../client/remote-methods.ts'
-import type { ResolvedConfig } from '../config/index.ts'
+import type { Config, ResolvedConfig } from '../config/index.ts'
 import { type StartAct, checkAct } from '../open/accept-loss.ts'
 import { outside, systemPorts } from '../open/system-ports.ts'
-import { type Shared, SharedHandle } from './handle.ts'
-import { Participant, type ParticipantOptions, directoryOf } from './participant.ts'
+import { type NodeAccess, type Shared, SharedHandle } from './handle.ts'
+import { Participant, directoryOf } from './participant.ts'
 
 /** The open directories by their paths. On `globalThis`, because bundlers and hot reloads load this module several times. */
 const REGISTRY = Symbol.for(`concord-kv.shared@${VERSION}`)
 
-export function openShared(config: ResolvedConfig, act: StartAct, builtins: BuiltinPlugins): Promise<Shared> {
-  checkAct(act)
-  const registry = ((globalThis as { [REGISTRY]?: Map<string, SharedDirectory> })[REGISTRY] ??= new Map())
-  const dir = directoryOf(config)
-  const directory =
-    registry.get(dir) ??
-    outside(() => new SharedDirectory(config, { ...systemPorts, act }, builtins, () => registry.delete(dir)))
-  registry.set(dir, directory)
-  return directory.open(config)
+/** A `NodeAccess` with its beginning and its end. */
+export interface JoinableAccess extends NodeAccess {
+  /** Resolves when a node answers. Rejects with the errors of `open`. */
+  join(): Promise<void>
+  /** The directory was opened again, with this config and this argument of `open`. */
+  reconfigure?(config: ResolvedConfig, given: Config | undefined): void
+  /** From now on this process does not take over. */
+  withdraw?(): void
+  /** Disconnects, and closes the node if this process runs it. */
+  close(): Promise<void>
 }
 
-/** Counts the handles of a participant. All are made by the copy of the module that opened the directory first. */
-export class SharedDirectory {
-  readonly #participant: Participant
+export function openShared(
+  config: ResolvedConfig,
+  given: Config | undefined,
+  act: StartAct,
+  builtins: BuiltinPlugins,
+): Promise<Shared> {
+  checkAct(act)
+  return openRegistered(config, given, builtins, () => new Participant(config, { ...systemPorts, act }))
+}
+
+/** @param createAccess called unless this process has opened the directory already. */
+export function openRegistered(
+  config: ResolvedConfig,
+  given: Config | undefined,
+  builtins: BuiltinPlugins,
+  createAccess: () => JoinableAccess,
+): Promise<Shared> {
+  const registry = ((globalThis as { [REGISTRY]?: Map<string, Handles> })[REGISTRY] ??= new Map())
+  const dir = directoryOf(config)
+  const handles =
+    registry.get(dir) ?? outside(() => new Handles(createAccess(), builtins, () => registry.delete(dir)))
+  registry.set(dir, handles)
+  return handles.open(config, given)
+}
+
+/** Counts the handles of an access. All are made by the copy of the module that opened the directory first. */
+export class Handles {
+  readonly #access: JoinableAccess
   readonly #builtins: BuiltinPlugins
-  readonly #onUnused: () => void
+  readonly #onUnused: (() => void) | undefined
   readonly #joined: Promise<void>
   /** Calls in progress of handles that are closing. */
   readonly #finishing = new Set<Promise<void>>()
   #handles = 0
+  #isFirst = true
 
   /** @param onUnused called when the last handle begins to close; `open` must not be called afterwards. */
-  constructor(
-    config: ResolvedConfig,
-    options: ParticipantOptions,
-    builtins: BuiltinPlugins,
-    onUnused: () => void,
-  ) {
-    this.#participant = new Participant(config, options)
+  constructor(access: JoinableAccess, builtins: BuiltinPlugins, onUnused?: () => void) {
+    this.#access = access
     this.#builtins = builtins
     this.#onUnused = onUnused
-    this.#joined = this.#participant.join()
+    this.#joined = access.join()
   }
 
-  async open(config: ResolvedConfig): Promise<Shared> {
-    const access = this.#participant
+  async open(config: ResolvedConfig, given?: Config): Promise<Shared> {
+    const access = this.#access
+    const isFirst = this.#isFirst
+    this.#isFirst = false
     this.#handles++
     try {
       await this.#joined
-      access.reconfigure(config)
+      if (!isFirst) access.reconfigure?.(config, given)
       const methods = remoteMethods(() => access.hello, {
         ...systemPorts,
         builtins: this.#builtins,
@@ -75,9 +99,9 @@ export class SharedDirectory {
       this.#finishing.delete(finished)
       return
     }
-    this.#onUnused()
-    this.#participant.withdraw()
+    this.#onUnused?.()
+    this.#access.withdraw?.()
     await Promise.all([finished, ...this.#finishing])
-    await this.#participant.close()
+    await this.#access.close()
   }
 }

@@ -7,6 +7,7 @@ import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { Backoff, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
+import type { Clock } from '../../core/ports.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { dialPath, ignoreFailedWrites } from '../local-socket.ts'
@@ -29,6 +30,28 @@ const MAX_FAILURE_PAUSE_MS = 10_000
 /** A node that has run for this long resets that pause. */
 const STABLE_MS = 60_000
 
+/** The pause after a run that has failed. It grows while runs fail early. */
+export class FailurePause {
+  readonly #clock: Clock
+  readonly #backoff = new Backoff(FIRST_FAILURE_PAUSE_MS, MAX_FAILURE_PAUSE_MS)
+  #startedAtMs = Infinity
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  started(): void {
+    this.#startedAtMs = this.#clock.monotonicMs()
+  }
+
+  /** In milliseconds. */
+  next(): number {
+    if (this.#clock.monotonicMs() - this.#startedAtMs >= STABLE_MS) this.#backoff.reset()
+    this.#startedAtMs = Infinity
+    return this.#backoff.next()
+  }
+}
+
 export interface OwnershipParts extends SystemPorts {
   readonly dir: string
   readonly log: Log
@@ -36,6 +59,8 @@ export interface OwnershipParts extends SystemPorts {
   readonly config: () => ResolvedConfig
   /** Applies only if this process opens the node before it has seen another one. */
   readonly act: StartAct
+  /** This process has used the directory before, so its data must exist. Default false. */
+  readonly hasSeenNode?: boolean | undefined
   /** Time that an appointed successor has for locking the directory, before this process tries. Default 300. */
   readonly successorMs?: number | undefined
 }
@@ -46,9 +71,9 @@ export class Ownership {
   /** Why no node could be reached or opened at the last attempt. */
   obstacle: ConcordError | undefined
   readonly #parts: OwnershipParts
-  readonly #failurePause = new Backoff(FIRST_FAILURE_PAUSE_MS, MAX_FAILURE_PAUSE_MS)
+  readonly #failurePause: FailurePause
   #opening: Promise<void> | undefined
-  #hasSeenNode = false
+  #hasSeenNode: boolean
   #isWithdrawn = false
   #defersToSuccessor = false
   #lockAtMs = -Infinity
@@ -56,6 +81,8 @@ export class Ownership {
 
   constructor(parts: OwnershipParts) {
     this.#parts = parts
+    this.#failurePause = new FailurePause(parts.clock)
+    this.#hasSeenNode = parts.hasSeenNode === true
   }
 
   get isOpening(): boolean {
@@ -145,11 +172,10 @@ export class Ownership {
 
   #own(node: OpenNode): void {
     const { clock } = this.#parts
-    const sinceMs = clock.monotonicMs()
+    this.#failurePause.started()
     this.node = node
     void node.closed.then(() => {
       this.node = undefined
-      if (clock.monotonicMs() - sinceMs >= STABLE_MS) this.#failurePause.reset()
       this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
     })
   }

@@ -11,20 +11,24 @@ import type { NodeAccess } from './handle.ts'
 import { Ownership, type OwnershipParts } from './ownership.ts'
 
 /** How long `open` waits at least for a node that another process is recovering or closing. */
-const JOIN_MS = 30_000
+export const JOIN_MS = 30_000
 
 export interface ParticipantOptions extends Omit<OwnershipParts, 'dir' | 'log' | 'config'> {
   /** The process exists to run the node, so it takes over before all others. Default false. */
   readonly isDedicated?: boolean | undefined
+  /** It never runs the node, and does not compare configs: another thread of this process does both. Default false. */
+  readonly isClientOnly?: boolean | undefined
 }
 
 export class Participant implements NodeAccess {
+  readonly option = 'shared'
   readonly client: EndpointClient
   hello!: HelloToStandby
   readonly #dir: string
   readonly #nodeLog: NodeLog
   readonly #ownership: Ownership
   readonly #ownerListeners = new Set<(node: OpenNode) => void>()
+  readonly #isClientOnly: boolean
   #config: ResolvedConfig
   #digests: ConfigDigests
   /** The differences between the configs that were logged last. */
@@ -40,6 +44,8 @@ export class Participant implements NodeAccess {
     this.#nodeLog = createLog({ node: config.node.id, ...config.log, logger: config.logger })
     const ownership = new Ownership({ ...options, dir, log: this.log, config: () => this.#config })
     this.#ownership = ownership
+    this.#isClientOnly = options.isClientOnly === true
+    if (this.#isClientOnly) ownership.withdraw()
     const sinceMs = isDedicated ? Infinity : clock.wallMs()
     const standby: Standby = {
       hello: () => (ownership.isCandidate ? { sinceMs } : {}),
@@ -64,6 +70,10 @@ export class Participant implements NodeAccess {
     return this.#announced === this.#ownership.node ? this.#announced : undefined
   }
 
+  get owned(): OpenNode | undefined {
+    return this.node
+  }
+
   /**
    * Resolves when a node answers, in this process or in another one.
    *
@@ -74,6 +84,7 @@ export class Participant implements NodeAccess {
     for (;;) {
       try {
         await this.client.hello(waitMs)
+        if (this.#isClientOnly) return
         // Loading them takes longer than the rest of a takeover.
         return await preloadPackages(this.#config)
       } catch (error) {
@@ -132,6 +143,7 @@ export class Participant implements NodeAccess {
   }
 
   #compareConfigs(): void {
+    if (this.#isClientOnly) return
     const ofNode = this.hello.config
     const differing = ofNode === undefined ? '' : differences(ofNode, this.#digests).join(', ')
     if (differing !== '' && differing !== this.#differing) {

@@ -3,7 +3,8 @@ import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import type { Config, Shared } from '../../../runtime/index.ts'
 import { systemPorts } from '../../../runtime/open/system-ports.ts'
-import { SharedDirectory } from '../../../runtime/shared/open-shared.ts'
+import { Handles } from '../../../runtime/shared/open-shared.ts'
+import { Participant } from '../../../runtime/shared/participant.ts'
 
 /**
  * Like `open({ shared: true })` in another process.
@@ -12,10 +13,7 @@ import { SharedDirectory } from '../../../runtime/shared/open-shared.ts'
  */
 export async function openParty(config: Config, successorMs = 60_000): Promise<Shared> {
   const resolved = await resolveConfig({ ...config, shared: true }, { builtins })
-  return new SharedDirectory(
+  return new Handles(new Participant(resolved, { ...systemPorts, act: {}, successorMs }), builtins).open(
     resolved,
-    { ...systemPorts, act: {}, successorMs },
-    builtins,
-    () => undefined,
-  ).open(resolved)
+  )
 }

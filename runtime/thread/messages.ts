@@ -1,0 +1,104 @@
+/** What the application's thread and the node's thread tell each other, apart from the calls of the store. */
+import type { MessagePort } from 'node:worker_threads'
+import type { Closed } from '../../core/api/types.ts'
+import { ConcordError, type ErrorCode, type Outcome, messageOf } from '../../core/errors.ts'
+import type { StartAct } from '../open/accept-loss.ts'
+import type { ConcordEvents } from '../open/embedded-node.ts'
+import type { ConfigSource } from './config-source.ts'
+
+/** The `workerData` of the node's thread. */
+export interface ThreadStart {
+  readonly source: ConfigSource
+  readonly act: StartAct
+  /** See `OwnershipParts`. */
+  readonly hasSeenNode: boolean
+}
+
+export type ToThread =
+  | { readonly kind: 'connect'; readonly port: MessagePort }
+  | { readonly kind: 'reconfigure'; readonly source: ConfigSource }
+  | { readonly kind: 'withdraw' }
+  | { readonly kind: 'close' }
+
+/** `stopped` is derived from the message `nodeClosed`, or from the end of the thread. */
+export type ForwardedEvent = Exclude<keyof ConcordEvents, 'stopped'>
+
+export type FromThread =
+  /** The thread runs the node from now on. */
+  | { readonly kind: 'nodeOpened' }
+  | { readonly kind: 'event'; readonly event: ForwardedEvent; readonly payload: object }
+  | { readonly kind: 'nodeClosed'; readonly closed: SentClosed }
+  /** A node answers: in this thread, or with `shared` in another process. */
+  | { readonly kind: 'started' }
+  /** Since `nodeOpened` or `started`, the thread has run out of work that would keep a process alive. */
+  | { readonly kind: 'idle' }
+  /** The last message. */
+  | { readonly kind: 'ended'; readonly closed: SentClosed }
+
+interface SentClosed {
+  readonly reason: Closed['reason']
+  readonly error: SentError | undefined
+}
+
+/** A message would keep only the text and the stack of an error. */
+interface SentError {
+  readonly name: string
+  readonly message: string
+  readonly stack: string | undefined
+  readonly code: string | undefined
+  /** Only for a `ConcordError`. */
+  readonly facts: (Pick<ConcordError, 'retryable' | 'details'> & { readonly outcome: Outcome }) | undefined
+  readonly cause: SentError | undefined
+}
+
+/** Causes may form a cycle. */
+const MAX_CAUSES = 8
+
+export const encodeClosed = ({
+  reason,
+  error,
+}: {
+  reason: Closed['reason']
+  error?: unknown
+}): SentClosed => ({
+  reason,
+  error: error === undefined ? undefined : encodeError(error, MAX_CAUSES),
+})
+
+export const decodeClosed = ({ reason, error }: SentClosed): Closed =>
+  error === undefined ? { reason } : { reason, error: decodeError(error) }
+
+function encodeError(error: unknown, causesLeft: number): SentError {
+  const { name, stack, code, cause } = Object(error) as Record<string, unknown>
+  return {
+    name: textOf(name) ?? 'Error',
+    message: messageOf(error),
+    stack: textOf(stack),
+    code: textOf(code),
+    facts: ConcordError.is(error)
+      ? { outcome: error.outcome, retryable: error.retryable, details: cloned(error.details) }
+      : undefined,
+    cause: cause === undefined || causesLeft === 0 ? undefined : encodeError(cause, causesLeft - 1),
+  }
+}
+
+function decodeError({ name, message, stack, code, facts, cause }: SentError): Error {
+  const options = cause === undefined ? {} : { cause: decodeError(cause) }
+  const error =
+    facts === undefined
+      ? Object.assign(new Error(message, options), { name }, code !== undefined && { code })
+      : new ConcordError(code as ErrorCode, message, { ...facts, ...options })
+  if (stack !== undefined) error.stack = stack
+  return error
+}
+
+const textOf = (value: unknown): string | undefined => (typeof value === 'string' ? value : undefined)
+
+/** The details of a plugin's error may contain functions. */
+function cloned<T>(details: T): T | undefined {
+  try {
+    return structuredClone(details)
+  } catch {
+    return undefined
+  }
+}

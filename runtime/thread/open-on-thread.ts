@@ -1,0 +1,22 @@
+/** `open({ thread: true })`, with or without `shared`. */
+import type { BuiltinPlugins } from '../../core/plugin.ts'
+import type { Config, ResolvedConfig } from '../config/index.ts'
+import { type StartAct, checkAct } from '../open/accept-loss.ts'
+import { outside } from '../open/system-ports.ts'
+import type { Shared } from '../shared/handle.ts'
+import { Handles, openRegistered } from '../shared/open-shared.ts'
+import { ThreadAccess } from './thread-access.ts'
+import { ThreadParticipant } from './thread-participant.ts'
+
+/** @param given the argument of `open`, from which `config` was resolved. */
+export function openOnThread(
+  config: ResolvedConfig,
+  given: Config | undefined,
+  act: StartAct,
+  builtins: BuiltinPlugins,
+): Promise<Shared> {
+  checkAct(act)
+  if (config.shared)
+    return openRegistered(config, given, builtins, () => new ThreadParticipant(config, given, act))
+  return outside(() => new Handles(new ThreadAccess(config, given, act), builtins)).open(config, given)
+}

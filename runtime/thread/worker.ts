@@ -1,0 +1,92 @@
+/** The entry of the node's thread. With `shared` it takes part like a process of its own, and runs the node when it is its turn. */
+import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
+import type { Closed } from '../../core/api/types.ts'
+import { builtins } from '../../plugins/index.ts'
+import type { ResolvedConfig } from '../config/index.ts'
+import type { OpenNode } from '../open/embedded-node.ts'
+import { openResolved } from '../open/open.ts'
+import { systemPorts } from '../open/system-ports.ts'
+import { Participant } from '../shared/participant.ts'
+import { configFrom } from './config-source.ts'
+import {
+  type ForwardedEvent,
+  type FromThread,
+  type ThreadStart,
+  type ToThread,
+  encodeClosed,
+} from './messages.ts'
+import { socketOver } from './port-socket.ts'
+
+const FORWARDED: readonly ForwardedEvent[] = ['leader', 'ready', 'stall']
+
+const parent: MessagePort = parentPort!
+const { source, act, hasSeenNode } = workerData as ThreadStart
+const post = (message: FromThread): void => parent.postMessage(message)
+let isStarted = false
+
+/** Also ends what a plugin has left behind. */
+function end(closed: { reason: Closed['reason']; error?: unknown }): void {
+  post({ kind: 'ended', closed: encodeClosed(closed) })
+  process.exit()
+}
+
+/**
+ * The thread keeps the process alive as long as its node would, for example with an HTTP server. To find that out it lets its
+ * event loop run empty, which `beforeExit` reports.
+ */
+function reportWhenIdle(): void {
+  if (isStarted) parent.unref()
+}
+
+process.on('beforeExit', () => {
+  parent.ref()
+  post({ kind: 'idle' })
+})
+
+function announce(node: OpenNode): void {
+  post({ kind: 'nodeOpened' })
+  for (const event of FORWARDED) node.on(event, (payload) => post({ kind: 'event', event, payload }))
+  void node.closed.then((closed) => post({ kind: 'nodeClosed', closed: encodeClosed(closed) }))
+  reportWhenIdle()
+}
+
+type Handler = (message: ToThread) => void
+
+async function runAlone(config: ResolvedConfig): Promise<Handler> {
+  const node = await openResolved(config, {}, act)
+  announce(node)
+  void node.closed.then(end)
+  return (message) => {
+    if (message.kind === 'connect') node.acceptClient(socketOver(message.port))
+    else if (message.kind === 'close') void node.close()
+  }
+}
+
+async function runShared(config: ResolvedConfig): Promise<Handler> {
+  const participant = new Participant(config, { ...systemPorts, act, hasSeenNode })
+  participant.onOwner(announce)
+  await participant.join().catch(async (error: unknown) => {
+    await participant.close()
+    throw error
+  })
+  const report = (err: unknown): void =>
+    participant.log.error({ err }, "the node's thread cannot load the new config, and keeps the previous one")
+  return (message) => {
+    if (message.kind === 'reconfigure')
+      configFrom(message.source, builtins).then((next) => participant.reconfigure(next), report)
+    else if (message.kind === 'withdraw') participant.withdraw()
+    else if (message.kind === 'close') void participant.close().then(() => end({ reason: 'closed' }))
+  }
+}
+
+async function start(): Promise<void> {
+  // Messages wait in the port until it has a listener.
+  parent.ref()
+  const config = await configFrom(source, builtins)
+  parent.on('message', await (config.shared ? runShared(config) : runAlone(config)))
+  isStarted = true
+  post({ kind: 'started' })
+  reportWhenIdle()
+}
+
+start().catch((error: unknown) => end({ reason: 'failed', error }))
