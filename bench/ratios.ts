@@ -36,6 +36,9 @@ export const versus = ({ id }: Case, peer: string): Comparison => ({
   against: `${peer}: ${id}`,
 })
 
+/** A short slice can use less CPU time than the system's clock resolves. */
+const LEAST_MICROS = 0.001
+
 export function compare(measured: readonly Measured[], comparisons: readonly Comparison[]): Ratio[] {
   const byId = new Map(measured.map((each) => [each.id, each]))
   return comparisons.flatMap(({ id, of, against, by, lowerIsBetter }) => {
@@ -52,4 +55,4 @@ export function compare(measured: readonly Measured[], comparisons: readonly Com
 }
 
 const roundsOf = ({ rounds, cpuMicros }: Measured, by: 'cpu' | undefined): readonly number[] =>
-  by === undefined ? rounds : cpuMicros.map((micros) => 1e6 / micros)
+  by === undefined ? rounds : cpuMicros.map((micros) => 1e6 / Math.max(micros, LEAST_MICROS))

@@ -3,7 +3,7 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Concord, type Config, open } from '../../runtime/index.ts'
+import { type Concord, type Config, type ConfigWith, open } from '../../runtime/index.ts'
 import { freePorts, killWith } from '../servers.ts'
 import { temporaryDirectory } from '../stores.ts'
 import type { MemberRequest } from './member.ts'
@@ -22,7 +22,7 @@ export interface Member {
 export type Role = 'leader' | 'follower'
 
 export interface OpenCluster {
-  /** The member in this process. */
+  /** The member in this process. With `thread: true` it has only the methods of a `Shared`. */
   readonly db: Concord
   readonly others: readonly Member[]
   /** Transfers leadership, unless the member in this process has this role already. */
@@ -33,6 +33,8 @@ export interface OpenCluster {
 const TIMEOUT_MS = 120_000
 const POLL_MS = 50
 
+type Extra = ConfigWith<undefined>
+
 type MemberConfig = Config & {
   readonly node: { readonly id: string }
   readonly storage: { readonly dir: string }
@@ -42,7 +44,7 @@ type MemberConfig = Config & {
 export async function startCluster(
   stack: AsyncDisposableStack,
   size: number,
-  config: Config = {},
+  config: Extra = {},
 ): Promise<Member[]> {
   const configs = await configsOf(stack, size, config)
   return Promise.all(configs.map((each) => startMember(stack, each)))
@@ -52,7 +54,7 @@ export async function startCluster(
 export async function openCluster(
   stack: AsyncDisposableStack,
   size: number,
-  config: Config = {},
+  config: Extra = {},
 ): Promise<OpenCluster> {
   const [own, ...configs] = await configsOf(stack, size, config)
   // The node closes before the others are killed, so that it does not wait for them.
@@ -66,7 +68,7 @@ export async function openCluster(
   return { db, others, become }
 }
 
-async function configsOf(stack: AsyncDisposableStack, size: number, config: Config): Promise<MemberConfig[]> {
+async function configsOf(stack: AsyncDisposableStack, size: number, config: Extra): Promise<MemberConfig[]> {
   const { dir } = stack.use(await temporaryDirectory())
   const ports = await freePorts(size)
   const members = Object.fromEntries(ports.map((port, i) => [`n${i + 1}`, `127.0.0.1:${port}`]))

@@ -32,7 +32,7 @@ export async function etcdPeer(stack: AsyncDisposableStack, size: number): Promi
       const { responses } = await kv.txn({ success: items.map((item) => ({ request_put: encode(item) })) })
       expect(responses.length === items.length, 'etcd txn', responses.length)
     },
-    // Answered by the leader from its own state, as Concord's default consistency is.
+    // etcd's fastest read: like Concord's leader with its lease, it does not ask the other members.
     get: async (key) =>
       (await kv.range({ key: Buffer.from(key), serializable: true })).kvs[0]?.value.toString(),
   }

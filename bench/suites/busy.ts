@@ -3,7 +3,7 @@
  * member blocks for 5 to 15 ms in each pass of its event loop. There is one caller, and a round is the median of 40 calls.
  */
 import { setBusy } from '../busy-loop.ts'
-import { type Member, openCluster, type Role } from '../cluster/index.ts'
+import { type Member, type OpenCluster, openCluster, type Role } from '../cluster/index.ts'
 import { inMs, micros, newHistogram } from '../latencies.ts'
 import { expect, spread } from '../measure.ts'
 import { startRedis } from '../peers/redis.ts'
@@ -63,14 +63,9 @@ export const busySuite: Suite = async ({ plan, quick }, say) => {
 }
 
 async function concordWriters(stack: AsyncDisposableStack, thread: boolean): Promise<Writer[]> {
-  const config = thread ? ({ thread } as {}) : {}
-  const alone = await openCluster(stack, 1, config).catch((error: unknown) => {
-    if (!thread || (error as { code?: string }).code !== 'CONFIG_INVALID') throw error
-    console.error(`  skipped thread: ${(error as Error).message}`)
-  })
-  if (alone === undefined) return []
-  const three = await openCluster(stack, 3, config)
-  const writerOf = (name: string, cluster: typeof three, role: Role): Writer => {
+  const alone = await openCluster(stack, 1, { thread })
+  const three = await openCluster(stack, 3, { thread })
+  const writerOf = (name: string, cluster: OpenCluster, role: Role): Writer => {
     const { db, others } = cluster
     return {
       id: `busy host: put, ${name}${thread ? ', thread' : ''}, fsync`,
