@@ -27,6 +27,7 @@ import {
   iteratorIn,
 } from '../protocol/messages.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
+import { Outbox } from '../protocol/outbox.ts'
 import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby.ts'
 import { Keepalive } from './keepalive.ts'
 
@@ -37,14 +38,17 @@ const ABORT_TIMEOUT_MS = 1000
  * effect.
  */
 const PING_REQUEST = { method: 'close', iterator: 0 }
+/** Checking the deadlines visits every call in flight, so it pauses for a millisecond for each so many of them. */
+const CHECKS_PER_MS = 5000
 
 interface Pending {
   readonly request: ClientRequest
   readonly sentAtMs: number
   readonly resolve: (reply: Reply | Promise<never>) => void
-  timer: Timer | undefined
-  /** Removes the listener from the caller's signal. */
-  release: () => void
+  /** When the client stops waiting: at the deadline, or some time after an abort. */
+  dueMs: number
+  /** The listener on the caller's signal. */
+  onAbort: (() => void) | undefined
 }
 
 export interface ConnectionOptions {
@@ -69,9 +73,13 @@ export class Connection implements Link {
   readonly #keepalive: Keepalive | undefined
   readonly #reader = new FrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
+  readonly #outbox: Outbox
   readonly #pending = new Map<number, Pending>()
   readonly #handshake = Promise.withResolvers<void>()
   #nextId = 1
+  /** One timer serves all calls. It is due no later than the first of them, and stays when that one is answered. */
+  #timer: Timer | undefined
+  #timerDueMs = Infinity
   /** Iterators on the node that are not read to their end. */
   readonly #iterators = new Set<unknown>()
   #idle: Timer | undefined
@@ -82,12 +90,13 @@ export class Connection implements Link {
 
   constructor(socket: Socket, { clock, endsInSilence, onLost, onSuspect, onClosing }: ConnectionOptions) {
     this.#socket = socket
+    this.#outbox = new Outbox(socket, this.#encoder)
     this.#clock = clock
     this.#onLost = onLost
     this.#onSuspect = onSuspect
     this.#onClosing = onClosing
     if (endsInSilence) this.#keepalive = this.#makeKeepalive()
-    // The timers of calls in flight keep the process alive, not the socket.
+    // The socket keeps the process alive only while calls are in flight.
     socket.unref()
     socket.on('data', (chunk) => this.#take(chunk))
     socket.on('error', (error) => this.#end(error))
@@ -143,7 +152,7 @@ export class Connection implements Link {
       if (leftMs <= 0) return reject(late(request, 'not-applied'))
       const lost = this.#error ?? this.#closing
       if (lost !== undefined) return reject(lostConnection(request, lost, 'not-applied'))
-      if (this.#socket.writableLength > this.hello.frameBytes) {
+      if (this.#outbox.unsentBytes > this.hello.frameBytes) {
         return reject(new ConcordError('OVERLOADED', 'too many requests wait for the connection; slow down'))
       }
       const id = this.#nextId++
@@ -151,24 +160,20 @@ export class Connection implements Link {
         ? request.values.map(this.#encoder.record)
         : request.values
       this.#send({ kind: KIND.request, id, head: withTimeLeft(request.head, leftMs), values })
-      const pending: Pending = {
-        request,
-        sentAtMs,
-        resolve,
-        timer: undefined,
-        release: () => undefined,
-      }
+      const { deadlineMs: dueMs, head, signal } = request
+      const pending: Pending = { request, sentAtMs, resolve, dueMs, onAbort: undefined }
+      if (this.#pending.size === 0) this.#socket.ref()
       this.#pending.set(id, pending)
-      this.#clock.cancel(this.#idle)
-      if (request.head.method === 'close') this.#iterators.delete(request.head['iterator'])
-      this.#socket.ref()
+      if (this.#isLeft) this.#clock.cancel(this.#idle)
+      if (head.method === 'close') this.#iterators.delete(head['iterator'])
       if (leftMs === Infinity) this.#keepalive?.beginEndless()
-      else pending.timer = this.#giveUpAfter(leftMs, id, late(request))
-      this.#listen(id, pending)
+      else this.#checkBy(dueMs)
+      if (signal !== undefined) this.#listen(id, pending, signal)
     })
   }
 
   close(): void {
+    this.#outbox.flush()
     this.#end(new Error('the client was closed'))
   }
 
@@ -179,23 +184,37 @@ export class Connection implements Link {
   }
 
   /** An aborted read ends at once; for a write, the node reports whether it takes effect. */
-  #listen(id: number, pending: Pending): void {
-    const { signal, isWrite } = pending.request
-    if (signal === undefined) return
-    const abort = (): void => {
-      if (!isWrite) return this.#giveUp(id, new AbortError(signal.reason, 'not-applied'))
+  #listen(id: number, pending: Pending, signal: AbortSignal): void {
+    pending.onAbort = () => {
+      if (!pending.request.isWrite) return this.#giveUp(id, new AbortError(signal.reason, 'not-applied'))
       this.#send({ kind: KIND.cancel, id, head: null, values: [] })
-      this.#clock.cancel(pending.timer)
-      pending.timer = this.#giveUpAfter(ABORT_TIMEOUT_MS, id, new AbortError(signal.reason, 'unknown'))
+      pending.dueMs = this.#clock.monotonicMs() + ABORT_TIMEOUT_MS
+      this.#checkBy(pending.dueMs)
     }
-    signal.addEventListener('abort', abort, { once: true })
-    pending.release = () => signal.removeEventListener('abort', abort)
+    signal.addEventListener('abort', pending.onAbort, { once: true })
   }
 
-  /** If this process was paused, the answer may wait in the socket: it is read first. */
-  #giveUpAfter(delayMs: number, id: number, error: Error): Timer {
-    const giveUp = (): void => this.#clock.soon(() => this.#giveUp(id, error))
-    return this.#clock.after(delayMs, giveUp, { keepAlive: true })
+  #checkBy(dueMs: number): void {
+    if (dueMs >= this.#timerDueMs) return
+    const clock = this.#clock
+    clock.cancel(this.#timer)
+    this.#timerDueMs = dueMs
+    this.#timer = clock.after(Math.max(0, dueMs - clock.monotonicMs()), () => {
+      const nowMs = Math.max(dueMs, clock.monotonicMs())
+      // If this process was paused, the answers may wait in the socket: they are read first.
+      clock.soon(() => this.#giveUpDue(nowMs))
+    })
+  }
+
+  #giveUpDue(nowMs: number): void {
+    this.#timerDueMs = Infinity
+    let nextMs = Infinity
+    for (const [id, { request, dueMs }] of this.#pending) {
+      const { signal } = request
+      if (dueMs > nowMs) nextMs = Math.min(nextMs, dueMs)
+      else this.#giveUp(id, signal?.aborted ? new AbortError(signal.reason, 'unknown') : late(request))
+    }
+    this.#checkBy(Math.max(nextMs, nowMs + this.#pending.size / CHECKS_PER_MS))
   }
 
   #giveUp(id: number, error: Error): void {
@@ -211,9 +230,8 @@ export class Connection implements Link {
     if (pending === undefined) return undefined
     this.#pending.delete(id)
     this.#keepIterators(pending.request, answer)
-    this.#clock.cancel(pending.timer)
     if (pending.request.deadlineMs === Infinity) this.#keepalive?.endEndless()
-    pending.release()
+    if (pending.onAbort !== undefined) pending.request.signal?.removeEventListener('abort', pending.onAbort)
     this.#rest()
     return pending
   }
@@ -238,8 +256,7 @@ export class Connection implements Link {
   }
 
   #send(message: Message, maxBytes = this.hello.frameBytes): void {
-    const frame = this.#encoder.frame(message, maxBytes)
-    if (this.#error === undefined) this.#socket.write(frame)
+    if (this.#error === undefined) this.#outbox.send(message, maxBytes)
   }
 
   #take(chunk: Buffer): void {
@@ -290,6 +307,7 @@ export class Connection implements Link {
     this.#error = error
     this.#keepalive?.end()
     this.#clock.cancel(this.#idle)
+    this.#clock.cancel(this.#timer)
     this.#onLost()
     this.#socket.destroy()
     this.#handshake.reject(cannotConnect(error))

@@ -50,24 +50,24 @@ export class RemoteCalls {
       : call
   }
 
-  async send(sending: Sending): Promise<Reply> {
+  send(sending: Sending): Promise<Reply> {
     const { method, fields, values = [], call, isWrite = false, isBound = false } = sending
-    // Reads ignore the guard of their store, and earlier versions refuse the option even if it is undefined.
-    const isGuardUnused = call.options.guard === undefined || (call.guard !== undefined && !isWrite)
-    const sent = isGuardUnused && 'guard' in call.options ? withoutOption(call, 'guard') : call
-    const { timeoutMs: _, signal: __, ...options } = sent.options
-    const head: RequestHead = { ...fields, ...traceFields(), method, options }
+    const options = optionsToSend(call, isWrite)
+    const head: RequestHead = { method, options, ...fields, ...traceFields() }
     const { deadlineMs, signal, requestId } = call
     const request = { head, values, isWrite, hasRequestId: requestId !== undefined, deadlineMs, signal }
     const { client } = this
     const { spread } = client
     if (spread !== undefined && call.consistency === 'eventual' && SPREAD_METHODS.has(method))
       return spread.send(request)
-    const reply = await (isBound
-      ? (await client.link(request)).send(request)
-      : sendWithFailover(client, request))
-    if (isWrite) spread?.noteWrite(reply)
-    return reply
+    const replied = isBound
+      ? client.link(request).then((link) => link.send(request))
+      : sendWithFailover(client, request)
+    if (spread === undefined || !isWrite) return replied
+    return replied.then((reply) => {
+      spread.noteWrite(reply)
+      return reply
+    })
   }
 
   /** For an answer without values. */
@@ -85,6 +85,19 @@ export class RemoteCalls {
   async txnAnswer(sending: Sending): Promise<TxnResult> {
     return decodeResult(txn.result, await this.send(sending)) as TxnResult
   }
+}
+
+/** Undefined if there are none. */
+function optionsToSend({ options, guard }: Call, isWrite: boolean): RequestHead['options'] {
+  // Reads ignore the guard of their store, and earlier versions refuse the option even if it is undefined.
+  const isGuardUnused = options.guard === undefined || (guard !== undefined && !isWrite)
+  let sent: Record<string, unknown> | undefined
+  for (const name of Object.keys(options)) {
+    if (name === 'timeoutMs' || name === 'signal' || (name === 'guard' && isGuardUnused)) continue
+    sent ??= {}
+    sent[name] = options[name]
+  }
+  return sent
 }
 
 /** The call without one of its options, which is sent in a field of the request instead. */

@@ -28,7 +28,13 @@ import {
 import type { Store, StoreDefaults } from '../../core/api/store.ts'
 import type { Entries, EntriesOptions, Entry, Key, TxnOperation, Value } from '../../core/api/types.ts'
 import { encodeParams, decodeResult } from '../protocol/call-codec.ts'
-import { type NodeHello, type OfferedOperation, type Page, valueIfAny } from '../protocol/messages.ts'
+import {
+  type NodeHello,
+  type OfferedOperation,
+  type Page,
+  type ReadsFor,
+  valueIfAny,
+} from '../protocol/messages.ts'
 import { CallRevision, ResumableStream } from './resumable-stream.ts'
 import type { EndpointClient } from './client.ts'
 import { RemoteCalls, type Sending, withoutOption } from './remote-calls.ts'
@@ -106,34 +112,37 @@ export class RemoteStore extends StoreMethods implements Remote {
 
   async #invoke(operation: StoreOperation, given: readonly unknown[], served: Served): Promise<unknown> {
     try {
-      return await this.#sent(operation, given, served)
+      const { name, arity, effect } = operation
+      const options = given[arity] as object | undefined
+      const checked = this.#calls.check(options, operation.options)
+      // The node could not tell a default from an option of the call.
+      const isDefaultIgnored = operation.options === OPTIONS.status && checked.ownConsistency === undefined
+      const call = isDefaultIgnored ? withoutOption(checked, 'consistency') : checked
+      if (operation === runTxn) return await runRemoteTransaction(this.#calls, given[0] as never, call)
+      if (name === 'putIf' || name === 'deleteIf') return await this.#writeIf(name, given, options, call)
+      operation.check?.(call.options, given[0] as never, given[1] as never)
+      const values: unknown[] = []
+      const fields = encodeParams(operation, values, given)
+      const reply = await this.#calls.send({ method: name, fields, values, call, isWrite: effect !== 'read' })
+      if ('endpoint' in reply) served.by = reply
+      return decodeResult(operation.result, reply)
     } catch (error) {
       throw fromCaller(withRefusedKey(error, operation, given, this.#hello))
     }
   }
 
-  async #sent(operation: StoreOperation, given: readonly unknown[], served: Served): Promise<unknown> {
-    const { name, arity, effect } = operation
-    const options = given[arity] as object | undefined
-    const checked = this.#calls.check(options, operation.options)
-    // The node could not tell a default from an option of the call.
-    const isDefaultIgnored = operation.options === OPTIONS.status && checked.ownConsistency === undefined
-    const call = isDefaultIgnored ? withoutOption(checked, 'consistency') : checked
-    if (operation === runTxn) return runRemoteTransaction(this.#calls, given[0] as never, call)
-    if (name === 'putIf' || name === 'deleteIf') {
-      const [key, value] = given as [Key, Value]
-      const { ttl } = call.options
-      checkTtl(ttl)
-      const write = name === 'putIf' ? { op: 'put', key, value, ttl } : { op: 'delete', key }
-      checkKey(key)
-      return conditionalWrite(this.#calls, name, write as TxnOperation, options ?? {}, call)
-    }
-    operation.check?.(call.options, given[0] as never, given[1] as never)
-    const values: unknown[] = []
-    const fields = encodeParams(operation, values, given)
-    const reply = await this.#calls.send({ method: name, fields, values, call, isWrite: effect !== 'read' })
-    if ('endpoint' in reply) served.by = reply
-    return decodeResult(operation.result, reply)
+  #writeIf(
+    name: ReadsFor,
+    given: readonly unknown[],
+    options: object | undefined,
+    call: Call,
+  ): Promise<unknown> {
+    const [key, value] = given as [Key, Value]
+    const { ttl } = call.options
+    checkTtl(ttl)
+    const write = name === 'putIf' ? { op: 'put', key, value, ttl } : { op: 'delete', key }
+    checkKey(key)
+    return conditionalWrite(this.#calls, name, write as TxnOperation, options ?? {}, call)
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {

@@ -56,7 +56,7 @@ export interface Links {
 
 export function withTimeLeft(head: RequestHead, leftMs: number): RequestHead {
   if (leftMs === Infinity) return head
-  return { ...head, timeoutMs: nodesShareOf(leftMs) }
+  return { timeoutMs: nodesShareOf(leftMs), ...head }
 }
 
 /** The node's share of the time that the caller has left. */

@@ -28,9 +28,10 @@ export function encodeParams(
   values: unknown[],
   given: readonly unknown[],
 ): Record<string, unknown> {
-  return Object.fromEntries(
-    Object.entries(params).map(([name, kind], at) => [name, encodeParam(kind, values, given[at])]),
-  )
+  const fields: Record<string, unknown> = {}
+  let at = 0
+  for (const name in params) fields[name] = encodeParam(params[name]!, values, given[at++])
+  return fields
 }
 
 /** The parameters in a request. The store checks them, as it does for every caller. */
@@ -39,7 +40,9 @@ export function decodeParams(
   values: readonly unknown[],
   head: Readonly<Record<string, unknown>>,
 ): unknown[] {
-  return Object.entries(params).map(([name, kind]) => decodeParam(kind, values, head[name], name))
+  const decoded: unknown[] = []
+  for (const name in params) decoded.push(decodeParam(params[name]!, values, head[name], name))
+  return decoded
 }
 
 function encodeParam(kind: ParamKind, values: unknown[], given: unknown): unknown {

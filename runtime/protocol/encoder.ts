@@ -1,7 +1,7 @@
-/** Encodes everything that one side of a connection sends, in the formats that the other side has announced. */
+/** Encodes the values that one side of a connection sends, in the formats that the other side has announced. */
 import { Writer } from '../../core/codec/bytes.ts'
 import { encodeValue } from '../../core/codec/index.ts'
-import { EncodedValue, type Message, writeMessage, writeRecord } from './frames.ts'
+import { EncodedValue, writeRecord } from './frames.ts'
 
 /** What the other side can decode, by its hello. */
 export interface Formats {
@@ -14,7 +14,7 @@ export interface Formats {
 export class MessageEncoder {
   /** Until the hello has arrived, what every version can decode. */
   formats: Formats = { keepsBuffers: false, recordBytes: undefined }
-  readonly #writer = new Writer(4096)
+  readonly #writer = new Writer()
 
   /** A value of the store. @throws `INVALID_VALUE`, `VALUE_TOO_LARGE` */
   readonly value = (value: unknown): EncodedValue => {
@@ -43,15 +43,8 @@ export class MessageEncoder {
     return new EncodedValue(writer.take())
   }
 
-  /** One frame. @throws like `writeMessage`. */
-  frame(message: Message, maxBytes: number): Uint8Array {
-    const writer = this.#freeWriter()
-    writeMessage(writer, message, maxBytes)
-    return writer.take()
-  }
-
   #freeWriter(): Writer {
-    // A getter of a value may make a call of its own in the middle of a message.
+    // A getter of a value may make a call of its own in the middle of that value.
     const writer = this.#writer.busy ? new Writer(256) : this.#writer
     writer.keepsBuffers = this.formats.keepsBuffers
     return writer

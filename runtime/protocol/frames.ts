@@ -16,7 +16,7 @@
 import { ChunkBuffer } from '../../core/base/chunk-buffer.ts'
 import { MalformedError, Reader, type Writer } from '../../core/codec/bytes.ts'
 import { PACKED } from '../../core/codec/format.ts'
-import { decodeRecord, decodeValue, encodeRecord, encodeValue } from '../../core/codec/index.ts'
+import { decodeRecord, encodeRecord, encodeValue, openEncoded, readEncoded } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 
 /**
@@ -102,9 +102,12 @@ export function writeMessage(writer: Writer, message: Message, maxBytes: number)
 }
 
 function writeEnvelope(writer: Writer, value: unknown): void {
+  if (value instanceof EncodedValue) {
+    writer.varint(value.bytes.length)
+    return writer.bytes(value.bytes)
+  }
   const start = writer.length
-  if (value instanceof EncodedValue) writer.bytes(value.bytes)
-  else encodeValue(writer, value)
+  encodeValue(writer, value)
   writer.insertVarint(start, writer.length - start)
 }
 
@@ -130,10 +133,16 @@ export function readMessage(frame: Uint8Array): Message {
 
 /** Compressed values are refused: a few bytes must not turn into a lot of memory. */
 function readEnvelope(reader: Reader): unknown {
-  const bytes = reader.bytes(reader.varint())
-  if (bytes[0] === RECORD) return decodeRecord(bytes.subarray(1))
-  if (bytes.length > 0 && bytes[0]! > PACKED) throw new MalformedError('a compressed value', reader.offset)
-  return decodeValue(bytes)
+  const bytes = reader.varint()
+  const from = reader.skip(bytes)
+  const { buffer, offset: to } = reader
+  const form = bytes > 0 ? buffer[from]! : 0
+  if (form === RECORD) return decodeRecord(buffer.subarray(from + 1, to))
+  if (form > PACKED) throw new MalformedError('a compressed value', to)
+  const envelope = new Reader(buffer, from, to)
+  readEncoded(envelope)
+  envelope.finish()
+  return openEncoded(buffer, from, to)
 }
 
 /** Splits incoming data into frames. Holds at most one incomplete frame, and what has arrived with it. */
@@ -141,6 +150,8 @@ export class FrameReader {
   /** Raised once the other side is known. */
   maxBytes: number
   readonly #held = new ChunkBuffer()
+  /** Bytes of the first chunk that have been read. They are removed together, because each cut creates two objects. */
+  #read = 0
 
   constructor(maxBytes: number) {
     this.maxBytes = maxBytes
@@ -148,7 +159,7 @@ export class FrameReader {
 
   /** Bytes of frames that are incomplete, or have not been read. */
   get heldBytes(): number {
-    return this.#held.length
+    return this.#held.length - this.#read
   }
 
   push(chunk: Buffer): void {
@@ -157,12 +168,22 @@ export class FrameReader {
 
   /** The next complete frame. Throws `MalformedError` when it is longer than allowed. */
   next(): Uint8Array | undefined {
-    if (this.#held.length < LENGTH_BYTES) return undefined
-    const bytes = this.#held.peek(LENGTH_BYTES).readUInt32LE(0)
+    if (!this.#holds(LENGTH_BYTES)) return undefined
+    const bytes = this.#held.peek(this.#read + LENGTH_BYTES).readUInt32LE(this.#read)
     if (bytes > this.maxBytes) {
       throw new MalformedError(`expected a frame of at most ${this.maxBytes} bytes, found ${bytes}`, 0)
     }
-    const end = LENGTH_BYTES + bytes
-    return this.#held.length < end ? undefined : this.#held.take(end).subarray(LENGTH_BYTES)
+    if (!this.#holds(LENGTH_BYTES + bytes)) return undefined
+    const end = (this.#read += LENGTH_BYTES + bytes)
+    return this.#held.peek(end).subarray(end - bytes, end)
+  }
+
+  /** Whether this many unread bytes have arrived. Removes those that have been read when the first chunk is used up. */
+  #holds(bytes: number): boolean {
+    if (this.#read > 0 && this.#held.peek(this.#read).length < this.#read + bytes) {
+      this.#held.take(this.#read)
+      this.#read = 0
+    }
+    return this.heldBytes >= bytes
   }
 }

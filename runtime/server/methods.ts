@@ -39,6 +39,8 @@ export interface Request {
 interface Method {
   /** Whether this request may change something. This decides the outcome when its answer cannot be sent. */
   isWrite(head: RequestHead): boolean
+  /** Nothing uses the signal of the request once it is answered. */
+  readonly releasesSignal?: boolean
   run(request: Request): Promise<Answer>
 }
 
@@ -50,18 +52,17 @@ const yes = (): boolean => true
 function methodFor(operation: StoreOperation): Method {
   return {
     isWrite: operation.name === 'txn' ? isTxnWrite : operation.effect === 'read' ? no : yes,
+    releasesSignal: true,
     run: async (request) => {
       const { node, head, values, options } = request
       const params = decodeParams(operation, values, head)
       const given = 'expected' in head ? { ...options, expected: valueAt(values, head['expected']) } : options
       const reading =
         operation.name === 'txn' && !isTxnWrite(head) ? conditionReads.get(head['for']) : undefined
-      const send = (timeoutMs?: number): Promise<unknown> =>
-        node.invoke(
-          reading ?? operation,
-          ...params,
-          timeoutMs === undefined ? given : { ...given, timeoutMs },
-        )
+      const send = (timeoutMs?: number): Promise<unknown> => {
+        params[operation.arity] = timeoutMs === undefined ? given : { ...given, timeoutMs }
+        return node.invoke(reading ?? operation, params[0], params[1], params[2])
+      }
       const takesLocks = head['turn'] !== undefined && operation.result === 'txn'
       return encodeResult(operation.result, await (takesLocks ? withLocks(request, params[0], send) : send()))
     },
@@ -99,7 +100,10 @@ const METHODS: ReadonlyMap<string, Method> = new Map<string, Method>([
         iterators.next(iterators.open(node.entries(options), true, abort)),
     },
   ],
-  ['next', { isWrite: no, run: ({ head, iterators }) => iterators.next(head['iterator']) }],
+  [
+    'next',
+    { isWrite: no, releasesSignal: true, run: ({ head, iterators }) => iterators.next(head['iterator']) },
+  ],
   [
     'close',
     {
@@ -132,6 +136,9 @@ export function methodOf({ method }: RequestHead): Method {
   if (known !== undefined) return known
   throw new ConcordError('INVALID_ARGUMENT', `this node has no method ${JSON.stringify(method)}`)
 }
+
+export const releasesSignal = ({ method }: RequestHead): boolean =>
+  METHODS.get(method)?.releasesSignal === true
 
 /** A transaction with nothing but `get` is a read. The request has not been checked yet. */
 function isTxnWrite({ request }: RequestHead): boolean {

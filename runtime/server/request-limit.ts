@@ -23,6 +23,7 @@ export class RequestLimit {
   /** The session that has waited longest continues. If it is still blocked, it registers again. */
   end(): void {
     this.#inFlight--
+    if (this.#waiting.size === 0) return
     for (const onCapacity of this.#waiting) {
       if (this.isFull) return
       this.#waiting.delete(onCapacity)

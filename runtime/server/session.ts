@@ -31,10 +31,11 @@ import {
 import type { Candidacy, ClosingNotice, HelloToStandby, StandbyHello } from '../protocol/standby.ts'
 import { ClientLocks } from './client-locks.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
+import { Outbox } from '../protocol/outbox.ts'
 import { Iterators } from './iterators.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
-import { type EndpointNode, methodOf } from './methods.ts'
+import { type EndpointNode, methodOf, releasesSignal } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
 
 /** Maximum time before the encoding of an answer yields to the event loop. */
@@ -98,10 +99,13 @@ export class ClientSession {
   readonly #options: ClientSessionOptions
   readonly #reader = new FrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
+  readonly #outbox: Outbox
   readonly #iterators: Iterators
   readonly #locks: ClientLocks
   readonly #inFlight = new Map<number, InFlight>()
   #inFlightBytes = 0
+  /** From answered requests, for the next ones: creating a signal costs more than a read. */
+  readonly #spareAborts: AbortController[] = []
   #waitingForRecords = 0
   readonly #waiting: Waiting[] = []
   #waitingBytes = 0
@@ -113,12 +117,14 @@ export class ClientSession {
   /** Undefined unless the client is a process that shares the node. */
   standby: Candidacy | undefined
   #lastStartedId = 0
+  #highestId = -1
   #isDismissed = false
   #onWritesAnswered: (() => void) | undefined
 
   constructor(socket: Socket, options: ClientSessionOptions) {
     this.#socket = socket
     this.#options = options
+    this.#outbox = new Outbox(socket, this.#encoder)
     this.#iterators = new Iterators(this.#encoder, options.clock, options.iteratorIdleMs)
     this.#locks = new ClientLocks(options.node.keyLocks, options.clock)
     socket.unref()
@@ -150,6 +156,7 @@ export class ClientSession {
     this.#waiting.length = this.#waitingBytes = 0
     const head: ClosingNotice = { lastId: this.#lastStartedId, isSuccessor }
     this.#send({ kind: KIND.closing, id: 0, head, values: [] })
+    this.#outbox.flush()
     return this.#hasWrites ? new Promise((resolve) => (this.#onWritesAnswered = resolve)) : undefined
   }
 
@@ -179,14 +186,14 @@ export class ClientSession {
     return (
       this.#inFlight.size - this.#waitingForRecords >= MAX_IN_FLIGHT ||
       this.#inFlightBytes >= this.#options.hello.frameBytes ||
-      this.#socket.writableLength >= MAX_UNSENT_BYTES ||
+      this.#outbox.unsentBytes >= MAX_UNSENT_BYTES ||
       this.#options.requestLimit.isFull
     )
   }
 
   /** Nothing is read from the client. */
   get #isBlocked(): boolean {
-    return this.#isFull && this.#waitingBytes + this.#reader.heldBytes >= MAX_WAITING_BYTES
+    return this.#waitingBytes + this.#reader.heldBytes >= MAX_WAITING_BYTES && this.#isFull
   }
 
   #pump(): void {
@@ -204,7 +211,7 @@ export class ClientSession {
     if (this.#isBlocked) {
       this.#socket.pause()
       this.#sign ??= this.#signLater()
-    } else this.#socket.resume()
+    } else if (this.#socket.isPaused()) this.#socket.resume()
   }
 
   #signLater(): Timer {
@@ -212,7 +219,7 @@ export class ClientSession {
       this.#sign = undefined
       if (this.#isOver || !this.#isBlocked) return
       // Data that the client has not read yet is a sign of life by itself.
-      if (this.#isKnown && this.#socket.writableLength === 0) this.#send(SIGN_OF_LIFE)
+      if (this.#isKnown && this.#outbox.unsentBytes === 0) this.#send(SIGN_OF_LIFE)
       this.#sign = this.#signLater()
     })
   }
@@ -223,7 +230,8 @@ export class ClientSession {
     if (kind === KIND.cancel) return this.#cancel(id)
     if (kind !== KIND.request) throw new MalformedError(`expected a request, found kind ${kind}`, 0)
     if (this.#isDismissed) return
-    if (this.#inFlight.has(id) || this.#waiting.some((waiting) => waiting.id === id))
+    if (id > this.#highestId) this.#highestId = id
+    else if (this.#inFlight.has(id) || this.#waiting.some((waiting) => waiting.id === id))
       throw new MalformedError(`request ${id} is already in flight`, 1)
     this.#waiting.push({ id, head: checkHead(head), values, bytes })
     this.#waitingBytes += bytes
@@ -273,7 +281,7 @@ export class ClientSession {
   }
 
   #start({ id, head, values, bytes }: Waiting): void {
-    const abort = new AbortController()
+    const abort = this.#spareAborts.pop() ?? new AbortController()
     const isWaiting = head.method === 'next' && this.#iterators.isStream(head['iterator'])
     const request = { abort, bytes, isWaiting, head }
     this.#lastStartedId = id
@@ -281,36 +289,60 @@ export class ClientSession {
     this.#inFlightBytes += bytes
     if (isWaiting) this.#waitingForRecords++
     else this.#options.requestLimit.begin()
-    this.#run(head, values, abort)
-      .then(
-        (answer) => this.#reportSizes(bytes, this.#answer(id, head, answer)),
-        (error: unknown) => this.#reportSizes(bytes, this.#fail(id, error)),
-      )
-      .finally(() => this.#done(id, request))
-      .catch((error: unknown) => this.#endWithError(error))
+    void this.#serve(id, request, values)
   }
 
-  async #run(head: RequestHead, values: readonly unknown[], abort: AbortController): Promise<Answer> {
-    const { node, isLocal, progress } = this.#options
-    // Like the hello, it describes the node, and is no call of the store.
-    if (head.method === 'progress') return { head: progress(), values: [] }
-    const { timeoutMs } = head
-    if (head.method === 'ready' && this.standby !== undefined) {
-      await this.#options.ready?.({ timeoutMs, signal: abort.signal })
-      return { head: null, values: [] }
+  /** Never rejects. */
+  async #serve(id: number, request: InFlight, values: readonly unknown[]): Promise<void> {
+    const { head, abort, bytes } = request
+    let answer: Answer | undefined
+    let failure: unknown
+    try {
+      answer = await this.#run(head, values, abort)
+      if (answer.values.length > 1)
+        answer = await encodedAnswer(answer, this.#encoder.value, this.#options.clock)
+    } catch (error) {
+      failure = error
     }
-    const method = methodOf(head)
-    const given = { ...head.options, ...(timeoutMs === undefined ? {} : { timeoutMs }) }
-    // A `signal` from the client is not an AbortSignal, and the store refuses it.
-    const options = {
-      ...given,
-      signal: (head.options?.['signal'] as AbortSignal | undefined) ?? abort.signal,
+    try {
+      this.#reportSizes(
+        bytes,
+        answer === undefined ? this.#fail(id, failure) : this.#answer(id, head, answer),
+      )
+    } catch (error) {
+      this.#endWithError(error)
     }
-    const [iterators, locks] = [this.#iterators, this.#locks]
-    const run = (): Promise<Answer> =>
-      method.run({ node, isLocal, head, values, options, iterators, locks, abort })
-    const answer = await inTrace(this.#options.tracer, head, run)
-    return answer.values.length < 2 ? answer : encodedAnswer(answer, this.#encoder.value, this.#options.clock)
+    this.#done(id, request)
+  }
+
+  /** Never throws: a request that ended within `#start` would start the next one recursively. */
+  #run(head: RequestHead, values: readonly unknown[], abort: AbortController): Promise<Answer> {
+    const { node, isLocal, progress, tracer } = this.#options
+    try {
+      // Like the hello, it describes the node, and is no call of the store.
+      if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
+      if (head.method === 'ready' && this.standby !== undefined) return this.#ready(head, abort)
+      const method = methodOf(head)
+      const options = optionsOf(head, abort)
+      const request = {
+        node,
+        isLocal,
+        head,
+        values,
+        options,
+        iterators: this.#iterators,
+        locks: this.#locks,
+        abort,
+      }
+      return inTrace(tracer, head, () => method.run(request))
+    } catch (error) {
+      return Promise.reject(error)
+    }
+  }
+
+  async #ready({ timeoutMs }: RequestHead, { signal }: AbortController): Promise<Answer> {
+    await this.#options.ready?.({ timeoutMs, signal })
+    return { head: null, values: [] }
   }
 
   #reportSizes(receivedBytes: number, sentBytes: number): void {
@@ -349,8 +381,9 @@ export class ClientSession {
     }
   }
 
-  #done(id: number, { bytes, isWaiting }: InFlight): void {
+  #done(id: number, { abort, bytes, isWaiting, head }: InFlight): void {
     this.#inFlight.delete(id)
+    if (releasesSignal(head) && !abort.signal.aborted) this.#spareAborts.push(abort)
     this.#inFlightBytes -= bytes
     if (isWaiting) this.#waitingForRecords--
     else this.#options.requestLimit.end()
@@ -361,10 +394,7 @@ export class ClientSession {
 
   /** Returns the size of the message; 0 when the client has disconnected. */
   #send(message: Message, maxBytes = this.#options.hello.frameBytes): number {
-    if (this.#isOver) return 0
-    const bytes = this.#encoder.frame(message, maxBytes)
-    this.#socket.write(bytes)
-    return bytes.length
+    return this.#isOver ? 0 : this.#outbox.send(message, maxBytes)
   }
 
   #endWithError(error: unknown): void {
@@ -381,9 +411,17 @@ export class ClientSession {
     for (const { abort } of this.#inFlight.values()) abort.abort(GAVE_UP)
     this.#iterators.closeAll()
     this.#locks.end()
+    this.#outbox.flush()
     this.#socket.destroySoon()
     this.#options.ended(reason)
   }
+}
+
+/** For the store: the options of the client, its deadline, and the signal of the request. */
+function optionsOf({ options, timeoutMs }: RequestHead, { signal }: AbortController): object {
+  const own = timeoutMs === undefined ? { signal } : { timeoutMs, signal }
+  // A `signal` from the client is not an AbortSignal, and the store refuses it.
+  return options === undefined ? own : { ...options, ...own, signal: options['signal'] ?? signal }
 }
 
 function inTrace<R>(tracer: Tracer | undefined, { traceparent, tracestate }: TraceFields, run: () => R): R {

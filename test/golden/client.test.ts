@@ -13,7 +13,13 @@ import { commandsOf } from '../../core/host/operations/operation-verb.ts'
 import { definePlugin, fromJson, readJson } from '../../core/plugin.ts'
 import { auth } from '../../plugins/auth/index.ts'
 import { FrameReader, KIND, type Message, readMessage } from '../../runtime/protocol/frames.ts'
-import { errorOf, failureOf, iteratorIn, type Page } from '../../runtime/protocol/messages.ts'
+import {
+  errorOf,
+  failureOf,
+  iteratorIn,
+  type Page,
+  type RequestHead,
+} from '../../runtime/protocol/messages.ts'
 import { readEndpointFile, writeEndpointFile } from '../../runtime/protocol/socket-path.ts'
 import { ConcordError, ERROR_CODES, type ErrorCode, connect } from '../../runtime/index.ts'
 import { RawClient } from '../runtime/client/endpoint.ts'
@@ -64,11 +70,14 @@ function numbered(frame: Buffer, id: number): Uint8Array {
 
 /**
  * What the earlier node reads of a request, except for its number and the remaining time: it ignores unknown
- * fields of the head, but validates every option.
+ * fields of the head, but validates every option. Absent options are the same to it as empty ones.
  */
 function seenOf({ kind, head, values }: Message, earlier: Message): object {
   const known = Object.keys(earlier.head ?? {}).filter((field) => field !== 'timeoutMs')
-  const fields = (head ?? {}) as Readonly<Record<string, unknown>>
+  const fields: Readonly<Record<string, unknown>> = {
+    ...(head as object),
+    options: (head as RequestHead | null)?.options ?? {},
+  }
   return { kind, head: Object.fromEntries(known.map((field) => [field, fields[field]])), values }
 }
 
