@@ -1,8 +1,6 @@
 /**
- * `npm run bench [-- SUITE ...] [--quick | --full] [--rounds N] [--processes N]`: runs suites, prints the results and
- * the targets, and saves the run as a file under bench/results/. `-- compare [FILE]` compares a run with the baseline,
- * `-- baseline [FILE]` stores a run as the baseline. Exits with 1 when a call failed or returned a wrong result, or
- * when a ratio is worse than that of the baseline.
+ * `npm run bench`: runs suites, prints the results and the targets, and saves the run as a file under bench/results/.
+ * Exits with 1 when a call failed or returned a wrong result, or when a ratio is worse than that of the baseline.
  */
 import { loadavg } from 'node:os'
 import { parseArgs } from 'node:util'
@@ -10,17 +8,30 @@ import { compareWithBaseline, readRun, storeBaseline } from './baseline.ts'
 import { reportOf } from './child.ts'
 import { combine } from './combine.ts'
 import { environment } from './environment.ts'
-import { describeEnvironment, describeSuite, describeTargets, type Run, save } from './report.ts'
+import { publish } from './publish/publish.ts'
+import { describeEnvironment, describeSuite, describeTargets, type Run, save, table } from './report.ts'
 import type { Settings, SuiteResult } from './suite.ts'
-import { SUITES } from './suites/index.ts'
+import { SUITES, withImplied } from './suites/index.ts'
 
 const ROUNDS = 5
 const ROUND_MS = 500
 const QUICK = { rounds: 2, roundMs: 40 }
 
+const USAGE = `npm run bench                      all suites
+npm run bench -- SUITE ...         only these
+npm run bench -- compare [FILE]    compares the newest run, or the one in a file, with bench/baseline.json
+npm run bench -- baseline [FILE]   stores a run as the baseline
+npm run bench -- publish [FILE]    writes a run into docs/internals/performance.md, and draws its chart
+
+--quick          only checks that the suites work: the figures are meaningless
+--full           ops: every operation at 1, 16, 256 and 2048 callers, with 100 B, 1 KiB and 10 KiB
+--rounds N       default ${ROUNDS}
+--processes N    runs each suite in N processes, one after another, and prints the medians`
+
 const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: {
+    help: { type: 'boolean', short: 'h', default: false },
     quick: { type: 'boolean', default: false },
     full: { type: 'boolean', default: false },
     rounds: { type: 'string', default: String(ROUNDS) },
@@ -29,15 +40,22 @@ const { values, positionals } = parseArgs({
 })
 const [verb, file] = positionals
 
-if (verb === 'compare') await compare(file)
+if (values.help) console.log(help())
+else if (verb === 'compare') await compare(file)
 else if (verb === 'baseline') console.log(`baseline: ${await storeBaseline(await readRun(file))}`)
-else await run(positionals.length === 0 ? Object.keys(SUITES) : positionals)
+else if (verb === 'publish') console.log((await publish(await readRun(file))).join('\n'))
+else await run(positionals.length === 0 ? Object.keys(SUITES) : withImplied(positionals))
+
+function help(): string {
+  const suites = Object.entries(SUITES).map(([name, { about }]) => [name, about])
+  return `${USAGE}\n\n${table(['suite', 'measures'], suites)}\n\nbench/README.md describes the method.`
+}
 
 async function run(names: readonly string[]): Promise<void> {
   const unknown = names.find((name) => !(name in SUITES))
   if (unknown !== undefined) {
     throw new Error(
-      `unknown suite ${unknown}: expected ${Object.keys(SUITES).join(', ')}, compare or baseline`,
+      `unknown suite ${unknown}: expected ${Object.keys(SUITES).join(', ')}, compare, baseline or publish`,
     )
   }
   const { quick, full } = values
@@ -51,11 +69,12 @@ async function run(names: readonly string[]): Promise<void> {
   )
   const suites: Record<string, SuiteResult> = {}
   const startedAt = new Date().toISOString()
-  for (const name of names) {
+  for (const [at, name] of names.entries()) {
+    console.log(`\n== ${name} (${at + 1} of ${names.length}, after ${Math.round(process.uptime())} s)`)
     const results: SuiteResult[] = []
     while (results.length < processes) results.push(await inProcess(name, settings))
     suites[name] = combine(results)
-    console.log(`\n== ${name}\n\n${describeSuite(suites[name])}`)
+    console.log(`\n${describeSuite(suites[name])}`)
   }
   here.loadAverageAtEnd = loadavg()
   const done: Run = { format: 1, startedAt, environment: here, settings, suites }

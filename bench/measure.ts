@@ -7,6 +7,7 @@
  * Each case checks its own results: a wrong result, or a call that fails, fails the benchmark.
  */
 import { Bench } from 'tinybench'
+import { clearProgress, progress } from './progress.ts'
 
 /** Provides the next call of a caller. */
 export interface Work {
@@ -60,7 +61,10 @@ export interface Measured {
 /** Measures the cases in turns. A slice takes about a third of a round's time. */
 export async function interleave(cases: readonly Case[], plan: Plan): Promise<Measured[]> {
   const calls = new Map<Case, number>()
-  for (const each of cases) calls.set(each, await warmUp(each, plan.roundMs / 3))
+  for (const each of cases) {
+    progress(`warming up: ${each.id}`)
+    calls.set(each, await warmUp(each, plan.roundMs / 3))
+  }
   const rounds = new Map<Case, number[]>(cases.map((each) => [each, []]))
   const cpu = new Map<Case, number[]>(cases.map((each) => [each, []]))
   for (let round = 0; round < plan.rounds; round++) {
@@ -78,7 +82,10 @@ export async function interleave(cases: readonly Case[], plan: Plan): Promise<Me
           cpu.get(each)![round] = spread(slices).median
           return { overriddenDuration: ms / operations, overriddenIterationCost: ms }
         },
-        { beforeEach: () => each.prepare?.(count) },
+        {
+          beforeAll: () => progress(`round ${round + 1} of ${plan.rounds}: ${each.id}`),
+          beforeEach: () => each.prepare?.(count),
+        },
       )
     }
     await bench.run()
@@ -88,6 +95,7 @@ export async function interleave(cases: readonly Case[], plan: Plan): Promise<Me
       rounds.get(each)!.push(1000 / result.latency.mean)
     }
   }
+  clearProgress()
   return cases.map((each) => {
     const figures = rounds.get(each)!
     const { id, callers, conditions } = each

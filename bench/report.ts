@@ -6,7 +6,7 @@ import type { Latency } from './latencies.ts'
 import { type Measured, spread } from './measure.ts'
 import type { Ratio } from './ratios.ts'
 import type { Settings, SuiteResult } from './suite.ts'
-import { isMet, TARGETS } from './targets.ts'
+import { isMet, type Target, TARGETS } from './targets.ts'
 
 export interface Run {
   readonly format: 1
@@ -61,21 +61,30 @@ export function describeTargets(run: Run): string {
   const rows = TARGETS.flatMap((target) => {
     const found = ratios.find(({ id }) => id === target.ratio)
     if (found === undefined) return []
-    const wanted = target.atLeast === undefined ? `at most ${target.atMost}` : `at least ${target.atLeast}`
     const reached = `${plain(found.ratio)} (${plain(found.low)} to ${plain(found.high)})`
     return [
-      [target.number, target.what, target.against, wanted, reached, isMet(target, found) ? 'met' : 'not met'],
+      [
+        target.number,
+        target.what,
+        target.against,
+        wantedBy(target),
+        reached,
+        isMet(target, found) ? 'met' : 'not met',
+      ],
     ]
   })
   return table(['target', 'what', 'against', 'wanted', 'reached (rounds)', ''], rows)
 }
 
+export const wantedBy = ({ atLeast, atMost }: Target): string =>
+  atLeast === undefined ? `at most ${plain(atMost!)}` : `at least ${plain(atLeast)}`
+
 function rowOf({ id, operationsPerSecond: { median, low, high }, cpuMicros }: Measured): string[] {
   return [id, ...[median, low, high].map(thousands), spread(cpuMicros).median.toFixed(2)]
 }
 
-function ratioRow({ id, against, ratio, low, high }: Ratio): string[] {
-  return [against.includes('taken as') ? `${id} [${against}]` : id, ...[ratio, low, high].map(plain)]
+function ratioRow({ id, ratio, low, high }: Ratio): string[] {
+  return [id, ...[ratio, low, high].map(plain)]
 }
 
 function latencyRow(id: string, { p50, p99, p999, max, rate }: Latency): string[] {
@@ -84,11 +93,11 @@ function latencyRow(id: string, { p50, p99, p999, max, rate }: Latency): string[
 
 const thousands = (figure: number): string => Math.round(figure).toLocaleString('en-US')
 
-function plain(figure: number): string {
+export function plain(figure: number): string {
   return Math.abs(figure) >= 100 ? thousands(figure) : Number(figure.toPrecision(3)).toString()
 }
 
-function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
+export function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
   if (rows.length === 0) return ''
   const lines = [head, ...rows]
   const widths = head.map((_, column) => Math.max(...lines.map((line) => line[column]!.length)))

@@ -31,3 +31,12 @@ export function merge(results: readonly SuiteResult[]): SuiteResult {
     facts: Object.assign({}, ...results.map(({ facts }) => facts)) as Record<string, number>,
   }
 }
+
+/** A suite that runs these parts one after another. */
+export const inSequence =
+  (parts: readonly Suite[]): Suite =>
+  async (settings, say) => {
+    const results: SuiteResult[] = []
+    for (const part of parts) results.push(await part(settings, say))
+    return merge(results)
+  }

@@ -2,12 +2,6 @@
 import { limitCosts } from '../coordination/limits.ts'
 import { lockCosts } from '../coordination/locks.ts'
 import { mirrorReads } from '../coordination/mirror.ts'
-import { merge, type Suite, type SuiteResult } from '../suite.ts'
+import { inSequence, type Suite } from '../suite.ts'
 
-const PARTS: readonly Suite[] = [lockCosts, limitCosts, mirrorReads]
-
-export const coordinationSuite: Suite = async (settings, say) => {
-  const results: SuiteResult[] = []
-  for (const part of PARTS) results.push(await part(settings, say))
-  return merge(results)
-}
+export const coordinationSuite: Suite = inSequence([lockCosts, limitCosts, mirrorReads])

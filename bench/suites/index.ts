@@ -1,25 +1,75 @@
 /** The suites by name, in the order in which they run. */
 import type { Suite } from '../suite.ts'
 
-export const SUITES: Readonly<Record<string, () => Promise<Suite>>> = {
-  floor: async () => (await import('./floor.ts')).floorSuite,
-  ops: async () => (await import('./ops.ts')).opsSuite,
-  contention: async () => (await import('./contention.ts')).contentionSuite,
-  peers: async () => (await import('./peers.ts')).peersSuite,
-  busy: async () => (await import('./busy.ts')).busySuite,
-  client: async () => (await import('./client.ts')).clientSuite,
-  query: async () => (await import('./query.ts')).querySuite,
-  indexes: async () => (await import('./indexes.ts')).indexesSuite,
-  events: async () => (await import('./events.ts')).eventsSuite,
-  coordination: async () => (await import('./coordination.ts')).coordinationSuite,
-  recovery: async () => (await import('./recovery.ts')).recoverySuite,
-  sizing: async () => (await import('./sizing.ts')).sizingSuite,
-  backup: async () => (await import('./backup.ts')).backupSuite,
-  hooks: async () => (await import('./hooks.ts')).hooksSuite,
-  compression: async () => (await import('./compression.ts')).compressionSuite,
-  plugins: async () => (await import('./plugins.ts')).pluginsSuite,
-  auth: async () => (await import('./auth.ts')).authSuite,
-  http: async () => (await import('./http.ts')).httpSuite,
+interface ListedSuite {
+  /** One line for `--help`. */
+  readonly about: string
+  load(): Promise<Suite>
+}
+
+export const SUITES: Readonly<Record<string, ListedSuite>> = {
+  floor: {
+    about: 'append and fdatasync, and a Map: the limit for every store',
+    load: async () => (await import('./floor.ts')).floorSuite,
+  },
+  ops: { about: 'put, get and the other calls', load: async () => (await import('./ops.ts')).opsSuite },
+  contention: {
+    about: 'transactions on few keys',
+    load: async () => (await import('./contention.ts')).contentionSuite,
+  },
+  peers: {
+    about: 'beside lmdb, classic-level, node:sqlite, Redis and etcd; also runs busy and client',
+    load: async () => (await import('./peers.ts')).peersSuite,
+  },
+  busy: {
+    about: 'the latency of a put in a busy application, beside Redis',
+    load: async () => (await import('./busy.ts')).busySuite,
+  },
+  client: { about: 'connect() beside ioredis', load: async () => (await import('./client.ts')).clientSuite },
+  scenarios: {
+    about: 'sessions, flags, a cache, rate limits and locks, beside Redis',
+    load: async () => (await import('./scenarios.ts')).scenariosSuite,
+  },
+  growth: {
+    about: 'by keys (to 10,000,000), members (to 5) and mirrors (to 200)',
+    load: async () => (await import('./growth.ts')).growthSuite,
+  },
+  query: { about: 'pages by prefix and by index', load: async () => (await import('./query.ts')).querySuite },
+  indexes: {
+    about: 'what indexes cost a put',
+    load: async () => (await import('./indexes.ts')).indexesSuite,
+  },
+  events: { about: 'watches', load: async () => (await import('./events.ts')).eventsSuite },
+  coordination: {
+    about: 'what locks, limits and mirrors cost',
+    load: async () => (await import('./coordination.ts')).coordinationSuite,
+  },
+  recovery: {
+    about: '1,000,000 keys: snapshots, restart, memory',
+    load: async () => (await import('./recovery.ts')).recoverySuite,
+  },
+  sizing: {
+    about: 'memory, disk and network by keys and size of values',
+    load: async () => (await import('./sizing.ts')).sizingSuite,
+  },
+  backup: {
+    about: 'backup and restore of 1,000,000 keys',
+    load: async () => (await import('./backup.ts')).backupSuite,
+  },
+  hooks: { about: 'what hooks cost', load: async () => (await import('./hooks.ts')).hooksSuite },
+  compression: {
+    about: 'size and time by algorithm',
+    load: async () => (await import('./compression.ts')).compressionSuite,
+  },
+  plugins: {
+    about: 'what prometheus, otel and audit-log cost',
+    load: async () => (await import('./plugins.ts')).pluginsSuite,
+  },
+  auth: { about: 'what tokens cost', load: async () => (await import('./auth.ts')).authSuite },
+  http: {
+    about: 'the HTTP API beside fastify and node:http',
+    load: async () => (await import('./http.ts')).httpSuite,
+  },
 }
 
 /** The suites that run for the given names, each once: `peers` includes the other comparisons with Redis. */

@@ -1,0 +1,67 @@
+/** The comparisons of a run that the manual shows: Concord beside each peer that ran, whichever is faster. */
+import type { Run } from '../report.ts'
+
+export interface Figure {
+  readonly name: string
+  readonly value: number
+}
+
+export interface Comparison {
+  readonly title: string
+  /** Operations per second, or the median latency in ms, of which less is better. */
+  readonly unit: 'per second' | 'ms'
+  /** Concord's come first. */
+  readonly figures: readonly Figure[]
+}
+
+export const PEERS = ['lmdb', 'classic-level', 'node:sqlite', 'Redis', 'etcd'] as const
+
+/** Titles, and the ids of Concord's cases. That of a peer has the peer's name before it. */
+export const THROUGHPUT: readonly (readonly [title: string, id: string])[] = [
+  ['durable put, 1 caller', 'put 100 B, 1 callers, fsync'],
+  ['durable put, 256 callers', 'put 100 B, 256 callers, fsync'],
+  ['durable put of 1 KiB, 256 callers', 'put 1 KiB, 256 callers, fsync'],
+  ['durable put of 10 KiB, 256 callers', 'put 10 KiB, 256 callers, fsync'],
+  ['durable batches of 500, keys', 'putMany of 500 100 B, 1 callers, fsync'],
+  ['awaited get, 256 callers', 'get 100 B, 256 callers, fsync'],
+  ['three nodes: put, 1 caller', 'three nodes: put 100 B, 1 callers, fsync'],
+  ['three nodes: put, 256 callers', 'three nodes: put 100 B, 256 callers, fsync'],
+  ['three nodes: batches of 500, keys', 'three nodes: putMany of 500 100 B, 1 callers, fsync'],
+  ['by socket: put, 1 caller', 'by socket: put 100 B, 1 callers, fsync'],
+  ['by socket: put, 256 callers', 'by socket: put 100 B, 256 callers, fsync'],
+  ['by socket: get, 1 caller', 'by socket: get 100 B, 1 callers, fsync'],
+  ['by socket: get, 256 callers', 'by socket: get 100 B, 256 callers, fsync'],
+]
+
+/** @throws if the run lacks Concord's case. */
+export function throughputOf(run: Run, title: string, id: string, suite?: string): Comparison {
+  const suites = suite === undefined ? [run.suites['peers'], run.suites['client']] : [run.suites[suite]]
+  const measured = suites.flatMap((each) => each?.measured ?? [])
+  const figures = [['Concord', id], ...PEERS.map((peer) => [peer, `${peer}: ${id}`])].flatMap(
+    ([name, of]) => {
+      const found = measured.find((each) => each.id === of)
+      return found === undefined ? [] : [{ name: name!, value: found.operationsPerSecond.median }]
+    },
+  )
+  if (figures[0]?.name !== 'Concord') throw new Error(`the run has no case "${id}"`)
+  return { title, unit: 'per second', figures }
+}
+
+const BUSY = [
+  ['Concord, one node', 'busy host: put, one node, fsync'],
+  ['Concord, leader', 'busy host: put, leader, fsync'],
+  ['Concord, follower', 'busy host: put, follower, fsync'],
+  ['Concord, follower, thread', 'busy host: put, follower, thread, fsync'],
+  ['Redis', 'Redis: busy host: put, fsync'],
+] as const
+
+export function busyHostOf(run: Run): Comparison {
+  const figures = BUSY.flatMap(([name, id]) => {
+    const found = run.suites['busy']?.latencies?.[id]
+    return found === undefined ? [] : [{ name, value: found.p50 }]
+  })
+  return { title: 'a put in a busy application', unit: 'ms', figures }
+}
+
+/** Three significant digits. */
+export const rounded = (value: number): string => Number(value.toPrecision(3)).toLocaleString('en-US')
