@@ -15,7 +15,7 @@ const HEADER_BYTES = 6
 const LENGTH_AT = 4
 
 /** Larger values have memory of their own. */
-export const MAX_CELL_BYTES = 4096
+export const MAX_CELL_BYTES = 32 * 1024
 
 const MIN_CELL_BYTES = 16
 const FIRST_SLAB_BYTES = 4 * 1024

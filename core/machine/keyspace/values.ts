@@ -1,5 +1,5 @@
 /**
- * The values of a space: exactly the bytes of their envelopes, as in the log and the snapshot. Up to 4 KiB they are
+ * The values of a space: exactly the bytes of their envelopes, as in the log and the snapshot. Up to 32 KiB they are
  * in the arena; larger ones have memory of their own, or stay in that of their entry if it contains little else.
  *
  * Reads return copies. A written value is hashed at its final location.
@@ -9,6 +9,7 @@ import type { Stored } from '../../codec/index.ts'
 import {
   Encoded,
   Packed,
+  WORDS_LIMIT_BYTES,
   codeUnitAt,
   hashLong,
   hashWords,
@@ -206,5 +207,7 @@ function contentAt(columns: Columns, slot: number): number {
   if (cell === LARGE) return hashLong(seed, largeAt(columns, slot))
   const slab = slabAt(columns.arena, cell)
   const start = startAt(slab, cell)
-  return hashWords(seed, slab.view, start, lengthAt(slab, start))
+  const length = lengthAt(slab, start)
+  if (length > WORDS_LIMIT_BYTES) return hashLong(seed, slab.bytes.subarray(start, start + length))
+  return hashWords(seed, slab.view, start, length)
 }

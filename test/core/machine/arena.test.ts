@@ -15,17 +15,26 @@ import {
   store,
   storeOver,
 } from '../../../core/machine/keyspace/arena.ts'
-import { createBudget, openView, recordAt, scan, stateHash, valueAt } from '../../../core/machine/index.ts'
+import {
+  createBudget,
+  openView,
+  recordAt,
+  scan,
+  snapshotSource,
+  stateHash,
+  valueAt,
+} from '../../../core/machine/index.ts'
 import {
   bytesAt,
   createKeyspace,
+  encodedAt,
   find,
   insert,
   openAt,
   remove,
   replace,
 } from '../../../core/machine/keyspace/keyspace.ts'
-import { Log, type Random, c, load, random, snapshotBytes } from './harness.ts'
+import { Log, type Random, c, contents, load, pick, random, snapshotBytes } from './harness.ts'
 
 /** The unused space that a few sizes in use may have: one slab each. */
 const SLACK_BYTES = 512 * 1024
@@ -127,7 +136,9 @@ describe('the arena', () => {
   test('stores values of any length up to its limit', () => {
     const chance = random(6)
     const model = new Model()
-    for (let bytes = 1; bytes <= MAX_CELL_BYTES; bytes++) model.put(bytes, anyBytes(chance, bytes))
+    for (let bytes = 1; bytes < MAX_CELL_BYTES; bytes += 1 + (bytes >> 8))
+      model.put(bytes, anyBytes(chance, bytes))
+    model.put(MAX_CELL_BYTES, anyBytes(chance, MAX_CELL_BYTES))
     model.check()
     const { heldBytes, liveBytes } = model.arena
     assert.ok(heldBytes < liveBytes * 1.35, `${heldBytes} bytes held for ${liveBytes}`)
@@ -136,7 +147,7 @@ describe('the arena', () => {
 
 describe('values in a space', () => {
   const anyValue = (chance: Random): unknown => {
-    const units = anySize(chance) * (chance(20) === 0 ? 8 : 1)
+    const units = anySize(chance) * (chance(20) === 0 ? 24 : 1)
     const text = String.fromCharCode(97 + chance(26)).repeat(units)
     return chance(3) === 0 ? { text, n: chance(1000) } : text
   }
@@ -177,11 +188,14 @@ describe('values in a space', () => {
 
   test('have the same hash after replaying the log and after loading a snapshot, at every length', () => {
     const log = new Log()
-    for (const bytes of [0, 1, 63, 64, 127, 128, 4000, 4092, 4093, 4094, 4095, 4096, 4097, 70_000]) {
+    for (const bytes of [
+      0, 1, 63, 64, 127, 128, 4000, 4092, 4093, 4094, 4095, 4096, 4097, 32_763, 32_764, 70_000,
+    ]) {
       log.commit(c.put(`text${bytes}`, 'x'.repeat(bytes)), c.put(`bytes${bytes}`, new Uint8Array(bytes)))
       log.commit(c.put(`wide${bytes}`, '€'.repeat(bytes)), c.put(`list${bytes}`, ['y'.repeat(bytes)]))
     }
     const before = stateHash(log.machine)
+    assert.equal(before, 'f315dd44e2bc89c3', 'members of earlier versions compute this hash')
     assert.equal(stateHash(load(snapshotBytes(log.machine))), before)
     // A second machine, from the log alone.
     const again = new Log()
@@ -226,13 +240,70 @@ describe('values in a space', () => {
     assert.deepEqual(Object.fromEntries(seen), { text: first[0], bytes: first[1], list: first[2] })
   })
 
+  for (const seed of [1, 2, 3]) {
+    test(`are overwritten in place without changing what earlier readers hold (seed ${seed})`, () => {
+      const chance = random(seed)
+      const log = new Log()
+      const { users } = log.machine
+      const model: Record<string, unknown> = {}
+      const checks: (() => void)[] = []
+      const expect = (read: () => unknown, expected: unknown): void =>
+        void checks.push(() => assert.deepEqual(read(), expected))
+      const sizes = [100, 4090, 10_000, MAX_CELL_BYTES - 12, 40_000]
+      const change = (): void => {
+        const n = chance(2 * sizes.length)
+        const key = `k${n}`
+        if (chance(6) === 0) return void log.commit(c.touch(key, 1e6))
+        const before = model[key]
+        const bytes = new Uint8Array(sizes[n % sizes.length]! + chance(8)).fill(chance(256))
+        const value =
+          chance(8) === 0 ? undefined : pick(chance, [bytes, Buffer.from(bytes).toString('latin1')])
+        const [made] = log.commit(value === undefined ? c.delete(key) : c.put(key, value)).changes
+        expect(() => made?.previous && openStored(made.previous.value), before)
+        if (value === undefined) return void delete model[key]
+        model[key] = value
+        const record = recordAt(users, find(users, key))
+        const opened = openAt(users, find(users, key))
+        expect(() => [openStored(made!.value!), openStored(record.value), opened], [value, value, value])
+      }
+      for (let round = 0; round < 12; round++) {
+        const expected = { ...model }
+        const view = openView(log.machine, { budget: createBudget(1e9) })
+        const source = snapshotSource(log.machine)
+        const records = view.next(1 + chance(3)) ?? []
+        const pieces: Uint8Array[] = []
+        for (let piece = source.next(20_000); piece !== undefined; piece = source.next(20_000)) {
+          // A piece is written to disk while entries are applied.
+          for (let i = chance(4); i > 0; i--) change()
+          pieces.push(Buffer.from(piece))
+        }
+        for (let i = 0; i < 8; i++) change()
+        for (let next = view.next(3); next !== undefined; next = view.next(3)) records.push(...next)
+        expect(() => Object.fromEntries(records.map(({ key, value }) => [key, openStored(value)])), expected)
+        assert.deepEqual(contents(load(Buffer.concat(pieces), [], 65_536)), expected)
+      }
+      for (const check of checks) check()
+    })
+  }
+
+  test('of the same size reuse their memory', () => {
+    const log = new Log()
+    const { users } = log.machine
+    for (const bytes of [100, 10_000, 30_000]) {
+      log.commit(c.put('k', 'a'.repeat(bytes)))
+      const { buffer, from } = encodedAt(users, find(users, 'k'))
+      log.commit(c.put('k', 'b'.repeat(bytes)))
+      assert.equal(buffer.toString('latin1', from + 10, from + 13), 'bbb', `${bytes} bytes`)
+    }
+  })
+
   test('do not share the bytes of their entry', () => {
     const log = new Log()
-    log.commit(c.put('small', 'a'.repeat(100)), c.put('large', 'a'.repeat(10_000)))
+    log.commit(c.put('small', 'a'.repeat(100)), c.put('large', 'a'.repeat(40_000)))
     const before = stateHash(log.machine)
     for (const { data } of log.entries) data.fill(0)
     const values = [...scan(log.machine.users)].map(({ value }) => value)
-    assert.deepEqual(values, ['a'.repeat(10_000), 'a'.repeat(100)])
+    assert.deepEqual(values, ['a'.repeat(40_000), 'a'.repeat(100)])
     assert.equal(stateHash(log.machine), before)
   })
 })
