@@ -63,9 +63,10 @@ export interface Machine {
 
 /** An empty machine at index 0. `slices`: the code of all slices that this node has. */
 export function createMachine(slices: readonly Slice[] = []): Machine {
-  const users = createKeyspace(USERS, true)
+  const users = createKeyspace(USERS, { isLarge: true })
   const facts = createKeyspace(FACTS)
-  const requests = createKeyspace(REQUESTS)
+  // Each node removes expired request ids by itself, a few at a time, so all must choose the same ones.
+  const requests = createKeyspace(REQUESTS, { ordersTies: true })
   return {
     revision: 0,
     clusterTime: 0,

@@ -57,14 +57,14 @@ export interface Derived {
 const PAGE_BITS = 9
 const LARGE_PAGE_BITS = 12
 
-export function createKeyspace(id: number, isLarge = false): Keyspace {
+export function createKeyspace(id: number, { isLarge = false, ordersTies = false } = {}): Keyspace {
   return {
     id,
     count: 0,
     table: createTable(),
     columns: columns.createColumns(isLarge ? LARGE_PAGE_BITS : PAGE_BITS),
     order: createOrder(),
-    deadlines: createDeadlines(),
+    deadlines: createDeadlines(ordersTies),
     views: new Set(),
     derived: undefined,
     hashA: 0,
@@ -180,7 +180,7 @@ export function nextDueIn(space: Keyspace): number {
 
 /** Up to `limit` slots that are due; the cost is proportional to their number. */
 export const dueSlots = (space: Keyspace, clusterTime: number, limit: number): number[] =>
-  collectSlots(space.deadlines, space.columns, clusterTime, limit)
+  collectSlots(space.deadlines, clusterTime, limit)
 
 /** The slot with the earliest deadline, if it is due; else -1. */
 export function firstDue(space: Keyspace, clusterTime: number): number {

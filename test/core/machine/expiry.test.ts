@@ -119,14 +119,13 @@ describe('expiry', () => {
     const chance = random(7)
     for (let i = 0; i < 4000; i++) log.commit(c.put(`k${i}`, i, { ttlMs: 10_000 + chance(1e6) }))
     for (let i = 0; i < 10; i++) log.commit(c.touch(`k${chance(4000)}`, 5))
-    const { columns } = log.machine.users
+    const { times } = log.machine.users.deadlines
     const due = collectDue(log.machine, 1005, 500)
     assert.ok(due.length >= 9 && due.length <= 10)
-    // Counts how often the pages of the columns are asked for a deadline.
+    // Counts how often the pages of the heap are asked for a deadline.
     let reads = 0
-    for (const page of columns.pages) {
-      const column = page.expiresAt!
-      page.expiresAt = new Proxy(column, {
+    for (const [at, page] of times.entries()) {
+      times[at] = new Proxy(page, {
         get(target, name) {
           reads++
           return target[name as unknown as number]
@@ -134,7 +133,7 @@ describe('expiry', () => {
       })
     }
     assert.equal(collectDue(log.machine, 1005, 500).length, due.length)
-    assert.ok(reads <= due.length * 3 + 1, `${reads} deadlines read for ${due.length} due keys`)
+    assert.ok(reads > 0 && reads <= due.length * 5 + 1, `${reads} deadlines read for ${due.length} due keys`)
   })
 
   test('the deadline index follows every kind of change', () => {
