@@ -6,7 +6,7 @@
  */
 import { unpacked } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
-import { createRevisionAt } from './columns.ts'
+import { createRevisionAt, revisionAt } from './columns.ts'
 import type { Keyspace } from './keyspace.ts'
 import { bytesAt, createKeyspace, find, keysInOrder, recordAt } from './keyspace.ts'
 import type { Machine } from '../machine.ts'
@@ -134,7 +134,8 @@ export class View {
     let count = 0
     const { bound, inclusive, prefix } = this.#cow
     const keys = keysInOrder(space, bound, inclusive, max)
-    for (const [at, key] of keys.entries()) {
+    for (let at = 0; at < keys.length; at++) {
+      const key = keys[at]!
       if (at % GROUP === 0) preloadKeys(space, keys, at)
       if (!key.startsWith(prefix)) break
       count += this.#readGone(space, sink, max - count, key)
@@ -210,12 +211,14 @@ export class View {
   #read(space: Keyspace, sink: RecordSink, key: string): boolean {
     if (this.#cow.bound === key && !this.#cow.inclusive) return false
     this.#advance(key)
-    const kept = takeKept(this.#cow, key)
+    const slot = find(space, key)
+    // The row is in the cache and the saved records are not, so they are searched only for a key that has changed.
+    const isUnchanged = slot >= 0 && revisionAt(space.columns, slot) <= this.revision
+    const kept = isUnchanged ? undefined : takeKept(this.#cow, key)
     if (kept !== undefined) {
       sink.kept(kept)
       return true
     }
-    const slot = find(space, key)
     if (slot < 0) return false
     if (createRevisionAt(space.columns, slot) > this.revision) return false
     sink.slot(slot)

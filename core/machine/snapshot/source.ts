@@ -5,22 +5,13 @@
  */
 import { Writer } from '../../codec/bytes.ts'
 import { writeStored } from '../../codec/index.ts'
-import {
-  LARGE,
-  cellAt,
-  createRevisionAt,
-  expiresAt,
-  keyAt,
-  largeAt,
-  revisionAt,
-  versionAt,
-} from '../keyspace/columns.ts'
+import { LARGE, cellAt, largeAt } from '../keyspace/columns.ts'
 import type { Keyspace } from '../keyspace/keyspace.ts'
 import type { Machine } from '../machine.ts'
 import { FACTS, stateHash } from '../machine.ts'
 import { END, FORMAT, FRAME_BYTES, HEAD, LENGTH_BYTES, MAGIC, RECORDS } from './format.ts'
 import type { RawRecord } from '../keyspace/values.ts'
-import { writeAt } from '../keyspace/values.ts'
+import { aboutAt, writeAt } from '../keyspace/values.ts'
 import type { RecordSink, View } from '../keyspace/view.ts'
 import { openAll } from '../keyspace/view.ts'
 
@@ -153,11 +144,8 @@ export class SnapshotSource implements RecordSink {
 
   slot(slot: number): void {
     const { columns } = this.#parts[0]!.space
-    const revision = revisionAt(columns, slot)
-    const createRevision = createRevisionAt(columns, slot)
-    const numbers = { revision, createRevision, version: versionAt(columns, slot) }
-    const record = { ...numbers, expiresAt: expiresAt(columns, slot) }
-    this.#beginRecord(keyAt(columns, slot))
+    const record = aboutAt(columns, slot)
+    this.#beginRecord(record.key)
     if (cellAt(columns, slot) === LARGE) {
       this.#writeLarge(largeAt(columns, slot), record)
     } else {
