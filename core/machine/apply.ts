@@ -81,7 +81,7 @@ export function apply(
   machine.wallTime = entry.wallTime
   removeExpired(machine)
   const changes: Change[] = []
-  const results: CommandResult[] = []
+  const results = Array<CommandResult>(commands.length)
   const applied: { -readonly [Field in keyof Applied]: Applied[Field] } = {
     results,
     changes,
@@ -102,10 +102,11 @@ export function apply(
       history,
     }
     recorder?.begin(entry, machine.clusterTime)
-    for (const [at, command] of commands.entries()) {
+    for (let at = 0; at < commands.length; at++) {
+      const command = commands[at]!
       if (at % GROUP === 0) preloadWrites(machine.users, commands, at)
       run.position = at
-      results.push(applyCommand(run, command))
+      results[at] = applyCommand(run, command)
       if (command.kind === 'hashes') {
         if (!isSliceRecord(command.table)) applied.table = command.table
         else if (hasFailures(command.table)) applied.reportsFailure = true

@@ -63,7 +63,10 @@ export function applyTxn(
   expireAllDue(run, space, branch)
   if (index < 0) {
     const done = runOps(run, space, branch)
-    return 'refused' in done ? done : { succeeded: true, ...done }
+    if ('refused' in done) return done
+    // Spreading an object would take a tenth of a conditional put.
+    const { revision, results, failed } = done
+    return failed === undefined ? { succeeded: true, revision, results } : { succeeded: true, ...done }
   }
   if (run.header.space === USERS) (run.conflicts ??= []).push(compares[index]!.key)
   // Read before the failure operations change the key that was compared.
@@ -126,7 +129,8 @@ function checkLimits(machine: Machine, ops: readonly (DecodedOp | Compare)[]): R
   if (ops.length > settings.batch) {
     return refusal('BATCH_TOO_LARGE', { count: ops.length, max: settings.batch })
   }
-  for (const [index, op] of ops.entries()) {
+  for (let index = 0; index < ops.length; index++) {
+    const op = ops[index]!
     if (!('value' in op) || !isTooLarge(machine, op.value.bytes)) continue
     const { bytes } = op.value
     const details = { index, key: op.key, bytes, maxBytes: settings.valueBytes }
@@ -148,11 +152,11 @@ function runOps(run: Run, space: Keyspace, ops: readonly DecodedOp[]): BatchDone
   if (refused !== undefined) return refused
   const revision = nextRevision(run)
   const before = run.effects
-  const results: OpResult[] = []
-  for (const [at, op] of ops.entries()) {
+  const results = Array<OpResult>(ops.length)
+  for (let at = 0; at < ops.length; at++) {
     if (at % GROUP === 0) preloadWrites(space, ops, at)
     const isChanged = run.effects > before
-    results.push(runOp(run, space, op, revision, isChanged ? revision : machine.revision))
+    results[at] = runOp(run, space, ops[at]!, revision, isChanged ? revision : machine.revision)
   }
   if (run.effects > before) machine.revision = revision
   return { revision: machine.revision, results }

@@ -50,6 +50,9 @@ export const OPTIONS = {
   increment: new Set([...WRITE_OPTIONS, 'by', 'ttl']),
 } as const
 
+/** The defaults of a store that was not created by `with`. Its calls need not merge their options. */
+export const NO_DEFAULTS: StoreDefaults = Object.freeze({})
+
 /** The options of a call, copied once: getters and later changes by the caller have no effect. */
 export type CopiedOptions = Omit<
   Partial<PutOptions & ReadOptions & IncrementOptions & EntriesOptions>,
@@ -164,8 +167,8 @@ function checkGiven(
   checkTypes({ timeoutMs, consistency, minRevision, requestId, signal })
   // `guard: undefined` must not remove the guard of the store.
   const guard = guardIn(rules, given.guard) ?? guardIn(rules, defaults.guard)
-  const options: CopiedOptions =
-    guard === undefined ? { ...defaults, ...given } : { ...defaults, ...given, guard }
+  const merged = defaults === NO_DEFAULTS ? given : { ...defaults, ...given }
+  const options: CopiedOptions = guard === undefined ? merged : { ...merged, guard }
   const caller = rules.caller ?? 'application'
   return {
     deadlineMs: (start?.startedMs ?? rules.nowMs()) + timeoutMs,
@@ -316,7 +319,7 @@ export function checkList<Item, Out>(
   list: readonly Item[],
   what: string,
   limit: number,
-  check: (item: Item, at: string) => Out,
+  check: (item: Item, index: number) => Out,
 ): Out[] {
   if (!Array.isArray(list)) throw invalidArgument(what, list, 'an array', NO_DETAILS)
   if (list.length > limit) {
@@ -330,7 +333,7 @@ export function checkList<Item, Out>(
   }
   return list.map((item, index) => {
     try {
-      return check(item, `${what}[${index}]`)
+      return check(item, index)
     } catch (error) {
       if (ConcordError.is(error)) throw atItem(error, index, what)
       throw error
@@ -343,17 +346,26 @@ function atItem(error: ConcordError, index: number, what: string): ConcordError 
   return new ConcordError(error.code, message, { details: { ...error.details, index } })
 }
 
+const PUT_FIELDS = ['key', 'value', 'ttl']
+const TOUCH_FIELDS = ['key', 'ttl']
+
+/** `checkFields`, which allocates nothing for a valid item: neither its name nor a list of its fields. */
+function checkItemFields(item: object, known: readonly string[], index: number): void {
+  for (const name in item) if (!known.includes(name)) checkFields(item, known, `items[${index}]`, NO_DETAILS)
+}
+
 /** Refuses misspelt fields, too: a key whose time to live was ignored would never expire. */
-export function checkPutItem(item: PutItem, at: string): { key: Key; value: unknown; ttl: unknown } {
+export function checkPutItem(item: PutItem, index: number): { key: Key; value: unknown; ttl: unknown } {
   if (typeof item !== 'object' || item === null || !('key' in item) || !('value' in item))
-    throw invalidArgument(at, item, '{ key, value, ttl? }', NO_DETAILS)
-  checkFields(item, ['key', 'value', 'ttl'], at, NO_DETAILS)
+    throw invalidArgument(`items[${index}]`, item, '{ key, value, ttl? }', NO_DETAILS)
+  checkItemFields(item, PUT_FIELDS, index)
   return { key: checkKey(item.key), value: item.value, ttl: item.ttl }
 }
 
-export function checkTouchItem(item: TouchItem, at: string): { key: Key; ttlMs: number } {
-  if (typeof item !== 'object' || item === null) throw invalidArgument(at, item, '{ key, ttl }', NO_DETAILS)
-  checkFields(item, ['key', 'ttl'], at, NO_DETAILS)
+export function checkTouchItem(item: TouchItem, index: number): { key: Key; ttlMs: number } {
+  if (typeof item !== 'object' || item === null)
+    throw invalidArgument(`items[${index}]`, item, '{ key, ttl }', NO_DETAILS)
+  checkItemFields(item, TOUCH_FIELDS, index)
   return { key: checkKey(item.key), ttlMs: checkTouchTtl(item.ttl) }
 }
 

@@ -32,6 +32,7 @@ import { type BegunCall, type CallEvents, type CalledVerb, callRecord } from './
 import {
   type Call,
   type CallRules,
+  NO_DEFAULTS,
   OPTIONS,
   type ReportedStart,
   checkCall,
@@ -91,7 +92,7 @@ export class Kv extends StoreMethods {
   #calledOn: CalledOn | undefined
 
   /** @param backend of another store over the same parts: `with` is called for each request of an application. */
-  constructor(parts: KvParts, defaults: StoreDefaults = {}, backend = backendOf(parts)) {
+  constructor(parts: KvParts, defaults = NO_DEFAULTS, backend = backendOf(parts)) {
     super()
     this.#parts = parts
     this.#log = parts.log

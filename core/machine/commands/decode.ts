@@ -197,14 +197,14 @@ function readBody(reader: Reader, kind: number, flags: number, header: CommandHe
       return { header, kind: 'increment', key, by: readBy(reader), ttlMs }
     }
     case KIND.batch:
-      return { header, kind: 'batch', ops: readOps(reader) }
+      return { header, kind: 'batch', ops: readList(reader, readOp) }
     case KIND.txn:
       return {
         header,
         kind: 'txn',
-        compares: readCompares(reader),
-        success: readOps(reader),
-        failure: readOps(reader),
+        compares: readList(reader, readCompare),
+        success: readList(reader, readOp),
+        failure: readList(reader, readOp),
       }
     default:
       return readRare(reader, kind, header)
@@ -221,7 +221,7 @@ function readPut(reader: Reader, flags: number, header: CommandHeader): Command 
 function readRare(reader: Reader, kind: number, header: CommandHeader): Command {
   switch (kind) {
     case KIND.expire:
-      return { header, kind: 'expire', term: reader.varint(), keys: readSpacedKeys(reader) }
+      return { header, kind: 'expire', term: reader.varint(), keys: readList(reader, readSpacedKey) }
     case KIND.settings:
       return { header, kind: 'settings', values: readValues(reader) }
     case KIND.space:
@@ -253,10 +253,13 @@ function readRare(reader: Reader, kind: number, header: CommandHeader): Command 
   }
 }
 
-function readOps(reader: Reader): DecodedOp[] {
-  const ops: DecodedOp[] = []
-  for (let left = reader.varint(); left > 0; left--) ops.push(readOp(reader))
-  return ops
+/** A count, and that many items. */
+function readList<Item>(reader: Reader, readItem: (reader: Reader) => Item): Item[] {
+  const count = reader.varint()
+  // Created at its size: the first `push` would allocate 17 places. Each item has at least one byte.
+  const items = Array<Item>(Math.min(count, reader.remaining))
+  for (let at = 0; at < count; at++) items[at] = readItem(reader)
+  return items
 }
 
 function readOp(reader: Reader): DecodedOp {
@@ -283,20 +286,12 @@ function readOp(reader: Reader): DecodedOp {
   }
 }
 
-function readCompares(reader: Reader): Compare[] {
-  const compares: Compare[] = []
-  for (let left = reader.varint(); left > 0; left--) {
-    compares.push({ key: readKey(reader), revision: reader.varint() })
-  }
-  return compares
-}
+const readCompare = (reader: Reader): Compare => ({ key: readKey(reader), revision: reader.varint() })
 
-function readSpacedKeys(reader: Reader): { space: number; key: string }[] {
-  const keys: { space: number; key: string }[] = []
-  for (let left = reader.varint(); left > 0; left--)
-    keys.push({ space: reader.varint(), key: readKey(reader) })
-  return keys
-}
+const readSpacedKey = (reader: Reader): { space: number; key: string } => ({
+  space: reader.varint(),
+  key: readKey(reader),
+})
 
 function readValues(reader: Reader): Record<string, Stored> {
   const values: [string, Stored][] = []

@@ -6,7 +6,7 @@
  * other, so that the processor waits for all of them together. No result depends on it.
  */
 import { codeUnitAt } from '../../codec/index.ts'
-import type { Command, DecodedOp } from '../commands/command.ts'
+import type { Command, Compare, DecodedOp } from '../commands/command.ts'
 import { loadRow } from './columns.ts'
 import { keyHash } from './hash.ts'
 import type { Keyspace } from './keyspace.ts'
@@ -35,7 +35,9 @@ export function preloadWrites(
   if (!isWorthwhile(space, end - first)) return
   let count = 0
   for (let at = first; at < end; at++) {
-    const { key } = writes[at] as { readonly key?: string }
+    const write = writes[at] as { readonly key?: string; readonly compares?: readonly Compare[] }
+    // Most transactions are conditional writes, which compare the one key that they write.
+    const key = write.key ?? write.compares?.[0]?.key
     if (key !== undefined) hashes[count++] = keyHash(space.id, key)
   }
   load(space, count)

@@ -19,9 +19,10 @@ const NAMES = ['ifRevision', 'ifAbsent', 'expected', 'condition'] as const
 /** Throws `INVALID_OPTION` unless exactly one condition is given, of the right type. */
 export function checkCondition(options: Readonly<Record<string, unknown>>): CheckedCondition {
   const given = options as Partial<Record<(typeof NAMES)[number], unknown>>
-  const present = NAMES.filter((name) => given[name] !== undefined)
-  const [name] = present
-  if (present.length !== 1 || name === undefined) {
+  const isGiven = (name: (typeof NAMES)[number]): boolean => given[name] !== undefined
+  const name = NAMES.find(isGiven)
+  if (name === undefined || name !== NAMES.findLast(isGiven)) {
+    const present = NAMES.filter(isGiven)
     const found = present.length === 0 ? 'none' : present.join(' and ')
     throw new ConcordError(
       'INVALID_OPTION',
