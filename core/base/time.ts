@@ -22,6 +22,11 @@ export interface Clock {
   cancel(timer: Timer): void
   /** Calls `run` soon: after what is already queued, before any timer of more than 0 ms. */
   soon(run: () => void): void
+  /**
+   * Calls `run` after the current callback and its promise callbacks, before any other event. Unlike `soon`, it does not
+   * yield to the event loop. Absent: the clock has no such moment, and `soon` is the earliest.
+   */
+  endOfTick?(run: () => void): void
 }
 
 /** The deadline of a call on the monotonic clock, and a signal that can abort it earlier. */

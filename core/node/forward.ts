@@ -101,7 +101,7 @@ export class Forwarding {
     }
     this.#inFlight = undefined
     if (this.#forwarded.isWanted) this.#emitForwarded(leader, taken, sentMs, isTaken)
-    this.#node.schedule()
+    this.#node.schedule('event')
   }
 
   #emitForwarded(leader: NodeId, { datas }: TakenBatches, sentMs: number, isTaken: boolean): void {

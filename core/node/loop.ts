@@ -1,7 +1,8 @@
 /**
  * The loop of a node. One turn steps Raft with the inputs and the new commands, and handles its `Ready`: starts the
  * write, sends the messages, and applies the committed entries. A turn never waits, neither for the disk nor for a
- * plugin: one write is in flight, and what accumulates meanwhile forms the next one (group commit).
+ * plugin: one write is in flight, and what accumulates meanwhile forms the next one (group commit). turns.ts decides
+ * when a turn runs.
  */
 import { ConcordError } from '../errors.ts'
 import { tracesInAll } from '../machine/index.ts'
@@ -40,7 +41,7 @@ export function turn(node: RaftNode): void {
     for (const input of node.inputs.splice(0)) step(raft, time, input)
     appendProposals(node, time)
     if (hasReady(raft)) handleReady(node, takeReady(raft))
-    if (hasReady(raft)) node.schedule()
+    if (hasReady(raft)) node.turns.continueLater()
     node.changes.advance()
     reportMembership(node)
     checkSpace(node)
@@ -50,12 +51,6 @@ export function turn(node: RaftNode): void {
   } catch (error) {
     fail(node, causeOfEnd(error))
   }
-}
-
-/** Runs a turn with this input at once, instead of scheduling one. */
-function turnWith(node: RaftNode, input: Input): void {
-  node.inputs.push(input)
-  turn(node)
 }
 
 /** Passes the collected commands to Raft, or to the leader if that is another node. */
@@ -82,7 +77,7 @@ export function appendForwarded(node: RaftNode, datas: readonly Uint8Array[]): E
   if (commandRefusal !== undefined) throw commandRefusal
   const bytes = datas.reduce((sum, data) => sum + data.length, 0)
   if (isFarBehind(node) || uncommittedBytes(raft) + bytes > node.limits.queueBytes) throw overloadedError()
-  node.schedule()
+  node.schedule('event')
   if (!node.hasSpaceFor(node.proposals.queuedBytes + bytes)) throw noSpaceError(node)
   const ids = propose(raft, node.time(), datas)
   if (ids !== undefined) {
@@ -127,7 +122,7 @@ function retryWithLeader(node: RaftNode): void {
   node.forwarding.retry()
   if (node.leader.id === null) return
   node.reader.retry()
-  if (node.proposals.hasUnplaced) node.schedule()
+  if (node.proposals.hasUnplaced) node.schedule('event')
 }
 
 function reportMembership(node: RaftNode): void {
@@ -153,14 +148,19 @@ function persist(node: RaftNode, { sequence, reset, batch }: Persist): void {
   void written.then(
     () => {
       if (node.appendEvent.isWanted) emitAppend(node, batch.entries, startedMs)
-      turnWith(node, { type: 'persisted', sequence })
+      endWrite(node, { type: 'persisted', sequence })
     },
     (error: Error) => {
       const isFull = ConcordError.is(error) && error.code === 'STORAGE_FULL'
-      if (isFull) turnWith(node, { type: 'persistRefused', sequence })
+      if (isFull) endWrite(node, { type: 'persistRefused', sequence })
       else fail(node, error)
     },
   )
+}
+
+function endWrite(node: RaftNode, outcome: Input): void {
+  node.inputs.push(outcome)
+  node.turns.runOrRequest()
 }
 
 function emitAppend(node: RaftNode, entries: readonly Entry[], startedMs: number): void {
@@ -222,7 +222,8 @@ export function tick(node: RaftNode): void {
     node.missingChanges?.maybeFetch()
     maybeSettleTail(node)
     retryWithLeader(node)
-    turnWith(node, { type: 'tick' })
+    node.inputs.push({ type: 'tick' })
+    node.turns.run()
   } catch (error) {
     fail(node, causeOfEnd(error))
   }

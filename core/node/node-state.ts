@@ -23,6 +23,7 @@ import type { ReplicatedLog } from './replicated-log.ts'
 import type { Installed } from './snapshots/installs.ts'
 import type { SnapshotDone, Snapshots } from './snapshots/snapshots.ts'
 import type { NodeFigures } from './status/figures.ts'
+import type { TurnCause } from './turns.ts'
 
 export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow' | 'readPoint' | 'status'> {
   readonly id: NodeId
@@ -55,8 +56,8 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
 
   /** Whether this many bytes of commands fit on this node's disk, and on the disks that must store them for a commit. */
   hasSpaceFor(bytes: number): boolean
-  /** Schedules a turn of the loop, because there may be more to do. */
-  schedule(): void
+  /** Schedules a turn of the loop, because there may be more to do. Default cause: `call`. */
+  schedule(cause?: TurnCause): void
   /** Proposes a command of the node itself, which may use the reserved space. Default timeout: 5 seconds. */
   proposeInternal<R = unknown>(encode: (writer: Writer) => void, timeoutMs?: number): Promise<R>
   /** Describes the snapshot of the state at an applied index. */

@@ -43,6 +43,7 @@ import { CommitTimes, ReplicationTimes } from './status/entry-times.ts'
 import { figuresOf } from './status/figures.ts'
 import { type ConsensusView, consensusViewOf, logStatus } from './status/log-status.ts'
 import { Ticker } from './ticker.ts'
+import { type TurnCause, Turns } from './turns.ts'
 import type { Observer } from './waiters.ts'
 
 /** How long a command of the node itself may wait to be applied. */
@@ -72,6 +73,7 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
   readonly changes: ClusterChanges
   readonly memberQueries: MemberQueries
   readonly sliceFailures: SliceFailures
+  readonly turns: Turns
   readonly ticker: Ticker
   readonly commitTimes: CommitTimes
   readonly replicationTimes: ReplicationTimes
@@ -90,7 +92,6 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
   /** Set once the node takes no more commands; called when no call waits any more. */
   onDrained: (() => void) | undefined
   stopCause: Error | undefined
-  #isScheduled = false
 
   constructor(raft: Raft, start: NodeStart, ports: NodePorts, limits: NodeLimits, events: NodeListener) {
     const { clock, telemetry, network, changeLog } = ports
@@ -109,6 +110,7 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     this.raft = raft
     this.machine = start.machine
     this.settleTail = ports.settle
+    this.turns = new Turns(clock, () => loop.turn(this))
     this.proposals = new Proposals(limits)
     this.forwarding = new Forwarding(this, this.proposals, ports)
     this.applier = new Applier(this, start)
@@ -187,21 +189,13 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
   }
 
   /** Passes an input to Raft, in the next turn. */
-  input(input: Input): void {
+  input(input: Input, cause: TurnCause = 'event'): void {
     this.inputs.push(input)
-    this.schedule()
+    this.schedule(cause)
   }
 
-  schedule(): void {
-    if (this.#isScheduled || this.stopCause !== undefined) return
-    this.#isScheduled = true
-    this.ports.clock.soon(this.#scheduledTurn)
-  }
-
-  /** A field, because with a closure in `schedule`, every proposal would allocate a context for it. */
-  readonly #scheduledTurn = (): void => {
-    this.#isScheduled = false
-    loop.turn(this)
+  schedule(cause: TurnCause = 'call'): void {
+    if (this.stopCause === undefined) this.turns.request(cause)
   }
 
   drain(timeoutMs: number): Promise<void> {

@@ -87,7 +87,7 @@ export class Reader {
     isForPeer: boolean,
   ): Promise<ReadPoint> {
     const { id, point } = this.#waiters.start(consistency, deadline, isForPeer)
-    this.#node.input({ type: 'read', id })
+    this.#node.input({ type: 'read', id }, isForPeer ? 'event' : 'call')
     this.#confirmations++
     if (consistency === 'leader' && this.#node.leads) this.#withoutLease++
     return this.#confirmedEvent.isWanted ? this.#timed(point, consistency) : point

@@ -10,6 +10,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { performance } from 'node:perf_hooks'
 import timers from 'node:timers'
 import { nanoid } from 'nanoid'
+import { atEndOfTick } from '../../core/base/deferred.ts'
 import type { Clock, Entropy } from '../../core/ports.ts'
 
 /** The time and the randomness of a node or a client. */
@@ -28,6 +29,13 @@ const { setTimeout, clearTimeout, setImmediate } = timers
 const monotonicMs = performance.now.bind(performance)
 const wallMs = Date.now
 
+const resolved = Promise.resolve()
+
+/** A tick that is requested by a microtask runs when no microtask is left; any other one runs before the first. */
+function afterMicrotasks(run: () => void): void {
+  void resolved.then(() => atEndOfTick(run))
+}
+
 const clock: Clock = {
   monotonicMs: () => monotonicMs(),
   wallMs: () => wallMs(),
@@ -38,6 +46,7 @@ const clock: Clock = {
   },
   cancel: (timer) => clearTimeout(timer as NodeJS.Timeout),
   soon: (run) => void outside(setImmediate, run),
+  endOfTick: (run) => outside(afterMicrotasks, run),
 }
 
 const entropy: Entropy = {

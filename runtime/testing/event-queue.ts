@@ -27,6 +27,12 @@ export class EventQueue<T extends QueuedEvent> {
     addToHeap(this.heap, item, before)
   }
 
+  /** Adds an item before all that `add` has added for the same time. */
+  addAhead(item: T): void {
+    item.sequence = Number.MIN_SAFE_INTEGER + this.sequence++
+    addToHeap(this.heap, item, before)
+  }
+
   next(): T | undefined {
     const { first } = this
     if (first !== undefined) removeFirst(this.heap, before)

@@ -73,6 +73,7 @@ export class SimulatedProcess {
         ;(timer as SimulatedTimer).run = undefined
       },
       soon: (run) => void simulation.after(0, () => this.#meet(run, this.#arrivals)),
+      endOfTick: (run) => simulation.ahead(() => this.#meet(run, this.#arrivals)),
     }
   }
 }

@@ -44,6 +44,7 @@ export class Simulation {
       after: (delayMs, run) => this.after(delayMs, run),
       cancel: (timer) => callOff(timer as Event),
       soon: (run) => void this.after(0, run),
+      endOfTick: (run) => this.ahead(run),
     }
   }
 
@@ -56,6 +57,11 @@ export class Simulation {
     const event = { at: this.now + (delayMs > 0 ? Math.max(SHORTEST_MS, delayMs) : 0), sequence: 0, run }
     this.#queue.add(event)
     return event
+  }
+
+  /** Continues the current event: `run` is called after its promise callbacks, before all other events. */
+  ahead(run: () => void): void {
+    this.#queue.addAhead({ at: this.now, sequence: 0, run })
   }
 
   /** Time of the next event; undefined if there is none. */

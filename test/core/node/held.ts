@@ -24,12 +24,13 @@ import type {
 import { createRaft } from '../../../core/raft/index.ts'
 import type { NodeId, RaftConfig, SnapshotMeta } from '../../../core/raft/index.ts'
 
-/** Time advances only when the test says so; `settle` runs everything that was scheduled with `soon`. */
+/** Time advances only when the test says so; `settle` runs everything that was passed to `soon` or `endOfTick`. */
 export class TestClock implements Clock {
   nowMs = 1000
   /** A test may set the wall clock, or simulate a suspended machine: monotonic time then stands still. */
   wallOffsetMs = 1_700_000_000_000
   #queue: (() => void)[] = []
+  #ticks: (() => void)[] = []
   #timers: { dueMs: number; run: () => void; keepAlive: boolean }[] = []
 
   monotonicMs(): number {
@@ -64,10 +65,33 @@ export class TestClock implements Clock {
     this.#queue.push(run)
   }
 
+  endOfTick(run: () => void): void {
+    this.#ticks.push(run)
+  }
+
+  /** One pass of the event loop: what its callbacks pass to `soon` runs in the next one. */
+  async pass(): Promise<void> {
+    await this.endTick()
+    for (const run of this.#queue.splice(0)) {
+      run()
+      await this.endTick()
+    }
+  }
+
+  /** Ends the current callback: runs the reactions of promises, and what was passed to `endOfTick`. */
+  async endTick(): Promise<void> {
+    for (;;) {
+      await new Promise((resolve) => setImmediate(resolve))
+      const next = this.#ticks.shift()
+      if (next === undefined) return
+      next()
+    }
+  }
+
   /** Runs everything that is queued, including the reactions of promises, until nothing is left. */
   async settle(): Promise<void> {
     for (let quiet = 0; quiet < 3;) {
-      const next = this.#queue.shift()
+      const next = this.#ticks.shift() ?? this.#queue.shift()
       next?.()
       quiet = next === undefined ? quiet + 1 : 0
       await new Promise((resolve) => setImmediate(resolve))
