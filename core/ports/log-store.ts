@@ -36,8 +36,8 @@ export interface LogRoom {
 }
 
 /**
- * The log on disk. It has one caller, with one call in flight at a time; only `compact` and `close` may be called
- * during an `append`.
+ * The log on disk. It has one caller, with one call in flight at a time; only `compact`, `readEntries` and `close` may
+ * be called during an `append`.
  *
  * Every promise that rejects does so with a `ConcordError`: `CORRUPTED` (names file and offset) or
  * `IDENTITY_MISMATCH` from `recover`; `STORAGE_FULL` from an `append` or a `reset` that found no space on a full
@@ -62,8 +62,17 @@ export interface LogStore {
     snapshotTerm?: Term,
     check?: (entries: readonly Entry[]) => Promise<void>,
   ): Promise<RecoveredLog>
-  /** Resolves when the batch is as durable as the mode and `mustSync` require. */
+  /**
+   * Resolves when the batch is as durable as the mode and `mustSync` require. The data of its entries is valid only until
+   * then.
+   */
   append(batch: LogBatch): Promise<void>
+  /**
+   * Reads committed entries whose `append` has resolved, from `from` through `through`, or only the first ones of them.
+   * Empty if `from` has been deleted. Calls may overlap. Rejects with `CORRUPTED` or `STORAGE_FAILED`, which do not break
+   * the store. Absent in stores that keep no entries.
+   */
+  readonly readEntries?: ((from: Index, through: Index) => Promise<readonly Entry[]>) | undefined
   /**
    * Whether space for about `bytes` more has been allocated. If not, new commands must be refused until there is
    * space again. Synchronous and cheap: called before each proposal. True for a store that has failed, whose next

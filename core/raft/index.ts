@@ -46,6 +46,7 @@ export type * from './types.ts'
 export type * from './message.ts'
 export type { Input } from './input.ts'
 export type {
+  EntryRead,
   Leadership,
   Persist,
   ReadAnswer,
@@ -223,6 +224,11 @@ export function clusterTimeNow(raft: Raft, time: Time): number {
  */
 export function snapshotMeta(raft: Raft, index: Index): SnapshotMeta {
   return snapshotMetaOf(inside(raft), index)
+}
+
+/** The core refers to the data of no entry up to this index any more, and no later `Ready` contains it. */
+export function releasedIndex(raft: Raft): Index {
+  return inside(raft).log.releasedIndex
 }
 
 /** The last entry of the log that is durable here. */

@@ -6,7 +6,7 @@
  * processed before a timer concludes that there is no leader.
  */
 import type { Message } from './message.ts'
-import type { Index, NodeId, SnapshotMeta } from './types.ts'
+import type { Entry, Index, NodeId, SnapshotMeta } from './types.ts'
 
 export type Input =
   /** Time has passed. Due at `nextDeadline`, harmless at any other time. */
@@ -25,6 +25,16 @@ export type Input =
    * most `meta.index`, are not retained for followers.
    */
   | { readonly type: 'snapshotTaken'; readonly meta: SnapshotMeta; readonly dropThrough?: number | undefined }
+  /**
+   * Answers one `Ready.entryReads`, exactly once, with all of its entries or the first ones. Empty: they cannot be read.
+   * They are then requested again at once, until a snapshot covers them.
+   */
+  | {
+      readonly type: 'entriesRead'
+      readonly to: NodeId
+      readonly from: Index
+      readonly entries: readonly Entry[]
+    }
   /** Answers one `Ready.snapshotReads`. `data` may be shorter than requested; empty only with `done`. */
   | {
       readonly type: 'snapshotChunkRead'

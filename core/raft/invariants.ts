@@ -49,6 +49,8 @@ function checkPointers(raft: RaftState): void {
   assert(log.durableIndex <= Math.max(log.stagedIndex, log.snapshot.index), 'durable <= staged')
   assert(log.stagedIndex <= last, 'staged <= last')
   assert(log.base.index <= log.stagedIndex, 'base <= staged')
+  assert(log.base.index <= log.releasedIndex, 'base <= released')
+  assert(log.releasedIndex <= Math.min(raft.appliedIndex, log.stagedIndex), 'released <= applied, staged')
   // May be at or below the snapshot: that may become durable before the truncation that made room for its
   // entry.
   assert(log.truncateFrom === null || log.truncateFrom > log.base.index, 'truncated below the log')

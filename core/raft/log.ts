@@ -1,12 +1,13 @@
 /**
- * The log since the snapshot, in memory: the core does not read the disk after startup. This file owns the
- * entries, the index up to which they are durable, and the memberships in them, because truncating the log
+ * The log since the snapshot, in memory, without the data of released entries (read-back.ts). This file owns
+ * the entries, the index up to which they are durable, and the memberships in them, because truncating the log
  * must roll back all of these together. Sections 3.5, 3.8, 5.1 and Figure 5.3 of the thesis.
  *
  * 1. base.index <= snapshot.index; entries are contiguous from base.index + 1, terms never decrease.
  * 2. durableIndex <= max(stagedIndex, snapshot.index); stagedIndex <= lastIndex.
  * 3. memberships[0] is the snapshot's; the others are the membership entries above it, ascending.
  * 4. Entries at or below the snapshot are committed and never truncated.
+ * 5. base.index <= releasedIndex <= stagedIndex; released entries are committed.
  */
 import { assert, AssertionError } from '../base/assert.ts'
 import type { Entry, EntryId, Index, Membership, SnapshotMeta, Term } from './types.ts'
@@ -25,6 +26,8 @@ export interface Log {
   /** Cumulative bytes of all entries so far, up to and including `entries[i]`: differences are sizes. */
   readonly ends: number[]
   baseEnd: number
+  /** The data of entries up to here is only on disk: in `entries` it is empty, and `ends` keeps its size. */
+  releasedIndex: Index
   /** Entries up to here survive a crash, in the log or in the snapshot. */
   durableIndex: Index
   /** Entries up to here have been passed to the disk. */
@@ -33,6 +36,8 @@ export interface Log {
   truncateFrom: Index | null
   readonly memberships: MembershipRecord[]
 }
+
+export const NO_DATA: Uint8Array = new Uint8Array(0)
 
 /** Approximate size of an entry beyond its data: header, object, array slots. */
 const ENTRY_OVERHEAD_BYTES = 96
@@ -59,6 +64,7 @@ export function createLog(snapshot: SnapshotMeta): Log {
     entries: [],
     ends: [],
     baseEnd: 0,
+    releasedIndex: snapshot.index,
     durableIndex: snapshot.index,
     stagedIndex: snapshot.index,
     truncateFrom: null,
@@ -99,6 +105,7 @@ export function* recoverLog(
     const atSnapshot = entries[snapshot.index - first.index]
     if (last.index < snapshot.index || atSnapshot?.term !== snapshot.term) return { log, stale: true }
     log.base = { index: first.index, term: first.term }
+    log.releasedIndex = first.index
   }
   for (let at = hasLed ? 1 : 0; at < entries.length; at += STEP_ENTRIES) {
     append(log, entries.slice(at, at + STEP_ENTRIES))
@@ -256,6 +263,15 @@ export function compact(log: Log, index: Index): void {
   log.entries.splice(0, count)
   log.ends.splice(0, count)
   log.base = { index, term }
+  log.releasedIndex = Math.max(log.releasedIndex, index)
+}
+
+/** Drops the data of the entries up to `through` from memory. They must be committed, and in the log on disk. */
+export function release(log: Log, through: Index): void {
+  while (log.releasedIndex < through) {
+    const at = log.releasedIndex++ - log.base.index
+    log.entries[at] = { ...log.entries[at]!, data: NO_DATA }
+  }
 }
 
 /** Drops the whole log, which then continues after a snapshot that it does not connect to (Figure 5.3). */

@@ -14,7 +14,7 @@ import type { Log } from './log.ts'
 import { isSolitary, isSoleVoter } from './membership.ts'
 import type { Envelope } from './message.ts'
 import { draw, seedFor } from './prng.ts'
-import type { Leadership, ReadAnswer, RefusedRead, SnapshotRead, SnapshotWrite } from './ready.ts'
+import type { EntryRead, Leadership, ReadAnswer, RefusedRead, SnapshotRead, SnapshotWrite } from './ready.ts'
 import type { Removal } from './removal.ts'
 import type { Role } from './role.ts'
 import type {
@@ -37,6 +37,7 @@ export interface Out {
   reads: ReadAnswer[]
   refusedReads: RefusedRead[]
   compact: Index | null
+  entryReads: EntryRead[]
   snapshotReads: SnapshotRead[]
   snapshotWrites: SnapshotWrite[]
   transfersEnded: TransferEnd[]
@@ -150,6 +151,8 @@ export interface RaftState {
   room: Room
   /** The log on disk must be dropped before anything else is written. */
   resetTo: SnapshotMeta | null
+  /** Followers for which entries are being read from the disk. Outlives roles and terms, as the reads do. */
+  readonly readingFor: Set<NodeId>
   out: Out
   /** There was an input or a proposal since the last `takeReady`. */
   touched: boolean
@@ -163,6 +166,7 @@ export function emptyOut(): Out {
     reads: [],
     refusedReads: [],
     compact: null,
+    entryReads: [],
     snapshotReads: [],
     snapshotWrites: [],
     transfersEnded: [],
@@ -225,6 +229,7 @@ export function* recoverRaft(
     refusal: null,
     room: { commandBytes: Infinity, entryBytes: Infinity },
     resetTo: stale ? snapshot : null,
+    readingFor: new Set(),
     out: emptyOut(),
     touched: stale,
     reportedLeadership: { term: hardState.term, role: 'follower', leader: null, established: false },

@@ -14,6 +14,7 @@ import { mustPersist, takePersist } from './persist.ts'
 import { emptyOut } from './raft.ts'
 import type { RaftState } from './raft.ts'
 import { confirmReads } from './read.ts'
+import { releaseApplied } from './read-back.ts'
 import { noticeRemoval } from './removal.ts'
 import type { Removal } from './removal.ts'
 import { replicate } from './replication.ts'
@@ -51,6 +52,13 @@ export interface RefusedRead {
   readonly id: number
   /** The node to try instead; null when unknown. */
   readonly leader: NodeId | null
+}
+
+/** Read the entries from `from` through `through` from the log on disk; answer `entriesRead`. */
+export interface EntryRead {
+  readonly to: NodeId
+  readonly from: Index
+  readonly through: Index
 }
 
 /** Read up to `maxBytes` of the snapshot `meta` from `offset`; answer `snapshotChunkRead` or `…Failed`. */
@@ -96,6 +104,8 @@ export interface Ready {
   readonly refusedReads: readonly RefusedRead[]
   /** Entries up to here are covered by a durable snapshot, and no longer needed in the log. */
   readonly compact?: Index | undefined
+  /** At most one is outstanding for each follower. */
+  readonly entryReads: readonly EntryRead[]
   readonly snapshotReads: readonly SnapshotRead[]
   readonly snapshotWrites: readonly SnapshotWrite[]
   /** Present when it has changed since the last `Ready`. */
@@ -135,6 +145,7 @@ export function takeReady(raft: RaftState): Ready {
   raft.touched = false
   const persist = takePersist(raft)
   const committed = takeCommitted(raft)
+  releaseApplied(raft)
   const leadership = takeLeadership(raft)
   const { out } = raft
   raft.out = emptyOut()
@@ -146,6 +157,7 @@ export function takeReady(raft: RaftState): Ready {
     reads: out.reads,
     refusedReads: out.refusedReads,
     compact: out.compact ?? undefined,
+    entryReads: out.entryReads,
     snapshotReads: out.snapshotReads,
     snapshotWrites: out.snapshotWrites,
     leadership,

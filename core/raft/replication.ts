@@ -14,6 +14,7 @@ import {
   lastAtOrBefore,
   lastId,
   lastIndex,
+  NO_DATA,
   slice,
   termAt,
 } from './log.ts'
@@ -22,10 +23,11 @@ import { ROOM_MAX_BYTES } from './message.ts'
 import type { AppendEntriesResult } from './message.ts'
 import { send } from './outbox.ts'
 import { accepted, acknowledge, becomeProbe, becomeSnapshot, createPeer, refused } from './progress.ts'
-import type { Peer, Replicate } from './progress.ts'
+import type { Peer, Probe, Replicate } from './progress.ts'
 import { quorumValue } from './quorum.ts'
 import type { RaftState } from './raft.ts'
 import { answerRound, entryBefore, provenEntry } from './read.ts'
+import { requestEntries } from './read-back.ts'
 import type { Leader } from './role.ts'
 import type { Entry, EntryId, EntryKind, Index, Membership, NodeId } from './types.ts'
 
@@ -34,8 +36,6 @@ const INFLIGHT_ENTRIES_MAX = 4096
 
 /** Approximate bytes in flight to a follower without free space. */
 const FULL_WINDOW_BYTES = 64 * 1024
-
-const NO_DATA = new Uint8Array(0)
 
 interface Content {
   readonly kind: EntryKind
@@ -83,15 +83,14 @@ export function replicate(raft: RaftState, leader: Leader): void {
       becomeSnapshot(peer, raft.log.snapshot, raft.time.monotonicMs)
     } else if (progress.kind === 'probe') {
       if (progress.sent !== null || progress.nextIndex > lastIndex(raft.log)) continue
-      const throughIndex = sendEntries(raft, peer, progress.nextIndex)
-      progress.sent = { throughIndex, round: leader.round }
+      sendNext(raft, leader, peer, progress)
     } else {
-      stream(raft, peer, progress)
+      stream(raft, leader, peer, progress)
     }
   }
 }
 
-function stream(raft: RaftState, peer: Peer, progress: Replicate): void {
+function stream(raft: RaftState, leader: Leader, peer: Peer, progress: Replicate): void {
   const { log, config } = raft
   // A follower without free space gets only enough entries to show when it has space again; an expiry uses
   // the reserve of its disk.
@@ -100,7 +99,7 @@ function stream(raft: RaftState, peer: Peer, progress: Replicate): void {
     bytesBetween(log, peer.matchIndex, progress.nextIndex - 1) < windowBytes &&
     progress.nextIndex - 1 - peer.matchIndex < INFLIGHT_ENTRIES_MAX
   while (progress.nextIndex <= lastIndex(log) && hasWindow()) {
-    progress.nextIndex = sendEntries(raft, peer, progress.nextIndex) + 1
+    if (!sendNext(raft, leader, peer, progress)) break
   }
   // An idle follower has no other way to learn that its entries are committed.
   if (peer.sentCommitIndex < Math.min(raft.commitIndex, peer.matchIndex)) {
@@ -108,12 +107,36 @@ function stream(raft: RaftState, peer: Peer, progress: Replicate): void {
   }
 }
 
-/** Sends one message with entries from `from` on. Returns the index of the last one. */
-function sendEntries(raft: RaftState, peer: Peer, from: Index): Index {
-  const entries = slice(raft.log, from, lastIndex(raft.log), raft.config.maxMessageBytes)
+/** Sends one message with the follower's next entries. Returns false if they must be read from the disk first. */
+function sendNext(raft: RaftState, leader: Leader, peer: Peer, progress: Probe | Replicate): boolean {
+  const { log, config } = raft
+  const from = progress.nextIndex
+  const isReleased = from <= log.releasedIndex
+  if (isReleased) requestEntries(raft, peer.id, from)
+  else sendEntries(raft, leader, peer, progress, slice(log, from, lastIndex(log), config.maxMessageBytes))
+  return !isReleased
+}
+
+/** Sends entries that were read from the disk, unless the follower's progress has moved meanwhile. */
+export function sendRead(raft: RaftState, leader: Leader, peer: Peer, entries: readonly Entry[]): void {
+  const { progress } = peer
+  if (progress.kind === 'snapshot' || progress.nextIndex !== entries[0]!.index) return
+  sendEntries(raft, leader, peer, progress, entries)
+}
+
+function sendEntries(
+  raft: RaftState,
+  leader: Leader,
+  peer: Peer,
+  progress: Probe | Replicate,
+  entries: readonly Entry[],
+): void {
+  const from = progress.nextIndex
   assert(entries[0]?.index === from, `no entry ${from} to send`)
   sendAppend(raft, peer, entryBefore(raft, from), entries)
-  return from + entries.length - 1
+  const throughIndex = from + entries.length - 1
+  if (progress.kind === 'probe') progress.sent = { throughIndex, round: leader.round }
+  else progress.nextIndex = throughIndex + 1
 }
 
 function sendAppend(raft: RaftState, peer: Peer, prev: EntryId, entries: readonly Entry[]): void {

@@ -60,7 +60,7 @@ function oldestTransfer({ config, role, time }: RaftState): Index {
   return oldest
 }
 
-function compactLog(raft: RaftState, dropThrough: Index = 0): void {
+export function compactLog(raft: RaftState, dropThrough: Index = 0): void {
   const { log } = raft
   const target = Math.min(Math.max(compactionTarget(raft), dropThrough), log.stagedIndex)
   if (target <= log.base.index) return

@@ -24,6 +24,7 @@ import type { Peer } from './progress.ts'
 import type { RaftState } from './raft.ts'
 import { onRemoved, rejectRemoved } from './removal.ts'
 import { wallClockJumpMs, read, voidLease } from './read.ts'
+import { onEntriesRead } from './read-back.ts'
 import { appendOwn, onAppendEntriesResult } from './replication.ts'
 import { becomeFollower } from './role.ts'
 import type { Leader } from './role.ts'
@@ -89,6 +90,8 @@ function handle(raft: RaftState, input: Input): void {
       return read(raft, input.id)
     case 'snapshotTaken':
       return onSnapshotTaken(raft, input.meta, input.dropThrough)
+    case 'entriesRead':
+      return onEntriesRead(raft, input.to, input.from, input.entries)
     case 'snapshotChunkRead':
       return onChunkRead(raft, input)
     case 'snapshotReadFailed':

@@ -131,6 +131,11 @@ export interface RaftConfig {
   readonly maxUncommittedBytes?: number | undefined
   /** Bytes of entries kept in the log below the newest snapshot, for followers that are a little behind. */
   readonly retainBytes: number
+  /**
+   * Bytes of applied entries whose data stays in memory, for followers that are a little behind; may be 0. Older entries
+   * are requested in `Ready.entryReads`. Default: all stay until they are compacted.
+   */
+  readonly cacheBytes?: number | undefined
   /** Seed of the randomized timeouts: any 32-bit number. */
   readonly seed: number
 }

@@ -22,7 +22,15 @@ import {
 import { chainEnd, checkLeader, checkPersist, checkSend, Violation } from './invariants.ts'
 import { sendPacket } from './packets.ts'
 import { applyToModel, hashEntry, modelFrom } from './model.ts'
-import { beginPersist, compact, readSnapshot, snapshotAt, takeSnapshotIfDue, writeSnapshot } from './store.ts'
+import {
+  beginPersist,
+  compact,
+  readEntries,
+  readSnapshot,
+  snapshotAt,
+  takeSnapshotIfDue,
+  writeSnapshot,
+} from './store.ts'
 import { type Node, traceLine, type SimulatedCluster } from './cluster.ts'
 
 export function carryOut(cluster: SimulatedCluster, node: Node, ready: Ready): void {
@@ -58,6 +66,7 @@ export function carryOut(cluster: SimulatedCluster, node: Node, ready: Ready): v
   for (const end of ready.transfersEnded) endTransfer(cluster, node, end)
   if (ready.removed) leave(cluster, node, ready.removed)
   if (ready.compact !== undefined) compact(cluster, node, ready.compact)
+  for (const read of ready.entryReads) readEntries(cluster, node, read)
   for (const read of ready.snapshotReads) readSnapshot(cluster, node, read)
   for (const write of ready.snapshotWrites) writeSnapshot(cluster, node, write)
   takeSnapshotIfDue(cluster, node)

@@ -47,6 +47,8 @@ export interface Profile {
   readonly chunkBytes: number
   /** Bytes of entries that the log keeps behind a snapshot, for slow followers. */
   readonly retainBytes: number
+  /** Infinity: no entry is read back from the disk. */
+  readonly cacheBytes: number
   readonly payloadBytes: number
   readonly maxMessageBytes: number
   readonly inflightBytes: number
@@ -186,6 +188,7 @@ function drawProfile(options: Options, swarm: Stream): Profile {
     snapshotBytes: Math.floor(swarm.scaled(48, 2000)),
     chunkBytes: Math.floor(swarm.scaled(40, 1000)),
     retainBytes: on() ? 1 : Math.floor(swarm.scaled(100, 20_000)),
+    cacheBytes: new Stream(options.seed, 'cache').pick([0, 300, 3000, Infinity]),
     payloadBytes: on(0.7) ? 8 : Math.floor(swarm.scaled(8, 400)),
     maxMessageBytes: on() ? 65_536 : Math.floor(swarm.scaled(100, 4000)),
     inflightBytes: on() ? 1 << 20 : Math.floor(swarm.scaled(200, 8000)),

@@ -103,6 +103,7 @@ function configOf(cluster: SimulatedCluster, node: Node): RaftConfig {
     maxPersistBytes: profile.maxReadyBytes,
     maxReadyBytes: profile.maxReadyBytes,
     retainBytes: profile.retainBytes,
+    cacheBytes: profile.cacheBytes,
     seed: mix(mix(cluster.plan.options.seed, node.serial), node.life),
   }
 }

@@ -4,6 +4,7 @@
  */
 import {
   type Entry,
+  type EntryRead,
   type HardState,
   type Input,
   type Persist,
@@ -12,7 +13,7 @@ import {
   type SnapshotRead,
   type SnapshotWrite,
 } from '../../../core/raft/index.ts'
-import { compactLog, resetLog, type StoredSnapshot, syncLog, writeBatch } from './disk.ts'
+import { compactLog, lastIndex, resetLog, type StoredSnapshot, syncLog, writeBatch } from './disk.ts'
 import { chainOf, Violation } from './invariants.ts'
 import { modelFrom, snapshotOf } from './model.ts'
 import { later, type Node, traceLine, type SimulatedCluster } from './cluster.ts'
@@ -127,6 +128,28 @@ function describePersist(persist: Persist): string {
     batch.hardState && `term ${batch.hardState.term} vote ${batch.hardState.votedFor}`,
   ]
   return parts.filter(Boolean).join(', ') || 'nothing'
+}
+
+/** Answers with what is on the disk when the read ends: all of it, a part, or nothing. */
+export function readEntries(cluster: SimulatedCluster, node: Node, { to, from, through }: EntryRead): void {
+  const { counters, profile } = cluster
+  const { term } = node.leadership
+  // A log that is about to be reset may lack entries that only the snapshot has made durable.
+  if (through > Math.max(lastIndex(node.disk), node.disk.snapshot.meta.index)) {
+    throw new Violation('released entries are on disk', `${node.id} reads through ${through}`)
+  }
+  const answer = (): Input => {
+    const { base, entries } = node.disk
+    const fails = !cluster.calm && node.stream.chance(0.05)
+    const last = node.stream.chance(0.8) ? through : from + node.stream.below(through - from + 1)
+    const found = fails || from <= base ? [] : entries.slice(from - base - 1, last - base)
+    counters[found.length > 0 ? 'entryReads' : 'entryReadsFailed']++
+    if (node.leadership.role !== 'leader' || node.leadership.term !== term) counters.entryReadsOutlived++
+    traceLine(cluster, () => `${node.id} has read ${found.length} entries from ${from} for ${to}`)
+    return { type: 'entriesRead', to, from, entries: found }
+  }
+  const slowMs = !cluster.calm && node.stream.chance(0.05) ? 2 * profile.electionTimeoutMs : 0
+  later(cluster, latency(cluster, node) + slowMs * node.stream.float(), 'entries read', answer, node)
 }
 
 export function compact(cluster: SimulatedCluster, node: Node, index: number): void {

@@ -41,6 +41,12 @@ export interface RecordHeader {
   readonly durable: number
 }
 
+/** The offsets at which a record begins and ends in its segment. */
+export interface RecordSpan {
+  readonly start: number
+  readonly end: number
+}
+
 export const aligned = (bytes: number): number => Math.ceil(bytes / RECORD_ALIGNMENT) * RECORD_ALIGNMENT
 
 /** Bytes that a record takes in the file. */
@@ -48,12 +54,25 @@ export const recordBytes = (payloadBytes: number): number => RECORD_HEADER_BYTES
 
 // ------------------------------------------------------------------------------------------------ writing
 
-/** Appends one batch to an empty writer. Returns the chain after it. */
-export function writeBatch(writer: Writer, frame: Frame, batch: Omit<LogBatch, 'mustSync'>): number {
+/**
+ * Appends one batch to an empty writer. Returns the chain after it.
+ *
+ * @param spans receives the span of each entry.
+ */
+export function writeBatch(
+  writer: Writer,
+  frame: Frame,
+  batch: Omit<LogBatch, 'mustSync'>,
+  spans: RecordSpan[] = [],
+): number {
   return writeRecords(writer, frame, (record) => {
     const { truncateFrom, hardState } = batch
     if (truncateFrom !== undefined) record(RECORD.truncate, () => writer.varint(truncateFrom))
-    for (const entry of batch.entries) record(RECORD.entry, () => writeEntry(writer, entry))
+    for (const entry of batch.entries) {
+      const start = frame.start + writer.length
+      record(RECORD.entry, () => writeEntry(writer, entry))
+      spans.push({ start, end: frame.start + writer.length })
+    }
     if (hardState !== undefined) record(RECORD.hardState, () => writeHardState(writer, hardState))
   })
 }
@@ -164,13 +183,13 @@ export function isKnownRecord({ kind, version }: RecordHeader): boolean {
 /** Receives the contents of complete batches, in order. */
 export interface BatchSink {
   truncate(from: Index): void
-  entry(entry: Entry): void
+  entry(entry: Entry, span: RecordSpan): void
   setHardState(state: HardState): void
 }
 
 type Pending =
   | { readonly kind: 'truncate'; readonly from: Index }
-  | { readonly kind: 'entry'; readonly entry: Entry }
+  | { readonly kind: 'entry'; readonly entry: Entry; readonly span: RecordSpan }
   | { readonly kind: 'hardState'; readonly state: HardState }
   | { readonly kind: 'mark'; readonly mark: Mark }
 
@@ -224,7 +243,8 @@ export class BatchReader {
       this.#commit(position + recordBytes(header.payloadBytes), header.durable)
       return true
     }
-    this.#pending.push(readPayload(header.kind, reader))
+    const span = { start: position, end: position + recordBytes(header.payloadBytes) }
+    this.#pending.push(readPayload(header.kind, reader, span))
     reader.finish()
     this.#chain = nextChain(this.#chain, buffer.readUInt32LE(at))
     return true
@@ -233,7 +253,7 @@ export class BatchReader {
   #commit(end: number, durable: number): void {
     this.mark = undefined
     for (const record of this.#pending) {
-      if (record.kind === 'entry') this.#sink.entry(record.entry)
+      if (record.kind === 'entry') this.#sink.entry(record.entry, record.span)
       else if (record.kind === 'truncate') this.#sink.truncate(record.from)
       else if (record.kind === 'hardState') this.#sink.setHardState(record.state)
       else this.mark = record.mark
@@ -247,10 +267,10 @@ export class BatchReader {
   }
 }
 
-function readPayload(kind: number, reader: Reader): Pending {
+function readPayload(kind: number, reader: Reader, span: RecordSpan): Pending {
   switch (kind) {
     case RECORD.entry:
-      return { kind: 'entry', entry: readEntry(reader) }
+      return { kind: 'entry', entry: readEntry(reader), span }
     case RECORD.truncate:
       return { kind: 'truncate', from: reader.varint() }
     case RECORD.hardState:

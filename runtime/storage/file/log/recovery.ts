@@ -12,6 +12,7 @@ import type { Entry, HardState, Index, Term } from '../../../../core/raft/types.
 import type { Disk, DiskFile } from '../disk.ts'
 import { corrupted, type Damage, inFile } from '../errors.ts'
 import { segmentName } from '../layout.ts'
+import { EntryPositions } from './entry-positions.ts'
 import type { BatchSink } from './record.ts'
 import { SEGMENT_HEADER_BYTES } from './segment.ts'
 import {
@@ -95,6 +96,7 @@ export interface Expected {
 
 export interface ReadLog {
   readonly image: LogImage
+  readonly positions: EntryPositions
   /** In order; new batches are appended to the last one. Empty if there is no log yet. */
   readonly segments: readonly {
     readonly file: SegmentFile
@@ -116,6 +118,7 @@ export async function readLog(disk: Disk, dir: string, expected: Expected): Prom
   for (const segment of all) checkOwner(segment, expected)
   const { live, leftovers } = liveSegments(all, expected.snapshotIndex)
   const image = new LogImage(live[0]?.header.firstIndex ?? 1)
+  const positions = new EntryPositions()
   const segments: { file: SegmentFile; maxIndex: Index; bytes: number }[] = []
   let last = { end: 0, chain: 0, durable: 0 }
   let usedTo = 0
@@ -126,7 +129,7 @@ export async function readLog(disk: Disk, dir: string, expected: Expected): Prom
     try {
       if (i > 0) checkStart(segment, image.next)
       image.maxIndex = segment.header.firstIndex - 1
-      const scan = await scanSegment(file, segment, image)
+      const scan = await scanSegment(file, segment, sinkFor(segment, image, positions))
       segments.push({ file: segment, maxIndex: image.maxIndex, bytes: scan.end })
       last = { end: scan.end, chain: scan.chain, durable: scan.durable }
       const following = live[i + 1]
@@ -147,8 +150,20 @@ export async function readLog(disk: Disk, dir: string, expected: Expected): Prom
     throw corrupted({ file: dir, offset: 0, problem: 'the log is missing' })
   }
   checkGap(image, live[0], expected.snapshotIndex)
-  return { image, segments, leftovers, last, usedTo, cleanStop, isMarked }
+  return { image, positions, segments, leftovers, last, usedTo, cleanStop, isMarked }
 }
+
+const sinkFor = (segment: SegmentFile, image: LogImage, positions: EntryPositions): BatchSink => ({
+  truncate: (from) => {
+    image.truncate(from)
+    positions.truncate(from)
+  },
+  entry: (entry, span) => {
+    image.entry(entry)
+    positions.add(segment, entry.index, span)
+  },
+  setHardState: (state) => image.setHardState(state),
+})
 
 function checkOwner({ path, header }: SegmentFile, { clusterId, incarnation }: Expected): void {
   const foreign = header.clusterId !== '' && header.clusterId !== clusterId

@@ -284,4 +284,25 @@ export const otherMutants: readonly Mutant[] = [
       ),
     ],
   },
+  {
+    id: 'R01',
+    name: 'sends the last released entry without its data',
+    edits: [edit('replication.ts', 'from <= log.releasedIndex', 'from < log.releasedIndex')],
+  },
+  {
+    id: 'R02',
+    name: 'releases entries that are committed, but not applied',
+    edits: [edit('read-back.ts', 'Math.min(appliedIndex, writtenIndex)', 'raft.commitIndex')],
+  },
+  {
+    id: 'R03',
+    name: 'waits for ever for a read that has ended after its leadership',
+    edits: [
+      edit(
+        'read-back.ts',
+        'raft.readingFor.delete(to)',
+        "if (role.kind === 'leader') raft.readingFor.delete(to)",
+      ),
+    ],
+  },
 ]
