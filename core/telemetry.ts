@@ -143,7 +143,7 @@ export interface TelemetryEvents {
     readonly durationMs: number
     /** Number of commands in the entry, which contains all calls that were gathered in one turn. */
     readonly commands: number
-    /** Number of commands of each kind: `put`, `delete`, `batch`, `txn` and others. Counted when it is read. */
+    /** Number of commands of each kind: `put`, `delete`, `batch`, `txn` and others. */
     readonly kinds: ReadonlyMap<string, number>
     readonly bytes: number
     readonly replay: boolean
@@ -204,10 +204,7 @@ export interface TelemetryEvents {
     readonly lastIndex: number
     readonly bytes: number
     readonly durationMs: number
-    /**
-     * W3C traceparents of the writes in it, without duplicates. Extracted from the commands at each access, so read
-     * it only once.
-     */
+    /** W3C traceparents of the writes in it, without duplicates. */
     readonly traces: readonly string[]
   }
   /**

@@ -9,6 +9,7 @@ import { isUtf8 } from 'node:buffer'
 
 import { assert } from '../base/assert.ts'
 import { codeUnitAt } from './code-units.ts'
+import type { SlabPool } from './slabs.ts'
 
 const SLAB_BYTES = 64 * 1024
 const LARGE_SLAB_BYTES = 1024 * 1024
@@ -86,9 +87,14 @@ export class Writer {
   metBuffer = false
   /** Minimum size of the next slab. */
   #slabBytes = SLAB_BYTES
+  readonly #pool: SlabPool | undefined
 
-  /** @param capacityBytes of the first slab; 0: allocated when the first byte is written. */
-  constructor(capacityBytes = 0) {
+  /**
+   * @param capacityBytes of the first slab; 0: allocated when the first byte is written.
+   * @param pool provides the slabs for messages that fit into one. Such a message is valid only while it is held.
+   */
+  constructor(capacityBytes = 0, pool?: SlabPool) {
+    this.#pool = pool
     this.buffer = capacityBytes === 0 ? NO_SLAB : Buffer.allocUnsafeSlow(capacityBytes)
   }
 
@@ -100,7 +106,10 @@ export class Writer {
   #grow(n: number): void {
     if (this.length > this.limit) throw new OutgrownError(`a message is longer than ${this.limit} bytes`)
     const doubled = Math.min(this.length * 2, this.limit + SPARE_BYTES)
-    const larger = Buffer.allocUnsafeSlow(Math.max(this.#slabBytes, doubled, this.length + n + SPARE_BYTES))
+    const larger =
+      this.#pool !== undefined && this.length + n <= this.#pool.slabBytes
+        ? this.#pool.next()
+        : Buffer.allocUnsafeSlow(Math.max(this.#slabBytes, doubled, this.length + n + SPARE_BYTES))
     this.buffer.copy(larger, 0, 0, this.length)
     this.buffer = larger
   }
@@ -202,7 +211,7 @@ export class Writer {
     this.length = length
   }
 
-  /** Returns the message without copying it, and starts the next one after it: the returned bytes are never overwritten. */
+  /** Returns the message without copying it, and starts the next one after it. Only a pool overwrites the returned bytes. */
   take(): Uint8Array {
     const message = this.buffer.subarray(0, this.length)
     const { length } = this

@@ -32,7 +32,7 @@ export const TEXT_LIMIT_BYTES = 4096
 /**
  * The envelope of a value at `buffer[from .. to)`, as far as `readEncoded` checks it. The buffer has another owner:
  * the bytes are valid until the owner continues, or permanently when they are `lasting`, like those of a log entry,
- * which are never overwritten.
+ * and not `isPooled`.
  */
 export class Encoded {
   readonly buffer: Buffer

@@ -8,6 +8,7 @@
  */
 import { assert } from '../base/assert.ts'
 import { TimeSlice } from '../base/time.ts'
+import { isPooled } from '../codec/slabs.ts'
 import { apply, kindsIn, restoringIn, tracesIn } from '../machine/index.ts'
 import type { Recorder, Restored, SliceHistory } from '../machine/index.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
@@ -20,7 +21,6 @@ import { unusableStateError } from './state-errors.ts'
 const SLICE_MS = 4
 /** With a larger backlog, new writes are refused. */
 const MAX_BACKLOG_BYTES = 64 * 1024 * 1024
-const NO_BYTES = new Uint8Array(0)
 
 interface Committed {
   readonly entry: Entry
@@ -122,8 +122,10 @@ export class Applier {
     restored: Restored['result'] | undefined,
   ): ReturnType<typeof apply> {
     const { machine, ports } = this.#node
+    // Listeners may keep the changes, which decode their values from the entry on access.
+    const lasting = wantsChanges && isPooled(entry.data) ? { ...entry, data: Buffer.from(entry.data) } : entry
     try {
-      return apply(machine, entry, wantsChanges, recorder, restored, this.#historyOf(entry))
+      return apply(machine, lasting, wantsChanges, recorder, restored, this.#historyOf(entry))
     } catch (error) {
       throw unusableStateError(error, `entry ${entry.index}`, ports.dataDir)
     }
@@ -133,19 +135,15 @@ export class Applier {
     return index <= this.#recoveredIndex ? this.#history : undefined
   }
 
-  #emitApply({ index, kind, data }: Entry, commands: number, replay: boolean, startedMs: number): void {
+  #emitApply({ index, data }: Entry, commands: number, replay: boolean, startedMs: number): void {
     this.#applyEvent.emit({
       index,
       durationMs: this.#node.nowMs() - startedMs,
       commands,
       bytes: data.length,
       replay,
-      get kinds() {
-        return kindsIn(kind === 'commands' ? data : NO_BYTES)
-      },
-      get traces() {
-        return kind === 'commands' ? tracesIn(data) : []
-      },
+      kinds: kindsIn(data),
+      traces: tracesIn(data),
     })
   }
 

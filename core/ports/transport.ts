@@ -104,7 +104,8 @@ export interface Transport {
   reconnect(id?: NodeId): void
   /**
    * Sends the message immediately, or drops it: without a connection, or when the queue is full. Never blocks, never
-   * throws. Messages on one connection stay in order.
+   * throws. Messages on one connection stay in order. The data of entries must be copied or held (codec/slabs.ts) before
+   * this returns.
    */
   send(to: NodeId, message: Message): void
   /**

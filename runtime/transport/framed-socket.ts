@@ -10,6 +10,7 @@ import type { Socket } from 'node:net'
 
 import { atEndOfTick } from '../../core/base/deferred.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
+import { holdSlab, type Release } from '../../core/codec/slabs.ts'
 import type { Clock } from '../../core/ports.ts'
 import { type Frame, FrameReader, MAGIC } from './frames.ts'
 
@@ -33,6 +34,8 @@ export interface Ticket {
   readonly bytes: number
   begun: boolean
   rest: readonly Uint8Array[]
+  /** The holds on its pieces, which may be views of entries. */
+  readonly releases: readonly Release[]
 }
 
 export class FramedSocket {
@@ -100,7 +103,7 @@ export class FramedSocket {
   }
 
   #enqueue(pieces: readonly Uint8Array[], bytes: number, queue: Ticket[]): Ticket {
-    const ticket = { bytes, begun: false, rest: pieces }
+    const ticket = { bytes, begun: false, rest: pieces, releases: pieces.map(holdSlab) }
     if (!this.isOpen) return ticket
     queue.push(ticket)
     this.queuedBytes += bytes
@@ -129,14 +132,15 @@ export class FramedSocket {
   #write(): void {
     this.#planned = false
     if (this.#isEmpty || !this.isOpen) return
-    const pieces = this.#gather()
+    const { pieces, completed } = this.#gather()
     const bytes = pieces.reduce((sum, piece) => sum + piece.length, 0)
     this.#writing = true
     this.#progressAtMs = this.#clock.monotonicMs()
     this.#socket.cork()
     const last = pieces.pop() as Uint8Array
     for (const piece of pieces) this.#socket.write(piece)
-    this.#socket.write(last, () => {
+    this.#socket.write(last, (error) => {
+      if (!error) for (const { releases } of completed) for (const release of releases) release()
       this.#writing = false
       this.queuedBytes -= bytes
       this.sentBytes += bytes
@@ -145,9 +149,10 @@ export class FramedSocket {
     this.#socket.uncork()
   }
 
-  /** At least one piece, and no more than one write takes. */
-  #gather(): Uint8Array[] {
+  /** At least one piece, and no more than one write takes; and the frames that end in these pieces. */
+  #gather(): { readonly pieces: Uint8Array[]; readonly completed: readonly Ticket[] } {
     const pieces: Uint8Array[] = []
+    const completed: Ticket[] = []
     let room = WRITE_BYTES
     while (room > 0) {
       const ticket = this.#current ?? this.#urgent.shift() ?? this.#queue.shift()
@@ -158,9 +163,10 @@ export class FramedSocket {
       pieces.push(cut < piece.length ? piece.subarray(0, cut) : piece)
       ticket.rest = cut < piece.length ? [piece.subarray(cut), ...rest] : rest
       this.#current = ticket.rest.length > 0 ? ticket : undefined
+      if (this.#current === undefined) completed.push(ticket)
       room -= cut
     }
-    return pieces
+    return { pieces, completed }
   }
 
   // ------------------------------------------------------------------------------------------- in
@@ -193,7 +199,7 @@ export class FramedSocket {
   /** Closes the socket when all waiting frames have been sent, or after `timeoutMs`: for a last message. */
   finish(cause: Closing['cause'], timeoutMs: number): void {
     if (!this.isOpen) return
-    while (!this.#isEmpty) for (const piece of this.#gather()) this.#socket.write(piece)
+    while (!this.#isEmpty) for (const piece of this.#gather().pieces) this.#socket.write(piece)
     this.#closing = { cause }
     this.#socket.end()
     const timer = this.#clock.after(timeoutMs, () => this.#socket.destroy())

@@ -58,7 +58,7 @@ class GatheringWriter extends Writer {
   }
 }
 
-/** Builds frames, one at a time. The data given to it must not change afterwards. */
+/** Builds frames, one at a time. Long data given to it must not change until the frame is sent. */
 export class FrameWriter {
   readonly #writer = new GatheringWriter()
   readonly #checksums: boolean

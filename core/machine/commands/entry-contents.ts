@@ -2,7 +2,7 @@
  * What the events of a log entry report about its commands. Reads only as much of each command as that needs, and finds
  * everything in one pass: the events ask when the entry is on disk, when it is committed and when it is applied.
  */
-import { Reader } from '../../codec/bytes.ts'
+import { MalformedError, Reader } from '../../codec/bytes.ts'
 import { FLAG, FLAGS_AT, KIND, KIND_AT } from './command.ts'
 
 const NAMES = new Map<number, string>(Object.entries(KIND).map(([name, kind]) => [kind, name]))
@@ -36,11 +36,16 @@ function examine(data: Uint8Array): Contents {
   const counts = new Uint32Array(NAMES.size + 1)
   const traces = new Set<string>()
   const reader = new Reader(data)
-  while (reader.remaining > 0) {
-    const bytes = reader.varint()
-    const from = reader.skip(bytes)
-    counts[data[from + KIND_AT]!]!++
-    if ((data[from + FLAGS_AT]! & FLAG.trace) !== 0) traces.add(traceIn(data, from, from + bytes))
+  try {
+    while (reader.remaining > 0) {
+      const bytes = reader.varint()
+      const from = reader.skip(bytes)
+      counts[data[from + KIND_AT]!]!++
+      if ((data[from + FLAGS_AT]! & FLAG.trace) !== 0) traces.add(traceIn(data, from, from + bytes))
+    }
+  } catch (error) {
+    // A malformed entry is reported when it is applied.
+    if (!(error instanceof MalformedError)) throw error
   }
   const kinds = new Map<string, number>()
   for (const [kind, name] of NAMES) if (counts[kind]! > 0) kinds.set(name, counts[kind]!)
@@ -50,7 +55,7 @@ function examine(data: Uint8Array): Contents {
 /** The trace of a command that has one. */
 function traceIn(data: Uint8Array, from: number, to: number): string {
   const flags = data[from + FLAGS_AT]!
-  const header = new Reader(data, from + FLAGS_AT + 1, to)
+  const header = new Reader(data, Math.min(from + FLAGS_AT + 1, to), to)
   header.varint()
   if ((flags & FLAG.actor) !== 0) header.skip(header.varint())
   if ((flags & FLAG.requestId) !== 0) header.skip(header.varint())

@@ -3,7 +3,8 @@
  * command, and then becomes part of it.
  */
 import { isThenable } from '../../base/guards.ts'
-import { type Encoded, checkKey, openEncoded } from '../../codec/index.ts'
+import { Encoded, checkKey, openEncoded } from '../../codec/index.ts'
+import { isPooled } from '../../codec/slabs.ts'
 import { find } from '../keyspace/keyspace.ts'
 import type { Keyspace } from '../keyspace/keyspace.ts'
 import type { ActiveSlice, Machine } from '../machine.ts'
@@ -151,7 +152,8 @@ class Seen implements SeenChange {
     this.type = type
     this.key = key
     this.#previous = previous
-    this.#next = next
+    // A slice may keep the change, and read its value later.
+    this.#next = next !== undefined && isPooled(next.buffer) ? copyOf(next) : next
   }
 
   get previous(): unknown {
@@ -162,6 +164,9 @@ class Seen implements SeenChange {
     return opened(this.#next)
   }
 }
+
+const copyOf = ({ buffer, from, to, bytes }: Encoded): Encoded =>
+  new Encoded(Buffer.from(buffer.subarray(from, to)), 0, bytes)
 
 const opened = (value: Encoded | undefined): unknown =>
   value === undefined ? undefined : openEncoded(value.buffer, value.from, value.to)

@@ -39,15 +39,7 @@ export class CommitTimes {
     this.#appended.shift()
     if (first.term !== term || !this.#event.isWanted) return
     const durationMs = this.#nowMs() - first.atMs
-    this.#event.emit({
-      index,
-      term,
-      bytes: data.length,
-      durationMs,
-      get traces() {
-        return tracesIn(data)
-      },
-    })
+    this.#event.emit({ index, term, bytes: data.length, durationMs, traces: tracesIn(data) })
   }
 }
 

@@ -3,8 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
+import { SlabPool } from '../../../core/codec/slabs.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock } from '../../../core/ports.ts'
+import type { AppendEntries } from '../../../core/raft/message.ts'
 import { ManualClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import {
@@ -34,6 +36,23 @@ test('messages arrive at their receiver in order, with the id of the sender', as
     Array.from({ length: 100 }, (_, at) => ({ from: 'a/x', message: heartbeat(at + 1) })),
   )
   assert.equal(a.messages.length, 0)
+})
+
+test('the slab of an entry is held until the socket has sent it', async (t) => {
+  const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
+  introduce(a, b)
+  await connected(a, b)
+  const expected = entries(0, 1, 600_000) as AppendEntries
+  const pool = new SlabPool(600_000, 1)
+  const data = pool.next().fill(1)
+  a.transport.send(b.id, { ...expected, entries: [{ ...expected.entries[0]!, data }] })
+  pool.next()
+  await until('the slab is recycled', () => {
+    pool.recycle()
+    return data[0] !== 1
+  })
+  await until('it has come', () => b.messages.length === 1)
+  assert.deepEqual(b.messages[0]!.message, expected)
 })
 
 test('entries are received as sent, also large ones', async (t) => {
