@@ -37,9 +37,11 @@ export const busySuite: Suite = async ({ plan, quick }, say) => {
     medians: [] as number[],
     histogram: newHistogram(),
   }))
+  const facts: Record<string, number> = {}
   for (const { writer } of runs) {
     await writer.takeRole()
-    await timePuts(writer, quick ? QUICK_CALLS : WARM_UP_CALLS)
+    const times = await timePuts(writer, quick ? QUICK_CALLS : WARM_UP_CALLS)
+    facts[`${writer.id}: median without the blocking, ms`] = spread(times).median
   }
   for (let round = 0; round < plan.rounds; round++) {
     say(`round ${round + 1} of ${plan.rounds}`)
@@ -59,7 +61,7 @@ export const busySuite: Suite = async ({ plan, quick }, say) => {
     ]
   })
   const latencies = Object.fromEntries(runs.map(({ writer, histogram }) => [writer.id, inMs(histogram)]))
-  return { measured: [], ratios, latencies }
+  return { measured: [], ratios, latencies, facts }
 }
 
 async function concordWriters(stack: AsyncDisposableStack, thread: boolean): Promise<Writer[]> {
