@@ -54,13 +54,18 @@ export interface Disk {
   space(dir: string): Promise<{ readonly freeBytes: number; readonly totalBytes: number }>
 }
 
-const FILE_MODE = 0o600
+export const FILE_MODE = 0o600
 
 /** On Linux, O_DSYNC does in one system call what write and fdatasync do in two; elsewhere it guarantees less. */
-const HAS_DSYNC = process.platform === 'linux'
+export const HAS_DSYNC: boolean = process.platform === 'linux'
+/** Windows cannot fsync directories. */
+export const HAS_DIRECTORY_SYNC: boolean = process.platform !== 'win32'
 
 const { O_CREAT, O_TRUNC, O_RDWR, O_RDONLY, O_DSYNC } = fs.constants
 const FLAGS: Record<OpenMode, number> = { create: O_CREAT | O_TRUNC | O_RDWR, update: O_RDWR, read: O_RDONLY }
+
+export const openFlags = (mode: OpenMode, durable: boolean): number =>
+  FLAGS[mode] | (durable && HAS_DSYNC ? O_DSYNC : 0)
 
 const openFd = promisify(fs.open)
 const closeFd = promisify(fs.close)
@@ -124,15 +129,20 @@ class NodeFile implements DiskFile {
   }
 }
 
-export const idOfFile = ({ dev, ino }: fs.BigIntStats): string => `${dev}:${ino}`
+export type FileStats = Pick<fs.BigIntStats, 'dev' | 'ino' | 'size' | 'mtimeNs'>
+
+export const idOfFile = ({ dev, ino }: FileStats): string => `${dev}:${ino}`
 
 /** NFS reports `ESTALE` for a file that another machine has deleted. */
 const NOT_FOUND: readonly unknown[] = ['ENOENT', 'ENOTDIR', 'ESTALE']
 
 /** Undefined if nothing exists at the path. */
-export async function statFile(path: string): Promise<FileState | undefined> {
+export async function statFile(
+  path: string,
+  stat = (): Promise<FileStats> => fs.promises.stat(path, { bigint: true }),
+): Promise<FileState | undefined> {
   try {
-    const stats = await fs.promises.stat(path, { bigint: true })
+    const stats = await stat()
     return { id: idOfFile(stats), bytes: Number(stats.size), modifiedNs: stats.mtimeNs }
   } catch (error) {
     if (NOT_FOUND.includes(errorCode(error))) return undefined
@@ -140,16 +150,16 @@ export async function statFile(path: string): Promise<FileState | undefined> {
   }
 }
 
-/** The disk of this machine. */
+/** The disk of this machine, through the thread pool of Node.js. */
 export const nodeDisk: Disk = {
   async open(path, mode, { durable = false } = {}) {
-    const fd = await openFd(path, FLAGS[mode] | (durable && HAS_DSYNC ? O_DSYNC : 0), FILE_MODE)
+    const fd = await openFd(path, openFlags(mode, durable), FILE_MODE)
     return new NodeFile(fd, durable && !HAS_DSYNC)
   },
 
   rename: (from, to) => fs.promises.rename(from, to),
   unlink: (path) => fs.promises.unlink(path),
-  stat: statFile,
+  stat: (path) => statFile(path),
 
   async list(dir) {
     try {
@@ -163,8 +173,7 @@ export const nodeDisk: Disk = {
   makeDir: (dir) => makeDirectory(dir, fs.promises),
 
   async syncDir(dir) {
-    // Windows cannot fsync directories.
-    if (process.platform === 'win32') return
+    if (!HAS_DIRECTORY_SYNC) return
     const fd = await openFd(dir, O_RDONLY)
     try {
       await syncFd(fd)

@@ -49,6 +49,8 @@ export interface Spare {
 
 export interface SpaceOptions {
   readonly disk: Disk
+  /** For the calls of `take`, which an append waits for. */
+  readonly urgentDisk: Disk
   readonly dir: string
   readonly clock: Clock
   /** Largest segment. */
@@ -276,13 +278,13 @@ export class Space {
       if (next !== undefined && next.bytes >= bytes) {
         this.#next = undefined
         this.#needBytes = 0
-        if (await this.#isGone(next.path)) continue
+        if (await this.#isGone(next.path, this.#options.urgentDisk)) continue
         return next
       }
       const reserve = this.#reserve
       if (this.#full && reserve !== undefined && reserve.bytes >= bytes) {
         this.#reserve = undefined
-        if (await this.#isGone(reserve.path)) continue
+        if (await this.#isGone(reserve.path, this.#options.urgentDisk)) continue
         return reserve
       }
       if (this.#broken !== undefined) throw this.#broken
@@ -299,7 +301,7 @@ export class Space {
     const path = temporary(this.#newSparePath())
     const size = bytes < LARGE_BATCH_BYTES ? this.#nextBytes : this.#mostBytes
     const spare = { path, bytes: Math.max(size, bytes), sparse: true }
-    const file = await this.#options.disk.open(path, 'create')
+    const file = await this.#options.urgentDisk.open(path, 'create')
     try {
       await file.resize(spare.bytes)
     } finally {
@@ -338,8 +340,7 @@ export class Space {
 
   // ---------------------------------------------------------------------------------------------- making
 
-  async #isGone(path: string): Promise<boolean> {
-    const { stat } = this.#options.disk
+  async #isGone(path: string, { stat }: Disk = this.#options.disk): Promise<boolean> {
     return stat !== undefined && (await stat(path)) === undefined
   }
 

@@ -27,6 +27,7 @@ import { FileSnapshots } from './snapshots/snapshot-store.ts'
 import { DATA_LOCK, identityPath, latestIdentityPath } from './layout.ts'
 import { RetryingDisk } from './retrying-disk.ts'
 import { Space } from './space.ts'
+import { type ThreadDisk, threadDisk } from './thread/thread-disk.ts'
 import { type Repairable, type RepairListener, Watchdog, verifyingDisk } from './watchdog.ts'
 
 export { buildOutputWarning } from './build-output.ts'
@@ -39,6 +40,8 @@ const DEFAULT_INTERVAL_MS = 100
 /** The disk and the machine, which tests can replace. */
 export interface StorageHost {
   readonly disk: Disk
+  /** The same disk for the calls that a write or a vote waits for. Absent: they use `disk`, too. */
+  urgentDisk?(fsync: FsyncMode): ThreadDisk
   lock(dir: string, mayBlock?: boolean): Promise<DirectoryLock>
   prepare(dir: string): Promise<void>
   /** Resolves symbolic links. Absent on a disk that has none. */
@@ -49,6 +52,7 @@ export interface StorageHost {
 
 const thisMachine: StorageHost = {
   disk: nodeDisk,
+  urgentDisk: (fsync) => threadDisk(fsync === 'interval'),
   lock: (dir, mayBlock) => lockDirectory(dir, DATA_LOCK, mayBlock),
   prepare: (dir) => prepareDirectory(nodeDisk, dir),
   realPath: (dir) => fs.promises.realpath(dir),
@@ -118,18 +122,21 @@ export interface FileStorage {
 export async function openFileStorage(options: FileStorageOptions): Promise<FileStorage> {
   const { host = thisMachine } = options
   let lock: DirectoryLock | undefined
+  let threads: ThreadDisk | undefined
   try {
     await host.prepare(options.dir)
     const dir = (await host.realPath?.(options.dir)) ?? options.dir
     await checkNotForeign(host.disk, dir)
     lock = await host.lock(dir, options.mayBlock)
+    threads = host.urgentDisk?.(options.fsync ?? 'always')
     const content = await identify(host.disk, dir, options.name, options)
     await checkChangeFormat(host.disk, dir)
     await sweepDirectory(host.disk, dir)
-    const storage = new OpenStorage({ ...options, dir }, host, lock, content)
+    const storage = new OpenStorage({ ...options, dir }, host, lock, content, threads)
     await storage.open()
     return storage
   } catch (error) {
+    await threads?.release()
     await lock?.release()
     throw await cannotOpen(options.dir, error)
   }
@@ -146,6 +153,8 @@ class OpenStorage implements FileStorage {
   readonly #options: FileStorageOptions
   readonly #host: StorageHost
   readonly #disk: RetryingDisk
+  readonly #urgentDisk: RetryingDisk
+  readonly #threads: ThreadDisk | undefined
   readonly #lock: DirectoryLock
   readonly #space: Space
   readonly #watchdog: Watchdog | undefined
@@ -155,7 +164,13 @@ class OpenStorage implements FileStorage {
   /** Writes of the identity, one after another. */
   #writing: Promise<void> = Promise.resolve()
 
-  constructor(options: FileStorageOptions, host: StorageHost, lock: DirectoryLock, content: IdentityFile) {
+  constructor(
+    options: FileStorageOptions,
+    host: StorageHost,
+    lock: DirectoryLock,
+    content: IdentityFile,
+    threads: ThreadDisk | undefined,
+  ) {
     const { dir, clock, entropy, fsync = 'always', fsyncIntervalMs = DEFAULT_INTERVAL_MS } = options
     const { segmentBytes = DEFAULT_SEGMENT_BYTES } = options
     const failed = (error: Error): void => void this.log.fail(error)
@@ -163,27 +178,31 @@ class OpenStorage implements FileStorage {
       const files = () => [...this.snapshots.dataFiles, ...this.log.dataFiles, ...this.changes.dataFiles]
       this.#watchdog = new Watchdog({ dir, clock, lock, segment: () => this.log.lastSegment, files, failed })
     }
-    const disk = new RetryingDisk(
-      this.#watchdog ? verifyingDisk(host.disk, () => this.verify()) : host.disk,
-      clock,
-    )
+    const watchdog = this.#watchdog
+    const guarded = (plain: Disk): RetryingDisk =>
+      new RetryingDisk(watchdog ? verifyingDisk(plain, () => watchdog.verify(plain.stat)) : plain, clock)
+    const disk = guarded(host.disk)
+    const urgentDisk = guarded(threads ?? host.disk)
     this.dir = dir
     const { run, hasLog } = content
     this.#options = options
     this.#host = host
     this.#disk = disk
+    this.#urgentDisk = urgentDisk
+    this.#threads = threads
     this.#lock = lock
     this.#content = content
     this.runId = entropy.id()
     this.previousRunId = run?.id ?? null
     const owner = (): Identity => this.#content.identity
     this.identity = this.#liveIdentity()
-    const space = new Space({ disk, dir, clock, segmentBytes, failed })
+    const space = new Space({ disk, urgentDisk, dir, clock, segmentBytes, failed })
     this.#space = space
     this.snapshots = new FileSnapshots({ disk, dir, space, owner })
     this.changes = new FileChanges({ disk, dir, space, owner })
     this.log = new FileLog({
       disk,
+      urgentDisk,
       dir,
       clock,
       entropy,
@@ -250,6 +269,7 @@ class OpenStorage implements FileStorage {
     const lost = (content: IdentityFile): boolean => mayHaveLost(content, run.bootId, this.log.isIdle)
     await this.#replace((content) => ({ run, hasLog: true, dirtyRelaxed: lost(content) }))
     this.#disk.begin()
+    this.#urgentDisk.begin()
   }
 
   settle(): Promise<void> {
@@ -272,7 +292,7 @@ class OpenStorage implements FileStorage {
 
   /** A node must be able to start on a full volume: the ballast is released for the identity if necessary. */
   async #write(content: IdentityFile): Promise<void> {
-    const disk = this.#disk
+    const disk = this.#urgentDisk
     try {
       await writeIdentity(disk, this.#options.dir, content)
     } catch (error) {
@@ -321,6 +341,7 @@ class OpenStorage implements FileStorage {
 
   async close(clean: boolean): Promise<void> {
     this.#disk.end()
+    this.#urgentDisk.end()
     // Before the closing mark, which must not go into a segment that was overwritten.
     const loss = await this.#watchdog?.stop()
     try {
@@ -332,6 +353,7 @@ class OpenStorage implements FileStorage {
     } finally {
       // Wait for pending writes of the identity: after the release, another process may use the directory.
       await this.#writing.catch(() => undefined)
+      await this.#threads?.release()
       await this.#lock.release()
     }
     if (loss !== undefined) throw loss

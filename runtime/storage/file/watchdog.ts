@@ -93,11 +93,11 @@ export class Watchdog {
    * Rejects with `STORAGE_FAILED` unless the path still leads to this node's directory, with its log in it. The second
    * condition reveals a directory that was emptied, and that another node may use by now.
    */
-  async verify(): Promise<void> {
+  async verify(stat: NonNullable<Disk['stat']> = statFile): Promise<void> {
     if (this.#loss !== undefined) throw this.#loss
     const { dir, lock, segment: current } = this.#options
     const segment = current()
-    const [root, file] = await Promise.all([statFile(dir), segment && statFile(segment.path)])
+    const [root, file] = await Promise.all([stat(dir), segment && stat(segment.path)])
     if (root?.id !== lock.id) throw this.lose(dir, fateOf(root))
     // A segment that is no longer the last one may have been compacted.
     if (segment !== undefined && file?.id !== segment.id && segment === current())

@@ -1,7 +1,7 @@
 /**
  * The log on disk: batches are appended to segments, with one write in flight, and are durable when the promise resolves.
  *
- * A batch is one positioned write into preallocated space, on a descriptor opened with O_DSYNC: one job in the thread pool,
+ * A batch is one positioned write into preallocated space, on a descriptor opened with O_DSYNC: one system call,
  * where write and fdatasync would be two (measured: docs/internals). Any disk error is final (H34): after a failed fsync, the
  * contents of the disk are unknown.
  */
@@ -37,7 +37,10 @@ const BATCH_OVERHEAD_BYTES = 2048
 const KEEP_WRITER_BYTES = 16 * 1024 * 1024
 
 export interface LogOptions {
+  /** For recovery and compaction. */
   readonly disk: Disk
+  /** For the calls that an append waits for. */
+  readonly urgentDisk: Disk
   readonly dir: string
   readonly clock: Clock
   readonly entropy: Entropy
@@ -134,7 +137,7 @@ export class FileLog implements LogStore {
 
   /** Opens the last segment for appending, or creates the first one. */
   async #resume(log: ReadLog): Promise<RecoveredLog['cut']> {
-    const { disk, space } = this.#options
+    const { urgentDisk: disk, space } = this.#options
     const newest = log.segments.at(-1)
     if (newest === undefined) {
       await this.#makeSegment(await space.takeFirst(), undefined)
@@ -296,13 +299,7 @@ export class FileLog implements LogStore {
     await this.#settleSync()
     if (old.durable < old.end) await syncSegment(old)
     const link = { end: old.end, chain: old.chain }
-    try {
-      await this.#makeSegment(await space.take(bytes, sparse), link)
-    } catch (error) {
-      if (!sparse || !isDiskFull(error)) throw error
-      space.foundFull()
-      await this.#makeSegment(await space.take(bytes, false), link)
-    }
+    await this.#withSpare(bytes, sparse, (spare) => this.#makeSegment(spare, link))
     this.#refused = false
     this.#older.push({ path: old.path, maxIndex: old.maxIndex, bytes: old.end })
     await sealSegment(old, this.#writer)
@@ -310,8 +307,20 @@ export class FileLog implements LogStore {
     space.work()
   }
 
+  /** Calls `use` with a file for a segment; again with an allocated one if a sparse one has found the disk full. */
+  async #withSpare(bytes: number, sparse: boolean, use: (spare: Spare) => Promise<void>): Promise<void> {
+    const { space } = this.#options
+    try {
+      await use(await space.take(bytes, sparse))
+    } catch (error) {
+      if (!sparse || !isDiskFull(error)) throw error
+      space.foundFull()
+      await use(await space.take(bytes, false))
+    }
+  }
+
   async #makeSegment(spare: Spare, previous: SegmentHeader['previous']): Promise<void> {
-    const { disk, entropy, owner, space } = this.#options
+    const { urgentDisk: disk, entropy, owner, space } = this.#options
     const { clusterId, incarnation } = owner()
     const header = {
       salt: Math.floor(entropy.random() * 2 ** 32),
@@ -335,7 +344,7 @@ export class FileLog implements LogStore {
   }
 
   get isOutOfFiles(): boolean {
-    return this.#options.disk.isWaiting === true
+    return this.#options.disk.isWaiting === true || this.#options.urgentDisk.isWaiting === true
   }
 
   room(): LogRoom {
@@ -369,10 +378,10 @@ export class FileLog implements LogStore {
   }
 
   /** Oldest first: after a crash, the log begins later or after a gap, which recovery accepts. */
-  async #remove(paths: readonly string[]): Promise<void> {
+  async #remove(paths: readonly string[], disk = this.#options.disk): Promise<void> {
     if (paths.length === 0) return
-    for (const path of paths) await this.#options.disk.unlink(path)
-    await this.#options.disk.syncDir(this.#dir)
+    for (const path of paths) await disk.unlink(path)
+    await disk.syncDir(this.#dir)
   }
 
   async reset(meta: SnapshotMeta, hardState: HardState): Promise<void> {
@@ -389,14 +398,15 @@ export class FileLog implements LogStore {
   async #beginAfresh(firstIndex: Index, hardState: HardState): Promise<void> {
     const old = this.#current!
     await this.#settleSync()
-    const spare = await this.#options.space.take(BATCH_OVERHEAD_BYTES, false)
-    this.#next = firstIndex
-    this.#hardState = hardState
-    await this.#makeSegment(spare, undefined)
+    await this.#withSpare(BATCH_OVERHEAD_BYTES, true, (spare) => {
+      this.#next = firstIndex
+      this.#hardState = hardState
+      return this.#makeSegment(spare, undefined)
+    })
     await old.file.close()
     const paths = [...this.#older.map(({ path }) => path), old.path]
     this.#older = []
-    await this.#remove(paths)
+    await this.#remove(paths, this.#options.urgentDisk)
   }
 
   /** Ends all waits for space, and completes a write in progress first. */
