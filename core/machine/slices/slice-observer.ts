@@ -5,6 +5,7 @@
 import { isThenable } from '../../base/guards.ts'
 import { Encoded, checkKey, openEncoded } from '../../codec/index.ts'
 import { isPooled } from '../../codec/slabs.ts'
+import { MAX_CELL_BYTES } from '../keyspace/arena.ts'
 import { find } from '../keyspace/keyspace.ts'
 import type { Keyspace } from '../keyspace/keyspace.ts'
 import type { ActiveSlice, Machine } from '../machine.ts'
@@ -151,9 +152,9 @@ class Seen implements SeenChange {
   ) {
     this.type = type
     this.key = key
-    this.#previous = previous
-    // A slice may keep the change, and read its value later.
-    this.#next = next !== undefined && isPooled(next.buffer) ? copyOf(next) : next
+    // A slice may keep the change, and read its values later.
+    this.#previous = previous && permanent(previous)
+    this.#next = next && permanent(next)
   }
 
   get previous(): unknown {
@@ -165,8 +166,12 @@ class Seen implements SeenChange {
   }
 }
 
-const copyOf = ({ buffer, from, to, bytes }: Encoded): Encoded =>
-  new Encoded(Buffer.from(buffer.subarray(from, to)), 0, bytes)
+/** Copies a value that is in a pooled slab or in a cell of the arena: both are overwritten. */
+function permanent(value: Encoded): Encoded {
+  const { buffer, from, to, bytes, lasting } = value
+  const isOverwritten = isPooled(buffer) || (!lasting && bytes <= MAX_CELL_BYTES)
+  return isOverwritten ? new Encoded(Buffer.from(buffer.subarray(from, to)), 0, bytes) : value
+}
 
 const opened = (value: Encoded | undefined): unknown =>
   value === undefined ? undefined : openEncoded(value.buffer, value.from, value.to)

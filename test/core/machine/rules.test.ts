@@ -190,3 +190,14 @@ test("a scan of the users' keys with overdue includes those whose expiry is stil
   assert.deepEqual(answerOf(log.one(c.slice(16, 1, false))), ['b'])
   assert.deepEqual(answerOf(log.one(c.slice(16, 1, true))), ['a', 'b'])
 })
+
+test('a change that a slice keeps has its values after the key was overwritten', () => {
+  for (const bytes of [100, 10_000, 40_000]) {
+    const kept: { readonly previous: unknown; readonly value: unknown }[] = []
+    const log = begun({ name: 'kept', version: 1, apply: () => 0, change: (_, seen) => void kept.push(seen) })
+    const [a, b, last] = ['a', 'b', 'c'].map((letter) => letter.repeat(bytes))
+    log.commit(c.put('k', a), c.put('k', b), c.put('k', last))
+    const seen = kept.flatMap(({ previous, value }) => [previous, value])
+    assert.deepEqual(seen, [undefined, a, a, b, b, last], `${bytes} bytes`)
+  }
+})
