@@ -143,7 +143,10 @@ export class Dispatcher {
   }
 
   #note(batch: ChangeBatch): void {
-    for (const { key } of batch.changes) {
+    const { changes } = batch
+    // By index: V8 allocates an iterator and its results for a frozen array.
+    for (let at = 0; at < changes.length; at++) {
+      const { key } = changes[at]!
       for (const length of this.#lengths.keys()) {
         const wanted = length <= key.length ? this.#byPrefix.get(key.slice(0, length)) : undefined
         if (wanted === undefined) continue

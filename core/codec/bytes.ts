@@ -244,7 +244,7 @@ export function varintBytes(value: number): number {
 export class Reader {
   readonly buffer: Buffer
   offset: number
-  readonly end: number
+  end: number
 
   constructor(bytes: Uint8Array, offset = 0, end = bytes.length) {
     assert(offset >= 0 && offset <= end && end <= bytes.length, 'a reader stays inside its bytes')

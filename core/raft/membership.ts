@@ -40,8 +40,11 @@ export function isVoter(membership: Electorate, id: NodeId): boolean {
 
 /** The only voter: it needs no other vote to lead. */
 export function isSoleVoter({ voters, outgoing }: Electorate, id: NodeId): boolean {
-  return voters.length === 1 && voters[0] === id && outgoing.every((voter) => voter === id)
+  return isOnly(voters, id) && (outgoing.length === 0 || isOnly(outgoing, id))
 }
+
+/** Without a closure, which each read under a lease would allocate. */
+const isOnly = (ids: readonly NodeId[], id: NodeId): boolean => ids.length === 1 && ids[0] === id
 
 /** No other node is a member, or ever was: no other leader can have had this node's support. */
 export function isSolitary(membership: Membership, id: NodeId): boolean {

@@ -32,11 +32,12 @@ const PLAIN: CommandHeader = Object.freeze({
 export function decodeCommands(data: Uint8Array): Command[] {
   const commands: Command[] = []
   const reader = new Reader(data)
+  const command = new Reader(data)
   const last: LastHeader = { header: PLAIN, flags: -1, from: 0, to: 0 }
   while (reader.remaining > 0) {
-    const bytes = reader.varint()
-    const from = reader.skip(bytes)
-    commands.push(read(new Reader(data, from, from + bytes), last))
+    command.offset = reader.skip(reader.varint())
+    command.end = reader.offset
+    commands.push(read(command, last))
   }
   return commands
 }
