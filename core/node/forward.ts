@@ -110,9 +110,7 @@ export class Forwarding {
       bytes: datas.reduce((sum, { length }) => sum + length, 0),
       durationMs: this.#node.nowMs() - sentMs,
       isTaken,
-      get traces() {
-        return tracesInAll(datas)
-      },
+      traces: tracesInAll(datas),
     })
   }
 

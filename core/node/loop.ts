@@ -4,9 +4,19 @@
  * plugin: one write is in flight, and what accumulates meanwhile forms the next one (group commit). turns.ts decides
  * when a turn runs.
  */
+import { holdSlab } from '../codec/slabs.ts'
 import { ConcordError } from '../errors.ts'
 import { tracesInAll } from '../machine/index.ts'
-import { hasReady, propose, setRoom, status, step, takeReady, uncommittedBytes } from '../raft/index.ts'
+import {
+  hasReady,
+  propose,
+  releasedIndex,
+  setRoom,
+  status,
+  step,
+  takeReady,
+  uncommittedBytes,
+} from '../raft/index.ts'
 import type { Entry, EntryId, Input, Persist, Ready, Time } from '../raft/index.ts'
 import { causeOfEnd } from './cluster/divergence.ts'
 import type { RaftNode } from './node.ts'
@@ -42,6 +52,7 @@ export function turn(node: RaftNode): void {
     appendProposals(node, time)
     if (hasReady(raft)) handleReady(node, takeReady(raft))
     if (hasReady(raft)) node.turns.continueLater()
+    node.proposals.slabs.recycle(Math.min(releasedIndex(raft), node.machine.appliedIndex))
     node.changes.advance()
     reportMembership(node)
     checkSpace(node)
@@ -63,6 +74,7 @@ function appendProposals(node: RaftNode, time: Time): void {
   if (taken === undefined) return
   const ids = propose(node.raft, time, taken.datas)
   if (ids === undefined) return proposals.requeue(taken)
+  proposals.slabs.appended(taken.datas, ids)
   proposals.place(taken, ids)
   startTimers(node, ids)
 }
@@ -106,6 +118,7 @@ function handleReady(node: RaftNode, ready: Ready): void {
   reader.handleReady(ready)
   installs.write(ready.snapshotWrites)
   installs.read(ready.snapshotReads)
+  for (const read of ready.entryReads) void node.entryReads.read(read)
   if (ready.installed !== undefined) applier.install(ready.installed, installs.take(ready.installed))
   for (const entry of ready.committed) {
     node.commitTimes.committed(entry)
@@ -141,6 +154,8 @@ function reportMembership(node: RaftNode): void {
 function persist(node: RaftNode, { sequence, reset, batch }: Persist): void {
   const { log } = node.ports
   const startedMs = node.appendEvent.isWanted ? node.nowMs() : 0
+  // A snapshot from the leader may make Raft drop these entries during the write.
+  const releases = batch.entries.map(({ data }) => holdSlab(data))
   const written =
     reset === undefined
       ? log.append(batch)
@@ -148,6 +163,7 @@ function persist(node: RaftNode, { sequence, reset, batch }: Persist): void {
   void written.then(
     () => {
       if (node.appendEvent.isWanted) emitAppend(node, batch.entries, startedMs)
+      for (const release of releases) release()
       endWrite(node, { type: 'persisted', sequence })
     },
     (error: Error) => {
@@ -169,9 +185,7 @@ function emitAppend(node: RaftNode, entries: readonly Entry[], startedMs: number
     lastIndex: entries.at(-1)?.index ?? 0,
     bytes: entries.reduce((sum, { data }) => sum + data.length, 0),
     durationMs: node.nowMs() - startedMs,
-    get traces() {
-      return tracesInAll(entries.filter(({ kind }) => kind === 'commands').map(({ data }) => data))
-    },
+    traces: tracesInAll(entries.map(({ data }) => data)),
   })
 }
 

@@ -149,6 +149,8 @@ export interface NodeListener {
   memory?(level: MemoryLevel, status: MemoryStatus): void
   /** This node's disk has long been much slower than those of a quorum: leadership goes to `successor`. */
   slowDisk?(successor: NodeId): void
+  /** Entries could not be read back for a follower; the node continues. Reported once, until a read succeeds. */
+  unreadableLog?(error: Error): void
   /** The state was replaced by a leader's snapshot: changes up to it were not seen one by one. */
   installed(installed: Installed): void
   /** A backup has replaced keys: their changes are not reported one by one. */

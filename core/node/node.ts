@@ -25,6 +25,7 @@ import type { AdminResult, AdminRequest } from './cluster/admin.ts'
 import { ClusterChanges } from './cluster/cluster-changes.ts'
 import { MemberQueries } from './cluster/member-queries.ts'
 import { SliceFailures } from './cluster/slice-failures.ts'
+import { EntryReads } from './entry-reads.ts'
 import { Expiry } from './expiry.ts'
 import { Forwarding } from './forward.ts'
 import * as loop from './loop.ts'
@@ -67,6 +68,7 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
   readonly expiry: Expiry
   readonly snapshots: Snapshots
   readonly installs: Installs
+  readonly entryReads = new EntryReads(this)
   /** Absent when no plugin reads changes. */
   readonly missingChanges: MissingChanges | undefined
   readonly memory: MemoryQuota

@@ -8,9 +8,11 @@
  * so it never takes effect. One that is in an entry may still take effect, and the error says so (H71).
  */
 import { Writer } from '../codec/bytes.ts'
+import { holdSlab, type Release } from '../codec/slabs.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { type CommandResult, encodeInto } from '../machine/index.ts'
 import type { EntryId, Index, Term } from '../raft/index.ts'
+import { CommandSlabs } from './command-slabs.ts'
 import type { NodeState } from './node-state.ts'
 import { type CallDeadline, PostponedProposal } from './replicated-log.ts'
 import {
@@ -146,6 +148,8 @@ export function noSpaceError({ ports }: NodeState): ConcordError {
 /** Commands that are, or will be, one entry: the waiters' bytes one after another. */
 interface Batch extends Awaiting {
   data: Uint8Array
+  /** Ends the hold on `data`; only its length is used afterwards. */
+  readonly release: Release
 }
 
 interface Placed extends Batch {
@@ -185,7 +189,8 @@ export interface ProposalLimits {
 /** The commands of this node's callers, from their encoding until they are applied. */
 export class Proposals {
   /** The next command is encoded here, then `add`ed; a caller whose encoding fails truncates it again. */
-  writer = new Writer()
+  readonly writer: Writer
+  readonly slabs: CommandSlabs
   /** Since the start of the node. */
   readonly tally = new Tally()
   readonly #limits: ProposalLimits
@@ -201,6 +206,8 @@ export class Proposals {
 
   constructor(limits: ProposalLimits) {
     this.#limits = limits
+    this.slabs = new CommandSlabs(limits.entryBytes)
+    this.writer = new Writer(0, this.slabs.pool)
   }
 
   get hasUnplaced(): boolean {
@@ -267,6 +274,7 @@ export class Proposals {
   place(taken: TakenBatches, ids: readonly EntryId[]): void {
     for (const [position, batch] of this.#endTaking(taken).entries()) {
       const { index, term } = ids[position] as EntryId
+      batch.release()
       if (index <= this.#settledIndex) this.#settleLate(batch, index, term)
       else this.#insert({ ...batch, index, term })
     }
@@ -283,7 +291,8 @@ export class Proposals {
 
   /** It will never be known whether they are in a log: their callers get this error. */
   failUnknown(taken: TakenBatches, error: (hasRequestId: boolean) => Error): void {
-    for (const { data, waiters } of this.#endTaking(taken)) {
+    for (const { data, waiters, release } of this.#endTaking(taken)) {
+      release()
       this.#queuedBytes -= data.length
       rejectAll(waiters, error, this.tally)
     }
@@ -370,7 +379,12 @@ export class Proposals {
   }
 
   #close(data: Uint8Array): void {
-    this.#sealed.push({ data, waiters: this.#gathering, earliestMs: this.#earliestMs })
+    this.#sealed.push({
+      data,
+      waiters: this.#gathering,
+      earliestMs: this.#earliestMs,
+      release: holdSlab(data),
+    })
     this.#queuedBytes += data.length
     this.#gathering = []
     this.#earliestMs = Infinity
@@ -393,6 +407,7 @@ export class Proposals {
     }
     this.#queuedBytes -= batch.data.length - kept.length
     batch.data = kept.take()
+    batch.release()
     batch.waiters = batch.waiters.filter(({ settled }) => !settled)
     batch.earliestMs = batch.waiters.reduce(
       (earliest, { deadlineMs }) => Math.min(earliest, deadlineMs),

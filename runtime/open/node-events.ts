@@ -91,6 +91,11 @@ export function nodeListener({
         { successor },
         "the disk is much slower than the other voters': leadership goes to one of them",
       ),
+    unreadableLog: (error) =>
+      log.warn(
+        { err: error },
+        'cannot read the log for a follower: it gets a snapshot instead. Check the disk',
+      ),
     membership: (membership) => {
       const { voters, learners } = membership
       log.info({ voters, learners }, 'membership')

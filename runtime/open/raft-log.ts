@@ -25,6 +25,8 @@ import type { NodeStorage } from './node-storage.ts'
 const READY_BYTES = 64 * 1024
 /** Bytes that one write to the log encodes and checksums before other work runs. */
 const PERSIST_BYTES = 4 * 1024 * 1024
+/** Applied entries stay in memory up to this many of the largest size: four times what is in flight to a follower. */
+const CACHED_ENTRIES = 16
 
 export interface RaftLogParts extends Pick<NodeStart, 'slices' | 'sliceSettings' | 'urls'> {
   readonly id: NodeId
@@ -56,7 +58,7 @@ export async function openRaftLog(parts: RaftLogParts): Promise<OpenedLog> {
   const { identity } = storage
   const founding = peers === undefined ? await alone(identity, clock, entropy) : foundingOf(identity)
   const promisedMs = await rememberPromise(identity, config.raft.leaseMs)
-  const consensus = raftConfig(config, id, promisedMs, entropy)
+  const consensus = { ...raftConfig(config, id, promisedMs, entropy), cacheBytes: cacheBytesOf(parts) }
   const ports = { clock, log: storage.log, snapshots: storage.snapshots, dataDir, changeLog }
   const recovered = await recover(beginning(founding), slices, ports)
   const { machine, hardState, snapshot, entries, loaded, cut } = recovered
@@ -178,6 +180,12 @@ async function findCluster(
     peers.peering.joined()
   }
   void peers.bootstrap.run().then(begin, (error: Error) => events.failed(error))
+}
+
+/** See `RaftConfig.cacheBytes`. Only followers need applied entries, and a store in memory has no other copy. */
+function cacheBytesOf({ config, peers, storage }: RaftLogParts): number {
+  if (peers === undefined) return 0
+  return storage.log.readEntries === undefined ? Infinity : CACHED_ENTRIES * config.limits.entryBytes
 }
 
 /** @param promisedMs the longest lease that this node may have granted before it restarted, in ms. */

@@ -5,6 +5,7 @@
  * Reads return copies. A written value is hashed at its final location.
  */
 import type { Writer } from '../../codec/bytes.ts'
+import { isPooled } from '../../codec/slabs.ts'
 import type { Stored } from '../../codec/index.ts'
 import {
   Encoded,
@@ -194,7 +195,7 @@ export function dropValue(columns: Columns, slot: number): void {
 /** A large value that is nearly all of the buffer that it came in stays there: copying it to new memory would cost more. */
 function ownBytes({ buffer, from: start, to: end, bytes, lasting }: Encoded): Buffer {
   const isShared = lasting && bytes >= MIN_SHARED_BYTES && bytes >= buffer.buffer.byteLength * MIN_USED_SHARE
-  if (isShared) return buffer.subarray(start, end)
+  if (isShared && !isPooled(buffer)) return buffer.subarray(start, end)
   const copy = Buffer.allocUnsafeSlow(bytes)
   buffer.copy(copy, 0, start, end)
   return copy

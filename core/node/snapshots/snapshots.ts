@@ -16,8 +16,8 @@ const CHUNK_BYTES = 64 * 1024
 /** What an entry costs beside its data: framing on disk, its record in memory. */
 const ENTRY_OVERHEAD_BYTES = 100
 /**
- * The log since the last snapshot is kept in memory. With this many times its usual size, new writes have to wait for
- * the next snapshot: the more the process can spare, the later.
+ * A restart loads the log since the last snapshot into memory. With this many times its usual size, new writes have to
+ * wait for the next snapshot: the more the process can spare, the later.
  */
 const FAR_BEHIND = { least: 2, most: 8 }
 /** With less log than this to drop, a snapshot frees no space on a full volume. */
@@ -61,6 +61,8 @@ export class Snapshots {
   #begunIndex = 0
   /** The last entry in which a slice has failed, and when a snapshot is due for it. */
   #failure = { index: 0, dueMs: -Infinity }
+  /** An entry that cannot be read from the log, and that a snapshot must replace. */
+  #unreadableIndex = 0
   /** The state is in doubt: no snapshot is taken. */
   inDoubt = false
 
@@ -88,6 +90,11 @@ export class Snapshots {
     this.#lastIndex = index
   }
 
+  /** Makes a snapshot due that covers this applied entry. */
+  cover(index: number): void {
+    this.#unreadableIndex = Math.max(this.#unreadableIndex, index)
+  }
+
   sliceFailed(index: number): void {
     const { dueMs } = this.#failure
     const nextMs = Math.max(this.#clock.monotonicMs() + AFTER_FAILURE_MS, dueMs + BETWEEN_FAILURES_MS)
@@ -113,7 +120,7 @@ export class Snapshots {
 
   get #isDue(): boolean {
     if (this.#sinceLast >= this.#dueBytes || this.#node.machine.retiredIndex > this.#lastIndex) return true
-    if (this.#hasShrunk()) return true
+    if (this.#unreadableIndex > this.#lastIndex || this.#hasShrunk()) return true
     return this.#failure.index > this.#lastIndex && this.#clock.monotonicMs() >= this.#failure.dueMs
   }
 

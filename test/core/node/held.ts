@@ -22,7 +22,7 @@ import type {
   SnapshotWriter,
 } from '../../../core/ports.ts'
 import { createRaft } from '../../../core/raft/index.ts'
-import type { NodeId, RaftConfig, SnapshotMeta } from '../../../core/raft/index.ts'
+import type { Entry, NodeId, RaftConfig, SnapshotMeta } from '../../../core/raft/index.ts'
 
 /** Time advances only when the test says so; `settle` runs everything that was passed to `soon` or `endOfTick`. */
 export class TestClock implements Clock {
@@ -115,6 +115,9 @@ export class TestClock implements Clock {
   }
 }
 
+/** The data of an entry is only lent to the disk and the network. */
+export const copyOfEntry = (entry: Entry): Entry => ({ ...entry, data: Buffer.from(entry.data) })
+
 /** Appends wait while `held` is set; `letGo` releases all of them. */
 export class HeldLog implements LogStore {
   held = false
@@ -129,6 +132,9 @@ export class HeldLog implements LogStore {
   breakDown!: (error: Error) => void
   readonly failed = new Promise<Error>((resolve) => (this.breakDown = resolve))
   readonly batches: LogBatch[] = []
+  /** Calls of `readEntries`, and the error that they end with. */
+  reads = 0
+  readFailure: Error | undefined
   #waiting: (() => void)[] = []
 
   async recover(): Promise<RecoveredLog> {
@@ -153,7 +159,14 @@ export class HeldLog implements LogStore {
       this.entryBytes = this.volumeBytes
       throw new ConcordError('STORAGE_FULL', 'no space')
     }
-    this.batches.push(batch)
+    this.batches.push({ ...batch, entries: batch.entries.map(copyOfEntry) })
+  }
+
+  async readEntries(from: number, through: number): Promise<readonly Entry[]> {
+    this.reads++
+    if (this.readFailure !== undefined) throw this.readFailure
+    const newest = new Map(this.read().entries.map((entry) => [entry.index, entry]))
+    return Array.from({ length: through - from + 1 }, (_, at) => newest.get(from + at)!)
   }
 
   hasSpace(bytes: number): void {

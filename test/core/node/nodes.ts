@@ -12,7 +12,7 @@ import { createRaft } from '../../../core/raft/index.ts'
 import type { Membership, Message, NodeId, RaftConfig } from '../../../core/raft/index.ts'
 import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
-import { HeldLog, TestClock, raftConfig, storeOn } from './held.ts'
+import { HeldLog, TestClock, copyOfEntry, raftConfig, storeOn } from './held.ts'
 
 const MIB = 1024 * 1024
 
@@ -22,6 +22,7 @@ export interface TestNode {
   readonly db: Kv
   readonly log: HeldLog
   readonly failures: Error[]
+  readonly unreadable: Error[]
   readonly installed: Installed[]
   readonly differing: Comparison[]
   readonly disagreed: string[]
@@ -66,7 +67,8 @@ export class TestNetwork {
     return this.groups.length === 0 || this.groups.some((group) => group.includes(from) && group.includes(to))
   }
 
-  #send(from: NodeId, to: NodeId, message: Message): void {
+  #send(from: NodeId, to: NodeId, sent: Message): void {
+    const message = sent.type === 'appendEntries' ? { ...sent, entries: sent.entries.map(copyOfEntry) } : sent
     this.#clock.soon(() => {
       if (this.passes(from, to)) this.nodes.get(to)?.driver.receive(from, message)
     })
@@ -113,6 +115,7 @@ export class TestCluster {
     const { clock, network } = this
     const log = new HeldLog()
     const failures: Error[] = []
+    const unreadable: Error[] = []
     const installed: Installed[] = []
     const differing: Comparison[] = []
     const disagreed: string[] = []
@@ -164,11 +167,12 @@ export class TestCluster {
         differing: (comparison) => differing.push(comparison),
         disagreed: (_, why) => disagreed.push(why),
         stall: () => {},
+        unreadableLog: (error) => unreadable.push(error),
         failed: (error) => failures.push(error),
       },
     )
     const db = storeOn(driver, clock)
-    const node = { id, driver, db, log, failures, installed, differing, disagreed, tail }
+    const node = { id, driver, db, log, failures, unreadable, installed, differing, disagreed, tail }
     network.nodes.set(id, node)
     driver.start()
     return node

@@ -26,6 +26,67 @@ const SEGMENT = (n: number) => `${DIR}/log/segment-${String(n).padStart(16, '0')
 const segmentsOf = (disk: CrashDisk) => [...disk.names.keys()].filter((path) => path.includes('/segment-'))
 const indexes = (entries: readonly Entry[]) => entries.map(({ index }) => index)
 
+describe('entries that are read while the log is open', () => {
+  const filled = (index: number, term: number): Entry =>
+    command(index, term, Buffer.alloc(5000, index + term))
+
+  async function readAll({ log }: FileStorage, from: number, through: number): Promise<Entry[]> {
+    const found: Entry[] = []
+    while (from + found.length <= through) {
+      const part = await log.readEntries!(from + found.length, through)
+      assert.ok(part.length > 0, `no entry ${from + found.length}`)
+      found.push(...part)
+    }
+    return found
+  }
+
+  test('are those of the log, across truncations, segments and a restart', async () => {
+    const disk = new CrashDisk()
+    const { storage } = await recoverOn(disk)
+    const next = random(7)
+    const expected: Entry[] = []
+    for (let term = 1; term <= 40; term++) {
+      const cut = term > 10 && next() < 0.3 ? 1 + Math.floor(next() * 7) : 0
+      expected.length = Math.max(0, expected.length - cut)
+      const from = expected.length + 1
+      const entries = Array.from({ length: Math.floor(next() * 5) }, (_, at) => filled(from + at, term))
+      expected.push(...entries)
+      const truncateFrom = cut > 0 ? from : undefined
+      await storage.log.append({ truncateFrom, entries, hardState: voteFor(term), mustSync: true })
+    }
+    assert.ok(segmentsOf(disk).length > 5 && expected.length > 20)
+    for (const opened of [storage, (await recoverOn(disk.copy(), { seed: 2 })).storage]) {
+      assert.deepEqual(await readAll(opened, 1, expected.length), expected)
+      for (const entry of expected) assert.deepEqual(await readAll(opened, entry.index, entry.index), [entry])
+    }
+  })
+
+  test('are missing after a compaction or a reset, and refused when damaged, while appends continue', async () => {
+    const disk = new CrashDisk()
+    const { log } = (await recoverOn(disk)).storage
+    const append = (index: number) => log.append({ entries: [filled(index, 1)], mustSync: false })
+    for (let index = 1; index <= 20; index++) await append(index)
+    const bytes = disk.contents(SEGMENT(1))
+    bytes[2000]! ^= 1
+    disk.replace(SEGMENT(1), bytes)
+    await assert.rejects(log.readEntries!(1, 2), {
+      code: 'CORRUPTED',
+      message: /segment-0+1\.log, offset \d+/,
+    })
+    disk.remove(SEGMENT(1))
+    await assert.rejects(log.readEntries!(1, 2), { code: 'STORAGE_FAILED', message: /cannot read/ })
+    await append(21)
+    disk.replace(SEGMENT(1), bytes)
+    await log.compact(18)
+    assert.deepEqual(await log.readEntries!(1, 2), [])
+    assert.deepEqual(await log.readEntries!(21, 21), [filled(21, 1)])
+    await log.reset(metaAt(30, 1), voteFor(1))
+    await append(31)
+    assert.deepEqual(await log.readEntries!(21, 21), [])
+    assert.deepEqual(await log.readEntries!(31, 31), [filled(31, 1)])
+  })
+})
+
 describe('a log that is written and read back', () => {
   test('contains entries of every kind, the hard state and truncations', async () => {
     const disk = new CrashDisk()

@@ -3,10 +3,14 @@
  * any crash or power loss, unless the log was truncated or reset meanwhile, or its disk was replaced.
  */
 import type { NodeStorage } from '../../../runtime/open/node-storage.ts'
+import { isPooled } from '../../../core/codec/slabs.ts'
 import type { LogStore, RecoveredLog } from '../../../core/ports.ts'
-import type { HardState, Membership } from '../../../core/raft/types.ts'
+import type { Entry, HardState, Membership } from '../../../core/raft/types.ts'
 import { Violation } from '../raft/invariants.ts'
 import type { Counters } from './counters.ts'
+
+/** Of this many reads of entries, one fails. */
+const FAILING_READ = 10
 
 export class DurableLog {
   readonly #name: string
@@ -25,6 +29,9 @@ export class DurableLog {
   #snapshot = 0
   /** A start has begun to read the log, and has not finished. */
   #isRecovering = false
+  #reads = 0
+  /** The index of the entry at the start of each slab. */
+  readonly #slabs = new WeakMap<ArrayBufferLike, number>()
   /** A byte of the log was changed. */
   isRotten = false
 
@@ -64,6 +71,14 @@ export class DurableLog {
       room: () => log.room(),
       close: (clean) => log.close(clean),
       compact: (index) => log.compact(index),
+      readEntries: async (from, through) => {
+        const entries = await log.readEntries!(from, through)
+        const fails = ++this.#reads % FAILING_READ === 0
+        if (fails) this.#counters.entryReadsFailed++
+        if (fails) throw new Error('a simulated read has failed')
+        if (entries.length > 0) this.#counters.entryReads++
+        return entries
+      },
       recover: async (index, term) => {
         // An earlier start that did not finish may have truncated the log already, without a report.
         const mayBeCut = this.#isRecovering
@@ -79,6 +94,7 @@ export class DurableLog {
       append: async (batch) => {
         if (batch.truncateFrom !== undefined) this.#truncate(batch.truncateFrom)
         for (const { membership } of batch.entries) if (membership !== undefined) this.#hear(membership)
+        for (const entry of batch.entries) this.#countReuse(entry)
         await log.append(batch)
         for (const { index, term } of batch.entries) this.#terms.set(index, term)
         this.#last = batch.entries.at(-1)?.index ?? this.#last
@@ -96,6 +112,12 @@ export class DurableLog {
         this.#keep(hardState)
       },
     }
+  }
+
+  #countReuse({ index, data }: Entry): void {
+    if (!isPooled(data) || data.byteOffset > 0) return
+    if ((this.#slabs.get(data.buffer) ?? index) !== index) this.#counters.slabsReused++
+    this.#slabs.set(data.buffer, index)
   }
 
   #keep({ term, votedFor }: HardState): void {

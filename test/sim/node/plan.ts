@@ -21,7 +21,7 @@ export interface Profile {
   readonly wallSpreadMs: number
   /** The bytes of log after which the next snapshot is taken. */
   readonly snapshotLogBytes: number
-  /** Bytes of the log that are kept in memory behind a snapshot, for slow followers. */
+  /** Bytes of the log that are kept behind a snapshot, for slow followers. */
   readonly keepBytes: number
   readonly segmentBytes: number
   readonly entryBytes: number
@@ -110,7 +110,7 @@ function drawProfile(options: PlanOptions, swarm: Stream): Profile {
   const history = new Stream(options.seed, 'history')
   const coordination = new Stream(options.seed, 'coordination').float()
   const noisy = (probability = 0.5) => swarm.chance(probability) && !calm
-  return {
+  const profile: Profile = {
     nodes: options.nodes || drawnNodes,
     electionTimeoutMs: Math.floor(swarm.between(300, 1000)),
     lossRate: noisy() ? swarm.scaled(0.002, 0.1) : 0,
@@ -127,6 +127,9 @@ function drawProfile(options: PlanOptions, swarm: Stream): Profile {
     hasCoordination: options.directed !== undefined || coordination < 0.2,
     hasLockFailover: options.directed === 'lock-failover' || coordination < 0.04,
   }
+  // Less than a config allows: the size of slabs and the entries that Raft keeps in memory follow from it.
+  const slabs = new Stream(options.seed, 'slabs')
+  return slabs.chance(0.4) ? { ...profile, entryBytes: Math.floor(slabs.scaled(64, 256)) } : profile
 }
 
 function drawOperations(seed: number, swarm: Stream, horizonMs: number, share: number): readonly Operation[] {

@@ -128,7 +128,7 @@ export const expected: Partial<Record<Counter, number>> = {
   compactions: 5000,
   entryReads: 2000,
   entryReadsFailed: 100,
-  entryReadsOutlived: 10,
+  entryReadsOutlived: 5,
   restarts: 2500,
   lateTimers: 700,
   transfersDone: 200,

@@ -9,9 +9,10 @@ import { assert } from '../../../../core/base/assert.ts'
 import { Writer } from '../../../../core/codec/bytes.ts'
 import type { ConcordError } from '../../../../core/errors.ts'
 import type { Clock, Entropy, LogBatch, LogRoom, LogStore, RecoveredLog } from '../../../../core/ports.ts'
-import type { HardState, Index, SnapshotMeta, Term } from '../../../../core/raft/types.ts'
+import type { Entry, HardState, Index, SnapshotMeta, Term } from '../../../../core/raft/types.ts'
 import { type Disk, diskFull, isDiskFull, shortWrite } from '../disk.ts'
 import { type Damage, storageFailed } from '../errors.ts'
+import { EntryPositions } from './entry-positions.ts'
 import { IntervalSync } from './interval-sync.ts'
 import { logDir } from '../layout.ts'
 import { isBehind, type ReadLog, readLogForRecovery } from './recovery.ts'
@@ -24,7 +25,7 @@ import {
   sealSegment,
   syncSegment,
 } from './open-segment.ts'
-import { writeBatch, writeClose, writeIdleMark } from './record.ts'
+import { type RecordSpan, writeBatch, writeClose, writeIdleMark } from './record.ts'
 import type { SegmentHeader } from './segment.ts'
 import type { Space, Spare } from '../space.ts'
 import type { DataFile } from '../watchdog.ts'
@@ -75,6 +76,9 @@ export class FileLog implements LogStore {
   /** The current segment, kept after the log is closed. */
   #last: OpenSegment | undefined
   #older: ClosedSegment[] = []
+  #positions = new EntryPositions()
+  /** The entries of the batch that was encoded last. */
+  #spans: RecordSpan[] = []
   #hardState: HardState = { term: 0, votedFor: null }
   #next: Index = 1
   /** The call in progress. */
@@ -119,6 +123,7 @@ export class FileLog implements LogStore {
       if (!isBehind(image, snapshotIndex, snapshotTerm)) await check?.(image.entries)
       this.#hardState = image.hardState
       this.#next = image.next
+      this.#positions = log.positions
       const cut = await this.#resume(log)
       this.#atRest = log.isMarked
       await this.#remove(log.leftovers.map(({ path }) => path))
@@ -194,7 +199,12 @@ export class FileLog implements LogStore {
     this.#atRest = false
     this.#planSync()
     this.#options.space.wrote(this.#writer.length, this.#current!.sparse)
-    if (truncateFrom !== undefined) this.#next = truncateFrom
+    if (truncateFrom !== undefined) {
+      this.#next = truncateFrom
+      this.#positions.truncate(truncateFrom)
+    }
+    for (const [at, { index }] of entries.entries())
+      this.#positions.add(this.#current!, index, this.#spans[at]!)
     const last = entries.at(-1)
     if (last !== undefined) {
       this.#next = last.index + 1
@@ -207,7 +217,8 @@ export class FileLog implements LogStore {
   /** Encodes the batch into the writer. Returns the chain after it. */
   #encode(current: OpenSegment, batch: LogBatch): number {
     this.#writer.truncate(0)
-    return writeBatch(this.#writer, frameOf(current), batch)
+    this.#spans = []
+    return writeBatch(this.#writer, frameOf(current), batch, this.#spans)
   }
 
   #fits(current: OpenSegment): boolean {
@@ -369,6 +380,10 @@ export class FileLog implements LogStore {
     return current.sparse ? Math.min(left, this.#options.space.promised) : left
   }
 
+  readEntries(from: Index, through: Index): Promise<readonly Entry[]> {
+    return this.#positions.read(this.#options.disk, from, through)
+  }
+
   async compact(index: Index): Promise<void> {
     const kept = this.#older.findIndex(({ maxIndex }) => maxIndex > index)
     const dropped = this.#older.splice(0, kept < 0 ? this.#older.length : kept)
@@ -380,6 +395,7 @@ export class FileLog implements LogStore {
   /** Oldest first: after a crash, the log begins later or after a gap, which recovery accepts. */
   async #remove(paths: readonly string[], disk = this.#options.disk): Promise<void> {
     if (paths.length === 0) return
+    this.#positions.forget(paths)
     for (const path of paths) await disk.unlink(path)
     await disk.syncDir(this.#dir)
   }

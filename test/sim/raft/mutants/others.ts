@@ -305,4 +305,16 @@ export const otherMutants: readonly Mutant[] = [
       ),
     ],
   },
+  {
+    id: 'R04',
+    name: 'reuses the slab of an applied entry that Raft may still send',
+    needs: 'node',
+    edits: [
+      {
+        file: 'core/node/loop.ts',
+        find: 'Math.min(releasedIndex(raft), node.machine.appliedIndex)',
+        put: 'node.machine.appliedIndex',
+      },
+    ],
+  },
 ]
