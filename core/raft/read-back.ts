@@ -1,10 +1,10 @@
 /**
  * Releases the data of entries that are applied and on disk, and reads it back for a follower that is far behind.
  *
- * The core requests a read in `Ready`, and gets the result as an input. Released entries are committed, so a result is
+ * replication.ts requests a read in `Ready`, and the core gets the result as an input. Released entries are committed, so a result is
  * valid whatever has happened since the request; it is sent only if the follower still needs exactly these entries.
  */
-import { bytesBetween, release, slice, termAt } from './log.ts'
+import { bytesBetween, release, termAt } from './log.ts'
 import type { RaftState } from './raft.ts'
 import { sendRead } from './replication.ts'
 import { compactLog } from './snapshot.ts'
@@ -20,15 +20,6 @@ export function releaseApplied(raft: RaftState): void {
   let through = log.releasedIndex
   while (through < limit && bytesBetween(log, through + 1, appliedIndex) >= cacheBytes) through++
   release(log, through)
-}
-
-/** Requests one message of released entries, unless a read for this follower is in progress. */
-export function requestEntries(raft: RaftState, to: NodeId, from: Index): void {
-  const { log, config, readingFor } = raft
-  if (readingFor.has(to)) return
-  readingFor.add(to)
-  const through = slice(log, from, log.releasedIndex, config.maxMessageBytes).at(-1)!.index
-  raft.out.entryReads.push({ to, from, through })
 }
 
 export function onEntriesRead(raft: RaftState, to: NodeId, from: Index, entries: readonly Entry[]): void {

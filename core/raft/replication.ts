@@ -27,7 +27,6 @@ import type { Peer, Probe, Replicate } from './progress.ts'
 import { quorumValue } from './quorum.ts'
 import type { RaftState } from './raft.ts'
 import { answerRound, entryBefore, provenEntry } from './read.ts'
-import { requestEntries } from './read-back.ts'
 import type { Leader } from './role.ts'
 import type { Entry, EntryId, EntryKind, Index, Membership, NodeId } from './types.ts'
 
@@ -115,6 +114,15 @@ function sendNext(raft: RaftState, leader: Leader, peer: Peer, progress: Probe |
   if (isReleased) requestEntries(raft, peer.id, from)
   else sendEntries(raft, leader, peer, progress, slice(log, from, lastIndex(log), config.maxMessageBytes))
   return !isReleased
+}
+
+/** Requests one message of released entries, unless a read for this follower is in progress. */
+function requestEntries(raft: RaftState, to: NodeId, from: Index): void {
+  const { log, config, readingFor } = raft
+  if (readingFor.has(to)) return
+  readingFor.add(to)
+  const through = slice(log, from, log.releasedIndex, config.maxMessageBytes).at(-1)!.index
+  raft.out.entryReads.push({ to, from, through })
 }
 
 /** Sends entries that were read from the disk, unless the follower's progress has moved meanwhile. */
