@@ -10,4 +10,9 @@ export interface BufferedIterator<T> extends AsyncIterableIterator<T, undefined>
    * undefined when only `next` can tell how the stream continues, as at its end.
    */
   whenMore(fn: () => void): (() => void) | undefined
+  /**
+   * Identifies the content of the record that was returned last. Records with the same `contentId` must be equal, in all
+   * streams: the node encodes only one of them for its clients. Undefined: the record is encoded for this stream alone.
+   */
+  readonly contentId?: object | undefined
 }

@@ -43,6 +43,8 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   #found: WatchedChange[] = []
   #bytes = 0
   #uncompressedBytes = 0
+  /** The batch of the change log, if the last result has all its changes and no fields that depend on the watch. */
+  contentId: ChangeBatch | undefined
 
   constructor(reading: ChangeReading, options: SelectedReadingOptions) {
     this.#reading = reading
@@ -116,9 +118,10 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   }
 
   /** Undefined if no change of the batch is selected. */
-  #finish({ revision, clusterTime, wallTime }: ChangeBatch): WatchBatch | undefined {
+  #finish(batch: ChangeBatch): WatchBatch | undefined {
+    const { revision, clusterTime, wallTime } = batch
     const changes = this.#found
-    const { maxBatchBytes, tooLarge } = this.#options
+    const { previous, maxBatchBytes, tooLarge } = this.#options
     const bytes = this.#bytes
     const uncompressedBytes = this.#uncompressedBytes
     this.#at = 0
@@ -128,6 +131,9 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
     if (bytes > maxBatchBytes) throw tooLarge(revision, { bytes, maxBatchBytes })
     if (uncompressedBytes > MAX_UNCOMPRESSED_BYTES)
       throw tooLarge(revision, { bytes: uncompressedBytes, maxUncompressedBytes: MAX_UNCOMPRESSED_BYTES })
+    const isPlain =
+      changes.length === batch.changes.length && !previous && changes[0]?.selections === undefined
+    this.contentId = isPlain ? batch : undefined
     return changes.length === 0 ? undefined : { revision, clusterTime, wallTime, changes }
   }
 }

@@ -53,6 +53,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   #delivered: Revision
   /** When the caller began to wait. The time in which it was busy does not count as silence. */
   #waitingSinceMs: number | undefined
+  contentId: object | undefined
 
   /** @throws `OVERLOADED` - the caller has reached its limit of watches. */
   constructor(parts: WatchStreamParts) {
@@ -153,7 +154,8 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     }
   }
 
-  #setDelivered(revision: Revision): void {
+  #setDelivered(revision: Revision, contentId?: object): void {
+    this.contentId = contentId
     this.#delivered = revision
     this.#waitingSinceMs = undefined
   }
@@ -170,7 +172,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   }
 
   #deliver(batch: WatchBatch): WatchBatch {
-    this.#setDelivered(batch.revision)
+    this.#setDelivered(batch.revision, this.#reading?.contentId)
     this.#parts.watching.open.changes += batch.changes.length
     return batch
   }

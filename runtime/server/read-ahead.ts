@@ -5,13 +5,17 @@
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { MessageEncoder } from '../protocol/encoder.ts'
 import type { EncodedValue } from '../protocol/frames.ts'
+import { RecordCache } from './record-cache.ts'
 
 export const PAGE_RECORDS = 256
 export const PAGE_BYTES = 256 * 1024
 
 export class ReadAhead {
   readonly #source: AsyncIterator<unknown>
+  /** The source, if it is the stream of an operation. */
+  readonly #stream: OperationStream | undefined
   readonly #encoder: MessageEncoder
+  readonly #cache: RecordCache
   /** `null` for a record that is undefined. */
   #records: (EncodedValue | null)[] = []
   #bytes = 0
@@ -22,7 +26,9 @@ export class ReadAhead {
 
   constructor(source: AsyncIterator<unknown>, encoder: MessageEncoder) {
     this.#source = source
+    this.#stream = source instanceof OperationStream ? source : undefined
     this.#encoder = encoder
+    this.#cache = RecordCache.of(encoder.formats)
   }
 
   /**
@@ -31,8 +37,7 @@ export class ReadAhead {
    */
   async take(): Promise<{ readonly records: readonly (EncodedValue | null)[]; readonly isLast: boolean }> {
     // A slow client must not fetch records long after it has lost its permissions.
-    if (this.#source instanceof OperationStream && this.#source.refusal !== undefined)
-      throw this.#source.refusal
+    if (this.#stream?.refusal !== undefined) throw this.#stream.refusal
     this.#read()
     while (this.#records.length === 0 && !this.#isDone) {
       await new Promise<void>((resolve) => {
@@ -66,13 +71,15 @@ export class ReadAhead {
   async #fill(): Promise<void> {
     try {
       while (this.#records.length < PAGE_RECORDS && this.#bytes < PAGE_BYTES) {
-        const { done, value } = await this.#source.next()
+        const buffered = this.#stream?.takeBuffered()
+        const { done, value } =
+          buffered === undefined ? await this.#source.next() : { done: false, value: buffered }
         if (done === true) {
           this.#isDone = true
           break
         }
         this.#records.push(value === undefined ? null : this.#encoded(value))
-        this.#wake?.()
+        if (this.#records.length === 1) this.#wake?.()
       }
     } catch (error) {
       this.#error = error ?? new Error('the stream threw undefined')
@@ -83,7 +90,9 @@ export class ReadAhead {
   }
 
   #encoded(value: unknown): EncodedValue {
-    const encoded = this.#encoder.record(value)
+    const contentId = this.#stream?.contentId
+    const encoded =
+      contentId === undefined ? this.#encoder.record(value) : this.#cache.encode(value, contentId)
     this.#bytes += encoded.bytes.length
     return encoded
   }

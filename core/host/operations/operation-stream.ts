@@ -70,7 +70,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #opening: Promise<void> | undefined
   #opened: Opened | undefined
   #iterator:
-    | (AsyncIterator<unknown> & Partial<Pick<BufferedIterator<unknown>, 'take' | 'whenMore'> & OfView>)
+    | (AsyncIterator<unknown> &
+        Partial<Pick<BufferedIterator<unknown>, 'take' | 'whenMore' | 'contentId'> & OfView>)
     | undefined
   #forgetSignal: (() => void) | undefined
   #records = 0
@@ -116,6 +117,21 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     return this.#iterator?.viewRevision
   }
 
+  /** See `BufferedIterator`. */
+  get contentId(): object | undefined {
+    return this.#iterator?.contentId
+  }
+
+  /** The next record without a promise; undefined when `next` has to be called for it. */
+  takeBuffered(): unknown {
+    return this.#isFree ? this.#atHand() : undefined
+  }
+
+  /** No call of `next` is waiting. */
+  get #isFree(): boolean {
+    return this.#queued === 0 && this.#settle === undefined
+  }
+
   /** The remaining records. @throws `BATCH_TOO_LARGE` - they take more than 32 MiB. */
   toArray(): Promise<unknown[]> {
     return toArray(this)
@@ -138,8 +154,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   /** One record at a time: a second call waits for the first. */
   next(): Promise<Result> {
-    const isFree = this.#queued === 0 && this.#settle === undefined
-    return (this.#previous = isFree ? this.#begin() : this.#queue())
+    return (this.#previous = this.#isFree ? this.#begin() : this.#queue())
   }
 
   #queue(): Promise<Result> {

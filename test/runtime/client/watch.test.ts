@@ -13,8 +13,9 @@ import {
   type Remote,
   type Store,
 } from '../../../runtime/index.ts'
+import { RecordCache } from '../../../runtime/server/record-cache.ts'
 import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
-import { config } from '../../plugins/event-stream/store.ts'
+import { config, untilEnd } from '../../plugins/event-stream/store.ts'
 import { cuttableProxy, proxy } from '../../plugins/http/proxies.ts'
 import { atEnd, memoryNode, rejection, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
@@ -70,6 +71,29 @@ test('the loop continues while its node is closed and opened again', async (t) =
   await putAll(second, [...keys(10, 20), 'end'])
   await over
   assert.deepEqual(seen, [...keys(0, 20), 'end'])
+})
+
+test('clients with the same view share the bytes of a batch, and the others get their own view', async (t) => {
+  const dir = join(await temporary(t), 'data')
+  const node = await open(config(dir))
+  atEnd(t, () => node.close())
+  const encode = t.mock.method(RecordCache.prototype, 'encode')
+  await node.put('a', 0)
+  await node.putMany(['a', 'b', 'end'].map((key) => ({ key, value: { key } })))
+  const views = [
+    {},
+    {},
+    { previous: true },
+    { keys: ['a', 'end'] },
+    { selections: [{ name: 'all', prefix: '' }] },
+  ]
+  const changesOf = async (db: Store, view: object): Promise<unknown> =>
+    (await untilEnd(db, { ...view, after: 1 })).at(-1)
+  for (const view of views)
+    assert.deepEqual(await changesOf(await connected(t, dir), view), await changesOf(node, view))
+  const encoded = encode.mock.calls.map(({ result }) => result)
+  assert.equal(encoded.length, 2)
+  assert.equal(encoded[0], encoded[1])
 })
 
 test('resumes at another node after a cut link or a close', async (t) => {
