@@ -28,6 +28,7 @@ import {
 } from '../protocol/messages.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { Outbox } from '../protocol/outbox.ts'
+import { RequestTable } from '../protocol/request-table.ts'
 import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby.ts'
 import { Keepalive } from './keepalive.ts'
 
@@ -39,9 +40,10 @@ const ABORT_TIMEOUT_MS = 1000
  */
 const PING_REQUEST = { method: 'close', iterator: 0 }
 /** Checking the deadlines visits every call in flight, so it pauses for a millisecond for each so many of them. */
-const CHECKS_PER_MS = 5000
+const CHECKS_PER_MS = 2000
 
 interface Pending {
+  readonly id: number
   readonly request: ClientRequest
   readonly sentAtMs: number
   readonly resolve: (reply: Reply | Promise<never>) => void
@@ -74,7 +76,7 @@ export class Connection implements Link {
   readonly #reader = new FrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
   readonly #outbox: Outbox
-  readonly #pending = new Map<number, Pending>()
+  readonly #pending = new RequestTable<Pending>()
   readonly #handshake = Promise.withResolvers<void>()
   #nextId = 1
   /** One timer serves all calls. It is due no later than the first of them, and stays when that one is answered. */
@@ -125,7 +127,7 @@ export class Connection implements Link {
   #endStreams(forMs: number): void {
     this.#onSuspect()
     const cause = new Error(`this process was paused for ${Math.round(forMs / 1000)} s`)
-    for (const [id, { request }] of this.#pending) {
+    for (const { id, request } of this.#pending.all()) {
       if (request.deadlineMs === Infinity && !request.isWrite)
         this.#giveUp(id, lostConnection(request, cause))
     }
@@ -161,9 +163,9 @@ export class Connection implements Link {
         : request.values
       this.#send({ kind: KIND.request, id, head: withTimeLeft(request.head, leftMs), values })
       const { deadlineMs: dueMs, head, signal } = request
-      const pending: Pending = { request, sentAtMs, resolve, dueMs, onAbort: undefined }
+      const pending: Pending = { id, request, sentAtMs, resolve, dueMs, onAbort: undefined }
       if (this.#pending.size === 0) this.#socket.ref()
-      this.#pending.set(id, pending)
+      this.#pending.add(pending)
       if (this.#isLeft) this.#clock.cancel(this.#idle)
       if (head.method === 'close') this.#iterators.delete(head['iterator'])
       if (leftMs === Infinity) this.#keepalive?.beginEndless()
@@ -209,7 +211,7 @@ export class Connection implements Link {
   #giveUpDue(nowMs: number): void {
     this.#timerDueMs = Infinity
     let nextMs = Infinity
-    for (const [id, { request, dueMs }] of this.#pending) {
+    for (const { id, request, dueMs } of this.#pending.all()) {
       const { signal } = request
       if (dueMs > nowMs) nextMs = Math.min(nextMs, dueMs)
       else this.#giveUp(id, signal?.aborted ? new AbortError(signal.reason, 'unknown') : late(request))
@@ -218,7 +220,7 @@ export class Connection implements Link {
   }
 
   #giveUp(id: number, error: Error): void {
-    if (!this.#pending.has(id)) return
+    if (this.#pending.get(id) === undefined) return
     this.#send({ kind: KIND.cancel, id, head: null, values: [] })
     const pending = this.#settle(id)!
     pending.resolve(lateRejection(error))
@@ -228,7 +230,7 @@ export class Connection implements Link {
   #settle(id: number, answer?: unknown): Pending | undefined {
     const pending = this.#pending.get(id)
     if (pending === undefined) return undefined
-    this.#pending.delete(id)
+    this.#pending.remove(pending)
     this.#keepIterators(pending.request, answer)
     if (pending.request.deadlineMs === Infinity) this.#keepalive?.endEndless()
     if (pending.onAbort !== undefined) pending.request.signal?.removeEventListener('abort', pending.onAbort)
@@ -296,7 +298,7 @@ export class Connection implements Link {
   #receiveClosing(notice: ClosingNotice): void {
     const cause = (this.#closing = new Error('the node is closing'))
     this.#onClosing?.(notice)
-    for (const [id, { request }] of this.#pending) {
+    for (const { id, request } of this.#pending.all()) {
       if (id > notice.lastId)
         this.#settle(id)?.resolve(lateRejection(lostConnection(request, cause, 'not-applied')))
     }
@@ -313,7 +315,7 @@ export class Connection implements Link {
     this.#handshake.reject(cannotConnect(error))
     // Nothing waits for it if `handshake` was not called.
     this.#handshake.promise.catch(() => undefined)
-    for (const id of this.#pending.keys()) {
+    for (const { id } of this.#pending.all()) {
       const pending = this.#settle(id)
       pending?.resolve(lateRejection(lostConnection(pending.request, error)))
     }

@@ -19,6 +19,7 @@ export async function sendWithFailover(links: Links, request: ClientRequest): Pr
   for (let failures = 1; ; failures++) {
     let link: Link | undefined
     try {
+      // Always after a microtask, so that a request that is aborted in the turn of its call is never sent.
       link = await links.link(request)
       return await link.send(request)
     } catch (error) {

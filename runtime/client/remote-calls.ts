@@ -53,7 +53,7 @@ export class RemoteCalls {
   send(sending: Sending): Promise<Reply> {
     const { method, fields, values = [], call, isWrite = false, isBound = false } = sending
     const options = optionsToSend(call, isWrite)
-    const head: RequestHead = { method, options, ...fields, ...traceFields() }
+    const head: RequestHead = { method, ...fields, ...traceFields(), ...(options && { options }) }
     const { deadlineMs, signal, requestId } = call
     const request = { head, values, isWrite, hasRequestId: requestId !== undefined, deadlineMs, signal }
     const { client } = this

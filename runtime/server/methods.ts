@@ -7,12 +7,12 @@ import { ConcordError } from '../../core/errors.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { CommandCall } from '../../core/plugin.ts'
-import { valueConditionOperations, conditionReads } from '../../core/store/key-operations.ts'
+import { valueConditionOperations, conditionReads, get } from '../../core/store/key-operations.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import type { Kv } from '../../core/store/kv.ts'
 import { callPlugin, storeOperations } from '../../core/store/store-methods.ts'
 import { dryRun } from '../../core/store/write/dry-run.ts'
-import type { TxnOperation, TxnRequest, TxnResult } from '../../core/api/types.ts'
+import type { Key, TxnOperation, TxnRequest, TxnResult } from '../../core/api/types.ts'
 import type { ClientLocks } from './client-locks.ts'
 import type { Iterators } from './iterators.ts'
 import { type Answer, type Page, type RequestHead, setAsideIfAny, valueAt } from '../protocol/messages.ts'
@@ -41,6 +41,7 @@ interface Method {
   isWrite(head: RequestHead): boolean
   /** Nothing uses the signal of the request once it is answered. */
   readonly releasesSignal?: boolean
+  /** May throw. */
   run(request: Request): Promise<Answer>
 }
 
@@ -50,23 +51,27 @@ const yes = (): boolean => true
 
 /** The method for an operation of the store, from its declaration. */
 function methodFor(operation: StoreOperation): Method {
+  const encode = (result: unknown): Answer => encodeResult(operation.result, result)
   return {
     isWrite: operation.name === 'txn' ? isTxnWrite : operation.effect === 'read' ? no : yes,
     releasesSignal: true,
-    run: async (request) => {
-      const { node, head, values, options } = request
-      const params = decodeParams(operation, values, head)
-      const given = 'expected' in head ? { ...options, expected: valueAt(values, head['expected']) } : options
-      const reading =
-        operation.name === 'txn' && !isTxnWrite(head) ? conditionReads.get(head['for']) : undefined
-      const send = (timeoutMs?: number): Promise<unknown> => {
-        params[operation.arity] = timeoutMs === undefined ? given : { ...given, timeoutMs }
-        return node.invoke(reading ?? operation, params[0], params[1], params[2])
-      }
-      const takesLocks = head['turn'] !== undefined && operation.result === 'txn'
-      return encodeResult(operation.result, await (takesLocks ? withLocks(request, params[0], send) : send()))
-    },
+    run: (request) => callStore(operation, request).then(encode),
   }
+}
+
+function callStore(operation: StoreOperation, request: Request): Promise<unknown> {
+  const { node, head, values, options } = request
+  const params = decodeParams(operation, values, head)
+  // The fast path of the store.
+  if (operation === get) return node.get(params[0] as Key, options)
+  const given = 'expected' in head ? { ...options, expected: valueAt(values, head['expected']) } : options
+  const reading = operation.name === 'txn' && !isTxnWrite(head) ? conditionReads.get(head['for']) : undefined
+  const send = (timeoutMs?: number): Promise<unknown> => {
+    params[operation.arity] = timeoutMs === undefined ? given : { ...given, timeoutMs }
+    return node.invoke(reading ?? operation, params[0], params[1], params[2])
+  }
+  const takesLocks = head['turn'] !== undefined && operation.result === 'txn'
+  return takesLocks ? withLocks(request, params[0], send) : send()
 }
 
 /** A part of a transaction that the client runs: its reads wait for locks, its commit releases them. */

@@ -5,12 +5,13 @@
  */
 import type { Socket } from 'node:net'
 import type { CallOptions } from '../../core/api/types.ts'
+import { inMicrotask } from '../../core/base/deferred.ts'
 import { TimeSlice, withDeadline } from '../../core/base/time.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import {
-  type EncodedValue,
+  EncodedValue,
   FrameReader,
   HELLO_BYTES,
   KIND,
@@ -26,16 +27,16 @@ import {
   type NodeHello,
   type NodeProgress,
   type RequestHead,
-  type TraceFields,
 } from '../protocol/messages.ts'
 import type { Candidacy, ClosingNotice, HelloToStandby, StandbyHello } from '../protocol/standby.ts'
 import { ClientLocks } from './client-locks.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { Outbox } from '../protocol/outbox.ts'
+import { RequestTable } from '../protocol/request-table.ts'
 import { Iterators } from './iterators.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
-import { type EndpointNode, methodOf, releasesSignal } from './methods.ts'
+import { type EndpointNode, type Request, methodOf, releasesSignal } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
 
 /** Maximum time before the encoding of an answer yields to the event loop. */
@@ -76,22 +77,20 @@ export interface ClientSessionOptions {
   readonly ended: (reason: string | undefined) => void
 }
 
-interface InFlight {
-  readonly abort: AbortController
+interface Received {
+  readonly id: number
+  readonly head: RequestHead
+  readonly values: readonly unknown[]
   readonly bytes: number
+}
+
+interface InFlight extends Omit<Received, 'values'> {
+  readonly abort: AbortController
   /**
    * It waits for a record of a stream. It does not count towards the limit of requests, because streams have
    * a limit of their own.
    */
   readonly isWaiting: boolean
-  readonly head: RequestHead
-}
-
-interface Waiting {
-  readonly id: number
-  readonly head: RequestHead
-  readonly values: readonly unknown[]
-  readonly bytes: number
 }
 
 export class ClientSession {
@@ -102,12 +101,12 @@ export class ClientSession {
   readonly #outbox: Outbox
   readonly #iterators: Iterators
   readonly #locks: ClientLocks
-  readonly #inFlight = new Map<number, InFlight>()
+  readonly #inFlight = new RequestTable<InFlight>()
   #inFlightBytes = 0
   /** From answered requests, for the next ones: creating a signal costs more than a read. */
   readonly #spareAborts: AbortController[] = []
   #waitingForRecords = 0
-  readonly #waiting: Waiting[] = []
+  readonly #waiting: Received[] = []
   #waitingBytes = 0
   readonly #onCapacity = (): void => this.#pump()
   #sign: Timer | undefined
@@ -161,7 +160,7 @@ export class ClientSession {
   }
 
   get #hasWrites(): boolean {
-    return [...this.#inFlight.values()].some(({ head }) => isWrite(head))
+    return this.#inFlight.all().some(({ head }) => isWrite(head))
   }
 
   /**
@@ -169,7 +168,7 @@ export class ClientSession {
    */
   async finish(timeoutMs: number): Promise<void> {
     this.#iterators.closeAll()
-    for (const { abort } of this.#inFlight.values())
+    for (const { abort } of this.#inFlight.all())
       abort.abort(new ConcordError('STOPPED', 'this node has stopped'))
     if (this.#inFlight.size > 0) {
       const { promise, resolve } = Promise.withResolvers<void>()
@@ -231,9 +230,11 @@ export class ClientSession {
     if (kind !== KIND.request) throw new MalformedError(`expected a request, found kind ${kind}`, 0)
     if (this.#isDismissed) return
     if (id > this.#highestId) this.#highestId = id
-    else if (this.#inFlight.has(id) || this.#waiting.some((waiting) => waiting.id === id))
+    else if (this.#inFlight.get(id) !== undefined || this.#waiting.some((waiting) => waiting.id === id))
       throw new MalformedError(`request ${id} is already in flight`, 1)
-    this.#waiting.push({ id, head: checkHead(head), values, bytes })
+    const request = { id, head: checkHead(head), values, bytes }
+    if (this.#waiting.length === 0 && !this.#isFull) return this.#start(request)
+    this.#waiting.push(request)
     this.#waitingBytes += bytes
     this.#startWaiting()
   }
@@ -280,64 +281,62 @@ export class ClientSession {
     this.#send({ kind: KIND.hello, id: 0, head: { ...this.#options.hello, ...added }, values: [] })
   }
 
-  #start({ id, head, values, bytes }: Waiting): void {
-    const abort = this.#spareAborts.pop() ?? new AbortController()
+  #start({ id, head, values, bytes }: Received): void {
+    const abort = this.#spareAborts.pop() ?? reusableAbort()
     const isWaiting = head.method === 'next' && this.#iterators.isStream(head['iterator'])
-    const request = { abort, bytes, isWaiting, head }
+    const request = { id, abort, bytes, isWaiting, head }
     this.#lastStartedId = id
-    this.#inFlight.set(id, request)
+    this.#inFlight.add(request)
     this.#inFlightBytes += bytes
     if (isWaiting) this.#waitingForRecords++
     else this.#options.requestLimit.begin()
-    void this.#serve(id, request, values)
+    const fail = (error: unknown): void => this.#respond(request, undefined, error)
+    try {
+      this.#run(head, values, abort).then((answer) => this.#onAnswer(request, answer), fail)
+    } catch (error) {
+      // Not at once: the end of a request starts the next one, which would be a recursion.
+      inMicrotask(() => fail(error))
+    }
   }
 
-  /** Never rejects. */
-  async #serve(id: number, request: InFlight, values: readonly unknown[]): Promise<void> {
-    const { head, abort, bytes } = request
-    let answer: Answer | undefined
-    let failure: unknown
-    try {
-      answer = await this.#run(head, values, abort)
-      if (answer.values.length > 1)
-        answer = await encodedAnswer(answer, this.#encoder.value, this.#options.clock)
-    } catch (error) {
-      failure = error
-    }
-    try {
-      this.#reportSizes(
-        bytes,
-        answer === undefined ? this.#fail(id, failure) : this.#answer(id, head, answer),
-      )
-    } catch (error) {
-      this.#endWithError(error)
-    }
-    this.#done(id, request)
-  }
-
-  /** Never throws: a request that ended within `#start` would start the next one recursively. */
+  /** May throw. */
   #run(head: RequestHead, values: readonly unknown[], abort: AbortController): Promise<Answer> {
     const { node, isLocal, progress, tracer } = this.#options
-    try {
-      // Like the hello, it describes the node, and is no call of the store.
-      if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
-      if (head.method === 'ready' && this.standby !== undefined) return this.#ready(head, abort)
-      const method = methodOf(head)
-      const options = optionsOf(head, abort)
-      const request = {
-        node,
-        isLocal,
-        head,
-        values,
-        options,
-        iterators: this.#iterators,
-        locks: this.#locks,
-        abort,
-      }
-      return inTrace(tracer, head, () => method.run(request))
-    } catch (error) {
-      return Promise.reject(error)
+    // Like the hello, it describes the node, and is no call of the store.
+    if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
+    if (head.method === 'ready' && this.standby !== undefined) return this.#ready(head, abort)
+    const options = optionsOf(head, abort)
+    const request = {
+      node,
+      isLocal,
+      head,
+      values,
+      options,
+      iterators: this.#iterators,
+      locks: this.#locks,
+      abort,
     }
+    return runInTrace(tracer, request)
+  }
+
+  #onAnswer(request: InFlight, answer: Answer): void {
+    if (answer.values.length < 2 || answer.values.every(isEncoded)) return this.#respond(request, answer)
+    void this.#encodeAndRespond(request, answer)
+  }
+
+  async #encodeAndRespond(request: InFlight, answer: Answer): Promise<void> {
+    this.#respond(request, await encodedAnswer(answer, this.#encoder.value, this.#options.clock))
+  }
+
+  /** Ends a request, with its answer or else with the error. */
+  #respond(request: InFlight, answer: Answer | undefined, error?: unknown): void {
+    const { id, head, bytes } = request
+    try {
+      this.#reportSizes(bytes, answer === undefined ? this.#fail(id, error) : this.#answer(id, head, answer))
+    } catch (thrown) {
+      this.#endWithError(thrown)
+    }
+    this.#done(request)
   }
 
   async #ready({ timeoutMs }: RequestHead, { signal }: AbortController): Promise<Answer> {
@@ -381,8 +380,9 @@ export class ClientSession {
     }
   }
 
-  #done(id: number, { abort, bytes, isWaiting, head }: InFlight): void {
-    this.#inFlight.delete(id)
+  #done(request: InFlight): void {
+    const { abort, bytes, isWaiting, head } = request
+    this.#inFlight.remove(request)
     if (releasesSignal(head) && !abort.signal.aborted) this.#spareAborts.push(abort)
     this.#inFlightBytes -= bytes
     if (isWaiting) this.#waitingForRecords--
@@ -408,7 +408,7 @@ export class ClientSession {
     this.#options.requestLimit.forget(this.#onCapacity)
     this.#options.clock.cancel(this.#sign)
     this.#waiting.length = 0
-    for (const { abort } of this.#inFlight.values()) abort.abort(GAVE_UP)
+    for (const { abort } of this.#inFlight.all()) abort.abort(GAVE_UP)
     this.#iterators.closeAll()
     this.#locks.end()
     this.#outbox.flush()
@@ -424,10 +424,21 @@ function optionsOf({ options, timeoutMs }: RequestHead, { signal }: AbortControl
   return options === undefined ? own : { ...options, ...own, signal: options['signal'] ?? signal }
 }
 
-function inTrace<R>(tracer: Tracer | undefined, { traceparent, tracestate }: TraceFields, run: () => R): R {
-  if (typeof traceparent !== 'string' || tracer?.within === undefined) return run()
+const isEncoded = (value: unknown): boolean => value instanceof EncodedValue
+
+/** A signal that keeps one listener does not rebuild its table of listeners for each write. */
+function reusableAbort(): AbortController {
+  const abort = new AbortController()
+  abort.signal.addEventListener('abort', () => undefined)
+  return abort
+}
+
+function runInTrace(tracer: Tracer | undefined, request: Request): Promise<Answer> {
+  const method = methodOf(request.head)
+  const { traceparent, tracestate } = request.head
+  if (typeof traceparent !== 'string' || tracer?.within === undefined) return method.run(request)
   const state = typeof tracestate === 'string' ? tracestate : undefined
-  return tracer.within({ traceparent, tracestate: state }, run)
+  return tracer.within({ traceparent, tracestate: state }, () => method.run(request))
 }
 
 /** False for a request that is no call of the store, and for an unknown method. */

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { chmod, stat } from 'node:fs/promises'
-import { createServer } from 'node:net'
+import { Socket, createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { writeEndpointFile } from '../../../runtime/protocol/socket-path.ts'
@@ -25,6 +25,60 @@ const concordError = (error: unknown): ConcordError => {
   if (ConcordError.is(error)) return error
   throw error
 }
+
+describe('calls of one tick', () => {
+  test('take one write to the socket in each direction, and an invalid one fails alone', async (t) => {
+    const db = await (await listening(t)).client()
+    await db.put('k', 1)
+    const write = t.mock.method(Socket.prototype, 'write')
+    const reads = (): Promise<unknown>[] => Array.from({ length: 10 }, () => db.get('k'))
+    const results = await Promise.all([...reads(), rejection(db.put('k', { a: Symbol() })), ...reads()])
+    const writes = write.mock.calls.filter((call) => call.this !== process.stdout)
+    assert.equal(concordError(results.splice(10, 1)[0]).code, 'INVALID_VALUE')
+    assert.deepEqual(
+      results,
+      Array.from({ length: 20 }, () => 1),
+    )
+    assert.equal(writes.length, 2)
+  })
+
+  test('arrive whole if a getter of a value causes another frame', async (t) => {
+    const db = await (await listening(t)).client()
+    const abort = new AbortController()
+    const read = rejection(db.get('k', { minRevision: 9, signal: abort.signal }))
+    const value = {
+      count: 1,
+      get other(): number {
+        abort.abort()
+        return 2
+      },
+    }
+    await db.put('k', value)
+    assert.ok((await read) instanceof AbortError)
+    assert.deepEqual(await db.get('k'), { count: 1, other: 2 })
+  })
+
+  test('each end at their own deadline, by one timer', async (t) => {
+    const clock = stopSystemClock(t)
+    const db = await clientOf(t, await fakeNode(t, () => undefined))
+    const ended: number[] = []
+    // More calls than the table of requests has slots.
+    for (const timeoutMs of [300, 100, 200].flatMap((ms) => Array.from({ length: 200 }, () => ms)))
+      void rejection(db.get('k', { timeoutMs })).then(() => ended.push(timeoutMs))
+    await clock.advance(0)
+    assert.deepEqual(clock.delaysMs, [100])
+    for (const timeoutMs of [100, 200, 300]) {
+      await clock.advance(99)
+      assert.deepEqual(ended, [])
+      await clock.advance(1)
+      assert.deepEqual(
+        ended.splice(0),
+        Array.from({ length: 200 }, () => timeoutMs),
+      )
+    }
+    assert.deepEqual(clock.delaysMs, [])
+  })
+})
 
 describe('calls that the contract suite does not cover', () => {
   test('calls on the cluster end at their deadline and with their signal, like all calls', async (t) => {
