@@ -88,6 +88,8 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   'test/plugins/audit-log/thread.test.ts': true,
   'test/plugins/audit-log/write-failures.slow.test.ts': true,
   'test/plugins/prometheus/event-loop.test.ts': true,
+  'test/runtime/thread/thread.test.ts': true,
+  'test/runtime/thread/processes.slow.test.ts': true,
   // SQLite's lock, the HTTP parser, and what keeps a process alive.
   'test/runtime/storage/lock.slow.test.ts': true,
   'test/plugins/http/unread-bodies.slow.test.ts': true,

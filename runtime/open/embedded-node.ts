@@ -246,9 +246,9 @@ export class OpenNode extends Kv implements Concord {
     if (this.#stopping !== undefined) void this.#stopping.then(() => sessions.close())
   }
 
-  /** Takes over the connection of a client on another thread of this process. */
-  acceptClient(socket: Socket): void {
-    this.#sessions!.accept(socket, true)
+  /** Takes over the connection of the application, if that runs on another thread. Hooks see its calls as the application's. */
+  acceptApplication(socket: Socket): void {
+    this.#sessions!.accept(socket, true, this)
   }
 
   /** Adds the endpoint, which closes with the node, before its directory is released. */

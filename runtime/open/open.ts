@@ -48,7 +48,8 @@ export async function configToOpen(
 ): Promise<ResolvedConfig> {
   if (config?.env !== undefined) throw envOfNoMode()
   const resolved = config === undefined ? await loadConfig(context) : await resolveConfig(config, context)
-  await checkTimers(systemPorts.clock, resolved.storage !== 'memory' || resolved.cluster !== undefined)
+  const { storage, cluster, thread } = resolved
+  await checkTimers(systemPorts.clock, storage !== 'memory' || cluster !== undefined || thread)
   return resolved
 }
 
@@ -76,7 +77,7 @@ export interface OpenPorts extends SystemPorts {
 const SYSTEM: OpenPorts = { ...systemPorts, openStorage, openTransport, openEndpoint }
 
 /**
- * Opens a node in this process, whether or not the config has `shared`. The caller may replace any part of `system`; the
+ * Opens a node in this process, whether or not the config has `shared` or `thread`. The caller may replace any part of `system`; the
  * default is the system's.
  */
 export async function openResolved(

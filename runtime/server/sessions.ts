@@ -69,14 +69,15 @@ export class Sessions {
    * Takes over the connection; when there are too many, sends the reason and closes it.
    *
    * @param isLocal it came through the node's own socket, which only the node's user can open.
+   * @param node the store that it calls; by default the one for clients.
    */
-  accept(socket: Socket, isLocal: boolean): { finish(): Promise<void> } {
+  accept(socket: Socket, isLocal: boolean, node = this.#options.node): { finish(): Promise<void> } {
     const { refusal } = this
     if (refusal !== undefined) {
       this.#sendRefusal(socket, refusal)
       return { finish: async () => undefined }
     }
-    const { node, clock, hello, progress, tracer, telemetry, iteratorIdleMs } = this.#options
+    const { clock, hello, progress, tracer, telemetry, iteratorIdleMs } = this.#options
     if (!isLocal) socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
     const session: ClientSession = new ClientSession(socket, {
       node,

@@ -78,7 +78,8 @@ export class NodeThread {
       case 'started':
         return this.#started.resolve()
       case 'idle':
-        return this.#isClosing ? undefined : void this.#worker.unref()
+        if (!this.#isClosing) this.#worker.unref()
+        return
       case 'ended':
         return this.#end(decodeClosed(message.closed))
     }

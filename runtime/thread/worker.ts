@@ -57,7 +57,7 @@ async function runAlone(config: ResolvedConfig): Promise<Handler> {
   announce(node)
   void node.closed.then(end)
   return (message) => {
-    if (message.kind === 'connect') node.acceptClient(socketOver(message.port))
+    if (message.kind === 'connect') node.acceptApplication(socketOver(message.port))
     else if (message.kind === 'close') void node.close()
   }
 }

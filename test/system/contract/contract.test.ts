@@ -7,7 +7,7 @@ import { methodTests } from './methods.ts'
 import { mirrorTests } from './mirrors.ts'
 import { optionTests } from './options.ts'
 import { selectionTests } from './selections.ts'
-import { onEverySurface } from './surfaces.ts'
+import { ON_THREAD, onEverySurface } from './surfaces.ts'
 import { valueTests } from './values.ts'
 
 onEverySurface({}, (subject, surface) => {
@@ -20,3 +20,14 @@ onEverySurface({}, (subject, surface) => {
   selectionTests(subject)
   errorTests(subject, surface)
 })
+
+// The rest is the same as by socket: only the connection and the handle differ.
+onEverySurface(
+  {},
+  (subject) => {
+    methodTests(subject)
+    mirrorTests(subject)
+    lockTests(subject)
+  },
+  [ON_THREAD],
+)

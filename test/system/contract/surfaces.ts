@@ -8,6 +8,7 @@ import { after, before, describe } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
 import { type Concord, type Config, type Store, connect, open } from '../../../runtime/index.ts'
 import { openParty } from '../../runtime/shared/parties.ts'
+import { until } from '../../support/until.ts'
 import { plainHttpStore } from './plain-http.ts'
 
 export interface Surface {
@@ -80,6 +81,21 @@ const SURFACES: readonly Surface[] = [
   },
 ]
 
+/** Not among `SURFACES`: the plugin that observes the node cannot be passed to its thread. */
+export const ON_THREAD: Surface = {
+  name: 'open() with thread',
+  api: 'full',
+  async start(config, _dir, end) {
+    const token = `sk_concord_${'t'.repeat(32)}`
+    const plugins = { ...config.plugins, observer: undefined, http: false, auth: { bootstrapToken: token } }
+    const handle = await open({ ...config, use: [], plugins, storage: 'memory', thread: true })
+    end(() => handle.close())
+    const db = handle.with({ token })
+    await until('the token exists', () => db.status().catch(() => undefined))
+    return { db, direct: db }
+  },
+}
+
 /** What the node has seen, whatever the surface. */
 export interface Observed {
   /** The options with which calls were authorized. */
@@ -110,8 +126,12 @@ const observer = ({ options, storedBytes }: Observed) =>
  *
  * @param declare gets the subject as an object that is filled before the first test runs.
  */
-export function onEverySurface(config: Config, declare: (subject: Subject, surface: Surface) => void): void {
-  for (const surface of SURFACES) {
+export function onEverySurface(
+  config: Config,
+  declare: (subject: Subject, surface: Surface) => void,
+  surfaces = SURFACES,
+): void {
+  for (const surface of surfaces) {
     describe(surface.name, () => {
       const observed: Observed = { options: [], storedBytes: new Map() }
       const subject = { ...observed } as Subject

@@ -366,4 +366,11 @@ describe('use', () => {
       for (const { path } of nodes) assert.match(ok(path, [join(temp, out)], temp), /^hello\b/)
     })
   }
+
+  test('thread: true runs from the package, and names the remedy in a bundle', () => {
+    for (const { path } of nodes) assert.equal(ok(path, ['thread.cjs']), 'hello\n')
+    const out = join(temp, 'bundle/thread.cjs')
+    ok(bin('esbuild'), ['thread.cjs', '--bundle', '--platform=node', '--log-level=error', `--outfile=${out}`])
+    assert.match(ok(process.execPath, [out], temp), /^UNSUPPORTED thread: .* --external:concord-kv/)
+  })
 })
