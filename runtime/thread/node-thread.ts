@@ -1,6 +1,6 @@
 /** The node's thread as the application's thread sees it: its start, its node, and its end for whatever reason. */
 import { existsSync } from 'node:fs'
-import { Worker } from 'node:worker_threads'
+import { Worker, workerData } from 'node:worker_threads'
 import type { Closed } from '../../core/api/types.ts'
 import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
@@ -11,6 +11,7 @@ import { type FromThread, type ThreadStart, type ToThread, decodeClosed } from '
 
 /** Longest wait for the exit of a thread whose node has closed. It cannot exit while the disk does not respond. */
 const EXIT_MS = 1000
+const NAME = 'concord node'
 
 export class NodeThread {
   /** The node, while this thread runs it. */
@@ -103,10 +104,20 @@ export class NodeThread {
  * The thread has the flags of the process, so that loaders and instrumentation apply to it. Its file is imported instead of
  * being the entry, which `--input-type` would forbid.
  */
-function startWorker(workerData: ThreadStart): Worker {
-  const code = `import(${JSON.stringify(workerUrl())})`
+function startWorker(start: ThreadStart): Worker {
+  if ((workerData as { readonly name?: unknown } | null)?.name === NAME) {
+    const text =
+      "thread: open() was called on a node's thread, which would start threads without end. That thread also loads the config file, plugins, and the modules of --import and --require: open the store elsewhere"
+    throw new ConcordError('UNSUPPORTED', text, { details: { field: 'thread' } })
+  }
+  const code = `import ${JSON.stringify(workerUrl())}`
+  const entry = new URL(`data:text/javascript,${encodeURIComponent(code)}`)
   try {
-    return new Worker(code, { eval: true, workerData, argv: process.argv.slice(2), name: 'concord node' })
+    return new Worker(entry, {
+      workerData: { ...start, name: NAME },
+      argv: process.argv.slice(2),
+      name: NAME,
+    })
   } catch (cause) {
     const isDenied = (cause as NodeJS.ErrnoException).code === 'ERR_ACCESS_DENIED'
     const why = isDenied ? 'start Node.js with --allow-worker' : messageOf(cause)

@@ -108,6 +108,14 @@ test('a pending call keeps the process alive, and an idle node does not', async 
   assert.match(stderr, /"msg":"leadership"/)
 })
 
+test('a module of --import runs on the thread, too, where it cannot start another one', async () => {
+  const preload = `import { open } from '${ENTRY}'; await open({ storage: 'memory', thread: true })`
+  const { stderr } = await run('', `--import=data:text/javascript,${encodeURIComponent(preload)}`).catch(
+    (error: { stderr: string }) => error,
+  )
+  assert.match(stderr, /open\(\) was called on a node's thread/)
+})
+
 test('a server of a plugin keeps the process alive until close', async () => {
   const { stdout } = await run(`
     const db = await open({ storage: 'memory', thread: true, plugins: { http: { port: 0 } } })
