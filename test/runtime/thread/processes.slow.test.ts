@@ -1,4 +1,5 @@
 // `open({ thread: true })` beside an application that blocks, with `shared`, and in processes of its own.
+// test/system/packaging has a process that ends without `close`, and a bundle.
 
 import assert from 'node:assert/strict'
 import { execFile, execFileSync } from 'node:child_process'
@@ -100,14 +101,6 @@ test('a config file that gives the thread another directory is refused', async (
   await assert.rejects(open(), { code: 'CONFIG_INVALID', message: /storage\.dir: .* loads this file again/ })
 })
 
-test('a pending call keeps the process alive, and an idle node does not', async () => {
-  const { stdout, stderr } = await run(`
-    const db = await open({ storage: 'memory', thread: true, log: { level: 'info' } })
-    db.put('key', 1, { timeoutMs: 60_000 }).then(() => console.log('written'))`)
-  assert.equal(stdout, 'written\n')
-  assert.match(stderr, /"msg":"leadership"/)
-})
-
 test('a module of --import runs on the thread, too, where it cannot start another one', async () => {
   const preload = `import { open } from '${ENTRY}'; await open({ storage: 'memory', thread: true })`
   const { stderr } = await run('', `--import=data:text/javascript,${encodeURIComponent(preload)}`).catch(
@@ -132,8 +125,8 @@ test('a thread that runs out of memory ends its node, and not the process; the q
     const keep = setInterval(() => undefined, 1000)
     const { reason, error } = await db.closed
     clearInterval(keep)
-    console.log(heapQuotaBytes < 100 * 2 ** 20, outcome, reason, error.message)`,
-    '--max-old-space-size=100',
+    console.log(heapQuotaBytes < 48 * 2 ** 20, outcome, reason, error.message)`,
+    '--max-old-space-size=48',
   )
   assert.match(stdout, /^true unknown failed .*heap is full/)
 })
