@@ -4,7 +4,7 @@
  *
  * An entry is applied in the turn in which it is committed, unless it restores a backup. A restore of a million keys
  * takes seconds, so it runs a few milliseconds at a time. Until it is done, later entries wait in a backlog, and reads
- * get the state from before it.
+ * get the state from before it. The replay of a long log after a restart passes through the backlog, too.
  */
 import { assert } from '../base/assert.ts'
 import { TimeSlice } from '../base/time.ts'
@@ -17,9 +17,11 @@ import type { NodeStart, NodeState } from './node-state.ts'
 import type { Installed } from './snapshots/installs.ts'
 import { unusableStateError } from './state-errors.ts'
 
-/** Maximum time on a restore or its backlog before yielding to the event loop. */
+/** Maximum time on a restore or the backlog before yielding to the event loop. */
 const SLICE_MS = 4
-/** With a larger backlog, new writes are refused. */
+/** So much of the log is replayed at once, in about one slice. */
+const DIRECT_REPLAY_BYTES = 16 * 1024
+/** With a larger backlog, new writes are refused. Replayed entries do not count. */
 const MAX_BACKLOG_BYTES = 64 * 1024 * 1024
 
 interface Committed {
@@ -38,8 +40,11 @@ export class Applier {
   readonly #history: SliceHistory | undefined
   readonly #applyEvent: TelemetryEvent<TelemetryEvents['operation.apply']>
   #restore: Restore | undefined
+  /** The backlog is `#next` in reverse, then `#backlog`: `shift` would copy a long array for each entry. */
+  #next: Committed[] = []
   #backlog: Committed[] = []
   #backlogBytes = 0
+  #replayedBytes = 0
   /** Raised when the backlog is cleared, so that a slice which was scheduled before does not run. */
   #generation = 0
 
@@ -61,7 +66,7 @@ export class Applier {
 
   /** For how long the oldest committed entry has waited to be applied, in ms; 0: none is waiting. */
   get behindMs(): number {
-    const oldest = this.#restore ?? this.#backlog[0]
+    const oldest = this.#restore ?? this.#next.at(-1) ?? this.#backlog[0]
     return oldest === undefined ? 0 : this.#node.nowMs() - oldest.atMs
   }
 
@@ -71,13 +76,21 @@ export class Applier {
    * @throws an error that must stop this node: an entry that cannot be applied cannot be skipped.
    */
   add(entry: Entry): void {
-    if (this.#restore !== undefined || this.#backlog.length > 0) {
+    const isReplay = entry.index <= this.#recoveredIndex
+    if (isReplay) this.#replayedBytes += entry.data.length
+    const isBusy = this.#isBusy
+    if (isBusy || (isReplay && this.#replayedBytes > DIRECT_REPLAY_BYTES)) {
       this.#backlog.push({ entry, atMs: this.#node.nowMs() })
-      this.#backlogBytes += entry.data.length
+      if (!isReplay) this.#backlogBytes += entry.data.length
+      if (!isBusy) this.#scheduleSlice()
       return
     }
     this.#applyOrBeginRestore(entry)
     if (this.#restore !== undefined) this.#scheduleSlice()
+  }
+
+  get #isBusy(): boolean {
+    return this.#restore !== undefined || this.#backlog.length > 0 || this.#next.length > 0
   }
 
   #applyOrBeginRestore(entry: Entry, atMs?: number): void {
@@ -160,13 +173,14 @@ export class Applier {
     node.events.installed(installed)
   }
 
-  // ---------------------------------------------------------------------- a restore, and its backlog
+  // ---------------------------------------------------------------------- a restore, and the backlog
 
   /** Cancels the restore and drops the entries behind it: a newer state replaces the machine, or the node stops. */
   clearBacklog(): void {
     this.#generation++
     this.#restore?.steps.return(undefined as never)
     this.#restore = undefined
+    this.#next = []
     this.#backlog = []
     this.#backlogBytes = 0
   }
@@ -187,13 +201,12 @@ export class Applier {
     const node = this.#node
     const generation = this.#generation
     const slice = new TimeSlice(node.ports.clock, SLICE_MS)
-    while (!slice.isOver) {
-      if (this.#restore !== undefined) this.#stepRestore(this.#restore)
-      else if (this.#backlog.length > 0) this.#takeFromBacklog()
-      else break
+    do {
+      if (this.#restore === undefined) this.#takeFromBacklog()
+      else this.#stepRestore(this.#restore)
       if (generation !== this.#generation) return
-    }
-    if (this.#restore !== undefined || this.#backlog.length > 0) this.#scheduleSlice()
+    } while (this.#isBusy && !slice.isOver)
+    if (this.#isBusy) this.#scheduleSlice()
     node.reader.advance()
     node.schedule()
   }
@@ -211,8 +224,9 @@ export class Applier {
   }
 
   #takeFromBacklog(): void {
-    const { entry, atMs } = this.#backlog.shift()!
-    this.#backlogBytes -= entry.data.length
+    if (this.#next.length === 0) this.#next = this.#backlog.splice(0).reverse()
+    const { entry, atMs } = this.#next.pop()!
+    if (entry.index > this.#recoveredIndex) this.#backlogBytes -= entry.data.length
     this.#applyOrBeginRestore(entry, atMs)
   }
 }

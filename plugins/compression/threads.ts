@@ -1,6 +1,6 @@
 /**
- * Limits how many threads of Node.js' thread pool compression uses: at most half of them, so that writes to the log
- * never wait for it. Node.js also uses these threads for DNS look-ups and all file access. All nodes of the process
+ * Limits how many threads of Node.js' thread pool compression uses: at most half of them, so that snapshots
+ * never wait for it. Node.js also uses these threads for DNS look-ups and file access. All nodes of the process
  * share this limit.
  */
 import { availableParallelism } from 'node:os'

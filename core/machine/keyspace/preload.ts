@@ -52,6 +52,14 @@ export function preloadKeys(space: Keyspace, keys: readonly string[], first: num
   load(space, end - first)
 }
 
+/** Loads the places in the table at which up to `GROUP` new keys will be added. */
+export function preloadPlaces(space: Keyspace, records: readonly { readonly key: string }[]): void {
+  const count = records.length
+  if (!isWorthwhile(space, count)) return
+  for (let at = 0; at < count; at++) hashes[at] = keyHash(space.id, records[at]!.key)
+  for (let at = 0; at < count; at++) read ^= loadPlace(space.table, hashes[at]!)
+}
+
 const isWorthwhile = ({ count }: Keyspace, records: number): boolean =>
   count >= MIN_KEYS && records >= MIN_RECORDS
 

@@ -4,13 +4,14 @@
  */
 import { MalformedError, type Reader } from '../../codec/bytes.ts'
 import { restoreFacts, restoreSettings, restoreSpaces } from '../facts.ts'
-import { restore } from '../keyspace/keyspace.ts'
+import { type Keyspace, restore } from '../keyspace/keyspace.ts'
 import type { Machine } from '../machine.ts'
 import { FACTS, FIRST_PLUGIN_SPACE, REQUESTS, createMachine, stateHash } from '../machine.ts'
 import { isBefore } from '../keyspace/order.ts'
+import { GROUP, preloadPlaces } from '../keyspace/preload.ts'
 import type { Slice } from '../slices/slice.ts'
 import { END, FORMAT, HEAD, MAGIC, RECORDS } from './format.ts'
-import { FrameReader, readRecord, readTime } from './frames.ts'
+import { FrameReader, readRecord, readTime, type SavedRecord } from './frames.ts'
 import { UnsupportedByThisNode } from '../unsupported.ts'
 
 /**
@@ -78,8 +79,15 @@ export class SnapshotLoader {
       throw unsupported('space', `space ${id} of the core`, `spaces up to ${REQUESTS}`)
     if (space === undefined)
       throw new MalformedError(`keys of a space ${id} that no fact names`, reader.offset)
-    while (reader.remaining > 0) {
-      const { key, value, revision, createRevision, version, deadline } = readRecord(reader)
+    while (reader.remaining > 0) this.#loadGroup(space, reader)
+  }
+
+  /** Reads several records ahead, because adding a key to a large table mostly waits for memory. */
+  #loadGroup(space: Keyspace, reader: Reader): void {
+    const records: SavedRecord[] = []
+    while (records.length < GROUP && reader.remaining > 0) records.push(readRecord(reader))
+    preloadPlaces(space, records)
+    for (const { key, value, revision, createRevision, version, deadline } of records) {
       if (revision > this.#machine.revision || (space.count > 0 && !isBefore(space.order, this.#last, key))) {
         throw new MalformedError('expected keys in order, none newer than the store', reader.offset)
       }

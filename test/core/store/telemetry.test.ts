@@ -145,6 +145,33 @@ test('log writes, snapshots and their loading are reported, and replays are mark
   assert.deepEqual([applied.commands, applied.replay], [1, false])
 })
 
+test('a long log is replayed in order, in slices between which the event loop turns', async (t) => {
+  const dir = await temporary(t)
+  const before = await fileNode(t, dir)
+  for (let n = 0; n < 20; n++) await before.put('a', `${n}`.padEnd(10_000))
+  await before.close()
+  let pass = 0
+  const passes: number[] = []
+  const slow = definePlugin({
+    name: 'slow',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup(ctx) {
+      ctx.telemetry.on('operation.apply', ({ replay, bytes }) => {
+        if (!replay || bytes < 10_000) return
+        passes.push(pass)
+        setImmediate(() => pass++)
+        // Longer than a slice.
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 6)
+      })
+    },
+  })
+  const db = await fileNode(t, dir, { use: [slow], plugins: { slow: true } } as never)
+  assert.equal(db.local.get('a'), '19'.padEnd(10_000))
+  assert.equal(passes.length, 20)
+  assert.ok(new Set(passes).size >= 18, `entries were applied in the passes ${passes.join()}`)
+})
+
 test('a leader’s snapshot, a change of role and a full volume are reported', () => {
   const telemetry = createTelemetry('n1')
   const heard: unknown[] = []
