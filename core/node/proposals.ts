@@ -104,24 +104,25 @@ function addWaiter<R>(
   }
   node.proposals.add(start, waiter)
   node.schedule()
-  return deadline.signal === undefined ? promise : abortable(node.proposals, promise, waiter, deadline.signal)
+  if (deadline.signal !== undefined) abortBy(deadline.signal, node.proposals, waiter)
+  return promise
 }
 
 /** The listener is removed when the call ends: a signal may be used for a million calls. */
-function abortable<R>(
-  proposals: Proposals,
-  result: Promise<R>,
-  waiter: Waiter,
-  signal: AbortSignal,
-): Promise<R> {
+function abortBy(signal: AbortSignal, proposals: Proposals, waiter: Waiter): void {
   const abort = (): void => {
     if (waiter.settled) return
     const outcome = proposals.withdraw(waiter) ? 'not-applied' : 'unknown'
     rejectWaiter(waiter, new AbortError(signal.reason, outcome))
   }
-  if (signal.aborted) abort()
+  if (signal.aborted) return abort()
   signal.addEventListener('abort', abort)
-  return result.finally(() => signal.removeEventListener('abort', abort))
+  // Cheaper than `finally`, which makes three more promises: every write of a client has a signal.
+  const { resolve } = waiter
+  waiter.resolve = (result) => {
+    signal.removeEventListener('abort', abort)
+    resolve(result)
+  }
 }
 
 /** Snapshots or a restore lag so far behind the log that new writes are refused. */

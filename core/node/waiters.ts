@@ -34,7 +34,7 @@ export function observe<R>(answer: Promise<R>, observer: Observer | undefined): 
 }
 
 export interface Waiter {
-  readonly resolve: (result: unknown) => void
+  resolve: (result: unknown) => void
   /** Monotonic milliseconds. */
   readonly deadlineMs: number
   /** A `requestId` makes a retry safe even when the outcome is unknown. */
