@@ -189,6 +189,12 @@ export function bytesBetween(log: Log, after: Index, through: Index): number {
   return Math.max(0, endAt(log, through) - endAt(log, after))
 }
 
+/** Approximate bytes of the log in memory: released entries count without their data. */
+export function memoryBytes(log: Log): number {
+  const released = log.releasedIndex - log.base.index
+  return released * ENTRY_OVERHEAD_BYTES + bytesBetween(log, log.releasedIndex, lastIndex(log))
+}
+
 function endAt(log: Log, index: Index): number {
   if (index <= log.base.index) return log.baseEnd
   return log.ends[Math.min(index, lastIndex(log)) - log.base.index - 1] ?? log.baseEnd

@@ -1,5 +1,5 @@
 /** The state of a core that is visible from outside: numbers and names, copied. */
-import { bytesBetween, effectiveMembership, lastId, termAt } from './log.ts'
+import { effectiveMembership, lastId, memoryBytes, termAt } from './log.ts'
 import { nextIndexOf } from './progress.ts'
 import { isAnswering, isCaughtUp } from './promotion.ts'
 import type { RaftState } from './raft.ts'
@@ -73,7 +73,7 @@ export function status(raft: RaftState): Status {
     durableIndex: log.durableIndex,
     lastIndex: last.index,
     lastTerm: last.term,
-    logBytes: bytesBetween(log, log.base.index, last.index),
+    logBytes: memoryBytes(log),
     uncommittedBytes: uncommittedBytes(raft),
     membership,
     membershipIndex: index,

@@ -109,8 +109,9 @@ export interface NodeFigures {
   readonly memory: LogStatus['memory']
   /** The log, and the directory that it is in. */
   readonly log: {
-    /** Entries that are held in memory, for members that are behind. */
+    /** Entries that can be sent to members that are behind. */
     readonly entries: number
+    /** What they take in memory; the data of older ones is only on disk. */
     readonly memoryBytes: number
     /** Entries on disk, in bytes; null with `storage: 'memory'`, as the rest of this. */
     readonly diskBytes: number | null
@@ -142,7 +143,7 @@ export interface NodeFigures {
 
 /** What only the implementation of the log knows. */
 interface ReplicationFacts {
-  /** The entries after this index are held in memory, and take `logBytes`. */
+  /** The entries after this index are in the log, and take `logBytes` of memory. */
   readonly baseIndex: number
   readonly logBytes: number
   readonly leaseLapseCount: number

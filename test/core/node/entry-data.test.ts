@@ -50,6 +50,7 @@ test('followers that keep up cause no reads, and a few slabs take all writes', a
   }
   assertAllHave(cluster, 120)
   assert.equal(leader.log.reads, 0)
+  assert.ok(leader.driver.figures().log.memoryBytes < 120 * 150, 'without the values')
   await cluster.stop()
 })
 
