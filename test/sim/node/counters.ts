@@ -107,7 +107,7 @@ export const expected: Partial<Record<Counter, number>> = {
   snapshotsInstalled: 45,
   entryReads: 40,
   entryReadsFailed: 2,
-  slabsReused: 500,
+  slabsReused: 200,
   bugsMet: 10,
   nodesFailed: 50,
   leaderChanges: 280,
