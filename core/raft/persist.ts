@@ -96,9 +96,15 @@ export function onPersistRefused(raft: RaftState, sequence: number): void {
   raft.refusal = { atMs: raft.time.monotonicMs, hadMore: before !== null }
   // Nothing to restore if only the hard state was refused, or if the log on disk is to be dropped anyway.
   if (before === null || raft.resetTo !== null) return
-  raft.resetTo = before.resetTo
-  if (before.resetTo === null && before.stagedIndex < log.base.index) raft.resetTo = log.snapshot
-  else unstage(log, before.stagedIndex, before.truncateFrom)
+  if (before.stagedIndex < log.base.index) {
+    // A received snapshot has replaced some of the refused entries: the log on disk starts again after it.
+    raft.resetTo = log.snapshot
+    log.stagedIndex = log.snapshot.index
+    log.truncateFrom = null
+  } else {
+    raft.resetTo = before.resetTo
+    unstage(log, before.stagedIndex, before.truncateFrom)
+  }
 }
 
 /** The write is completely durable. It counts only for entries that the log still has (H17). */

@@ -1,8 +1,9 @@
-/** Full disks: a membership that a node has accepted and cannot store, and the space that limits a leader's commands. */
+/** Full disks: a membership or entries that a node has accepted and cannot store, and the space that limits a leader's commands. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { quorumRoomBytes, setRoom, status } from '../../../core/raft/index.ts'
-import { Cluster, membership } from './cluster.ts'
+import type { Message } from '../../../core/raft/index.ts'
+import { Cluster, entriesOf, founding, membership } from './cluster.ts'
 
 const FULL = { commandBytes: -1, entryBytes: 0 }
 const ROOMY = { commandBytes: Infinity, entryBytes: Infinity }
@@ -57,3 +58,37 @@ test('commands must fit on a quorum’s disks in both joint halves', () => {
   const room = quorumRoomBytes(raft)
   assert.ok(room < 2e6 && room > 1.99e6, `${room}: the space of n4, less the entry of the new membership`)
 })
+
+for (const isResetting of [false, true]) {
+  const write = isResetting ? 'a refused write with a reset' : 'a refused write'
+  test(`after ${write}, whose first entries a snapshot has replaced, the others are written again`, () => {
+    const cluster = new Cluster()
+    const members = membership(['n1', 'n2', 'n3'])
+    const node = cluster.add('n2', members, { hardState: { term: 1, votedFor: null } })
+    const receive = (message: Message): void =>
+      cluster.stepOnly('n2', { type: 'message', from: 'n1', message })
+    const common = { term: 1, clusterTime: 0 }
+    const install = (index: number): void => {
+      const meta = { ...founding(members), index, term: 1 }
+      receive({ type: 'installSnapshot', ...common, meta, offset: 0, data: new Uint8Array(1), done: true })
+      cluster.stepOnly('n2', { type: 'snapshotReceived', index })
+    }
+    node.isDiskFast = false
+    if (isResetting) install(1)
+    const prevIndex = isResetting ? 1 : 0
+    const entries = entriesOf([1, 1, 1, 1, 1]).slice(prevIndex)
+    const prev = { prevIndex, prevTerm: prevIndex }
+    receive({ type: 'appendEntries', ...common, ...prev, entries, commitIndex: 0, round: 0 })
+    cluster.turn('n2')
+    const { sequence } = node.writing!
+    install(3)
+    node.writing = undefined
+    node.isDiskFast = true
+    cluster.stepOnly('n2', { type: 'persistRefused', sequence })
+    cluster.advance(100)
+    const [first] = cluster.step('n2', { type: 'tick' })
+    assert.equal(status(node.raft).durableIndex, 5)
+    assert.equal(first?.persist?.reset?.meta.index, 3)
+    assert.deepEqual(node.disk.entries, entriesOf([1, 1], 4))
+  })
+}
