@@ -72,6 +72,8 @@ export function sessionsOf(parts: SessionsParts): Sessions {
     },
     progress: () => ({ revision: machine().revision, contactMs: contactMs() }),
     configDigests: () => digestsOf(config),
+    // Hooks see the signal in the options of a call. Only those of built-in plugins are known to leave it alone.
+    reusesSignals: config.use.length === 0,
     ready: (options) => node.ready(options),
     connections: limits.connections,
     log,

@@ -73,6 +73,8 @@ export interface ClientSessionOptions {
   /** What a standby gets in addition to `hello`; undefined once the node is closing. */
   readonly standbyHello: () => Partial<HelloToStandby> | undefined
   readonly iteratorIdleMs?: number | undefined
+  /** The signal of an answered request may serve later ones: no hook keeps it, or leaves a listener on it. Default false. */
+  readonly reusesSignals?: boolean | undefined
   /** Called once, when the session has ended; with a reason if the client has caused it. */
   readonly ended: (reason: string | undefined) => void
 }
@@ -383,7 +385,8 @@ export class ClientSession {
   #done(request: InFlight): void {
     const { abort, bytes, isWaiting, head } = request
     this.#inFlight.remove(request)
-    if (releasesSignal(head) && !abort.signal.aborted) this.#spareAborts.push(abort)
+    if (this.#options.reusesSignals === true && releasesSignal(head) && !abort.signal.aborted)
+      this.#spareAborts.push(abort)
     this.#inFlightBytes -= bytes
     if (isWaiting) this.#waitingForRecords--
     else this.#options.requestLimit.end()

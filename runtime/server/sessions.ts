@@ -39,6 +39,7 @@ export interface SessionsOptions {
   readonly tracer?: Tracer | undefined
   readonly telemetry: Pick<Telemetry, 'event'>
   readonly iteratorIdleMs?: number | undefined
+  readonly reusesSignals?: ClientSessionOptions['reusesSignals']
   /** Requests that may be in flight for all clients together; the others wait. Default 16,384. */
   readonly inFlight?: number | undefined
 }
@@ -77,7 +78,7 @@ export class Sessions {
       this.#sendRefusal(socket, refusal)
       return { finish: async () => undefined }
     }
-    const { clock, hello, progress, tracer, telemetry, iteratorIdleMs } = this.#options
+    const { clock, hello, progress, tracer, telemetry, iteratorIdleMs, reusesSignals } = this.#options
     if (!isLocal) socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
     const session: ClientSession = new ClientSession(socket, {
       node,
@@ -91,6 +92,7 @@ export class Sessions {
       isLocal,
       standbyHello: () => (this.#acceptsStandbys ? { config: this.#options.configDigests?.() } : undefined),
       iteratorIdleMs,
+      reusesSignals,
       ended: (reason) => {
         this.#sessions.delete(session)
         if (reason !== undefined) this.#warn(reason)

@@ -70,6 +70,7 @@ export async function listening(t: TestContext, options: ListeningOptions = {}):
     log: log as never,
     telemetry: createTelemetry('n1'),
     iteratorIdleMs,
+    reusesSignals: options.config?.use === undefined,
     inFlight,
   })
   const endpoint = await openEndpoint({

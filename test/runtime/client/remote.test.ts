@@ -7,6 +7,7 @@ import { chmod, stat } from 'node:fs/promises'
 import { Socket, createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
+import { definePlugin } from '../../../core/plugin.ts'
 import { writeEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import type { RequestHead } from '../../../runtime/protocol/messages.ts'
@@ -81,6 +82,34 @@ describe('calls of one tick', () => {
 })
 
 describe('calls that the contract suite does not cover', () => {
+  test("a hook's listener on the signal of a call does not hear the abort of a later call", async (t) => {
+    const events: string[] = []
+    const noting = definePlugin({
+      name: 'noting',
+      version: '1.0.0',
+      apiVersion: 1,
+      setup(ctx) {
+        ctx.hooks.authorize.tap(({ operation, options }) => {
+          const signal = options['signal'] as AbortSignal | undefined
+          if (signal?.aborted !== false) return
+          events.push(operation)
+          signal.addEventListener('abort', () => events.push(`aborted ${operation}`))
+        })
+      },
+    })
+    const dir = await temporary(t)
+    await fileNode(t, dir, { use: [noting], plugins: { noting: true } } as never)
+    const db = await clientOf(t, join(dir, 'data'))
+    await db.put('k', 1)
+    const abort = new AbortController()
+    const read = rejection(db.get('k', { minRevision: 9, signal: abort.signal }))
+    await until('the read has arrived', () => events.includes('get'))
+    abort.abort()
+    await read
+    await until('the read is aborted', () => events.includes('aborted get'))
+    assert.ok(events.includes('put') && !events.includes('aborted put'), events.join())
+  })
+
   test('calls on the cluster end at their deadline and with their signal, like all calls', async (t) => {
     const clock = stopSystemClock(t)
     const { node, client } = await listening(t)
