@@ -90,7 +90,7 @@ describe('calls that the contract suite does not cover', () => {
       apiVersion: 1,
       setup(ctx) {
         ctx.hooks.authorize.tap(({ operation, options }) => {
-          const signal = options['signal'] as AbortSignal | undefined
+          const { signal } = options
           if (signal?.aborted !== false) return
           events.push(operation)
           signal.addEventListener('abort', () => events.push(`aborted ${operation}`))

@@ -100,7 +100,7 @@ function socketFile(path: string): SocketLock {
 async function replaceSocket(path: string): Promise<Server | null | undefined> {
   if (await isListening(path, mayBeListening)) return undefined
   // Node.js 22.18 reports a denied asynchronous rename twice, once as an unhandled rejection.
-  if (process.permission?.has('fs.write', path) === false)
+  if (process.permission !== undefined && !process.permission.has('fs.write', path))
     throw Object.assign(new Error(`no permission to write ${path}`), { code: 'ERR_ACCESS_DENIED' })
   const aside = temporary(path)
   try {
