@@ -7,6 +7,7 @@
  * The outcome is exact: a command that is in no entry yet is removed from its batch when its caller gives up,
  * so it never takes effect. One that is in an entry may still take effect, and the error says so (H71).
  */
+import { addAbortListener, removeAbortListener } from '../base/reusable-abort.ts'
 import { Writer } from '../codec/bytes.ts'
 import { holdSlab, type Release } from '../codec/slabs.ts'
 import { AbortError, ConcordError } from '../errors.ts'
@@ -116,11 +117,11 @@ function abortBy(signal: AbortSignal, proposals: Proposals, waiter: Waiter): voi
     rejectWaiter(waiter, new AbortError(signal.reason, outcome))
   }
   if (signal.aborted) return abort()
-  signal.addEventListener('abort', abort)
+  addAbortListener(signal, abort)
   // Cheaper than `finally`, which makes three more promises: every write of a client has a signal.
   const { resolve } = waiter
   waiter.resolve = (result) => {
-    signal.removeEventListener('abort', abort)
+    removeAbortListener(signal, abort)
     resolve(result)
   }
 }

@@ -7,12 +7,12 @@ import { ConcordError } from '../../core/errors.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { CommandCall } from '../../core/plugin.ts'
-import { valueConditionOperations, conditionReads, get } from '../../core/store/key-operations.ts'
+import { valueConditionOperations, conditionReads, get, put } from '../../core/store/key-operations.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import type { Kv } from '../../core/store/kv.ts'
 import { callPlugin, storeOperations } from '../../core/store/store-methods.ts'
 import { dryRun } from '../../core/store/write/dry-run.ts'
-import type { Key, TxnOperation, TxnRequest, TxnResult } from '../../core/api/types.ts'
+import type { Key, TxnOperation, TxnRequest, TxnResult, Value } from '../../core/api/types.ts'
 import type { ClientLocks } from './client-locks.ts'
 import type { Iterators } from './iterators.ts'
 import { type Answer, type Page, type RequestHead, setAsideIfAny, valueAt } from '../protocol/messages.ts'
@@ -62,8 +62,10 @@ function methodFor(operation: StoreOperation): Method {
 function callStore(operation: StoreOperation, request: Request): Promise<unknown> {
   const { node, head, values, options } = request
   const params = decodeParams(operation, values, head)
-  // The fast path of the store.
+  // The fast paths of the store.
   if (operation === get) return node.get(params[0] as Key, options)
+  if (operation === put && !('expected' in head))
+    return node.put(params[0] as Key, params[1] as Value, options)
   const given = 'expected' in head ? { ...options, expected: valueAt(values, head['expected']) } : options
   const reading = operation.name === 'txn' && !isTxnWrite(head) ? conditionReads.get(head['for']) : undefined
   const send = (timeoutMs?: number): Promise<unknown> => {

@@ -6,6 +6,7 @@
 import type { Socket } from 'node:net'
 import type { CallOptions } from '../../core/api/types.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
+import { reusableAbort } from '../../core/base/reusable-abort.ts'
 import { TimeSlice, withDeadline } from '../../core/base/time.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
@@ -428,13 +429,6 @@ function optionsOf({ options, timeoutMs }: RequestHead, { signal }: AbortControl
 }
 
 const isEncoded = (value: unknown): boolean => value instanceof EncodedValue
-
-/** A signal that keeps one listener does not rebuild its table of listeners for each write. */
-function reusableAbort(): AbortController {
-  const abort = new AbortController()
-  abort.signal.addEventListener('abort', () => undefined)
-  return abort
-}
 
 function runInTrace(tracer: Tracer | undefined, request: Request): Promise<Answer> {
   const method = methodOf(request.head)

@@ -19,7 +19,8 @@ const SHARED_BYTES = 8 * 1024 * 1024
 const RESOURCE_LIMITS = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 64, codeRangeSizeMb: 16 }
 
 interface Call {
-  readonly message: unknown[]
+  readonly name: keyof ThreadCalls
+  readonly args: readonly unknown[]
   /** The data of a write. */
   readonly bytes: Uint8Array | undefined
   readonly done: Done<never>
@@ -33,6 +34,7 @@ export class DiskThread {
   readonly #shared = new Uint8Array(new SharedArrayBuffer(SHARED_BYTES))
   /** The number of calls that were sent. */
   readonly #sent = new Int32Array(new SharedArrayBuffer(4))
+  readonly #writeArguments = new Float64Array(new SharedArrayBuffer(4 * 8))
   readonly #port: MessagePort
   /** False if the thread has ended before it could take calls. */
   readonly #started: Promise<boolean>
@@ -63,7 +65,12 @@ export class DiskThread {
       eval: true,
       name: 'concord disk',
       // Not the typed arrays: Deno would visit each of their elements.
-      workerData: { shared: this.#shared.buffer, sent: this.#sent.buffer, ports },
+      workerData: {
+        shared: this.#shared.buffer,
+        sent: this.#sent.buffer,
+        writeArguments: this.#writeArguments.buffer,
+        ports,
+      },
       transferList: ports,
       // Without the application's preloaded modules.
       execArgv: [],
@@ -107,13 +114,13 @@ export class DiskThread {
   ): Promise<ReturnType<ThreadCalls[N]>> {
     return new Promise((resolve, reject) => {
       const done: Done<never> = (error, value) => (error ? reject(error) : resolve(value))
-      this.#enqueue({ message: [name, ...args], bytes: undefined, done })
+      this.#enqueue({ name, args, bytes: undefined, done })
     })
   }
 
   /** `bytes` must stay unchanged until `done` is called. With `sync`, an fdatasync follows the write. */
   write(fd: number, bytes: Uint8Array, position: number, sync: boolean, done: Done<number>): void {
-    this.#enqueue({ message: ['write', fd, bytes.length, position, sync], bytes, done })
+    this.#enqueue({ name: 'write', args: [fd, bytes.length, position, Number(sync)], bytes, done })
   }
 
   #enqueue(call: Call): void {
@@ -123,13 +130,14 @@ export class DiskThread {
     this.#send(call)
   }
 
-  #send({ message, bytes }: Call): void {
-    if (bytes !== undefined && bytes.length > SHARED_BYTES) {
-      const copy = new Uint8Array(bytes)
-      this.#port.postMessage([...message, copy], [copy.buffer])
+  #send({ name, args, bytes }: Call): void {
+    if (bytes === undefined) this.#port.postMessage([name, ...args], [])
+    else if (bytes.length <= SHARED_BYTES) {
+      this.#shared.set(bytes)
+      this.#writeArguments.set(args as readonly number[])
     } else {
-      if (bytes !== undefined) this.#shared.set(bytes)
-      this.#port.postMessage(message, [])
+      const copy = new Uint8Array(bytes)
+      this.#port.postMessage([name, ...args, copy], [copy.buffer])
     }
     Atomics.add(this.#sent, 0, 1)
     Atomics.notify(this.#sent, 0)

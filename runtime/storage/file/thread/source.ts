@@ -1,15 +1,16 @@
 /**
  * The program of a disk thread. It is a string, so that bundlers need no second entry point, and the thread starts without
  * reading a file: the loader of ES modules would wait for the thread pool. It waits for calls on a counter in shared
- * memory, which wakes it faster than its event loop would.
+ * memory, which wakes it faster than its event loop would. A call without a message is a write whose arguments are in shared
+ * memory, too: cloning a message would cost more than the rest of the call.
  */
 import type { FileStats } from '../disk.ts'
 
 /** The calls of a disk thread. Each is synchronous there. */
 export interface ThreadCalls {
   open(path: string, flags: number, mode: number): number
-  /** Writes the first `length` bytes of `bytes`; without `bytes`, those of the shared buffer. */
-  write(fd: number, length: number, position: number, sync: boolean, bytes?: Uint8Array): number
+  /** Writes the first `length` bytes of `bytes`; without `bytes`, those of the shared buffer. `sync`: 1 or 0. */
+  write(fd: number, length: number, position: number, sync: number, bytes?: Uint8Array): number
   /** Fewer bytes only at the end of the file. */
   read(fd: number, length: number, position: number): Uint8Array
   sync(fd: number): void
@@ -33,6 +34,7 @@ const { parentPort, receiveMessageOnPort, workerData } = require('node:worker_th
 const { ports } = workerData
 const shared = new Uint8Array(workerData.shared)
 const sent = new Int32Array(workerData.sent)
+const writeArguments = new Float64Array(workerData.writeArguments)
 let idleMs = Infinity
 const calls = {
   open: fs.openSync,
@@ -79,7 +81,7 @@ for (let served = 0; ; served = (served + 1) | 0) {
     if (Atomics.wait(sent, 0, served, idleMs) === 'timed-out') parentPort.postMessage('expired')
   }
   idleMs = Infinity
-  const [name, ...args] = receiveMessageOnPort(ports[0]).message
+  const [name, ...args] = receiveMessageOnPort(ports[0])?.message ?? ['write', ...writeArguments]
   let reply
   try {
     const value = calls[name](...args)
