@@ -246,9 +246,12 @@ export class OpenNode extends Kv implements Concord {
     if (this.#stopping !== undefined) void this.#stopping.then(() => sessions.close())
   }
 
-  /** Takes over the connection of the application, if that runs on another thread. Hooks see its calls as the application's. */
-  acceptApplication(socket: Socket): void {
-    this.#sessions!.accept(socket, true, this)
+  /**
+   * Takes over the connection of the application, if that runs on another thread. Hooks see its calls as the application's.
+   * Static, because the name of a method would no longer be free for operations of plugins.
+   */
+  static acceptApplication(node: OpenNode, socket: Socket): void {
+    node.#sessions!.accept(socket, true, node)
   }
 
   /** Adds the endpoint, which closes with the node, before its directory is released. */

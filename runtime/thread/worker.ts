@@ -3,7 +3,7 @@ import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import type { Closed } from '../../core/api/types.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import type { OpenNode } from '../open/embedded-node.ts'
+import { OpenNode } from '../open/embedded-node.ts'
 import { openResolved } from '../open/open.ts'
 import { systemPorts } from '../open/system-ports.ts'
 import { Participant } from '../shared/participant.ts'
@@ -57,7 +57,7 @@ async function runAlone(config: ResolvedConfig): Promise<Handler> {
   announce(node)
   void node.closed.then(end)
   return (message) => {
-    if (message.kind === 'connect') node.acceptApplication(socketOver(message.port))
+    if (message.kind === 'connect') OpenNode.acceptApplication(node, socketOver(message.port))
     else if (message.kind === 'close') void node.close()
   }
 }
