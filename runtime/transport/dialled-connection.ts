@@ -91,12 +91,13 @@ export class DialledConnection {
 
   /**
    * The current session, or the one that the attempt in progress may bring; dials if the connection is not
-   * kept.
+   * kept, after the end of a session that is closing.
    */
   reach(): Promise<PeerSession> {
     if (this.session?.isOpen === true) return Promise.resolve(this.session)
-    if (this.#attempt === undefined && !this.#goal.isKept) this.dial()
-    if (this.#attempt === undefined) {
+    const { isKept } = this.#goal
+    if (!isKept) this.dial()
+    if (this.#attempt === undefined && (isKept || this.session === undefined)) {
       return Promise.reject(
         cannotReach(this.#goal.expected ?? this.#goal.address, 'the last attempt has just failed'),
       )
@@ -202,6 +203,7 @@ export class DialledConnection {
     const hasLived = clock.monotonicMs() - this.#upAtMs >= settings.pingMs
     if (hasLived) this.#backoff.reset()
     this.#owner.down(session, closing)
+    if (!this.#goal.isKept && this.#waiting.length > 0) this.dial()
     if (!this.#goal.isKept || this.#stopped) return
     if (closing.cause === 'reset') this.#suspectDials = SUSPECT_DIALS
     if (closing.cause !== 'reset' || !hasLived) return this.#dialLater()

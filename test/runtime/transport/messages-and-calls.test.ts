@@ -84,6 +84,15 @@ test('calls by id and by address get a response', async (t) => {
   )
 })
 
+test('a call to an address whose connection is closing gets a new connection', async (t) => {
+  const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
+  const call = async (): Promise<string> =>
+    text(await a.transport.call({ address: b.address }, bytes('who'), inTime()))
+  assert.equal(await call(), 'who')
+  a.transport.reconnect()
+  assert.equal(await call(), 'who')
+})
+
 test('a thousand concurrent calls, small and large, each get their own response', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
   introduce(a, b)
