@@ -68,16 +68,17 @@ async function run(names: readonly string[]): Promise<void> {
     `${plan.rounds} rounds of ${plan.roundMs} ms a case${processes > 1 ? ` in each of ${processes} processes` : ''}${quick ? '; quick: the figures are meaningless' : ''}`,
   )
   const suites: Record<string, SuiteResult> = {}
-  const startedAt = new Date().toISOString()
+  const done: Run = { format: 1, startedAt: new Date().toISOString(), environment: here, settings, suites }
   for (const [at, name] of names.entries()) {
     console.log(`\n== ${name} (${at + 1} of ${names.length}, after ${Math.round(process.uptime())} s)`)
     const results: SuiteResult[] = []
     while (results.length < processes) results.push(await inProcess(name, settings))
     suites[name] = combine(results)
     console.log(`\n${describeSuite(suites[name])}`)
+    // A later suite may fail, or be interrupted.
+    await save(done)
   }
   here.loadAverageAtEnd = loadavg()
-  const done: Run = { format: 1, startedAt, environment: here, settings, suites }
   console.log(`\n== targets\n\n${describeTargets(done)}`)
   console.log(`\n${await save(done)}`)
 }
