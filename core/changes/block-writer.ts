@@ -56,6 +56,11 @@ export class BlockWriter {
     else this.#working ??= this.#work()
   }
 
+  /** The blocks that wait to be written, as a part of their limit: 0 to 1. */
+  get backlog(): number {
+    return this.#waitingBytes / WAITING_BYTES
+  }
+
   /** False while the block waits to be written. */
   isWritten(block: Block): boolean {
     return !this.#waiting.includes(block)

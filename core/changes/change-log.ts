@@ -204,6 +204,11 @@ export class NodeChangeLog implements ChangeLog {
     this.#wake()
   }
 
+  /** See `BlockWriter.backlog`. */
+  get backlog(): number {
+    return this.#writer.backlog
+  }
+
   /**
    * For another member: the whole block that contains the last change up to revision `through`. Throws `COMPACTED`,
    * `NOT_READY`.

@@ -27,6 +27,8 @@ import { noLeader, notInTime } from './waiters.ts'
 const MIN_FREE_BYTES = 64 * 1024
 /** What a turn under load may write. With less free space, a node that has more is the better leader. */
 const TURN_BYTES = 1024 * 1024
+/** From this part of the change log's limit on, turns pause; for this long at the limit. */
+const CHANGE_BACKLOG = { from: 0.25, pauseMs: 40 } as const
 
 export function start(node: RaftNode): void {
   const { changeLog, log } = node.ports
@@ -124,10 +126,20 @@ function handleReady(node: RaftNode, ready: Ready): void {
     node.commitTimes.committed(entry)
     applier.add(entry)
   }
+  if (ready.committed.length > 0) waitForChangeLog(node)
   reader.advance()
   if (ready.compact !== undefined) compact(node, ready.compact)
   if (ready.transfersEnded.length > 0) node.changes.handedOver(ready.transfersEnded)
   if (ready.removed !== undefined) fail(node, removedError(`at index ${ready.removed.index} of the log`))
+}
+
+/**
+ * Each file operation of the change log needs a pass of the event loop, so turns without a pause can record changes faster
+ * than they are written, until the history is lost. The pause is bounded: writes matter more than history.
+ */
+function waitForChangeLog({ ports, turns }: RaftNode): void {
+  const backlog = ports.changeLog?.backlog ?? 0
+  if (backlog > CHANGE_BACKLOG.from) turns.pause(backlog * CHANGE_BACKLOG.pauseMs)
 }
 
 /** Calls that wait for a leader are tried again. */

@@ -18,7 +18,7 @@ const MANY_CALLBACKS = 4
 const EVENT_TURNS = 9
 
 export class Turns {
-  readonly #clock: Pick<Clock, 'soon' | 'endOfTick'>
+  readonly #clock: Pick<Clock, 'soon' | 'endOfTick' | 'after'>
   readonly #turn: () => void
   #hasCallTurn = true
   #eventTurnsLeft = EVENT_TURNS
@@ -27,10 +27,11 @@ export class Turns {
   #callbacksBefore = 0
   #isRequested = false
   #isEarly = false
+  #isPaused = false
   #awaitsEndOfTick = false
   #awaitsEndOfPass = false
 
-  constructor(clock: Pick<Clock, 'soon' | 'endOfTick'>, turn: () => void) {
+  constructor(clock: Pick<Clock, 'soon' | 'endOfTick' | 'after'>, turn: () => void) {
     this.#clock = clock
     this.#turn = turn
   }
@@ -50,7 +51,7 @@ export class Turns {
 
   /** Runs the turn for an event at once, if this pass has an early turn left. Not to be called during a turn. */
   runOrRequest(): void {
-    if (this.#takeEarlyTurn('event')) this.run()
+    if (!this.#isPaused && this.#takeEarlyTurn('event')) this.run()
     else this.#requestByEndOfPass()
   }
 
@@ -61,10 +62,21 @@ export class Turns {
     this.#requestByEndOfPass()
   }
 
+  /** Serves no request for this long, which leaves the event loop to I/O in the background. `run` is not affected. */
+  pause(forMs: number): void {
+    if (this.#isPaused) return
+    this.#isPaused = true
+    this.#clock.after(forMs, this.#onEndOfPause, { keepAlive: true })
+  }
+
   /** Runs a turn at once, which serves all requests so far. */
   run(): void {
     this.#isRequested = false
     this.#turn()
+  }
+
+  #serveRequests(): void {
+    if (this.#isRequested && !this.#isPaused) this.run()
   }
 
   #takeEarlyTurn(cause: TurnCause): boolean {
@@ -87,7 +99,7 @@ export class Turns {
   readonly #onEndOfTick = (): void => {
     const isEarly = this.#isEarly
     this.#awaitsEndOfTick = this.#isEarly = false
-    if (isEarly && this.#isRequested) this.run()
+    if (isEarly) this.#serveRequests()
   }
 
   readonly #onEndOfPass = (): void => {
@@ -96,6 +108,11 @@ export class Turns {
     this.#callbacks = 0
     this.#hasCallTurn = this.#callbacksBefore < MANY_CALLBACKS
     this.#eventTurnsLeft = EVENT_TURNS
-    if (this.#isRequested) this.run()
+    this.#serveRequests()
+  }
+
+  readonly #onEndOfPause = (): void => {
+    this.#isPaused = false
+    this.#serveRequests()
   }
 }

@@ -134,3 +134,20 @@ test('with a fake process.nextTick, turns run at the end of the pass, and its qu
   }
   assert.deepEqual([count, faked.length], [3, 1])
 })
+
+test('requests during a pause share one turn at its end', async () => {
+  const clock = new TestClock()
+  let count = 0
+  const turns = new Turns(clock, () => count++)
+  turns.pause(20)
+  turns.request('call')
+  turns.runOrRequest()
+  await clock.settle()
+  await clock.advance(19)
+  assert.equal(count, 0)
+  await clock.advance(1)
+  assert.equal(count, 1)
+  turns.request('call')
+  await clock.settle()
+  assert.equal(count, 2)
+})
