@@ -125,7 +125,7 @@ test('with a fake process.nextTick, turns run at the end of the pass, and its qu
   const faked: unknown[] = []
   let count = 0
   const turns = new Turns(
-    { soon: (run) => clock.soon(run), endOfTick: (run) => faked.push(run) },
+    { soon: (run) => clock.soon(run), endOfTick: (run) => faked.push(run), after: () => assert.fail() },
     () => count++,
   )
   for (let pass = 0; pass < 3; pass++) {
