@@ -26,7 +26,7 @@ import type { Remote } from './client/remote-store.ts'
  * If it rejects, nothing was applied, and whatever was started has been closed again.
  *
  * @param act options of this start only: `acceptLoss`.
- * @throws `CONFIG_NOT_FOUND`, `CONFIG_NOT_LOADED`, `CONFIG_INVALID` - there is no config, or it cannot be used. With
+ * @throws `CONFIG_NOT_FOUND`, `CONFIG_NOT_LOADED`, `CONFIG_INVALID` - the config is missing or invalid. With
  *   `thread`, an argument must not contain code, such as a plugin or a logger.
  * @throws `PLUGIN_…` - a plugin could not be loaded or set up.
  * @throws `SLICE_MISSING`, `UNSUPPORTED` - the data needs a plugin or a version of Concord that this process lacks.
