@@ -75,17 +75,20 @@ export function closeSource(source: AsyncIterable<unknown>): void {
 
 type ExtraFields = Readonly<Record<string, unknown>> | undefined
 
+const BEFORE_DATA = '{"status":"ok","data":'
+
 function envelope(data: string | undefined, extra?: ExtraFields): string {
-  return data === undefined ? `{"status":"ok"${endOf(extra)}` : [...envelopeParts([data], extra)].join('')
+  return data === undefined ? `{"status":"ok"${endOf(extra)}` : `${BEFORE_DATA}${data}${endOf(extra)}`
 }
 
 function* envelopeParts(data: Iterable<string>, extra: ExtraFields): Generator<string> {
-  yield '{"status":"ok","data":'
+  yield BEFORE_DATA
   yield* data
   yield endOf(extra)
 }
 
-function endOf(extra: ExtraFields = {}): string {
+function endOf(extra: ExtraFields): string {
+  if (extra === undefined) return '}'
   const fields = Object.entries(extra).map(([name, value]) => `,"${name}":${JSON.stringify(value)}`)
   return `${fields.join('')}}`
 }
