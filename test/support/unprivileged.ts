@@ -2,7 +2,7 @@
 import { chown, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 
-const NOBODY = 65_534
+export const NOBODY = 65_534
 
 /** Runs `work` as the user `nobody` if this process is root, otherwise as the current user. */
 export async function asNobody<R>(work: () => Promise<R>): Promise<R> {

@@ -11,6 +11,8 @@ export interface Certificate {
 export interface Authority extends Certificate {
   /** @param address an IPv4 address for the certificate, in addition to the name. */
   issue(name: string, purposes?: readonly ('server' | 'client')[], address?: string): Certificate
+  /** For exactly this host name; `issue` appends `.example`. */
+  issueForHost(host: string): Certificate
 }
 
 const tlv = (tag: number, ...parts: readonly Uint8Array[]): Buffer => {
@@ -79,6 +81,11 @@ export function createAuthority(name: string): Authority {
       const uses = purposes?.map((purpose) => PURPOSES[purpose])
       const extensions = uses === undefined ? [names] : [names, extension('551d25', sequence(...uses))]
       return { cert: certify(subject, pair.publicKey, name, signer, extensions), key: pem(pair.privateKey) }
+    },
+    issueForHost: (host) => {
+      const pair = keyPair()
+      const names = extension('551d11', sequence(tlv(0x82, Buffer.from(host))))
+      return { cert: certify(host, pair.publicKey, name, signer, [names]), key: pem(pair.privateKey) }
     },
   }
 }
