@@ -33,6 +33,7 @@ export interface ChangeLogPorts {
 }
 
 export class NodeChangeLog implements ChangeLog {
+  readonly retention: ChangeRetention
   readonly batchLimit: BatchLimit
   /** Serves the readers that have a prefix. */
   readonly dispatcher = new Dispatcher(() => this.read({ after: this.#revision }))
@@ -45,6 +46,10 @@ export class NodeChangeLog implements ChangeLog {
   /** Index of the last entry in the last closed block. */
   #closedIndex = 0
   #revision = 0
+  /** See `offerMissing`. */
+  #offeredAfter = Infinity
+  /** The lowest position of a reader that has found its next changes missing. */
+  #awaitedAfter = Infinity
   readonly #waiting = new Set<() => void>()
   #isWaking = false
   #readers = 0
@@ -55,6 +60,7 @@ export class NodeChangeLog implements ChangeLog {
   #clusterTimeNow: (() => number) | undefined
 
   constructor(retention: ChangeRetention, { clock, store }: ChangeLogPorts) {
+    this.retention = retention
     this.batchLimit = new BatchLimit(clock)
     this.#store = store
     this.#recorder = new Recorder(new Writer())
@@ -161,6 +167,7 @@ export class NodeChangeLog implements ChangeLog {
     { index, term }: Pick<SnapshotMeta, 'index' | 'term'>,
   ): void {
     this.#blocks.beginAfter({ revision, index, term, clusterTime })
+    this.#awaitedAfter = Infinity
     this.#startRecording()
   }
 
@@ -187,6 +194,17 @@ export class NodeChangeLog implements ChangeLog {
 
   get gap(): ChangeGap | undefined {
     return this.#blocks.gap
+  }
+
+  /** The gap, if a reader waits for changes in it. */
+  get awaitedGap(): ChangeGap | undefined {
+    const { gap } = this
+    return gap !== undefined && this.#awaitedAfter < gap.through ? gap : undefined
+  }
+
+  /** The missing changes after this revision will be fetched when a reader waits for them, so `range` includes them. */
+  offerMissing(after: number): void {
+    this.#offeredAfter = after
   }
 
   /**
@@ -226,10 +244,10 @@ export class NodeChangeLog implements ChangeLog {
   // -------------------------------------------------------------------------------------------- reading
 
   get range(): ChangeLog['range'] {
-    const { oldest, open } = this.#blocks
+    const { oldest, open, gap } = this.#blocks
     const { clusterTime } = open
     return {
-      oldest,
+      oldest: gap?.through === oldest ? Math.min(oldest, this.#offeredAfter) : oldest,
       newest: this.#revision,
       clusterTime,
       clusterTimeNow: this.#clusterTimeNow?.() ?? clusterTime,
@@ -256,8 +274,9 @@ export class NodeChangeLog implements ChangeLog {
     if (this.#failure !== undefined) throw this.#failure
     const block = this.#blocks.endingAfter(after)
     if (block === undefined || block.after <= after) return block
-    if (block === this.gap?.next) return undefined
-    throw compacted(after, block.after)
+    if (block !== this.gap?.next) throw compacted(after, block.after)
+    this.#awaitedAfter = Math.min(this.#awaitedAfter, after)
+    return undefined
   }
 
   /** The bytes of a block; undefined when the block has been dropped. */

@@ -86,12 +86,26 @@ export async function inSteps<R>(steps: Iterator<void, R>, clock: Clock): Promis
 async function load(
   reader: SnapshotReader,
   slices: readonly Slice[],
-  { clock, dataDir }: RecoveryPorts,
+  ports: RecoveryPorts,
+): Promise<Machine> {
+  try {
+    return await loadMachine(reader.chunks(), reader.meta.index, slices, ports)
+  } finally {
+    await reader.close()
+  }
+}
+
+/** Builds the machine from the bytes of the snapshot at `index`. Throws like `recover`. */
+export async function loadMachine(
+  chunks: AsyncIterable<Uint8Array>,
+  index: number,
+  slices: readonly Slice[],
+  { clock, dataDir }: Pick<RecoveryPorts, 'clock' | 'dataDir'>,
 ): Promise<Machine> {
   const loader = snapshotLoader(slices)
   try {
     const slice = new TimeSlice(clock, SLICE_MS)
-    for await (const chunk of reader.chunks()) {
+    for await (const chunk of chunks) {
       for (let at = 0; at < chunk.length; at += PIECE_BYTES) {
         loader.push(chunk.subarray(at, at + PIECE_BYTES))
         if (slice.isOver) await slice.next()
@@ -99,8 +113,6 @@ async function load(
     }
     return loader.finish()
   } catch (error) {
-    throw unusableStateError(error, `snapshot at index ${reader.meta.index}`, dataDir)
-  } finally {
-    await reader.close()
+    throw unusableStateError(error, `snapshot at index ${index}`, dataDir)
   }
 }

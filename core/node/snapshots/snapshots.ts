@@ -41,11 +41,20 @@ export interface SnapshotDone {
   readonly dropThrough: number
 }
 
+type SnapshottingNode = Pick<
+  NodeState,
+  'machine' | 'lacksSpace' | 'snapshotIndex' | 'snapshotMeta' | 'snapshotTaken' | 'fail'
+>
+
+interface SnapshotPorts extends Pick<NodePorts, 'clock' | 'changeLog'> {
+  readonly snapshots: Pick<SnapshotStore, 'create' | 'prune'>
+}
+
 export class Snapshots {
-  readonly #store: SnapshotStore
+  readonly #store: SnapshotPorts['snapshots']
   readonly #clock: Clock
   readonly #changeLog: NodePorts['changeLog']
-  readonly #node: NodeState
+  readonly #node: SnapshottingNode
   readonly #logBytes: number
   #sinceLast = 0
   /** Size of the last snapshot that this run has taken. */
@@ -65,12 +74,10 @@ export class Snapshots {
   #unreadableIndex = 0
   /** The state is in doubt: no snapshot is taken. */
   inDoubt = false
+  /** Size of all entries that were applied since the start. */
+  countedBytes = 0
 
-  constructor(
-    ports: Pick<NodePorts, 'clock' | 'snapshots' | 'changeLog'>,
-    logBytes: number,
-    node: NodeState,
-  ) {
+  constructor(ports: SnapshotPorts, logBytes: number, node: SnapshottingNode) {
     this.#store = ports.snapshots
     this.#clock = ports.clock
     this.#changeLog = ports.changeLog
@@ -81,11 +88,21 @@ export class Snapshots {
   /** An entry with this much data was applied. */
   count(dataBytes: number): void {
     this.#sinceLast += dataBytes + ENTRY_OVERHEAD_BYTES
+    this.countedBytes += dataBytes + ENTRY_OVERHEAD_BYTES
   }
 
-  /** A leader's snapshot has replaced everything that was counted. */
-  installed(index: number): void {
-    this.#sinceLast = 0
+  /** Size of the applied log after the last snapshot. */
+  get bytesSinceLast(): number {
+    return this.#sinceLast
+  }
+
+  /**
+   * A snapshot of another node has replaced what was counted.
+   *
+   * @param bytesAfter of the entries that this node has applied after it.
+   */
+  installed(index: number, bytesAfter = 0): void {
+    this.#sinceLast = bytesAfter
     this.#peakBytes = 0
     this.#lastIndex = index
   }
@@ -112,13 +129,15 @@ export class Snapshots {
 
   /** Takes a snapshot if it is due. Called in every turn: it may be time to retry. */
   maybeSnapshot(): void {
-    if (!this.#isDue || this.#running !== undefined || this.#stopping) return
-    if (this.inDoubt || this.#isBehind) return
-    if (this.#clock.monotonicMs() < this.#notBeforeMs) return
-    this.#start().catch(() => undefined)
+    if (this.isDue && this.mayBegin) this.#start().catch(() => undefined)
   }
 
-  get #isDue(): boolean {
+  get mayBegin(): boolean {
+    if (this.#running !== undefined || this.#stopping || this.inDoubt || this.#isBehind) return false
+    return this.#clock.monotonicMs() >= this.#notBeforeMs
+  }
+
+  get isDue(): boolean {
     if (this.#sinceLast >= this.#dueBytes || this.#node.machine.retiredIndex > this.#lastIndex) return true
     if (this.#unreadableIndex > this.#lastIndex || this.#hasShrunk()) return true
     return this.#failure.index > this.#lastIndex && this.#clock.monotonicMs() >= this.#failure.dueMs
@@ -228,8 +247,12 @@ export class Snapshots {
 }
 
 /**
- * No space, too many changes in the meantime, or the node stops: nothing is lost, a later snapshot will do.
+ * No space, a store that cannot be reached, too many changes in the meantime, or the node stops: nothing is lost, a later
+ * snapshot will do.
  */
 function isTransient(error: Error): boolean {
-  return ConcordError.is(error) && ['STORAGE_FULL', 'STOPPED', 'SNAPSHOT_TOO_OLD'].includes(error.code)
+  return (
+    ConcordError.is(error) &&
+    ['STORAGE_FULL', 'NOT_READY', 'STOPPED', 'SNAPSHOT_TOO_OLD'].includes(error.code)
+  )
 }
