@@ -287,10 +287,10 @@ export interface Member {
   readonly id: string
   /** `node.id` of its config. */
   readonly name: string
-  /** `host:port` at which the other members connect to it. */
+  /** `host:port` at which the other members connect to it; of a `process`, the name of its host. */
   readonly address: string
-  /** A voter counts towards a quorum; a learner only has the data. */
-  readonly role: 'voter' | 'learner'
+  /** A voter counts towards a quorum; a learner only has the data; a `process` shares a log that a database keeps. */
+  readonly role: 'voter' | 'learner' | 'process'
   /** Whether it is the leader, as far as the node that serves the call knows. */
   readonly leader: boolean
 }

@@ -45,6 +45,8 @@ export const DEFAULT_SETTINGS: Settings = {
   'requests.max': 100_000,
 }
 
+export type SettingBounds = Readonly<Record<string, readonly [least: number, most: number]>>
+
 /** What this build supports. The config's schema allows no more, which a test checks. */
 export const SETTING_BOUNDS: Readonly<Record<keyof Settings, readonly [least: number, most: number]>> = {
   applyVersion: [1, APPLY_VERSION],
@@ -58,13 +60,16 @@ export const SETTING_BOUNDS: Readonly<Record<keyof Settings, readonly [least: nu
  * The first of `values` that this node does not support, to be checked before they are proposed; undefined when it
  * supports all. Once they are in the log, a node that does not support them stops.
  */
-export function checkSettings(values: Readonly<Record<string, Stored>>): UnsupportedByThisNode | undefined {
+export function checkSettings(
+  values: Readonly<Record<string, Stored>>,
+  bounds: SettingBounds = SETTING_BOUNDS,
+): UnsupportedByThisNode | undefined {
   for (const [name, value] of Object.entries(values)) {
     const found = typeof value === 'object' ? 'an object' : String(value)
-    if (!Object.hasOwn(SETTING_BOUNDS, name)) {
+    if (!Object.hasOwn(bounds, name)) {
       return new UnsupportedByThisNode({ kind: 'setting', name, found, supported: 'no such setting' })
     }
-    const [least, most] = SETTING_BOUNDS[name as keyof Settings]
+    const [least, most] = bounds[name]!
     if (typeof value === 'number' && Number.isInteger(value) && value >= least && value <= most) continue
     return new UnsupportedByThisNode({ kind: 'setting', name, found, supported: `${least} to ${most}` })
   }

@@ -113,7 +113,7 @@ export class Applier {
     const { index } = entry
     changeLog?.applied(entry, node.machine.revision)
     const replay = index <= this.#recoveredIndex
-    node.memberQueries.divergence.applied(index, table, replay, applied.reportsFailure)
+    node.divergence.applied(index, table, replay, applied.reportsFailure)
     if (hasListeners) this.#emitApply(entry, results.length, replay, startedMs)
     snapshots.count(entry.data.length)
     if (conflicts !== undefined) events.conflicts?.(conflicts)

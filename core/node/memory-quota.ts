@@ -20,12 +20,8 @@ import {
   noUse,
   spaceOf,
 } from '../machine/index.ts'
-import type { NodeId } from '../raft/index.ts'
 import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
-import type { Network } from './peers/network.ts'
 import type { NodeState } from './node-state.ts'
-import { decodeState } from './peers/peer-answers.ts'
-import { encodeCall } from './peers/peer-calls.ts'
 
 /** `full` begins before 100 %, because the last bytes stay free when every write is larger than they are. */
 export type MemoryLevel = 'ok' | 'high' | 'full'
@@ -42,10 +38,6 @@ const UNEXAMINED_FACTOR = 128
 /** Each plugin may store this share of the quota even when it is reached: revocations and backups need writes. */
 const PLUGIN_RESERVE_SHARE = 1 / 32
 const MIN_PLUGIN_RESERVE_BYTES = 1024 * 1024
-/** Interval between two requests for a member's quota. */
-const POLL_MS = 5000
-/** The interval for a member that has not answered yet; also the timeout of a request. */
-const FIRST_POLL_MS = 1000
 
 export const NO_MEMORY_LIMITS: MemoryLimits = {
   quotaBytes: Number.MAX_SAFE_INTEGER,
@@ -53,20 +45,19 @@ export const NO_MEMORY_LIMITS: MemoryLimits = {
   capacityBytes: Number.MAX_SAFE_INTEGER,
 }
 
-interface Peer {
-  nextPollMs: number
-  /** The member's last report, which also holds while it is down: it has to load the state when it returns. */
-  limits: MemoryLimits | undefined
+/** The limits that another member has reported. */
+export interface MemberLimits {
+  readonly name: string
+  readonly limits: MemoryLimits
 }
 
 export class MemoryQuota {
   readonly own: MemoryLimits
   readonly #node: NodeState
-  readonly #network: Pick<Network, 'call'>
   readonly #onLevel: (level: MemoryLevel, status: MemoryStatus) => void
-  readonly #peers = new Map<NodeId, Peer>()
   /** The growth of the examined commands that are not applied yet. */
   readonly #reserved = noUse()
+  #others: readonly MemberLimits[] = []
   #smallest: MemoryLimits
   #level: MemoryLevel = 'ok'
   #use = noUse()
@@ -75,12 +66,10 @@ export class MemoryQuota {
 
   constructor(
     node: NodeState,
-    network: Pick<Network, 'call'>,
     own: MemoryLimits,
     onLevel: (level: MemoryLevel, status: MemoryStatus) => void,
   ) {
     this.#node = node
-    this.#network = network
     this.own = own
     this.#smallest = own
     this.#onLevel = onLevel
@@ -134,9 +123,8 @@ export class MemoryQuota {
     return after.bytes <= reserveOf(quotaBytes) && after.heapBytes <= reserveOf(heapQuotaBytes)
   }
 
-  /** Called at every tick: follows the members' quotas, and reports when the level of use changes. */
+  /** Called at every tick: reports when the level of use changes. */
   check(): void {
-    this.#pollMembers()
     this.#measure()
     const share = usedShare(
       { usedBytes: this.#use.bytes, heapUsedBytes: this.#use.heapBytes },
@@ -155,36 +143,9 @@ export class MemoryQuota {
     this.#freeBytes = Math.min(quotaBytes - this.#use.bytes, heapQuotaBytes - this.#use.heapBytes)
   }
 
-  #pollMembers(): void {
-    const { members } = this.#node.membership
-    const nowMs = this.#node.nowMs()
-    for (const id of this.#peers.keys()) {
-      if (!Object.hasOwn(members, id) && this.#peers.delete(id)) this.#findSmallest()
-    }
-    for (const id of Object.keys(members)) {
-      if (id === this.#node.id) continue
-      const peer = this.#peers.get(id) ?? { nextPollMs: nowMs, limits: undefined }
-      this.#peers.set(id, peer)
-      if (nowMs >= peer.nextPollMs) void this.#poll(id, peer, nowMs)
-    }
-  }
-
-  async #poll(id: NodeId, peer: Peer, nowMs: number): Promise<void> {
-    peer.nextPollMs = nowMs + FIRST_POLL_MS
-    try {
-      const answer = await this.#network.call(id, encodeCall({ kind: 'state' }), {
-        deadlineMs: peer.nextPollMs,
-      })
-      peer.limits = decodeState(answer).memory
-      peer.nextPollMs = nowMs + POLL_MS
-      this.#findSmallest()
-    } catch {
-      // The next poll asks again.
-    }
-  }
-
-  #findSmallest(): void {
-    const all = [this.own, ...[...this.#peers.values()].flatMap(({ limits }) => limits ?? [])]
+  setOthers(others: readonly MemberLimits[]): void {
+    this.#others = others
+    const all = [this.own, ...others.map(({ limits }) => limits)]
     const least = (name: keyof MemoryLimits): number => Math.min(...all.map((limits) => limits[name]))
     this.#smallest = {
       quotaBytes: least('quotaBytes'),
@@ -196,13 +157,12 @@ export class MemoryQuota {
 
   #statusWith({ bytes: usedBytes, heapBytes: heapUsedBytes }: MemoryUse): MemoryStatus {
     const used = { usedBytes, heapUsedBytes }
-    let fullest = { id: this.#node.id, share: usedShare(used, this.own) }
-    for (const [id, { limits }] of this.#peers) {
-      const share = limits === undefined ? 0 : usedShare(used, limits)
-      if (share > fullest.share) fullest = { id, share }
+    let fullest = { name: this.#node.id.split('/')[0]!, share: usedShare(used, this.own) }
+    for (const { name, limits } of this.#others) {
+      const share = usedShare(used, limits)
+      if (share > fullest.share) fullest = { name, share }
     }
-    const limitedBy = this.#node.membership.members[fullest.id]?.name ?? fullest.id.split('/')[0]!
-    return { ...used, ...this.#smallest, limitedBy }
+    return { ...used, ...this.#smallest, limitedBy: fullest.name }
   }
 }
 

@@ -12,9 +12,8 @@ import type { Clock, LogStore, SnapshotStore } from '../ports.ts'
 import type { Entry, Index, Leadership, Membership, NodeId, SnapshotMeta, Term } from '../raft/index.ts'
 import type { Telemetry } from '../telemetry.ts'
 import type { Applier } from './apply.ts'
-import type { Comparison } from './cluster/divergence.ts'
+import type { Comparison, Divergence } from './cluster/divergence.ts'
 import type { SettingValues } from './cluster/member-data.ts'
-import type { MemberQueries } from './cluster/member-queries.ts'
 import type { SliceFailures } from './cluster/slice-failures.ts'
 import type { MemoryLevel, MemoryQuota } from './memory-quota.ts'
 import type { Network } from './peers/network.ts'
@@ -38,10 +37,9 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   readonly reader: { advance(): void; readonly figures: NodeFigures['reads'] }
   readonly snapshots: Snapshots
   readonly memory: MemoryQuota
-  readonly memberQueries: MemberQueries
+  readonly divergence: Pick<Divergence, 'applied'>
   readonly sliceFailures: SliceFailures
 
-  readonly membership: Membership
   readonly leader: LeaderView
   /** This node leads, and its term is established. */
   readonly leads: boolean

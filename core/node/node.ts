@@ -2,7 +2,7 @@
  * A running node: one record of Raft's state, the machine and the parts that work on them. Its methods are the calls
  * of the store and of peers; loop.ts drives it.
  */
-import type { Consistency, MemberStatus } from '../api/types.ts'
+import type { Consistency, Member, MemberStatus } from '../api/types.ts'
 import { assert } from '../base/assert.ts'
 import { keepAliveDuring, within } from '../base/deadline.ts'
 import type { Writer } from '../codec/bytes.ts'
@@ -23,7 +23,9 @@ import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import { Applier } from './apply.ts'
 import type { AdminResult, AdminRequest } from './cluster/admin.ts'
 import { ClusterChanges } from './cluster/cluster-changes.ts'
+import { Divergence } from './cluster/divergence.ts'
 import { MemberQueries } from './cluster/member-queries.ts'
+import { PeerQueries } from './cluster/peer-queries.ts'
 import { SliceFailures } from './cluster/slice-failures.ts'
 import { EntryReads } from './entry-reads.ts'
 import { Expiry } from './expiry.ts'
@@ -73,7 +75,9 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
   readonly missingChanges: MissingChanges | undefined
   readonly memory: MemoryQuota
   readonly changes: ClusterChanges
+  readonly peerQueries = new PeerQueries(this)
   readonly memberQueries: MemberQueries
+  readonly divergence = new Divergence(this)
   readonly sliceFailures: SliceFailures
   readonly turns: Turns
   readonly ticker: Ticker
@@ -121,11 +125,11 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     this.snapshots = new Snapshots(ports, limits.snapshotLogBytes, this)
     this.installs = new Installs(ports, start.slices, this)
     this.missingChanges = changeLog && new MissingChanges(changeLog, network, this)
-    this.memory = new MemoryQuota(this, network, limits.memory ?? NO_MEMORY_LIMITS, (level, memory) =>
+    this.memory = new MemoryQuota(this, limits.memory ?? NO_MEMORY_LIMITS, (level, memory) =>
       events.memory?.(level, memory),
     )
     this.changes = new ClusterChanges(this)
-    this.memberQueries = new MemberQueries(this, start)
+    this.memberQueries = new MemberQueries(this, this.peerQueries, start)
     this.sliceFailures = new SliceFailures(
       this,
       {
@@ -318,6 +322,10 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
 
   yieldLeadership(timeoutMs: number): Promise<void> {
     return this.changes.yieldLeadership(timeoutMs)
+  }
+
+  members(): Promise<Member[]> {
+    return Promise.resolve([...this.status().members])
   }
 
   memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {

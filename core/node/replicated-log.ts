@@ -67,6 +67,8 @@ export interface ReplicatedLog {
    * @throws `RIGHTS_CHANGED` - the leader's state is not the one that authorized it.
    */
   operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult>
+  /** The current members; `status().members` may be some seconds older. */
+  members(deadline: CallDeadline): Promise<Member[]>
   /** The status of all members; one that does not answer soon is reported as such. */
   memberStates(deadline: CallDeadline): Promise<MemberStatus[]>
   /**

@@ -82,7 +82,7 @@ export const clusterOperations: readonly StoreOperation[] = [
     run: ({ log, admission }, call) => {
       throwIfAborted(call)
       admission.admit('members', READ, call)
-      return [...log.status().members]
+      return log.members(call)
     },
   }),
   storeOperation({

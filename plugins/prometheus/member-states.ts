@@ -9,7 +9,7 @@ const MAX_MEMBERS = 100
 
 export interface MemberMetrics {
   readonly name: string
-  readonly role: 'voter' | 'learner'
+  readonly role: 'voter' | 'learner' | 'process'
   readonly isReachable: boolean
   readonly lagEntries: number
   readonly roundTripMs: number

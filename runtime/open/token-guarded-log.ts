@@ -16,7 +16,7 @@ import {
   PostponedProposal,
 } from '../../core/node/replicated-log.ts'
 import { type Observer, observe } from '../../core/node/waiters.ts'
-import type { Consistency, MemberStatus } from '../../core/api/types.ts'
+import type { Consistency, Member, MemberStatus } from '../../core/api/types.ts'
 
 export class TokenGuardedLog implements ReplicatedLog {
   readonly #log: ReplicatedLog
@@ -110,6 +110,10 @@ export class TokenGuardedLog implements ReplicatedLog {
 
   status(): LogStatus {
     return this.#log.status()
+  }
+
+  members(deadline: CallDeadline): Promise<Member[]> {
+    return this.#log.members(deadline)
   }
 
   memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {

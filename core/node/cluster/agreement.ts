@@ -8,10 +8,10 @@
  * (`UNSUPPORTED`).
  */
 import { ConcordError } from '../../errors.ts'
-import { checkSettings, encodeSettings, USERS } from '../../machine/index.ts'
+import { encodeSettings, USERS } from '../../machine/index.ts'
 import type { Settings } from '../../machine/index.ts'
 import type { SettingValues } from './member-data.ts'
-import { objections } from './support-check.ts'
+import type { OtherMembers } from './support-check.ts'
 import type { CallDeadline } from '../replicated-log.ts'
 import type { NodeState } from '../node-state.ts'
 
@@ -20,14 +20,16 @@ export const ROUND_MS = 2000
 
 export class SettingsAgreement {
   readonly #node: NodeState
+  readonly #others: OtherMembers
   readonly #wanted: SettingValues
   #askedAtMs = -Infinity
   #asking = false
   #reported = ''
 
   /** @param wanted by this node's config. */
-  constructor(node: NodeState, wanted: SettingValues) {
+  constructor(node: NodeState, others: OtherMembers, wanted: SettingValues) {
     this.#node = node
+    this.#others = others
     this.#wanted = wanted
   }
 
@@ -38,21 +40,29 @@ export class SettingsAgreement {
   maybeAgree(): void {
     const now = this.#node.nowMs()
     if (!this.#node.leads || this.#asking || now - this.#askedAtMs < ROUND_MS) return
-    const { settings } = this.#node.machine
-    const others = Object.entries(this.#wanted).filter(
-      ([name, value]) => settings[name as keyof Settings] !== value,
-    )
-    if (others.length === 0) return
+    if (this.#pending() === undefined) return
     this.#asking = true
     this.#askedAtMs = now
-    void this.#agree(Object.fromEntries(others))
+    void this.agree({ deadlineMs: Infinity })
       // Then the leader tries again; the settings show whether this attempt had a result.
       .catch(() => undefined)
       .finally(() => (this.#asking = false))
   }
 
-  async #agree(values: SettingValues): Promise<void> {
-    const [objection] = await objections(this.#node, { kind: 'settings', values })
+  /** The values of this node's config that are not in effect; undefined if there are none. */
+  #pending(): SettingValues | undefined {
+    const { settings } = this.#node.machine
+    const pending = Object.entries(this.#wanted).filter(
+      ([name, value]) => settings[name as keyof Settings] !== value,
+    )
+    return pending.length === 0 ? undefined : Object.fromEntries(pending)
+  }
+
+  /** Tries once to put the values of this node's config into effect. An objection is reported, and is no error. */
+  async agree(deadline: CallDeadline): Promise<void> {
+    const values = this.#pending()
+    if (values === undefined) return
+    const [objection] = await this.#others.objections({ kind: 'settings', values }, deadline)
     if (objection !== undefined) return this.#report(values, `${objection.member}: ${objection.reason}`)
     this.#reported = ''
     await this.#node.proposeInternal((writer) => encodeSettings(writer, { space: USERS }, values))
@@ -64,7 +74,7 @@ export class SettingsAgreement {
    * @throws `UNSUPPORTED`, `NOT_READY` - the member that the error names does not, or has not answered.
    */
   async confirm(values: SettingValues, deadline: CallDeadline): Promise<void> {
-    const found = await objections(this.#node, { kind: 'settings', values }, deadline)
+    const found = await this.#others.objections({ kind: 'settings', values }, deadline)
     const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
     if (objection === undefined) return
     const { member, reason, isAnswer } = objection
@@ -83,15 +93,5 @@ export class SettingsAgreement {
   #report(values: SettingValues, why: string): void {
     if (why !== this.#reported) this.#node.events.disagreed(values, why)
     this.#reported = why
-  }
-
-  /** Why this node does not support these values, or has others in its config; empty if neither is so. */
-  objection(values: SettingValues): string {
-    const lack = checkSettings(values)
-    if (lack !== undefined) return lack.message
-    const other = Object.keys(values).find(
-      (name) => name !== 'applyVersion' && this.#wanted[name] !== values[name],
-    )
-    return other === undefined ? '' : `its config has ${other} ${String(this.#wanted[other] ?? 'not set')}`
   }
 }

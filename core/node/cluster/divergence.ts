@@ -14,7 +14,7 @@ import type { HashTable } from '../../machine/index.ts'
 import { CommittedConflict } from '../../raft/index.ts'
 import type { Index, NodeId } from '../../raft/index.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
-import type { NodeState } from '../node-state.ts'
+import type { NodeWithPeers } from './peer-queries.ts'
 
 /** Entries between two comparisons. */
 export const COMPARE_EVERY = 128
@@ -33,7 +33,7 @@ export interface Comparison {
 }
 
 export class Divergence {
-  readonly #node: NodeState
+  readonly #node: NodeWithPeers
   /** This node's hashes, by index. */
   readonly #own = new Map<Index, string>()
   /** The hashes that the voters have reported for one index: only the newest one is collected. */
@@ -41,7 +41,7 @@ export class Divergence {
     | { readonly index: Index; readonly sinceMs: number; readonly hashes: Map<NodeId, string> }
     | undefined
 
-  constructor(node: NodeState) {
+  constructor(node: NodeWithPeers) {
     this.#node = node
   }
 

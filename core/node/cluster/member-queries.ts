@@ -1,39 +1,51 @@
 /**
- * Asks the members for what the log alone does not show: whether all have the same state, whether all support
- * a setting or a slice, and the status of each.
+ * Asks the members for what the log alone does not show: whether all support a setting or a slice, and the status of
+ * each.
  */
 import { stateHash } from '../../machine/index.ts'
-import { APPLY_VERSION } from '../../machine/settings.ts'
+import { APPLY_VERSION, SETTING_BOUNDS } from '../../machine/settings.ts'
 import type { MemberState, MemberStatus } from '../../api/types.ts'
 import { retry } from '../../base/retry.ts'
 import { VERSION } from '../../base/version.ts'
 import { SettingsAgreement } from './agreement.ts'
-import { Divergence } from './divergence.ts'
 import { SliceAgreement } from './slice-agreement.ts'
 import type { NodeStart, NodeState } from '../node-state.ts'
-import { decodeState } from '../peers/peer-answers.ts'
-import { encodeCall } from '../peers/peer-calls.ts'
-import { type Objection, objections, objectionToSlice, throwIfSliceMissing } from './support-check.ts'
+import {
+  type Objection,
+  type OtherMembers,
+  type Question,
+  type Support,
+  objectionTo,
+  throwIfSliceMissing,
+} from './support-check.ts'
 import type { CallDeadline } from '../replicated-log.ts'
 
-/** A member that does not report its status within this time is listed as unreachable. */
-const STATUS_MS = 1000
 /** The share of a call's remaining time that a retirement may wait: the result must reach the caller in time. */
 const RETIREMENT_SHARE = 0.8
 
 export class MemberQueries {
-  readonly divergence: Divergence
   readonly agreement: SettingsAgreement
   readonly sliceAgreement: SliceAgreement
   readonly #node: NodeState
-  readonly #urls: NodeStart['urls']
+  readonly #others: OtherMembers
+  readonly #start: Pick<NodeStart, 'urls' | 'wanted' | 'sliceSettings'>
 
-  constructor(node: NodeState, start: NodeStart) {
+  constructor(node: NodeState, others: OtherMembers, { urls, wanted, sliceSettings }: NodeStart) {
     this.#node = node
-    this.#urls = start.urls
-    this.divergence = new Divergence(node)
-    this.agreement = new SettingsAgreement(node, start.wanted ?? {})
-    this.sliceAgreement = new SliceAgreement(node, this.agreement, start.sliceSettings ?? new Map())
+    this.#others = others
+    this.#start = { urls, wanted, sliceSettings }
+    this.agreement = new SettingsAgreement(node, others, wanted ?? {})
+    this.sliceAgreement = new SliceAgreement(node, others, this.agreement, sliceSettings ?? new Map())
+  }
+
+  get support(): Support {
+    const slices = [...this.#node.machine.slices].map(([name, { version }]) => ({
+      name,
+      version,
+      settings: this.#start.sliceSettings?.get(name),
+      isRetired: this.sliceAgreement.isRetired(name),
+    }))
+    return { bounds: SETTING_BOUNDS, settings: this.#start.wanted ?? {}, slices }
   }
 
   /** The state that this node reports to other members on request. */
@@ -44,7 +56,7 @@ export class MemberQueries {
     const hash = { hash: stateHash(machine), index: machine.appliedIndex }
     const log = { commitIndex, appliedIndex, lastIndex, snapshotIndex }
     const wallMs = this.#node.ports.clock.wallMs()
-    const urls = Object.fromEntries(this.#urls ?? [])
+    const urls = Object.fromEntries(this.#start.urls ?? [])
     return {
       role,
       term,
@@ -60,31 +72,15 @@ export class MemberQueries {
     }
   }
 
-  /** Asks all members at the same time. */
-  async memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
-    const node = this.#node
-    const own = this.state
-    const { members } = node.status()
-    const bounded = { ...deadline, deadlineMs: Math.min(deadline.deadlineMs, node.nowMs() + STATUS_MS) }
-    const request = encodeCall({ kind: 'state' })
-    const states = await Promise.all(
-      members.map(async ({ id }) =>
-        id === node.id ? own : node.ports.network.call(id, request, bounded).then(decodeState, () => null),
-      ),
-    )
-    const commitIndex = Math.max(...states.map((state) => state?.commitIndex ?? 0))
-    return members.map((member, at) => {
-      const state = states[at] ?? null
-      const lag = state === null ? null : Math.max(0, commitIndex - state.appliedIndex)
-      return { ...member, reachable: state !== null, lag, state }
-    })
+  memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
+    return this.#others.statuses(this.state, deadline)
   }
 
   async confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
     // Before the cluster is founded this node knows no members, so none could object.
     await this.#node.readPoint('strong', 0, deadline)
     const call = { kind: 'slice', name, version } as const
-    throwIfSliceMissing(name, version, await objections(this.#node, call, deadline))
+    throwIfSliceMissing(name, version, await this.#others.objections(call, deadline))
     await this.sliceAgreement.activate(name, version, deadline)
   }
 
@@ -100,9 +96,11 @@ export class MemberQueries {
       await this.agreement.raise({ applyVersion }, deadline)
   }
 
-  /** Why this node does not support a slice; empty when it does. */
-  objectionToSlice(name: string, version: number): string {
-    return objectionToSlice(this.#node.machine, name, version)
+  /** Why this node does not agree; empty when it does. */
+  objectionTo(question: Question): string {
+    return question.kind === 'retired'
+      ? this.#objectionToRetirement(question.index)
+      : objectionTo(this.support, question)
   }
 
   /**
@@ -125,7 +123,7 @@ export class MemberQueries {
   }
 
   /** Why this node still needs the slices that were retired up to `index`; empty when it does not. */
-  objectionToRetirement(index: number): string {
+  #objectionToRetirement(index: number): string {
     const { machine, snapshotIndex } = this.#node
     if (machine.appliedIndex < index) return 'it has not applied the retirement yet'
     return snapshotIndex < machine.retiredIndex ? 'its snapshot is not complete yet' : ''
@@ -133,10 +131,9 @@ export class MemberQueries {
 
   /** The objections of all members, including this node. */
   async #objectionsToRetirement(index: number, deadline: CallDeadline): Promise<Objection[]> {
-    const others = await objections(this.#node, { kind: 'retired', index }, deadline)
-    const reason = this.objectionToRetirement(index)
-    const self = this.#node.id
-    const member = this.#node.membership.members[self]?.name ?? self
+    const others = await this.#others.objections({ kind: 'retired', index }, deadline)
+    const reason = this.#objectionToRetirement(index)
+    const member = this.#node.id.split('/')[0]!
     return reason === '' ? others : [...others, { member, reason, isAnswer: true }]
   }
 }

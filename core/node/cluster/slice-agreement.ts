@@ -5,18 +5,15 @@
 import { ConcordError } from '../../errors.ts'
 import { USERS, activeSlice, encodeSliceConfigure } from '../../machine/index.ts'
 import type { NodeState } from '../node-state.ts'
-import type { PeerCall } from '../peers/peer-calls.ts'
 import type { CallDeadline } from '../replicated-log.ts'
 import { ROUND_MS, type SettingsAgreement } from './agreement.ts'
-import { objections, throwIfSliceMissing } from './support-check.ts'
+import { type OtherMembers, throwIfSliceMissing } from './support-check.ts'
 
-type Question = PeerCall & { readonly kind: 'sliceSettings' }
-
-const OTHER_OPTIONS = 'its config has other options for the plugin'
 const NOT_YET = 'the cluster uses other values until every member has the same'
 
 export class SliceAgreement {
   readonly #node: NodeState
+  readonly #others: OtherMembers
   readonly #agreement: SettingsAgreement
   readonly #wanted: ReadonlyMap<string, string>
   /** Slices that were active in this run. If one is not any more, it was retired, and only a command brings it back. */
@@ -29,8 +26,14 @@ export class SliceAgreement {
   #asking = false
 
   /** @param wanted the settings that this node's config requests, as text, by slice. */
-  constructor(node: NodeState, agreement: SettingsAgreement, wanted: ReadonlyMap<string, string>) {
+  constructor(
+    node: NodeState,
+    others: OtherMembers,
+    agreement: SettingsAgreement,
+    wanted: ReadonlyMap<string, string>,
+  ) {
     this.#node = node
+    this.#others = others
     this.#agreement = agreement
     this.#wanted = wanted
   }
@@ -83,21 +86,20 @@ export class SliceAgreement {
     if (settings.applyVersion < applyVersion) await this.#agreement.raise({ applyVersion }, deadline)
   }
 
-  /** Why this node does not agree to these settings; empty if it does. */
-  objection({ name, settings, isForCommand }: Question): string {
-    if (this.#wanted.get(name) !== settings) return OTHER_OPTIONS
-    return !isForCommand && this.#isRetired(name)
-      ? 'the slice was retired; restart that member to bring it back'
-      : ''
-  }
-
   async #configure(name: string, isForCommand: boolean, deadline: CallDeadline): Promise<void> {
     const node = this.#node
     const { version } = node.machine.slices.get(name)!
     const settings = this.#wanted.get(name)!
     // First the question that every version of Concord understands, so that the error names a missing plugin.
-    throwIfSliceMissing(name, version, await objections(node, { kind: 'slice', name, version }, deadline))
-    const found = await objections(node, { kind: 'sliceSettings', name, settings, isForCommand }, deadline)
+    throwIfSliceMissing(
+      name,
+      version,
+      await this.#others.objections({ kind: 'slice', name, version }, deadline),
+    )
+    const found = await this.#others.objections(
+      { kind: 'sliceSettings', name, settings, isForCommand },
+      deadline,
+    )
     const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
     if (objection !== undefined) {
       const { member, reason, isAnswer } = objection
@@ -129,12 +131,12 @@ export class SliceAgreement {
       if (active !== undefined) this.#wereActive.add(name)
       const isInEffect =
         active?.settings?.text === settings && active.version >= machine.slices.get(name)!.version
-      if (!isInEffect && !this.#isRetired(name) && !this.#failed.has(name)) pending.push(name)
+      if (!isInEffect && !this.isRetired(name) && !this.#failed.has(name)) pending.push(name)
     }
     return pending
   }
 
-  #isRetired(name: string): boolean {
+  isRetired(name: string): boolean {
     return this.#wereActive.has(name) && activeSlice(this.#node.machine, name) === undefined
   }
 

@@ -1,16 +1,38 @@
 /**
- * Asks every member whether it supports a value or a slice before that enters the log, and collects the
- * objections.
+ * A value or a slice enters the log only when every member supports it: the questions for that, and how a member
+ * answers them.
  */
+import type { MemberState, MemberStatus } from '../../api/types.ts'
 import { ConcordError } from '../../errors.ts'
-import type { Machine } from '../../machine/index.ts'
-import { decodeObjection } from '../peers/peer-answers.ts'
-import { type PeerCall, encodeCall } from '../peers/peer-calls.ts'
+import { type SettingBounds, checkSettings } from '../../machine/settings.ts'
+import type { PeerCall } from '../peers/peer-calls.ts'
 import type { CallDeadline } from '../replicated-log.ts'
-import type { NodeState } from '../node-state.ts'
+import type { SettingValues } from './member-data.ts'
 
-/** A member that has not answered within this time counts as an objection. */
-const ANSWER_MS = 1000
+export type SupportQuestion = Extract<PeerCall, { kind: 'settings' | 'slice' | 'sliceSettings' }>
+export type Question = SupportQuestion | Extract<PeerCall, { kind: 'retired' }>
+
+/** How a node learns about the other members. Under Raft it calls them (peer-queries.ts). */
+export interface OtherMembers {
+  /** The objections of all other members, learners included. */
+  objections(question: Question, deadline: CallDeadline): Promise<Objection[]>
+  /** The status of all members, including this node, whose state is `own`. */
+  statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]>
+}
+
+/** What the code of a member supports, and what its config requests. */
+export interface Support {
+  readonly bounds: SettingBounds
+  readonly settings: SettingValues
+  readonly slices: readonly {
+    readonly name: string
+    readonly version: number
+    /** Absent for a slice without settings. */
+    readonly settings?: string | undefined
+    /** It was retired while the member ran. */
+    readonly isRetired: boolean
+  }[]
+}
 
 export interface Objection {
   /** The name of the member. */
@@ -20,32 +42,25 @@ export interface Objection {
   readonly isAnswer: boolean
 }
 
-/** The objections of all other members, learners included. */
-export async function objections(
-  node: NodeState,
-  call: PeerCall,
-  deadline: CallDeadline = { deadlineMs: Infinity },
-): Promise<Objection[]> {
-  const bounded = { ...deadline, deadlineMs: Math.min(deadline.deadlineMs, node.nowMs() + ANSWER_MS) }
-  const request = encodeCall(call)
-  const self = node.id
-  const others = Object.entries(node.membership.members).filter(([id]) => id !== self)
-  const all = await Promise.all(
-    others.map(([id, { name: member }]) =>
-      node.ports.network.call(id, request, bounded).then(
-        (answer): Objection => ({ member, reason: decodeObjection(answer), isAnswer: true }),
-        (error: Error): Objection => ({ member, reason: error.message, isAnswer: false }),
-      ),
-    ),
-  )
-  return all.filter(({ reason }) => reason !== '')
+/** Why a member with this support does not agree; empty when it does. */
+export function objectionTo(support: Support, question: SupportQuestion): string {
+  if (question.kind === 'settings') return objectionToSettings(support, question.values)
+  const slice = support.slices.find(({ name }) => name === question.name)
+  if (question.kind === 'slice') {
+    if (slice === undefined) return 'it does not have the plugin, or has it off'
+    return slice.version >= question.version ? '' : `it has version ${slice.version} of its commands`
+  }
+  if (slice?.settings !== question.settings) return 'its config has other options for the plugin'
+  return slice.isRetired && !question.isForCommand
+    ? 'the slice was retired; restart that member to bring it back'
+    : ''
 }
 
-/** Why a node with this machine does not support a slice; empty when it does. */
-export function objectionToSlice({ slices }: Machine, name: string, version: number): string {
-  const found = slices.get(name)
-  if (found === undefined) return 'it does not have the plugin, or has it off'
-  return found.version >= version ? '' : `it has version ${found.version} of its commands`
+function objectionToSettings({ bounds, settings }: Support, values: SettingValues): string {
+  const lack = checkSettings(values, bounds)
+  if (lack !== undefined) return lack.message
+  const other = Object.keys(values).find((name) => name !== 'applyVersion' && settings[name] !== values[name])
+  return other === undefined ? '' : `its config has ${other} ${String(settings[other] ?? 'not set')}`
 }
 
 /** @throws `SLICE_MISSING`, `NOT_READY` - a member has objected, or could not be asked. Nothing was done. */

@@ -18,8 +18,6 @@ import { decodeCall, type PeerCall } from './peer-calls.ts'
 import type { Machine } from '../../machine/index.ts'
 import type { Reader } from '../read.ts'
 import type { ClusterChanges } from '../cluster/cluster-changes.ts'
-import type { SettingsAgreement } from '../cluster/agreement.ts'
-import type { SliceAgreement } from '../cluster/slice-agreement.ts'
 import type { MemberQueries } from '../cluster/member-queries.ts'
 import type { Divergence } from '../cluster/divergence.ts'
 
@@ -44,11 +42,8 @@ export interface ServingNode {
   readonly changes: Pick<ClusterChanges, 'operateHere'>
   /** Absent when no plugin reads it. */
   readonly changeLog?: Pick<NodeChangeLog, 'blockWith'> | undefined
-  readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionToSlice' | 'objectionToRetirement'> & {
-    readonly agreement: Pick<SettingsAgreement, 'objection'>
-    readonly sliceAgreement: Pick<SliceAgreement, 'objection'>
-    readonly divergence: Pick<Divergence, 'reported'>
-  }
+  readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionTo'>
+  readonly divergence: Pick<Divergence, 'reported'>
 }
 
 /** Never rejects: a refusal is an answer, too. */
@@ -65,10 +60,13 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
   const deadline = { deadlineMs: node.nowMs() + timeoutMs }
   const { memberQueries } = node
   if (call.kind === 'state') return encodeState(memberQueries.state)
-  if (call.kind === 'settings') return encodeObjection(memberQueries.agreement.objection(call.values))
-  if (call.kind === 'slice') return encodeObjection(memberQueries.objectionToSlice(call.name, call.version))
-  if (call.kind === 'sliceSettings') return encodeObjection(memberQueries.sliceAgreement.objection(call))
-  if (call.kind === 'retired') return encodeObjection(memberQueries.objectionToRetirement(call.index))
+  if (
+    call.kind === 'settings' ||
+    call.kind === 'slice' ||
+    call.kind === 'sliceSettings' ||
+    call.kind === 'retired'
+  )
+    return encodeObjection(memberQueries.objectionTo(call))
   if (call.kind === 'changes') return changes(node, call)
   if (!node.leads)
     throw new ConcordError('NOT_LEADER', 'the node that received the request is not the leader')
@@ -85,7 +83,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
         await node.changes.operateHere(call.operation, { ...deadline, rights: call.rights }),
       )
     case 'hash':
-      memberQueries.divergence.reported(call.member, call.index, call.hash)
+      node.divergence.reported(call.member, call.index, call.hash)
       return encodeObjection('')
   }
 }

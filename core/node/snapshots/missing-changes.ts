@@ -30,7 +30,7 @@ const TRANSIENT: readonly string[] = [
   'STOPPED',
 ]
 
-type FetchingNode = Pick<NodeState, 'id' | 'membership' | 'nowMs' | 'refusal' | 'fail'> & {
+type FetchingNode = Pick<NodeWithPeers, 'id' | 'membership' | 'nowMs' | 'refusal' | 'fail'> & {
   readonly leader: Pick<LeaderView, 'id'>
 }
 

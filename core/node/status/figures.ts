@@ -18,7 +18,7 @@ export interface MemberFigures {
   /** As in its config: `node.id`. */
   readonly name: string
   /** In the membership. */
-  readonly role: 'voter' | 'learner'
+  readonly role: 'voter' | 'learner' | 'process'
   /** It is this node. */
   readonly isSelf: boolean
   /** As far as this node knows. */

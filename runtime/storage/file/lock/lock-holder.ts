@@ -69,7 +69,16 @@ function startTimeOf(pid: number): string {
   }
 }
 
-function pidNamespace(): string {
+export function isRunning(pid: number): boolean {
+  try {
+    process.kill(pid, 0)
+    return true
+  } catch (error) {
+    return errorCode(error) === 'EPERM'
+  }
+}
+
+export function pidNamespace(): string {
   try {
     return fs.readlinkSync('/proc/self/ns/pid')
   } catch {

@@ -14,7 +14,7 @@ import { promisify } from 'node:util'
 import { closeKeepingFile, isListening } from '../../../local-socket.ts'
 import { errorCode, isOutOfDescriptors, statFile } from '../disk.ts'
 import { DATA_LOCK, type LockFiles, temporary } from '../layout.ts'
-import { readHolder } from './lock-holder.ts'
+import { isRunning, readHolder } from './lock-holder.ts'
 
 const PS_TIMEOUT_MS = 10_000
 /** Error codes of connecting to a socket on which no process listens. */
@@ -172,15 +172,6 @@ async function ageOfFile(path: string): Promise<number> {
   ])
   await fs.promises.rm(young)
   return nowMs - mtimeMs
-}
-
-function isRunning(pid: number): boolean {
-  try {
-    process.kill(pid, 0)
-    return true
-  } catch (error) {
-    return errorCode(error) === 'EPERM'
-  }
 }
 
 /** How long another process has been running, in ms; undefined if the system does not report it. */
