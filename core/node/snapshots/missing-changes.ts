@@ -11,7 +11,8 @@ import type { NodeId } from '../../raft/index.ts'
 import type { Network } from '../peers/network.ts'
 import { decodeChanges } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
-import type { LeaderView, NodeState } from '../node-state.ts'
+import type { NodeWithPeers } from '../cluster/peer-queries.ts'
+import type { LeaderView } from '../node-state.ts'
 
 /** Timeout of one request. */
 const TIMEOUT_MS = 5000
