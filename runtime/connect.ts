@@ -13,6 +13,8 @@ import { type Dialer, EndpointClient } from './client/client.ts'
 import { type Endpoint, dialerOf } from './client/dialer.ts'
 import { ReadSpread } from './client/read-spread.ts'
 import { dialPath } from './local-socket.ts'
+import { describeStore, filesIn, isConnectionString, postgresIn, type WithStorage } from './config/storage.ts'
+import { isGone, socketDirectoriesOf } from './protocol/socket-directories.ts'
 import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
@@ -55,12 +57,20 @@ const RULES: CallRules = {
   pluginOptions: new Map(),
 }
 
+/** How a node of this machine is found: by its data directory, or by its store in PostgreSQL (see `describeStore`). */
+export type LocalNode = string | { readonly store: string }
+
 /** `connect`, in runtime/index.ts, which says what may fail; with the plugins that a config may name. */
 export async function connectTo(
   target: string | readonly string[],
   options: ConnectOptions = {},
   context: { readonly builtins: BuiltinPlugins },
 ): Promise<RemoteStore> {
+  if ([target].flat().some((one) => typeof one === 'string' && isConnectionString(one))) {
+    throw invalidTarget(
+      'found the URL of a database, expected the data directory of a node, or the URL of its HTTP API. For a store in PostgreSQL, call open({ storage: { postgres: { url } } })',
+    )
+  }
   if (Array.isArray(target)) {
     const targets = target.map((one: unknown) => (isPath(one) ? one : urlOf(one)))
     return connectToEndpoints(targets, options, context.builtins)
@@ -80,12 +90,12 @@ export async function connectTo(
   if (/^(?:[\w.-]+|\[[\da-f:]+\]):\d{1,5}\/?$/i.test(target) && !(await exists(resolve(target)))) {
     throw invalidTarget(`${target} is not a directory: was the URL http://${target} meant?`)
   }
-  return connectToDirectory(await dataDirectory(resolve(target), context.builtins), options, context.builtins)
+  return connectToDirectory(await localNodeAt(resolve(target), context.builtins), options, context.builtins)
 }
 
-/** As `connectTo`, when the data directory is known. */
+/** As `connectTo`, when the data directory or the store is known. */
 export async function connectToDirectory(
-  dir: string,
+  node: LocalNode,
   options: ConnectOptions = {},
   builtins: BuiltinPlugins = {},
 ): Promise<RemoteStore> {
@@ -93,7 +103,7 @@ export async function connectToDirectory(
   const dialer = {
     alternatives: 1,
     endsInSilence: false,
-    dial: () => outside(dial, dir),
+    dial: () => outside(dial, node),
     moveOn: () => undefined,
   }
   return storeOver(dialer, checkOptions(options), builtins)
@@ -110,8 +120,8 @@ async function connectToEndpoints(
   const { token, ca, timeoutMs = RULES.timeoutMs, spreadReads = true } = checked
   const endpointOf = async (target: URL | string): Promise<Endpoint> => {
     if (typeof target === 'string') {
-      const dir = await dataDirectory(resolve(target), builtins)
-      return { url: undefined, dial: () => outside(dial, dir) }
+      const node = await localNodeAt(resolve(target), builtins)
+      return { url: undefined, dial: () => outside(dial, node) }
     }
     // Loading Node's HTTP modules takes a quarter as long as the rest: only callers over HTTP wait for it.
     const { httpEndpoint } = await import('./client/dial-http.ts')
@@ -190,15 +200,15 @@ function holdsCertificate(pem: string): boolean {
 }
 
 /** The directory itself when a node has been in it, else what the config in it names. */
-async function dataDirectory(dir: string, builtins: BuiltinPlugins): Promise<string> {
+async function localNodeAt(dir: string, builtins: BuiltinPlugins): Promise<LocalNode> {
   await checkAccess(dir)
   if ((await exists(join(dir, 'identity.json'))) || !(await exists(dir))) return dir
   const { locateConfig } = await import('./config/load/locate.ts')
   const file = await locateConfig(dir)
   if (file === undefined || dirname(file) !== dir) return dir
   const { loadConfig } = await import('./config/index.ts')
-  const { storage } = await loadConfig({ cwd: dir, file, builtins })
-  if (storage !== 'memory') return storage.dir
+  const node = localNodeOf(await loadConfig({ cwd: dir, file, builtins }))
+  if (node !== undefined) return node
   throw new ConcordError(
     'CANNOT_CONNECT',
     `${file} says storage: 'memory', and a node without a directory has no socket: other processes cannot reach it`,
@@ -206,7 +216,29 @@ async function dataDirectory(dir: string, builtins: BuiltinPlugins): Promise<str
   )
 }
 
-async function dial(dir: string): Promise<Socket> {
+/** Undefined for a node in memory, which has no socket. */
+export function localNodeOf(config: WithStorage): LocalNode | undefined {
+  const postgres = postgresIn(config)
+  return postgres === undefined ? filesIn(config)?.dir : { store: describeStore(postgres) }
+}
+
+const dial = (node: LocalNode): Promise<Socket> =>
+  typeof node === 'string' ? dialDirectory(node) : dialStore(node.store)
+
+/** Any of the store's nodes will do. */
+async function dialStore(store: string): Promise<Socket> {
+  for (const dir of await socketDirectoriesOf(store)) {
+    const socket = await dialDirectory(dir).catch(() => undefined)
+    if (socket !== undefined) return socket
+  }
+  throw new ConcordError(
+    'CANNOT_CONNECT',
+    `no process of this user on this machine has opened the store in PostgreSQL (${store}). Start one with "npx concord-kv start", or name the HTTP API of another machine with --endpoint`,
+    { retryable: true, details: { store, exists: true } },
+  )
+}
+
+async function dialDirectory(dir: string): Promise<Socket> {
   const endpoint = await readEndpointFile(dir)
   if (endpoint === undefined) throw await noNodeAt(dir)
   const origin = await foreignOrigin(dir, endpoint)
@@ -217,11 +249,9 @@ async function dial(dir: string): Promise<Socket> {
     return await dialPath(endpoint.path)
   } catch (cause) {
     if (isForbidden(cause)) throw await noPermission(dir, endpoint.path, cause)
-    const { code } = cause as NodeJS.ErrnoException
-    const why =
-      code === 'ECONNREFUSED' || code === 'ENOENT'
-        ? `no node runs on ${dir}: process ${endpoint.pid}, which had it last, is gone`
-        : `${endpoint.path}: ${(cause as Error).message}`
+    const why = isGone(cause)
+      ? `no node runs on ${dir}: process ${endpoint.pid}, which had it last, is gone`
+      : `${endpoint.path}: ${(cause as Error).message}`
     throw cannotConnect(dir, why, { cause })
   }
 }

@@ -9,6 +9,7 @@ import { variableWord } from '../runtime/config/load/environment.ts'
 import {
   dereference,
   isOptional,
+  isSwitch,
   objectBranch,
   optionsOf,
   typeOf,
@@ -106,7 +107,7 @@ function withDefaults(schema: Schema): Schema {
       const object = objectBranch(core, dereference(core, property))
       return (
         property.default !== undefined ||
-        (object !== undefined && (object !== property || !hasRequired(object)))
+        (object !== undefined && !isSwitch(property) && (object !== property || !hasRequired(object)))
       )
     })
     return { ...one, required: [...new Set([...(one.required ?? []), ...there.map(([name]) => name)])] }

@@ -411,8 +411,16 @@ export interface Status {
   readonly sliceFailures: Readonly<Record<string, number>>
   /** The error that ended this run, or the last one that failed; `at` in milliseconds since 1970 UTC. */
   readonly lastError: { readonly code: string; readonly message: string; readonly at: number } | null
-  /** Where the data is. `fsync`: `always`, `interval` or `never`. */
-  readonly storage: { readonly kind: 'file' | 'memory'; readonly dir: string | null; readonly fsync: string }
+  /** Where the data is. */
+  readonly storage: {
+    readonly kind: 'file' | 'memory' | 'postgres'
+    /** The data directory; null unless `kind` is `file`. */
+    readonly dir: string | null
+    /** `always`, `interval` or `never`. With `postgres` it is `always`, and `unsafe` lists what the server does otherwise. */
+    readonly fsync: string
+    /** With `postgres`: the server, database, schema and name of the store, without credentials. */
+    readonly location?: string | undefined
+  }
 }
 
 /** Why a node stopped. `error` is absent after `close()`. */

@@ -101,8 +101,13 @@ export interface NodeOfPlugins {
   /** `node.id` of the config. */
   readonly id: string
   /**
-   * The real path of its data directory, which is locked before `setup` runs; undefined with `storage: 'memory'`, and in `testCluster`. A plugin may create a
-   * directory with its name in it.
+   * Where the store's data is. With `postgres` the store outlives this node, whose `id` may never be used again, and may have
+   * a hundred other nodes. Absent on the command line.
+   */
+  readonly storage?: 'file' | 'memory' | 'postgres' | undefined
+  /**
+   * The real path of its data directory, which is locked before `setup` runs; undefined unless `storage` is `file`, and in
+   * `testCluster`. A plugin may create a directory with its name in it.
    */
   readonly dataDir: string | undefined
   /**

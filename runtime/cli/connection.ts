@@ -6,7 +6,14 @@ import { readFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { locateConfig } from '../config/load/locate.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import { type ConnectOptions, connectTo, connectToDirectory } from '../connect.ts'
+import { filesIn, postgresIn } from '../config/storage.ts'
+import {
+  type ConnectOptions,
+  type LocalNode,
+  connectTo,
+  connectToDirectory,
+  localNodeOf,
+} from '../connect.ts'
 import { readEndpointFile } from '../protocol/socket-path.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { LocalCommandCall } from '../../core/plugin.ts'
@@ -15,7 +22,7 @@ import { decodeIdentity } from '../storage/file/identity.ts'
 import { identityPath } from '../storage/file/layout.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { Cli } from './cli.ts'
-import { lacksName } from './failure.ts'
+import { CliError, COMMAND, lacksName } from './failure.ts'
 
 const NODE_ID = 'CONCORD_NODE_ID'
 
@@ -45,18 +52,24 @@ async function connected(cli: Cli, options: ConnectOptions): Promise<RemoteStore
   const { endpoints, data } = cli
   if (endpoints !== undefined) return connectTo(endpoints, { ...options, ca: await cli.ca() }, { builtins })
   return data === undefined
-    ? connectToDirectory(await directoryOfConfig(cli), options, builtins)
+    ? connectToDirectory(await nodeOfConfig(cli), options, builtins)
     : connectTo(data, options, { builtins })
 }
 
 /** The data directory, for verbs that work on its files. */
 export async function dataDirectory(cli: Cli): Promise<string> {
   cli.mustBeHere()
-  return cli.data === undefined ? directoryOfConfig(cli) : resolve(cli.data)
+  const node = cli.data === undefined ? await nodeOfConfig(cli) : resolve(cli.data)
+  if (typeof node === 'string') return node
+  throw new CliError(
+    'USAGE',
+    `this verb works on a data directory, but the store is in PostgreSQL (${node.store})`,
+    `${COMMAND} doctor${cli.again}, which checks the database`,
+  )
 }
 
-/** The directory that the config names; `./data` without a config. */
-async function directoryOfConfig(cli: Cli): Promise<string> {
+/** The directory or the store that the config names; `./data` without a config. */
+async function nodeOfConfig(cli: Cli): Promise<LocalNode> {
   const file = cli.config === undefined ? await locateConfig(process.cwd()) : resolve(cli.config)
   if (file === undefined) return resolve('data')
   // Loading a config takes longer than everything else. The endpoint file in the usual place says whether the node
@@ -65,8 +78,8 @@ async function directoryOfConfig(cli: Cli): Promise<string> {
   const endpoint = await readEndpointFile(usual)
   const mode = cli.mode ?? (process.env['NODE_ENV'] || 'development')
   if (endpoint?.config === file && endpoint.mode === mode) return usual
-  const { storage } = await loadConfig(cli)
-  if (storage !== 'memory') return storage.dir
+  const node = localNodeOf(await loadConfig(cli))
+  if (node !== undefined) return node
   throw new ConcordError(
     'CANNOT_CONNECT',
     `${file} has storage: 'memory': such a node can be reached only from its own process`,
@@ -80,9 +93,9 @@ export async function localNode(
   plugin: string,
 ): Promise<Pick<LocalCommandCall, 'config' | 'node'>> {
   try {
-    const { node, storage, plugins } = await configOfNode(cli)
-    const dataDir = storage === 'memory' ? undefined : storage.dir
-    return { config: plugins[plugin] || undefined, node: { id: node.id, dataDir } }
+    const config = await configOfNode(cli)
+    const node = { id: config.node.id, dataDir: filesIn(config)?.dir }
+    return { config: config.plugins[plugin] || undefined, node }
   } catch (error) {
     if (!ConcordError.is(error) || error.code !== 'CONFIG_NOT_FOUND') throw error
     const dataDir = resolve(cli.data ?? 'data')
@@ -108,6 +121,15 @@ export async function configOfNode(
   } finally {
     delete process.env[NODE_ID]
   }
+}
+
+/** For verbs that run a node: with a directory on the command line, the user does not expect changes in the database. */
+export function refuseDataWithPostgres(cli: Cli, config: ResolvedConfig): void {
+  if (!cli.again.includes(' --data ') || postgresIn(config) === undefined) return
+  throw new ConcordError(
+    'CONFIG_INVALID',
+    '--data names a directory, but the config has storage.postgres: leave out the flag, or name another config',
+  )
 }
 
 /** Name of the node that the directory belongs to; undefined without a readable identity. */

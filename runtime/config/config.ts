@@ -1,7 +1,7 @@
 /** The type of a config as it is written, and `defineConfig`. */
 import type { Logger } from 'pino'
 import type { OptionsOf, PluginName, PluginsConfig, UseConfig } from '../../core/plugin.ts'
-import type { ClusterOptions, CoreOptions, LogOptions } from './types.ts'
+import type { ClusterOptions, CoreOptions, LogOptions, PostgresOptions, StorageOptions } from './types.ts'
 
 /** Without any plugin names, the mapped type would accept anything. */
 type NoPlugins = { readonly [name: string]: never }
@@ -17,11 +17,22 @@ export interface LogConfigOptions extends LogOptions {
   readonly logger?: Logger | undefined
 }
 
+/** Options of the storage in a config that is written in code. */
+export interface StorageConfigOptions extends Omit<StorageOptions, 'postgres'> {
+  /**
+   * Keeps the log and the snapshots in PostgreSQL instead of a directory: see docs/postgres.md. Needs the package `pg`. `url` is
+   * required, here or in `CONCORD_STORAGE_POSTGRES_URL`.
+   */
+  readonly postgres?: Part<PostgresOptions> | undefined
+}
+
 /**
  * A config as it is written in code. Every field is optional; docs/config.md lists each with its bounds and its
  * default.
  */
-export interface Config extends Omit<CoreOptions, 'log'> {
+export interface Config extends Omit<CoreOptions, 'log' | 'storage'> {
+  /** Where the data lives: a directory, PostgreSQL, or `'memory'`, in which case every start is empty. */
+  readonly storage?: 'memory' | StorageConfigOptions | undefined
   /** The node's own log. */
   readonly log?: LogConfigOptions | undefined
   /** Which plugins are on (`true`, or their options) and off (`false`), by name. */
@@ -33,7 +44,8 @@ export interface Config extends Omit<CoreOptions, 'log'> {
 }
 
 /** A section of `env`. It is merged over the rest, so it may set only some options of a cluster or a plugin. */
-export interface ConfigSection extends Omit<CoreOptions, 'cluster' | 'log'> {
+export interface ConfigSection extends Omit<CoreOptions, 'cluster' | 'log' | 'storage'> {
+  readonly storage?: Config['storage']
   readonly log?: LogConfigOptions | undefined
   readonly cluster?: Part<ClusterOptions> | undefined
   readonly plugins?:

@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto'
 import { isPlainObject, valueAt } from './load/layers.ts'
 import type { ResolvedConfig } from './resolve.ts'
 import { configSchema } from './schema.ts'
+import { describeStore, filesIn, postgresIn } from './storage.ts'
 
 /** A hash for each section of core (`limits`), and for each plugin that is on (`plugins.http`). */
 export type ConfigDigests = Readonly<Record<string, string>>
@@ -11,8 +12,7 @@ export type ConfigDigests = Readonly<Record<string, string>>
 const PER_PROCESS: ReadonlySet<string> = new Set(['log', 'shared', 'thread'])
 
 export function digestsOf(config: ResolvedConfig): ConfigDigests {
-  // Different paths may lead to the same directory.
-  const compared = { ...config, storage: config.storage === 'memory' ? {} : { ...config.storage, dir: '' } }
+  const compared = { ...config, storage: comparableStorage(config) }
   const sections = Object.keys(configSchema.properties).filter((name) => !PER_PROCESS.has(name))
   const paths = [
     ...sections.map((name) => [name]),
@@ -24,6 +24,15 @@ export function digestsOf(config: ResolvedConfig): ConfigDigests {
       .digest('base64url')
       .slice(0, 8)
   return Object.fromEntries(paths.map((keys) => [keys.join('.'), digestOf(keys)]))
+}
+
+function comparableStorage(config: ResolvedConfig): object {
+  const postgres = postgresIn(config)
+  // Clients get the digests, and could test guesses of the password against them.
+  if (postgres !== undefined) return { ...postgres, url: describeStore(postgres) }
+  const files = filesIn(config)
+  // Different paths may lead to the same directory.
+  return files === undefined ? {} : { ...files, dir: '' }
 }
 
 /** The sections in which two configs differ. */

@@ -56,6 +56,8 @@ export interface Section {
   readonly keys: readonly string[]
   /** True: off while absent. False: off only if another value replaces it (`'memory'`). */
   readonly optional: boolean
+  /** The section around this one. */
+  readonly outer: Section | undefined
 }
 
 /** All options of a schema, in its order. `prefix` is the path of its object in the config. */
@@ -79,7 +81,7 @@ export function optionsOf(root: Schema, prefix: readonly string[] = []): Option[
       })
     }
     if (object === undefined) return
-    const inside = union || isOptional(object) ? { keys, optional: !union } : section
+    const inside = union || isOptional(object) ? { keys, optional: !union, outer: section } : section
     for (const [name, property] of Object.entries(object.properties ?? {})) {
       visit(dereference(root, property), [...keys, name], inside)
     }
@@ -92,6 +94,9 @@ export function optionsOf(root: Schema, prefix: readonly string[] = []): Option[
 
 /** A section with required options is off until they are set. */
 export const isOptional = (schema: Schema): boolean => (schema.required?.length ?? 0) > 0
+
+/** A union of a boolean and its options. It stays absent unless it is set. */
+export const isSwitch = ({ anyOf }: Schema): boolean => anyOf?.some(({ type }) => type === 'boolean') === true
 
 /** The schema itself if it has properties, or the branch of its union that has. */
 export function objectBranch(root: Schema, schema: Schema): Schema | undefined {

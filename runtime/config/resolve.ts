@@ -2,6 +2,7 @@
  * Builds the config that a node runs with from an object, a mode and an environment: merges the layers, validates them,
  * fills in defaults and makes paths absolute. All problems are reported together.
  */
+import { hostname } from 'node:os'
 import { isAbsolute, resolve } from 'node:path'
 import type { Logger } from 'pino'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
@@ -18,7 +19,15 @@ import {
   type Tree,
   valueAt,
 } from './load/layers.ts'
-import { dereference, isOptional, objectBranch, type Option, optionsOf, type Schema } from './options.ts'
+import {
+  dereference,
+  isOptional,
+  isSwitch,
+  objectBranch,
+  type Option,
+  optionsOf,
+  type Schema,
+} from './options.ts'
 import { checkTogether, problemsOfPromises, unreplacedSecrets, warningsOf } from './validate/checks.ts'
 import {
   environmentLayers,
@@ -31,15 +40,17 @@ import { loggerIn, withoutLogger } from './logger.ts'
 import { ownCopy, pluginsIn, split, type Parts, type Switched } from './load/split-config.ts'
 import { knownPlugins, loadPlugins, type KnownPlugins } from './load/plugins.ts'
 import { oddPath } from './validate/odd-paths.ts'
+import { problemsOfPostgres, unusedWithPostgres } from './validate/postgres-checks.ts'
 import { distinct, invalid, placeOf, type Problem } from './validate/problems.ts'
 import { loopbackAddressOf } from './peer-address.ts'
 import { configSchema } from './schema.ts'
+import { isConnectionString, type WithStorage } from './storage.ts'
 import type { OffPlugins } from '../../core/store/call-options.ts'
 import type { PluginMethod } from '../../core/store/store-methods.ts'
 import type { CoreConfig } from './types.ts'
 import { checkVariables, validateCore, validatePartial, validatePlugin } from './validate/validate.ts'
 
-export interface ResolvedConfig extends CoreConfig {
+export interface ResolvedConfig extends Omit<CoreConfig, 'storage'>, WithStorage {
   /** Options by name of every plugin that is on, validated and with defaults; false for one that is off. */
   readonly plugins: { readonly [name: string]: Readonly<Record<string, unknown>> | false }
   /** Names of the plugins from `use`. */
@@ -114,11 +125,15 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
 
   const oddPaths: Problem[] = []
   const config = finish(raw, values, sources, definitions, plugins, oddPaths)
-  const together = [...oddPaths, ...checkTogether(config, sources, plugins)]
+  const ofPostgres = problemsOfPostgres(config, sources, plugins)
+  const together = [
+    ...oddPaths,
+    ...(ofPostgres.length > 0 ? ofPostgres : checkTogether(config, sources, plugins)),
+  ]
   if (together.length > 0) throw invalid(where, together)
 
   const resolved: ResolvedConfig = Object.freeze({
-    ...deepFreeze(config),
+    ...deepFreeze(withOneStorage(config, sources)),
     plugins: deepFreeze(plugins),
     use: gathered.known.used,
     known: gathered.names,
@@ -133,6 +148,7 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
     warnings: [
       ...gathered.warnings,
       ...warningsOf(config, sources),
+      ...unusedWithPostgres(config, sources),
       ...given.warnings,
       ...unreplacedSecrets(values, options, sources),
       ...warningsAround(raw, gathered),
@@ -316,6 +332,26 @@ function finish(
   return listen === undefined ? finished : { ...finished, cluster: { ...finished.cluster!, listen } }
 }
 
+/** With `storage.postgres`, the defaults for a directory do not apply, and each process names itself. */
+function withOneStorage(
+  config: CoreConfig,
+  sources: ReadonlyMap<string, Layer>,
+): Omit<CoreConfig, 'storage'> & WithStorage {
+  const postgres = config.storage === 'memory' ? undefined : config.storage.postgres
+  if (postgres === undefined) return config
+  return {
+    ...config,
+    node: sources.has('node.id') ? config.node : { id: nameOfProcess() },
+    storage: { postgres },
+  }
+}
+
+/** A valid `node.id`. Of a long host name the end is kept, in which the names of pods differ. */
+function nameOfProcess(): string {
+  const name = `${hostname().split('.')[0]!}-${process.pid}`.replaceAll(/[^\w-]/g, '-')
+  return name.slice(-63).replace(/^[_-]+/, '')
+}
+
 /** Plain objects and arrays only: buffers cannot be frozen, and instances belong to the application. */
 function deepFreeze<T>(value: T): T {
   if (Array.isArray(value)) {
@@ -341,7 +377,8 @@ function withDefaults(root: Schema, schema: Schema, values: Tree): Tree {
   for (const [name, property] of Object.entries(schema.properties ?? {})) {
     const resolved = dereference(root, property)
     const object = objectBranch(root, resolved)
-    const value = values[name] ?? copyPlain(resolved.default) ?? (isSectionByDefault(object) ? {} : undefined)
+    const isSection = isSectionByDefault(object) && !isSwitch(resolved)
+    const value = values[name] ?? copyPlain(resolved.default) ?? (isSection ? {} : undefined)
     if (value === undefined) continue
     filled[name] = object !== undefined && isPlainObject(value) ? withDefaults(root, object, value) : value
   }
@@ -372,7 +409,12 @@ function resolvePaths(
     if (resolved['x-path'] === true && typeof value === 'string') {
       const base = rules.baseOf(keys)
       const odd = oddPath(value, base)
-      if (odd !== undefined) rules.report(keys.join('.'), `found ${JSON.stringify(value)}: ${odd}`)
+      if (value.includes('://') && isConnectionString(value))
+        rules.report(
+          keys.join('.'),
+          'expected a path, found the URL of a database. That belongs in storage.postgres.url',
+        )
+      else if (odd !== undefined) rules.report(keys.join('.'), `found ${JSON.stringify(value)}: ${odd}`)
       if (!isAbsolute(value)) setOwn(values, name, resolve(base, value))
     }
     const object = objectBranch(root, resolved)

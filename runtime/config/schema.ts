@@ -29,7 +29,7 @@ const node = {
     id: {
       type: 'string',
       description:
-        'Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused.',
+        'Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id.',
       default: 'n1',
       pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$',
       'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
@@ -38,8 +38,108 @@ const node = {
   },
 } as const satisfies Schema
 
-const fileStorage = {
-  title: 'FileStorageOptions',
+const postgresTls = {
+  title: 'PostgresTlsOptions',
+  type: 'object',
+  additionalProperties: false,
+  properties: {
+    ca: {
+      type: 'string',
+      description:
+        "PEM file of the authorities that may sign the server's certificate. Absent: those that Node.js trusts.",
+      minLength: 1,
+      'x-path': true,
+      'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_CA',
+    },
+    cert: {
+      type: 'string',
+      description: 'PEM file of a client certificate, with `key`.',
+      minLength: 1,
+      'x-path': true,
+      'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_CERT',
+    },
+    key: {
+      type: 'string',
+      description: 'PEM file of the private key of `cert`.',
+      minLength: 1,
+      'x-path': true,
+      'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_KEY',
+    },
+    servername: {
+      type: 'string',
+      description: "The name that the server's certificate must have. Absent: the host of `url`.",
+      minLength: 1,
+      'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_SERVERNAME',
+    },
+    verify: {
+      type: 'boolean',
+      description: '`false` accepts any certificate: the connection is encrypted, but not authenticated.',
+      default: true,
+      'x-env': 'CONCORD_STORAGE_POSTGRES_TLS_VERIFY',
+    },
+  },
+} as const satisfies Schema
+
+const postgres = {
+  title: 'PostgresOptions',
+  type: 'object',
+  description:
+    'Keeps the log and the snapshots in PostgreSQL instead of a directory: see docs/postgres.md. Needs the package `pg`. Not with `dir`, `cluster` or `shared`.',
+  additionalProperties: false,
+  required: ['url'],
+  properties: {
+    url: {
+      type: 'string',
+      description:
+        'The primary server, or a pooler in front of it: `postgres://user:password@host:5432/database`. Keeps the log and the snapshots there instead of in `dir`.',
+      'x-secret': true,
+      'x-env': 'CONCORD_STORAGE_POSTGRES_URL',
+    },
+    schema: {
+      type: 'string',
+      description: 'The schema of the tables, at most 63 bytes. It is created if it does not exist.',
+      default: 'concord',
+      minLength: 1,
+      'x-env': 'CONCORD_STORAGE_POSTGRES_SCHEMA',
+    },
+    name: {
+      type: 'string',
+      description: 'Name of the store. Stores with different names share the tables, and no data.',
+      default: 'default',
+      pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$',
+      'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
+      'x-env': 'CONCORD_STORAGE_POSTGRES_NAME',
+    },
+    tls: {
+      description:
+        "`true`, or its options: TLS, with the server's certificate verified. `false`: no TLS. Absent: as `sslmode` in `url` says.",
+      'x-env': 'CONCORD_STORAGE_POSTGRES_TLS',
+      anyOf: [{ type: 'boolean' }, postgresTls],
+    },
+    pollMs: {
+      type: 'integer',
+      description:
+        'How often an idle process asks for the writes of others. Through a transaction pooler, watches and local reads lag by up to this time.',
+      default: 250,
+      minimum: 10,
+      maximum: 10_000,
+      'x-unit': 'milliseconds',
+      'x-env': 'CONCORD_STORAGE_POSTGRES_POLL_MS',
+    },
+    timeoutMs: {
+      type: 'integer',
+      description: 'A connection on which the server does not respond for this long is replaced.',
+      default: 10_000,
+      minimum: 100,
+      maximum: 600_000,
+      'x-unit': 'milliseconds',
+      'x-env': 'CONCORD_STORAGE_POSTGRES_TIMEOUT_MS',
+    },
+  },
+} as const satisfies Schema
+
+const storage = {
+  title: 'StorageOptions',
   type: 'object',
   additionalProperties: false,
   properties: {
@@ -79,6 +179,7 @@ const fileStorage = {
       'x-unit': 'bytes',
       'x-env': 'CONCORD_STORAGE_SEGMENT_BYTES',
     },
+    postgres,
   },
 } as const satisfies Schema
 
@@ -428,9 +529,9 @@ export const configSchema = {
     node: { ...node, description: 'This node.' },
     storage: {
       description:
-        "Where the data lives: a directory, or `'memory'` for none, in which case every start is empty.",
+        "Where the data lives: a directory, PostgreSQL, or `'memory'`, in which case every start is empty.",
       'x-env': 'CONCORD_STORAGE',
-      anyOf: [{ type: 'string', const: 'memory' }, fileStorage],
+      anyOf: [{ type: 'string', const: 'memory' }, storage],
     },
     shared: {
       type: 'boolean',

@@ -6,9 +6,9 @@
 export interface CoreOptions {
   readonly node?: NodeOptions | undefined
   /**
-   * Where the data lives: a directory, or `'memory'` for none, in which case every start is empty.
+   * Where the data lives: a directory, PostgreSQL, or `'memory'`, in which case every start is empty.
    */
-  readonly storage?: 'memory' | FileStorageOptions | undefined
+  readonly storage?: 'memory' | StorageOptions | undefined
   /**
    * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends. (default false)
    */
@@ -42,11 +42,11 @@ export interface CoreOptions {
  */
 export interface NodeOptions {
   /**
-   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id?: string | undefined
 }
-export interface FileStorageOptions {
+export interface StorageOptions {
   /**
    * Directory of the log and the snapshots. Only one process can use it at a time, unless `shared` is set. (default "./data")
    */
@@ -63,6 +63,58 @@ export interface FileStorageOptions {
    * Size of one log file. The next one is written ahead, so that its disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
    */
   readonly segmentBytes?: number | undefined
+  readonly postgres?: PostgresOptions | undefined
+}
+/**
+ * Keeps the log and the snapshots in PostgreSQL instead of a directory: see docs/postgres.md. Needs the package `pg`. Not with `dir`, `cluster` or `shared`.
+ */
+export interface PostgresOptions {
+  /**
+   * The primary server, or a pooler in front of it: `postgres://user:password@host:5432/database`. Keeps the log and the snapshots there instead of in `dir`.
+   */
+  readonly url: string
+  /**
+   * The schema of the tables, at most 63 bytes. It is created if it does not exist. (default "concord")
+   */
+  readonly schema?: string | undefined
+  /**
+   * Name of the store. Stores with different names share the tables, and no data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   */
+  readonly name?: string | undefined
+  /**
+   * `true`, or its options: TLS, with the server's certificate verified. `false`: no TLS. Absent: as `sslmode` in `url` says.
+   */
+  readonly tls?: boolean | PostgresTlsOptions | undefined
+  /**
+   * How often an idle process asks for the writes of others. Through a transaction pooler, watches and local reads lag by up to this time. (default 250; 10 to 10 000; milliseconds)
+   */
+  readonly pollMs?: number | undefined
+  /**
+   * A connection on which the server does not respond for this long is replaced. (default 10000; 100 to 600 000; milliseconds)
+   */
+  readonly timeoutMs?: number | undefined
+}
+export interface PostgresTlsOptions {
+  /**
+   * PEM file of the authorities that may sign the server's certificate. Absent: those that Node.js trusts.
+   */
+  readonly ca?: string | undefined
+  /**
+   * PEM file of a client certificate, with `key`.
+   */
+  readonly cert?: string | undefined
+  /**
+   * PEM file of the private key of `cert`.
+   */
+  readonly key?: string | undefined
+  /**
+   * The name that the server's certificate must have. Absent: the host of `url`.
+   */
+  readonly servername?: string | undefined
+  /**
+   * `false` accepts any certificate: the connection is encrypted, but not authenticated. (default true)
+   */
+  readonly verify?: boolean | undefined
 }
 /**
  * The cluster this node founds or belongs to. Absent: a single node, and no port for peers is opened. Founded by `members`, or by the first `expect` nodes that `discovery` finds; afterwards both are only hints for finding other members.
@@ -242,9 +294,9 @@ export interface LogOptions {
 export interface CoreConfig {
   readonly node: NodeConfig
   /**
-   * Where the data lives: a directory, or `'memory'` for none, in which case every start is empty.
+   * Where the data lives: a directory, PostgreSQL, or `'memory'`, in which case every start is empty.
    */
-  readonly storage: 'memory' | FileStorageConfig
+  readonly storage: 'memory' | StorageConfig
   /**
    * Several processes of this machine open the same directory: one runs the node, the others are its clients, and one of them takes over when it ends. (default false)
    */
@@ -278,11 +330,11 @@ export interface CoreConfig {
  */
 export interface NodeConfig {
   /**
-   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id: string
 }
-export interface FileStorageConfig {
+export interface StorageConfig {
   /**
    * Directory of the log and the snapshots. Only one process can use it at a time, unless `shared` is set. (default "./data")
    */
@@ -299,6 +351,58 @@ export interface FileStorageConfig {
    * Size of one log file. The next one is written ahead, so that its disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
    */
   readonly segmentBytes: number
+  readonly postgres?: PostgresConfig | undefined
+}
+/**
+ * Keeps the log and the snapshots in PostgreSQL instead of a directory: see docs/postgres.md. Needs the package `pg`. Not with `dir`, `cluster` or `shared`.
+ */
+export interface PostgresConfig {
+  /**
+   * The primary server, or a pooler in front of it: `postgres://user:password@host:5432/database`. Keeps the log and the snapshots there instead of in `dir`.
+   */
+  readonly url: string
+  /**
+   * The schema of the tables, at most 63 bytes. It is created if it does not exist. (default "concord")
+   */
+  readonly schema: string
+  /**
+   * Name of the store. Stores with different names share the tables, and no data. (default "default"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   */
+  readonly name: string
+  /**
+   * `true`, or its options: TLS, with the server's certificate verified. `false`: no TLS. Absent: as `sslmode` in `url` says.
+   */
+  readonly tls?: boolean | PostgresTlsConfig | undefined
+  /**
+   * How often an idle process asks for the writes of others. Through a transaction pooler, watches and local reads lag by up to this time. (default 250; 10 to 10 000; milliseconds)
+   */
+  readonly pollMs: number
+  /**
+   * A connection on which the server does not respond for this long is replaced. (default 10000; 100 to 600 000; milliseconds)
+   */
+  readonly timeoutMs: number
+}
+export interface PostgresTlsConfig {
+  /**
+   * PEM file of the authorities that may sign the server's certificate. Absent: those that Node.js trusts.
+   */
+  readonly ca?: string | undefined
+  /**
+   * PEM file of a client certificate, with `key`.
+   */
+  readonly cert?: string | undefined
+  /**
+   * PEM file of the private key of `cert`.
+   */
+  readonly key?: string | undefined
+  /**
+   * The name that the server's certificate must have. Absent: the host of `url`.
+   */
+  readonly servername?: string | undefined
+  /**
+   * `false` accepts any certificate: the connection is encrypted, but not authenticated. (default true)
+   */
+  readonly verify: boolean
 }
 /**
  * The cluster this node founds or belongs to. Absent: a single node, and no port for peers is opened. Founded by `members`, or by the first `expect` nodes that `discovery` finds; afterwards both are only hints for finding other members.

@@ -13,7 +13,7 @@ import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { DevNode } from './messages.ts'
 
 /** Environment variables for the user's own node, which do not apply to these. */
-const NOT_OURS = /^CONCORD_(?:NODE_ID|DATA_DIR|STORAGE|SHARED|CLUSTER_\w+)$/
+const NOT_OURS = /^CONCORD_(?:NODE_ID|DATA_DIR|STORAGE|STORAGE_POSTGRES_\w+|SHARED|CLUSTER_\w+)$/
 
 /** @throws what loadConfig does. */
 export async function configOf(
@@ -54,7 +54,7 @@ function oursIn(written: Tree, { name, dir, members, secret }: DevNode): Tree {
     ...(modes === undefined ? { env } : { env: Object.fromEntries(modes) as Tree }),
     node: { id: name },
     shared: false,
-    storage: { ...(isPlainObject(storage) ? storage : {}), dir },
+    storage: { ...(isPlainObject(storage) ? storage : {}), dir, postgres: undefined },
     cluster: { name: 'dev', members, listen: '127.0.0.1:0', secret },
   }
 }
@@ -65,7 +65,9 @@ function without({ storage, ...rest }: Tree): Tree {
     Object.entries(rest).filter(([key]) => !['node', 'shared', 'cluster'].includes(key)),
   )
   if (!isPlainObject(storage)) return others
-  const kept = Object.fromEntries(Object.entries(storage).filter(([key]) => key !== 'dir'))
+  const kept = Object.fromEntries(
+    Object.entries(storage).filter(([key]) => key !== 'dir' && key !== 'postgres'),
+  )
   return { ...others, storage: kept }
 }
 

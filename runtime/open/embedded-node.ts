@@ -7,7 +7,7 @@ import { IN_DOUBT } from './accept-loss.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
 import { describe } from '../../core/base/arguments.ts'
-import type { ResolvedConfig } from '../config/index.ts'
+import { type ResolvedConfig, describeStore, filesIn, postgresIn } from '../config/index.ts'
 import { CallEvents } from '../../core/store/call-events.ts'
 import { AccessMonitor } from '../../core/store/access-monitor.ts'
 import { Admission } from '../../core/store/admission.ts'
@@ -129,7 +129,8 @@ export class OpenNode extends Kv implements Concord {
     const events = new CallEvents(parts.telemetry, rules.nowMs)
     const operations = new OperationCalls(host.operations, events, parts.clock)
     const iterators = createBudget(config.limits.iteratorBytes)
-    const unguarded = isForgotten && config.cluster !== undefined ? () => this.#unguarded() : undefined
+    const hasOthers = config.cluster !== undefined || postgresIn(config) !== undefined
+    const unguarded = isForgotten && hasOthers ? () => this.#unguarded() : undefined
     const admission = new Admission(host.hooks, () => replicatedLog.machine, config.limits.queueBytes)
     const shared = {
       log: unguarded === undefined ? replicatedLog : new TokenGuardedLog(replicatedLog, unguarded),
@@ -401,7 +402,6 @@ export class OpenNode extends Kv implements Concord {
     const { config, host } = this.#parts
     const { name, incarnation, clusterId } = this.#storage.identity
     const { machine } = this.#replicatedLog
-    const { storage } = config
     const log = this.#replicatedLog.status()
     return {
       ...log,
@@ -424,10 +424,7 @@ export class OpenNode extends Kv implements Concord {
       plugins: host.names,
       reports: Object.fromEntries([...host.reports].map(([plugin, report]) => [plugin, report(reader)])),
       lastError: this.#failure ?? this.#storage.identity.failure ?? null,
-      storage:
-        storage === 'memory'
-          ? { kind: 'memory', dir: null, fsync: 'never' }
-          : { kind: 'file', dir: storage.dir, fsync: storage.fsync },
+      storage: storageStatus(config),
     }
   }
 }
@@ -462,12 +459,24 @@ const currentProblems = ({ isFull, isTailInDoubt }: ManagedLog, isOutOfFiles: bo
   ...(isTailInDoubt ? [IN_DOUBT] : []),
 ]
 
-function unsafeSettings({ storage, cluster }: ResolvedConfig): string[] {
+function storageStatus(config: ResolvedConfig): Status['storage'] {
+  const postgres = postgresIn(config)
+  if (postgres !== undefined)
+    return { kind: 'postgres', dir: null, fsync: 'always', location: describeStore(postgres) }
+  const files = filesIn(config)
+  return files === undefined
+    ? { kind: 'memory', dir: null, fsync: 'never' }
+    : { kind: 'file', dir: files.dir, fsync: files.fsync }
+}
+
+function unsafeSettings(config: ResolvedConfig): string[] {
+  const { storage, cluster } = config
+  const fsync = filesIn(config)?.fsync ?? 'always'
   const unsafe: string[] = []
   if (storage === 'memory') unsafe.push('storage: "memory": all data is lost when the process ends')
-  else if (storage.fsync !== 'always') {
+  else if (fsync !== 'always') {
     unsafe.push(
-      `storage.fsync: "${storage.fsync}": acknowledged writes survive a crash of the process, not of the machine`,
+      `storage.fsync: "${fsync}": acknowledged writes survive a crash of the process, not of the machine`,
     )
   }
   if (cluster !== undefined && cluster.secret === undefined && cluster.tls === undefined) {

@@ -1,5 +1,5 @@
 /** Connects a node to others as the config says: transport, discovery, and the founding or joining of a cluster. */
-import type { ResolvedConfig } from '../config/index.ts'
+import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import { DEFAULT_LISTEN } from '../config/peer-address.ts'
 import { dnsDiscovery, type DnsQuestion } from '../discovery/dns.ts'
 import { multicastDiscovery } from '../discovery/multicast.ts'
@@ -85,7 +85,7 @@ export function peersOf(
 ): Peers {
   const { identity, runId, previousRunId } = storage
   const address = addressOf(cluster, config.node.id)
-  const fsync = config.storage === 'memory' ? 'never' : config.storage.fsync
+  const fsync = filesIn(config)?.fsync ?? 'never'
   const peering = new Peering({
     transport,
     identity,

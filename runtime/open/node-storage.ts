@@ -1,7 +1,7 @@
 /** The storage of a node, in files or in memory: its identity, its log, its snapshots. */
 import { assert } from '../../core/base/assert.ts'
 import { ConcordError } from '../../core/errors.ts'
-import type { ResolvedConfig } from '../config/index.ts'
+import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import type { ChangeStore, Entropy, IdentityStore, LogStore, SnapshotStore } from '../../core/ports.ts'
 import {
   type FileStorage,
@@ -46,14 +46,15 @@ export const openStorage: OpenStorage = async (config, system) =>
 
 /** Opens the files in the directory of the config, on this machine or on the disk of another host. */
 export async function filesOf(
-  { node, storage }: ResolvedConfig,
+  config: ResolvedConfig,
   { clock, entropy }: SystemPorts,
   host?: StorageHost,
   mayBlock = true,
 ): Promise<NodeStorage> {
-  assert(storage !== 'memory', 'a node in memory has no files')
+  const storage = filesIn(config)
+  assert(storage !== undefined, 'only a node with a directory has files')
   const opened = await openFileStorage({
-    name: node.id,
+    name: config.node.id,
     clock,
     entropy,
     dir: storage.dir,

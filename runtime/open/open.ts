@@ -5,7 +5,14 @@
  */
 import { type StartAct, checkAct } from './accept-loss.ts'
 import { idOf } from '../../core/base/address.ts'
-import { type Config, type ResolvedConfig, loadConfig, resolveConfig } from '../config/index.ts'
+import {
+  type Config,
+  type ResolvedConfig,
+  filesIn,
+  loadConfig,
+  resolveConfig,
+  storageKindOf,
+} from '../config/index.ts'
 import { withPackages } from '../config/packages/unmet.ts'
 import { type RepairableEndpoint, openEndpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
@@ -171,6 +178,7 @@ class NodeBuilder {
         this,
         {
           id: node.id,
+          storage: storageKindOf(config),
           get dataDir() {
             return dataDir()
           },
@@ -323,10 +331,11 @@ class NodeBuilder {
  *
  * @throws `IDENTITY_MISMATCH` - the data belongs to a cluster with another name.
  */
-function checkClusterName({ clusterName }: IdentityStore, { cluster, storage }: ResolvedConfig): void {
+function checkClusterName({ clusterName }: IdentityStore, config: ResolvedConfig): void {
+  const { cluster } = config
   if (cluster === undefined || clusterName === undefined || clusterName === cluster.name) return
   const [found, expected] = [cluster.name, clusterName]
-  const dir = storage === 'memory' ? 'the data' : storage.dir
+  const dir = filesIn(config)?.dir ?? 'the data'
   const why = `cluster.name: found "${found}", expected "${expected}", the cluster that ${dir} belongs to`
   throw new ConcordError('IDENTITY_MISMATCH', why, { details: { field: 'cluster.name', found, expected } })
 }

@@ -344,7 +344,7 @@ export class TestCluster implements AsyncDisposable {
     const { log = { level: 'silent' }, storage, ...rest } = { ...this.#config, ...changes }
     const names = new Set([...this.#founders, name])
     const members = Object.fromEntries([...names].map((each) => [each, addressOf(each)]))
-    const files = { ...(storage === 'memory' ? {} : storage), dir: DIRECTORY }
+    const files = { ...(storage === 'memory' ? {} : storage), dir: DIRECTORY, postgres: undefined }
     const config: Config = {
       ...rest,
       log,

@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../../core/ports.ts'
 import type { StartAct } from '../open/accept-loss.ts'
-import type { ResolvedConfig } from '../config/index.ts'
+import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import { type OpenPorts, openResolved } from '../open/open.ts'
 import { filesOf, type NodeStorage, openStorage } from '../open/node-storage.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
@@ -97,8 +97,8 @@ export class Computer {
   }
 
   #openStorage(config: ResolvedConfig, system: SystemPorts): Promise<NodeStorage> {
-    const { storage } = config
-    if (storage === 'memory') return openStorage(config, system)
+    const storage = filesIn(config)
+    if (storage === undefined) return openStorage(config, system)
     const { segmentBytes } = this.#around
     return filesOf({ ...config, storage: { ...storage, segmentBytes } }, system, {
       disk: this.disk,

@@ -10,6 +10,7 @@ import {
   type Config,
   type Environment,
   type ResolvedConfig,
+  filesIn,
   loadConfig,
   resolveConfig,
 } from '../config/index.ts'
@@ -59,7 +60,7 @@ export async function configFrom(source: ConfigSource, builtins: BuiltinPlugins)
 
 const comparable = (config: ResolvedConfig): ConfigDigests => ({
   ...digestsOf(config),
-  'storage.dir': config.storage === 'memory' ? '' : config.storage.dir,
+  'storage.dir': filesIn(config)?.dir ?? '',
   shared: String(config.shared),
 })
 

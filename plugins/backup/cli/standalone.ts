@@ -141,7 +141,12 @@ async function* restoreStopped(
   const { problem } = await (await catalogueOf(call, place)).verify(file, signal)
   if (problem !== null) throw new ConcordError('CORRUPTED', `the backup is damaged: ${problem}`)
   const { service, store } = await call.start({ isDryRun: request.dryRun })
-  call.hint(`No node is running: using the data directory ${(await call.local()).node.dataDir}`)
+  const { dataDir } = (await call.local()).node
+  call.hint(
+    dataDir === undefined
+      ? 'No node is running here: this command opens the store itself'
+      : `No node is running: using the data directory ${dataDir}`,
+  )
   await service.unreported.receive(request.name, place.read(file.name), signal, true)
   return yield* reportsOf<RestoreReport>(
     withProgress(pause, (report) => service.restore(request, store, { signal, progress: report })),

@@ -3,7 +3,7 @@ import { within } from '../../../core/base/deadline.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { type CheckResult, checksVerb } from '../../../core/host/operations/plugin-checks.ts'
-import type { ResolvedConfig } from '../../config/index.ts'
+import { type ResolvedConfig, filesIn } from '../../config/index.ts'
 import { systemPorts } from '../../open/system-ports.ts'
 import type { Cli } from '../cli.ts'
 import { withNode } from '../connection.ts'
@@ -35,7 +35,7 @@ async function checkPlugin(
   const ended = new AbortController()
   const { signal } = ended
   const here = async (): Promise<readonly CheckResult[]> => {
-    const node = { id: config.node.id, dataDir: config.storage === 'memory' ? undefined : config.storage.dir }
+    const node = { id: config.node.id, dataDir: filesIn(config)?.dir }
     return plugin.checks!({
       service: undefined,
       options: config.plugins[name] as object,

@@ -6,7 +6,7 @@ import { fdatasync } from 'node:fs'
 import { open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
-import type { ResolvedConfig } from '../../config/index.ts'
+import { type ResolvedConfig, filesIn } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { listenAddress } from '../../open/node-peers.ts'
 import { systemPorts } from '../../open/system-ports.ts'
@@ -67,8 +67,9 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     const next = `${COMMAND} config validate${cli.again}`
     return [checkResult('config', 'failed', messageOf(error), 'a config that loads', next)]
   }
-  const dir = config.storage === 'memory' ? undefined : await dataDirectory(cli)
-  const running = dir === undefined ? undefined : await nodeStatus(cli)
+  if (config.storage !== 'memory') cli.mustBeHere()
+  const files = filesIn(config)
+  const running = config.storage === 'memory' ? undefined : await nodeStatus(cli)
   const isRunning = running !== undefined && !isAbsent(running)
   return [
     checkConfig(cli, config),
@@ -77,9 +78,9 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     ...checkNode(cli, running),
     ...(running === undefined || isAbsent(running) ? await checkPort(config) : []),
     ...(running === undefined || running instanceof Error ? [] : checkMembers(running)),
-    ...(config.storage === 'memory' || dir === undefined
+    ...(files === undefined
       ? []
-      : await checkDisk(cli, dir, config.storage.segmentBytes, config)),
+      : await checkDisk(cli, await dataDirectory(cli), files.segmentBytes, config)),
     ...(await checkPlugins(cli, config, isRunning)).map(({ check, result, found, expected, next }) =>
       checkResult(check, result, found, expected, next),
     ),

@@ -8,7 +8,7 @@ import path from 'node:path'
 import { promisify } from 'node:util'
 import { inShell } from '../../../core/base/hints.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
-import { type ResolvedConfig, withOperatorLog } from '../../config/index.ts'
+import { type ResolvedConfig, filesIn, withOperatorLog } from '../../config/index.ts'
 import type { StartAct } from '../../open/accept-loss.ts'
 import { memoryOfProcess, type ProcessMemory } from '../../open/memory-limits.ts'
 import { openResolved } from '../../open/open.ts'
@@ -19,7 +19,7 @@ import type { Closed } from '../../../core/api/types.ts'
 import { VERSION } from '../../../core/base/version.ts'
 import { type Cli, endWithReader } from '../cli.ts'
 import { COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.ts'
-import { configOfNode } from '../connection.ts'
+import { configOfNode, refuseDataWithPostgres } from '../connection.ts'
 import { ignoredDotenv } from '../dotenv.ts'
 import { missingPackages, textOf } from '../missing-packages.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
@@ -48,7 +48,8 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     const config = withOperatorLog(await configOfNode(cli))
     isLoaded = true
     logFormat = config.log.format
-    if (config.storage !== 'memory') dir = config.storage.dir
+    refuseDataWithPostgres(cli, config)
+    dir = filesIn(config)?.dir
     const memory = memoryWarning(config, memoryOfProcess()) ?? []
     const warned = { ...config, warnings: [ignored ?? [], config.warnings, memory].flat() }
     const node = await openOrStandBy(warned, { acceptLoss: act.acceptLoss }, (standby) => {
@@ -155,9 +156,9 @@ async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugi
     return
   }
   const data =
-    storage.dir === null
+    storage.kind === 'memory'
       ? 'in memory: lost when this process ends'
-      : `${storage.dir}  (${keys} ${keys === 1 ? 'key' : 'keys'})`
+      : `${storage.dir ?? `PostgreSQL at ${storage.location}`}  (${keys} ${keys === 1 ? 'key' : 'keys'})`
   cli.line(`Concord ${VERSION}: node ${self.name} is ready (pid ${process.pid})`)
   cli.line(
     facts([
@@ -170,10 +171,7 @@ async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugi
   )
   if (socket === undefined) return
   const hadTokens = isOn(plugins['auth']) ? await hadTokensIn(node) : undefined
-  const [first, ...more] = toTry(
-    hadTokens,
-    isUsual(cli, storage.dir) ? '' : ` --data ${inShell(storage.dir!)}`,
-  )
+  const [first, ...more] = toTry(hadTokens, flagsFor(cli, storage.dir))
   if (hadTokens === true) cli.line('  token   needed: in the variable CONCORD_TOKEN, or by --token-file FILE')
   cli.line(`  try     ${first}`)
   for (const next of more) cli.line(`          ${next}`)
@@ -192,8 +190,15 @@ function toTry(hadTokens: boolean | undefined, at: string): readonly string[] {
   return [`${COMMAND} put hello world${at}`, `${COMMAND} get hello${at}`]
 }
 
+/** The flags with which a command finds this node. One without a directory is found by its config. */
+function flagsFor(cli: Cli, dir: string | null): string {
+  if (dir !== null) return isUsual(cli, dir) ? '' : ` --data ${inShell(dir)}`
+  const given = Object.entries({ config: cli.config, env: cli.mode ?? process.env['NODE_ENV'] })
+  return given.map(([flag, value]) => (value ? ` --${flag} ${inShell(value)}` : '')).join('')
+}
+
 /** Whether a command in this directory finds the node without flags, in a terminal without this one's variables. */
-const isUsual = ({ data, config, mode }: Cli, dir: string | null): boolean =>
+const isUsual = ({ data, config, mode }: Cli, dir: string): boolean =>
   dir === path.resolve('data') && (data ?? config ?? mode ?? process.env['NODE_ENV']) === undefined
 
 /** A plugin that has left a timer behind must not keep a stopped node's process alive. */

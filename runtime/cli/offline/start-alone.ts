@@ -1,13 +1,14 @@
 /**
  * Runs a stopped node inside the command, for one verb. The verb's changes go through the log as on any running node, so
  * they are atomic, and subject to the same rules and the same audit. The directory's lock keeps other nodes out.
+ * On PostgreSQL the node is one more process of the store.
  */
 import { mkdtemp, readFile, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { inShell } from '../../../core/base/hints.ts'
 import type { StartedNode } from '../../../core/plugin.ts'
-import type { ResolvedConfig } from '../../config/index.ts'
+import { type ResolvedConfig, filesIn } from '../../config/index.ts'
 import { pluginSwitch } from '../../config/load/environment.ts'
 import { openResolved } from '../../open/open.ts'
 import { type DirectoryContents, readDirectory } from '../../storage/file/check.ts'
@@ -15,7 +16,7 @@ import { type Identity, decodeIdentity } from '../../storage/file/identity.ts'
 import { identityPath } from '../../storage/file/layout.ts'
 import { lockDirectory } from '../../storage/file/lock/lock.ts'
 import type { Cli } from '../cli.ts'
-import { configOfNode } from '../connection.ts'
+import { configOfNode, refuseDataWithPostgres } from '../connection.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { endOfLog } from './recover-directory.ts'
 
@@ -24,19 +25,20 @@ const SERVERS = ['http', 'prometheus']
 /** A large log may take long to apply. */
 const READY_MS = 600_000
 
+type Started = StartedNode & { close(): Promise<void> }
+
 /**
  * @param plugin is turned on, if the config has it off.
  * @param isDryRun a directory without a node stays as it is: the node then runs in a temporary one.
  * @throws `USAGE` - the node is a member of a cluster, or its directory belongs to another user.
  */
-export async function startAlone(
-  cli: Cli,
-  plugin: string,
-  isDryRun: boolean,
-): Promise<StartedNode & { close(): Promise<void> }> {
+export async function startAlone(cli: Cli, plugin: string, isDryRun: boolean): Promise<Started> {
   const config = await configFor(cli, plugin)
-  const { storage } = config
-  if (storage === 'memory') throw new CliError('USAGE', "the config has storage: 'memory'", '--data DIR')
+  if (config.storage === 'memory')
+    throw new CliError('USAGE', "the config has storage: 'memory'", '--data DIR')
+  refuseDataWithPostgres(cli, config)
+  const storage = filesIn(config)
+  if (storage === undefined) return run(config, plugin, async () => undefined)
   const identity = await identityIn(storage.dir)
   if (config.cluster !== undefined) throw ofCluster(cli, 'the config has a cluster section')
   if (identity !== undefined) await checkIsAlone(cli, storage.dir)
@@ -48,20 +50,23 @@ export async function startAlone(
   const removeScratch = async (): Promise<void> => {
     if (scratch !== undefined) await rm(scratch, { recursive: true, force: true })
   }
-  const node = await openResolved({
-    ...config,
-    node: hasConfig || identity === undefined ? config.node : { ...config.node, id: identity.name },
-    storage: { ...storage, dir: scratch ?? storage.dir },
-    log: { ...config.log, level: 'error' },
-  }).catch(async (error: unknown) => {
-    await removeScratch()
-    throw error
-  })
+  const node = hasConfig || identity === undefined ? config.node : { ...config.node, id: identity.name }
+  return run({ ...config, node, storage: { ...storage, dir: scratch ?? storage.dir } }, plugin, removeScratch)
+}
+
+/** @param cleanUp runs when the node has closed, or has failed to open. */
+async function run(config: ResolvedConfig, plugin: string, cleanUp: () => Promise<void>): Promise<Started> {
+  const node = await openResolved({ ...config, log: { ...config.log, level: 'error' } }).catch(
+    async (error: unknown) => {
+      await cleanUp()
+      throw error
+    },
+  )
   // A node does not keep its process alive.
   const alive = setInterval(() => undefined, READY_MS)
   const close = async (): Promise<void> => {
     await node.close().finally(() => clearInterval(alive))
-    await removeScratch()
+    await cleanUp()
   }
   try {
     await node.ready({ timeoutMs: READY_MS })

@@ -6,8 +6,17 @@
  * except a warning. Unknown names cause a warning too, except those that Kubernetes injects for its Services and
  * those of the command line. Some variables have a second name, that of the Elixir original.
  */
-import { isPlainObject, mergeLayers, treeOf, valueAt, type ConfigLayer, type Layer } from './layers.ts'
-import type { Option, Schema } from '../options.ts'
+import {
+  isPlainObject,
+  mergeLayers,
+  treeOf,
+  valueAt,
+  type ConfigLayer,
+  type Layer,
+  type Tree,
+} from './layers.ts'
+import type { Option, Schema, Section } from '../options.ts'
+import { isConnectionString } from '../storage.ts'
 import { noCounterpart, ORIGINAL_NAMES, unprefixedVariables } from './original-variables.ts'
 import { isQuoted } from '../validate/odd-paths.ts'
 import { placeOf, type Problem } from '../validate/problems.ts'
@@ -102,10 +111,17 @@ function variablesSet(env: Environment, { variable }: Option): string[] {
   return [...(env[variable] ? [variable] : []), ...(isOriginalSet ? [original] : [])]
 }
 
-function overridingValue({ section }: Option, layers: readonly ConfigLayer[]): string | undefined {
+function overridingValue({ section, path }: Option, layers: readonly ConfigLayer[]): string | undefined {
+  const { values } = mergeLayers(layers)
+  const isOnPostgres = valueAt(values, ['storage', 'postgres']) !== undefined
+  return path === 'storage.dir' && isOnPostgres ? 'storage.postgres is set' : whyOff(section, values)
+}
+
+function whyOff(section: Section | undefined, values: Tree): string | undefined {
   if (section === undefined) return undefined
-  const found = valueAt(mergeLayers(layers).values, section.keys)
-  if (isPlainObject(found) || (found === undefined && !section.optional)) return undefined
+  const found = valueAt(values, section.keys)
+  if (isPlainObject(found)) return undefined
+  if (found === undefined && !section.optional) return whyOff(section.outer, values)
   const path = section.keys.join('.')
   return found === undefined ? `the config has no "${path}"` : `${path} is ${JSON.stringify(found)}`
 }
@@ -148,6 +164,8 @@ function convertStructured(text: string, schema: Schema, types: ReadonlySet<stri
       throw new Unconvertible((error as Error).message)
     }
   }
+  // Its password would become the name of an option, and be printed.
+  if (!types.has('array') && isConnectionString(text)) return undefined
   const parts = text.split(',').map((part) => part.trim())
   if (types.has('array')) return parts.map((part) => convert(part, schema.items ?? { type: 'string' }))
   const pairs = parts.map((part) => /^([^=]+)=(.*)$/.exec(part))

@@ -3,7 +3,7 @@
  * environment variable. Records for every leaf which layer it came from.
  *
  * Objects merge by key; arrays and scalars replace. For a plugin, `true` keeps the options of earlier
- * layers and `false` drops them. `undefined` is ignored. The result shares no plain object or array
+ * layers and `false` drops them. `storage.dir` and `storage.postgres` replace each other. `undefined` is ignored. The result shares no plain object or array
  * with its sources; everything else (a buffer, a function, an instance) is kept as it is.
  */
 import { ConcordError } from '../../../core/errors.ts'
@@ -46,7 +46,7 @@ function mergeObject(
     if (value === undefined) continue
     const at = [...path, key]
     const before = Object.hasOwn(target, key) ? target[key] : undefined
-    if (isPlainObject(value) && isPlainObject(before)) {
+    if (isPlainObject(value) && isPlainObject(before) && !isOtherStorage(at, before, value)) {
       mergeObject(before, value, at, layer, sources)
     } else if (value === true && isPlainObject(before) && isPluginSwitch(at)) {
       sources.set(at.join('.'), layer)
@@ -79,6 +79,9 @@ export function copyPlain(value: unknown, depth = 0): unknown {
 }
 
 const isPluginSwitch = (path: readonly string[]) => path.length === 2 && path[0] === 'plugins'
+
+const isOtherStorage = (path: readonly string[], before: Tree, value: Tree): boolean =>
+  path.join('.') === 'storage' && value[before['postgres'] === undefined ? 'postgres' : 'dir'] !== undefined
 
 function forget(sources: Map<string, Layer>, path: string): void {
   for (const known of sources.keys()) {

@@ -8,6 +8,7 @@ import { isPlainObject } from './layers.ts'
 import { locateConfig } from './locate.ts'
 import { describe, invalid } from '../validate/problems.ts'
 import { resolveRaw, type ResolvedConfig } from '../resolve.ts'
+import { isConnectionString } from '../storage.ts'
 
 export interface LoadOptions {
   /**
@@ -74,8 +75,7 @@ export interface ResolveOptions {
  */
 export async function resolveConfig(config: Config, options: ResolveOptions = {}): Promise<ResolvedConfig> {
   if (!isPlainObject(config)) {
-    const storage = (config as unknown) === 'memory' ? "'memory'" : `{ dir: ${JSON.stringify(config)} }`
-    const advice = typeof config === 'string' ? `. Write { storage: ${storage} }` : ''
+    const advice = typeof config === 'string' ? `. Write { storage: ${storageFor(config)} }` : ''
     throw invalid('config', [{ path: '', message: `expected an object, found ${describe(config)}${advice}` }])
   }
   const cwd = process.cwd()
@@ -89,6 +89,11 @@ export async function resolveConfig(config: Config, options: ResolveOptions = {}
     builtins: options.builtins ?? {},
     noConfig: false,
   })
+}
+
+function storageFor(text: string): string {
+  if (isConnectionString(text)) return '{ postgres: { url } }'
+  return text === 'memory' ? "'memory'" : `{ dir: ${JSON.stringify(text)} }`
 }
 
 function noneInProduction(cwd: string): ConcordError {

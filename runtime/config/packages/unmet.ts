@@ -1,4 +1,4 @@
-/** Compares the packages that the plugins of a config declare with those that are installed. */
+/** Compares the packages that the storage and the plugins of a config need with those that are installed. */
 import { join } from 'node:path'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
@@ -10,10 +10,13 @@ import {
 } from '../../../core/host/needed-package.ts'
 import { importByUrl } from '../load/import-by-url.ts'
 import type { ResolvedConfig } from '../resolve.ts'
+import { postgresIn } from '../storage.ts'
 import { installedPackage, isNotFound } from './installed.ts'
 import { addCommand, packageManagerOf } from './package-manager.ts'
 
-type Plugins = Pick<ResolvedConfig, 'definitions' | 'plugins' | 'use' | 'baseDir'>
+type Plugins = Pick<ResolvedConfig, 'definitions' | 'plugins' | 'use' | 'baseDir' | 'storage'>
+
+const POSTGRES_DRIVER: NeededPackage = { name: 'pg', version: '^8.11.0' }
 
 /** A package that is missing, or whose version does not fit. */
 export interface UnmetPackage extends NeededPackage {
@@ -30,17 +33,24 @@ export interface UnmetPackage extends NeededPackage {
  * @throws `PLUGIN_INVALID` - `packages` of a plugin has thrown, or has returned something else than packages.
  */
 export function unmetPackages(config: Plugins, from: string = import.meta.url): UnmetPackage[] {
-  return Object.entries(config.definitions).flatMap(([plugin, definition]) => {
+  const check = (needed: NeededPackage, user: string, application?: string): UnmetPackage[] => {
+    const { name, version: range } = needed
+    const installed = (application && installedPackage(name, application)) || installedPackage(name, from)
+    const found = installed?.version
+    const isMet =
+      installed !== undefined && (found === undefined || range === undefined || isInRange(found, range))
+    return isMet ? [] : [{ ...needed, for: needed.for ?? user, found }]
+  }
+  const ofPlugins = Object.entries(config.definitions).flatMap(([plugin, definition]) => {
     const application = config.use.includes(plugin) ? join(config.baseDir, 'package.json') : undefined
-    return declaredBy(definition, config.plugins[plugin] as object).flatMap((needed) => {
-      const { name, version: range } = needed
-      const installed = (application && installedPackage(name, application)) || installedPackage(name, from)
-      const found = installed?.version
-      const isMet =
-        installed !== undefined && (found === undefined || range === undefined || isInRange(found, range))
-      return isMet ? [] : [{ ...needed, for: needed.for ?? `plugin "${plugin}"`, found }]
-    })
+    return declaredBy(definition, config.plugins[plugin] as object).flatMap((needed) =>
+      check(needed, `plugin "${plugin}"`, application),
+    )
   })
+  return [
+    ...(postgresIn(config) === undefined ? [] : check(POSTGRES_DRIVER, 'storage.postgres')),
+    ...ofPlugins,
+  ]
 }
 
 function declaredBy({ name, packages }: AnyDefinition, options: object): readonly NeededPackage[] {

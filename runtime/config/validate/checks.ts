@@ -169,7 +169,8 @@ function unreachable({ node, cluster }: CoreConfig, sources: ReadonlyMap<string,
 
 function uselessInterval({ storage }: CoreConfig, sources: ReadonlyMap<string, Layer>): string[] {
   const source = sources.get('storage.intervalMs')
-  if (storage === 'memory' || source === undefined || storage.fsync === 'interval') return []
+  if (storage === 'memory' || storage.postgres !== undefined) return []
+  if (source === undefined || storage.fsync === 'interval') return []
   return [`${placeOf('storage.intervalMs', source)} has no effect: storage.fsync is "${storage.fsync}"`]
 }
 

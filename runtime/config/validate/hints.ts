@@ -3,6 +3,7 @@ import { didYouMean, numberHint } from '../../../core/base/hints.ts'
 import { isQuoted } from './odd-paths.ts'
 import { optionsOf, type Schema } from '../options.ts'
 import { configSchema } from '../schema.ts'
+import { isConnectionString } from '../storage.ts'
 
 const branchesOf = (schema: Schema): readonly Schema[] => [schema, ...(schema.anyOf ?? schema.oneOf ?? [])]
 
@@ -16,7 +17,8 @@ export function rewritten(data: unknown, schema: Schema, secret = false): string
     return isSame ? ` Write "${data}", in quotes.` : ' Put it in quotes.'
   }
   if (typeof data !== 'string') return ''
-  if (schema.type === 'array' && !secret) return ` Write [${JSON.stringify(data)}].`
+  if (schema.type === 'array' && !secret && !isConnectionString(data))
+    return ` Write [${JSON.stringify(data)}].`
   const text = isQuoted(data) ? data.slice(1, -1) : data.trim()
   if (types.includes('boolean')) {
     const hint = booleanHint(text)
@@ -64,6 +66,10 @@ export function inObject(data: unknown, schema: Schema): string {
     const [name] = options.find(([, option]) => option.enum?.includes('silent') === true) ?? []
     return name === undefined ? '' : ` Write { ${name}: 'silent' }.`
   }
+  if (typeof data === 'string' && isConnectionString(data)) {
+    if (object.properties?.['postgres'] !== undefined) return ' Write { postgres: { url } }.'
+    return object.properties?.['url'] === undefined ? '' : ' Write { url }.'
+  }
   if (typeof data !== 'string' || data.length > 100) return ''
   const isFor = (option: Schema): boolean =>
     option['x-path'] === true ||
@@ -94,6 +100,16 @@ const MOVED: Readonly<Record<string, string>> = {
   path: 'storage.dir',
   'storage.directory': 'storage.dir',
   'storage.path': 'storage.dir',
+  postgres: 'storage.postgres',
+  'storage.pg': 'storage.postgres',
+  'storage.postgres.connectionString': 'storage.postgres.url',
+  'storage.postgres.ssl': 'storage.postgres.tls',
+  ...Object.fromEntries(
+    ['host', 'port', 'user', 'password', 'database'].map((name) => [
+      `storage.postgres.${name}`,
+      'storage.postgres.url',
+    ]),
+  ),
   nodeId: 'node.id',
   'node.name': 'node.id',
   peers: 'cluster.members',

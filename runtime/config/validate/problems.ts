@@ -9,6 +9,7 @@ import { isPlainObject, sourceOf, type Layer } from '../load/layers.ts'
 import { listed, typeOf, type Schema } from '../options.ts'
 import { inObject, instanceHint, placeElsewhere, rewritten, wordFor } from './hints.ts'
 import { looksSecret } from '../redact.ts'
+import { isConnectionString } from '../storage.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
 
 export interface Problem {
@@ -43,6 +44,7 @@ export function placeOf(path: string, layer: Layer | undefined): string {
 export function describe(value: unknown, secret = false): string {
   if (typeof value === 'string') {
     if (secret) return `a secret of ${value.length} characters`
+    if (isConnectionString(value)) return 'a connection string'
     return JSON.stringify(value.length > 60 ? `${value.slice(0, 57)}...` : value)
   }
   if (value === null) return 'null'
@@ -81,7 +83,7 @@ export function problemsOf(
  * of an option that has a list of words, the one with the list; of a union that did not match, those of its object
  * branch when an object was given, otherwise a single one for the whole union.
  */
-function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
+export function withoutNoise(errors: readonly ErrorObject[]): ErrorObject[] {
   const hasWords = new Set(
     errors.filter(({ keyword }) => keyword === 'enum').map((error) => error.instancePath),
   )

@@ -11,7 +11,7 @@ import { DIALECT, type Validate } from './dialect.ts'
 import { ownsVariable, isInjectedByKubernetes } from '../load/environment.ts'
 import type { Layer, Tree } from '../load/layers.ts'
 import type { Option, Schema } from '../options.ts'
-import { problemsOf, type Problem } from './problems.ts'
+import { problemsOf, type Problem, withoutNoise } from './problems.ts'
 
 /**
  * Checks a config without `plugins`, `use` and `env` against core's schema.
@@ -33,7 +33,7 @@ export function validatePartial(
   plugins: readonly string[],
 ): Problem[] {
   if (compiledCore(values)) return []
-  const errors = (compiledCore.errors ?? []).filter(({ keyword }) => keyword !== 'required')
+  const errors = withoutNoise(compiledCore.errors ?? []).filter(({ keyword }) => keyword !== 'required')
   return problemsOf(errors, [], sources, plugins)
 }
 

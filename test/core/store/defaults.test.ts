@@ -8,7 +8,7 @@ import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 test('H84: by default a write is on disk before it is acknowledged, in a directory beside the config', async (t) => {
   const cwd = await temporary(t)
   const { storage } = await resolveConfig({}, { baseDir: cwd })
-  assert.ok(storage !== 'memory')
+  assert.ok(storage !== 'memory' && 'dir' in storage)
   assert.deepEqual([storage.fsync, storage.dir], ['always', join(cwd, 'data')])
   const status = await (await fileNode(t, cwd)).status()
   assert.deepEqual([status.storage.fsync, status.unsafe], ['always', []])

@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import type * as Validators from '../../../runtime/config/validate/core-validators.ts'
 import { DIALECT, KEYWORDS, NO_OPTIONS } from '../../../runtime/config/validate/dialect.ts'
-import { CLI_VARIABLES, loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
+import { CLI_VARIABLES, filesIn, loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { configSchema } from '../../../runtime/config/schema.ts'
 import { builtinSchemas, generate } from '../../../scripts/generate-schema.ts'
 import { builtins } from '../../../plugins/index.ts'
@@ -111,7 +111,7 @@ test('the annotated example runs unchanged: a single node with its data beside i
   t.after(() => hooks.deregister())
   const file = fileURLToPath(new URL('concord.config.ts', root))
   const config = await loadConfig({ file, env: {}, builtins })
-  assert.equal(config.storage === 'memory' ? '' : config.storage.dir, fileURLToPath(new URL('data', root)))
+  assert.equal(filesIn(config)?.dir ?? '', fileURLToPath(new URL('data', root)))
   assert.equal(config.cluster, undefined)
   assert.deepEqual(config.warnings, [])
   const production = await loadConfig({ file, env: {}, builtins, mode: 'production' })

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
-import { CLI_VARIABLES, loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
+import { CLI_VARIABLES, filesIn, loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { isInjectedByKubernetes } from '../../../runtime/config/load/environment.ts'
 import { optionsOf } from '../../../runtime/config/options.ts'
 import { configSchema } from '../../../runtime/config/schema.ts'
@@ -82,7 +82,7 @@ describe('the layers', () => {
     )
     assert.equal(config.timeoutMs, 5000)
     assert.equal(config.mode, undefined)
-    assert.equal(config.storage === 'memory' ? '' : config.storage.dir, join(cwd, 'data'))
+    assert.equal(filesIn(config)?.dir ?? '', join(cwd, 'data'))
     const inMode = await resolveConfig({ env: { test: { timeoutMs: 3 } } }, { mode: 'test' })
     assert.equal(inMode.timeoutMs, 3)
   })
@@ -195,11 +195,7 @@ describe('variables', () => {
     t.after(() => process.chdir(before))
     process.chdir(cwd)
     const { storage } = await load({ CONCORD_DATA_DIR: '~/data' })
-    assert.deepEqual(
-      storage !== 'memory' && storage.dir,
-      join(process.cwd(), '~/data'),
-      'it is there, and meant',
-    )
+    assert.deepEqual(filesIn({ storage })?.dir, join(process.cwd(), '~/data'), 'it is there, and meant')
   })
 
   test('that nothing replaces in a secret cause a warning, which names what sets the secret', async () => {
@@ -371,7 +367,7 @@ describe('paths', () => {
         '{ "storage": { "dir": "../var" }, "cluster": { "name": "a", "members": { "n1": "h:1" }, "tls": { "ca": "ca.pem", "cert": "/c.pem", "key": "k.pem" } } }',
     })
     const { storage, cluster } = await loadConfig({ cwd: dir, file: 'etc/app.json', env: {} })
-    assert.equal(storage === 'memory' ? '' : storage.dir, join(dir, 'var'))
+    assert.equal(filesIn({ storage })?.dir, join(dir, 'var'))
     assert.deepEqual(cluster?.tls, {
       ca: join(dir, 'etc/ca.pem'),
       cert: '/c.pem',
@@ -380,12 +376,12 @@ describe('paths', () => {
 
     const env = { CONCORD_DATA_DIR: './elsewhere' }
     const byVariable = await loadConfig({ cwd: dir, file: 'etc/app.json', env })
-    assert.equal(byVariable.storage === 'memory' ? '' : byVariable.storage.dir, join(dir, 'elsewhere'))
+    assert.equal(filesIn(byVariable)?.dir ?? '', join(dir, 'elsewhere'))
   })
 
   test('without a file the data directory is where the config was looked for', async (t) => {
     const cwd = project(t, {})
     const { storage } = await loadConfig({ cwd, env: {} })
-    assert.equal(storage === 'memory' ? '' : storage.dir, join(cwd, 'data'))
+    assert.equal(filesIn({ storage })?.dir, join(cwd, 'data'))
   })
 })

@@ -43,7 +43,7 @@ test('each dev node gets its own name, directory, cluster and ports', async (t) 
   }
   const found = await configOf(node, env, {})
   assert.deepEqual(found.node, { id: 'n2' })
-  assert.ok(found.storage !== 'memory')
+  assert.ok(found.storage !== 'memory' && 'dir' in found.storage)
   assert.deepEqual([found.storage.dir, found.storage.fsync], [node.dir, 'interval'])
   const { name, members, listen, secret } = found.cluster!
   assert.deepEqual([name, members, listen, secret], ['dev', node.members, '127.0.0.1:0', node.secret])
@@ -52,7 +52,7 @@ test('each dev node gets its own name, directory, cluster and ports', async (t) 
 
   const tested = await configOf({ ...node, at: 2, mode: 'test' }, {}, {})
   assert.equal(tested.cluster?.name, 'dev')
-  assert.ok(tested.storage !== 'memory')
+  assert.ok(tested.storage !== 'memory' && 'dir' in tested.storage)
   assert.deepEqual([tested.storage.dir, tested.storage.fsync], [node.dir, 'interval'])
   assert.deepEqual(tested.plugins['served'], { port: 5002, word: 'tested' })
 })

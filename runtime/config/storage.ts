@@ -1,0 +1,34 @@
+/** The three kinds of `storage` in a resolved config: memory, a directory, PostgreSQL. */
+import type { PostgresConfig, StorageConfig } from './types.ts'
+
+export type FileStorageConfig = Omit<StorageConfig, 'postgres'>
+
+export interface WithStorage {
+  readonly storage: 'memory' | FileStorageConfig | { readonly postgres: PostgresConfig }
+}
+
+/** Undefined unless the data is in a directory. */
+export const filesIn = ({ storage }: WithStorage): FileStorageConfig | undefined =>
+  storage === 'memory' || 'postgres' in storage ? undefined : storage
+
+/** Undefined unless the data is in PostgreSQL. */
+export const postgresIn = ({ storage }: WithStorage): PostgresConfig | undefined =>
+  storage !== 'memory' && 'postgres' in storage ? storage.postgres : undefined
+
+export const storageKindOf = (config: WithStorage): 'file' | 'memory' | 'postgres' =>
+  config.storage === 'memory' ? 'memory' : postgresIn(config) === undefined ? 'file' : 'postgres'
+
+/** Whether text may hold the password of a database: a URL of PostgreSQL, or the keywords of libpq. */
+export const isConnectionString = (text: string): boolean => /\bpostgres(?:ql)?:\/|\bpassword=/i.test(text)
+
+/** Also accepts a user without a host, as libpq does for a socket: `postgres://app@/db?host=/run/postgresql`. */
+export const parsePostgresUrl = (url: string): URL | null =>
+  URL.parse(url) ?? URL.parse(url.replace('@/', '@localhost/'))
+
+/** Names a store without its credentials: `db.example.org:5432/app, schema concord, store default`. */
+export function describeStore({ url, schema, name }: PostgresConfig): string {
+  const { hostname, port, pathname, username, searchParams } = parsePostgresUrl(url)!
+  const host = searchParams.get('host') ?? (hostname || 'localhost')
+  const database = pathname.slice(1) || username
+  return `${host}:${searchParams.get('port') ?? (port || 5432)}/${database}, schema ${schema}, store ${name}`
+}

@@ -1,0 +1,80 @@
+/** Checks of `storage.postgres` that its schema cannot express. No message contains a part of the URL. */
+import { type Layer, type Tree, sourceOf, valueAt } from '../load/layers.ts'
+import { parsePostgresUrl, postgresIn, type WithStorage } from '../storage.ts'
+import type { CoreConfig } from '../types.ts'
+import { isQuoted, unreplacedIn } from './odd-paths.ts'
+import { describe, placeOf, type Problem } from './problems.ts'
+
+type Checked = Pick<CoreConfig, 'cluster' | 'shared'> & WithStorage
+
+/** PostgreSQL truncates longer identifiers. */
+const MAX_SCHEMA_BYTES = 63
+
+export function problemsOfPostgres(
+  config: Checked,
+  sources: ReadonlyMap<string, Layer>,
+  plugins: Readonly<Record<string, Tree | false>>,
+): Problem[] {
+  const postgres = postgresIn(config)
+  if (postgres === undefined) return []
+  const { url, schema, tls, pollMs } = postgres
+  const staleMs = valueAt(plugins, ['auth', 'staleMs']) as number | undefined
+  const messages: Record<string, string | false | undefined> = {
+    'storage.postgres.url': problemOfUrl(url),
+    'storage.postgres.schema': problemOfSchema(schema),
+    'storage.postgres.tls':
+      typeof tls === 'object' &&
+      (tls.cert === undefined) !== (tls.key === undefined) &&
+      `expected both cert and key, or neither; found only ${tls.cert === undefined ? 'key' : 'cert'}`,
+    'storage.postgres.pollMs':
+      staleMs !== undefined &&
+      valueAt(plugins, ['auth', 'staleReads']) !== true &&
+      staleMs < 2 * pollMs &&
+      `expected at most half of plugins.auth.staleMs (${staleMs}), or an idle process would refuse tokens; found ${pollMs}`,
+    storage: sources.has('storage.dir') && 'expected either dir or postgres, found both',
+    cluster:
+      config.cluster !== undefined &&
+      'expected none with storage.postgres, where processes share the store through the database; found one',
+    shared:
+      config.shared &&
+      'expected false with storage.postgres, where every process opens the store itself; found true',
+  }
+  return Object.entries(messages).flatMap(([path, message]) =>
+    typeof message === 'string' ? [{ path: placeOf(path, sourceOf(sources, path)), message }] : [],
+  )
+}
+
+function problemOfUrl(url: string): string | undefined {
+  const expected = 'expected postgres://user:password@host:port/database'
+  if (url === '') return `${expected}, found an empty text`
+  if (unreplacedIn(url)?.reference === url)
+    return `nothing replaces ${url} here. Leave the option out, and set the variable CONCORD_STORAGE_POSTGRES_URL`
+  if (isQuoted(url) || url !== url.trim()) return `${expected}, found quotes or spaces around it`
+  if (!/^postgres(?:ql)?:\/\//.test(url)) return `${expected}, found a text that begins otherwise`
+  const parsed = parsePostgresUrl(url)
+  // A / ? or # in the password ends the host early: the rest would be taken for the database, and be printed.
+  const isWhole =
+    parsed !== null &&
+    !parsed.hostname.includes(',') &&
+    ![parsed.pathname, parsed.hash, ...parsed.searchParams.keys()].some((part) => part.includes('@'))
+  if (isWhole) return undefined
+  return `${expected}, found an invalid URL. Name one host, and encode the password with encodeURIComponent`
+}
+
+function problemOfSchema(schema: string): string | undefined {
+  const bytes = Buffer.byteLength(schema)
+  if (bytes > MAX_SCHEMA_BYTES) return `expected at most ${MAX_SCHEMA_BYTES} bytes, found ${bytes}`
+  if (schema.startsWith('pg_'))
+    return `expected a name without the prefix pg_, which PostgreSQL reserves; found ${describe(schema)}`
+  return /[\0\p{Surrogate}]/u.test(schema)
+    ? `expected text without NUL and lone surrogates, found ${describe(schema)}`
+    : undefined
+}
+
+/** Warnings about options of files and of Raft. */
+export function unusedWithPostgres(config: WithStorage, sources: ReadonlyMap<string, Layer>): string[] {
+  if (postgresIn(config) === undefined) return []
+  return [...sources]
+    .filter(([path]) => /^(?:raft\.|storage\.(?!postgres\b))/.test(path))
+    .map(([path, layer]) => `${placeOf(path, layer)} has no effect: storage.postgres is set`)
+}

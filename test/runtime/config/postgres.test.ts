@@ -1,0 +1,142 @@
+/** `storage.postgres` in a config, and what needs no server: layers, checks, and that the password is never printed. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { describe, test } from 'node:test'
+import { inspect } from 'node:util'
+import { builtins } from '../../../plugins/index.ts'
+import { digestsOf } from '../../../runtime/config/digests.ts'
+import {
+  type Config,
+  describeStore,
+  explain,
+  filesIn,
+  loadConfig,
+  postgresIn,
+  printable,
+  resolveConfig,
+} from '../../../runtime/config/index.ts'
+import { reasonsOf, specifiersOf, unmetPackages } from '../../../runtime/config/packages/unmet.ts'
+import { connect } from '../../../runtime/index.ts'
+import { failure, lines, project } from './project.ts'
+
+const url = 'postgres://app:hunter2@db.invalid/shop?sslmode=require'
+const storage = { postgres: { url } }
+const file = (config: object): Record<string, string> => ({ 'concord.config.json': JSON.stringify(config) })
+
+async function problemsOf(config: unknown): Promise<string> {
+  const error = await failure('CONFIG_INVALID', resolveConfig(config as Config, { builtins }))
+  assert.doesNotMatch(inspect(error, { depth: 9 }), /hunter|ter2/)
+  return lines(error).join('\n')
+}
+
+describe('storage.postgres', () => {
+  test('has defaults, no options of a directory, and names the node after its process', async () => {
+    const config = await resolveConfig({ storage })
+    assert.deepEqual(config.storage, {
+      postgres: { url, schema: 'concord', name: 'default', pollMs: 250, timeoutMs: 10_000 },
+    })
+    assert.match(config.node.id, new RegExp(`^(?:[A-Za-z0-9][\\w-]*-)?${process.pid}$`))
+    assert.deepEqual(config.warnings, [])
+    assert.equal((await resolveConfig({ storage, node: { id: 'n1' } })).node.id, 'n1')
+  })
+
+  test('the last layer that chooses a storage replaces the other kind', async (t) => {
+    const env = { production: { storage }, local: { storage: { dir: 'here' } } }
+    const cwd = project(t, file({ storage: { dir: 'data', fsync: 'never' }, env }))
+    const production = await loadConfig({ cwd, env: { CONCORD_DATA_DIR: '/data' }, mode: 'production' })
+    assert.equal(postgresIn(production)?.url, url)
+    assert.deepEqual(production.warnings, ['CONCORD_DATA_DIR has no effect: storage.postgres is set'])
+    const other = project(t, file({ storage, env }))
+    const local = await loadConfig({ cwd: other, env: {}, mode: 'local' })
+    assert.deepEqual([filesIn(local)?.dir, postgresIn(local)], [join(other, 'here'), undefined])
+  })
+
+  test('variables fill the section, but do not turn it on', async (t) => {
+    const cwd = project(t, file({ env: { production: { storage: { postgres: {} } } } }))
+    const env = { CONCORD_STORAGE_POSTGRES_URL: url, CONCORD_STORAGE_POSTGRES_TLS_CA: 'ca.pem' }
+    const production = postgresIn(await loadConfig({ cwd, env, mode: 'production' }))
+    assert.deepEqual([production?.url, production?.tls], [url, { ca: join(cwd, 'ca.pem'), verify: true }])
+    assert.deepEqual(
+      (await loadConfig({ cwd, env })).warnings,
+      Object.keys(env).map((name) => `${name} has no effect: the config has no "storage.postgres"`),
+    )
+  })
+
+  test('options of files and of Raft cause warnings', async () => {
+    const config = await resolveConfig({ storage: { ...storage, fsync: 'never' }, raft: { heartbeatMs: 20 } })
+    assert.deepEqual(config.warnings, [
+      'storage.fsync has no effect: storage.postgres is set',
+      'raft.heartbeatMs has no effect: storage.postgres is set',
+    ])
+  })
+
+  test('mistakes are named, and no message contains the password', async () => {
+    const of = (postgres: unknown): object => ({ storage: { postgres } })
+    const cases: readonly [unknown, RegExp][] = [
+      [url, /found a connection string\. Write \{ storage: \{ postgres: \{ url \} \} \}/],
+      [{ storage: url }, /^storage: a connection string is not allowed\..* Write \{ postgres: \{ url \} \}/],
+      [{ storage: { url } }, /Did you mean "storage.postgres.url"/],
+      [{ storage: { dir: url } }, /^storage.dir: expected a path, found the URL of a database/],
+      [of(url), /^storage.postgres: expected object, .* Write \{ url \}/],
+      [of({ url: undefined }), /^storage.postgres: missing required option "url"$/],
+      [of({ url, ssl: true }), /Did you mean "storage.postgres.tls"/],
+      [of({ url: '' }), /found an empty text/],
+      [of({ url: '${DATABASE_URL}' }), /nothing replaces \$\{DATABASE_URL\}/],
+      [of({ url: `"${url}"` }), /quotes or spaces/],
+      [of({ url: 'host=db password=hunter2' }), /begins otherwise/],
+      [of({ url: 'postgres://app:hun/ter2@db/shop' }), /encodeURIComponent/],
+      [of({ url: 'postgres://app:12/hunter2@db/shop' }), /encodeURIComponent/],
+      [of({ url: 'postgres://app:#hunter2@db/shop' }), /encodeURIComponent/],
+      [of({ url: 'postgres://app:hunter2@a,b/shop' }), /Name one host/],
+      [of({ url, schema: 'é'.repeat(32) }), /at most 63 bytes, found 64/],
+      [of({ url, schema: 'pg_concord' }), /PostgreSQL reserves/],
+      [of({ url, tls: 'require' }), /^storage.postgres.tls: "require" is not allowed/],
+      [of({ url, tls: { cert: 'a.pem' } }), /both cert and key, or neither; found only cert/],
+      [{ ...of({ url, pollMs: 600 }), plugins: { auth: true } }, /half of plugins.auth.staleMs \(1000\)/],
+      [{ storage: { ...storage, dir: 'data' } }, /^storage: expected either dir or postgres, found both$/],
+      [{ storage, shared: true }, /^shared: expected false with storage.postgres/],
+      [{ storage, cluster: { name: 'a' } }, /^cluster: expected none with storage.postgres[^\n]*$/],
+    ]
+    for (const [config, expected] of cases) assert.match(await problemsOf(config), expected)
+  })
+
+  test('the URL in the wrong place is not printed either', async (t) => {
+    const cwd = project(t, file({}))
+    const errors = [
+      await failure('CONFIG_INVALID', loadConfig({ cwd, env: { CONCORD_STORAGE: url } })),
+      await failure('INVALID_ARGUMENT', connect(url)),
+      await failure('INVALID_ARGUMENT', connect([url])),
+    ]
+    for (const error of errors) {
+      assert.match(error.message, /postgres: \{ url \}/)
+      assert.doesNotMatch(inspect(error, { depth: 9 }), /hunter2/)
+    }
+  })
+
+  test('the printed config, explanations and digests do not depend on the password', async () => {
+    const config = await resolveConfig({ storage })
+    const shown = [printable(config), explain(config, 'storage'), explain(config, 'storage.postgres.url')]
+    for (const each of shown) assert.match(JSON.stringify(each), /^(?!.*hunter2).*\[secret\]/)
+    const at = (other: string) => resolveConfig({ storage: { postgres: { url: other } } }).then(digestsOf)
+    assert.deepEqual(await at(url.replace('hunter2', 'other')), digestsOf(config))
+    assert.notDeepEqual(await at(url.replace('shop', 'other')), digestsOf(config))
+  })
+
+  test('a store is described without credentials', async () => {
+    const places = {
+      [url]: 'db.invalid:5432/shop',
+      'postgresql://app@[::1]:6432?password=hunter2': '[::1]:6432/app',
+      'postgres://app:hunter2@/shop?host=/run/postgresql': '/run/postgresql:5432/shop',
+    }
+    for (const [given, place] of Object.entries(places)) {
+      const postgres = postgresIn(await resolveConfig({ storage: { postgres: { url: given, name: 'a' } } }))!
+      assert.equal(describeStore(postgres), `${place}, schema concord, store a`)
+    }
+  })
+
+  test('pg is among the packages that a config needs', async (t) => {
+    const unmet = unmetPackages(await resolveConfig({ storage }), join(project(t, {}), 'index.js'))
+    assert.deepEqual([reasonsOf(unmet), specifiersOf(unmet)], [['storage.postgres needs pg'], ['pg@8']])
+    assert.deepEqual(unmetPackages(await resolveConfig({ storage })), [])
+  })
+})
