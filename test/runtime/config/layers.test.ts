@@ -115,8 +115,11 @@ describe('variables', () => {
   test('every option of core can be set by its variable', async (t) => {
     const cluster = { name: 'app', members: { n1: '10.0.0.1:4100' }, tls: { ca: 'a', cert: 'b', key: 'c' } }
     const base = { cluster, env: {} }
-    const cwd = project(t, { 'concord.config.json': JSON.stringify(base) })
+    const postgres = { url: 'postgres://db.invalid/a', tls: { cert: 'b', key: 'c' } }
+    const withRaft = project(t, { 'concord.config.json': JSON.stringify(base) })
+    const withPostgres = project(t, { 'concord.config.json': JSON.stringify({ storage: { postgres } }) })
     for (const { path, keys, variable, schema } of options) {
+      const cwd = path.startsWith('storage.postgres') ? withPostgres : withRaft
       // The secret and the certificates exclude each other, and so do members and their number.
       if (path === 'cluster.secret' || path === 'cluster.expect') continue
       const text = sample(path, schema)
@@ -139,7 +142,8 @@ describe('variables', () => {
     if (path === 'cluster.members') return 'n1=10.0.0.9:4100'
     if (/listen|advertise/.test(path)) return '127.0.0.1:4999'
     if (path === 'node.id') return 'n1'
-    if (schema.type === 'boolean') return 'true'
+    if (path === 'storage.postgres.url') return 'postgres://db.invalid/b'
+    if (schema.type === 'boolean' || path === 'storage.postgres.tls') return 'true'
     if (schema.enum !== undefined) return String(schema.enum[1])
     if (schema.type !== 'integer') return 'text'
     return (

@@ -90,7 +90,7 @@ test('ranges mean what they mean to npm', () => {
   assert.deepEqual(within('>=5.6'), ['5.12.0', '6.0.0', '10.0.0'])
 })
 
-test('the built-in plugins declare every optional peer', async (t) => {
+test('the storage and the built-in plugins declare every optional peer', async (t) => {
   const from = join(project(t, {}), 'package.json')
   const http = { corsOrigins: ['*'], rateLimit: 1 }
   const all: Config['plugins'][] = [
@@ -99,6 +99,7 @@ test('the built-in plugins declare every optional peer', async (t) => {
     { otel: { exporter: 'otlp-grpc', metrics: true, headers: { a: 'b' } } },
   ]
   const configs = await Promise.all(all.map((plugins) => resolveConfig({ plugins }, { builtins })))
+  configs.push(await resolveConfig({ storage: { postgres: { url: 'postgres://db.invalid/a' } } }))
   const names = specifiersOf(configs.flatMap((config) => unmetPackages(config, from))).map((each) =>
     each.replace(/@\d+$/, ''),
   )
