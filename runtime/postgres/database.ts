@@ -1,0 +1,400 @@
+/**
+ * One connection to PostgreSQL, made when it is needed and again after it was lost. Statements run one at a time, each in
+ * a transaction of its own, and are never retried here. No error of the driver leaves this file: it may refer to the
+ * client, and so to the password.
+ */
+import type { Socket } from 'node:net'
+import * as tls from 'node:tls'
+import type pg from 'pg'
+import { formatAddress, isLoopback } from '../../core/base/address.ts'
+import { missingPackage } from '../../core/base/optional-package.ts'
+import { ConcordError, messageOf } from '../../core/errors.ts'
+import type { Clock } from '../../core/ports.ts'
+import { type DatabaseOptions, malformedUrl, targetOf } from './connection-options.ts'
+import { identifier } from './quoting.ts'
+
+export interface QueryOptions {
+  /** The statement does not keep the process alive. */
+  readonly background?: boolean | undefined
+  /** Default: that of the database. */
+  readonly timeoutMs?: number | undefined
+}
+
+/** What the connections to one database have in common. */
+interface Endpoint {
+  readonly options: DatabaseOptions
+  readonly clock: Clock
+  readonly address: string
+  readonly isLocal: boolean
+  readonly encryption: 'none' | 'unverified' | 'verified'
+  newClient(): pg.Client
+  redact(text: string): string
+}
+
+interface Connection {
+  readonly client: pg.Client
+  isReady: boolean
+  /** The session on the server is ours alone, so it may hold state. False through a pooler. */
+  isDirect: boolean
+  /** Rejects the request in flight. */
+  interrupt: ((error: Error) => void) | undefined
+}
+
+interface Statement {
+  /** Undefined: only connects. */
+  readonly text: string | undefined
+  readonly values: readonly unknown[]
+  readonly options: QueryOptions
+  resolve(rows: never[]): void
+  reject(error: Error): void
+}
+
+const OLDEST_SERVER = 13
+const MAX_QUEUED = 1024
+const MAX_PREPARED = 256
+/** The server is silent while it receives a statement: the timeout grows as if this were the speed of the network. */
+const UPLOAD_BYTES_PER_MS = 1000
+const DISK_FULL = '53100'
+const READ_ONLY = '25006'
+/** SQLSTATEs with which the server or a pooler ends the session. */
+const SESSION_ENDED = /^(?:08|57P)/
+
+const GREETING = `select pg_backend_pid() as pid, pg_is_in_recovery() as standby,
+  split_part(current_setting('server_version'), ' ', 1) as version`
+
+/**
+ * A statement timeout would cancel the wait for a synchronous standby, which makes an unreplicated commit visible.
+ * Keepalives free the session of a process whose machine has vanished.
+ */
+const SESSION_SETTINGS =
+  'set statement_timeout = 0; set tcp_keepalives_idle = 60; set tcp_keepalives_interval = 10; set tcp_keepalives_count = 6'
+
+/** By the OID of the type. The application may have changed the parsers of `pg`. */
+const PARSERS: Readonly<Record<number, (text: string) => unknown>> = {
+  16: (text) => text === 't',
+  17: parseBytes,
+  20: Number,
+  21: Number,
+  23: Number,
+  114: JSON.parse,
+  701: Number,
+  1700: Number,
+  3802: JSON.parse,
+}
+
+export class Database {
+  /** The schema as a quoted identifier. */
+  readonly schema: string
+  /** The schema as it was configured. */
+  readonly schemaName: string
+  /** `host:port/database`: safe for logs and errors. */
+  readonly address: string
+  /** The server is reached by loopback or a Unix socket. */
+  readonly isLocal: boolean
+  readonly encryption: Endpoint['encryption']
+  /** Empty until the first connection is made. */
+  serverVersion = ''
+  readonly #endpoint: Endpoint
+  /** The first one is running. */
+  readonly #queue: Statement[] = []
+  readonly #listeners = new Map<string, (payload: string) => void>()
+  /** Names of prepared statements, by their text. */
+  readonly #names = new Map<string, string>()
+  #connection: Connection | undefined
+  #isClosed = false
+
+  /**
+   * Loads the driver, and does not connect.
+   *
+   * @throws `CONFIG_INVALID`, `PLUGIN_FAILED` - `pg` is not installed.
+   */
+  static async create(options: DatabaseOptions, clock: Clock): Promise<Database> {
+    return new Database(await endpointOf(options, clock))
+  }
+
+  private constructor(endpoint: Endpoint) {
+    this.#endpoint = endpoint
+    this.schemaName = endpoint.options.schema
+    this.schema = identifier(this.schemaName)
+    this.address = endpoint.address
+    this.isLocal = endpoint.isLocal
+    this.encryption = endpoint.encryption
+  }
+
+  get isConnected(): boolean {
+    return this.#connection?.isReady === true
+  }
+
+  /** Whether notifications arrive. They never do through a pooler. */
+  get isListening(): boolean {
+    return this.isConnected && this.#connection!.isDirect
+  }
+
+  /** A second connection to the same database, which its caller closes. */
+  another(): Database {
+    return new Database(this.#endpoint)
+  }
+
+  /** Receives the notifications of a channel, on this and every later connection. Some may be missed. */
+  listen(channel: string, listener: (payload: string) => void): void {
+    this.#listeners.set(channel, listener)
+    if (this.#connection?.isDirect !== true) return
+    // After a failure, the next connection listens.
+    this.query(`listen ${identifier(channel)}`, [], { background: true }).catch(() => undefined)
+  }
+
+  /** @throws `CANNOT_CONNECT`, `STOPPED` */
+  async connect(options: QueryOptions = {}): Promise<void> {
+    if (!this.isConnected) await this.#enqueue(undefined, [], options)
+  }
+
+  /**
+   * The rows of a statement. Without `values`, the text may have several, which form one transaction.
+   *
+   * @throws `CANNOT_CONNECT`, `OVERLOADED` - the statement was not sent. `CONNECTION_LOST`, `STOPPED`. `STORAGE_FAILED`,
+   *   `STORAGE_FULL` - an error of the server, with `details.sqlState`; a procedure may have committed before it.
+   */
+  query<Row>(text: string, values: readonly unknown[] = [], options: QueryOptions = {}): Promise<Row[]> {
+    return this.#enqueue(text, values, options)
+  }
+
+  /** Rejects all statements. Does not wait for the server. */
+  close(): Promise<void> {
+    this.#isClosed = true
+    if (this.#connection !== undefined) this.#drop(this.#connection, new Error('closed'))
+    return Promise.resolve()
+  }
+
+  #enqueue(text: string | undefined, values: readonly unknown[], options: QueryOptions): Promise<never[]> {
+    return new Promise((resolve, reject) => {
+      if (this.#isClosed) throw this.#closed('not-applied')
+      if (this.#queue.length >= MAX_QUEUED && options.background !== true)
+        throw new ConcordError(
+          'OVERLOADED',
+          `${MAX_QUEUED} statements wait for PostgreSQL at ${this.address}`,
+        )
+      if (this.#queue.push({ text, values, options, resolve, reject }) === 1) void this.#runQueue()
+      else this.#updateRef()
+    })
+  }
+
+  async #runQueue(): Promise<void> {
+    for (let statement; (statement = this.#queue[0]) !== undefined;) {
+      const connection = this.#connection ?? (await this.#open())
+      if (connection === undefined) continue
+      try {
+        const { text, values, options } = statement
+        statement.resolve(text === undefined ? [] : await this.#send(connection, text, values, options))
+      } catch (error) {
+        statement.reject(this.#failed(connection, error))
+      }
+      this.#queue.shift()
+    }
+    this.#updateRef()
+  }
+
+  /** If it fails, all queued statements are rejected: each would otherwise wait for a timeout of its own. */
+  async #open(): Promise<Connection | undefined> {
+    try {
+      if (this.#isClosed) throw new Error('closed')
+      const connection = this.#newConnection()
+      await this.#request(connection, connection.client.connect(), this.#endpoint.options.timeoutMs)
+      await this.#prepareSession(connection)
+      connection.isReady = true
+      return connection
+    } catch (error) {
+      if (this.#connection !== undefined) this.#drop(this.#connection, error)
+      const text = `cannot connect to PostgreSQL at ${this.address}: ${this.#describe(error)}`
+      const failure = this.#isClosed
+        ? this.#closed('not-applied')
+        : new ConcordError('CANNOT_CONNECT', text, { details: detailsOf(error) })
+      for (const statement of this.#queue.splice(0)) statement.reject(failure)
+      return undefined
+    }
+  }
+
+  #newConnection(): Connection {
+    const client = this.#endpoint.newClient()
+    const connection: Connection = { client, isReady: false, isDirect: false, interrupt: undefined }
+    client.on('error', (error) => this.#drop(connection, error))
+    client.on('notification', ({ channel, payload }) => this.#listeners.get(channel)?.(payload ?? ''))
+    client.on('notice', ({ routine }) => {
+      // The server reports success for a commit whose wait for the standby was canceled, with only this warning.
+      if (routine === 'SyncRepWaitForLSN')
+        this.#drop(connection, new Error('the wait for a synchronous standby was canceled'))
+    })
+    return (this.#connection = connection)
+  }
+
+  async #prepareSession(connection: Connection): Promise<void> {
+    type Greeting = { pid: number; standby: boolean; version: string }
+    const { pid, standby, version } = (await this.#send<Greeting>(connection, GREETING))[0]!
+    if (Number.parseInt(version) < OLDEST_SERVER)
+      throw new Error(`found version ${version}, expected ${OLDEST_SERVER} or later`)
+    if (standby) throw new Error('the server is a standby, expected the primary')
+    this.serverVersion = version
+    // A pooler greets its clients with a process id of its own invention.
+    connection.isDirect = pid === (connection.client as { processID?: number }).processID
+    if (!connection.isDirect) return
+    const listens = [...this.#listeners.keys()].map((channel) => `listen ${identifier(channel)}`)
+    await this.#send(connection, [SESSION_SETTINGS, ...listens].join('; '))
+  }
+
+  async #send<Row = never>(
+    connection: Connection,
+    text: string,
+    values: readonly unknown[] = [],
+    { timeoutMs = this.#endpoint.options.timeoutMs }: QueryOptions = {},
+  ): Promise<Row[]> {
+    let uploadMs = 0
+    for (const value of values)
+      if (ArrayBuffer.isView(value)) uploadMs += Math.floor(value.byteLength / UPLOAD_BYTES_PER_MS)
+    const name = connection.isDirect && values.length > 0 ? this.#nameOf(text) : undefined
+    const sent = connection.client.query({ text, values: values as unknown[], name: name ?? '' })
+    const result: pg.QueryResult | pg.QueryResult[] = await this.#request(
+      connection,
+      sent,
+      timeoutMs + uploadMs,
+    )
+    return [result].flat().at(-1)!.rows as Row[]
+  }
+
+  #nameOf(text: string): string | undefined {
+    if (!this.#names.has(text) && this.#names.size < MAX_PREPARED)
+      this.#names.set(text, `concord_${this.#names.size}`)
+    return this.#names.get(text)
+  }
+
+  /** Waits for a response, and drops the connection when no byte has arrived for `timeoutMs`. */
+  #request<R>(connection: Connection, response: Promise<R>, timeoutMs: number): Promise<R> {
+    const { clock } = this.#endpoint
+    this.#updateRef()
+    return new Promise((resolve, reject) => {
+      let bytesRead = socketOf(connection).bytesRead
+      const check = (): void => {
+        if (connection.interrupt !== fail) return
+        const before = bytesRead
+        bytesRead = socketOf(connection).bytesRead
+        if (bytesRead !== before) timer = arm()
+        else this.#drop(connection, new Error(`no response within ${timeoutMs} ms`))
+      }
+      // If the event loop was blocked, the response may be waiting in the socket: I/O runs before the check.
+      const arm = (): unknown => clock.after(timeoutMs, () => clock.soon(check))
+      const end = (): void => {
+        clock.cancel(timer)
+        if (connection.interrupt === fail) connection.interrupt = undefined
+      }
+      const fail = (error: Error): void => {
+        end()
+        reject(error)
+      }
+      let timer = arm()
+      connection.interrupt = fail
+      response.then((value) => {
+        end()
+        resolve(value)
+      }, fail)
+    })
+  }
+
+  #updateRef(): void {
+    if (this.#connection === undefined) return
+    const socket = socketOf(this.#connection)
+    if (this.#queue.some(({ options }) => options.background !== true)) socket.ref()
+    else socket.unref()
+  }
+
+  #drop(connection: Connection, why: unknown): void {
+    if (this.#connection !== connection) return
+    this.#connection = undefined
+    connection.interrupt?.(why as Error)
+    // `end` writes the goodbye at once, but would wait for a server that may never close its side.
+    if (connection.isReady) connection.client.end().catch(() => undefined)
+    socketOf(connection).destroy()
+  }
+
+  #failed(connection: Connection, error: unknown): ConcordError {
+    if (this.#isClosed) return this.#closed('unknown')
+    const details = detailsOf(error)
+    const sqlState = details?.sqlState
+    // After a switchover, a new connection may reach the new primary.
+    if (sqlState === undefined || SESSION_ENDED.test(sqlState) || sqlState === READ_ONLY) {
+      this.#drop(connection, error)
+      const text = `lost the connection to PostgreSQL at ${this.address}: ${this.#describe(error)}`
+      return new ConcordError('CONNECTION_LOST', text, { details })
+    }
+    const code = sqlState === DISK_FULL ? 'STORAGE_FULL' : 'STORAGE_FAILED'
+    const text = `PostgreSQL at ${this.address}: ${this.#describe(error)}`
+    return new ConcordError(code, text, { outcome: 'unknown', details })
+  }
+
+  #closed(outcome: 'not-applied' | 'unknown'): ConcordError {
+    return new ConcordError('STOPPED', `the connection to PostgreSQL at ${this.address} was closed`, {
+      outcome,
+    })
+  }
+
+  #describe(error: unknown): string {
+    // For a name with several addresses, Node.js reports an AggregateError without a message.
+    const { errors = [error] } = error as { errors?: unknown[] }
+    return this.#endpoint.redact(errors.map(messageOf).join('; '))
+  }
+}
+
+async function endpointOf(options: DatabaseOptions, clock: Clock): Promise<Endpoint> {
+  const { Client } = await loadDriver()
+  const { connectionString, ssl } = await targetOf(options)
+  const config: pg.ClientConfig = {
+    connectionString,
+    fallback_application_name: 'concord',
+    types: { getTypeParser: (oid: number) => PARSERS[oid] ?? String },
+  }
+  let parsed: pg.Client
+  try {
+    parsed = new Client({ ...config, ssl: false })
+  } catch {
+    throw malformedUrl()
+  }
+  const { port, database = '', user, password } = parsed
+  const host = parsed.host.replace(/^\[|\]$/g, '')
+  const address = `${formatAddress(host, port)}/${database}`
+  // `pg` checks the certificate of an IP address against "localhost", and overwrites `servername` for other hosts.
+  const name = (ssl && ssl.servername) || host
+  const checkServerIdentity = (_: string, certificate: tls.PeerCertificate): Error | undefined =>
+    tls.checkServerIdentity(name, certificate)
+  // Replacing a password that is also the name of the user or the database would reveal it.
+  const isSecret = typeof password === 'string' && !`${user}@${address}`.includes(password)
+  return {
+    options,
+    clock,
+    address,
+    isLocal: host.startsWith('/') || isLoopback(host),
+    encryption: ssl === false ? 'none' : ssl.rejectUnauthorized === true ? 'verified' : 'unverified',
+    newClient: () => new Client({ ...config, ssl: ssl && { checkServerIdentity, ...ssl } }),
+    redact: (text) => (isSecret ? text.replaceAll(password, '***') : text),
+  }
+}
+
+async function loadDriver(): Promise<typeof pg> {
+  try {
+    return (await import('pg')).default
+  } catch (error) {
+    throw missingPackage(error, 'storage.postgres', 'pg')
+  }
+}
+
+const socketOf = ({ client }: Connection): Socket => client.connection.stream as Socket
+
+/** Errors of the system have a `code`, too; only those of the server have a severity. */
+function detailsOf(error: unknown): { readonly sqlState: string } | undefined {
+  const { severity, code } = error as Partial<pg.DatabaseError>
+  return severity === undefined || code === undefined ? undefined : { sqlState: code }
+}
+
+/** Both formats of the setting `bytea_output`. */
+function parseBytes(text: string): Buffer {
+  if (text.startsWith('\\x')) return Buffer.from(text.slice(2), 'hex')
+  const unescape = (_: string, code: string): string =>
+    code === '\\' ? code : String.fromCharCode(Number.parseInt(code, 8))
+  return Buffer.from(text.replace(/\\(\\|[0-7]{3})/g, unescape), 'latin1')
+}

@@ -1,0 +1,11 @@
+/** Quoting for the places where SQL accepts no bound value: names, and the bodies of functions. */
+
+/** A name of any characters, with its case preserved. */
+export const identifier = (name: string): string => `"${name.replaceAll('"', '""')}"`
+
+/** A string constant in dollar quotes, whose tag does not occur in the text. */
+export function body(text: string): string {
+  let tag = '$q$'
+  for (let n = 0; (text + tag).indexOf(tag) < text.length; n++) tag = `$q${n}$`
+  return tag + text + tag
+}
