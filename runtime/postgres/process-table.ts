@@ -21,7 +21,7 @@ export const processTables = (schema: string): string => `
     seen_ms float8 not null,
     report text not null,
     primary key (store, id)
-  ) with (fillfactor = 30);`
+  ) with (fillfactor = 30)`
 
 export type IndexedHash = readonly [index: number, hash: string]
 

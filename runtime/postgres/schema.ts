@@ -2,6 +2,7 @@
 import { ConcordError } from '../../core/errors.ts'
 import type { Database } from './database.ts'
 import { logTables } from './log-functions.ts'
+import { processTables } from './process-table.ts'
 import { body } from './quoting.ts'
 
 export interface StoreRow {
@@ -19,7 +20,7 @@ const INSUFFICIENT_PRIVILEGE = '42501'
 const NAME_IN_USE = new Set<unknown>(['42P07', '42723', '42710'])
 
 /** The definitions of all tables and functions, for a quoted schema. */
-const PARTS: readonly ((schema: string) => string)[] = [logTables]
+const PARTS: readonly ((schema: string) => string)[] = [logTables, processTables]
 
 /**
  * The store of this name. Creates it, the tables and the schema, if they are missing; many processes may do so at once.
