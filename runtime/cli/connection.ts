@@ -14,6 +14,7 @@ import {
   connectToDirectory,
   localNodeOf,
 } from '../connect.ts'
+import { isLeftOver } from '../protocol/socket-directories.ts'
 import { readEndpointFile } from '../protocol/socket-path.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { LocalCommandCall } from '../../core/plugin.ts'
@@ -77,7 +78,7 @@ async function nodeOfConfig(cli: Cli): Promise<LocalNode> {
   const usual = join(dirname(file), 'data')
   const endpoint = await readEndpointFile(usual)
   const mode = cli.mode ?? (process.env['NODE_ENV'] || 'development')
-  if (endpoint?.config === file && endpoint.mode === mode) return usual
+  if (endpoint?.config === file && endpoint.mode === mode && !(await isLeftOver(endpoint))) return usual
   const node = localNodeOf(await loadConfig(cli))
   if (node !== undefined) return node
   throw new ConcordError(

@@ -128,6 +128,8 @@ export function nodeExitCodeOf(error: unknown): number {
       return NODE_EXIT.corrupted
     case 'STORAGE_FAILED':
     case 'STORAGE_FULL':
+    case 'CANNOT_CONNECT':
+    case 'CONNECTION_LOST':
       return NODE_EXIT.storage
     case 'DIRECTORY_LOCKED':
       return NODE_EXIT.locked
@@ -150,6 +152,8 @@ export interface Where {
   readonly flags?: readonly string[] | undefined
   /** The data directory, for a failure of the node or of its files and not of a call. */
   readonly dir?: string | undefined
+  /** The node's store is in PostgreSQL: advice about directories does not apply. */
+  readonly isOnPostgres?: boolean | undefined
   /** The flags that selected the node or the config, for the next command. */
   readonly again?: string | undefined
   /** The config was loaded, so `config validate` would find nothing. */
@@ -219,10 +223,20 @@ const NEXT: Readonly<Record<string, string | ((again: string) => string)>> = {
   UNAUTHORIZED: '--token-file FILE, or the variable CONCORD_TOKEN',
 }
 
+const OF_DATABASE: ReadonlySet<string> = new Set([
+  'CANNOT_CONNECT',
+  'CONNECTION_LOST',
+  'CORRUPTED',
+  'DIVERGED',
+  'STORAGE_FAILED',
+  'STORAGE_FULL',
+])
+
 /** The next step after a failure of `start`, `fsck` or `recover`. */
 function nextOfNode(code: string, where: Where): string | undefined {
   const { verb, dir = 'DIR', isLoaded = false } = where
   const word = inShell(dir)
+  if (where.isOnPostgres === true && OF_DATABASE.has(code)) return `${COMMAND} doctor${where.again ?? ''}`
   switch (code) {
     case 'CONFIG_INVALID':
       return isLoaded ? undefined : nextOf(code, where)

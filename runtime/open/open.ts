@@ -8,13 +8,15 @@ import { idOf } from '../../core/base/address.ts'
 import {
   type Config,
   type ResolvedConfig,
+  describeStore,
   filesIn,
   loadConfig,
+  postgresIn,
   resolveConfig,
   storageKindOf,
 } from '../config/index.ts'
 import { withPackages } from '../config/packages/unmet.ts'
-import { type RepairableEndpoint, openEndpoint } from '../server/socket-server.ts'
+import { type Endpoint, type RepairableEndpoint, openEndpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
 import { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -269,7 +271,7 @@ class NodeBuilder {
     node.attach(sessions)
     await host.ready()
     const endpoint = await this.#openEndpoint(storage, sessions)
-    node.attachSocket(endpoint)
+    node.attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(sessions)))
     storage.watch?.(endpoint === undefined ? [] : [endpoint], (files, error) => {
       if (error === undefined)
         nodeLog.log.warn(`another process deleted ${files}; the node has created them again`)
@@ -310,6 +312,16 @@ class NodeBuilder {
       from: { config: file ?? null, mode: mode ?? null },
       log: this.nodeLog.log,
     })
+  }
+
+  /** The socket of a node on PostgreSQL, which the command line finds by the config. */
+  async #openTemporaryEndpoint(sessions: Sessions): Promise<Endpoint | undefined> {
+    const postgres = postgresIn(this.config)
+    if (postgres === undefined || this.#system.openEndpoint === undefined) return undefined
+    const { openTemporaryEndpoint } = await import('./temporary-endpoint.ts')
+    const { file = null, mode = null } = this.config
+    const options = { sessions, from: { config: file, mode }, log: this.nodeLog.log }
+    return openTemporaryEndpoint(describeStore(postgres), options, this.clock)
   }
 
   /** Closes all components after a failed start. */

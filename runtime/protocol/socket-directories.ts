@@ -7,7 +7,13 @@ import { lstat, mkdtemp, readdir, rm, rmdir } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { isListening } from '../local-socket.ts'
-import { endpointFilePath, readEndpointFile, removeEndpoint, removeSocket } from './socket-path.ts'
+import {
+  type EndpointFile,
+  endpointFilePath,
+  readEndpointFile,
+  removeEndpoint,
+  removeSocket,
+} from './socket-path.ts'
 
 const PREFIX = 'concord-node-'
 const NAME = /^concord-node-[\da-f]{12}-\w{6}$/
@@ -53,10 +59,15 @@ export async function removeSocketFiles(dir: string): Promise<void> {
 export async function removeDeadDirectories(): Promise<void> {
   for (const dir of await directoriesBy(PREFIX)) {
     const endpoint = await readEndpointFile(dir)
-    // Without the file, its node may be starting. The id of this process may be that of an earlier one in a container.
-    if (endpoint?.dir !== dir || (endpoint.pid !== process.pid && isRunning(endpoint.pid))) continue
-    if (!(await isListening(endpoint.path, (error) => !isGone(error)))) await removeSocketFiles(dir)
+    // Without the file, its node may be starting.
+    if (endpoint?.dir === dir && (await isLeftOver(endpoint))) await removeSocketFiles(dir)
   }
+}
+
+/** Whether the node that wrote this file has ended. In a container, this process may have the id of that one. */
+export async function isLeftOver({ pid, path }: EndpointFile): Promise<boolean> {
+  if (pid !== process.pid && isRunning(pid)) return false
+  return !(await isListening(path, (error) => !isGone(error)))
 }
 
 /** Whether a connection has failed because no process listens. */

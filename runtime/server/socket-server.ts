@@ -16,6 +16,8 @@ import {
 } from '../protocol/socket-path.ts'
 import type { Sessions } from './sessions.ts'
 
+export const NO_SOCKET = 'no socket: other processes, and the command line, cannot reach this node'
+
 export interface EndpointOptions {
   /** The data directory, whose lock the caller holds. */
   readonly dir: string
@@ -55,10 +57,7 @@ export async function openEndpoint(options: EndpointOptions): Promise<Repairable
     await endpoint.repair()
     return endpoint
   } catch (error) {
-    options.log.warn(
-      { err: error },
-      'no socket: other processes, and the command line, cannot reach this node',
-    )
+    options.log.warn({ err: error }, NO_SOCKET)
     await endpoint.stopListening().catch(() => undefined)
     return undefined
   }

@@ -8,7 +8,7 @@ import path from 'node:path'
 import { promisify } from 'node:util'
 import { inShell } from '../../../core/base/hints.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
-import { type ResolvedConfig, filesIn, withOperatorLog } from '../../config/index.ts'
+import { type ResolvedConfig, filesIn, postgresIn, withOperatorLog } from '../../config/index.ts'
 import type { StartAct } from '../../open/accept-loss.ts'
 import { memoryOfProcess, type ProcessMemory } from '../../open/memory-limits.ts'
 import { openResolved } from '../../open/open.ts'
@@ -18,7 +18,7 @@ import type { OpenNode } from '../../open/embedded-node.ts'
 import type { Closed } from '../../../core/api/types.ts'
 import { VERSION } from '../../../core/base/version.ts'
 import { type Cli, endWithReader } from '../cli.ts'
-import { COMMAND, EXIT, nodeExitCodeOf, sentenceOf } from '../failure.ts'
+import { COMMAND, EXIT, nodeExitCodeOf, sentenceOf, type Where } from '../failure.ts'
 import { configOfNode, refuseDataWithPostgres } from '../connection.ts'
 import { ignoredDotenv } from '../dotenv.ts'
 import { missingPackages, textOf } from '../missing-packages.ts'
@@ -28,6 +28,7 @@ import { openDedicated } from '../../shared/dedicated.ts'
 import { systemPorts } from '../../open/system-ports.ts'
 
 type Closable = Pick<OpenNode, 'close'>
+type Place = Pick<Where, 'dir' | 'isOnPostgres'>
 
 /** Ends the process; returns only after a failure to start, or when it is stopped while it stands by. */
 export async function start(cli: Cli, act: StartAct): Promise<number> {
@@ -41,7 +42,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
   }
   // A node does not keep its process alive; the timer of this watch does.
   const unwatch = watchNpm(() => stop('npm has exited'))
-  let dir: string | undefined
+  let place: Place = {}
   let isLoaded = false
   const ignored = await ignoredDotenv()
   try {
@@ -49,7 +50,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     isLoaded = true
     logFormat = config.log.format
     refuseDataWithPostgres(cli, config)
-    dir = filesIn(config)?.dir
+    place = { dir: filesIn(config)?.dir, isOnPostgres: postgresIn(config) !== undefined }
     const memory = memoryWarning(config, memoryOfProcess()) ?? []
     const warned = { ...config, warnings: [ignored ?? [], config.warnings, memory].flat() }
     const node = await openOrStandBy(warned, { acceptLoss: act.acceptLoss }, (standby) => {
@@ -69,10 +70,10 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     if (closed === undefined) {
       await announce(cli, node, config.plugins).catch((error: unknown) => printNotOpen(error))
     }
-    return await exit(cli, note, await node.closed, dir)
+    return await exit(cli, note, await node.closed, place)
   } catch (error) {
     if (!isLoaded && ignored !== undefined) cli.hint(ignored)
-    process.stderr.write(`${sentenceOf(error, { verb: 'start', dir, again: cli.again, isLoaded })}\n`)
+    process.stderr.write(`${sentenceOf(error, { verb: 'start', ...place, again: cli.again, isLoaded })}\n`)
     return nodeExitCodeOf(error)
   } finally {
     unwatch()
@@ -202,9 +203,9 @@ const isUsual = ({ data, config, mode }: Cli, dir: string): boolean =>
   dir === path.resolve('data') && (data ?? config ?? mode ?? process.env['NODE_ENV']) === undefined
 
 /** A plugin that has left a timer behind must not keep a stopped node's process alive. */
-async function exit(cli: Cli, note: Note, { error }: Closed, dir: string | undefined): Promise<number> {
+async function exit(cli: Cli, note: Note, { error }: Closed, place: Place): Promise<number> {
   if (error !== undefined)
-    process.stderr.write(`${sentenceOf(error, { verb: 'start', dir, again: cli.again })}\n`)
+    process.stderr.write(`${sentenceOf(error, { verb: 'start', ...place, again: cli.again })}\n`)
   else note('the node has stopped')
   await Promise.all([flushed(process.stdout), flushed(process.stderr)])
   process.exit(error === undefined ? EXIT.ok : nodeExitCodeOf(error))
