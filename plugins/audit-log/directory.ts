@@ -11,9 +11,16 @@ export function directoryOf(config: Pick<AuditConfig, 'dir'>, dataDir: string | 
   if (dataDir !== undefined) return join(dataDir, 'audit')
   throw new ConcordError(
     'CONFIG_INVALID',
-    'plugins.audit-log.dir: found none, expected a directory, because a node with storage "memory" has no data directory',
+    'plugins.audit-log.dir: found none, expected a directory, because a node in memory or on PostgreSQL has no data directory',
   )
 }
+
+/** The next process with this `node.id` would find an anchor without its log, and report that as tampering. */
+export const anchorsNeedDirectory = (): ConcordError =>
+  new ConcordError(
+    'CONFIG_INVALID',
+    'plugins.audit-log.dir: found none, expected a directory with anchorMs, because a node on PostgreSQL has no data directory',
+  )
 
 const directories = new Set<string>()
 

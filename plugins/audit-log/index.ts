@@ -4,7 +4,7 @@
  */
 import { definePlugin, type CallRequest, type Context, type TelemetryEvents } from '../../core/plugin.ts'
 import { commands } from './cli/commands.ts'
-import { directoryOf, makeTemporary, removeTemporary } from './directory.ts'
+import { anchorsNeedDirectory, directoryOf, makeTemporary, removeTemporary } from './directory.ts'
 import type { AuditMethods } from './methods.ts'
 import { operations } from './operations.ts'
 import { options, type AuditConfig } from './options.ts'
@@ -65,6 +65,13 @@ export const auditLog = definePlugin({
     const hasDirectory = config.dir !== undefined || ctx.node.dataDir !== undefined
     const dir = hasDirectory ? directoryOf(config, ctx.node.dataDir) : makeTemporary()
     ctx.onClose(() => removeTemporary(dir))
+    // Unlike a store in memory, this one outlives its audit log.
+    if (!hasDirectory && ctx.node.storage === 'postgres') {
+      if (config.anchorMs > 0) throw anchorsNeedDirectory()
+      ctx.unsafe(
+        'dir is not set: the audit log of this process is in a temporary directory, and is deleted when it ends',
+      )
+    }
     const guard = ctx.node.isSimulated === true ? undefined : new DirectoryGuard(ctx, dir)
     await guard?.open(config.deadlineMs)
     const catchUp = ctx.telemetry.onLater('call.finished', (call) => {

@@ -1,5 +1,12 @@
 /** Checks every call of every interface: which token it has, and whether that token has the required permissions. */
-import { ConcordError, type Access, type Clock, type CallRequest, inShell } from '../../core/plugin.ts'
+import {
+  ConcordError,
+  type Access,
+  type Clock,
+  type CallRequest,
+  type Context,
+  inShell,
+} from '../../core/plugin.ts'
 import type { KnownTokens } from './known-tokens.ts'
 import type { AuthConfig } from './options.ts'
 import { allowing, readable, readablePrefixes, type Ruling } from './policy.ts'
@@ -17,7 +24,7 @@ const DECIDED_BY = Object.freeze({ plugin: 'auth', key: EPOCH })
 
 export interface AuthorizerOwner {
   readonly clock: Clock
-  readonly node: { readonly dataDir: string | undefined }
+  readonly node: Pick<Context['node'], 'dataDir' | 'storage'>
   contactMs(): number
 }
 
@@ -63,7 +70,7 @@ export class Authorizer {
     if (this.#hasContact()) return this.#refusal('the token is unknown, revoked or expired', request)
     return new ConcordError(
       'NOT_READY',
-      'this node does not know the token, and has no leader from which it could learn of new tokens',
+      `this node does not know the token, and has no ${this.#isOnPostgres ? 'contact with the database' : 'leader'} from which it could learn of new tokens`,
     )
   }
 
@@ -94,8 +101,12 @@ export class Authorizer {
     if (nowMs <= this.#contactUntilMs || NODE_STATUS_CALLS.has(operation)) return
     throw new ConcordError(
       'NOT_READY',
-      `this node has had no contact with a leader for ${this.#config.staleMs} ms, so it cannot tell whether a token is still valid`,
+      `this node has had no contact with ${this.#isOnPostgres ? 'the database' : 'a leader'} for ${this.#config.staleMs} ms, so it cannot tell whether a token is still valid`,
     )
+  }
+
+  get #isOnPostgres(): boolean {
+    return this.#owner.node.storage === 'postgres'
   }
 
   #hasContact(): boolean {

@@ -101,6 +101,7 @@ function writeRaft(page: Page, { figures, events, members: all }: Sources): void
     figures.raft
   const voters = all.filter((member) => member.role === 'voter')
   const reachable = voters.filter(({ isReachable }) => isReachable).length
+  const processes = figures.members.filter((member) => member.role === 'process').length
   const quorum = Math.floor(voters.length / 2) + 1
   page.family(raft.hasLeader).add(flag(leader !== null))
   page.family(raft.isLeader).add(flag(role === 'leader'))
@@ -109,7 +110,10 @@ function writeRaft(page: Page, { figures, events, members: all }: Sources): void
   page.family(raft.appliedIndex).add(appliedIndex)
   page.family(raft.members).add(voters.length, 'role="voter"')
   page.add(all.length - voters.length, 'role="learner"')
-  page.family(raft.failuresTolerated).add(reachable - quorum)
+  if (processes > 0) page.add(processes, 'role="process"')
+  page.family(raft.failuresTolerated)
+  // Processes on PostgreSQL form no quorum.
+  if (processes === 0) page.add(reachable - quorum)
   page.family(raft.leaderChanges).add(leaderChanges)
   page.family(raft.proposals).add(proposals.applied, 'outcome="applied"')
   page.add(proposals.notApplied, 'outcome="not-applied"').add(proposals.unknown, 'outcome="unknown"')

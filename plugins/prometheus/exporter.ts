@@ -92,7 +92,7 @@ export class Exporter {
       clients: this.#clients,
       events: this.#events,
       safety: this.#safety,
-      members: this.#members.metrics(figures),
+      members: this.#isOnPostgres ? [] : this.#members.metrics(figures),
       eventLoop: this.#eventLoop.quantiles,
       watches: this.#watches ? { ...this.#watches.stats(), ...this.#watches.figures() } : NO_WATCHES,
       plugins,
@@ -132,17 +132,21 @@ export class Exporter {
   }
 
   async #poll(): Promise<void> {
-    const { store } = this.#ctx
+    await Promise.all([this.#isOnPostgres || this.#pollMembers(), this.#pollStatus(), this.#process.poll()])
+  }
+
+  /** There, series of each process about all others would grow with the square of the fleet. */
+  get #isOnPostgres(): boolean {
+    return this.#ctx.node.storage === 'postgres'
+  }
+
+  async #pollMembers(): Promise<void> {
     this.#calls.excludeNext('cluster.status')
-    await Promise.all([
-      store.cluster.status().then(
-        (members) => this.#members.update(members),
-        // The node refuses calls now: keep the last reports of the members.
-        () => undefined,
-      ),
-      this.#pollStatus(),
-      this.#process.poll(),
-    ])
+    await this.#ctx.store.cluster.status().then(
+      (members) => this.#members.update(members),
+      // The node refuses calls now: keep the last reports of the members.
+      () => undefined,
+    )
   }
 
   /** If the node refuses calls now, the next poll reads its status. */

@@ -30,7 +30,7 @@ export function* writeSeed(page: Page, sources: Sources, recent: RecentQuantiles
   page.family(seed.snapshotInstalled).add(events.snapshot.installedBytes, named)
   page.family(seed.size).add(figures.store.keys)
   page.family(seed.memory).add(figures.store.memoryBytes)
-  page.family(seed.memberCount).add(sources.members.length)
+  page.family(seed.memberCount).add(figures.members.length)
   page.family(seed.commitIndex).add(figures.raft.commitIndex)
   page.family(seed.isLeader).add(figures.raft.role === 'leader' ? 1 : 0)
 }

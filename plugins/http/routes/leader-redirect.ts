@@ -19,15 +19,15 @@ export class LeaderRedirect {
   }
 
   /**
-   * Resolves if this node is the leader.
+   * Resolves if this node is the leader, or is on PostgreSQL, where no node forwards calls.
    *
    * @param path of the request, with its query.
    * @throws HttpError `NOT_LEADER` - 307, with `Location`. `NOT_LEADER`, `NO_LEADER` - 503: the leader or its URL is
    *   not known.
    */
   async redirectUnlessLeader(path: string): Promise<void> {
-    const { role, term, leader, members } = await this.#store.status()
-    if (role === 'leader') return
+    const { role, term, leader, members, storage } = await this.#store.status()
+    if (role === 'leader' || storage.kind === 'postgres') return
     const name = members.find(({ id }) => id === leader)?.name
     if (leader === null || name === undefined) throw new ConcordError('NO_LEADER', 'no leader is known')
     const url = this.#known?.term === term ? this.#known.url : await this.#fetchLeaderUrl(leader, term)
