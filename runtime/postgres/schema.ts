@@ -4,6 +4,7 @@ import type { Database } from './database.ts'
 import { logTables } from './log-functions.ts'
 import { processTables } from './process-table.ts'
 import { body } from './quoting.ts'
+import { snapshotTables } from './snapshot-table.ts'
 
 export interface StoreRow {
   /** The column `store` of all tables, and the key of the advisory lock that orders appends. Random, below 2^53. */
@@ -20,7 +21,7 @@ const INSUFFICIENT_PRIVILEGE = '42501'
 const NAME_IN_USE = new Set<unknown>(['42P07', '42723', '42710'])
 
 /** The definitions of all tables and functions, for a quoted schema. */
-const PARTS: readonly ((schema: string) => string)[] = [logTables, processTables]
+const PARTS: readonly ((schema: string) => string)[] = [logTables, snapshotTables, processTables]
 
 /**
  * The store of this name. Creates it, the tables and the schema, if they are missing; many processes may do so at once.

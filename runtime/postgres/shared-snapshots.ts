@@ -1,0 +1,286 @@
+/**
+ * The snapshots of a store in PostgreSQL, as one process sees them. All processes count the log and find a snapshot due at
+ * about the same time; the one that gets the lease takes it, and the others learn of it from the table. A process loads
+ * the newest snapshot when it starts, and when the entries that it lacks have been deleted.
+ */
+import { sleep, withDeadline } from '../../core/base/time.ts'
+import { ConcordError } from '../../core/errors.ts'
+import type { Log } from '../../core/host/context-types.ts'
+import type { Slice } from '../../core/machine/index.ts'
+import { beginning } from '../../core/node/cluster/initial-state.ts'
+import type { NodeState } from '../../core/node/node-state.ts'
+import type { Installed } from '../../core/node/snapshots/installs.ts'
+import { loadMachine } from '../../core/node/snapshots/recovery.ts'
+import type { Clock, Entropy, SnapshotStore } from '../../core/ports.ts'
+import type { ResolvedConfig } from '../config/index.ts'
+import type { Position } from './log-table.ts'
+import { SnapshotTable, type StoredSnapshot } from './snapshot-table.ts'
+import { RowWriter, type WriterParts, throwNotStored } from './snapshot-writer.ts'
+import { StoredChanges } from './stored-changes.ts'
+
+/**
+ * Every new process reads the log after the snapshot, so a snapshot is due before `snapshot.logBytes` if it is cheap: when
+ * the log is larger than the last snapshot, and than this.
+ */
+const EARLY_BYTES = 4 * 1024 * 1024
+/** Interval of looks at the table while a snapshot is due and another process takes it; and while none is due. */
+const LOOK_MS = { due: 250, idle: 10_000 }
+/** Pause after a failure. */
+const RETRY_MS = { snapshot: 5000, changes: 1000 }
+/** A load this soon after another one means that snapshots are replaced faster than this process loads them. */
+const REPEATED_MS = 60_000
+/** Time to end the lease when the node stops. */
+const STOP_MS = 1000
+/** The size of the log is noted this often per `snapshot.logBytes`. */
+const MARKS = 1024
+
+export interface SnapshotParts extends WriterParts {
+  readonly clock: Clock
+  readonly entropy: Entropy
+  readonly logger: Log
+  readonly slices: readonly Slice[]
+  readonly config: ResolvedConfig['snapshot']
+}
+
+export interface LoadedSnapshot extends Installed {
+  readonly position: Position
+}
+
+interface SnapshottingNode extends Pick<NodeState, 'machine' | 'snapshots' | 'commandRefusal'> {
+  /** The last entry that the process has received. */
+  readonly position: Position
+}
+
+export class SharedSnapshots {
+  /** For the node's `Snapshots`, which this class starts only while it holds the lease. */
+  readonly store: Pick<SnapshotStore, 'create' | 'prune'> = {
+    create: async () => this.#writer!.begin(),
+    prune: () => this.#compact(),
+  }
+  readonly #parts: SnapshotParts
+  readonly #table: SnapshotTable
+  readonly #changes: StoredChanges
+  #node!: SnapshottingNode
+  #newest: Pick<StoredSnapshot, 'index' | 'revision' | 'sizeBytes'> = { index: 0, revision: 0, sizeBytes: 0 }
+  /** Index of the snapshot after which the node counts the log. */
+  #countedFrom = 0
+  /** `Snapshots.countedBytes` at some applied indexes: that of another process's snapshot becomes known later. */
+  #marks: { readonly index: number; readonly bytes: number }[] = []
+  #working: Promise<void> | undefined
+  #writer: RowWriter | undefined
+  #lookedMs = -Infinity
+  #loadedMs = -Infinity
+  #notBeforeMs = -Infinity
+  #fillNotBeforeMs = -Infinity
+
+  constructor(parts: SnapshotParts) {
+    this.#parts = parts
+    this.#table = new SnapshotTable(parts.database, parts.store.id)
+    this.#changes = new StoredChanges(parts.database, parts.store.id)
+  }
+
+  /** Of the newest snapshot that this process knows; 0 if there is none. */
+  get index(): number {
+    return this.#newest.index
+  }
+
+  // ------------------------------------------------------------------------------------------ loading
+
+  /**
+   * Loads the newest snapshot, in steps; undefined if there is none.
+   *
+   * @throws `CORRUPTED`, `SLICE_MISSING`, `UNSUPPORTED`, and the errors of the database.
+   */
+  async load(): Promise<LoadedSnapshot | undefined> {
+    const { clock, slices, database, changeLog } = this.#parts
+    const startedMs = clock.monotonicMs()
+    for (let isPinned = startedMs - this.#loadedMs < REPEATED_MS; ; isPinned = true) {
+      const { newest, baseIndex } = await this.#table.overview()
+      if (newest === null && baseIndex === 0) return undefined
+      if (newest === null) {
+        const text = `the store in ${database.address} has no snapshot, and its log begins at index ${baseIndex}: restore the database, or restore a backup into a new store`
+        throw new ConcordError('CORRUPTED', text)
+      }
+      const { index, origin, epoch, sizeBytes } = newest
+      const machine = await loadMachine(this.#read(newest, isPinned), index, slices, { clock }).catch(
+        unlessReplaced,
+      )
+      if (machine === undefined) continue
+      changeLog?.offerMissing((await this.#changes.range())?.oldest ?? Infinity)
+      this.#newest = newest
+      this.#countedFrom = index
+      this.#marks = []
+      this.#loadedMs = this.#lookedMs = clock.monotonicMs()
+      const { appliedTerm: term, clusterTime, wallTime } = machine
+      const meta = { ...beginning(null), index, term, clusterTime, wallTime }
+      const durationMs = this.#loadedMs - startedMs
+      return { meta, machine, position: { index, origin, epoch }, sizeBytes, durationMs }
+    }
+  }
+
+  async *#read(snapshot: StoredSnapshot, isPinned: boolean): AsyncGenerator<Uint8Array> {
+    for (let part = 0; part < snapshot.parts; part++) {
+      if (isPinned) await this.#table.pin(snapshot)
+      const bytes = await this.#table.readPart(snapshot, part)
+      if (bytes === undefined) throw new ConcordError('SNAPSHOT_TOO_OLD', 'a newer snapshot has replaced it')
+      yield bytes
+    }
+  }
+
+  /** Fetches the changes before the loaded snapshot that a reader waits for. */
+  async #fillChanges(): Promise<void> {
+    const { clock, changeLog, logger } = this.#parts
+    this.#fillNotBeforeMs = Infinity
+    try {
+      await this.#changes.fill(changeLog!)
+      this.#fillNotBeforeMs = -Infinity
+    } catch (err) {
+      this.#fillNotBeforeMs = clock.monotonicMs() + RETRY_MS.changes
+      if (!ConcordError.is(err) || err.code !== 'CORRUPTED') return
+      logger.warn({ err }, 'watches cannot resume before the snapshot')
+      changeLog!.giveUpGap()
+    }
+  }
+
+  // ------------------------------------------------------------------------------------------- taking
+
+  start(node: SnapshottingNode): void {
+    this.#node = node
+  }
+
+  /** Called at every tick. */
+  maybeSnapshot(): void {
+    const { clock, database, changeLog } = this.#parts
+    this.#mark()
+    if (!database.isConnected || this.#node.commandRefusal !== undefined) return
+    const nowMs = clock.monotonicMs()
+    if (changeLog?.awaitedGap !== undefined && nowMs >= this.#fillNotBeforeMs) void this.#fillChanges()
+    if (this.#working !== undefined) return
+    this.#countFromNewest()
+    if (nowMs - this.#lookedMs >= (this.#isDue ? LOOK_MS.due : LOOK_MS.idle)) void this.#takeIfDue()
+  }
+
+  /** Resolves when a snapshot, of any process, covers all that this one has applied. */
+  async take(): Promise<{ readonly index: number; readonly revision: number }> {
+    const node = this.#node
+    const { appliedIndex } = node.machine
+    const isWanted = (): boolean => this.index < appliedIndex
+    for (;;) {
+      if (node.commandRefusal !== undefined) throw node.commandRefusal
+      if (node.snapshots.inDoubt)
+        throw new ConcordError('NOT_READY', 'no snapshot: the processes have different states')
+      await this.#work(isWanted)
+      if (!isWanted()) return { index: this.index, revision: this.#newest.revision }
+      await sleep(this.#parts.clock, LOOK_MS.due)
+    }
+  }
+
+  /** Processes that each live for a moment would never complete a snapshot if closing gave it up. */
+  async drain(timeoutMs: number): Promise<void> {
+    const { clock, database } = this.#parts
+    const finish = async (): Promise<void> => {
+      await this.#working?.catch(() => undefined)
+      if (database.isConnected && this.#isDue) await this.#takeIfDue()
+    }
+    // Without a writer, only a look at the table is under way, and the database may not answer it.
+    if (this.#writer !== undefined || this.#isDue)
+      await withDeadline(clock, timeoutMs, finish(), () => undefined)
+  }
+
+  async stop(): Promise<void> {
+    const ended = Promise.allSettled([this.#node?.snapshots.stop(), this.#writer && this.#working])
+    await withDeadline(this.#parts.clock, STOP_MS, ended, () => undefined)
+    await this.#writer?.close()
+  }
+
+  get #isDue(): boolean {
+    const { snapshots, machine } = this.#node
+    if (!snapshots.mayBegin || machine.appliedIndex <= this.index) return false
+    if (this.#parts.clock.monotonicMs() < this.#notBeforeMs) return false
+    return snapshots.isDue || snapshots.bytesSinceLast >= Math.max(EARLY_BYTES, this.#newest.sizeBytes)
+  }
+
+  #mark(): void {
+    const { snapshots, machine } = this.#node
+    const bytes = snapshots.countedBytes
+    if (bytes - (this.#marks.at(-1)?.bytes ?? 0) < this.#parts.config.logBytes / MARKS) return
+    this.#marks.push({ index: machine.appliedIndex, bytes })
+  }
+
+  /** Lets the node count the log from the newest snapshot on, once it has applied that far. */
+  #countFromNewest(): void {
+    const { snapshots, machine } = this.#node
+    const { index } = this
+    if (index <= this.#countedFrom || machine.appliedIndex < index) return
+    this.#countedFrom = index
+    this.#marks = this.#marks.filter((mark) => mark.index >= index)
+    const { countedBytes } = snapshots
+    snapshots.installed(index, countedBytes - (this.#marks[0]?.bytes ?? countedBytes))
+  }
+
+  async #takeIfDue(): Promise<void> {
+    const { clock, logger } = this.#parts
+    try {
+      await this.#work(() => this.#isDue)
+    } catch (err) {
+      if (this.#node.commandRefusal === undefined)
+        logger.warn({ err }, 'cannot take a snapshot; it is tried again')
+      this.#notBeforeMs = clock.monotonicMs() + RETRY_MS.snapshot
+    }
+  }
+
+  /** Looks at the table, and takes a snapshot if one is still wanted and no other process takes it. Joins a running attempt. */
+  #work(isWanted: () => boolean): Promise<void> {
+    return (this.#working ??= this.#attempt(isWanted)
+      .catch(throwNotStored)
+      .finally(() => (this.#working = undefined)))
+  }
+
+  async #attempt(isWanted: () => boolean): Promise<void> {
+    // The rounds report an outage.
+    const isBeingTaken = await this.#look().catch((error: unknown) => {
+      if (isWanted()) throw error
+    })
+    if (isBeingTaken !== false || !isWanted()) return
+    const id = this.#parts.entropy.id()
+    if (!(await this.#table.begin(id, this.index))) return
+    const writer = (this.#writer = new RowWriter(this.#parts, this.#node, id))
+    try {
+      await writer.connect()
+      await this.#node.snapshots.take()
+    } catch (error) {
+      await this.#table.abandon(id).catch(() => undefined) // otherwise the lease ends by itself
+      throw error
+    } finally {
+      await writer.close()
+      this.#writer = undefined
+    }
+    // `Snapshots` counts from its own snapshot by itself, and exactly.
+    this.#countedFrom = Math.max(this.#countedFrom, writer.index)
+    this.#marks = this.#marks.filter((mark) => mark.index >= writer.index)
+    await this.#look()
+  }
+
+  /** Resolves with whether a process is taking a snapshot. */
+  async #look(): Promise<boolean> {
+    this.#lookedMs = this.#parts.clock.monotonicMs()
+    const { newest, isBeingTaken } = await this.#table.overview({ background: true })
+    if (newest !== null) this.#newest = newest
+    this.#countFromNewest()
+    return isBeingTaken
+  }
+
+  async #compact(): Promise<void> {
+    const { config, logger } = this.#parts
+    try {
+      await this.#writer!.compact(config.keepBytes)
+    } catch (err) {
+      if (this.#node.commandRefusal === undefined)
+        logger.warn({ err }, 'cannot compact the log; the next snapshot tries again')
+    }
+  }
+}
+
+function unlessReplaced(error: unknown): undefined {
+  if (!ConcordError.is(error) || error.code !== 'SNAPSHOT_TOO_OLD') throw error
+}

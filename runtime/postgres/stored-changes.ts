@@ -1,0 +1,108 @@
+/**
+ * The changes that led to the newest snapshot, for watches that resume on a process which has loaded it. The process that
+ * takes a snapshot adds the new blocks of its change log to a table. Others fetch them only when a reader needs them, so
+ * a start does not get slower with the length of the history.
+ */
+import type { NodeChangeLog } from '../../core/changes/change-log.ts'
+import { ConcordError } from '../../core/errors.ts'
+import type { ChangeBlock } from '../../core/ports.ts'
+import type { Database } from './database.ts'
+import type { Position } from './log-table.ts'
+import { ROW_OVERHEAD_BYTES, SLOW, compress, decompress } from './snapshot-table.ts'
+
+interface LoadedBlock {
+  readonly block: ChangeBlock
+  readonly bytes: Uint8Array
+}
+
+export class StoredChanges {
+  readonly #db: Database
+  readonly #store: number
+
+  constructor(db: Database, store: number) {
+    this.#db = db
+    this.#store = store
+  }
+
+  /** The table has the changes after revision `oldest`, up to `newest`. Undefined if it has none. */
+  async range(): Promise<{ readonly oldest: number; readonly newest: number } | undefined> {
+    const [range] = await this.#db.query<{ oldest: number; newest: number }>(
+      `select min(after) as oldest, max(revision) as newest from ${this.#db.schema}.changes
+      where store = $1 having count(*) > 0`,
+      [this.#store],
+    )
+    return range
+  }
+
+  /** The blocks of `changeLog` up to a revision that the table lacks, oldest first. */
+  async unsaved(changeLog: NodeChangeLog, through: number): Promise<LoadedBlock[]> {
+    const saved = (await this.range())?.newest ?? 0
+    const blocks: LoadedBlock[] = []
+    try {
+      for (let revision = through; revision > saved; revision = blocks.at(-1)!.block.after)
+        blocks.push(await changeLog.blockWith(revision))
+    } catch (error) {
+      // This process has dropped the earlier changes, or has never had them.
+      if (!ConcordError.is(error) || !['COMPACTED', 'NOT_READY'].includes(error.code)) throw error
+    }
+    return blocks.reverse()
+  }
+
+  /** @param seen the last entry of the block, or a later one. Nothing is added if the log lacks it. */
+  async add({ block, bytes }: LoadedBlock, seen: Position): Promise<void> {
+    const { schema: s } = this.#db
+    const { revision, after, index, clusterTime } = block
+    const data = await compress(bytes)
+    await this.#db.query(
+      `insert into ${s}.changes select $1, $2, $3, $4, $5, $6, $7
+      where exists (select from ${s}.log where store = $1 and idx = $8 and origin = $9) on conflict do nothing`,
+      [this.#store, revision, after, index, clusterTime, bytes.length, data, seen.index, seen.origin],
+    )
+  }
+
+  /** Deletes the oldest blocks beyond `retainBytes`, and those before missing changes, which no reader can use. */
+  async prune(retainBytes: number): Promise<void> {
+    const { schema: s } = this.#db
+    await this.#db.query(
+      `delete from ${s}.changes where store = $1 and revision <= (
+        select max(revision) from (
+          select revision, sum(size_bytes + ${ROW_OVERHEAD_BYTES}) over newer as bytes, lag(after) over newer as next
+          from ${s}.changes where store = $1 window newer as (order by revision desc)
+        ) blocks where bytes > $2 or next > revision)`,
+      [this.#store, retainBytes],
+      SLOW,
+    )
+  }
+
+  /**
+   * Fetches the blocks that readers of `changeLog` wait for, latest first. If the table lacks one, they get `COMPACTED`.
+   *
+   * @throws `CORRUPTED`, and the errors of the database.
+   */
+  async fill(changeLog: NodeChangeLog): Promise<void> {
+    for (let gap = changeLog.awaitedGap; gap !== undefined; gap = changeLog.awaitedGap) {
+      const found = await this.#blockWith(gap.through)
+      // A reload has made another gap meanwhile.
+      if (changeLog.gap !== gap) continue
+      if (found === undefined) changeLog.giveUpGap()
+      else await changeLog.fill(gap, found.block, found.bytes)
+    }
+  }
+
+  async #blockWith(revision: number): Promise<LoadedBlock | undefined> {
+    const [row] = await this.#db.query<Omit<ChangeBlock, 'term'> & { data: Uint8Array }>(
+      `select after, revision, idx as index, cluster_ms as "clusterTime", size_bytes as "sizeBytes", data
+      from ${this.#db.schema}.changes where store = $1 and revision >= $2 and after < $2 order by revision limit 1`,
+      [this.#store, revision],
+    )
+    if (row === undefined) return undefined
+    const { data, ...block } = row
+    const where = `the block of changes up to revision ${block.revision} in ${this.#db.address}`
+    const bytes = await decompress(data, where)
+    // zstd returns what it has of a frame that was cut off.
+    if (bytes.length !== block.sizeBytes)
+      throw new ConcordError('CORRUPTED', `${where} has ${bytes.length} bytes, expected ${block.sizeBytes}`)
+    // The term only matters for blocks that a node recovers from its own disk.
+    return { block: { ...block, term: 1 }, bytes }
+  }
+}
