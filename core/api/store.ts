@@ -171,7 +171,12 @@ export interface Store extends StoreOperations {
   readonly cluster: Cluster
 }
 
-/** The members of the cluster, and the operations on them. Any node accepts these; the leader executes them. */
+/**
+ * The members of the cluster, and the operations on them. Any node accepts these; the leader executes them.
+ *
+ * With `storage.postgres` the members are the live processes: `members` and `status` read their last heartbeats, which
+ * are up to 5 s old, and the calls that change members or the leader reject with `UNSUPPORTED`.
+ */
 export interface Cluster {
   /**
    * The members according to this node's own log, which may be behind the leader's. A voter that is removed or replaced is

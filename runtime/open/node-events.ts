@@ -109,7 +109,7 @@ export function nodeListener({
       peering?.membership(membership)
     },
     differing: (comparison) => {
-      log.error({ ...comparison }, 'not all voters had the same state')
+      log.error({ ...comparison }, 'not all members had the same state')
       if (differs.isWanted) differs.emit(comparison)
     },
     disagreed: (values, why) =>

@@ -24,9 +24,9 @@ export function statusData(found: Status): object {
     id: member.id,
     name: member.name,
     address: member.address,
-    status: member.leader ? 'leader' : member.role === 'voter' ? 'follower' : 'learner',
+    status: member.leader ? 'leader' : member.role === 'voter' ? 'follower' : member.role,
   }))
-  const { dir: _, ...kept } = storage
+  const { dir: _, location: _location, ...kept } = storage
   return {
     node: node.name,
     id: node.id,
@@ -70,7 +70,7 @@ const memberSchema = object(
     id: { type: 'string' },
     name: { type: 'string' },
     address: { type: 'string' },
-    role: { enum: ['voter', 'learner'] },
+    role: { enum: ['voter', 'learner', 'process'] },
     leader: { type: 'boolean' },
   },
   ['id', 'name', 'address', 'role', 'leader'],
@@ -121,7 +121,10 @@ export const clusterRoutes: readonly Route[] = [
     permission: 'store',
     summary: 'List the members of the cluster',
     responses: {
-      200: { description: 'Voters and learners.', schema: { type: 'array', items: memberSchema } },
+      200: {
+        description: 'Voters and learners, or the processes of a store on PostgreSQL.',
+        schema: { type: 'array', items: memberSchema },
+      },
     },
     examples: [{ summary: 'Members' }],
     handle: members,

@@ -52,29 +52,58 @@ function inWords(report: object): string {
     .join(', ')
 }
 
+/** The lines about the cluster. Processes on PostgreSQL have no roles, terms or leader. */
+function clusterFacts({
+  clusterId,
+  storage,
+  members,
+  ready,
+  role,
+  term,
+  leader,
+}: Status): [string, string][] {
+  const counted = (one: string, many: string): string =>
+    `${clusterId}, ${members.length} ${members.length === 1 ? one : many}`
+  if (storage.kind === 'postgres') {
+    const why = leader === null ? ', the database does not answer' : ''
+    return [
+      ['cluster', counted('process', 'processes')],
+      ['state', ready ? 'ready' : `not ready${why}`],
+    ]
+  }
+  return [
+    ['cluster', clusterId === '' ? 'none yet' : counted('member', 'members')],
+    ['state', ready ? `ready, ${role} of term ${term}` : `not ready, ${role}`],
+    ['leader', leader ?? 'none'],
+  ]
+}
+
+function describeStorage({ kind, dir, fsync, location }: Status['storage']): string {
+  if (kind === 'postgres') return `PostgreSQL at ${location}`
+  return kind === 'file' ? `${dir}, fsync ${fsync}` : 'memory'
+}
+
 function describe(found: Status): string {
-  const { node, storage, members, plugins, stalls, lastError, unsafe, waitsFor } = found
+  const { node, storage, plugins, stalls, lastError, unsafe, waitsFor } = found
   const pairs: [string, string][] = [
     ['node', `${node.name}  (${found.version}, incarnation ${node.incarnation})`],
-    [
-      'cluster',
-      found.clusterId === ''
-        ? 'none yet'
-        : `${found.clusterId}, ${members.length} ${members.length === 1 ? 'member' : 'members'}`,
-    ],
-    ['state', found.ready ? `ready, ${found.role} of term ${found.term}` : `not ready, ${found.role}`],
-    ['leader', found.leader ?? 'none'],
+    ...clusterFacts(found),
     ['revision', String(found.revision)],
     ['keys', String(found.keys)],
     ['log', `committed ${found.commitIndex}, applied ${found.appliedIndex}, snapshot ${found.snapshotIndex}`],
     ['hash', `${found.stateHash.hash} at index ${found.stateHash.index}`],
     ['limits', `${found.settings['valueBytes']} bytes a value, ${found.settings['batch']} keys a call`],
-    ['storage', storage.kind === 'file' ? `${storage.dir}, fsync ${storage.fsync}` : 'memory'],
+    ['storage', describeStorage(storage)],
     ['plugins', plugins.length === 0 ? 'none' : plugins.join(', ')],
     ['stalls', stalls.count === 0 ? 'none' : `${stalls.count}, the worst ${Math.round(stalls.worstMs)} ms`],
   ]
   // Nodes of older versions have none of these.
-  if (found.memory !== undefined) pairs.splice(6, 0, ['memory', describeMemory(found.memory)])
+  if (found.memory !== undefined)
+    pairs.splice(
+      pairs.findIndex(([name]) => name === 'log'),
+      0,
+      ['memory', describeMemory(found.memory)],
+    )
   if (typeof waitsFor === 'string') pairs.splice(3, 0, ['waits for', inCell(waitsFor)])
   for (const [plugin, report] of Object.entries(found.reports ?? {})) pairs.push([plugin, inWords(report)])
   for (const [plugin, count] of Object.entries(found.sliceFailures ?? {}))
