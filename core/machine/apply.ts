@@ -34,6 +34,12 @@ import { runConfigure, runSlice } from './slices/slice.ts'
 import type { Run } from './write.ts'
 import { deleteKey, expireKey, findAndExpire, nextRevision, putKey, touchKey } from './write.ts'
 
+/** An entry as `apply` takes it. */
+export interface CommittedEntry extends Entry {
+  /** Revisions that are left unused before it, because a lost part of the log may have used them. Default 0. */
+  readonly skippedRevisions?: number | undefined
+}
+
 export interface Applied {
   /** One per command of the entry, in order. */
   readonly results: readonly CommandResult[]
@@ -65,7 +71,7 @@ const LAST_REVISION = Number.MAX_SAFE_INTEGER - 1024
  */
 export function apply(
   machine: Machine,
-  entry: Entry,
+  entry: CommittedEntry,
   wantChanges: boolean,
   recorder?: Recorder,
   restored?: RestoreDone | Refused,
@@ -79,6 +85,7 @@ export function apply(
   // The leader's timestamps never decrease. If one did, the machine's time would be wrong permanently.
   machine.clusterTime = Math.max(machine.clusterTime, entry.clusterTime)
   machine.wallTime = entry.wallTime
+  if (entry.skippedRevisions !== undefined) machine.revision += entry.skippedRevisions
   removeExpired(machine)
   const changes: Change[] = []
   const results = Array<CommandResult>(commands.length)

@@ -1,5 +1,5 @@
 /** The interface of the machine for the running node, the store and the test kit. */
-export { apply, type Applied, rightsHold } from './apply.ts'
+export { apply, type Applied, type CommittedEntry, rightsHold } from './apply.ts'
 export type { Command, Compare, RightsRevision, HashTable, Header, Op } from './commands/command.ts'
 export {
   appendCommand,

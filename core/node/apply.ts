@@ -10,7 +10,7 @@ import { assert } from '../base/assert.ts'
 import { TimeSlice } from '../base/time.ts'
 import { isPooled } from '../codec/slabs.ts'
 import { apply, kindsIn, restoringIn, tracesIn } from '../machine/index.ts'
-import type { Recorder, Restored, SliceHistory } from '../machine/index.ts'
+import type { CommittedEntry, Recorder, Restored, SliceHistory } from '../machine/index.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import type { NodeStart, NodeState } from './node-state.ts'
@@ -75,10 +75,10 @@ export class Applier {
    *
    * @throws an error that must stop this node: an entry that cannot be applied cannot be skipped.
    */
-  add(entry: Entry): void {
+  add(entry: CommittedEntry): void {
     const isReplay = entry.index <= this.#recoveredIndex
     if (isReplay) this.#replayedBytes += entry.data.length
-    const isBusy = this.#isBusy
+    const isBusy = this.isBusy
     if (isBusy || (isReplay && this.#replayedBytes > DIRECT_REPLAY_BYTES)) {
       this.#backlog.push({ entry, atMs: this.#node.nowMs() })
       if (!isReplay) this.#backlogBytes += entry.data.length
@@ -89,7 +89,8 @@ export class Applier {
     if (this.#restore !== undefined) this.#scheduleSlice()
   }
 
-  get #isBusy(): boolean {
+  /** Committed entries wait to be applied. */
+  get isBusy(): boolean {
     return this.#restore !== undefined || this.#backlog.length > 0 || this.#next.length > 0
   }
 
@@ -205,8 +206,8 @@ export class Applier {
       if (this.#restore === undefined) this.#takeFromBacklog()
       else this.#stepRestore(this.#restore)
       if (generation !== this.#generation) return
-    } while (this.#isBusy && !slice.isOver)
-    if (this.#isBusy) this.#scheduleSlice()
+    } while (this.isBusy && !slice.isOver)
+    if (this.isBusy) this.#scheduleSlice()
     node.reader.advance()
     node.schedule()
   }

@@ -3,12 +3,13 @@
  * stop the node, whose state is complete: it takes a snapshot, which Raft sends in place of the entries.
  */
 import type { Entry, EntryRead, Input } from '../raft/index.ts'
-import type { NodeState } from './node-state.ts'
+import type { NodePorts, NodeState } from './node-state.ts'
 
 /** Pause before Raft learns of a failure, because it requests the entries again at once. */
 const RETRY_MS = 500
 
-type ReadingNode = Pick<NodeState, 'ports' | 'events' | 'snapshots' | 'snapshotIndex'> & {
+type ReadingNode = Pick<NodeState, 'events' | 'snapshots' | 'snapshotIndex'> & {
+  readonly ports: NodePorts
   readonly isStopped: boolean
   input(input: Input): void
 }

@@ -1,5 +1,5 @@
 /**
- * The leader expires keys when they are due: by `expire` commands for a limited number of keys, one in flight
+ * One node, under Raft the leader, expires keys when they are due: by `expire` commands for a limited number of keys, one in flight
  * at a time, fenced by the term in which they were decided (H23). The cost depends only on the keys that
  * expire.
  *
@@ -32,21 +32,35 @@ interface Awaited {
   readonly gone: PromiseWithResolvers<void>
 }
 
+/** When this node is the one to expire keys. */
+export interface ExpiryPolicy {
+  /** The term in which it may propose `expire` commands now; undefined if it may not. */
+  term(): number | undefined
+  /** It expires the keys that are due by this cluster time, besides those that reads wait for. */
+  dueTime(): number
+}
+
 export class Expiry {
   readonly #node: NodeState
+  readonly #policy: ExpiryPolicy
   readonly #cleanup: TelemetryEvent<TelemetryEvents['ttl.cleanup']>
   /** In the order in which reads have found them. */
   readonly #awaited = new Map<string, Awaited>()
   #underWay = false
 
-  constructor(node: NodeState, cleanup: TelemetryEvent<TelemetryEvents['ttl.cleanup']>) {
+  constructor(
+    node: NodeState,
+    policy: ExpiryPolicy,
+    cleanup: TelemetryEvent<TelemetryEvents['ttl.cleanup']>,
+  ) {
     this.#node = node
+    this.#policy = policy
     this.#cleanup = cleanup
   }
 
-  /** Proposes what is due, if this node leads. Called at every tick, and again while there is more. */
+  /** Proposes what is due, if this node may. Called at every tick, and again while there is more. */
   maybeExpire(): void {
-    const term = this.#node.leader.ownTerm
+    const term = this.#policy.term()
     if (this.#underWay) return
     if (term === undefined) {
       if (this.#awaited.size === 0) return
@@ -103,7 +117,7 @@ export class Expiry {
       if (keys.size === batch) return keys
       keys.set(id, due)
     }
-    const now = this.#node.clusterTimeNow()
+    const now = this.#policy.dueTime()
     if (nextDue(machine) > now) return keys
     for (const due of collectDue(machine, now, batch - keys.size)) keys.set(idOf(due), due)
     return keys

@@ -20,7 +20,8 @@ import {
 import type { Entry, EntryId, Input, Persist, Ready, Time } from '../raft/index.ts'
 import { causeOfEnd } from './cluster/divergence.ts'
 import type { RaftNode } from './node.ts'
-import { isFarBehind, noSpaceError, overloadedError } from './proposals.ts'
+import { failProposals, isFarBehind, noSpaceError, overloadedError } from './proposals.ts'
+import { stoppedError } from './state-errors.ts'
 import { noLeader, notInTime } from './waiters.ts'
 
 /** With less free space than this the volume counts as full, though a few small commands may still fit. */
@@ -298,26 +299,14 @@ export function fail(node: RaftNode, error: Error): void {
 
 /** Stops the loop, and rejects all waiting calls. */
 function halt(node: RaftNode, cause: Error): void {
-  const stopped = (): ConcordError => stoppedError(node)
+  const stopped = (): ConcordError => stoppedError(cause)
   node.stopCause = cause
   node.ticker.stop()
   node.applier.clearBacklog()
-  node.proposals.failAll(
-    stopped,
-    (hasRequestId) =>
-      new ConcordError('STOPPED', 'the node stopped while the write was under way; it may have happened', {
-        outcome: 'unknown',
-        retryable: hasRequestId,
-        cause,
-      }),
-  )
+  failProposals(node.proposals, cause)
   node.reader.failAll(stopped)
   node.changes.failAll(stopped)
   node.onDrained?.()
-}
-
-export function stoppedError(node: RaftNode): ConcordError {
-  return new ConcordError('STOPPED', 'this node has stopped', { cause: node.stopCause })
 }
 
 export function removedError(where: string): ConcordError {

@@ -26,7 +26,9 @@ import type { TurnCause } from './turns.ts'
 
 export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow' | 'readPoint' | 'status'> {
   readonly id: NodeId
-  readonly ports: NodePorts
+  /** Only a node under Raft has a log store and peers. */
+  readonly ports: Pick<NodePorts, 'clock' | 'telemetry' | 'dataDir' | 'changeLog'> &
+    Partial<Pick<NodePorts, 'log' | 'network'>>
   readonly limits: NodeLimits
   readonly events: NodeListener
   /** Replaced by a restore, and by a snapshot from the leader. */
@@ -40,8 +42,8 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   readonly divergence: Pick<Divergence, 'applied'>
   readonly sliceFailures: SliceFailures
 
-  readonly leader: LeaderView
-  /** This node leads, and its term is established. */
+  readonly leader: Pick<LeaderView, 'changes'>
+  /** This node does the work that only one should do. Under Raft: it leads, and its term is established. */
   readonly leads: boolean
   /** Why all calls are refused; undefined while the node runs. */
   readonly refusal: ConcordError | undefined

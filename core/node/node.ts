@@ -34,7 +34,7 @@ import * as loop from './loop.ts'
 import { MemoryQuota, NO_MEMORY_LIMITS } from './memory-quota.ts'
 import type { LeaderView, NodeLimits, NodeListener, NodePorts, NodeStart, NodeState } from './node-state.ts'
 import { type ServingNode, serve } from './peers/rpc-handlers.ts'
-import { Proposals, propose, proposeFollowUp } from './proposals.ts'
+import { Proposals, propose, proposeFollowUp, proposeInternal } from './proposals.ts'
 import type { ReadPoint } from './read-waiters.ts'
 import { Reader } from './read.ts'
 import type { DueKey } from './expiry.ts'
@@ -42,15 +42,13 @@ import type { AuthorizedCall, CallDeadline, LogFigures, LogStatus, ManagedLog } 
 import { Installs } from './snapshots/installs.ts'
 import { MissingChanges } from './snapshots/missing-changes.ts'
 import { type SnapshotDone, Snapshots } from './snapshots/snapshots.ts'
+import { stoppedError } from './state-errors.ts'
 import { CommitTimes, ReplicationTimes } from './status/entry-times.ts'
 import { figuresOf } from './status/figures.ts'
 import { type ConsensusView, consensusViewOf, logStatus } from './status/log-status.ts'
 import { Ticker } from './ticker.ts'
 import { type TurnCause, Turns } from './turns.ts'
 import type { Observer } from './waiters.ts'
-
-/** How long a command of the node itself may wait to be applied. */
-const INTERNAL_TIMEOUT_MS = 5000
 
 export class RaftNode implements ManagedLog, NodeState, ServingNode {
   readonly id: NodeId
@@ -121,7 +119,11 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     this.forwarding = new Forwarding(this, this.proposals, ports)
     this.applier = new Applier(this, start)
     this.reader = new Reader(this)
-    this.expiry = new Expiry(this, telemetry.event('ttl.cleanup'))
+    this.expiry = new Expiry(
+      this,
+      { term: () => this.leader.ownTerm, dueTime: () => this.clusterTimeNow() },
+      telemetry.event('ttl.cleanup'),
+    )
     this.snapshots = new Snapshots(ports, limits.snapshotLogBytes, this)
     this.installs = new Installs(ports, start.slices, this)
     this.missingChanges = changeLog && new MissingChanges(changeLog, network, this)
@@ -161,8 +163,8 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     return propose(this, encode, deadline, map, false, observer)
   }
 
-  proposeInternal<R>(encode: (writer: Writer) => void, timeoutMs = INTERNAL_TIMEOUT_MS): Promise<R> {
-    return propose<R>(this, encode, { deadlineMs: this.nowMs() + timeoutMs }, undefined, true)
+  proposeInternal<R>(encode: (writer: Writer) => void, timeoutMs?: number): Promise<R> {
+    return proposeInternal(this, encode, timeoutMs)
   }
 
   hasSpaceFor(bytes: number): boolean {
@@ -221,11 +223,13 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
   }
 
   get refusal(): ConcordError | undefined {
-    return this.stopCause === undefined ? undefined : loop.stoppedError(this)
+    return this.stopCause === undefined ? undefined : stoppedError(this.stopCause)
   }
 
   get commandRefusal(): ConcordError | undefined {
-    return this.stopCause === undefined && this.onDrained === undefined ? undefined : loop.stoppedError(this)
+    return this.stopCause === undefined && this.onDrained === undefined
+      ? undefined
+      : stoppedError(this.stopCause)
   }
 
   // ------------------------------------------------------------------------------------------ time

@@ -16,6 +16,7 @@ import type { EntryId, Index, Term } from '../raft/index.ts'
 import { CommandSlabs } from './command-slabs.ts'
 import type { NodeState } from './node-state.ts'
 import { type CallDeadline, PostponedProposal } from './replicated-log.ts'
+import { stoppedError } from './state-errors.ts'
 import {
   type Awaiting,
   type Observer,
@@ -30,6 +31,9 @@ import {
   rejectAll,
   timedOut,
 } from './waiters.ts'
+
+/** How long a command of the node itself may wait to be applied. */
+const INTERNAL_TIMEOUT_MS = 5000
 
 /**
  * Implements `ReplicatedLog.propose`.
@@ -73,6 +77,15 @@ export function propose<R>(
   }
   const result = addWaiter(node, start, deadline, map, observer)
   return release === undefined ? result : result.finally(release)
+}
+
+/** Implements `NodeState.proposeInternal`. */
+export function proposeInternal<R>(
+  node: NodeState,
+  encode: (writer: Writer) => void,
+  timeoutMs = INTERNAL_TIMEOUT_MS,
+): Promise<R> {
+  return propose<R>(node, encode, { deadlineMs: node.nowMs() + timeoutMs }, undefined, true)
 }
 
 /** Proposes a command of the node itself that belongs to writes which it has accepted, even while the node drains. */
@@ -126,6 +139,19 @@ function abortBy(signal: AbortSignal, proposals: Proposals, waiter: Waiter): voi
   }
 }
 
+/** Rejects the callers of all commands, because the node stops. */
+export function failProposals(proposals: Proposals, cause: Error): void {
+  proposals.failAll(
+    () => stoppedError(cause),
+    (hasRequestId) =>
+      new ConcordError('STOPPED', 'the node stopped while the write was under way; it may have happened', {
+        outcome: 'unknown',
+        retryable: hasRequestId,
+        cause,
+      }),
+  )
+}
+
 /** Snapshots or a restore lag so far behind the log that new writes are refused. */
 export function isFarBehind({ snapshots, memory, applier }: NodeState): boolean {
   return snapshots.isFarBehind(memory.spareBytes) || applier.isBacklogFull
@@ -141,7 +167,7 @@ export const overloadedError = (): ConcordError =>
 
 export function noSpaceError({ ports }: NodeState): ConcordError {
   const text =
-    ports.log.isOutOfFiles === true
+    ports.log?.isOutOfFiles === true
       ? 'the log cannot be written: too many files are open; writes resume when some have been closed'
       : 'no space is left for the log; writes resume when space has been freed'
   return new ConcordError('STORAGE_FULL', text)
@@ -222,6 +248,11 @@ export class Proposals {
     for (let at = this.#head; at < this.#placed.length; at++) if (isAwaited(this.#placed[at]!)) return false
     for (const batches of this.#taken.values()) if (batches.some(isAwaited)) return false
     return true
+  }
+
+  /** Whether a caller still waits for one of these batches. */
+  isAwaited(taken: TakenBatches): boolean {
+    return this.#taken.get(taken)?.some(isAwaited) === true
   }
 
   /** Encoded and not yet applied. */
@@ -328,13 +359,13 @@ export class Proposals {
     }
   }
 
-  /** Answers callers whose deadline has passed; `unsent` is the error for commands that are in no entry. */
-  expire(nowMs: number, unsent: () => ConcordError): void {
+  /** Answers callers whose deadline has passed: with `unsent` if their command is in no entry, else with `sent`. */
+  expire(nowMs: number, unsent: () => ConcordError, sent = timedOut): void {
     for (let at = this.#head; at < this.#placed.length; at++) {
-      expireIn(this.#placed[at] as Placed, nowMs, timedOut, this.tally)
+      expireIn(this.#placed[at] as Placed, nowMs, sent, this.tally)
     }
     for (const batches of this.#taken.values()) {
-      for (const batch of batches) expireIn(batch, nowMs, timedOut, this.tally)
+      for (const batch of batches) expireIn(batch, nowMs, sent, this.tally)
     }
     if (this.#earliestMs <= nowMs) this.#seal()
     for (const batch of this.#sealed) expireIn(batch, nowMs, unsent, this.tally)

@@ -38,7 +38,7 @@ interface Waiting {
 
 export class ReadWaiters {
   readonly #waiting = new Map<number, Waiting>()
-  /** Reads that wait for a leader. */
+  /** Reads that wait for a chance to be confirmed. */
   readonly #held = new Set<number>()
   #nextId = 1
 
@@ -119,12 +119,16 @@ export class ReadWaiters {
     return true
   }
 
-  /** Raft cannot serve the read because there is no leader: it waits for one, until its deadline. */
+  /** The read cannot be confirmed now, as when there is no leader: it waits for `takeHeld`, until its deadline. */
   hold(id: number): void {
     if (this.#waiting.has(id)) this.#held.add(id)
   }
 
-  /** Reads that wait for a leader, to be requested again. */
+  get hasHeld(): boolean {
+    return this.#held.size > 0
+  }
+
+  /** The reads that are held, to be requested now. */
   takeHeld(): readonly number[] {
     if (this.#held.size === 0) return NONE
     const held = [...this.#held]

@@ -1,6 +1,6 @@
 /**
  * The interface of the replicated log: propose, read barrier and status for the store, and the life cycle for the code
- * that opens a node. Neither needs anything else, so another log could take the place of Raft.
+ * that opens a node. Neither needs anything else, so the log need not be that of Raft.
  */
 import type { Writer } from '../codec/bytes.ts'
 import type { CommandResult, RightsRevision, Machine } from '../machine/index.ts'
@@ -125,6 +125,8 @@ export interface ManagedLog extends ReplicatedLog {
    * not vote until then.
    */
   readonly isTailInDoubt: boolean
+  /** Settings of the system that holds the log which can lose acknowledged writes, for `status().unsafe`. */
+  readonly unsafe?: readonly string[]
 }
 
 export type LogFigures = Omit<NodeFigures, 'calls' | 'transactions'>

@@ -38,3 +38,7 @@ export function unusableStateError(error: unknown, where: string, dataDir?: stri
 /** The state contains data of a plugin, which is needed until that data has been removed. */
 const adviceFor = (plugin: string, dataDir: string | undefined): string =>
   `Turn the plugin on, in that version or a later one: plugins: { '${plugin}': true }. To remove the plugin, start the node with it, run "${retireCommand(plugin, dataDir)}", and turn it off. If it has been retired already, one start with the plugin is enough: the node then removes it from its own files`
+
+/** For calls that a node refuses because it has stopped, or is about to. */
+export const stoppedError = (cause: Error | undefined): ConcordError =>
+  new ConcordError('STOPPED', 'this node has stopped', { cause })

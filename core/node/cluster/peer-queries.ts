@@ -1,7 +1,7 @@
 /** Asks the other members over the network: for their objections, their status and their memory quotas. */
 import type { MemberState, MemberStatus, MemoryLimits } from '../../api/types.ts'
 import type { Membership, NodeId } from '../../raft/index.ts'
-import type { NodePorts, NodeState } from '../node-state.ts'
+import type { LeaderView, NodePorts, NodeState } from '../node-state.ts'
 import { decodeObjection, decodeState } from '../peers/peer-answers.ts'
 import { type PeerCall, encodeCall } from '../peers/peer-calls.ts'
 import type { CallDeadline } from '../replicated-log.ts'
@@ -13,6 +13,7 @@ const ANSWER_MS = 1000
 const POLL_MS = 5000
 
 export interface NodeWithPeers extends NodeState {
+  readonly leader: LeaderView
   readonly ports: NodePorts
   readonly membership: Membership
 }

@@ -156,7 +156,7 @@ export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures 
   const { changeLog } = ports
   const { tally: proposals, count, queuedBytes } = node.proposals
   const log = node.status()
-  const disk = ports.log.usage?.()
+  const disk = ports.log?.usage?.()
   const { role, term, leader, ready, commitIndex, appliedIndex, lastIndex, snapshotIndex } = log
   const { baseIndex, logBytes, leaseLapseCount } = facts
   return {
@@ -200,7 +200,7 @@ export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures 
 
 function membersOf(node: NodeState, log: LogStatus, { peers: followers }: ReplicationFacts): MemberFigures[] {
   const nowMs = node.nowMs()
-  const connections = new Map<NodeId, PeerStats>(node.ports.network.peerStats.map((peer) => [peer.id, peer]))
+  const connections = new Map<NodeId, PeerStats>(node.ports.network?.peerStats.map((peer) => [peer.id, peer]))
   const progress = new Map(followers.map((follower) => [follower.id, follower]))
   return log.members.map(({ id, name, role, leader }) => {
     const connection = connections.get(id)
