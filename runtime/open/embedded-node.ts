@@ -416,6 +416,7 @@ export class OpenNode extends Kv implements Concord {
       unsafe: [
         ...unsafeSettings(config),
         ...(this.#storage.unsafe === undefined ? [] : [this.#storage.unsafe]),
+        ...(this.#replicatedLog.unsafe ?? []),
         ...host.unsafe,
         ...this.#unauthenticatedClients(),
         ...currentProblems(this.#replicatedLog, this.#storage.log.isOutOfFiles === true),

@@ -40,9 +40,9 @@ export interface NodeStorage extends Partial<Pick<FileStorage, 'dir' | 'verify' 
 /** Opens the storage of a node: `openStorage`, or a function of a test. Rejects if a node cannot start on it. */
 export type OpenStorage = (config: ResolvedConfig, system: SystemPorts) => Promise<NodeStorage>
 
-/** Opens the storage that the config selects. */
+/** Opens the storage that the config selects. A process on PostgreSQL keeps its identity and its change log in memory. */
 export const openStorage: OpenStorage = async (config, system) =>
-  config.storage === 'memory' ? inMemory(config.node.id, system.entropy) : filesOf(config, system)
+  filesIn(config) === undefined ? inMemory(config.node.id, system.entropy) : filesOf(config, system)
 
 /** Opens the files in the directory of the config, on this machine or on the disk of another host. */
 export async function filesOf(

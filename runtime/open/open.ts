@@ -43,6 +43,7 @@ import type { Clock, IdentityStore } from '../../core/ports.ts'
 import type { CallRules } from '../../core/store/call-options.ts'
 import { addMethodsOfOffPlugins } from '../../core/store/store-methods.ts'
 import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
+import type { LogParts, OpenedLog } from './log-parts.ts'
 import { openRaftLog } from './raft-log.ts'
 import { type SystemPorts, outside, systemPorts } from './system-ports.ts'
 
@@ -114,6 +115,14 @@ function openError(error: unknown): unknown {
   if (!ConcordError.is(why) || why.code !== 'STORAGE_FAILED') return why
   const { code, message, retryable, details, cause } = why
   return new ConcordError(code, message, { outcome: 'not-applied', retryable, details, cause })
+}
+
+/** A node under Raft loads nothing of the other implementation. */
+async function openLog(parts: LogParts): Promise<OpenedLog> {
+  const postgres = postgresIn(parts.config)
+  if (postgres === undefined) return openRaftLog(parts)
+  const { openPostgresLog } = await import('../postgres/open-log.ts')
+  return openPostgresLog(parts, postgres)
 }
 
 /** A node that is being opened, with the components that have to be closed if that fails. */
@@ -223,7 +232,7 @@ class NodeBuilder {
     const peers = (this.peers = await this.#openPeers(storage))
     const changeLog = host.retention && new NodeChangeLog(host.retention, { clock, store: storage.changes })
     this.changeLog = changeLog
-    const opened = await openRaftLog({
+    const opened = await openLog({
       id,
       config,
       act: this.#act,
@@ -251,7 +260,7 @@ class NodeBuilder {
     const log = (this.log = opened.log)
     const node = (this.node = new OpenNode(this, log, storage, id))
     if (config.cluster !== undefined) recordClusterName(identity, config.cluster.name, node)
-    await opened.listen()
+    await opened.listen?.()
     log.start()
     emitStatus(log, clock, telemetry, node.closed)
     await opened.join()

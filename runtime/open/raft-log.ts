@@ -1,25 +1,20 @@
 /** Builds the Raft implementation of the replicated log. The rest of this folder uses its interface alone. */
 import { ConcordError } from '../../core/errors.ts'
-import type { NodeChangeLog } from '../../core/changes/change-log.ts'
-import type { Log } from '../../core/host/context-types.ts'
 import { RecordedHistory } from '../../core/machine/index.ts'
 import { alone, beginning, foundingOf } from '../../core/node/cluster/initial-state.ts'
 import { forgetPromise, rememberPromise } from '../../core/node/cluster/lease-promise.ts'
-import type { NodeListener, NodeStart } from '../../core/node/node-state.ts'
+import type { NodeStart } from '../../core/node/node-state.ts'
 import { RaftNode } from '../../core/node/node.ts'
 import { noPeers } from '../../core/node/peers/network.ts'
-import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { type Recovery, inSteps, recover } from '../../core/node/snapshots/recovery.ts'
-import type { Clock, Entropy, Founding } from '../../core/ports.ts'
+import type { Entropy, Founding } from '../../core/ports.ts'
 import { createRaft, recoverRaft, status } from '../../core/raft/index.ts'
 import type { Membership, NodeId, Raft, RaftConfig } from '../../core/raft/index.ts'
-import type { Telemetry } from '../../core/telemetry.ts'
 import { DRIFT_MS, type ResolvedConfig } from '../config/index.ts'
-import { IN_DOUBT, type StartAct, isInDoubt } from './accept-loss.ts'
+import { IN_DOUBT, isInDoubt } from './accept-loss.ts'
 import { agreeOnSettings, differing, wantedSettings } from './agreed-settings.ts'
-import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
+import { type LogParts, type OpenedLog, nodeLimits } from './log-parts.ts'
 import type { Peers } from './node-peers.ts'
-import type { NodeStorage } from './node-storage.ts'
 
 /** Bytes that are applied before other work runs: a millisecond or two of small commands. */
 const READY_BYTES = 64 * 1024
@@ -28,32 +23,8 @@ const PERSIST_BYTES = 4 * 1024 * 1024
 /** Applied entries stay in memory up to this many of the largest size: four times what is in flight to a follower. */
 const CACHED_ENTRIES = 16
 
-export interface RaftLogParts extends Pick<NodeStart, 'slices' | 'sliceSettings' | 'urls'> {
-  readonly id: NodeId
-  readonly config: ResolvedConfig
-  readonly act: StartAct
-  readonly clock: Clock
-  readonly entropy: Entropy
-  readonly telemetry: Telemetry
-  readonly logger: Log
-  readonly storage: NodeStorage
-  readonly dataDir: string | undefined
-  /** Undefined on a node that is configured without peers. */
-  readonly peers: Peers | undefined
-  readonly changeLog: NodeChangeLog | undefined
-  readonly events: NodeListener
-}
-
-export interface OpenedLog {
-  readonly log: ManagedLog
-  /** Before `log.start()`: accepts connections from peers. */
-  listen(): Promise<void>
-  /** After `log.start()`: puts the configured settings into effect, or begins to search for the cluster. */
-  join(): Promise<void>
-}
-
 /** Recovers the state on disk, and creates the node, which is not started yet. */
-export async function openRaftLog(parts: RaftLogParts): Promise<OpenedLog> {
+export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
   const { id, config, clock, entropy, telemetry, logger, storage, dataDir, peers, changeLog, slices } = parts
   const { identity } = storage
   const founding = peers === undefined ? await alone(identity, clock, entropy) : foundingOf(identity)
@@ -90,7 +61,7 @@ export async function openRaftLog(parts: RaftLogParts): Promise<OpenedLog> {
 
 /** Apart from `openRaftLog`, so that its closures do not keep the recovered entries and machine in memory. */
 function createNode(
-  parts: RaftLogParts,
+  parts: LogParts,
   raft: Raft,
   start: NodeStart,
   { consensus, promisedMs }: { readonly consensus: RaftConfig; readonly promisedMs: number },
@@ -116,13 +87,7 @@ function createNode(
       network,
       settle: storage.tailInDoubt ? settle : undefined,
     },
-    {
-      entryBytes: config.limits.entryBytes,
-      queueBytes: config.limits.queueBytes,
-      snapshotLogBytes: config.snapshot.logBytes,
-      memory: memoryLimits(config, memoryOfProcess()),
-      voters: peers?.voters ?? 1,
-    },
+    nodeLimits(parts),
     events,
   )
   return {
@@ -143,7 +108,7 @@ function createNode(
 
 /** How the calls of slices in the recovered entries have ended before the restart. */
 async function readSliceHistory(
-  { id, clock, storage, act }: RaftLogParts,
+  { id, clock, storage, act }: LogParts,
   { entries, cleanStop }: Recovery,
   raft: Raft,
 ): Promise<RecordedHistory> {
@@ -158,7 +123,7 @@ async function readSliceHistory(
 
 /** Starts discovery without waiting for other nodes. A node that belongs to no cluster yet keeps searching for one. */
 async function findCluster(
-  { config, logger, storage, events }: RaftLogParts,
+  { config, logger, storage, events }: LogParts,
   peers: Peers,
   node: RaftNode,
   consensus: RaftConfig,
@@ -183,7 +148,7 @@ async function findCluster(
 }
 
 /** See `RaftConfig.cacheBytes`. Only followers need applied entries, and a store in memory has no other copy. */
-function cacheBytesOf({ config, peers, storage }: RaftLogParts): number {
+function cacheBytesOf({ config, peers, storage }: LogParts): number {
   if (peers === undefined) return 0
   return storage.log.readEntries === undefined ? Infinity : CACHED_ENTRIES * config.limits.entryBytes
 }

@@ -1,0 +1,466 @@
+/**
+ * A running node whose log is in PostgreSQL: one record of the machine and the parts that work on it, and the loop that
+ * drives them. All processes of a store are equal. The database orders their entries, and each process applies all of them.
+ */
+import type { Consistency, Member, MemberStatus } from '../../core/api/types.ts'
+import { keepAliveDuring, within } from '../../core/base/deadline.ts'
+import { withDeadline } from '../../core/base/time.ts'
+import type { Writer } from '../../core/codec/bytes.ts'
+import { ConcordError } from '../../core/errors.ts'
+import type { Log } from '../../core/host/context-types.ts'
+import { type CommandResult, type CommittedEntry, type Machine, nextDue } from '../../core/machine/index.ts'
+import { Applier } from '../../core/node/apply.ts'
+import type { AdminRequest, AdminResult } from '../../core/node/cluster/admin.ts'
+import { beginning } from '../../core/node/cluster/initial-state.ts'
+import { SliceFailures } from '../../core/node/cluster/slice-failures.ts'
+import { type DueKey, Expiry } from '../../core/node/expiry.ts'
+import { MemoryQuota, NO_MEMORY_LIMITS } from '../../core/node/memory-quota.ts'
+import type { NodeLimits, NodeListener, NodeStart, NodeState } from '../../core/node/node-state.ts'
+import {
+  Proposals,
+  failProposals,
+  propose,
+  proposeFollowUp,
+  proposeInternal,
+} from '../../core/node/proposals.ts'
+import type { ReadPoint } from '../../core/node/read-waiters.ts'
+import type { CallDeadline, LogFigures, LogStatus, ManagedLog } from '../../core/node/replicated-log.ts'
+import { type SnapshotDone, Snapshots } from '../../core/node/snapshots/snapshots.ts'
+import { figuresOf } from '../../core/node/status/figures.ts'
+import { stoppedError } from '../../core/node/state-errors.ts'
+import { Ticker } from '../../core/node/ticker.ts'
+import { type TurnCause, Turns } from '../../core/node/turns.ts'
+import type { Observer } from '../../core/node/waiters.ts'
+import type { Entropy } from '../../core/ports.ts'
+import type { SnapshotMeta } from '../../core/raft/index.ts'
+import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
+import { Availability } from './availability.ts'
+import type { Database } from './database.ts'
+import { TERM } from './entries.ts'
+import { LogTable, type Position } from './log-table.ts'
+import { Processes, needsRaft } from './processes.ts'
+import { Reader } from './reader.ts'
+import { Rounds } from './rounds.ts'
+import type { StoreRow } from './schema.ts'
+import type { SharedSnapshots } from './shared-snapshots.ts'
+import { unsafeSettings } from './unsafe-settings.ts'
+
+/** The id of the leader in the status and in events, while the database answers. */
+const LEADER = 'postgres'
+/** All but the oldest process leave a due key alone for a time in this range, so that one command usually expires it. */
+const EXPIRY_DELAY = { leastMs: 250, mostMs: 1000 } as const
+/** Between two checks of the server's settings. */
+const SETTINGS_MS = 60_000
+
+export interface PostgresParts {
+  readonly id: string
+  readonly database: Database
+  readonly store: StoreRow
+  readonly sharedSnapshots: SharedSnapshots
+  readonly ports: NodeState['ports']
+  readonly limits: NodeLimits
+  readonly events: NodeListener
+  readonly entropy: Entropy
+  readonly logger: Log
+  readonly pollMs: number
+}
+
+export interface PostgresStart extends NodeStart {
+  /** The entries after the state of `machine`. The node empties the array. */
+  readonly entries: CommittedEntry[]
+  /** That of the last of them. */
+  readonly position: Position
+}
+
+export class PostgresNode implements ManagedLog, NodeState {
+  readonly id: string
+  readonly ports: NodeState['ports']
+  readonly limits: NodeLimits
+  readonly events: NodeListener
+  readonly database: Database
+  machine: Machine
+
+  readonly leader = { id: null as string | null, changes: 0 }
+  readonly availability: Availability
+  readonly proposals: Proposals
+  readonly rounds: Rounds
+  readonly applier: Applier
+  readonly reader: Reader
+  readonly expiry: Expiry
+  readonly snapshots: Snapshots
+  readonly sharedSnapshots: SharedSnapshots
+  readonly memory: MemoryQuota
+  readonly processes: Processes
+  readonly divergence: NodeState['divergence']
+  readonly sliceFailures: SliceFailures
+  readonly appendEvent: TelemetryEvent<TelemetryEvents['log.append']>
+  readonly commitEvent: TelemetryEvent<TelemetryEvents['log.commit']>
+
+  unsafe: readonly string[] = []
+  // A process has no disk of its own.
+  readonly isFull = false
+  readonly lacksSpace = false
+  readonly isTailInDoubt = false
+
+  readonly #logger: Log
+  readonly #turns: Turns
+  readonly #ticker: Ticker
+  readonly #recovered: CommittedEntry[]
+  readonly #expiryDelayMs: number
+  #checkSettingsAtMs = Infinity
+  /** Set once the node takes no more commands; called when no call waits any more. */
+  #onDrained: (() => void) | undefined
+  #stopCause: Error | undefined
+
+  constructor(parts: PostgresParts, start: PostgresStart) {
+    const { database, store, sharedSnapshots, ports, limits, events, entropy, logger } = parts
+    const { clock, telemetry, changeLog } = ports
+    this.id = parts.id
+    this.ports = ports
+    this.limits = limits
+    this.events = events
+    this.database = database
+    this.machine = start.machine
+    this.#logger = logger
+    this.#recovered = start.entries
+    this.#expiryDelayMs =
+      EXPIRY_DELAY.leastMs + entropy.random() * (EXPIRY_DELAY.mostMs - EXPIRY_DELAY.leastMs)
+    this.#turns = new Turns(clock, () => this.#turn())
+    this.availability = new Availability(logger, database.address)
+    this.proposals = new Proposals(limits)
+    this.rounds = new Rounds(this, new LogTable(database, store), start.position, entropy.id(), parts.pollMs)
+    this.applier = new Applier(this, start)
+    this.reader = new Reader(this)
+    this.expiry = new Expiry(
+      this,
+      {
+        term: () => (this.availability.isAvailable ? TERM : undefined),
+        // Not the estimate: a round that has just returned shows whether another process has expired the keys.
+        dueTime: () => (this.applier.isBusy ? -Infinity : this.rounds.confirmedTime - this.#expiryLagMs),
+      },
+      telemetry.event('ttl.cleanup'),
+    )
+    this.sharedSnapshots = sharedSnapshots
+    const snapshotPorts = { clock, changeLog, snapshots: sharedSnapshots.store }
+    this.snapshots = new Snapshots(snapshotPorts, limits.snapshotLogBytes, this)
+    this.memory = new MemoryQuota(this, limits.memory ?? NO_MEMORY_LIMITS, (level, memory) =>
+      events.memory?.(level, memory),
+    )
+    this.processes = new Processes(this, start, database, store)
+    this.divergence = this.processes.divergence
+    this.sliceFailures = new SliceFailures(
+      this,
+      {
+        log: (encode, timeoutMs) => proposeFollowUp(this, encode, { deadlineMs: this.nowMs() + timeoutMs }),
+        report: (failure, count) => events.sliceFailed?.(failure, count),
+      },
+      start.machine.appliedIndex,
+      start.sliceHistory,
+    )
+    this.#ticker = new Ticker(clock, {
+      deadlineMs: () => this.rounds.dueMs,
+      isAwaited: () => !this.#isIdle,
+      tick: () => this.#tick(),
+      stall: (durationMs) => events.stall(durationMs),
+    })
+    this.appendEvent = telemetry.event('log.append')
+    this.commitEvent = telemetry.event('log.commit')
+  }
+
+  // ------------------------------------------------------------------------------ writes and reads
+
+  propose<R>(
+    encode: (writer: Writer) => void,
+    deadline: CallDeadline,
+    map?: (result: CommandResult) => R,
+    observer?: Observer,
+  ): Promise<R> {
+    return propose(this, encode, deadline, map, false, observer)
+  }
+
+  proposeInternal<R>(encode: (writer: Writer) => void, timeoutMs?: number): Promise<R> {
+    return proposeInternal(this, encode, timeoutMs)
+  }
+
+  hasSpaceFor(): boolean {
+    return true
+  }
+
+  canReadNow(consistency: Consistency): boolean {
+    return consistency === 'eventual' && this.#stopCause === undefined
+  }
+
+  readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
+    return this.reader.point(consistency, minRevision, deadline)
+  }
+
+  expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void> {
+    return this.reader.expireDue(keys, deadline)
+  }
+
+  maybeExpire(): void {
+    if (this.commandRefusal === undefined) this.expiry.maybeExpire()
+  }
+
+  get #expiryLagMs(): number {
+    return this.processes.isFirst ? 0 : this.#expiryDelayMs
+  }
+
+  // -------------------------------------------------------------------------------------- the loop
+
+  start(): void {
+    this.ports.changeLog?.start(
+      (error) => this.fail(error),
+      () => this.clusterTimeNow(),
+    )
+    this.sharedSnapshots.start(this)
+    this.#ticker.start()
+    try {
+      for (const entry of this.#recovered.splice(0)) this.applier.add(entry)
+    } catch (error) {
+      this.fail(error as Error)
+    }
+    this.schedule('event')
+  }
+
+  schedule(cause: TurnCause = 'call'): void {
+    if (this.#stopCause === undefined) this.#turns.request(cause)
+  }
+
+  /** An error thrown in a turn or a tick stops this node, and nothing else in its process. */
+  #turn(): void {
+    if (this.isStopped) return
+    try {
+      this.#reportLeader()
+      this.rounds.advance(this.nowMs())
+      this.proposals.slabs.recycle(this.machine.appliedIndex)
+      this.#ticker.reschedule()
+      if (this.#onDrained !== undefined && this.#isIdle) this.#onDrained()
+    } catch (error) {
+      this.fail(error as Error)
+    }
+  }
+
+  /** Rejects the calls whose deadline has passed, runs the periodic work of each part, and then a turn. */
+  #tick(): void {
+    if (this.isStopped) return
+    try {
+      const { availability } = this
+      const nowMs = this.nowMs()
+      availability.check(nowMs)
+      this.proposals.expire(nowMs, availability.unsentError, availability.unconfirmedError)
+      this.reader.expire(nowMs)
+      this.memory.check()
+      this.sliceFailures.maybeRecord()
+      if (this.#isReady) this.#runChores(nowMs)
+      this.#turns.run()
+    } catch (error) {
+      this.fail(error as Error)
+    }
+  }
+
+  /** The periodic work that needs the database. */
+  #runChores(nowMs: number): void {
+    if (nextDue(this.machine) <= this.clusterTimeNow() - this.#expiryLagMs) this.rounds.request()
+    this.processes.tick()
+    this.sharedSnapshots.maybeSnapshot()
+    // The last result stays if the check fails.
+    if (nowMs >= this.#checkSettingsAtMs) this.checkSettings().catch(() => undefined)
+  }
+
+  /** Reads the server's settings into `unsafe`, and logs those that are new. */
+  async checkSettings(): Promise<void> {
+    this.#checkSettingsAtMs = this.nowMs() + SETTINGS_MS
+    const unsafe = await unsafeSettings(this.database, { background: true })
+    for (const text of unsafe) if (!this.unsafe.includes(text)) this.#logger.warn(text)
+    this.unsafe = unsafe
+  }
+
+  #reportLeader(): void {
+    const id = this.availability.isAvailable && this.applier.hasCaughtUp ? LEADER : null
+    if (id === this.leader.id) return
+    this.leader.id = id
+    if (id !== null && this.leader.changes++ > 0) {
+      // Another server may have taken over.
+      this.#checkSettingsAtMs = -Infinity
+      this.processes.reconnected()
+    }
+    this.events.leadership({ role: 'follower', term: TERM, leader: id, established: false })
+  }
+
+  // -------------------------------------------------------------------------------------- stopping
+
+  get #isIdle(): boolean {
+    return this.proposals.isIdle && this.reader.isIdle
+  }
+
+  async yieldLeadership(): Promise<void> {}
+
+  async drain(timeoutMs: number): Promise<void> {
+    if (this.isStopped || this.#onDrained !== undefined) return
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#onDrained = resolve
+    this.schedule('event')
+    const drained = Promise.all([promise, this.sharedSnapshots.drain(timeoutMs)])
+    await withDeadline(this.ports.clock, timeoutMs, drained, () => undefined)
+  }
+
+  /** Also closes the connection. */
+  async stop(error?: Error): Promise<void> {
+    if (!this.isStopped) this.#halt(error ?? new ConcordError('STOPPED', 'the node has been closed'))
+    try {
+      this.rounds.announce()
+      await Promise.all([this.processes.leave(), this.sharedSnapshots.stop()])
+      await this.ports.changeLog?.stop()
+    } finally {
+      await this.database.close()
+    }
+  }
+
+  fail(error: Error): void {
+    if (this.isStopped) return
+    this.#halt(error)
+    this.events.failed(error)
+  }
+
+  /** Stops the loop, and rejects all waiting calls. */
+  #halt(cause: Error): void {
+    this.#stopCause = cause
+    this.#ticker.stop()
+    this.applier.clearBacklog()
+    failProposals(this.proposals, cause)
+    this.reader.failAll(() => stoppedError(cause))
+    this.#onDrained?.()
+  }
+
+  get isStopped(): boolean {
+    return this.#stopCause !== undefined
+  }
+
+  get refusal(): ConcordError | undefined {
+    return this.#stopCause === undefined ? undefined : stoppedError(this.#stopCause)
+  }
+
+  get commandRefusal(): ConcordError | undefined {
+    return this.#onDrained === undefined ? this.refusal : stoppedError(this.#stopCause)
+  }
+
+  // ------------------------------------------------------------------------------------------ time
+
+  nowMs(): number {
+    return this.ports.clock.monotonicMs()
+  }
+
+  clusterTimeNow(): number {
+    return Math.max(this.machine.clusterTime, this.rounds.clusterTimeNow())
+  }
+
+  within<R>(work: PromiseLike<R>, deadline: CallDeadline): Promise<R> {
+    return within(this.ports.clock, deadline, work)
+  }
+
+  pause(): Promise<void> {
+    return new Promise((resolve) => this.ports.clock.soon(resolve))
+  }
+
+  // ------------------------------------------------------------------------------------- snapshots
+
+  snapshot(): Promise<{ readonly index: number; readonly revision: number }> {
+    const { refusal } = this
+    return refusal === undefined ? this.sharedSnapshots.take() : Promise.reject(refusal)
+  }
+
+  get position(): Position {
+    return this.rounds.position
+  }
+
+  get snapshotIndex(): number {
+    return this.sharedSnapshots.index
+  }
+
+  snapshotMeta(index: number): SnapshotMeta {
+    const { clusterTime, wallTime } = this.machine
+    return { ...beginning(null), index, term: TERM, clusterTime, wallTime }
+  }
+
+  snapshotTaken(done: SnapshotDone): void {
+    this.events.snapshot(done)
+  }
+
+  // ---------------------------------------------------------------------------------------- status
+
+  get #isReady(): boolean {
+    return !this.isStopped && this.leader.id !== null
+  }
+
+  /** This process does the work that one of them is enough for. */
+  get leads(): boolean {
+    return this.#isReady && this.processes.isFirst
+  }
+
+  status(): LogStatus {
+    const { headIndex } = this.rounds
+    return {
+      role: this.isStopped ? 'stopped' : 'follower',
+      term: TERM,
+      leader: this.leader.id,
+      ready: this.#isReady,
+      commitIndex: headIndex,
+      appliedIndex: this.machine.appliedIndex,
+      lastIndex: headIndex,
+      snapshotIndex: this.snapshotIndex,
+      waitsFor: null,
+      stalls: this.#ticker.stalls,
+      sliceFailures: Object.fromEntries(this.sliceFailures.counts),
+      memory: this.memory.status,
+      members: this.processes.members,
+    }
+  }
+
+  figures(): LogFigures {
+    const baseIndex = Math.min(this.snapshotIndex, this.rounds.headIndex)
+    return figuresOf(this, { baseIndex, logBytes: 0, leaseLapseCount: 0, peers: [] })
+  }
+
+  contactMs(): number {
+    return this.isStopped ? Infinity : Math.max(this.rounds.contactMs, this.applier.behindMs)
+  }
+
+  // --------------------------------------------------------------------------- the other processes
+
+  operate(operation: AdminRequest): Promise<AdminResult> {
+    return Promise.reject(needsRaft(operation))
+  }
+
+  members(deadline: CallDeadline): Promise<Member[]> {
+    return this.#keepAlive(deadline, this.processes.readMembers(deadline))
+  }
+
+  memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
+    return this.#keepAlive(deadline, this.processes.queries.memberStates(deadline))
+  }
+
+  confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
+    return this.#keepAlive(deadline, this.processes.queries.confirmSlice(name, version, deadline))
+  }
+
+  configureSlices(deadline: CallDeadline): Promise<void> {
+    return this.#keepAlive(deadline, this.processes.queries.sliceAgreement.agree(deadline))
+  }
+
+  confirmRetirement(deadline: CallDeadline): Promise<string[]> {
+    return this.#keepAlive(deadline, this.processes.queries.confirmRetirement(deadline))
+  }
+
+  confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
+    return this.#keepAlive(deadline, this.processes.queries.confirmApplyVersion(applyVersion, deadline))
+  }
+
+  raiseApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
+    return this.#keepAlive(deadline, this.processes.queries.raiseApplyVersion(applyVersion, deadline))
+  }
+
+  #keepAlive<R>(deadline: CallDeadline, work: Promise<R>): Promise<R> {
+    return keepAliveDuring(this.ports.clock, deadline, work)
+  }
+}

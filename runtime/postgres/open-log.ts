@@ -1,0 +1,133 @@
+/** Builds the PostgreSQL implementation of the replicated log: connects, and reads the newest snapshot and the log after it. */
+import { keepAliveDuring } from '../../core/base/deadline.ts'
+import { type CommittedEntry, RecordedHistory, createMachine } from '../../core/machine/index.ts'
+import { inSteps } from '../../core/node/snapshots/recovery.ts'
+import type { PostgresConfig } from '../config/index.ts'
+import { wantedSettings } from '../open/agreed-settings.ts'
+import { type LogParts, type OpenedLog, nodeLimits } from '../open/log-parts.ts'
+import { Database } from './database.ts'
+import { TERM, entryOf } from './entries.ts'
+import { LogTable, type Position, START } from './log-table.ts'
+import { PostgresNode, type PostgresParts, type PostgresStart } from './node.ts'
+import { forkedError, gapError } from './rounds.ts'
+import { openStore } from './schema.ts'
+import { type LoadedSnapshot, SharedSnapshots } from './shared-snapshots.ts'
+
+/** For the steps of the start that follow the replay. */
+const JOIN_MS = 30_000
+
+/** The entries after a snapshot. */
+interface Tail {
+  readonly entries: CommittedEntry[]
+  readonly position: Position
+}
+
+/**
+ * Creates the node, which is not started yet, and the tables if they are missing.
+ *
+ * @throws `CANNOT_CONNECT`, `STORAGE_FAILED` and others of the database: a start does not wait for it.
+ */
+export async function openPostgresLog(parts: LogParts, options: PostgresConfig): Promise<OpenedLog> {
+  const { id, config, clock, entropy, telemetry, logger, storage, changeLog, slices, events } = parts
+  const database = await Database.create(options, clock)
+  try {
+    const store = await openStore(database, options.name)
+    await storage.identity.update({ clusterId: store.clusterId })
+    const sharedSnapshots = new SharedSnapshots({
+      database,
+      store,
+      clock,
+      entropy,
+      logger,
+      slices,
+      changeLog,
+      config: config.snapshot,
+    })
+    const start = await recover(parts, sharedSnapshots, new LogTable(database, store))
+    const ports = { clock, telemetry, changeLog }
+    const limits = nodeLimits(parts)
+    const { pollMs } = options
+    return createNode(
+      { id, database, store, sharedSnapshots, ports, limits, events, entropy, logger, pollMs },
+      start,
+    )
+  } catch (error) {
+    await database.close()
+    throw error
+  }
+}
+
+/** Apart from `openPostgresLog`, so that its closures do not keep the first machine in memory. */
+function createNode(parts: PostgresParts, start: PostgresStart): OpenedLog {
+  const node = new PostgresNode(parts, start)
+  const replayed = { index: start.recoveredIndex, clusterTime: 0 }
+  return {
+    log: node,
+    join: async () => {
+      await node.reader.until(replayed, 0, { deadlineMs: Infinity })
+      const deadline = { deadlineMs: node.nowMs() + JOIN_MS }
+      const joined = node.checkSettings().then(() => node.processes.join(deadline))
+      await keepAliveDuring(node.ports.clock, deadline, joined)
+    },
+  }
+}
+
+async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTable): Promise<PostgresStart> {
+  const { config, telemetry, logger, changeLog, slices, sliceSettings, urls } = parts
+  const { loaded, entries, position } = await readState(snapshots, table)
+  const machine = loaded?.machine ?? createMachine(slices)
+  await changeLog?.recover({ machine, snapshot: { index: machine.appliedIndex, term: TERM }, entries: [] })
+  if (loaded !== undefined) {
+    const facts = { index: loaded.position.index, sizeBytes: loaded.sizeBytes, durationMs: loaded.durationMs }
+    logger.info({ ...facts, durationMs: Math.round(facts.durationMs) }, 'snapshot loaded')
+    telemetry.event('snapshot.loaded').emit(facts)
+  }
+  const sliceHistory = slices.length === 0 ? undefined : await readSliceHistory(parts, entries)
+  const wanted = wantedSettings(config)
+  const recoveredIndex = position.index
+  return { machine, slices, entries, position, recoveredIndex, sliceHistory, wanted, sliceSettings, urls }
+}
+
+/** Begins again if another process has compacted the log meanwhile. */
+async function readState(
+  snapshots: SharedSnapshots,
+  table: LogTable,
+): Promise<Tail & { readonly loaded: LoadedSnapshot | undefined }> {
+  for (let triedIndex = -1; ;) {
+    const loaded = await snapshots.load()
+    const from = loaded?.position ?? START
+    if (from.index === triedIndex) throw gapError(from)
+    triedIndex = from.index
+    const tail = await readTail(table, from)
+    if (tail !== undefined) return { ...tail, loaded }
+  }
+}
+
+/** Reads up to the end that the log had at the first request. Undefined if it has been compacted. */
+async function readTail(table: LogTable, from: Position): Promise<Tail | undefined> {
+  const entries: CommittedEntry[] = []
+  let position = from
+  let endIndex = Infinity
+  while (position.index < endIndex) {
+    const round = await table.read(position)
+    if (round.status === 'forked') throw forkedError(position)
+    if (round.status !== 'ok') return undefined
+    endIndex = Math.min(endIndex, round.headIndex)
+    for (const row of round.rows) {
+      entries.push(entryOf(row, position))
+      position = { index: row.index, origin: row.origin, epoch: row.epoch }
+    }
+  }
+  return { entries, position }
+}
+
+/** How the calls of slices in these entries have ended in other processes. */
+async function readSliceHistory(
+  { id, clock, act }: LogParts,
+  entries: readonly CommittedEntry[],
+): Promise<RecordedHistory> {
+  const history = new RecordedHistory(id)
+  await inSteps(history.read(entries, false), clock)
+  if (act.acceptLoss === true) history.acceptLoss()
+  return history
+}

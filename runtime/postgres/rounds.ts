@@ -1,0 +1,269 @@
+/**
+ * The exchange with the log in the database, one round at a time. A round appends the commands that have accumulated as one
+ * entry, returns the entries that this process lacks, and is the barrier of all reads that began before it was sent.
+ *
+ * An entry has a unique origin, and the database appends an origin once. So after a lost answer the entry is sent again
+ * until its row arrives, and only then the next one: outcomes are exact, and the writes of a process keep their order.
+ */
+import { Backoff } from '../../core/base/time.ts'
+import { ConcordError } from '../../core/errors.ts'
+import { tracesIn } from '../../core/machine/index.ts'
+import type { TakenBatches } from '../../core/node/proposals.ts'
+import { skippedBySnapshot } from '../../core/node/waiters.ts'
+import { isTransient } from './availability.ts'
+import { TERM, entryOf } from './entries.ts'
+import type { LogRow, LogTable, Position, Round } from './log-table.ts'
+import type { PostgresNode } from './node.ts'
+
+/** Delays between attempts while the database fails. */
+const RETRY = { firstMs: 50, maxMs: 1000 } as const
+/** Least time between two hints from this process, and more for each process that has to receive them. */
+const HINT = { leastMs: 20, perProcessMs: 2 } as const
+/** The ticker keeps the process alive while a caller waits. */
+const IN_BACKGROUND = { background: true } as const
+const NO_COMMANDS = new Uint8Array(0)
+
+/** The entry of this process whose row has not arrived yet. */
+interface PendingEntry {
+  readonly taken: TakenBatches
+  readonly origin: string
+  readonly takenAtMs: number
+  /** An earlier attempt may have appended it, or still may. */
+  isInDoubt: boolean
+}
+
+export class Rounds {
+  /** The last entry that has been received. */
+  position: Position
+  /** The last entry that the database is known to have. */
+  headIndex: number
+  readonly #node: PostgresNode
+  readonly #table: LogTable
+  readonly #pollMs: number
+  readonly #originPrefix: string
+  #origins = 0
+  #pending: PendingEntry | undefined
+  #isRunning = false
+  #isRequested = true
+  #hintedIndex = 0
+  #sentAtMs = -Infinity
+  /** When the last round was sent that returned all entries. */
+  #currentAtMs = -Infinity
+  /** The database's cluster time in the last answer, and when that arrived. */
+  #stamp = { clusterTime: 0, atMs: Infinity }
+  /** Appends have a backoff of their own, because a database that refuses them may still serve reads. */
+  readonly #reads = { backoff: new Backoff(RETRY.firstMs, RETRY.maxMs), notBeforeMs: -Infinity }
+  readonly #appends = { backoff: new Backoff(RETRY.firstMs, RETRY.maxMs), notBeforeMs: -Infinity }
+  /** The last entry of this process that the others have had no hint of; 0 if there is none. */
+  #unannouncedIndex = 0
+  #announceAtMs = -Infinity
+
+  /** @param runId unique among all processes that ever use the store. */
+  constructor(node: PostgresNode, table: LogTable, position: Position, runId: string, pollMs: number) {
+    this.#node = node
+    this.#table = table
+    this.position = position
+    this.headIndex = position.index
+    this.#originPrefix = `${runId}.`
+    this.#pollMs = pollMs
+    table.onHint((index) => {
+      this.#hintedIndex = Math.max(this.#hintedIndex, index)
+      if (index > this.position.index) node.schedule('event')
+    })
+  }
+
+  /** Cluster time as of the last answer: no later entry has an earlier one, unless the server's clock is set back. */
+  get confirmedTime(): number {
+    return this.#stamp.clusterTime
+  }
+
+  /** Estimates the cluster time, too early by the way of one answer. */
+  clusterTimeNow(): number {
+    const { clusterTime, atMs } = this.#stamp
+    return clusterTime + Math.max(0, this.#node.nowMs() - atMs)
+  }
+
+  /** Since this process was last known to have all entries, in ms. */
+  get contactMs(): number {
+    return this.#node.nowMs() - this.#currentAtMs
+  }
+
+  /** Monotonic time at which a turn is needed, if that should not wait for the next regular tick. */
+  get dueMs(): number {
+    return this.#unannouncedIndex === 0 ? Infinity : this.#announceAtMs
+  }
+
+  get #isBehind(): boolean {
+    return this.position.index < this.headIndex
+  }
+
+  /** Makes the next round due now. */
+  request(): void {
+    this.#isRequested = true
+    this.#node.schedule()
+  }
+
+  /** Called in every turn: starts a round if there is a reason for one, and none is running. */
+  advance(nowMs: number): void {
+    if (nowMs >= this.#announceAtMs) this.announce()
+    if (this.#isRunning || nowMs < this.#reads.notBeforeMs) return
+    const { applier } = this.#node
+    // Entries that cannot be applied yet stay in the database.
+    if (applier.isBacklogFull || (this.#isBehind && applier.isBusy)) return
+    const entry = this.#entryToSend(nowMs)
+    if (entry === undefined && !this.#isReadDue(nowMs)) return
+    this.#isRunning = true
+    this.#run(entry, nowMs).then(
+      () => {
+        this.#isRunning = false
+        this.#node.schedule('event')
+      },
+      (error: Error) => this.#node.fail(error),
+    )
+  }
+
+  /** Tells the other processes of this one's new entries. They also poll, so a hint may be lost. */
+  announce(): void {
+    if (this.#unannouncedIndex === 0) return
+    const gapMs = Math.max(HINT.leastMs, HINT.perProcessMs * this.#node.processes.members.length)
+    this.#announceAtMs = this.#node.nowMs() + gapMs
+    void this.#table.announce(this.#unannouncedIndex)
+    this.#unannouncedIndex = 0
+  }
+
+  /** Commands are taken only while the database answers: until then their callers can be told `not-applied`. */
+  #entryToSend(nowMs: number): PendingEntry | undefined {
+    const { proposals, database, availability } = this.#node
+    const isPossible = database.isConnected && !availability.hasFailed && !this.#isBehind
+    if (!isPossible || nowMs < this.#appends.notBeforeMs) return undefined
+    if (this.#pending !== undefined || !proposals.hasUnplaced) return this.#pending
+    const taken = proposals.take(0)
+    if (taken === undefined) return undefined
+    const origin = this.#originPrefix + (++this.#origins).toString(36)
+    return (this.#pending = { taken, origin, takenAtMs: nowMs, isInDoubt: false })
+  }
+
+  #isReadDue(nowMs: number): boolean {
+    const { reader, proposals, database } = this.#node
+    if (this.#isRequested || this.#isBehind || reader.needsBarrier) return true
+    if (this.#hintedIndex > this.position.index) return true
+    if (!database.isConnected && (proposals.hasUnplaced || this.#pending !== undefined)) return true
+    return nowMs - this.#sentAtMs >= this.#pollMs
+  }
+
+  /** Rejects with an error that must stop the node. */
+  async #run(entry: PendingEntry | undefined, sentAtMs: number): Promise<void> {
+    const node = this.#node
+    const reads = node.reader.takeUnconfirmed()
+    this.#sentAtMs = sentAtMs
+    this.#isRequested = false
+    this.#hintedIndex = 0
+    node.availability.asked(sentAtMs)
+    let round: Round
+    try {
+      round = await (entry === undefined
+        ? this.#table.read(this.position, IN_BACKGROUND)
+        : this.#append(entry))
+    } catch (error) {
+      node.reader.putBack(reads)
+      return this.#failed(error, entry)
+    }
+    if (node.isStopped) return
+    node.availability.answered(entry !== undefined)
+    if (round.status === 'forked') throw forkedError(this.position)
+    if (entry !== undefined && round.placedAt !== undefined) entry.isInDoubt = true
+    if (round.status !== 'ok') {
+      node.reader.putBack(reads)
+      return this.#reload()
+    }
+    this.#reads.backoff.reset()
+    if (entry !== undefined) this.#appends.backoff.reset()
+    this.headIndex = round.headIndex
+    this.#stamp = { clusterTime: round.clusterTime, atMs: node.nowMs() }
+    for (const row of round.rows) if (!node.isStopped) this.#receive(row)
+    if (!this.#isBehind) this.#currentAtMs = sentAtMs
+    node.reader.confirm(reads, { index: round.headIndex, clusterTime: round.clusterTime })
+    node.maybeExpire()
+  }
+
+  /**
+   * If all callers have given up, the origin is sent without their commands. Then these are in the log already or never
+   * will be, and an entry that the database always refuses does not block the later ones.
+   */
+  #append({ taken, origin, isInDoubt }: PendingEntry): Promise<Round> {
+    const isAbandoned = isInDoubt && !this.#node.proposals.isAwaited(taken)
+    const data = isAbandoned ? NO_COMMANDS : taken.datas[0]!
+    return this.#table.append(this.position, { origin, data, isResent: isInDoubt }, IN_BACKGROUND)
+  }
+
+  #receive(row: LogRow): void {
+    const { index, origin, epoch } = row
+    const entry = entryOf(row, this.position)
+    this.position = { index, origin, epoch }
+    // Not by the index in the answer: a database that loses the entry may put another one there.
+    if (origin === this.#pending?.origin) this.#placed(this.#pending, row)
+    this.#node.applier.add(entry)
+  }
+
+  #placed({ taken, takenAtMs }: PendingEntry, { index, data }: LogRow): void {
+    const { proposals, appendEvent, commitEvent } = this.#node
+    const ids = [{ index, term: TERM }]
+    proposals.slabs.appended(taken.datas, ids)
+    proposals.place(taken, ids)
+    this.#pending = undefined
+    this.#unannouncedIndex = index
+    if (!appendEvent.isWanted && !commitEvent.isWanted) return
+    const facts = { bytes: data.length, durationMs: this.#node.nowMs() - takenAtMs, traces: tracesIn(data) }
+    if (appendEvent.isWanted) appendEvent.emit({ entries: 1, lastIndex: index, ...facts })
+    if (commitEvent.isWanted) commitEvent.emit({ index, term: TERM, ...facts })
+  }
+
+  /** @throws the error, unless another attempt may succeed. */
+  #failed(error: unknown, entry?: PendingEntry): void {
+    const node = this.#node
+    if (node.isStopped) return
+    if (!isTransient(error)) throw error
+    if (entry !== undefined && error.code !== 'CANNOT_CONNECT') entry.isInDoubt = true
+    if (entry !== undefined && !entry.isInDoubt) this.#requeue(entry)
+    const attempts = entry === undefined ? this.#reads : this.#appends
+    attempts.notBeforeMs = node.nowMs() + attempts.backoff.next()
+    this.#isRequested = true
+    node.availability.failed(error, entry !== undefined)
+  }
+
+  #requeue({ taken }: PendingEntry): void {
+    this.#node.proposals.requeue(taken)
+    this.#pending = undefined
+  }
+
+  /** The entries that this process lacks have been compacted: the newest snapshot replaces its state. */
+  async #reload(): Promise<void> {
+    const node = this.#node
+    const entry = this.#pending
+    if (entry !== undefined && !entry.isInDoubt) this.#requeue(entry)
+    // Its row may be among the deleted ones, so sending it again could apply it twice.
+    else if (entry !== undefined) node.proposals.failUnknown(entry.taken, skippedBySnapshot)
+    this.#pending = undefined
+    this.#isRequested = true
+    const loaded = await node.sharedSnapshots.load().catch((error: unknown) => {
+      this.#failed(error)
+      return null
+    })
+    if (loaded === null || node.isStopped) return
+    if (loaded === undefined || loaded.position.index <= this.position.index) throw gapError(this.position)
+    this.position = loaded.position
+    this.headIndex = Math.max(this.headIndex, loaded.position.index)
+    node.applier.install(loaded.meta, loaded)
+    node.reader.advance()
+  }
+}
+
+export function forkedError({ index }: Position): ConcordError {
+  const why = `the database no longer has entry ${index}, which this process has read: a standby that was behind was promoted, a backup of the database was restored, or the store was dropped. Acknowledged writes may be lost. Restart the process to continue with what the database has`
+  return new ConcordError('DIVERGED', why, { details: { index } })
+}
+
+export function gapError({ index }: Position): ConcordError {
+  const why = `the database has neither the log after entry ${index} nor a later snapshot: rows were deleted from the tables of the store`
+  return new ConcordError('CORRUPTED', why, { details: { index } })
+}
