@@ -16,7 +16,7 @@ export interface StoreRow {
 
 const FORMAT = 1
 /** The two keys of the advisory lock under which schemas are created: "conc" and "ord" in ASCII. */
-const CREATION_LOCK = `${0x636f6e63}, ${0x6f7264}`
+const CREATION_LOCK = [0x636f6e63, 0x6f7264].join(', ')
 const INSUFFICIENT_PRIVILEGE = '42501'
 const NAME_IN_USE = new Set<unknown>(['42P07', '42723', '42710'])
 

@@ -54,7 +54,7 @@ function* ofConnection({ isLocal, encryption, address }: Database): Generator<st
 }
 
 /** The number of standbys for which a commit waits: `a, b` means one, `ANY 2 (a, b, c)` and `2 (a, b)` two. */
-export function awaitedStandbys(names: string): number {
+function awaitedStandbys(names: string): number {
   if (names.trim() === '') return 0
   return Number(/^\s*(?:(?:any|first)\s+)?(\d+)\s*\(/i.exec(names)?.[1] ?? 1)
 }
