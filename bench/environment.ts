@@ -2,6 +2,7 @@
 import { readFile, statfs } from 'node:fs/promises'
 import { cpus, loadavg, release, tmpdir, totalmem } from 'node:os'
 import { VERSION } from '../core/base/version.ts'
+import { locate } from '../test/support/postgres/daemon.ts'
 import { versionOfServer } from './servers.ts'
 
 export interface Environment {
@@ -20,7 +21,16 @@ export interface Environment {
   readonly versions: Readonly<Record<string, string>>
 }
 
-const PACKAGES = ['tinybench', 'hdr-histogram-js', 'msgpackr', 'lmdb', 'classic-level', 'ioredis', 'etcd3']
+const PACKAGES = [
+  'tinybench',
+  'hdr-histogram-js',
+  'msgpackr',
+  'lmdb',
+  'classic-level',
+  'ioredis',
+  'etcd3',
+  'pg',
+]
 const SERVERS = ['redis-server', 'etcd']
 const FILESYSTEMS: Readonly<Record<number, string>> = {
   0xef53: 'ext4',
@@ -47,7 +57,17 @@ export async function environment(): Promise<Environment> {
       ...(await Promise.all(PACKAGES.map(async (name) => [name, await versionOf(name)]))),
       ['SQLite', process.versions['sqlite'] ?? 'not installed'],
       ...SERVERS.map((name) => [name, versionOfServer(name) ?? 'not installed']),
+      ['PostgreSQL', versionOfPostgres() ?? 'not installed'],
     ]),
+  }
+}
+
+/** Undefined if the server is not installed. */
+export function versionOfPostgres(): string | undefined {
+  try {
+    return versionOfServer(locate('postgres'))
+  } catch {
+    return undefined
   }
 }
 

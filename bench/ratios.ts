@@ -36,6 +36,12 @@ export const versus = ({ id }: Case, peer: string): Comparison => ({
   against: `${peer}: ${id}`,
 })
 
+/** A figure with a unit, of which less is better. */
+export function absolute(id: string, figures: readonly number[]): Ratio {
+  const { median: ratio, low, high } = spread(figures)
+  return { id, of: id, against: '1', ratio, low, high, lowerIsBetter: true, absolute: true }
+}
+
 /** A short slice can use less CPU time than the system's clock resolves. */
 const LEAST_MICROS = 0.001
 

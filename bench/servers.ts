@@ -29,7 +29,7 @@ export function killWith(stack: AsyncDisposableStack, child: ChildProcess): void
 /** The version that `command --version` prints; undefined if the command is not installed. */
 export function versionOfServer(command: string): string | undefined {
   const { error, stdout } = spawnSync(command, ['--version'], { encoding: 'utf8' })
-  return error === undefined ? (/\d+\.\d+\.\d+/.exec(stdout)?.[0] ?? 'unknown') : undefined
+  return error === undefined ? (/\d+(?:\.\d+)+/.exec(stdout)?.[0] ?? 'unknown') : undefined
 }
 
 /** Resolves when the server has printed `ready`. Rejects with its last output if it ends before, or takes too long. */

@@ -87,6 +87,25 @@ export const TARGETS: readonly Target[] = [
   ...['fixed-window', 'sliding-window', 'token-bucket'].map((name) =>
     target('C3', `limit, ${name}`, 'increment', `CPU time: limit, ${name} / increment`, atMost(6)),
   ),
+  ...peers('F1', 'PostgreSQL: put, 1 caller', `on PostgreSQL: ${PUT_ONE}`, { pg: 0.5 }),
+  ...peers('F2', 'PostgreSQL: put, 64 callers', 'on PostgreSQL: put 100 B, 64 callers, fsync', {
+    pg: 4,
+    'pg, 64 connections': 4,
+  }),
+  target(
+    'F3',
+    'PostgreSQL: 100 idle processes',
+    'in % of a core of the server',
+    "on PostgreSQL: server's CPU with 100 idle processes, % of a core",
+    atMost(10),
+  ),
+  target(
+    'F4',
+    'PostgreSQL: size of the tables after 480 MiB of overwrites',
+    'after 240 MiB',
+    'on PostgreSQL: size of the tables after twice the overwrites',
+    atMost(1.25),
+  ),
 ]
 
 function target(number: string, what: string, against: string, ratio: string, bound: Bound): Target {

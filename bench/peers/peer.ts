@@ -1,4 +1,5 @@
 /** Other stores behind one interface, and their cases. Each is used as documented, with every write on disk before it returns. */
+import type { Store } from '../../runtime/index.ts'
 import { type Case, expect } from '../measure.ts'
 import type { Records } from '../subject.ts'
 import { pick, scatter } from '../values.ts'
@@ -16,6 +17,17 @@ export interface Peer {
   putMany(items: readonly Item[]): unknown
   get(key: string): unknown
 }
+
+/** Concord behind the interface of a peer, so that the same code calls and checks both. */
+export const storeAsPeer = (db: Store): Peer => ({
+  name: 'Concord',
+  put: (key, value) => db.put(key, value),
+  async putMany(items) {
+    const { length } = await db.putMany(items)
+    expect(length === items.length, 'putMany', length)
+  },
+  get: (key) => db.get(key),
+})
 
 /** What a peer's case has in common with that of Concord. */
 type Shape = Pick<Case, 'id' | 'callers' | 'perCall' | 'conditions'>

@@ -4,17 +4,13 @@
  */
 import { connect } from '../../runtime/index.ts'
 import { startCluster } from '../cluster/index.ts'
-import { processMicros } from '../cpu.ts'
-import { type Case, expect, interleave, type Plan, together } from '../measure.ts'
-import { type Peer, PeerSubject } from '../peers/peer.ts'
+import { cpuPerCall, type Server } from '../cpu.ts'
+import { interleave, type Plan } from '../measure.ts'
+import { PeerSubject, storeAsPeer } from '../peers/peer.ts'
 import { redisPeer, startRedis } from '../peers/redis.ts'
 import { compare, versus } from '../ratios.ts'
 import { QUICK_KEYS, strings } from '../subject.ts'
 import { merge, type Suite, type SuiteResult } from '../suite.ts'
-
-interface Server {
-  cpuMicros(): Promise<number>
-}
 
 interface Contender {
   readonly subject: PeerSubject
@@ -28,7 +24,8 @@ export const clientSuite: Suite = async ({ plan, quick }, say) => {
   say('filling the stores')
   const records = strings(VALUE_BYTES, quick ? QUICK_KEYS : undefined)
   const node = (await startCluster(stack, 1))[0]!
-  const concord = { subject: await PeerSubject.fill(await clientOf(stack, node.dir), records), server: node }
+  const client = storeAsPeer(stack.use(await connect(node.dir)))
+  const concord = { subject: await PeerSubject.fill(client, records), server: node }
   const forMany: Contender[] = []
   const forOne: Contender[] = []
   const server = await startRedis(stack, 'socket')
@@ -46,20 +43,6 @@ export const clientSuite: Suite = async ({ plan, quick }, say) => {
     }
   }
   return merge(results)
-}
-
-/** Concord's client behind the interface of a peer, so that the same code calls and checks both. */
-async function clientOf(stack: AsyncDisposableStack, dir: string): Promise<Peer> {
-  const db = stack.use(await connect(dir))
-  return {
-    name: 'Concord',
-    put: (key, value) => db.put(key, value),
-    async putMany(items) {
-      const { length } = await db.putMany(items)
-      expect(length === items.length, 'putMany', length)
-    },
-    get: (key) => db.get(key),
-  }
 }
 
 async function measure(
@@ -82,18 +65,4 @@ async function measure(
   }
   const comparisons = peers.map(({ subject }) => versus(ours, subject.name))
   return { measured, ratios: compare(measured, comparisons), facts }
-}
-
-/** Counts all threads of both processes. */
-async function cpuPerCall(each: Case, calls: number, server: Server): Promise<Record<string, number>> {
-  await each.prepare?.(calls)
-  let at = 0
-  const work = { next: () => (at < calls ? at++ : -1) }
-  const serverFrom = await server.cpuMicros()
-  const clientFrom = processMicros()
-  await together(each, () => work)
-  return {
-    [`${each.id}: client CPU, µs`]: (processMicros() - clientFrom) / calls,
-    [`${each.id}: server CPU, µs`]: ((await server.cpuMicros()) - serverFrom) / calls,
-  }
 }

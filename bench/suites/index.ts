@@ -44,6 +44,10 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
     about: 'what locks, limits and mirrors cost',
     load: async () => (await import('./coordination.ts')).coordinationSuite,
   },
+  postgres: {
+    about: 'storage.postgres beside plain pg; what 100 processes cost the server; the size of the tables',
+    load: async () => (await import('./postgres.ts')).postgresSuite,
+  },
   recovery: {
     about: '1,000,000 keys: snapshots, restart, memory',
     load: async () => (await import('./recovery.ts')).recoverySuite,

@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import { reportOf } from '../child.ts'
 import { spread } from '../measure.ts'
-import type { Ratio } from '../ratios.ts'
+import { absolute, type Ratio } from '../ratios.ts'
 import type { FillReport, LoadReport, RestartReport } from '../recovery/child.ts'
 import type { LoopReport } from '../recovery/probe.ts'
 import { temporaryDirectory } from '../stores.ts'
@@ -112,11 +112,6 @@ function paired<T>(
   const ratio = spread(all.map(of)).median / spread(all.map(against)).median
   const [ours, theirs] = id.split(' / ')
   return { id, of: ours!, against: theirs!, ratio, low: ratios.low, high: ratios.high, lowerIsBetter: true }
-}
-
-function absolute(id: string, figures: readonly number[]): Ratio {
-  const { median: ratio, low, high } = spread(figures)
-  return { id, of: id, against: '1', ratio, low, high, lowerIsBetter: true, absolute: true }
 }
 
 const inChild = (

@@ -22,7 +22,7 @@ if [ -n "$pid" ] && kill -s "$2" "$pid"; then sleep 2; fi
 rm -rf "$1"`
 
 /** The path of a program. Debian keeps these outside the PATH; of several versions of PostgreSQL the newest is used. */
-function locate(program: string): string {
+export function locate(program: string): string {
   const versions = globSync('/usr/lib/postgresql/*/bin').sort((a, b) =>
     b.localeCompare(a, 'en', { numeric: true }),
   )
