@@ -13,8 +13,16 @@ import { type Dialer, EndpointClient } from './client/client.ts'
 import { type Endpoint, dialerOf } from './client/dialer.ts'
 import { ReadSpread } from './client/read-spread.ts'
 import { dialPath } from './local-socket.ts'
-import { describeStore, filesIn, isConnectionString, postgresIn, type WithStorage } from './config/storage.ts'
+import {
+  describeStore,
+  filesIn,
+  isConnectionString,
+  postgresIn,
+  storeKeyOf,
+  type WithStorage,
+} from './config/storage.ts'
 import { isGone, socketDirectoriesOf } from './protocol/socket-directories.ts'
+import type { PostgresConfig } from './config/types.ts'
 import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
@@ -57,8 +65,8 @@ const RULES: CallRules = {
   pluginOptions: new Map(),
 }
 
-/** How a node of this machine is found: by its data directory, or by its store in PostgreSQL (see `describeStore`). */
-export type LocalNode = string | { readonly store: string }
+/** How a node of this machine is found: by its data directory, or by its store in PostgreSQL. */
+export type LocalNode = string | { readonly postgres: PostgresConfig }
 
 /** `connect`, in runtime/index.ts, which says what may fail; with the plugins that a config may name. */
 export async function connectTo(
@@ -219,18 +227,19 @@ async function localNodeAt(dir: string, builtins: BuiltinPlugins): Promise<Local
 /** Undefined for a node in memory, which has no socket. */
 export function localNodeOf(config: WithStorage): LocalNode | undefined {
   const postgres = postgresIn(config)
-  return postgres === undefined ? filesIn(config)?.dir : { store: describeStore(postgres) }
+  return postgres === undefined ? filesIn(config)?.dir : { postgres }
 }
 
 const dial = (node: LocalNode): Promise<Socket> =>
-  typeof node === 'string' ? dialDirectory(node) : dialStore(node.store)
+  typeof node === 'string' ? dialDirectory(node) : dialStore(node.postgres)
 
 /** Any of the store's nodes will do. */
-async function dialStore(store: string): Promise<Socket> {
-  for (const dir of await socketDirectoriesOf(store)) {
+async function dialStore(postgres: PostgresConfig): Promise<Socket> {
+  for (const dir of await socketDirectoriesOf(storeKeyOf(postgres))) {
     const socket = await dialDirectory(dir).catch(() => undefined)
     if (socket !== undefined) return socket
   }
+  const store = describeStore(postgres)
   throw new ConcordError(
     'CANNOT_CONNECT',
     `no process of this user on this machine has opened the store in PostgreSQL (${store}). Start one with "npx concord-kv start", or name the HTTP API of another machine with --endpoint`,

@@ -6,7 +6,7 @@ import { readFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { locateConfig } from '../config/load/locate.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import { filesIn, postgresIn } from '../config/storage.ts'
+import { describeStore, filesIn, postgresIn } from '../config/storage.ts'
 import {
   type ConnectOptions,
   type LocalNode,
@@ -64,7 +64,7 @@ export async function dataDirectory(cli: Cli): Promise<string> {
   if (typeof node === 'string') return node
   throw new CliError(
     'USAGE',
-    `this verb works on a data directory, but the store is in PostgreSQL (${node.store})`,
+    `this verb works on a data directory, but the store is in PostgreSQL (${describeStore(node.postgres)})`,
     `${COMMAND} doctor${cli.again}, which checks the database`,
   )
 }

@@ -27,8 +27,25 @@ export const parsePostgresUrl = (url: string): URL | null =>
 
 /** Names a store without its credentials: `db.example.org:5432/app, schema concord, store default`. */
 export function describeStore({ url, schema, name }: PostgresConfig): string {
+  const { host, port, database } = serverOf(url)
+  return `${host}:${port}/${database}, schema ${schema}, store ${name}`
+}
+
+/** Equal for configs of one store, whatever their password. Hosted poolers choose the database by the user, or by `options`. */
+export function storeKeyOf(postgres: PostgresConfig): string {
+  return JSON.stringify([serverOf(postgres.url), postgres.schema, postgres.name])
+}
+
+/** With the defaults of `pg` for what the URL leaves out. */
+function serverOf(url: string): Record<'host' | 'port' | 'user' | 'database' | 'options', string> {
   const { hostname, port, pathname, username, searchParams } = parsePostgresUrl(url)!
-  const host = searchParams.get('host') ?? (hostname || 'localhost')
-  const database = pathname.slice(1) || username
-  return `${host}:${searchParams.get('port') ?? (port || 5432)}/${database}, schema ${schema}, store ${name}`
+  const { PGHOST, PGPORT, PGUSER, PGDATABASE } = process.env
+  const user = searchParams.get('user') || username || PGUSER || ''
+  return {
+    host: searchParams.get('host') || hostname || PGHOST || 'localhost',
+    port: searchParams.get('port') || port || PGPORT || '5432',
+    user,
+    database: pathname.slice(1) || PGDATABASE || user,
+    options: searchParams.get('options') ?? '',
+  }
 }

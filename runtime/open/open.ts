@@ -8,7 +8,6 @@ import { idOf } from '../../core/base/address.ts'
 import {
   type Config,
   type ResolvedConfig,
-  describeStore,
   filesIn,
   loadConfig,
   postgresIn,
@@ -330,7 +329,7 @@ class NodeBuilder {
     const { openTemporaryEndpoint } = await import('./temporary-endpoint.ts')
     const { file = null, mode = null } = this.config
     const options = { sessions, from: { config: file, mode }, log: this.nodeLog.log }
-    return openTemporaryEndpoint(describeStore(postgres), options, this.clock)
+    return openTemporaryEndpoint(postgres, options, this.clock)
   }
 
   /** Closes all components after a failed start. */

@@ -2,6 +2,8 @@
 import { rmSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import type { Clock, Timer } from '../../core/ports.ts'
+import { storeKeyOf } from '../config/storage.ts'
+import type { PostgresConfig } from '../config/types.ts'
 import {
   isOwnDirectory,
   makeSocketDirectory,
@@ -26,11 +28,9 @@ function removeAll(): void {
 
 /**
  * Like `openEndpoint`. Undefined also if the temporary directory is read-only.
- *
- * @param store names the store, the same in every process.
  */
 export async function openTemporaryEndpoint(
-  store: string,
+  postgres: PostgresConfig,
   options: Omit<EndpointOptions, 'dir' | 'verify'>,
   clock: Clock,
 ): Promise<Endpoint | undefined> {
@@ -38,7 +38,9 @@ export async function openTemporaryEndpoint(
   await removeDeadDirectories().catch((error: unknown) =>
     log.debug({ err: error }, 'could not remove old sockets'),
   )
-  const dir = await makeSocketDirectory(store).catch((error: unknown) => log.warn({ err: error }, NO_SOCKET))
+  const dir = await makeSocketDirectory(storeKeyOf(postgres)).catch((error: unknown) =>
+    log.warn({ err: error }, NO_SOCKET),
+  )
   if (typeof dir !== 'string') return undefined
   if (directories.size === 0) process.on('exit', removeAll)
   directories.add(dir)

@@ -21,7 +21,7 @@ const NAME = /^concord-node-[\da-f]{12}-\w{6}$/
 const prefixOf = (store: string): string =>
   `${PREFIX}${createHash('sha256').update(store).digest('hex').slice(0, 12)}-`
 
-/** @param store names the store, the same in every process. */
+/** @param store identifies the store, the same in every process. */
 export const makeSocketDirectory = (store: string): Promise<string> =>
   mkdtemp(join(tmpdir(), prefixOf(store)))
 

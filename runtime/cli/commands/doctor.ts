@@ -6,7 +6,7 @@ import { fdatasync } from 'node:fs'
 import { open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
-import { type ResolvedConfig, filesIn } from '../../config/index.ts'
+import { type ResolvedConfig, filesIn, postgresIn } from '../../config/index.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { listenAddress } from '../../open/node-peers.ts'
 import { systemPorts } from '../../open/system-ports.ts'
@@ -81,8 +81,8 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     ...(files === undefined
       ? []
       : await checkDisk(cli, await dataDirectory(cli), files.segmentBytes, config)),
-    ...(await checkPlugins(cli, config, isRunning)).map(({ check, result, found, expected, next }) =>
-      checkResult(check, result, found, expected, next),
+    ...[...(await checkPostgres(config, running)), ...(await checkPlugins(cli, config, isRunning))].map(
+      ({ check, result, found, expected, next }) => checkResult(check, result, found, expected, next),
     ),
   ]
 }
@@ -113,7 +113,7 @@ function checkPackages(config: ResolvedConfig, isRunning: boolean): Check[] {
   if (missing === undefined) return []
   const { isRequired, reasons, install } = missing
   const result = isRequired && !isRunning ? 'failed' : 'warning'
-  return [checkResult('packages', result, reasons.join('; '), 'all that the plugins need', install)]
+  return [checkResult('packages', result, reasons.join('; '), 'all that the config needs', install)]
 }
 
 async function checkCertificates(cli: Cli, { cluster, node }: ResolvedConfig): Promise<Check[]> {
@@ -171,8 +171,9 @@ function checkNode(cli: Cli, running: Running | ConcordError | undefined): Check
     const next = running.code === 'UNAUTHORIZED' ? WITH_TOKEN : `${COMMAND} status${cli.again}`
     return [checkResult('node', 'failed', running.message, expected, next)]
   }
-  const { ready, role, term, node, unsafe, lastError, waitsFor } = running.status
-  const standing = typeof waitsFor === 'string' ? `waits for ${waitsFor}` : `${role} of term ${term}`
+  const { ready, role, term, node, unsafe, lastError, waitsFor, storage } = running.status
+  const part = storage.kind === 'postgres' ? 'on PostgreSQL' : `${role} of term ${term}`
+  const standing = typeof waitsFor === 'string' ? `waits for ${waitsFor}` : part
   const state = `${node.name}: ${ready ? 'ready' : 'not ready'}, ${standing}`
   const checks = [
     checkResult('node', by(ready, 'failed'), state, expected, `${COMMAND} status --cluster${cli.again}`),
@@ -197,14 +198,14 @@ function checkNode(cli: Cli, running: Running | ConcordError | undefined): Check
 
 function checkMembers({ members, tookMs }: Running): Check[] {
   const voters = members.filter(({ role }) => role === 'voter')
-  if (voters.length === 0) return []
+  if (voters.length === 0)
+    return members.some(({ role }) => role === 'process') ? checkProcesses(members) : []
   const silent = members.filter(({ reachable }) => !reachable).map(({ name }) => name)
   const answering = voters.filter(({ reachable }) => reachable).length
   const spare = answering - (Math.floor(voters.length / 2) + 1)
   const found = `${answering} of ${voters.length} voters answer${silent.length === 0 ? '' : `; silent: ${silent.join(', ')}`}`
   const quorum = spare < 0 ? 'failed' : by(silent.length === 0, 'warning')
   const states = members.flatMap(({ state }) => state ?? [])
-  const versions = [...new Set(states.map(({ version }) => version))]
   const clocks = states.map(({ wallMs }) => wallMs)
   const skewMs = Math.round(Math.max(...clocks) - Math.min(...clocks))
   const isClose = skewMs <= SKEW_MS + tookMs
@@ -223,17 +224,45 @@ function checkMembers({ members, tookMs }: Running): Check[] {
       `at most ${SKEW_MS} ms apart`,
       'run NTP on every machine',
     ),
-    checkResult(
-      'versions',
-      by(versions.length < 2, 'warning'),
-      versions.join(', '),
-      'one',
-      'upgrade the other members',
-    ),
+    checkVersions(members),
   ]
 }
 
+/** Processes on PostgreSQL need no quorum, and their clocks do not matter. */
+function checkProcesses(members: readonly MemberStatus[]): Check[] {
+  const silent = members.filter(({ reachable }) => !reachable).map(({ name }) => name)
+  const found = `${members.length - silent.length} of ${members.length} report${silent.length === 0 ? '' : `; silent: ${silent.join(', ')}`}`
+  const next = 'check their logs; a process that has ended leaves the list by itself'
+  return [
+    checkResult('processes', by(silent.length === 0, 'warning'), found, 'all', next),
+    checkVersions(members),
+  ]
+}
+
+function checkVersions(members: readonly MemberStatus[]): Check {
+  const versions = [...new Set(members.flatMap(({ state }) => state?.version ?? []))]
+  return checkResult(
+    'versions',
+    by(versions.length < 2, 'warning'),
+    versions.join(', '),
+    'one',
+    'upgrade the other members',
+  )
+}
+
 // ----------------------------------------------------------------------------------------- the machine
+
+/** Without the unsafe settings that the running node has reported. */
+async function checkPostgres(
+  config: ResolvedConfig,
+  running: Running | ConcordError | undefined,
+): Promise<CheckResult[]> {
+  const postgres = postgresIn(config)
+  if (postgres === undefined) return []
+  const { checkDatabase } = await import('./doctor-database.ts')
+  const known = running === undefined || running instanceof Error ? [] : running.status.unsafe
+  return (await checkDatabase(postgres)).filter(({ found }) => !known.includes(found))
+}
 
 async function checkPort({ cluster, sources }: ResolvedConfig): Promise<Check[]> {
   if (cluster === undefined) return []

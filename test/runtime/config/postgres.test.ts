@@ -16,6 +16,7 @@ import {
   resolveConfig,
 } from '../../../runtime/config/index.ts'
 import { reasonsOf, specifiersOf, unmetPackages } from '../../../runtime/config/packages/unmet.ts'
+import { storeKeyOf } from '../../../runtime/config/storage.ts'
 import { connect } from '../../../runtime/index.ts'
 import { failure, lines, project } from './project.ts'
 
@@ -132,6 +133,13 @@ describe('storage.postgres', () => {
       const postgres = postgresIn(await resolveConfig({ storage: { postgres: { url: given, name: 'a' } } }))!
       assert.equal(describeStore(postgres), `${place}, schema concord, store a`)
     }
+  })
+
+  test('stores behind one pooler differ by their user, not by their password', async () => {
+    const keyOf = async (given: string): Promise<string> =>
+      storeKeyOf(postgresIn(await resolveConfig({ storage: { postgres: { url: given } } }))!)
+    assert.equal(await keyOf(url), await keyOf(url.replace('hunter2', 'other')))
+    assert.notEqual(await keyOf(url), await keyOf(url.replace('app', 'other')))
   })
 
   test('pg is among the packages that a config needs', async (t) => {

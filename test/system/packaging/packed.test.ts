@@ -339,6 +339,13 @@ describe('use', () => {
       assert.match(stderr, /plugin "http" needs fastify: npm install fastify@5\n/)
     })
 
+    test(`PostgreSQL without pg says what to install ${name}`, () => {
+      const script = `import { open } from 'concord-kv'; await open({ storage: { postgres: { url: 'postgres://db.invalid/app' } } })`
+      const { status, stderr } = run(nodes[index]!.path, ['--input-type=module', '--eval', script])
+      assert.equal(status, 1)
+      assert.match(stderr, /storage\.postgres needs pg: npm install pg/)
+    })
+
     test(`options of HTTP that need more say what to install ${name}`, () => {
       assert.equal(
         ok(nodes[index]!.path, ['extras.mjs'], served),

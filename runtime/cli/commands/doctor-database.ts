@@ -1,0 +1,105 @@
+/** The checks of `concord doctor` for a store in PostgreSQL. They need no running node, and create nothing. */
+import { messageOf } from '../../../core/errors.ts'
+import type { CheckResult } from '../../../core/plugin.ts'
+import type { PostgresConfig } from '../../config/index.ts'
+import { systemPorts } from '../../open/system-ports.ts'
+import { Database } from '../../postgres/database.ts'
+import { findStore } from '../../postgres/schema.ts'
+import { unsafeSettings } from '../../postgres/unsafe-settings.ts'
+
+const ROUND_TRIPS = 9
+/** Above it, the server is probably in another region. */
+const SLOW_MS = 20
+/** A rolling deployment needs connections for the old and the new processes. */
+const BUSY_SHARE = 0.8
+
+interface Server {
+  readonly connections: number
+  readonly maxConnections: number
+  readonly mayCreate: boolean
+}
+
+const SERVER = `select
+  (select sum(numbackends)::int4 from pg_catalog.pg_stat_database) as connections,
+  current_setting('max_connections')::int4 as "maxConnections",
+  coalesce(
+    (select has_schema_privilege(oid, 'create') from pg_catalog.pg_namespace where nspname = $1),
+    has_database_privilege(current_database(), 'create')
+  ) or exists (select from pg_catalog.pg_tables where schemaname = $1 and tablename = 'concord_format') as "mayCreate"`
+
+export async function checkDatabase(postgres: PostgresConfig): Promise<CheckResult[]> {
+  const reachable = {
+    check: 'database',
+    expected: 'a primary server that accepts the role',
+    next: 'check storage.postgres, the server, and the network to it',
+  }
+  let database: Database | undefined
+  try {
+    database = await Database.create(postgres, systemPorts.clock)
+    const [server] = (await database.query<Server>(SERVER, [postgres.schema])) as [Server]
+    return [
+      { ...reachable, result: 'ok', found: `PostgreSQL ${database.serverVersion} at ${database.address}` },
+      await checkStore(database, postgres, server),
+      checkConnections(server),
+      await checkRoundTrip(database),
+      ...(await unsafeSettings(database)).map((found) => ({
+        check: 'safety',
+        result: 'warning' as const,
+        found,
+        expected: 'nothing that may lose data or secrets',
+        next: 'change the setting that it names',
+      })),
+    ]
+  } catch (error) {
+    return [{ ...reachable, result: 'failed', found: messageOf(error) }]
+  } finally {
+    await database?.close()
+  }
+}
+
+async function checkStore(
+  database: Database,
+  { schema, name }: PostgresConfig,
+  { mayCreate }: Server,
+): Promise<CheckResult> {
+  const about = {
+    check: 'store',
+    expected: 'it exists, or the role may create it',
+    next: `as an administrator: CREATE SCHEMA ${database.schema} AUTHORIZATION the_role`,
+  }
+  const store = `${name} in schema ${schema}`
+  if ((await findStore(database, name)) !== undefined) return { ...about, result: 'ok', found: store }
+  if (mayCreate)
+    return { ...about, result: 'ok', found: `${store} does not exist yet; the first node creates it` }
+  return {
+    ...about,
+    result: 'failed',
+    found: `${store} does not exist, and the role may not create its tables`,
+  }
+}
+
+const checkConnections = ({ connections, maxConnections }: Server): CheckResult => ({
+  check: 'connections',
+  result: connections <= maxConnections * BUSY_SHARE ? 'ok' : 'warning',
+  found: `${connections} of ${maxConnections} in use`,
+  expected: `at most ${BUSY_SHARE * 100} % of max_connections`,
+  next: 'raise max_connections, or connect through a pooler',
+})
+
+async function checkRoundTrip(database: Database): Promise<CheckResult> {
+  const { clock } = systemPorts
+  const times: number[] = []
+  for (let count = 0; count < ROUND_TRIPS; count++) {
+    const fromMs = clock.monotonicMs()
+    await database.query('select 1')
+    times.push(clock.monotonicMs() - fromMs)
+  }
+  const medianMs = times.sort((a, b) => a - b)[ROUND_TRIPS >> 1]!
+  return {
+    check: 'round trip',
+    result: medianMs <= SLOW_MS ? 'ok' : 'warning',
+    found: `median ${medianMs.toFixed(1)} ms of ${ROUND_TRIPS}`,
+    expected: `at most ${SLOW_MS} ms`,
+    next: 'every write and every default read waits for it: run the processes near the database',
+  }
+}
