@@ -14,6 +14,7 @@ export default defineConfig({
   //   fsync 'always'     an acknowledged write survives a power loss
   //   fsync 'interval'   it survives a crash of the process; a power loss can lose the last `intervalMs`
   //   fsync 'never'      the same, but the operating system decides when data reaches the disk
+  // For processes without disks (docs/postgres.md): storage: { postgres: { url: process.env.DATABASE_URL } }
   storage: { dir: './data', fsync: 'always' },
 
   // The default consistency of reads: 'leader' and 'strong' are linearizable, 'eventual' may be stale.
