@@ -30,6 +30,11 @@ export interface ReplicatedLog {
   readonly machine: Machine
   /** Every call is refused from now on. */
   readonly isStopped: boolean
+  /**
+   * For a log that skips revisions after a failure of its storage: from this time on (ms since 1970 UTC), it skips at most
+   * 1000 for each ms that passes.
+   */
+  readonly skipsSinceMs?: number | undefined
   nowMs(): number
   /**
    * Encodes one command at the end of the entry that is being collected, and resolves with its result,

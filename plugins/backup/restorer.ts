@@ -148,6 +148,7 @@ export class Restorer {
 const originOf = (header: Header, request: RestoreRequest) => ({
   cluster: header.cluster,
   revision: header.revision,
+  skipsSinceMs: header.skipsSinceMs,
   prefix: request.prefix ?? '',
   spaces: spacesOf(header, request),
 })

@@ -161,7 +161,7 @@ export class Backups {
     const { cipher, encryption } = (await this.#keyring.newCipher(await this.#scryptClusterId())) ?? {}
     const createdMs = clock.wallMs()
     const reading = await state.read({ leaveOut: LEFT_OUT, signal })
-    const { cluster, revision, clusterTime, wallTime, keys, spaces } = reading
+    const { cluster, revision, skipsSinceMs, clusterTime, wallTime, keys, spaces } = reading
     const header: Header = {
       ...formatFor(reading.applyVersion, encryption),
       node: node.id,
@@ -169,6 +169,7 @@ export class Backups {
       cluster,
       createdMs,
       revision,
+      skipsSinceMs,
       clusterTime,
       wallTime,
       keys,

@@ -78,6 +78,8 @@ export class PostgresNode implements ManagedLog, NodeState {
   readonly limits: NodeLimits
   readonly events: NodeListener
   readonly database: Database
+  /** An epoch is the age of the store, so all jumps together are bounded by it. */
+  readonly skipsSinceMs: number
   machine: Machine
 
   readonly leader = { id: null as string | null, changes: 0 }
@@ -120,6 +122,7 @@ export class PostgresNode implements ManagedLog, NodeState {
     this.limits = limits
     this.events = events
     this.database = database
+    this.skipsSinceMs = store.createdMs
     this.machine = start.machine
     this.#logger = logger
     this.#recovered = start.entries

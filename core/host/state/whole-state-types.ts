@@ -68,6 +68,11 @@ export interface StateReading extends AsyncIterable<Uint8Array> {
   readonly applyVersion: number
   /** Revision of the store in this view. */
   readonly revision: Revision
+  /**
+   * On PostgreSQL, revisions jump after a crash or failover: by up to 1000 for each ms since this time, in ms since 1970
+   * UTC. Pass it to `restore`. Undefined with other storage.
+   */
+  readonly skipsSinceMs?: number | undefined
   /** Cluster time of the view, in ms. */
   readonly clusterTime: number
   /** Wall clock time of the leader, in ms since 1970 UTC. */
@@ -96,6 +101,8 @@ export interface CheckOptions {
    * the revisions of this cluster continue.
    */
   readonly revision?: Revision | undefined
+  /** `StateReading.skipsSinceMs`: the new revision also exceeds those that the other store may have skipped. Default: none. */
+  readonly skipsSinceMs?: number | undefined
 }
 
 /** The options of `ctx.state.restore`. */

@@ -84,6 +84,7 @@ export class StateOfCluster implements WholeState {
       cluster: this.#ports.clusterId(),
       applyVersion: machine.settings.applyVersion,
       revision,
+      skipsSinceMs: log.skipsSinceMs,
       clusterTime,
       wallTime,
       spaces,
@@ -113,7 +114,7 @@ export class StateOfCluster implements WholeState {
     const log = this.#ports.log()
     const { machine } = log
     const { spaces = {}, prefix = '' } = options
-    revisionToContinue(options, machine, this.#ports.clusterId())
+    revisionToContinue(options, machine, this.#ports)
     const saved = new SavedSlices()
     for await (const chunk of withinQuota(state, log, { prefix, spaces })) saved.see(chunk)
     checkSliceVersions(saved, machine, spaces)
@@ -122,10 +123,10 @@ export class StateOfCluster implements WholeState {
 
   async restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
     const { prefix, spaces = {}, clusterTime, elapsedMs, signal, progress } = options
-    const { clock, space, nextId, clusterId } = this.#ports
+    const { clock, space, nextId } = this.#ports
     const partTimeoutMs = options.timeoutMs ?? COMMIT_MS
     const log = this.#ports.log()
-    const revision = revisionToContinue(options, log.machine, clusterId())
+    const revision = revisionToContinue(options, log.machine, this.#ports)
     const applyVersion = Math.max(
       revision === undefined ? RESTORE_VERSION : CONTINUED_REVISIONS_VERSION,
       options.applyVersion ?? 0,
@@ -241,21 +242,22 @@ const partBytesOf = ({ settings }: Machine): number =>
 
 /** More revisions than the source cluster can have added since the state was read. */
 const LATER_REVISIONS = 1_000_000_000
+/** See `ReplicatedLog.skipsSinceMs`. */
+const SKIPPED_PER_MS = 1000
 const MAX_SAVED_REVISION = MAX_REVISION - LATER_REVISIONS
 
 /**
  * The revision at which to continue after a restore, so that fencing tokens of the source cluster stay lower than new
  * ones. Undefined: the revisions of this cluster are higher already.
  *
- * @param clusterId of this cluster.
  * @throws `INVALID_ARGUMENT` - no cluster can have reached this revision: too few would remain.
  */
 function revisionToContinue(
-  { cluster, revision }: CheckOptions,
+  { cluster, revision, skipsSinceMs }: CheckOptions,
   machine: Pick<Machine, 'revision'>,
-  clusterId: string | undefined,
+  { clusterId, clock }: Pick<StatePorts, 'clusterId' | 'clock'>,
 ): number | undefined {
-  if (revision === undefined || (cluster !== undefined && cluster === clusterId)) return undefined
+  if (revision === undefined || (cluster !== undefined && cluster === clusterId())) return undefined
   // A state that does not name its cluster is most likely from this one, unless its revision is higher.
   if (cluster === undefined && revision <= machine.revision) return undefined
   if (revision > MAX_SAVED_REVISION) {
@@ -264,6 +266,7 @@ function revisionToContinue(
       details: { field: 'revision', most: MAX_SAVED_REVISION },
     })
   }
-  const after = revision + LATER_REVISIONS
+  const skippedMs = skipsSinceMs === undefined ? 0 : Math.max(0, Math.ceil(clock.wallMs() - skipsSinceMs))
+  const after = revision + LATER_REVISIONS + skippedMs * SKIPPED_PER_MS
   return after > machine.revision ? after : undefined
 }

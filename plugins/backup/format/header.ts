@@ -52,6 +52,8 @@ export interface Header {
   readonly cluster?: string | undefined
   /** The revision of the store in the backup. */
   readonly revision: number
+  /** See `StateReading.skipsSinceMs`. Only in backups of a store in PostgreSQL. */
+  readonly skipsSinceMs?: number | undefined
   /**
    * `clusterTime` and `wallTime` of the last entry in the backup, in ms: the cluster's clock, by which keys expire,
    * and the wall clock of the leader.
@@ -87,6 +89,7 @@ export function headerOf(line: string): Header {
   const numbers = [
     createdMs,
     revision,
+    found.skipsSinceMs ?? 0,
     clusterTime,
     wallTime,
     keys,
