@@ -129,11 +129,13 @@ export class OpenNode extends Kv implements Concord {
     const events = new CallEvents(parts.telemetry, rules.nowMs)
     const operations = new OperationCalls(host.operations, events, parts.clock)
     const iterators = createBudget(config.limits.iteratorBytes)
-    const hasOthers = config.cluster !== undefined || postgresIn(config) !== undefined
+    const isOnPostgres = postgresIn(config) !== undefined
+    const hasOthers = config.cluster !== undefined || isOnPostgres
     const unguarded = isForgotten && hasOthers ? () => this.#unguarded() : undefined
     const admission = new Admission(host.hooks, () => replicatedLog.machine, config.limits.queueBytes)
     const shared = {
-      log: unguarded === undefined ? replicatedLog : new TokenGuardedLog(replicatedLog, unguarded),
+      log:
+        unguarded === undefined ? replicatedLog : new TokenGuardedLog(replicatedLog, unguarded, isOnPostgres),
       clock: parts.clock,
       admission,
       monitor: new AccessMonitor(parts.clock, admission, unguarded),

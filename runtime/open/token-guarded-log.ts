@@ -22,10 +22,14 @@ export class TokenGuardedLog implements ReplicatedLog {
   readonly #log: ReplicatedLog
   readonly #refusal: () => Error | undefined
   readonly #bytes = new Writer()
-  #hasCaughtUp = false
+  #hasCaughtUp: boolean
 
-  /** @param refusal the error for all calls, according to the current state; undefined: they are permitted. */
-  constructor(log: ReplicatedLog, refusal: () => Error | undefined) {
+  /**
+   * @param refusal the error for all calls, according to the current state; undefined: they are permitted.
+   * @param opensCaughtUp the node catches up before it accepts calls.
+   */
+  constructor(log: ReplicatedLog, refusal: () => Error | undefined, opensCaughtUp = false) {
+    this.#hasCaughtUp = opensCaughtUp
     this.#log = log
     this.#refusal = refusal
   }
