@@ -7,7 +7,7 @@
 import { Writer } from '../codec/bytes.ts'
 import { ConcordError } from '../errors.ts'
 import type { ChangeLog, ChangeRetention, ChangeSelection } from './types.ts'
-import { type Machine, Recorder } from '../machine/index.ts'
+import { type CommittedEntry, type Machine, Recorder } from '../machine/index.ts'
 import type { ChangeBlock, ChangeStore, Clock } from '../ports.ts'
 import type { Entry, SnapshotMeta } from '../raft/types.ts'
 import type { Block } from './block.ts'
@@ -26,6 +26,8 @@ const DECODED_BLOCKS = 4
 const MEMORY_BYTES = 2 * BLOCK_BYTES
 /** Buffers kept for reuse. Several are in use at once while the disk is slow for a moment. */
 const MAX_FREE = 8
+/** Ranges of skipped revisions that are remembered. */
+const MAX_SKIPS = 64
 
 export interface ChangeLogPorts {
   readonly clock: Clock
@@ -46,6 +48,8 @@ export class NodeChangeLog implements ChangeLog {
   /** Index of the last entry in the last closed block. */
   #closedIndex = 0
   #revision = 0
+  /** The revisions strictly between these were skipped: only a history that was lost can have had them. */
+  #skips: readonly (readonly [before: number, after: number])[] = []
   /** See `offerMissing`. */
   #offeredAfter = Infinity
   /** The lowest position of a reader that has found its next changes missing. */
@@ -112,7 +116,12 @@ export class NodeChangeLog implements ChangeLog {
   }
 
   /** The entry has been applied. */
-  applied(entry: Entry, revision: number): void {
+  applied(entry: CommittedEntry, revision: number): void {
+    const { skippedRevisions = 0 } = entry
+    if (skippedRevisions > 0)
+      this.#skips = [...this.#skips, [this.#revision, this.#revision + skippedRevisions] as const].slice(
+        -MAX_SKIPS,
+      )
     this.#revision = revision
     if (entry.index <= this.#recordedIndex) return
     const recorder = this.#recorder
@@ -263,6 +272,7 @@ export class NodeChangeLog implements ChangeLog {
     if (!Number.isSafeInteger(after) || after < 0) {
       throw new ConcordError('INVALID_ARGUMENT', `after: found ${String(after)}, expected a revision`)
     }
+    if (this.#skips.some(([from, to]) => from < after && after < to)) throw lost(after, this.#revision)
     return new ChangeReader(this, selection)
   }
 
@@ -320,6 +330,13 @@ export class NodeChangeLog implements ChangeLog {
 
 const notYet = (revision: number): ConcordError =>
   new ConcordError('NOT_READY', `this node does not have revision ${revision} yet`)
+
+const lost = (after: number, newest: number): ConcordError =>
+  new ConcordError(
+    'REVISION_UNKNOWN',
+    `after: found ${after}, a revision that the store has lost in a failover: read the current state, then continue from its revision`,
+    { details: { field: 'after', newest } },
+  )
 
 const compacted = (after: number, oldest: number): ConcordError =>
   new ConcordError(

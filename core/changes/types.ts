@@ -62,8 +62,8 @@ export interface ChangeLog {
    * without an end. A batch is read when the reader asks for it: a slow reader neither misses one nor slows down
    * writers. If `after` is above `range.newest`, the first batch comes once the store has passed that revision.
    *
-   * Throws `NOT_READY` before the node runs, and `INVALID_ARGUMENT` when `after` is not a revision. Once reading
-   * has begun, `next` rejects and the iteration ends with:
+   * Throws `NOT_READY` before the node runs, and `INVALID_ARGUMENT` when `after` is not a revision, and `REVISION_UNKNOWN`
+   * when it was lost in a failover of the database. Once reading has begun, `next` rejects and the iteration ends with:
    *
    * @throws `COMPACTED` - the changes after the reader's position have been dropped; `details.oldest` is the lowest
    * `after` that can be read from. No earlier change was skipped. `STOPPED` - the node has stopped. `AbortError` - by
