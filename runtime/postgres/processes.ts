@@ -12,7 +12,7 @@ import { keepAliveDuring, within } from '../../core/base/deadline.ts'
 import { retry } from '../../core/base/retry.ts'
 import { type Clock, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
-import { activeSlice, checkSettings } from '../../core/machine/index.ts'
+import { activeSlice, checkSettings, stateHash } from '../../core/machine/index.ts'
 import type { AdminRequest } from '../../core/node/cluster/admin.ts'
 import { MemberQueries } from '../../core/node/cluster/member-queries.ts'
 import { objectionTo } from '../../core/node/cluster/support-check.ts'
@@ -30,7 +30,7 @@ import type { Database } from './database.ts'
 import { HEARTBEAT_MS, ProcessTable, REMOVE_MS, SILENT_MS } from './process-table.ts'
 import type { Place, ProcessRow, Report } from './process-table.ts'
 import type { StoreRow } from './schema.ts'
-import { Checkpoints, compareHashes } from './state-hashes.ts'
+import { StateHashes } from './state-hashes.ts'
 
 /** The interval of heartbeats while there is news, or after one has failed. */
 const SOON_MS = 1000
@@ -47,8 +47,8 @@ const ABANDONED_MS = 600_000
 export class Processes implements OtherMembers {
   readonly queries: MemberQueries
   readonly divergence: NodeState['divergence'] = {
-    applied: (_index, _table, replay, isRequested = false) => {
-      this.#checkpoints.applied(this.#node.machine, isRequested)
+    applied: (index, _table, replay, isRequested = false) => {
+      this.#hashes.applied(index, stateHash(this.#node.machine), isRequested)
       if (isRequested && !replay) this.#hurry(COMPARE_MS)
     },
   }
@@ -61,7 +61,7 @@ export class Processes implements OtherMembers {
   readonly #clock: Clock
   readonly #table: ProcessTable
   readonly #place: Place
-  readonly #checkpoints = new Checkpoints()
+  readonly #hashes: StateHashes
   /** With the time at which each ends. */
   readonly #announced = new Map<SupportQuestion, number>()
   #phase: 'new' | 'joining' | 'joined' | 'left' = 'new'
@@ -75,13 +75,13 @@ export class Processes implements OtherMembers {
   #hurryUntilMs = -Infinity
   #upkeepAtMs = -Infinity
   #isInUpkeep = false
-  #reportedDifference = ''
 
   constructor(node: NodeState, start: NodeStart, database: Database, store: StoreRow) {
     this.#node = node
     this.#clock = node.ports.clock
     this.#table = new ProcessTable(database, store)
     this.#place = placeOfThisProcess(this.#clock)
+    this.#hashes = new StateHashes(node.id, [start.machine.appliedIndex, stateHash(start.machine)])
     this.queries = new MemberQueries(node, this, start)
     this.members = [memberOf(node.id, this.#place)]
   }
@@ -297,7 +297,7 @@ export class Processes implements OtherMembers {
       place: this.#place,
       support: { ...support, slices },
       state,
-      hashes: this.#checkpoints.hashes(this.#node.machine),
+      hashes: this.#hashes.reported,
       announced: [...distinct.values()],
     }
   }
@@ -330,12 +330,9 @@ export class Processes implements OtherMembers {
       report === undefined || ageMs > SILENT_MS ? [] : { id, hashes: report.hashes },
     )
     try {
-      const found = compareHashes({ id: node.id, hashes: this.#checkpoints.hashes(node.machine) }, others)
-      node.snapshots.inDoubt = found?.isInDoubt ?? false
-      const difference = found?.differing.join() ?? ''
-      if (found !== undefined && difference !== this.#reportedDifference)
-        node.events.differing({ index: found.index, hashes: found.hashes, own: found.own })
-      this.#reportedDifference = difference
+      const { isInDoubt, found } = this.#hashes.compare(others)
+      node.snapshots.inDoubt = isInDoubt
+      if (found !== undefined) node.events.differing(found)
     } catch (error) {
       node.fail(error as Error)
     }

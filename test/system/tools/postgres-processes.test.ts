@@ -1,0 +1,340 @@
+/** The processes of a store on PostgreSQL: who is listed, rolling deploys, settings, the memory quota and state hashes. */
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { hostname } from 'node:os'
+import { dirname } from 'node:path'
+import { type TestContext, after, test } from 'node:test'
+import { type SliceSpace, definePlugin, optionsSchema } from '../../../core/plugin.ts'
+import { type Concord, type Config, open } from '../../../runtime/index.ts'
+import type { Report } from '../../../runtime/postgres/process-table.ts'
+import { commands } from '../../runtime/cli/command.ts'
+import { atEnd, temporary } from '../../support/node.ts'
+import { startPostgres } from '../../support/postgres.ts'
+import { until } from '../../support/until.ts'
+
+const server = await startPostgres({ settings: { fsync: 'off' } })
+after(() => server.close())
+
+const MiB = 1024 * 1024
+let stores = 0
+
+/** A store of its own for a test, and access to its rows in the table of processes. */
+function newStore(t: TestContext) {
+  const name = `store${++stores}`
+  const ofStore = `store = (select id from concord.stores where name = '${name}')`
+  return {
+    async start(id: string, config: Config = {}): Promise<Concord> {
+      const storage = { postgres: { url: server.url, name, pollMs: 20 } }
+      const db = await open({ storage, node: { id }, log: { level: 'silent' }, timeoutMs: 60_000, ...config })
+      atEnd(t, () => db.close())
+      return db
+    },
+    /** Changes the rows of the processes with this name. */
+    set: (id: string, assignments: string) =>
+      server.query(`update concord.processes set ${assignments} where ${ofStore} and id like $1`, [
+        `${id}/%`,
+      ]),
+    remove: (id: string) =>
+      server.query(`delete from concord.processes where ${ofStore} and id like $1`, [`${id}/%`]),
+    async row(id: string) {
+      const [row] = await server.query<{ seen_ms: number; report: string }>(
+        `select seen_ms, report from concord.processes where ${ofStore} and id like $1`,
+        [`${id}/%`],
+      )
+      return row
+    },
+    /** Adds the row of a process on another machine that has sent its last heartbeat `ageMs` ago. */
+    async leaveRow(id: string, like: string, ageMs: number, change: (report: Report) => object = () => ({})) {
+      const report = JSON.parse((await this.row(like))!.report) as Report
+      const changed = { ...report, place: { ...report.place, machine: 'other' }, ...change(report) }
+      await server.query(
+        `insert into concord.processes select id, $1, 0, 0, concord.now_ms() - $2, $3 from concord.stores where name = $4`,
+        [`${id}/0`, ageMs, JSON.stringify(changed), name],
+      )
+    },
+  }
+}
+
+/** Counts in steps; `bias` is a fault that no other process knows of. */
+const counterOf = (version: number, bias = 0) =>
+  definePlugin({
+    name: 'counter',
+    version: '1.0.0',
+    apiVersion: 1,
+    slice: {
+      version,
+      apply(space: SliceSpace) {
+        space.put('n', (space.get<number>('n') ?? 0) + 1 + bias)
+        return space.get<number>('n')
+      },
+    },
+    setup: ({ slice }) => ({ count: () => slice.propose(1 as never) }),
+  })
+
+const stepper = definePlugin({
+  name: 'stepper',
+  version: '1.0.0',
+  apiVersion: 1,
+  options: optionsSchema({ type: 'object', properties: { step: { type: 'integer', default: 1 } } }),
+  slice: {
+    version: 1,
+    settings: ({ step }) => ({ step }),
+    apply: (_space, _command: number, { settings }) => settings.step,
+  },
+  setup: ({ slice }) => ({ step: () => slice.propose(1) }),
+})
+
+const [counter, counter2] = [counterOf(1), counterOf(2)]
+const withCounter = (plugin: typeof counter): Config => ({
+  use: [plugin],
+  plugins: { counter: true } as Config['plugins'],
+})
+const withStep = (step: number): Config => ({
+  use: [stepper],
+  plugins: { stepper: { step } } as Config['plugins'],
+})
+const codeOf = (error: unknown): unknown => (error as { code?: string } | undefined)?.code
+const names = async (db: Concord): Promise<string[]> => (await db.cluster.members()).map(({ name }) => name)
+const withoutSlices = ({ support }: Report): object => ({ support: { ...support, slices: [] } })
+
+test('a process is a member from open() until close(), also beside one with the same node.id', async (t) => {
+  const store = newStore(t)
+  const [a, b, twin] = [await store.start('a'), await store.start('b'), await store.start('b')]
+  const ids = await Promise.all([a, b, twin].map(async (db) => (await db.status()).node.id))
+  assert.deepEqual(
+    await a.cluster.members(),
+    ids.map((id) => ({ id, name: id.split('/')[0], address: hostname(), role: 'process', leader: false })),
+  )
+  assert.equal(new Set(ids).size, 3)
+  assert.deepEqual((await a.status()).members, await twin.cluster.members())
+
+  await a.put('k', 1)
+  await until('all report the same state', async () => {
+    const all = await Promise.all([a, b, twin].map((db) => db.cluster.status()))
+    const { stateHash } = await a.status()
+    return all[0]!.every(({ state, lag }) => state?.stateHash.hash === stateHash.hash && lag === 0)
+  })
+
+  await b.close()
+  assert.deepEqual(
+    (await a.cluster.members()).map(({ id }) => id),
+    [ids[0], ids[2]],
+  )
+})
+
+test('the command line and HTTP show the processes', async (t) => {
+  const store = newStore(t)
+  const db = await store.start('a', { plugins: { http: { port: 0 } } })
+  await store.start('b')
+  const run = commands(t, await temporary(t))
+  const concord = (...args: string[]) =>
+    run([...args, '--data', dirname(db.socketPath!), '--output', 'table'])
+  assert.match((await concord('members')).stdout, /^a +process .*\nb +process /m)
+  assert.match((await concord('status', '--cluster')).stdout, /^b +process .* yes /m)
+  const { stdout } = await concord('status')
+  assert.match(stdout, /^cluster +\S+, 2 processes\nstate +ready\nrevision /m)
+  assert.match(stdout, /^storage +PostgreSQL at 127\.0\.0\.1:\d+\/app, schema concord/m)
+  assert.ok(!stdout.includes(server.password))
+
+  const get = async (path: string): Promise<unknown> =>
+    (await fetch(`${db.plugin('http').url}/api/v1${path}`)).json()
+  assert.deepEqual(await get('/cluster/members'), { status: 'ok', data: await db.cluster.members() })
+  const { data } = (await get('/status')) as { data: { storage: object; cluster: object } }
+  assert.partialDeepStrictEqual(data.cluster, { nodes: [{ status: 'process' }, { status: 'process' }] })
+  assert.deepEqual(data.storage, { kind: 'postgres', fsync: 'always', size: 0 })
+})
+
+test('changes of members and of the leader are UNSUPPORTED', async (t) => {
+  const { cluster } = await newStore(t).start('a')
+  const calls = [
+    cluster.addMember('127.0.0.1:1'),
+    cluster.removeMember('a'),
+    cluster.promote('a'),
+    cluster.demote('a'),
+    cluster.transferLeadership(),
+  ]
+  const expected = { code: 'UNSUPPORTED', outcome: 'not-applied', message: /on PostgreSQL/ }
+  await Promise.all(calls.map((call) => assert.rejects(call, expected)))
+})
+
+test('a rolling deploy: a slice, and then its next version, wait for the last old process', async (t) => {
+  const store = newStore(t)
+  const [old, first] = [await store.start('old'), await store.start('first', withCounter(counter))]
+  const missing = { code: 'SLICE_MISSING', outcome: 'not-applied', message: /old cannot apply its commands/ }
+  await assert.rejects(first.plugin(counter).count(), missing)
+  await old.put('k', 1)
+  await old.close()
+  assert.equal(await first.plugin(counter).count(), 1)
+  await assert.rejects(store.start('old'), { code: 'SLICE_MISSING' })
+
+  const second = await store.start('second', withCounter(counter2))
+  await assert.rejects(second.plugin(counter2).count(), { message: /first cannot apply .* it has version 1/ })
+  assert.equal(await first.plugin(counter).count(), 2)
+  await first.close()
+  assert.equal(await second.plugin(counter2).count(), 3)
+  assert.deepEqual(await names(second), ['second'])
+})
+
+test('an old process that starts during the first command of a slice either prevents it, or does not open', async (t) => {
+  for (let round = 0; round < 6; round++) {
+    const store = newStore(t)
+    const db = await store.start('new', withCounter(counter))
+    const opening = store.start('old').catch((error: Error) => error)
+    for (let reads = 0; reads < round * 4; reads++) await db.get('k')
+    const counted = await db
+      .plugin(counter)
+      .count()
+      .catch((error: Error) => error)
+    const old = await opening
+    assert.equal(codeOf(counted === 1 ? old : counted), 'SLICE_MISSING')
+    if (counted !== 1) await (old as Concord).put('k', 1)
+    await Promise.all([db.close(), old instanceof Error || old.close()])
+  }
+})
+
+test('a process does not open while another one announces a slice that it lacks', async (t) => {
+  const store = newStore(t)
+  await store.start('a')
+  const announced = [{ kind: 'slice', name: 'counter', version: 1 }]
+  await store.leaveRow('new', 'a', -60_000, () => ({ announced }))
+  let isOpen = false
+  const opening = store.start('old').then(() => (isOpen = true))
+  const first = await until('it is listed', () => store.row('old'))
+  await until('its next heartbeat', async () => (await store.row('old'))!.seen_ms > first.seen_ms)
+  assert.equal(isOpen, false)
+  await store.remove('new')
+  await opening
+})
+
+test('a process that was taken for dead stops at a slice that it lacks', async (t) => {
+  const store = newStore(t)
+  const [old, db] = [await store.start('old'), await store.start('new', withCounter(counter))]
+  await until('the slice is active', async () => {
+    await store.remove('old')
+    return db
+      .plugin(counter)
+      .count()
+      .catch(() => false)
+  })
+  assert.equal(codeOf((await old.closed).error), 'SLICE_MISSING')
+})
+
+test('a silent process is removed only by one that has reached the database meanwhile', async (t) => {
+  const store = newStore(t)
+  const db = await store.start('new', withCounter(counter))
+  await store.leaveRow('old', 'new', 300_000, withoutSlices)
+  // As after an outage: this process has been running for long, but has been silent, too.
+  await store.set('new', 'since_ms = since_ms - 900000, seen_ms = seen_ms - 300000')
+  const { seen_ms: before } = (await store.row('new'))!
+  await until('a heartbeat', async () => (await names(db)) && (await store.row('new'))!.seen_ms > before)
+  assert.partialDeepStrictEqual(await db.cluster.status(), [
+    { name: 'old', reachable: false, state: null },
+    { name: 'new', reachable: true },
+  ])
+  await assert.rejects(db.plugin(counter).count(), { code: 'NOT_READY', message: /old: .* it is silent/ })
+
+  await store.set('new', 'since_ms = since_ms - 21000')
+  await until('it is removed', async () => (await names(db)).length === 1)
+  assert.equal(await db.plugin(counter).count(), 1)
+})
+
+test('a starting process removes abandoned rows, and those of ended processes of its machine', async (t) => {
+  const store = newStore(t)
+  const a = await store.start('a')
+  const { pid } = spawnSync('true')
+  await store.leaveRow('abandoned', 'a', 700_000)
+  await store.leaveRow('killed', 'a', 0, ({ place }) => ({ place: { ...place, pid } }))
+  await store.leaveRow('remote', 'a', -60_000, ({ place }) => ({
+    place: { ...place, pid, machine: 'other' },
+  }))
+  await a.close()
+  assert.deepEqual(await names(await store.start('b')), ['remote', 'b'])
+  assert.deepEqual([await store.row('abandoned'), await store.row('killed')], [undefined, undefined])
+})
+
+test('the apply version is raised when no process lacks it', async (t) => {
+  const store = newStore(t)
+  const db = await store.start('new')
+  await store.leaveRow('old', 'new', -60_000, ({ support }) => ({
+    support: { ...support, bounds: { ...support.bounds, applyVersion: [1, 5] } },
+  }))
+  const { revision } = await db.put('lock', 1)
+  const guard = { key: 'lock', createRevision: revision }
+  await assert.rejects(db.put('k', 1, { guard }), { code: 'UNSUPPORTED', message: /the version of old/ })
+  await store.remove('old')
+  await db.put('k', 1, { guard })
+  assert.equal((await db.status()).settings['applyVersion'], 6)
+})
+
+test('limits and replicated options take effect when every process has them', async (t) => {
+  const store = newStore(t)
+  const old = await store.start('old', { ...withStep(1), limits: { batch: 7 } })
+  const db = await store.start('new', { ...withStep(2), limits: { batch: 9 } })
+  const inEffect = async () => [(await db.status()).settings['batch'], await db.plugin(stepper).step()].join()
+  assert.equal(await inEffect(), '7,1')
+  await old.close()
+  await until('the new values are in effect', async () => (await inEffect()) === '9,2')
+})
+
+test('after a retirement a process opens without the plugin, and one with it does not bring the slice back', async (t) => {
+  const store = newStore(t)
+  const [a, b] = [await store.start('a', withStep(1)), await store.start('b', withStep(1))]
+  await b.plugin(stepper).step()
+  const done = await a.cluster.retire('stepper')
+  assert.deepEqual([done.retired, done.pending], [true, undefined])
+  await store.start('c', withStep(1))
+  await (await store.start('without')).put('k', 1)
+})
+
+test('the memory quota is that of the smallest process', async (t) => {
+  const store = newStore(t)
+  const small = await store.start('small', { limits: { memoryBytes: 16 * MiB } })
+  const large = await store.start('large')
+  const fill = async (): Promise<void> => {
+    for (let n = 0; n < 20; n++) await large.put(`k${n}`, new Uint8Array(MiB - 100))
+  }
+  await assert.rejects(fill(), { code: 'MEMORY_FULL', message: /that small has for data/ })
+  await small.close()
+  await names(large)
+  await fill()
+})
+
+test('of two processes with different states none takes a snapshot; a third decides which one stops', async (t) => {
+  const store = newStore(t)
+  const faulty = await store.start('faulty', withCounter(counterOf(1, 1)))
+  const sound = await store.start('sound', withCounter(counter))
+  await sound.plugin(counter).count()
+  await until('each has seen the hash of the other', async () => {
+    await Promise.all([faulty.get('k'), sound.get('k')])
+    const states = (await Promise.all([faulty.cluster.status(), sound.cluster.status()])).flat()
+    const { index } = (await sound.status()).stateHash
+    return states.every(({ state }) => state?.stateHash.index === index)
+  })
+  for (const db of [faulty, sound]) await assert.rejects(db.cluster.snapshot(), { code: 'NOT_READY' })
+
+  await store.start('third', withCounter(counter))
+  await until('the faulty process has stopped', () =>
+    names(faulty).then(
+      () => false,
+      () => true,
+    ),
+  )
+  assert.equal(codeOf((await faulty.closed).error), 'DIVERGED')
+  await names(sound)
+  await sound.cluster.snapshot()
+})
+
+test('without the database the members are those last seen, and they are still listed after its crash', async (t) => {
+  const store = newStore(t)
+  await store.start('a', withCounter(counter))
+  const db = await store.start('b', withCounter(counter))
+  await server.crash()
+  try {
+    assert.deepEqual(await names(db), ['a', 'b'])
+    assert.equal((await db.cluster.status()).length, 2)
+  } finally {
+    await server.start()
+  }
+  assert.equal(await db.plugin(counter).count(), 1)
+  await until('both are listed', async () => (await store.row('a')) && (await store.row('b')))
+})
