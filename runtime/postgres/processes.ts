@@ -47,7 +47,7 @@ const ABANDONED_MS = 600_000
 export class Processes implements OtherMembers {
   readonly queries: MemberQueries
   readonly divergence: NodeState['divergence'] = {
-    applied: (index, _table, replay, isRequested = false) => {
+    applied: (index, _table, replay, isRequested) => {
       this.#hashes.applied(index, stateHash(this.#node.machine), isRequested)
       if (isRequested && !replay) this.#hurry(COMPARE_MS)
     },
