@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Subject } from './surfaces.ts'
 
-export function methodTests(subject: Subject): void {
+/** @param expected the role of a node, and the number of members. */
+export function methodTests(subject: Subject, expected = { role: 'leader', members: 1 }): void {
   test('every method has its documented result', async () => {
     const { db } = subject
     const { revision: base } = await db.put('methods', 0)
@@ -51,8 +52,8 @@ export function methodTests(subject: Subject): void {
     assert.equal(done.succeeded, false)
     const entries = done.results.map((result) => ('entry' in result ? result.entry?.value : 'no entry'))
     assert.deepEqual(entries, [2, undefined])
-    assert.equal((await db.status()).role, 'leader')
-    assert.equal((await db.cluster.members()).length, 1)
+    assert.equal((await db.status()).role, expected.role)
+    assert.equal((await db.cluster.members()).length, expected.members)
     assert.equal(typeof (await db.cluster.snapshot()).index, 'number')
     assert.deepEqual((await db.cluster.retire('nothing')).retired, false)
   })

@@ -1,0 +1,48 @@
+// The contract of the store on PostgreSQL: consecutive calls go to different processes.
+
+import { errorTests } from '../contract/errors.ts'
+import { guardTests } from '../contract/guards.ts'
+import { lockTests } from '../contract/locks.ts'
+import { methodTests } from '../contract/methods.ts'
+import { mirrorTests } from '../contract/mirrors.ts'
+import { optionTests } from '../contract/options.ts'
+import { selectionTests } from '../contract/selections.ts'
+import { onEverySurface, type Subject, type Surface } from '../contract/surfaces.ts'
+import { valueTests } from '../contract/values.ts'
+import { type Fleet, inTurn, routesToServer, startFleet } from './postgres-fleet.ts'
+
+for (const route of routesToServer()) {
+  let fleet: Fleet
+  const surface: Surface = {
+    name: `three processes, ${route.name}`,
+    api: 'full',
+    async start(config, _dir, end) {
+      const own = { ...config, storage: route.storage() }
+      // The plugin that observes a node cannot be passed to another process.
+      const others = { ...own, use: [], plugins: { ...own.plugins, observer: undefined } }
+      fleet = await startFleet((id) => (id === 'p1' ? own : others), end)
+      const stores = fleet.map(({ db }) => db)
+      return { db: inTurn(stores), direct: inTurn(stores.toReversed()) }
+    },
+  }
+  const declare = (subject: Subject): void => {
+    const observed: Subject = {
+      ...subject,
+      get db() {
+        return fleet[0].db
+      },
+      get direct() {
+        return fleet[1].db
+      },
+    }
+    methodTests(subject, { role: 'follower', members: 3 })
+    mirrorTests(subject)
+    lockTests(subject)
+    valueTests(subject, surface)
+    optionTests(observed, surface)
+    guardTests(subject, surface)
+    selectionTests(subject)
+    errorTests(subject, surface)
+  }
+  onEverySurface({}, declare, [surface])
+}
