@@ -22,7 +22,7 @@ const TRIES = 4
 
 export interface Target {
   readonly name: string
-  /** Its data directory. */
+  /** The directory in which clients find its socket. */
   readonly dir: string
 }
 
@@ -149,11 +149,11 @@ export class Client {
     }
   }
 
-  async #remote({ name, dir }: Target): Promise<Remote> {
-    const known = this.#remotes.get(name)
+  async #remote({ dir }: Target): Promise<Remote> {
+    const known = this.#remotes.get(dir)
     if (known !== undefined) return known
     const remote = await connectToDirectory(dir, PATIENCE)
-    this.#remotes.set(name, remote)
+    this.#remotes.set(dir, remote)
     return remote
   }
 
@@ -178,44 +178,44 @@ function afterTries(error: unknown, tries: number): unknown {
 }
 
 /** Performs any call of the workload on a store. */
-export async function ask(store: Remote, call: Call): Promise<Answer> {
+export async function ask(store: Remote, call: Call, patience = PATIENCE): Promise<Answer> {
   switch (call.kind) {
     case 'get': {
       const { key, level } = call
-      const entry = await store.getEntry(key, { consistency: level, ...PATIENCE })
+      const entry = await store.getEntry(key, { consistency: level, ...patience })
       return { kind: 'get', seen: seenOf(entry) }
     }
     case 'getMany': {
-      const values = await store.getMany(call.keys, { consistency: call.level, ...PATIENCE })
+      const values = await store.getMany(call.keys, { consistency: call.level, ...patience })
       return { kind: 'getMany', values: values.map((value) => (value === undefined ? null : heldOf(value))) }
     }
     case 'moment': {
       const success = call.keys.map((key) => ({ op: 'get', key }) as const)
-      const { revision, results } = await store.txn({ compare: [], success }, PATIENCE)
+      const { revision, results } = await store.txn({ compare: [], success }, patience)
       const seen = results.map((result) => seenOf('entry' in result ? result.entry : undefined))
       return { kind: 'moment', revision, seen }
     }
     case 'put':
-      return { kind: 'put', ...(await store.put(call.key, valueOf(call.value), PATIENCE)) }
+      return { kind: 'put', ...(await store.put(call.key, valueOf(call.value), patience)) }
     case 'putIf': {
       const { key, value, revision } = call
       const condition = revision === 0 ? ({ ifAbsent: true } as const) : { ifRevision: revision }
-      const result = await store.putIf(key, valueOf(value), { ...condition, ...PATIENCE })
+      const result = await store.putIf(key, valueOf(value), { ...condition, ...patience })
       if (result.ok) return { kind: 'putIf', ...result }
       return { kind: 'putIf', ok: false, reason: result.reason, seen: seenOf(result.current) }
     }
     case 'delete': {
       const { key, requestId } = call
-      return { kind: 'delete', ...(await store.delete(key, { requestId, ...PATIENCE })) }
+      return { kind: 'delete', ...(await store.delete(key, { requestId, ...patience })) }
     }
     case 'putMany': {
       const items = call.items.map(({ key, value }) => ({ key, value: valueOf(value) }))
-      const results = await store.putMany(items, PATIENCE)
+      const results = await store.putMany(items, patience)
       return { kind: 'putMany', revisions: results.map(({ revision }) => revision) }
     }
     case 'increment': {
       const { key, requestId } = call
-      const result = await store.increment(key, { requestId, ...PATIENCE })
+      const result = await store.increment(key, { requestId, ...patience })
       if (!result.ok) throw new Error(`increment: ${result.reason}`)
       return { kind: 'increment', value: result.value, revision: result.revision }
     }

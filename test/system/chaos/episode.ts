@@ -12,7 +12,7 @@ import { type Measure, isConclusive, measuresOf } from './conclusive.ts'
 import { COUNTERS, Client, KEYS, ask } from './clients.ts'
 import { compileShim } from './disk-shim.ts'
 import type { Fault } from './faults/fault.ts'
-import { NodeCluster, pause, soon } from './node-cluster.ts'
+import { NodeCluster, type Nodes, pause, soon } from './node-cluster.ts'
 import type { History, Problem } from './history.ts'
 import { checkHistory } from './checker/checker.ts'
 import { type ProcessPlan, childEnvironment } from './process.ts'
@@ -128,7 +128,7 @@ async function played(cluster: NodeCluster, plan: EpisodePlan, dir: string): Pro
   problems.push(...(await fsck(cluster)))
   const history = { ...(await historyOf(cluster, recorder)), watchRecords }
   const found = [...problems, ...recorder.problems, ...checkHistory(history)]
-  if (found.length > 0) await keep(dir, plan, history, found)
+  if (found.length > 0) await Promise.all([keepRecords(dir, history, found), keepPlan(dir, plan)])
   const facts = { operations: recorder.operations, firstFaultMs, beganMs, endedMs, tallies }
   const measures = measuresOf({ ...facts, leaderships: cluster.leaders.size })
   return {
@@ -136,7 +136,7 @@ async function played(cluster: NodeCluster, plan: EpisodePlan, dir: string): Pro
     measures,
     counts: isConclusive(measures),
     tallies,
-    facts: { ...summary(history, recorder, cluster), rests: watchers.rests },
+    facts: { ...summary(history, recorder), stalls: cluster.stalls.length, rests: watchers.rests },
     dir: found.length > 0 ? dir : undefined,
   }
 }
@@ -152,12 +152,13 @@ function possible(cluster: NodeCluster, { faults, tell }: EpisodePlan): readonly
 // ------------------------------------------------------------------------------------------- the end
 
 /** Every key is read on every node, and all states at the same index must be equal. */
-async function lastLook(cluster: NodeCluster, recorder: Recorder): Promise<Problem[]> {
+export async function lastLook(cluster: Nodes, recorder: Recorder): Promise<Problem[]> {
   for (const name of cluster.founders) {
     const remote = await cluster.remote(name)
     for (const key of [...KEYS, ...COUNTERS]) {
       const call = { kind: 'get', key, level: 'strong' } as const
-      const { outcome, code } = await recorder.record('last', name, call, () => ask(remote, call))
+      const patience = { timeoutMs: 30_000 }
+      const { outcome, code } = await recorder.record('last', name, call, () => ask(remote, call, patience))
       if (outcome !== 'ok')
         return [{ rule: 'all is well in the end', message: `${name}: ${code}`, evidence: [] }]
     }
@@ -175,7 +176,7 @@ async function lastLook(cluster: NodeCluster, recorder: Recorder): Promise<Probl
   return [{ rule: 'all is well in the end', message: 'the nodes do not reach the same index', evidence: [] }]
 }
 
-async function stopAll(cluster: NodeCluster): Promise<void> {
+export async function stopAll(cluster: Nodes): Promise<void> {
   for (const node of cluster.nodes.values()) {
     const ended = await node.stop().catch((error: Error) => error.message)
     if (ended === undefined || (typeof ended !== 'string' && ended.code === 0)) continue
@@ -211,7 +212,7 @@ async function checked({
   return { name, code, text }
 }
 
-async function historyOf(cluster: NodeCluster, recorder: Recorder): Promise<History> {
+export async function historyOf(cluster: Nodes, recorder: Recorder): Promise<History> {
   const runs = [...cluster.nodes.values()].flatMap(({ histories }) => histories)
   const histories = []
   for (const { source, file } of runs) histories.push(await readObservedHistory(source, file))
@@ -219,9 +220,8 @@ async function historyOf(cluster: NodeCluster, recorder: Recorder): Promise<Hist
 }
 
 /** Keeps everything that is needed for an analysis, in addition to the records of the nodes. */
-async function keep(
+export async function keepRecords(
   dir: string,
-  plan: EpisodePlan,
   history: History,
   problems: readonly Problem[],
 ): Promise<void> {
@@ -231,12 +231,14 @@ async function keep(
   await writeFile(join(dir, 'operations.jsonl'), lines(history.operations))
   await writeFile(join(dir, 'hashes.jsonl'), lines(history.hashes))
   await writeFile(join(dir, 'watches.jsonl'), lines(history.watchRecords ?? []))
-  const { seed, nodes, seconds, faults } = plan
+}
+
+async function keepPlan(dir: string, { seed, nodes, seconds, faults }: EpisodePlan): Promise<void> {
   const names = faults.map(({ name }) => name)
   await writeFile(join(dir, 'plan.json'), `${JSON.stringify({ seed, nodes, seconds, faults: names })}\n`)
 }
 
-function summary(history: History, recorder: Recorder, cluster: NodeCluster): Record<string, unknown> {
+export function summary(history: History, recorder: Recorder): Record<string, unknown> {
   const outcomes = { ok: 0, refused: 0, unknown: 0 }
   for (const { outcome } of history.operations) outcomes[outcome]++
   return {
@@ -247,7 +249,6 @@ function summary(history: History, recorder: Recorder, cluster: NodeCluster): Re
     runs: history.histories.length,
     hashes: history.hashes.length,
     watches: watchFacts(history.watchRecords ?? []),
-    stalls: cluster.stalls.length,
   }
 }
 

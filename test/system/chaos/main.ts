@@ -7,7 +7,11 @@
  * too little effect, so the run proves nothing. With `--weak` all reads are eventual, and the run succeeds if
  * stale ones are detected.
  *
- * `npm run chaos -- combined --minutes 10 [--seed S] [--burst N] [--from DIR]` runs all plugins at once (combined/run.ts).
+ * `npm run chaos -- combined --minutes 10 [--seed S] [--burst N] [--from DIR | --postgres]` runs all plugins at once
+ * (combined/run.ts).
+ *
+ * `npm run chaos -- postgres --minutes 10 [--seed S] [--fault NAME...] [--weak]` has the log in PostgreSQL
+ * (postgres/episode.ts).
  *
  * `npm run chaos -- failover | partition | transfer | pause | slow | busy | idle | readers | locks [--tries N]`
  * runs one measurement.
@@ -18,6 +22,8 @@ import { runCombined } from './combined/run.ts'
 import { type Episode, runEpisode } from './episode.ts'
 import { FAULTS, faultsNamed } from './faults/faults.ts'
 import { MEASUREMENTS } from './measure/measurements.ts'
+import { runPostgresEpisode } from './postgres/episode.ts'
+import { POSTGRES_FAULTS, postgresFaultsNamed } from './postgres/faults.ts'
 
 const EPISODE_SECONDS = 240
 
@@ -30,6 +36,7 @@ const { values, positionals } = parseArgs({
     fault: { type: 'string', multiple: true },
     burst: { type: 'string', default: '2000' },
     from: { type: 'string' },
+    postgres: { type: 'boolean', default: false },
     tries: { type: 'string' },
     weak: { type: 'boolean', default: false },
     quiet: { type: 'boolean', default: false },
@@ -37,7 +44,10 @@ const { values, positionals } = parseArgs({
 })
 
 const [what] = positionals
-process.exitCode = await (what === undefined ? chaos() : what === 'combined' ? combined() : measure(what))
+if (what === undefined) process.exitCode = await chaos()
+else if (what === 'combined') process.exitCode = await combined()
+else if (what === 'postgres') process.exitCode = await postgres()
+else process.exitCode = await measure(what)
 
 function teller(): (line: string) => void {
   const beganMs = performance.now()
@@ -54,6 +64,7 @@ async function combined(): Promise<number> {
     seconds: number('minutes') * 60,
     burstKeys: number('burst'),
     from: values.from,
+    isOnPostgres: values.postgres,
     tell: teller(),
   }
   const { violations, counts, missing, dir } = await runCombined(plan)
@@ -104,8 +115,24 @@ async function chaos(): Promise<number> {
   return 0
 }
 
+async function postgres(): Promise<number> {
+  const faults = values.fault === undefined ? POSTGRES_FAULTS : postgresFaultsNamed(values.fault)
+  const endMs = performance.now() + number('minutes') * 60_000
+  console.log(`chaos on PostgreSQL: ${values.minutes} minutes, seed ${values.seed}`)
+  let seed = number('seed')
+  do {
+    const episode = await runPostgresEpisode({ seed, faults, isWeak: values.weak, tell: teller() })
+    if (values.weak) return rejected(episode)
+    console.log(JSON.stringify({ seed, ...episode.facts }))
+    reportProblems(seed++, episode)
+    if (episode.problems.length > 0) return 1
+  } while (performance.now() < endMs)
+  console.log('ok: nothing broke')
+  return 0
+}
+
 /** Reads without guarantees were stale, and nothing else was wrong. */
-function rejected({ problems, dir }: Episode): number {
+function rejected({ problems, dir }: Pick<Episode, 'problems' | 'dir'>): number {
   const rules = new Set(problems.map(({ rule }) => rule))
   if (dir !== undefined) rmSync(dir, { recursive: true, force: true })
   const isRight = rules.size === 1 && rules.has('real time')
@@ -124,13 +151,17 @@ function report(seed: number, { facts, tallies, measures, problems, counts, dir 
     const isWithin = value >= (least ?? -Infinity) && value <= (most ?? Infinity)
     console.log(`  ${isWithin ? 'yes' : 'NO '}  ${name}: ${value} (${bound})`)
   }
+  reportProblems(seed, { problems, dir })
+  if (problems.length === 0 && !counts) console.error(`seed ${seed} did not bite: this run does not count`)
+}
+
+function reportProblems(seed: number, { problems, dir }: Pick<Episode, 'problems' | 'dir'>): void {
   for (const { rule, message, evidence } of problems.slice(0, 10)) {
     console.error(
       `VIOLATION (seed ${seed}) ${rule}: ${message}\n  ${JSON.stringify(evidence).slice(0, 2000)}`,
     )
   }
   if (problems.length > 0) console.error(`${problems.length} problems; all records are kept in ${dir}`)
-  else if (!counts) console.error(`seed ${seed} did not bite: this run does not count`)
 }
 
 function number(name: 'burst' | 'minutes' | 'seed' | 'nodes' | 'tries'): number {

@@ -51,6 +51,12 @@ export interface WatchOptions {
   readonly planOf?: (name: string) => WatchPlan
 }
 
+/** What a run needs of its nodes, whatever keeps their log. */
+export type Nodes = Pick<
+  NodeCluster,
+  'founders' | 'nodes' | 'node' | 'remote' | 'status' | 'hashes' | 'problems'
+>
+
 export class NodeCluster {
   readonly founders: readonly string[]
   readonly spares: readonly string[]
@@ -217,7 +223,7 @@ export class NodeCluster {
   }
 }
 
-const watchedThrough = (address: string, { retainBytes }: WatchOptions) => ({
+export const watchedThrough = (address: string, { retainBytes }: WatchOptions) => ({
   'event-stream': { retainBytes, retainMs: 1000 },
   http: { port: Number(address.split(':')[1]), streams: 64 },
 })

@@ -35,7 +35,7 @@ export type Command =
 
 /** Messages from the node. */
 export type Report =
-  | { readonly kind: 'opened' }
+  | { readonly kind: 'opened'; readonly socketPath: string | undefined }
   | { readonly kind: 'leader'; readonly term: number; readonly isSelf: boolean }
   | { readonly kind: 'stall'; readonly durationMs: number }
   | { readonly kind: 'failed'; readonly code: string; readonly message: string }
@@ -64,7 +64,7 @@ try {
   process.once('disconnect', () => process.exit(1))
   process.on('message', (command: Command) => obey(command))
   if (inside !== undefined) void watchInside(node, inside)
-  say({ kind: 'opened' })
+  say({ kind: 'opened', socketPath: node.socketPath })
   const { error } = await node.closed
   if (error !== undefined) say(failure(error))
   process.exitCode = error === undefined ? 0 : nodeExitCodeOf(error)

@@ -4,7 +4,7 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { Config } from '../../../runtime/index.ts'
 import type { DiskFaults } from './disk-shim.ts'
 import type { Command, Orders, Report } from './node.ts'
@@ -65,6 +65,8 @@ export class NodeProcess {
   #mayEnd = false
   /** The file with the recorded changes of each run. */
   readonly histories: { readonly source: string; readonly file: string }[] = []
+  /** Where clients connect: the data directory, or on PostgreSQL a directory of the last run. */
+  socketDir: string
   wallOffsetMs = 0
   isPaused = false
   /** How the last run ended. */
@@ -72,6 +74,7 @@ export class NodeProcess {
 
   constructor(plan: ProcessPlan, news: ProcessNews) {
     this.plan = plan
+    this.socketDir = plan.data
     this.#news = news
   }
 
@@ -108,8 +111,11 @@ export class NodeProcess {
     const opened = Promise.withResolvers<void>()
     let failure: Ended['failure']
     child.on('message', (report: Report) => {
-      if (report.kind === 'opened') opened.resolve()
-      else if (report.kind === 'failed') failure = report
+      if (report.kind === 'opened') {
+        if (typeof config.storage === 'object' && 'postgres' in config.storage)
+          this.socketDir = dirname(report.socketPath!)
+        opened.resolve()
+      } else if (report.kind === 'failed') failure = report
       else if (report.kind === 'stall') this.#news.stall(name, report.durationMs)
       else if (report.kind === 'leader' && report.isSelf) this.#news.leads(name, report.term)
     })

@@ -2,6 +2,7 @@
  * The combined workload: three members with all plugins, each of which is also an application, and clients by
  * socket and by HTTP. Members are killed, paused and restarted in turn, while their metrics are scraped and a collector
  * receives their spans. With `from`, the cluster begins in that version and is upgraded member by member instead.
+ * On PostgreSQL, two of the three members reach the server through PgBouncer, and there is no client by socket.
  */
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -13,6 +14,7 @@ import { pathToFileURL } from 'node:url'
 import type { Config } from '../../../../runtime/index.ts'
 import { Stream } from '../../../../runtime/testing/prng.ts'
 import { CoordinationChecker } from '../../../support/coordination/checker.ts'
+import { startPgBouncer, startPostgres } from '../../../support/postgres.ts'
 import { addresses } from '../../cluster/local-cluster.ts'
 import { pause } from '../node-cluster.ts'
 import { ApplicationProcess } from './application-process.ts'
@@ -56,6 +58,7 @@ export interface CombinedPlan {
   readonly burstKeys: number
   /** A built checkout of an earlier version. */
   readonly from: string | undefined
+  readonly isOnPostgres?: boolean | undefined
   readonly tell: (line: string) => void
 }
 
@@ -75,7 +78,10 @@ export async function runCombined(plan: CombinedPlan): Promise<CombinedResult> {
     request.resume().once('end', () => response.end())
   })
   await once(collector.listen(0, '127.0.0.1'), 'listening')
-  const where = { peers: await addresses(MEMBERS), http: await addresses(MEMBERS) }
+  const server = plan.isOnPostgres === true ? await startPostgres() : undefined
+  const bouncer = server && (await startPgBouncer(server))
+  const postgres = server && { n1: server.url, n2: bouncer!.url, n3: bouncer!.url }
+  const where = { peers: await addresses(MEMBERS), http: await addresses(MEMBERS), postgres }
   const fleet = new Fleet(dir, where, `http://127.0.0.1:${(collector.address() as AddressInfo).port}`, plan)
   const scraper = setInterval(() => void fleet.scrape(), 1000)
   try {
@@ -86,17 +92,21 @@ export async function runCombined(plan: CombinedPlan): Promise<CombinedResult> {
     clearInterval(scraper)
     await fleet.endAll('SIGKILL')
     collector.close().closeAllConnections()
+    await Promise.all([bouncer?.close(), server?.close()])
   }
   const { violations, counts, missing } = fleet
   if (violations.length === 0) await rm(dir, { recursive: true, force: true })
   return { violations, counts, missing, dir: violations.length === 0 ? undefined : dir }
 }
 
-async function play(fleet: Fleet, { seed, seconds, from, tell }: CombinedPlan): Promise<void> {
+async function play(fleet: Fleet, { seed, seconds, from, isOnPostgres, tell }: CombinedPlan): Promise<void> {
   const endMs = performance.now() + seconds * 1000
   const first = from === undefined ? THIS_VERSION : pathToFileURL(resolve(from, 'dist/runtime/index.js')).href
   await Promise.all(MEMBERS.map((name) => fleet.startMember(name, first)))
-  await Promise.all([fleet.startClient('socket', THIS_VERSION), fleet.startClient('http', first)])
+  await Promise.all([
+    isOnPostgres === true ? undefined : fleet.startClient('socket', THIS_VERSION),
+    fleet.startClient('http', first),
+  ])
   const faults = from === undefined ? randomFaults(fleet, new Stream(seed, 'faults')) : upgrade(fleet, first)
   const isOver = (): boolean =>
     fleet.violations.length > 0 || performance.now() > endMs + (fleet.missing.length === 0 ? 0 : STEP_MS)
@@ -139,6 +149,8 @@ function* upgrade(fleet: Fleet, earlier: string): Generator<Fault> {
 interface Addresses {
   readonly peers: Readonly<Record<string, string>>
   readonly http: Readonly<Record<string, string>>
+  /** The URL of the database for each member; undefined under Raft. */
+  readonly postgres: Readonly<Record<string, string>> | undefined
 }
 
 class Fleet {
@@ -237,17 +249,25 @@ class Fleet {
   }
 
   #configOf(name: string): Config {
-    const { peers, http } = this.#where
+    const { peers, http, postgres } = this.#where
+    const dir = join(this.#dir, name)
+    const cluster = {
+      name: 'combined',
+      members: peers,
+      listen: peers[name],
+      secret: 'a secret of some length',
+    }
     return {
       node: { id: name },
-      storage: { dir: join(this.#dir, name), segmentBytes: 4 * 1024 * 1024 },
-      cluster: { name: 'combined', members: peers, listen: peers[name], secret: 'a secret of some length' },
+      ...(postgres === undefined
+        ? { storage: { dir, segmentBytes: 4 * 1024 * 1024 }, cluster }
+        : { storage: { postgres: { url: postgres[name]! } } }),
       snapshot: { logBytes: 2 * 1024 * 1024, keepBytes: 512 * 1024 },
       log: { level: 'info', format: 'json' },
       shutdownMs: 3000,
       pluginTimeoutMs: 60_000,
       plugins: {
-        'audit-log': { reads: 0.01, rotateBytes: 8 * 1024 * 1024 },
+        'audit-log': { reads: 0.01, rotateBytes: 8 * 1024 * 1024, ...(postgres && { dir }) },
         auth: { bootstrapToken: TOKEN },
         backup: { dir: join(this.#dir, 'backups'), key: 'the passphrase of the combined workload' },
         compression: true,

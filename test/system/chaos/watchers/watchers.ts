@@ -4,7 +4,7 @@
  */
 import { Stream } from '../../../../runtime/testing/prng.ts'
 import { drawWatchPlan, type WatchPlan } from '../../../support/watches/watch-plan.ts'
-import { type NodeCluster, pause, soon } from '../node-cluster.ts'
+import { type Nodes, pause, soon } from '../node-cluster.ts'
 import { readWatchEvents } from './in-process-watch.ts'
 import { LONGEST_TTL, TTL_PREFIX, TtlWriter } from './ttl-writer.ts'
 import type { WatchRecord } from './watch-record.ts'
@@ -29,12 +29,12 @@ export const watchPlanOf = (seed: number, name: string): WatchPlan => ({
 })
 
 export class Watchers {
-  readonly #fleet: NodeCluster
+  readonly #fleet: Nodes
   readonly #watchers: readonly Watcher[]
   readonly #shaker: TtlWriter
   #running: Promise<unknown> = Promise.resolve()
 
-  constructor(cluster: NodeCluster, seed: number) {
+  constructor(cluster: Nodes, seed: number) {
     this.#fleet = cluster
     this.#watchers = Object.keys(WATCH_TRANSPORTS).flatMap((way) =>
       Array.from({ length: PER_WAY }, (_, at) => {
@@ -55,8 +55,8 @@ export class Watchers {
 
   #targets(): readonly Watched[] {
     return this.#fleet.founders.map((name) => {
-      const { data, url } = this.#fleet.node(name).plan
-      return { name, dir: data, url: url! }
+      const { socketDir, plan } = this.#fleet.node(name)
+      return { name, dir: socketDir, url: plan.url! }
     })
   }
 

@@ -1,0 +1,123 @@
+/**
+ * One episode on PostgreSQL: the clients and watches of ../episode.ts run while each fault happens once, in the order
+ * of the seed. After each, every process must serve again. The history goes to the same checker.
+ */
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Stream } from '../../../../runtime/testing/prng.ts'
+import { until } from '../../../support/until.ts'
+import { checkHistory } from '../checker/checker.ts'
+import { Client } from '../clients.ts'
+import { type Episode, historyOf, keepRecords, lastLook, stopAll, summary } from '../episode.ts'
+import { shuffled } from '../faults/fault.ts'
+import type { Operation } from '../history.ts'
+import { Recorder } from '../recorder.ts'
+import { Watchers } from '../watchers/watchers.ts'
+import { checkJumps, withoutJumps } from './consecutive.ts'
+import type { PostgresFault, Scene } from './faults.ts'
+import { PostgresFleet } from './fleet.ts'
+
+const CLIENTS = 9
+/** Of each process, between two faults. */
+const CALM_CALLS = 60
+
+export interface PostgresPlan {
+  readonly seed: number
+  readonly faults: readonly PostgresFault[]
+  /** All reads are eventual, to show that the checker detects stale ones. */
+  readonly isWeak: boolean
+  readonly tell: (line: string) => void
+}
+
+export type PostgresEpisode = Pick<Episode, 'problems' | 'facts' | 'dir'>
+
+export async function runPostgresEpisode(plan: PostgresPlan): Promise<PostgresEpisode> {
+  const dir = await mkdtemp(join(tmpdir(), 'concord-chaos-'))
+  const fleet = new PostgresFleet()
+  try {
+    await fleet.start(join(dir, 'records'), plan.seed)
+    const episode = await played(fleet, plan, dir)
+    if (episode.dir === undefined) await rm(dir, { recursive: true, force: true })
+    else await writeFile(join(dir, 'postgres.log'), fleet.primary.log())
+    return episode
+  } finally {
+    await fleet.close()
+  }
+}
+
+async function played(fleet: PostgresFleet, plan: PostgresPlan, dir: string): Promise<PostgresEpisode> {
+  const { seed, isWeak } = plan
+  const recorder = new Recorder()
+  const clients = Array.from({ length: CLIENTS }, (_, at) => {
+    const name = `c${at}`
+    const random = new Stream(seed, name)
+    return new Client({ name, targets: () => fleet.targets(), random, recorder, isReader: at === 0, isWeak })
+  })
+  const running = clients.map((client) => client.run())
+  const watchers = new Watchers(fleet, seed)
+  watchers.start()
+  const isWell = await runFaults(sceneOf(fleet, recorder, new Stream(seed, 'faults')), plan)
+  for (const client of clients) client.stop()
+  await Promise.all(running)
+  await Promise.all(clients.map((client) => client.close()))
+  const watchRecords = await watchers.finish(isWell)
+  if (isWell) fleet.problems.push(...(await lastLook(fleet, recorder)))
+  await stopAll(fleet)
+  watchRecords.push(...watchers.insideTapes(isWell))
+  const recorded = { ...(await historyOf(fleet, recorder)), watchRecords }
+  const history = withoutJumps(recorded)
+  const problems = [
+    ...fleet.problems,
+    ...recorder.problems,
+    ...checkJumps(recorded),
+    ...checkHistory(history),
+  ]
+  if (problems.length > 0) await keepRecords(dir, recorded, problems)
+  return { problems, facts: summary(history, recorder), dir: problems.length > 0 ? dir : undefined }
+}
+
+/** Resolves with whether the fleet has recovered from all of them. */
+async function runFaults(scene: Scene, { faults, tell }: PostgresPlan): Promise<boolean> {
+  const { fleet, random, progress } = scene
+  let current = 'the start'
+  try {
+    await progress(CALM_CALLS)
+    for (const fault of shuffled(faults, random)) {
+      current = fault.name
+      const beganMs = performance.now()
+      await fault.run(scene)
+      await progress(CALM_CALLS)
+      await Promise.all(fleet.founders.map((name) => fleet.status(name)))
+      tell(`${fault.name}, ${Math.round(performance.now() - beganMs)} ms`)
+    }
+    return true
+  } catch (error) {
+    const message = `after ${current}: ${(error as Error).message}`
+    fleet.problems.push({ rule: 'every process serves again', message, evidence: [] })
+    return false
+  }
+}
+
+function sceneOf(fleet: PostgresFleet, recorder: Recorder, random: Stream): Scene {
+  /** Waits for a condition on the calls that end from now on. */
+  const observe = async (what: string, holds: (calls: readonly Operation[]) => boolean): Promise<void> => {
+    const from = recorder.operations.length
+    await until(what, () => {
+      if (fleet.problems.length > 0) throw new Error(fleet.problems[0]!.message)
+      return holds(recorder.operations.slice(from))
+    })
+  }
+  return {
+    fleet,
+    random,
+    progress(count, names = fleet.founders) {
+      const nowMs = recorder.nowMs()
+      return observe(`${names.join(', ')} have each acknowledged ${count} calls`, (calls) => {
+        const acknowledged = calls.filter(({ outcome, startMs }) => outcome === 'ok' && startMs > nowMs)
+        return names.every((name) => acknowledged.filter(({ node }) => node === name).length >= count)
+      })
+    },
+    failure: () => observe('a call fails', (calls) => calls.some(({ outcome }) => outcome !== 'ok')),
+  }
+}
