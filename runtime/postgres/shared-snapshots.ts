@@ -20,9 +20,9 @@ import { StoredChanges } from './stored-changes.ts'
 
 /**
  * Every new process reads the log after the snapshot, so a snapshot is due before `snapshot.logBytes` if it is cheap: when
- * the log is larger than the last snapshot, and than this.
+ * the log is twice as large as the last snapshot, and larger than this.
  */
-const EARLY_BYTES = 4 * 1024 * 1024
+const EARLY_BYTES = 8 * 1024 * 1024
 /** Interval of looks at the table while a snapshot is due and another process takes it; and while none is due. */
 const LOOK_MS = { due: 250, idle: 10_000 }
 /** Pause after a failure. */
@@ -68,6 +68,8 @@ export class SharedSnapshots {
   #marks: { readonly index: number; readonly bytes: number }[] = []
   #working: Promise<void> | undefined
   #writer: RowWriter | undefined
+  /** Id of a snapshot of this process whose lease may still be in the table, where it holds up all processes. */
+  #leaseId: string | undefined
   #lookedMs = -Infinity
   #loadedMs = -Infinity
   #notBeforeMs = -Infinity
@@ -197,7 +199,7 @@ export class SharedSnapshots {
     const { snapshots, machine } = this.#node
     if (!snapshots.mayBegin || machine.appliedIndex <= this.index) return false
     if (this.#parts.clock.monotonicMs() < this.#notBeforeMs) return false
-    return snapshots.isDue || snapshots.bytesSinceLast >= Math.max(EARLY_BYTES, this.#newest.sizeBytes)
+    return snapshots.isDue || snapshots.bytesSinceLast >= Math.max(EARLY_BYTES, 2 * this.#newest.sizeBytes)
   }
 
   #mark(): void {
@@ -237,21 +239,24 @@ export class SharedSnapshots {
   }
 
   async #attempt(isWanted: () => boolean): Promise<void> {
+    await this.#endLease()
     // The rounds report an outage.
     const isBeingTaken = await this.#look().catch((error: unknown) => {
       if (isWanted()) throw error
     })
     if (isBeingTaken !== false || !isWanted()) return
-    const id = this.#parts.entropy.id()
-    if (!(await this.#table.begin(id, this.index))) return
+    const id = (this.#leaseId = this.#parts.entropy.id())
+    if (!(await this.#table.begin(id, this.index))) {
+      this.#leaseId = undefined
+      return
+    }
     const writer = (this.#writer = new RowWriter(this.#parts, this.#node, id))
     try {
       await writer.connect()
       await this.#node.snapshots.take()
-    } catch (error) {
-      await this.#table.abandon(id).catch(() => undefined) // otherwise the lease ends by itself
-      throw error
+      this.#leaseId = undefined
     } finally {
+      await this.#endLease()
       await writer.close()
       this.#writer = undefined
     }
@@ -259,6 +264,16 @@ export class SharedSnapshots {
     this.#countedFrom = Math.max(this.#countedFrom, writer.index)
     this.#marks = this.#marks.filter((mark) => mark.index >= writer.index)
     await this.#look()
+  }
+
+  async #endLease(): Promise<void> {
+    if (this.#leaseId === undefined) return
+    try {
+      await this.#table.abandon(this.#leaseId)
+      this.#leaseId = undefined
+    } catch {
+      // The next attempt tries again, and the lease also ends by itself.
+    }
   }
 
   /** Resolves with whether a process is taking a snapshot. */

@@ -175,6 +175,25 @@ test('writes continue while a snapshot is stuck, and its failure does not stop t
   assert.equal(await (await join()).get('k'), 2)
 })
 
+test('a process ends the lease of a snapshot that an outage has interrupted', async (t) => {
+  const proxy = await proxied(t)
+  const { join, sql, number } = newStore(t)
+  const a = await join({}, proxy.url)
+  await sql(`create function S.stall() returns trigger language plpgsql as 'begin perform pg_sleep(60); return new; end';
+    create trigger stall before insert on S.snapshot_parts for each row execute function S.stall()`)
+  await a.put('k', 1)
+  const failed = assert.rejects(a.cluster.snapshot(), { code: 'NOT_READY' })
+  await until('the snapshot is stuck', () => number(`select count(*) ${SLEEPING}`))
+  proxy.refuse()
+  await failed
+  await sql(`select pg_terminate_backend(pid) ${SLEEPING}; drop trigger stall on S.snapshot_parts;
+    update S.snapshots set held_until = 'infinity'`)
+  proxy.restore()
+  await a.get('k')
+  await a.cluster.snapshot()
+  assert.equal(await number('select count(*) from S.snapshots'), 1)
+})
+
 test('a snapshot is taken even if the server has no connection left', async (t) => {
   const { join, sql, number } = newStore(t)
   const a = await join()
@@ -280,7 +299,11 @@ test('a write whose answer was lost is not applied again after a reload', async 
     create function S.hold() returns trigger language plpgsql security definer
       as 'begin while not exists (select from S.go) loop perform pg_sleep(0.01); end loop; return new; end';
     create trigger hold before insert on S.log for each row execute function S.hold()`)
-  const lost = rejection(b.increment('count', { requestId: 'once' }))
+  const lost = assert.rejects(b.increment('count', { requestId: 'once' }), {
+    code: 'CONNECTION_LOST',
+    outcome: 'unknown',
+    retryable: true,
+  })
   await until('the append has begun', () => number(`select count(*) ${SLEEPING}`))
   proxy.refuse()
   await sql('insert into S.go default values')
@@ -288,7 +311,7 @@ test('a write whose answer was lost is not applied again after a reload', async 
   await a.put('later', 1)
   await a.cluster.snapshot()
   proxy.restore()
-  assert.partialDeepStrictEqual(await lost, { code: 'CONNECTION_LOST', outcome: 'unknown', retryable: true })
+  await lost
   await b.increment('count', { requestId: 'once' })
   assert.equal(await b.get('count'), 1)
 })
