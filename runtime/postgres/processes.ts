@@ -12,7 +12,7 @@ import { keepAliveDuring, within } from '../../core/base/deadline.ts'
 import { retry } from '../../core/base/retry.ts'
 import { type Clock, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
-import { activeSlice, checkSettings, stateHash } from '../../core/machine/index.ts'
+import { type Settings, activeSlice, checkSettings, stateHash } from '../../core/machine/index.ts'
 import type { AdminRequest } from '../../core/node/cluster/admin.ts'
 import { MemberQueries } from '../../core/node/cluster/member-queries.ts'
 import { objectionTo } from '../../core/node/cluster/support-check.ts'
@@ -50,6 +50,7 @@ export class Processes implements OtherMembers {
     applied: (index, _table, replay, isRequested) => {
       this.#hashes.applied(index, stateHash(this.#node.machine), isRequested)
       if (isRequested && !replay) this.#hurry(COMPARE_MS)
+      if (this.#announced.size > 0) this.#withdraw((question) => !this.#couldStopOthers(question))
     },
   }
   /** As of the last reading of the table; includes this process. */
@@ -189,6 +190,8 @@ export class Processes implements OtherMembers {
     }
     await this.#refreshBy(deadline, false)
     const found = this.#objectionsTo(question)
+    if (found.length > 0 && question.kind === 'sliceSettings')
+      this.#withdraw((other) => other.kind === 'slice' && other.name === question.name)
     if (found.length > 0 || !this.#couldStopOthers(question)) return found
     // A process that registers after the next reading finds the announcement, and waits for its outcome.
     this.#announced.set(question, this.#node.nowMs() + ANNOUNCED_MS)
@@ -213,9 +216,22 @@ export class Processes implements OtherMembers {
     })
   }
 
+  /** Whether the state lacks what the question is about. */
   #couldStopOthers(question: SupportQuestion): boolean {
-    if (question.kind !== 'slice') return question.kind === 'settings'
-    return (activeSlice(this.#node.machine, question.name)?.version ?? -1) < question.version
+    const { machine } = this.#node
+    if (question.kind === 'settings')
+      return Object.entries(question.values).some(
+        ([name, value]) => machine.settings[name as keyof Settings] !== value,
+      )
+    return (
+      question.kind === 'slice' && (activeSlice(machine, question.name)?.version ?? -1) < question.version
+    )
+  }
+
+  /** Ends announcements, from the next heartbeat on. */
+  #withdraw(isOver: (question: SupportQuestion, untilMs: number) => boolean): void {
+    for (const [question, untilMs] of this.#announced)
+      if (isOver(question, untilMs)) this.#announced.delete(question)
   }
 
   #announcesUnsupported({ ageMs, report }: ProcessRow): boolean {
@@ -286,7 +302,7 @@ export class Processes implements OtherMembers {
   }
 
   #report(nowMs: number): Report {
-    for (const [question, untilMs] of this.#announced) if (untilMs <= nowMs) this.#announced.delete(question)
+    this.#withdraw((_, untilMs) => untilMs <= nowMs)
     const { support, state } = this.queries
     const slices = support.slices.map((slice) => ({
       ...slice,
