@@ -119,7 +119,7 @@ const postgres = {
     pollMs: {
       type: 'integer',
       description:
-        'How often an idle process asks for the writes of others. Through a transaction pooler, watches and local reads lag by up to this time.',
+        'How often an idle process asks for the writes of others; half as often while it receives notifications. Through a transaction pooler, watches and local reads lag by up to this time.',
       default: 250,
       minimum: 10,
       maximum: 10_000,

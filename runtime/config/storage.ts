@@ -18,6 +18,14 @@ export const postgresIn = ({ storage }: WithStorage): PostgresConfig | undefined
 export const storageKindOf = (config: WithStorage): 'file' | 'memory' | 'postgres' =>
   config.storage === 'memory' ? 'memory' : postgresIn(config) === undefined ? 'file' : 'postgres'
 
+/** The longest time between two polls with which an idle process never refuses a token for lack of contact. */
+export function longestPollMs(
+  plugins: Readonly<Record<string, Readonly<Record<string, unknown>> | false>>,
+): number {
+  const { staleMs, staleReads } = plugins['auth'] || {}
+  return typeof staleMs === 'number' && staleReads !== true ? staleMs / 2 : Infinity
+}
+
 /** Whether text may hold the password of a database: a URL of PostgreSQL, or the keywords of libpq. */
 export const isConnectionString = (text: string): boolean => /\bpostgres(?:ql)?:\/|\bpassword=/i.test(text)
 

@@ -86,7 +86,7 @@ export interface PostgresOptions {
    */
   readonly tls?: boolean | PostgresTlsOptions | undefined
   /**
-   * How often an idle process asks for the writes of others. Through a transaction pooler, watches and local reads lag by up to this time. (default 250; 10 to 10 000; milliseconds)
+   * How often an idle process asks for the writes of others; half as often while it receives notifications. Through a transaction pooler, watches and local reads lag by up to this time. (default 250; 10 to 10 000; milliseconds)
    */
   readonly pollMs?: number | undefined
   /**
@@ -374,7 +374,7 @@ export interface PostgresConfig {
    */
   readonly tls?: boolean | PostgresTlsConfig | undefined
   /**
-   * How often an idle process asks for the writes of others. Through a transaction pooler, watches and local reads lag by up to this time. (default 250; 10 to 10 000; milliseconds)
+   * How often an idle process asks for the writes of others; half as often while it receives notifications. Through a transaction pooler, watches and local reads lag by up to this time. (default 250; 10 to 10 000; milliseconds)
    */
   readonly pollMs: number
   /**

@@ -40,7 +40,7 @@ import { TERM } from './entries.ts'
 import { LogTable, type Position } from './log-table.ts'
 import { Processes, needsRaft } from './processes.ts'
 import { Reader } from './reader.ts'
-import { Rounds } from './rounds.ts'
+import { type Polling, Rounds } from './rounds.ts'
 import type { StoreRow } from './schema.ts'
 import type { SharedSnapshots } from './shared-snapshots.ts'
 import { unsafeSettings } from './unsafe-settings.ts'
@@ -62,7 +62,7 @@ export interface PostgresParts {
   readonly events: NodeListener
   readonly entropy: Entropy
   readonly logger: Log
-  readonly pollMs: number
+  readonly polling: Polling
 }
 
 export interface PostgresStart extends NodeStart {
@@ -131,7 +131,7 @@ export class PostgresNode implements ManagedLog, NodeState {
     this.#turns = new Turns(clock, () => this.#turn())
     this.availability = new Availability(logger, database.address)
     this.proposals = new Proposals(limits)
-    this.rounds = new Rounds(this, new LogTable(database, store), start.position, entropy.id(), parts.pollMs)
+    this.rounds = new Rounds(this, new LogTable(database, store), start.position, entropy.id(), parts.polling)
     this.applier = new Applier(this, start)
     this.reader = new Reader(this)
     this.expiry = new Expiry(

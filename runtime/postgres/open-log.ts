@@ -3,6 +3,7 @@ import { keepAliveDuring } from '../../core/base/deadline.ts'
 import { type CommittedEntry, RecordedHistory, createMachine } from '../../core/machine/index.ts'
 import { inSteps } from '../../core/node/snapshots/recovery.ts'
 import type { PostgresConfig } from '../config/index.ts'
+import { longestPollMs } from '../config/storage.ts'
 import { wantedSettings } from '../open/agreed-settings.ts'
 import { type LogParts, type OpenedLog, nodeLimits } from '../open/log-parts.ts'
 import { Database } from './database.ts'
@@ -47,8 +48,9 @@ export async function openPostgresLog(parts: LogParts, options: PostgresConfig):
     const ports = { clock, telemetry, changeLog }
     const limits = nodeLimits(parts)
     const { pollMs } = options
+    const polling = { pollMs, listeningMs: Math.min(2 * pollMs, longestPollMs(config.plugins)) }
     return createNode(
-      { id, database, store, sharedSnapshots, ports, limits, events, entropy, logger, pollMs },
+      { id, database, store, sharedSnapshots, ports, limits, events, entropy, logger, polling },
       start,
     )
   } catch (error) {

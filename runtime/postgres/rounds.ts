@@ -23,6 +23,13 @@ const HINT = { leastMs: 20, perProcessMs: 2 } as const
 const IN_BACKGROUND = { background: true } as const
 const NO_COMMANDS = new Uint8Array(0)
 
+/** Times between the rounds of an idle process, which are most of what an idle fleet costs the server. */
+export interface Polling {
+  readonly pollMs: number
+  /** While hints arrive, a poll only confirms the contact, and finds entries whose hint was lost. */
+  readonly listeningMs: number
+}
+
 /** The entry of this process whose row has not arrived yet. */
 interface PendingEntry {
   readonly taken: TakenBatches
@@ -39,7 +46,7 @@ export class Rounds {
   headIndex: number
   readonly #node: PostgresNode
   readonly #table: LogTable
-  readonly #pollMs: number
+  readonly #polling: Polling
   readonly #originPrefix: string
   #origins = 0
   #pending: PendingEntry | undefined
@@ -59,13 +66,13 @@ export class Rounds {
   #announceAtMs = -Infinity
 
   /** @param runId unique among all processes that ever use the store. */
-  constructor(node: PostgresNode, table: LogTable, position: Position, runId: string, pollMs: number) {
+  constructor(node: PostgresNode, table: LogTable, position: Position, runId: string, polling: Polling) {
     this.#node = node
     this.#table = table
     this.position = position
     this.headIndex = position.index
     this.#originPrefix = `${runId}.`
-    this.#pollMs = pollMs
+    this.#polling = polling
     table.onHint((index) => {
       this.#hintedIndex = Math.max(this.#hintedIndex, index)
       if (index > this.position.index) node.schedule('event')
@@ -148,7 +155,8 @@ export class Rounds {
     if (this.#isRequested || this.#isBehind || reader.needsBarrier) return true
     if (this.#hintedIndex > this.position.index) return true
     if (!database.isConnected && (proposals.hasUnplaced || this.#pending !== undefined)) return true
-    return nowMs - this.#sentAtMs >= this.#pollMs
+    const { pollMs, listeningMs } = this.#polling
+    return nowMs - this.#sentAtMs >= (database.isListening ? listeningMs : pollMs)
   }
 
   /** Rejects with an error that must stop the node. */

@@ -1,6 +1,6 @@
 /** Checks of `storage.postgres` that its schema cannot express. No message contains a part of the URL. */
 import { type Layer, type Tree, sourceOf, valueAt } from '../load/layers.ts'
-import { parsePostgresUrl, postgresIn, type WithStorage } from '../storage.ts'
+import { longestPollMs, parsePostgresUrl, postgresIn, type WithStorage } from '../storage.ts'
 import type { CoreConfig } from '../types.ts'
 import { isQuoted, unreplacedIn } from './odd-paths.ts'
 import { describe, placeOf, type Problem } from './problems.ts'
@@ -27,9 +27,7 @@ export function problemsOfPostgres(
       (tls.cert === undefined) !== (tls.key === undefined) &&
       `expected both cert and key, or neither; found only ${tls.cert === undefined ? 'key' : 'cert'}`,
     'storage.postgres.pollMs':
-      staleMs !== undefined &&
-      valueAt(plugins, ['auth', 'staleReads']) !== true &&
-      staleMs < 2 * pollMs &&
+      pollMs > longestPollMs(plugins) &&
       `expected at most half of plugins.auth.staleMs (${staleMs}), or an idle process would refuse tokens; found ${pollMs}`,
     storage: sources.has('storage.dir') && 'expected either dir or postgres, found both',
     cluster:
