@@ -73,7 +73,7 @@ export const ERROR_CODES = {
   LOCK_LOST: never,
 
   // State of the cluster or node
-  /** No leader is known: an election is in progress, or a majority is unreachable. */
+  /** No leader is known: an election is in progress, or a majority or PostgreSQL is unreachable. */
   NO_LEADER: later,
   /** The request needs the leader, and was not forwarded to it. */
   NOT_LEADER: later,
@@ -111,7 +111,7 @@ export const ERROR_CODES = {
   // Files and identity
   /** A data file or a backup is damaged. `concord fsck` checks a data directory. */
   CORRUPTED: never,
-  /** The node's state differs from the majority's. Keep its data, and start it on an empty directory. */
+  /** The node's state differs from the majority's: keep its data, and start it on an empty directory. On PostgreSQL, also: the database has lost writes; restart the process. */
   DIVERGED: never,
   /** A disk, or the storage for backups, failed. A node whose own files fail stops. */
   STORAGE_FAILED: unknown,
@@ -133,7 +133,7 @@ export const ERROR_CODES = {
   CONFIG_INVALID: never,
   /** Another process listens on the port. */
   ADDRESS_IN_USE: later,
-  /** No node was reached at the directory or URL. */
+  /** No node was reached at the directory or URL, or `open` cannot connect to PostgreSQL. */
   CANNOT_CONNECT: later,
 
   // Plugins

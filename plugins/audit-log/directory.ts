@@ -11,7 +11,7 @@ export function directoryOf(config: Pick<AuditConfig, 'dir'>, dataDir: string | 
   if (dataDir !== undefined) return join(dataDir, 'audit')
   throw new ConcordError(
     'CONFIG_INVALID',
-    'plugins.audit-log.dir: found none, expected a directory, because a node in memory or on PostgreSQL has no data directory',
+    'plugins.audit-log.dir: found none, expected a directory, because a node in memory or on PostgreSQL has no data directory. For the temporary log of a running node, use --dir with the directory that its status shows',
   )
 }
 

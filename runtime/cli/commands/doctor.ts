@@ -75,15 +75,15 @@ async function checksOf(cli: Cli): Promise<Check[]> {
     checkConfig(cli, config),
     ...checkPackages(config, isRunning),
     ...(await checkCertificates(cli, config)),
+    // Before the node, which is not ready if the database fails.
+    ...(await checkPostgres(config, running)).map(asCheck),
     ...checkNode(cli, running),
     ...(running === undefined || isAbsent(running) ? await checkPort(config) : []),
     ...(running === undefined || running instanceof Error ? [] : checkMembers(running)),
     ...(files === undefined
       ? []
       : await checkDisk(cli, await dataDirectory(cli), files.segmentBytes, config)),
-    ...[...(await checkPostgres(config, running)), ...(await checkPlugins(cli, config, isRunning))].map(
-      ({ check, result, found, expected, next }) => checkResult(check, result, found, expected, next),
-    ),
+    ...(await checkPlugins(cli, config, isRunning)).map(asCheck),
   ]
 }
 
@@ -96,6 +96,9 @@ function checkResult(
 ): Check {
   return { check, result, found, expected, next: result === 'ok' ? null : next }
 }
+
+const asCheck = ({ check, result, found, expected, next }: CheckResult): Check =>
+  checkResult(check, result, found, expected, next)
 
 const by = (isOk: boolean, otherwise: 'warning' | 'failed'): Check['result'] => (isOk ? 'ok' : otherwise)
 

@@ -29,7 +29,7 @@ export async function health(cli: Cli, { live }: { readonly live?: boolean }): P
     const status = await node.status()
     const problem = await problemOf(node)
     const found = healthOf(status, problem === undefined)
-    cli.show(found, () => describe(found))
+    cli.show(found, () => describe(found, status))
     if (problem === undefined) return
     const why = `node ${found.node} answers, and the cluster does not serve: ${problem.message}`
     throw new CliError(problem.code, why, `${COMMAND} status --cluster${cli.again}`, exitCodeOf(problem))
@@ -41,14 +41,16 @@ export async function health(cli: Cli, { live }: { readonly live?: boolean }): P
  */
 async function liveness(cli: Cli): Promise<void> {
   let found: Health
+  let status: Status | undefined
   try {
-    found = healthOf(await withNode(cli, (node) => node.status()), null)
+    status = await withNode(cli, (node) => node.status())
+    found = healthOf(status, null)
   } catch (error) {
     if (!ConcordError.is(error) || !REFUSALS.has(error.code)) throw error
     cli.hint(`the node answers: ${error.message}`)
     found = { live: true, serving: null, node: null, role: null, term: null, leader: null, unsafe: [] }
   }
-  cli.show(found, () => describe(found))
+  cli.show(found, () => describe(found, status))
 }
 
 const REFUSALS: ReadonlySet<ErrorCode> = new Set([
@@ -82,10 +84,19 @@ async function problemOf(node: RemoteStore): Promise<ConcordError | undefined> {
   }
 }
 
-function describe({ serving, node, role, term, leader, unsafe }: Health): string {
+function describe({ serving, node, role, term, leader, unsafe }: Health, status: Status | undefined): string {
+  const standing: [string, string][] =
+    status?.storage.kind === 'postgres'
+      ? [
+          ['node', `${node} answers`],
+          ['database', leader === null ? 'does not respond' : 'responds'],
+        ]
+      : [
+          ['node', node === null ? 'answers' : `${node} answers, ${role} of term ${term}`],
+          ['leader', leader ?? (node === null ? 'unknown' : 'none')],
+        ]
   return facts([
-    ['node', node === null ? 'answers' : `${node} answers, ${role} of term ${term}`],
-    ['leader', leader ?? (node === null ? 'unknown' : 'none')],
+    ...standing,
     ['cluster', serving === null ? 'not checked' : serving ? 'serves' : 'does not serve'],
     ...unsafe.map((warning): [string, string] => ['unsafe', warning]),
   ])

@@ -1,5 +1,6 @@
 /** `storage.postgres` in a config, and what needs no server: layers, checks, and that the password is never printed. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { inspect } from 'node:util'
@@ -18,6 +19,7 @@ import {
 import { reasonsOf, specifiersOf, unmetPackages } from '../../../runtime/config/packages/unmet.ts'
 import { storeKeyOf } from '../../../runtime/config/storage.ts'
 import { connect } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { failure, lines, project } from './project.ts'
 
 const url = 'postgres://app:hunter2@db.invalid/shop?sslmode=require'
@@ -140,6 +142,28 @@ describe('storage.postgres', () => {
       storeKeyOf(postgresIn(await resolveConfig({ storage: { postgres: { url: given } } }))!)
     assert.equal(await keyOf(url), await keyOf(url.replace('hunter2', 'other')))
     assert.notEqual(await keyOf(url), await keyOf(url.replace('app', 'other')))
+  })
+
+  test('testCluster runs Raft with such a config', async () => {
+    const cluster = await testCluster({ nodes: 1, config: { storage } })
+    try {
+      assert.equal((await cluster.node('n1').db.status()).storage.kind, 'file')
+    } finally {
+      await cluster.close()
+    }
+  })
+
+  test('a node without the option loads neither pg nor the code for it', () => {
+    const script = `
+      import { registerHooks } from 'node:module'
+      registerHooks({ load: (url, context, next) => (console.log(url), next(url, context)) })
+      const { open } = await import(${JSON.stringify(new URL('../../../dist/runtime/index.js', import.meta.url))})
+      await (await open({ storage: 'memory' })).close()`
+    const loaded = execFileSync(process.execPath, ['--input-type=module', '--eval', script], {
+      encoding: 'utf8',
+    })
+    assert.match(loaded, /runtime\/open\/raft-log/)
+    assert.doesNotMatch(loaded, /runtime\/postgres\/|node_modules\/pg/)
   })
 
   test('pg is among the packages that a config needs', async (t) => {

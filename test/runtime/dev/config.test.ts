@@ -18,7 +18,7 @@ export default {
   timeoutMs: 1234,
   use: [served, silent],
   plugins: { served: true, silent: { port: 0 } },
-  env: { test: { storage: 'memory', plugins: { served: { port: 5000, word: 'tested' } }, cluster: { name: 'tested' } } },
+  env: { fleet: { storage: { postgres: { url: 'postgres://db.invalid/live' } } }, test: { storage: 'memory', plugins: { served: { port: 5000, word: 'tested' } }, cluster: { name: 'tested' } } },
 }`
 
 test('each dev node gets its own name, directory, cluster and ports', async (t) => {
@@ -55,4 +55,7 @@ test('each dev node gets its own name, directory, cluster and ports', async (t) 
   assert.ok(tested.storage !== 'memory' && 'dir' in tested.storage)
   assert.deepEqual([tested.storage.dir, tested.storage.fsync], [node.dir, 'interval'])
   assert.deepEqual(tested.plugins['served'], { port: 5002, word: 'tested' })
+
+  const fleet = await configOf({ ...node, mode: 'fleet' }, {}, {})
+  assert.deepEqual(fleet.storage, found.storage)
 })

@@ -76,7 +76,7 @@ test('verbs reach a process of this machine by the config, also after another on
   const asAdmin: Run = (args) => run(args, { env: { CONCORD_TOKEN: token } })
   assert.equal((await run(['put', 'a', '1'])).code, 4)
   assert.equal((await asAdmin(['put', 'a', 'kept'])).code, 0)
-  assert.equal((await asAdmin(['health'])).code, 0)
+  assert.match((await asAdmin(['health', '-o', 'table'])).stdout, /database +responds\ncluster +serves/)
   assert.equal((await asAdmin(['backup', 'create'])).code, 0)
   assert.equal((await asAdmin(['put', 'a', 'lost'])).code, 0)
   assert.equal(JSON.parse((await asAdmin(['status'])).stdout).storage.kind, 'postgres')
@@ -119,6 +119,15 @@ test('verbs for a data directory refuse, and doctor checks the database without 
   assert.match(checks['safety']!.found, /full_page_writes/)
   assert.deepEqual(await server.query(`select from pg_namespace where nspname = 'not yet'`), [])
 
+  await server.query(`create role guest login password '${server.password}'`)
+  const guest = await project(
+    t,
+    configOf({ url: server.url.replace('//app:', '//guest:'), schema: 'theirs' }),
+  )
+  assert.match((await doctor(guest.run))['store']!.found, /the role may not create its tables/)
+  await server.query('create schema theirs authorization guest')
+  assert.equal((await doctor(guest.run))['store']!.result, 'ok')
+
   const wrong = await project(t, configOf({ url: server.url.replace('@', 'x@') }))
   assert.match((await doctor(wrong.run))['database']!.found, /password authentication failed/)
   assert.equal((await wrong.run(['doctor'])).code, 9)
@@ -135,7 +144,7 @@ test('connect() finds a node on a thread by the directory of its config', async 
   assert.equal(await client.get('a'), 1)
 })
 
-test('a deleted socket is created again', async (t) => {
+test('a deleted socket is created again', async () => {
   const clock = new ManualClock()
   const node = await openResolved(await resolveConfig(configOf({ name: 'cleaned' }), { builtins }), { clock })
   const dir = dirname(node.socketPath!)
