@@ -15,7 +15,7 @@ const COUNTS = [1, 10, 100]
 const QUICK_COUNTS = [1, 3]
 /** Two heartbeats of every process. */
 const IDLE_MS = 10_000
-const WRITING_MS = 2000
+const WRITING_MS = 1500
 const BURSTS = [1, 50]
 /** Longer than the interval at which a process announces its writes, so that each is read separately. */
 const PAUSE_MS = 50

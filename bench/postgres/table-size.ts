@@ -12,8 +12,8 @@ const VALUE_BYTES = 1024
 /** Each writes all keys once: 1 MiB. */
 const PASSES = 480
 const QUICK_PASSES = 8
-/** A steady 16 MiB a second. */
-const PASS_MS = 62.5
+/** A steady 25 MiB a second. */
+const PASS_MS = 40
 const QUARTERS = [1, 2, 3, 4]
 
 export const tableSize: Suite = async ({ quick }, say) => {
