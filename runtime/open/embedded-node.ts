@@ -183,6 +183,8 @@ export class OpenNode extends Kv implements Concord {
       await this.#replicatedLog.readPoint('strong', 0, call)
     } catch (error) {
       if (!ConcordError.is(error) || error.code !== 'NO_LEADER') throw error
+      if (postgresIn(this.#parts.config) !== undefined)
+        throw new ConcordError('NOT_READY', error.message, { cause: error })
       const { waitsFor } = this.#replicatedLog.status()
       const why = waitsFor === null ? '' : `: this node belongs to no cluster yet, and waits for ${waitsFor}`
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })

@@ -27,6 +27,8 @@ export interface ListenerParts {
   readonly peering: Peering | undefined
   /** The names in `cluster.members`; undefined when there are none. */
   readonly configured: readonly string[] | undefined
+  /** False on PostgreSQL, where the database stands in for the leader. */
+  readonly hasElections: boolean
   /** Undefined while the node is being opened. */
   readonly node: () => OpenNode | undefined
 }
@@ -38,6 +40,7 @@ export function nodeListener({
   telemetry,
   peering,
   configured,
+  hasElections,
   node,
 }: ListenerParts): NodeListener {
   const stall = telemetry.event('node.stall')
@@ -59,7 +62,7 @@ export function nodeListener({
       for (const key of keys) node()?.keyLocks.failed(key)
     },
     leadership: ({ role, term, leader, established }) => {
-      log.info({ role, term, leader, established }, 'leadership')
+      if (hasElections) log.info({ role, term, leader, established }, 'leadership')
       if (change.isWanted) change.emit({ role, term, leader })
       if (established) peering?.leads()
       // Plugins and listeners get the event of a leader only when it can commit.
@@ -118,7 +121,8 @@ export function nodeListener({
       log.warn({ plugin }, `replicated options of plugins.${plugin} are not in effect: ${why}`),
     installed: ({ meta: { index }, sizeBytes, durationMs }) => {
       node()?.stateReplaced()
-      log.info({ index, durationMs: Math.round(durationMs) }, "caught up by a leader's snapshot")
+      const text = hasElections ? "caught up by a leader's snapshot" : 'caught up by a snapshot'
+      log.info({ index, durationMs: Math.round(durationMs) }, text)
       if (installed.isWanted) installed.emit({ index, sizeBytes, durationMs })
     },
     restored: (done) => {

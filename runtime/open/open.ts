@@ -253,6 +253,7 @@ class NodeBuilder {
         telemetry,
         peering: peers?.peering,
         configured: config.cluster?.members && Object.keys(config.cluster.members),
+        hasElections: postgresIn(config) === undefined,
         node: () => this.node,
       }),
     })

@@ -185,6 +185,7 @@ test('a leader’s snapshot, a change of role and a full volume are reported', (
     telemetry,
     peering: undefined,
     configured: undefined,
+    hasElections: true,
     node: () => undefined,
   })
   const meta = { index: 7, term: 2, clusterTime: 0, wallTime: 0, membership: {} as never }

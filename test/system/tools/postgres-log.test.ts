@@ -150,6 +150,7 @@ test('in an outage calls are refused as not applied, local reads go on, and all 
   const refusal = { code: 'NO_LEADER', outcome: 'not-applied', message: /database at 127\.0\.0\.1/ }
   await assert.rejects(db.put('refused', 1, BRIEFLY), refusal)
   await assert.rejects(db.get('k', BRIEFLY), refusal)
+  await assert.rejects(db.ready(BRIEFLY), { ...refusal, code: 'NOT_READY' })
   assert.equal(db.local.get('k'), 1)
   assert.equal(await db.get('k', { consistency: 'eventual' }), 1)
 
