@@ -48,7 +48,7 @@ export class Processes implements OtherMembers {
   readonly queries: MemberQueries
   readonly divergence: NodeState['divergence'] = {
     applied: (index, _table, replay, isRequested) => {
-      this.#hashes.applied(index, stateHash(this.#node.machine), isRequested)
+      this.#hashes.applied(index, stateHash(this.#node.machine), isRequested === true)
       if (isRequested && !replay) this.#hurry(COMPARE_MS)
       if (this.#announced.size > 0) this.#withdraw((question) => !this.#couldStopOthers(question))
     },
