@@ -93,6 +93,23 @@ test('missing changes are fetched without gap or overlap', async () => {
   assert.deepEqual(await node.revisions(0), upTo(900))
 })
 
+test('offered changes count as kept, and are awaited only as far back as a reader needs them', async () => {
+  const node = await keptOn(new CrashDisk(), [])
+  const other = await member(800, 80)
+  install(node, other)
+  node.log.offerMissing(0)
+  assert.deepEqual([node.log.range.oldest, node.log.awaitedGap], [0, undefined])
+  const first = node.log.read({ after: 700 }).next()
+  for (let gap = node.log.awaitedGap; gap !== undefined; gap = node.log.awaitedGap) {
+    const { block, bytes } = await other.log.blockWith(gap.through)
+    await node.log.fill(gap, block, bytes)
+  }
+  assert.equal((await first).value?.revision, 701)
+  assert.equal(node.log.gap?.through, 640)
+  node.log.giveUpGap()
+  assert.equal(node.log.range.oldest, 640)
+})
+
 test('each member provides the missing changes it has', async () => {
   const node = await keptOn(new CrashDisk(), [])
   const leader = await member(800, 80, 200_000)

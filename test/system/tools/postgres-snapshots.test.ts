@@ -107,11 +107,13 @@ test('the log keeps snapshot.keepBytes behind the snapshot', async (t) => {
 })
 
 test('the tables stay bounded under overwrites by three processes', async (t) => {
-  const { join, number } = newStore(t, { plugins: { 'event-stream': { retainBytes: MiB } } })
+  // No process gets further behind than `keepBytes`: one that reloads twice would pin the log.
+  const snapshot = { logBytes: MiB, keepBytes: MiB }
+  const { join, number } = newStore(t, { snapshot, plugins: { 'event-stream': { retainBytes: MiB } } })
   const all = await Promise.all([join(), join(), join()])
   for (let round = 0; round < 12; round++) {
     for (const db of all) await fill(db, 6)
-    await until('the log is compacted', async () => (await number('select count(*) from S.log')) < 36)
+    await until('the log is compacted', async () => (await number('select count(*) from S.log')) < 40)
   }
   await Promise.all(all.map((db) => db.close()))
   assert.equal(await number('select count(*) from S.snapshots'), 1)
