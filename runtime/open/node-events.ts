@@ -121,7 +121,7 @@ export function nodeListener({
       log.warn({ plugin }, `replicated options of plugins.${plugin} are not in effect: ${why}`),
     installed: ({ meta: { index }, sizeBytes, durationMs }) => {
       node()?.stateReplaced()
-      const text = hasElections ? "caught up by a leader's snapshot" : 'caught up by a snapshot'
+      const text = hasElections ? 'caught up from a snapshot' : 'caught up by a snapshot'
       log.info({ index, durationMs: Math.round(durationMs) }, text)
       if (installed.isWanted) installed.emit({ index, sizeBytes, durationMs })
     },
