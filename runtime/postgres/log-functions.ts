@@ -47,9 +47,12 @@ const tables = (s: string): string => `
   create unlogged table ${s}.current_epoch (
     store int8 primary key, writer xid not null, server_start timestamptz not null);
 
+  -- Logged. That of an identity column would be unlogged, which some releases cannot read after a promotion.
+  create sequence ${s}.inbox_order;
+
   create unlogged table ${s}.inbox (
-    store int8, seq int8 generated always as identity, after_idx int8 not null, after_origin text not null,
-    origin text not null, data bytea not null,
+    store int8, seq int8 default nextval(${body(`${s}.inbox_order`)}),
+    after_idx int8 not null, after_origin text not null, origin text not null, data bytea not null,
     primary key (store, seq)
   ) with (toast_tuple_target = 8160);
   alter table ${s}.inbox alter data set storage external;`

@@ -89,6 +89,7 @@ async function runFaults(scene: Scene, { faults, tell }: PostgresPlan): Promise<
       await fault.run(scene)
       await progress(CALM_CALLS)
       await Promise.all(fleet.founders.map((name) => fleet.status(name)))
+      fleet.checkServerLog()
       tell(`${fault.name}, ${Math.round(performance.now() - beganMs)} ms`)
     }
     return true

@@ -26,6 +26,8 @@ const PATIENCE = { timeoutMs: 10_000 }
 /** Small, so that snapshots are always under way, and a paused process finds the log compacted. */
 const SNAPSHOT_LOG_BYTES = 128 * 1024
 const RETAIN_BYTES = 512 * 1024
+/** A failed statement in the server's log, unless its SQLSTATE is of a lost connection, a cancellation or a `raise`. */
+const UNEXPECTED_ERROR = /^.*\] (?!08|57|P0001)\w{5} ERROR: .*$/m
 
 export class PostgresFleet {
   readonly founders: readonly string[] = ['n1', 'n2', 'n3']
@@ -43,7 +45,7 @@ export class PostgresFleet {
   /** @param records a directory for the logs and the recorded changes. */
   async start(records: string, seed: number): Promise<void> {
     mkdirSync(records, { recursive: true })
-    this.primary = this.#firstServer = await startPostgres()
+    this.primary = this.#firstServer = await startPostgres({ settings: { log_line_prefix: '%m [%p] %e ' } })
     this.standby = await this.primary.standby({ synchronous: true })
     this.proxy = await startProxy(this.primary)
     this.#bouncer = await startPgBouncer(this.proxy)
@@ -108,6 +110,12 @@ export class PostgresFleet {
     const status = await (await this.remote(name)).status(PATIENCE)
     this.hashes.push({ source: name, ...status.stateHash })
     return status
+  }
+
+  /** Processes retry a failed statement, so clients may never notice one that always fails on a certain path. */
+  checkServerLog(): void {
+    const [message] = UNEXPECTED_ERROR.exec(this.primary.log()) ?? []
+    if (message !== undefined) this.problems.push({ rule: 'statements succeed', message, evidence: [] })
   }
 
   async close(): Promise<void> {
