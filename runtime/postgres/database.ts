@@ -320,7 +320,8 @@ export class Database {
     // After a switchover, a new connection may reach the new primary.
     if (sqlState === undefined || SESSION_ENDED.test(sqlState) || sqlState === READ_ONLY) {
       this.#drop(connection, error)
-      const text = `lost the connection to PostgreSQL at ${this.address}: ${this.#describe(error)}`
+      const what = sqlState === READ_ONLY ? 'cannot write' : 'lost the connection'
+      const text = `${what} to PostgreSQL at ${this.address}: ${this.#describe(error)}`
       return new ConcordError('CONNECTION_LOST', text, { details })
     }
     const code = sqlState === DISK_FULL ? 'STORAGE_FULL' : 'STORAGE_FAILED'
@@ -337,7 +338,10 @@ export class Database {
   #describe(error: unknown): string {
     // For a name with several addresses, Node.js reports an AggregateError without a message.
     const { errors = [error] } = error as { errors?: unknown[] }
-    return this.#endpoint.redact(errors.map(messageOf).join('; '))
+    const text = errors.map(messageOf).join('; ')
+    if (text.includes('client password must be'))
+      return 'the server asks for a password, and the URL has none'
+    return this.#endpoint.redact(text)
   }
 }
 

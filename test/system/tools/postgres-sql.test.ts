@@ -63,6 +63,12 @@ describe('connection', () => {
       return true
     })
     await assert.rejects(db.connect(), { code: 'CANNOT_CONNECT', outcome: 'not-applied' })
+    const readOnly = await database(t, {
+      url: `${server.url}?options=-c%20default_transaction_read_only%3Don`,
+    })
+    await assert.rejects(openStore(readOnly, 'a'), /cannot write to PostgreSQL.*read-only/)
+    const anonymous = await database(t, { url: server.url.replace(`:${server.password}`, '') })
+    await assert.rejects(anonymous.connect(), /asks for a password/)
     const echo = (await database(t)).query('select $1::text::int', [server.password])
     await assert.rejects(echo, { code: 'STORAGE_FAILED', message: /integer: "\*\*\*"$/ })
   })
