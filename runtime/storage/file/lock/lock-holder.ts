@@ -2,6 +2,7 @@
 import fs from 'node:fs'
 import os from 'node:os'
 
+import { pidNamespace } from '../../../pids.ts'
 import { errorCode, isDiskFull } from '../disk.ts'
 
 export interface Holder {
@@ -64,23 +65,6 @@ function startTimeOf(pid: number): string {
     const stat = fs.readFileSync(`/proc/${pid}/stat`, 'latin1')
     // The name of the program, in parentheses, may contain anything.
     return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19] ?? ''
-  } catch {
-    return ''
-  }
-}
-
-export function isRunning(pid: number): boolean {
-  try {
-    process.kill(pid, 0)
-    return true
-  } catch (error) {
-    return errorCode(error) === 'EPERM'
-  }
-}
-
-export function pidNamespace(): string {
-  try {
-    return fs.readlinkSync('/proc/self/ns/pid')
   } catch {
     return ''
   }

@@ -12,9 +12,10 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 
 import { closeKeepingFile, isListening } from '../../../local-socket.ts'
+import { isRunning } from '../../../pids.ts'
 import { errorCode, isOutOfDescriptors, statFile } from '../disk.ts'
 import { DATA_LOCK, type LockFiles, temporary } from '../layout.ts'
-import { isRunning, readHolder } from './lock-holder.ts'
+import { readHolder } from './lock-holder.ts'
 
 const PS_TIMEOUT_MS = 10_000
 /** Error codes of connecting to a socket on which no process listens. */
