@@ -11,7 +11,7 @@ import { missingPackage } from '../../core/base/optional-package.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
 import { type DatabaseOptions, malformedUrl, targetOf } from './connection-options.ts'
-import { identifier } from './quoting.ts'
+import { OWN_SEARCH_PATH, identifier } from './quoting.ts'
 
 export interface QueryOptions {
   /** The statement does not keep the process alive. */
@@ -237,7 +237,7 @@ export class Database {
     connection.isDirect = pid === (connection.client as { processID?: number }).processID
     if (!connection.isDirect) return
     const listens = [...this.#listeners.keys()].map((channel) => `listen ${identifier(channel)}`)
-    await this.#send(connection, [SESSION_SETTINGS, ...listens].join('; '))
+    await this.#send(connection, [SESSION_SETTINGS, OWN_SEARCH_PATH, ...listens].join('; '))
   }
 
   async #send<Row = never>(

@@ -2,7 +2,7 @@
  * The tables of the log, and the functions that append to it and read it on the server. They are part of the format:
  * docs/internals/postgres-format.md has the protocol and its reasons. log-table.ts calls them.
  */
-import { body } from './quoting.ts'
+import { OWN_SEARCH_PATH, body } from './quoting.ts'
 
 /** Bounds of one response. It has at least one row, whatever its size. */
 const READ_ROWS = 1024
@@ -18,11 +18,23 @@ const READ_COMMITTED = `
     set transaction isolation level read committed;
   end if;`
 
-/** The commit waits for the disk and for synchronous standbys, whatever the defaults of the role are. */
+/**
+ * The commit waits for the disk and for synchronous standbys, whatever the defaults of the role are. Only a warning tells
+ * the client that this wait was canceled.
+ */
 const DURABLE = `
   if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
     perform set_config('synchronous_commit', 'on', true);
+  end if;
+  if current_setting('client_min_messages') = 'error' then
+    perform set_config('client_min_messages', 'warning', true);
   end if;`
+
+/**
+ * Makes the commit wait until the standbys have all earlier ones. Only a transaction that has written to the WAL waits;
+ * a sequence does so without a row lock or a dead row.
+ */
+const awaitStandbys = (s: string): string => `perform setval(${body(`${s}.standby_wait`)}, 1);`
 
 /** `s` is the quoted schema. */
 export const logTables = (s: string): string =>
@@ -49,6 +61,8 @@ const tables = (s: string): string => `
 
   -- Logged. That of an identity column would be unlogged, which some releases cannot read after a promotion.
   create sequence ${s}.inbox_order;
+
+  create sequence ${s}.standby_wait;
 
   create unlogged table ${s}.inbox (
     store int8, seq int8 default nextval(${body(`${s}.inbox_order`)}),
@@ -129,7 +143,7 @@ const readLog = (s: string): string => `
   create function ${s}.read_log(
     p_store int8, p_after int8, p_after_origin text, p_after_epoch int8, p_omit text,
     out status text, out head_idx int8, out cluster_now int8, out entries json
-  ) language plpgsql stable ${BY_INDEX} as ${body(`
+  ) language plpgsql stable ${BY_INDEX} ${OWN_SEARCH_PATH} as ${body(`
   declare
     head record;
   begin
@@ -163,12 +177,15 @@ const readLog = (s: string): string => `
       then 'compacted' else 'forked' end into status;
   end`)};`
 
-/** Runs under the lock. `entries` is set if the new entry is all that the caller lacks, which saves the read. */
+/**
+ * Runs under the lock. `entries` is set if the new entry is all that the caller lacks, which saves the read.
+ * `was_grouped`: another session has committed the entry.
+ */
 const placeEntry = (s: string): string => `
   create function ${s}.place_entry(
     p_store int8, p_after int8, p_after_origin text, p_origin text, p_data bytea, p_is_resent bool, p_seq int8,
-    out placed int8, out cluster_now int8, out entries json
-  ) language plpgsql ${BY_INDEX} as ${body(`
+    out placed int8, out was_grouped bool, out cluster_now int8, out entries json
+  ) language plpgsql ${BY_INDEX} ${OWN_SEARCH_PATH} as ${body(`
   declare
     head record;
     wall int8;
@@ -187,8 +204,9 @@ const placeEntry = (s: string): string => `
       select bool_or(idx = p_after and origin = p_after_origin), min(idx) filter (where origin = p_origin)
         into is_known, placed from ${s}.log where store = p_store and idx >= p_after;
       if placed is not null then
-        -- The first attempt may not have waited for the standby. Only a commit that has written something does.
-        if p_is_resent then update ${s}.epochs set idx = idx where store = p_store and epoch = head.epoch; end if;
+        -- The first attempt may not have waited for the standby. Under the lock, so that attempts do not pile up.
+        if p_is_resent then ${awaitStandbys(s)} end if;
+        was_grouped := not p_is_resent;
         return;
       end if;
       if is_known is not true then
@@ -241,6 +259,11 @@ const append = (s: string): string => `
     ${DURABLE}
     result := ${s}.place_entry(p_store, p_after, p_after_origin, p_origin, p_data, p_is_resent, queued);
     commit;
+    if result.was_grouped and current_setting('synchronous_standby_names') <> '' then
+      -- The other session's wait may have been canceled. Outside the lock, so that the group shares this wait, too.
+      ${DURABLE} ${awaitStandbys(s)}
+      commit;
+    end if;
     placed := result.placed;
     if result.entries is not null then
       status := 'ok';

@@ -1,5 +1,8 @@
 /** Quoting for the places where SQL accepts no bound value: names, and the bodies of functions. */
 
+/** A function of another schema would take precedence over a built-in one whose arguments match less closely. */
+export const OWN_SEARCH_PATH = 'set search_path = pg_catalog, pg_temp'
+
 /** A name of any characters, with its case preserved. */
 export const identifier = (name: string): string => `"${name.replaceAll('"', '""')}"`
 

@@ -84,7 +84,7 @@ export class SnapshotTable {
     const { schema: s } = this.#db
     const [row] = await this.#db.query<SnapshotOverview>(
       `select
-        (select to_json(found) from (
+        (select pg_catalog.to_json(found) from (
           select n.id, n.idx as index, l.origin, l.epoch, n.revision, n.size_bytes as "sizeBytes", n.parts
           from ${s}.snapshots n join ${s}.log l on l.store = n.store and l.idx = n.idx
           where n.store = $1 and n.state = 'complete' order by n.idx desc, n.id limit 1) found) as newest,
@@ -237,7 +237,11 @@ export class SnapshotTable {
   async vacuum(): Promise<void> {
     const { schema: s } = this.#db
     // Truncating the file would lock the rounds out.
-    await this.#db.query(`vacuum (skip_locked, truncate false) ${s}.log, ${s}.snapshots`, [], SLOW)
+    await this.#db.query(
+      `vacuum (skip_locked, truncate false) ${s}.log, ${s}.inbox, ${s}.snapshots`,
+      [],
+      SLOW,
+    )
     await this.#db.query(`vacuum (skip_locked) ${s}.snapshot_parts, ${s}.changes`, [], SLOW)
   }
 }

@@ -10,6 +10,7 @@ import type { DatabaseOptions } from '../../../runtime/postgres/connection-optio
 import { Database } from '../../../runtime/postgres/database.ts'
 import { LogTable, type Position, type Round, START } from '../../../runtime/postgres/log-table.ts'
 import { findStore, openStore } from '../../../runtime/postgres/schema.ts'
+import { SnapshotTable } from '../../../runtime/postgres/snapshot-table.ts'
 import { unsafeSettings } from '../../../runtime/postgres/unsafe-settings.ts'
 import { ManualClock } from '../../support/clock.ts'
 import { startPgBouncer, startPostgres, startProxy } from '../../support/postgres.ts'
@@ -52,6 +53,14 @@ async function holdLock(t: TestContext, id: number) {
   const holder = await database(t)
   await holder.query('select pg_advisory_lock($1)', [id])
   return () => holder.close()
+}
+
+/** Makes every durable commit wait. */
+async function requireAbsentStandby(t: TestContext) {
+  await server.configure({ synchronous_standby_names: 'absent' })
+  t.after(() => server.configure({ synchronous_standby_names: null }))
+  // The checkpointer tells the sessions that they have to wait.
+  await server.query('checkpoint')
 }
 
 describe('connection', () => {
@@ -184,6 +193,26 @@ describe('schema', () => {
     ])
   })
 
+  test('functions of other schemas on the search path are not called', async (t) => {
+    const pooler = await startPgBouncer(server)
+    t.after(() => pooler.close())
+    t.after(() => server.query('drop function public.json_agg(json), public.to_json(record)'))
+    // They match the arguments more closely than the built-in ones.
+    const failing = `returns json language plpgsql as 'begin raise ''shadowed''; end'`
+    await server.query(
+      `create function public.json_agg(json) ${failing}; create function public.to_json(record) ${failing}`,
+    )
+    for (const [url, origin] of [
+      [server.url, 'a'],
+      [pooler.url, 'b'],
+    ] as const) {
+      const { db, store, log } = await logOf(t, { url })
+      await log.append(START, entry(origin))
+      assert.equal(textsOf(await log.read(START)).at(-1), origin)
+      assert.equal((await new SnapshotTable(db, store.id).overview()).newest, null)
+    }
+  })
+
   test('a newer format opens only if it admits this one', async (t) => {
     const { db, store } = await logOf(t, { schema: 'newer' })
     await db.query('update newer.concord_format set version = 2')
@@ -295,17 +324,37 @@ describe('log', () => {
   })
 
   test('a commit whose wait for the standby is canceled is not acknowledged', async (t) => {
-    const { log } = await logOf(t, { url: `${server.url}?options=-c%20synchronous_commit%3Doff` })
-    await server.configure({ synchronous_standby_names: 'absent' })
-    t.after(() => server.configure({ synchronous_standby_names: null }))
-    // The checkpointer tells the sessions that they have to wait.
-    await server.query('checkpoint')
+    const defaults = encodeURIComponent('-c synchronous_commit=off -c client_min_messages=error')
+    const { log } = await logOf(t, { url: `${server.url}?options=${defaults}` })
+    await requireAbsentStandby(t)
     for (const isResent of [false, true]) {
       const refused = assert.rejects(log.append(START, entry('a', isResent)), { code: 'CONNECTION_LOST' })
       await until('the commit waits', async () => (await sessionsWaitingFor('SyncRep')) > 0)
       await server.query(`select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
       await refused
     }
+  })
+
+  test('an entry of a group commit waits for the standby, even if the session that committed it does not', async (t) => {
+    const [first, second] = await Promise.all([logOf(t), logOf(t)])
+    const release = await holdLock(t, first.store.id)
+    await requireAbsentStandby(t)
+    const refused = assert.rejects(first.log.append(START, entry('a')), { code: 'CONNECTION_LOST' })
+    await until('the first session waits', async () => (await sessionsWaitingFor('advisory')) === 1)
+    let isSettled = false
+    const appended = second.log.append(START, entry('b')).finally(() => (isSettled = true))
+    await until('both sessions wait', async () => (await sessionsWaitingFor('advisory')) === 2)
+    await release()
+    await until('the commit waits', async () => (await sessionsWaitingFor('SyncRep')) > 0)
+    await server.query(`select pg_terminate_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'`)
+    await refused
+    await until(
+      'the second session waits',
+      async () => isSettled || (await sessionsWaitingFor('SyncRep')) > 0,
+    )
+    assert.equal(isSettled, false)
+    await server.configure({ synchronous_standby_names: null })
+    assert.equal((await appended).placedAt, 2)
   })
 
   test('a stale standby is unsafe, is refused, and forks the log when it is promoted', async (t) => {
