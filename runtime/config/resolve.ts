@@ -414,6 +414,9 @@ function resolvePaths(
           keys.join('.'),
           'expected a path, found the URL of a database. That belongs in storage.postgres.url',
         )
+      // It may be a private key, which no message may contain.
+      else if (value.includes('-----BEGIN '))
+        rules.report(keys.join('.'), 'expected the path of a file, found PEM text. Write it to a file')
       else if (odd !== undefined) rules.report(keys.join('.'), `found ${JSON.stringify(value)}: ${odd}`)
       if (!isAbsolute(value)) setOwn(values, name, resolve(base, value))
     }

@@ -47,6 +47,8 @@ function problemOfUrl(url: string): string | undefined {
   if (url === '') return `${expected}, found an empty text`
   if (unreplacedIn(url)?.reference === url)
     return `nothing replaces ${url} here. Leave the option out, and set the variable CONCORD_STORAGE_POSTGRES_URL`
+  if (/[\r\n]$/.test(url))
+    return `${expected}, found a line end after it. Remove it from the secret, or save the env file with Unix line ends`
   if (isQuoted(url) || url !== url.trim()) return `${expected}, found quotes or spaces around it`
   if (!/^postgres(?:ql)?:\/\//.test(url)) return `${expected}, found a text that begins otherwise`
   const parsed = parsePostgresUrl(url)
@@ -69,10 +71,19 @@ function problemOfSchema(schema: string): string | undefined {
     : undefined
 }
 
-/** Warnings about options of files and of Raft. */
+/** Warnings about options of files and of Raft, and about the schema in a URL of Prisma. */
 export function unusedWithPostgres(config: WithStorage, sources: ReadonlyMap<string, Layer>): string[] {
-  if (postgresIn(config) === undefined) return []
-  return [...sources]
+  const postgres = postgresIn(config)
+  if (postgres === undefined) return []
+  const warnings = [...sources]
     .filter(([path]) => /^(?:raft\.|storage\.(?!postgres\b))/.test(path))
     .map(([path, layer]) => `${placeOf(path, layer)} has no effect: storage.postgres is set`)
+  // Environments whose URLs differ only by this parameter would share one store.
+  const schemaInUrl = parsePostgresUrl(postgres.url)?.searchParams.get('schema') ?? 'public'
+  const isChosen = sources.has('storage.postgres.schema') || sources.has('storage.postgres.name')
+  if (schemaInUrl !== 'public' && schemaInUrl !== postgres.schema && !isChosen)
+    warnings.push(
+      `the parameter "schema" of storage.postgres.url has no effect: the store is in the schema ${postgres.schema}. Set storage.postgres.schema`,
+    )
+  return warnings
 }

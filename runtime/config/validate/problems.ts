@@ -148,7 +148,7 @@ function messageOf(error: ErrorObject, keys: readonly string[], plugins: readonl
         ...(keys.join() === 'log' ? ['logger'] : []),
       ])
     case 'required':
-      return `missing required option "${String(params['missingProperty'])}"`
+      return missingOption(String(params['missingProperty']), schema)
     case 'dependentRequired':
       return `"${String(params['property'])}" needs "${String(params['missingProperty'])}" as well`
     case 'minimum':
@@ -188,6 +188,14 @@ function unionMessage(found: string, schema: Schema, data: unknown): string {
   )
   const near = typeof data === 'string' ? wordFor(data, words.map(String)) : ''
   return `${found} is not allowed. Expected ${allowed}.${near || rewritten(data, schema) || inObject(data, schema)}`
+}
+
+/** A secret usually comes from `process.env`, so the config that lacks it looks complete. */
+function missingOption(name: string, section: Schema): string {
+  const missing = `missing required option "${name}"`
+  const { 'x-secret': isSecret, 'x-env': variable } = section.properties?.[name] ?? {}
+  if (isSecret !== true || variable === undefined) return missing
+  return `${missing}. If the config takes it from a variable, that variable is not set. ${variable} also sets it`
 }
 
 function unknownOption(name: string, keys: readonly string[], known: readonly string[]): string {

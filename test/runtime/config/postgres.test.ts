@@ -73,15 +73,37 @@ describe('storage.postgres', () => {
     ])
   })
 
+  test('a schema in the URL causes a warning, unless the config chooses the store', async () => {
+    const warningsOf = async (schemaInUrl: string, options = {}): Promise<string> => {
+      const postgres = { url: `${url}&schema=${schemaInUrl}`, ...options }
+      return (await resolveConfig({ storage: { postgres } }, { builtins })).warnings.join('\n')
+    }
+    assert.match(await warningsOf('staging'), /"schema" of storage.postgres.url has no effect/)
+    assert.equal(await warningsOf('public'), '')
+    assert.equal(await warningsOf('staging', { schema: 'concord' }), '')
+    assert.equal(await warningsOf('staging', { name: 'staging' }), '')
+  })
+
   test('mistakes are named, and no message contains the password', async () => {
     const of = (postgres: unknown): object => ({ storage: { postgres } })
+    const pem = '-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----\n'
     const cases: readonly [unknown, RegExp][] = [
       [url, /found a connection string\. Write \{ storage: \{ postgres: \{ url \} \} \}/],
       [{ storage: url }, /^storage: a connection string is not allowed\..* Write \{ postgres: \{ url \} \}/],
       [{ storage: { url } }, /Did you mean "storage.postgres.url"/],
       [{ storage: { dir: url } }, /^storage.dir: expected a path, found the URL of a database/],
       [of(url), /^storage.postgres: expected object, .* Write \{ url \}/],
-      [of({ url: undefined }), /^storage.postgres: missing required option "url"$/],
+      [
+        of({ url: undefined }),
+        /^storage.postgres: missing required option "url"\. .* variable is not set\. CONCORD_STORAGE_POSTGRES_URL/,
+      ],
+      [of({ url: `${url}\r` }), /found a line end after it/],
+      [of({ url, tls: { cert: 'a.pem', key: pem } }), /^storage.postgres.tls.key: .* found PEM text/],
+      [of({ url, tls: { ca: pem.trim() } }), /^storage.postgres.tls.ca: .* found PEM text/],
+      [
+        { plugins: { http: { tls: { cert: 'a.pem', key: pem } } } },
+        /^plugins.http.tls.key: .* found PEM text/,
+      ],
       [of({ url, ssl: true }), /Did you mean "storage.postgres.tls"/],
       [of({ url: '' }), /found an empty text/],
       [of({ url: '${DATABASE_URL}' }), /nothing replaces \$\{DATABASE_URL\}/],
