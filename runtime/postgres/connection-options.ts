@@ -22,12 +22,13 @@ interface TlsFiles {
 }
 
 export interface Target {
-  /** Without the parameters for TLS. */
+  /** Without the parameters for TLS and `query_timeout`. */
   readonly connectionString: string
   readonly ssl: false | ConnectionOptions
 }
 
-const TLS_PARAMETER = /^(?:ssl|sslmode|sslrootcert|sslcert|sslkey|uselibpqcompat)(?:=|$)/
+/** `query_timeout` is meant for the application's queries: it would end snapshots and the wait for a standby. */
+const WITHHELD_PARAMETER = /^(?:ssl|sslmode|sslrootcert|sslcert|sslkey|uselibpqcompat|query_timeout)(?:=|$)/
 /** As in `pg`, and unlike in libpq, `prefer` and `require` verify the certificate and never fall back to plain text. */
 const SSL_MODES = ['disable', 'no-verify', 'allow', 'prefer', 'require', 'verify-ca', 'verify-full']
 /** An `@` after the host: a password with an unescaped `/`, `?` or `#` has ended the host early. */
@@ -41,7 +42,7 @@ export async function targetOf(
   // Parts of the password would appear in messages, as the name of the host or the database.
   if (MISPLACED_AT.test(url)) throw malformedUrl()
   const [base = '', query = ''] = url.split(/\?(.*)/s)
-  const others = query.split('&').filter((pair) => pair !== '' && !TLS_PARAMETER.test(pair))
+  const others = query.split('&').filter((pair) => pair !== '' && !WITHHELD_PARAMETER.test(pair))
   const connectionString = others.length === 0 ? base : `${base}?${others.join('&')}`
   const parameters = new URLSearchParams(query)
   const mode = tls === undefined ? sslModeOf(parameters, environment) : tls ? 'verify-full' : 'disable'

@@ -10,6 +10,7 @@ import { formatAddress, isLoopback } from '../../core/base/address.ts'
 import { missingPackage } from '../../core/base/optional-package.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
+import { adviceFor } from './connection-advice.ts'
 import { type DatabaseOptions, malformedUrl, targetOf } from './connection-options.ts'
 import { OWN_SEARCH_PATH, identifier } from './quoting.ts'
 
@@ -204,7 +205,7 @@ export class Database {
       return connection
     } catch (error) {
       if (this.#connection !== undefined) this.#drop(this.#connection, error)
-      const text = `cannot connect to PostgreSQL at ${this.address}: ${this.#describe(error)}`
+      const text = `cannot connect to PostgreSQL at ${this.address}: ${this.#describe(error)}${adviceFor(error)}`
       const failure = this.#isClosed
         ? this.#closed('not-applied')
         : new ConcordError('CANNOT_CONNECT', text, { details: detailsOf(error) })

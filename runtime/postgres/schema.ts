@@ -62,9 +62,17 @@ async function hasTables(db: Database): Promise<boolean> {
 }
 
 async function checkFormat(db: Database): Promise<void> {
-  const [row] = await db.query<{ version: number; oldest_reader: number }>(
-    `select version, oldest_reader from ${db.schema}.concord_format`,
-  )
+  const [row] = await db
+    .query<{ version: number; oldest_reader: number }>(
+      `select version, oldest_reader from ${db.schema}.concord_format`,
+    )
+    .catch((error: ConcordError) => {
+      const { code, message, details } = error
+      if (details?.['sqlState'] !== INSUFFICIENT_PRIVILEGE) throw error
+      const advice =
+        'Another role owns the tables: connect as that role or as a member of it, or set another storage.postgres.schema'
+      throw new ConcordError(code, `${message}. ${advice}`, { outcome: 'not-applied', details })
+    })
   const where = `the schema ${db.schema} at ${db.address}`
   if (row === undefined) throw new ConcordError('CORRUPTED', `${where} has an empty table concord_format`)
   if (row.oldest_reader <= FORMAT) return

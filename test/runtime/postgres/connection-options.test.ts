@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
+import { adviceFor } from '../../../runtime/postgres/connection-advice.ts'
 import { targetOf } from '../../../runtime/postgres/connection-options.ts'
 
 const url = 'postgres://app:secret@db.example.org/app'
@@ -20,8 +21,11 @@ test('sslmode, PGSSLMODE and the option tls decide on encryption', async () => {
   await assert.rejects(verifies('?sslmode=on'), /found sslmode "on", expected one of disable/)
 })
 
-test('other parameters reach the driver unchanged', async () => {
-  const target = await targetOf({ url: `${url}?user=a@b&sslmode=require&options=-c%20x%3D1` }, {})
+test('other parameters reach the driver unchanged, except for its own timeout', async () => {
+  const target = await targetOf(
+    { url: `${url}?user=a@b&sslmode=require&query_timeout=1&options=-c%20x%3D1` },
+    {},
+  )
   assert.equal(target.connectionString, `${url}?user=a@b&options=-c%20x%3D1`)
 })
 
@@ -40,4 +44,18 @@ test('an unreadable file is named, but not a key that was given in its place', a
   await assert.rejects(targetOf({ url, tls: { key: '-----BEGIN PRIVATE KEY-----\nsecret' } }), {
     message: 'storage.postgres.tls.key: found PEM text, expected the path of a file',
   })
+})
+
+test('a failure to connect names the option that corrects it', () => {
+  const noEntry = 'no pg_hba.conf entry for host "10.0.0.7", user "app", database "app"'
+  const cases: readonly [object, RegExp][] = [
+    [{ code: 'SELF_SIGNED_CERT_IN_CHAIN' }, /storage\.postgres\.tls\.ca/],
+    [{ code: 'ERR_TLS_CERT_ALTNAME_INVALID' }, /storage\.postgres\.tls\.servername/],
+    [new Error('The server does not support SSL connections'), /tls to false/],
+    [{ code: '28000', message: `${noEntry}, no encryption` }, /requires TLS/],
+    [{ code: '28000', message: `${noEntry}, SSL encryption` }, /^$/],
+    [{ code: '53300' }, /pooler/],
+    [{ code: 'ECONNREFUSED' }, /^$/],
+  ]
+  for (const [error, expected] of cases) assert.match(adviceFor(error), expected)
 })

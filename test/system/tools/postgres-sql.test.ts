@@ -97,9 +97,12 @@ describe('connection', () => {
     assert.equal(await isEncrypted({ tls: { ca, servername: 'localhost' } }), true)
     assert.equal(await isEncrypted({ tls: { verify: false } }), true)
     assert.equal(await isEncrypted({ url: `${url}?sslmode=require`, tls: false }), false)
-    await assert.rejects(isEncrypted({ url: `${url}?sslmode=require` }), /certificate/)
+    await assert.rejects(isEncrypted({ url: `${url}?sslmode=require` }), /certificate.*postgres\.tls\.ca/)
     await assert.rejects(isEncrypted({ url: `${url}?sslmode=disable`, tls: true }), /certificate/)
-    await assert.rejects(isEncrypted({ tls: { ca } }), /IP: 127\.0\.0\.1 is not in the cert's list/)
+    await assert.rejects(
+      isEncrypted({ tls: { ca } }),
+      /IP: 127\.0\.0\.1 is not in the cert's list.*servername/,
+    )
   })
 
   test('a silent server ends the statement, and those behind it are not sent', async (t) => {
@@ -182,6 +185,8 @@ describe('schema', () => {
     await server.query('create schema given authorization narrow')
     const log = new LogTable(db, await openStore(db, 'a'))
     assert.deepEqual(textsOf(await log.append(START, entry('a'))), ['a'])
+    const other = await database(t, { schema: 'given' })
+    await assert.rejects(openStore(other, 'a'), /permission denied.*Another role owns the tables/)
   })
 
   test("a schema with another program's table of the same name is left unchanged", async (t) => {
