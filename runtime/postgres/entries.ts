@@ -11,6 +11,9 @@ export const TERM = 1
  */
 const REVISIONS_PER_EPOCH = 1_000_000
 
+/** How the origins of a process's entries begin: with the random part of its id, which no other process ever has. */
+export const originPrefixOf = (processId: string): string => `${processId.split('/').at(-1)}.`
+
 /** @param previous the position of the row before it. */
 export function entryOf(
   { index, epoch, clusterTime, wallTime, data }: LogRow,

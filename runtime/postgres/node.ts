@@ -131,7 +131,7 @@ export class PostgresNode implements ManagedLog, NodeState {
     this.#turns = new Turns(clock, () => this.#turn())
     this.availability = new Availability(logger, database.address)
     this.proposals = new Proposals(limits)
-    this.rounds = new Rounds(this, new LogTable(database, store), start.position, entropy.id(), parts.polling)
+    this.rounds = new Rounds(this, new LogTable(database, store), start.position, parts.polling)
     this.applier = new Applier(this, start)
     this.reader = new Reader(this)
     this.expiry = new Expiry(

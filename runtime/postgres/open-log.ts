@@ -7,7 +7,7 @@ import { longestPollMs } from '../config/storage.ts'
 import { wantedSettings } from '../open/agreed-settings.ts'
 import { type LogParts, type OpenedLog, nodeLimits } from '../open/log-parts.ts'
 import { Database } from './database.ts'
-import { TERM, entryOf } from './entries.ts'
+import { TERM, entryOf, originPrefixOf } from './entries.ts'
 import { LogTable, type Position, START } from './log-table.ts'
 import { PostgresNode, type PostgresParts, type PostgresStart } from './node.ts'
 import { forkedError, gapError } from './rounds.ts'
@@ -20,6 +20,8 @@ const JOIN_MS = 30_000
 /** The entries after a snapshot. */
 interface Tail {
   readonly entries: CommittedEntry[]
+  /** Of the entries, by index. */
+  readonly origins: ReadonlyMap<number, string>
   readonly position: Position
 }
 
@@ -76,7 +78,8 @@ function createNode(parts: PostgresParts, start: PostgresStart): OpenedLog {
 
 async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTable): Promise<PostgresStart> {
   const { config, telemetry, logger, changeLog, slices, sliceSettings, urls } = parts
-  const { loaded, entries, position } = await readState(snapshots, table)
+  const { loaded, ...tail } = await readState(snapshots, table)
+  const { entries, position } = tail
   const machine = loaded?.machine ?? createMachine(slices)
   await changeLog?.recover({ machine, snapshot: { index: machine.appliedIndex, term: TERM }, entries: [] })
   if (loaded !== undefined) {
@@ -84,7 +87,7 @@ async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTa
     logger.info({ ...facts, durationMs: Math.round(facts.durationMs) }, 'snapshot loaded')
     telemetry.event('snapshot.loaded').emit(facts)
   }
-  const sliceHistory = slices.length === 0 ? undefined : await readSliceHistory(parts, entries)
+  const sliceHistory = slices.length === 0 ? undefined : await readSliceHistory(parts, tail)
   const wanted = wantedSettings(config)
   const recoveredIndex = position.index
   return { machine, slices, entries, position, recoveredIndex, sliceHistory, wanted, sliceSettings, urls }
@@ -108,6 +111,7 @@ async function readState(
 /** Reads up to the end that the log had at the first request. Undefined if it has been compacted. */
 async function readTail(table: LogTable, from: Position): Promise<Tail | undefined> {
   const entries: CommittedEntry[] = []
+  const origins = new Map<number, string>()
   let position = from
   let endIndex = Infinity
   while (position.index < endIndex) {
@@ -117,18 +121,24 @@ async function readTail(table: LogTable, from: Position): Promise<Tail | undefin
     endIndex = Math.min(endIndex, round.headIndex)
     for (const row of round.rows) {
       entries.push(entryOf(row, position))
+      origins.set(row.index, row.origin)
       position = { index: row.index, origin: row.origin, epoch: row.epoch }
     }
   }
-  return { entries, position }
+  return { entries, origins, position }
 }
 
-/** How the calls of slices in these entries have ended in other processes. */
+/**
+ * How the calls of slices in these entries have ended in other processes. A call that failed in the process that wrote its
+ * entry fails here too, even with repaired code: its caller was told that it is not applied.
+ */
 async function readSliceHistory(
-  { id, clock, act }: LogParts,
-  entries: readonly CommittedEntry[],
+  { clock, act }: LogParts,
+  { entries, origins }: Tail,
 ): Promise<RecordedHistory> {
-  const history = new RecordedHistory(id)
+  const history = new RecordedHistory(
+    (member, index) => origins.get(index)?.startsWith(originPrefixOf(member)) === true,
+  )
   await inSteps(history.read(entries, false), clock)
   if (act.acceptLoss === true) history.acceptLoss()
   return history

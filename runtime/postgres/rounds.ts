@@ -11,7 +11,7 @@ import { tracesIn } from '../../core/machine/index.ts'
 import type { TakenBatches } from '../../core/node/proposals.ts'
 import { skippedBySnapshot } from '../../core/node/waiters.ts'
 import { isTransient } from './availability.ts'
-import { TERM, entryOf } from './entries.ts'
+import { TERM, entryOf, originPrefixOf } from './entries.ts'
 import type { LogRow, LogTable, Position, Round } from './log-table.ts'
 import type { PostgresNode } from './node.ts'
 
@@ -65,13 +65,12 @@ export class Rounds {
   #unannouncedIndex = 0
   #announceAtMs = -Infinity
 
-  /** @param runId unique among all processes that ever use the store. */
-  constructor(node: PostgresNode, table: LogTable, position: Position, runId: string, polling: Polling) {
+  constructor(node: PostgresNode, table: LogTable, position: Position, polling: Polling) {
     this.#node = node
     this.#table = table
     this.position = position
     this.headIndex = position.index
-    this.#originPrefix = `${runId}.`
+    this.#originPrefix = originPrefixOf(node.id)
     this.#polling = polling
     table.onHint((index) => {
       this.#hintedIndex = Math.max(this.#hintedIndex, index)

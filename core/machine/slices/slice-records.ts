@@ -42,9 +42,12 @@ const pairOf = ({ index, position, step, plugin, key }: SliceCall): readonly [st
 /** A leader that appends commands this long after an entry has applied that entry. */
 const APPLIED_AFTER_MS = 10_000
 
+/** Whether a failure that `member` has recorded in the entry at `index` is repeated in the replay. */
+type IsOwnFailure = (member: string, index: number) => boolean
+
 /** The history of one member, from the entries that its log has after its snapshot. */
 export class RecordedHistory implements SliceHistory {
-  readonly #self: string
+  readonly #isOwn: IsOwnFailure
   readonly #own = new Set<string>()
   readonly #ofAnyMember = new Set<string>()
   /** In order, with gaps between them. A log has a record for each second, and most continue the one before. */
@@ -56,9 +59,9 @@ export class RecordedHistory implements SliceHistory {
   #followedThrough = 0
   #isLossAccepted = false
 
-  /** @param self the member's id. */
-  constructor(self: string) {
-    this.#self = self
+  /** @param self the member's id; for a process that has no earlier run, which failures of others it adopts. */
+  constructor(self: string | IsOwnFailure) {
+    this.#isOwn = typeof self === 'string' ? (member) => member === self : self
   }
 
   /**
@@ -116,7 +119,7 @@ export class RecordedHistory implements SliceHistory {
     if (from < this.#firstRecorded) this.#firstRecorded = from
     for (const pair of failures) {
       this.#ofAnyMember.add(pair.join('\n'))
-      if (head[0] === this.#self) this.#own.add(pair.join('\n'))
+      if (this.#isOwn(head[0], Number.parseInt(pair[0]))) this.#own.add(pair.join('\n'))
     }
   }
 

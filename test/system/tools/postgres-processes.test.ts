@@ -300,6 +300,17 @@ test('the memory quota is that of the smallest process', async (t) => {
   await fill()
 })
 
+test('a command that was rejected by a faulty slice is not applied by a later process with repaired code', async (t) => {
+  const store = newStore(t)
+  const apply = (): never => assert.fail('a fault of the plugin')
+  const faulty = definePlugin({ ...counter, slice: { version: 1, apply } }) as typeof counter
+  const first = await store.start('first', withCounter(faulty))
+  await assert.rejects(first.plugin(faulty).count(), { code: 'PLUGIN_FAILED', outcome: 'not-applied' })
+  await first.close()
+  const second = await store.start('second', withCounter(counter))
+  assert.equal(await second.plugin(counter).count(), 1)
+})
+
 test('of two processes with different states none takes a snapshot; a third decides which one stops', async (t) => {
   const store = newStore(t)
   const faulty = await store.start('faulty', withCounter(counterOf(1, 1)))
