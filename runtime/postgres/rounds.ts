@@ -37,6 +37,8 @@ interface PendingEntry {
   readonly takenAtMs: number
   /** An earlier attempt may have appended it, or still may. */
   isInDoubt: boolean
+  /** An append has answered that it is on the disk and the synchronous standbys. */
+  isDurable: boolean
 }
 
 export class Rounds {
@@ -146,7 +148,7 @@ export class Rounds {
     const taken = proposals.take(0)
     if (taken === undefined) return undefined
     const origin = this.#originPrefix + (++this.#origins).toString(36)
-    return (this.#pending = { taken, origin, takenAtMs: nowMs, isInDoubt: false })
+    return (this.#pending = { taken, origin, takenAtMs: nowMs, isInDoubt: false, isDurable: false })
   }
 
   #isReadDue(nowMs: number): boolean {
@@ -178,17 +180,18 @@ export class Rounds {
     if (node.isStopped) return
     node.availability.answered(entry !== undefined)
     if (round.status === 'forked') throw forkedError(this.position)
-    if (entry !== undefined && round.placedAt !== undefined) entry.isInDoubt = true
+    if (entry !== undefined && round.placedAt !== undefined) entry.isInDoubt = entry.isDurable = true
     if (round.status !== 'ok') {
       node.reader.putBack(reads)
       return this.#reload()
     }
     this.#reads.backoff.reset()
     if (entry !== undefined) this.#appends.backoff.reset()
-    this.headIndex = round.headIndex
+    const rows = this.#receivable(round.rows)
+    this.headIndex = rows === round.rows ? round.headIndex : this.position.index + rows.length
     this.#stamp = { clusterTime: round.clusterTime, atMs: node.nowMs() }
-    for (const row of round.rows) if (!node.isStopped) this.#receive(row)
-    if (!this.#isBehind) this.#currentAtMs = sentAtMs
+    for (const row of rows) if (!node.isStopped) this.#receive(row)
+    if (this.position.index === round.headIndex) this.#currentAtMs = sentAtMs
     node.reader.confirm(reads, { index: round.headIndex, clusterTime: round.clusterTime })
     node.maybeExpire()
   }
@@ -201,6 +204,17 @@ export class Rounds {
     const isAbandoned = isInDoubt && !this.#node.proposals.isAwaited(taken)
     const data = isAbandoned ? NO_COMMANDS : taken.datas[0]!
     return this.#table.append(this.position, { origin, data, isResent: isInDoubt }, IN_BACKGROUND)
+  }
+
+  /**
+   * A commit whose wait for the standby was canceled is visible, and a failover can still lose it. So while a caller waits
+   * for the pending entry, the log ends before its row until a resend has waited for the standby.
+   */
+  #receivable(rows: readonly LogRow[]): readonly LogRow[] {
+    const entry = this.#pending
+    if (entry === undefined || entry.isDurable || !this.#node.proposals.isAwaited(entry.taken)) return rows
+    const at = rows.findIndex(({ origin }) => origin === entry.origin)
+    return at < 0 ? rows : rows.slice(0, at)
   }
 
   #receive(row: LogRow): void {

@@ -107,6 +107,26 @@ test('a write that is sent again while its first attempt still runs is applied o
   assert.equal((await other.put('k', 1)).revision, before.revision + 2)
 })
 
+test('a write whose wait for the standby was ended is visible, but is acknowledged only after another wait', async (t) => {
+  const [db, other] = await Promise.all([node(t, 'standby'), node(t, 'standby')])
+  await server.configure({ synchronous_standby_names: 'absent' })
+  atEnd(t, () => server.configure({ synchronous_standby_names: null }))
+  // The checkpointer tells the sessions that they have to wait.
+  await server.query('checkpoint')
+  const waiting = "from pg_stat_activity where wait_event = 'SyncRep'"
+  const isWaiting = async (): Promise<boolean> => (await server.query(`select ${waiting}`)).length > 0
+  let isSettled = false
+  const written = db.increment('n').finally(() => (isSettled = true))
+  await until('the commit waits', isWaiting)
+  await server.query(`select pg_terminate_backend(pid) ${waiting}`)
+  await until('the commit is visible', () => other.get('n'))
+  await until('the write waits again', async () => isSettled || isWaiting())
+  assert.equal(isSettled, false)
+  await server.configure({ synchronous_standby_names: null })
+  await written
+  assert.equal(await db.get('n'), 1)
+})
+
 test('a write that has timed out cannot overtake a later one', async (t) => {
   const { proxy, db, other } = await behindProxy(t, 'overtaking')
   const { reached, release } = await gate(t)
