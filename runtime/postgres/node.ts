@@ -255,7 +255,7 @@ export class PostgresNode implements ManagedLog, NodeState {
       this.reader.expire(nowMs)
       this.memory.check()
       this.sliceFailures.maybeRecord()
-      if (this.#isReady) this.#runChores(nowMs)
+      if (this.#isReady) this.#runPeriodicWork(nowMs)
       this.#turns.run()
     } catch (error) {
       this.fail(error as Error)
@@ -263,7 +263,7 @@ export class PostgresNode implements ManagedLog, NodeState {
   }
 
   /** The periodic work that needs the database. */
-  #runChores(nowMs: number): void {
+  #runPeriodicWork(nowMs: number): void {
     if (nextDue(this.machine) <= this.clusterTimeNow() - this.#expiryLagMs) this.rounds.request()
     this.processes.tick()
     this.sharedSnapshots.maybeSnapshot()

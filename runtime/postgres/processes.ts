@@ -32,7 +32,7 @@ import type { Place, ProcessRow, Report } from './process-table.ts'
 import type { StoreRow } from './schema.ts'
 import { StateHashes } from './state-hashes.ts'
 
-/** The interval of heartbeats while there is news, or after one has failed. */
+/** The interval of heartbeats after the report has changed, or a heartbeat has failed. */
 const SOON_MS = 1000
 /** After a slice has failed, hashes are compared for this long at the short interval: a snapshot follows. */
 const COMPARE_MS = 3000
@@ -49,7 +49,7 @@ export class Processes implements OtherMembers {
   readonly divergence: NodeState['divergence'] = {
     applied: (index, _table, replay, isRequested) => {
       this.#hashes.applied(index, stateHash(this.#node.machine), isRequested === true)
-      if (isRequested && !replay) this.#hurry(COMPARE_MS)
+      if (isRequested && !replay) this.#beatOftenFor(COMPARE_MS)
       if (this.#announced.size > 0) this.#withdraw((question) => !this.#couldStopOthers(question))
     },
   }
@@ -73,7 +73,7 @@ export class Processes implements OtherMembers {
   #nextReading: Promise<void> | undefined
   #mustBeat = false
   #beatAtMs = -Infinity
-  #hurryUntilMs = -Infinity
+  #oftenUntilMs = -Infinity
   #upkeepAtMs = -Infinity
   #isInUpkeep = false
 
@@ -104,30 +104,30 @@ export class Processes implements OtherMembers {
     // Both sides write first and read then (see `objections`), so at least one of them sees the other.
     for (;;) {
       await this.#refreshBy(deadline, false)
-      const isThreatened = this.#others.some((row) => this.#announcesUnsupported(row))
+      const mustWait = this.#others.some((row) => this.#announcesUnsupported(row))
       await this.#node.readPoint('strong', 0, deadline)
-      if (!isThreatened) break
+      if (!mustWait) break
       await sleep(this.#clock, JOIN_POLL_MS)
     }
     await this.#agree(deadline)
     if (this.#phase === 'joining') this.#phase = 'joined'
     // Plugins report their URLs next.
     this.#upkeepAtMs = this.#node.nowMs()
-    this.#hurry(2 * SOON_MS)
+    this.#beatOftenFor(2 * SOON_MS)
   }
 
   /** Called at every tick. */
   tick(): void {
     if (this.#phase !== 'joined' || this.#isInUpkeep) return
     const nowMs = this.#node.nowMs()
-    const intervalMs = this.#upkeepAtMs < this.#hurryUntilMs ? SOON_MS : HEARTBEAT_MS
+    const intervalMs = this.#upkeepAtMs < this.#oftenUntilMs ? SOON_MS : HEARTBEAT_MS
     if (nowMs < this.#upkeepAtMs + intervalMs) return
     this.#upkeepAtMs = nowMs
     this.#isInUpkeep = true
     void this.#refresh(true)
       .then(
         () => this.#agree({ deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }),
-        () => this.#hurry(0),
+        () => this.#beatOftenFor(0),
       )
       // The agreements have reported it, and the next heartbeat tries again.
       .catch(() => undefined)
@@ -143,11 +143,11 @@ export class Processes implements OtherMembers {
   async leave(): Promise<void> {
     const hasRow = this.#phase === 'joining' || this.#phase === 'joined'
     this.#phase = 'left'
-    if (hasRow) await this.#briefly(this.#table.remove([this.#node.id]), { deadlineMs: Infinity })
+    if (hasRow) await this.#waitBriefly(this.#table.remove([this.#node.id]), { deadlineMs: Infinity })
   }
 
-  #hurry(forMs: number): void {
-    this.#hurryUntilMs = Math.max(this.#hurryUntilMs, this.#node.nowMs() + forMs + 1)
+  #beatOftenFor(forMs: number): void {
+    this.#oftenUntilMs = Math.max(this.#oftenUntilMs, this.#node.nowMs() + forMs + 1)
   }
 
   async #agree(deadline: CallDeadline): Promise<void> {
@@ -162,12 +162,12 @@ export class Processes implements OtherMembers {
   // ------------------------------------------------------------------------------------- questions
 
   async readMembers(deadline: CallDeadline): Promise<Member[]> {
-    await this.#briefly(this.#refresh(false), deadline)
+    await this.#waitBriefly(this.#refresh(false), deadline)
     return [...this.members]
   }
 
   async statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
-    await this.#briefly(this.#refresh(false), deadline)
+    await this.#waitBriefly(this.#refresh(false), deadline)
     const sinceReadMs = this.#node.nowMs() - this.#readAtMs
     const states = new Map([[this.#node.id, own]])
     for (const { id, report, ageMs } of this.#others) {
@@ -185,7 +185,7 @@ export class Processes implements OtherMembers {
   async objections(question: Question, deadline: CallDeadline): Promise<Objection[]> {
     if (question.kind === 'retired') {
       // All processes share the snapshot that drops the slice. The heartbeat keeps new ones from configuring it again.
-      await this.#briefly(this.#refresh(true), deadline)
+      await this.#waitBriefly(this.#refresh(true), deadline)
       return []
     }
     await this.#refreshBy(deadline, false)
@@ -195,7 +195,7 @@ export class Processes implements OtherMembers {
     if (found.length > 0 || !this.#couldStopOthers(question)) return found
     // A process that registers after the next reading finds the announcement, and waits for its outcome.
     this.#announced.set(question, this.#node.nowMs() + ANNOUNCED_MS)
-    this.#hurry(ANNOUNCED_MS)
+    this.#beatOftenFor(ANNOUNCED_MS)
     await this.#refreshBy(deadline, true)
     await this.#refreshBy(deadline, false)
     const late = this.#objectionsTo(question)
@@ -252,7 +252,7 @@ export class Processes implements OtherMembers {
   // ------------------------------------------------------------------------------------- the table
 
   /** Waits a moment for the database, and goes on without it. */
-  async #briefly(work: Promise<void>, { deadlineMs }: CallDeadline): Promise<void> {
+  async #waitBriefly(work: Promise<void>, { deadlineMs }: CallDeadline): Promise<void> {
     const nowMs = this.#node.nowMs()
     const deadline = { deadlineMs: nowMs + Math.min(ANSWER_MS, (deadlineMs - nowMs) / 2) }
     await keepAliveDuring(this.#clock, deadline, within(this.#clock, deadline, work)).catch(() => undefined)
@@ -262,11 +262,11 @@ export class Processes implements OtherMembers {
   async #refreshBy(deadline: CallDeadline, mustBeat: boolean): Promise<void> {
     const late = (): Error => new Error('the database has not answered in time')
     const attempt = (): Promise<void> => within(this.#clock, deadline, this.#refresh(mustBeat), late)
-    const mayPass = (): boolean => this.#node.refusal === undefined && deadline.signal?.aborted !== true
+    const mayRetry = (): boolean => this.#node.refusal === undefined && deadline.signal?.aborted !== true
     try {
-      await retry(this.#clock, deadline, attempt, mayPass)
+      await retry(this.#clock, deadline, attempt, mayRetry)
     } catch (error) {
-      if (!mayPass()) throw this.#node.refusal ?? error
+      if (!mayRetry()) throw this.#node.refusal ?? error
       throw new ConcordError('NOT_READY', `cannot read the table of processes: ${messageOf(error)}`)
     }
   }

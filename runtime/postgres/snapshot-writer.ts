@@ -127,15 +127,16 @@ export class RowWriter implements SnapshotWriter {
       await this.#changes.add(block, node.position)
     }
     const snapshot = { ...this.#state, id: this.#id, sizeBytes: this.#sizeBytes, parts: this.#parts }
-    if (!(await this.#table.complete(snapshot, node.position))) throw overtaken()
+    if (!(await this.#table.complete(snapshot, node.position))) throw leaseLostError()
   }
 
   async #renew(): Promise<void> {
-    if (!(await this.#table.renew(this.#id))) throw overtaken()
+    if (!(await this.#table.renew(this.#id))) throw leaseLostError()
   }
 }
 
-const overtaken = (): Error => new Error('another process has taken over, or the database has failed over')
+const leaseLostError = (): Error =>
+  new Error('another process has taken over, or the database has failed over')
 
 /** Whatever the database answers, the log is intact, and the node continues. */
 export function throwNotStored(cause: unknown): never {

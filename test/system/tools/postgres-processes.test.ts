@@ -56,7 +56,7 @@ function newStore(t: TestContext) {
   }
 }
 
-/** Counts in steps; `bias` is a fault that no other process knows of. */
+/** Counts in steps; `bias` is a fault that no other process knows of, and NaN makes it throw. */
 const counterOf = (version: number, bias = 0) =>
   definePlugin({
     name: 'counter',
@@ -65,6 +65,7 @@ const counterOf = (version: number, bias = 0) =>
     slice: {
       version,
       apply(space: SliceSpace) {
+        assert.ok(!Number.isNaN(bias))
         space.put('n', (space.get<number>('n') ?? 0) + 1 + bias)
         return space.get<number>('n')
       },
@@ -302,8 +303,7 @@ test('the memory quota is that of the smallest process', async (t) => {
 
 test('a command that was rejected by a faulty slice is not applied by a later process with repaired code', async (t) => {
   const store = newStore(t)
-  const apply = (): never => assert.fail('a fault of the plugin')
-  const faulty = definePlugin({ ...counter, slice: { version: 1, apply } }) as typeof counter
+  const faulty = counterOf(1, NaN)
   const first = await store.start('first', withCounter(faulty))
   await assert.rejects(first.plugin(faulty).count(), { code: 'PLUGIN_FAILED', outcome: 'not-applied' })
   await first.close()
