@@ -12,8 +12,14 @@ import type { Position } from './log-table.ts'
 
 /** A snapshot whose writer or pinning reader has been silent for this long is given up. */
 const HELD_UNTIL = `clock_timestamp() + interval '30 seconds'`
-/** A condition that lets its statement commit at once: the connection of the rounds must not wait for a standby. */
-const WITHOUT_WAITING = `set_config('synchronous_commit', 'off', true) = 'off'`
+/**
+ * A condition that lets its statement commit at once. While a synchronous standby is away, a commit that waits for it would
+ * keep its session and its locks, and each new attempt one more. A server that loses such a commit loses all later ones,
+ * so the log is never deleted without the snapshot that replaces it.
+ */
+export const WITHOUT_WAITING = `set_config('synchronous_commit', 'off', true) = 'off'`
+/** The same, but the commit waits for the server's own disk. */
+const ON_DISK = `set_config('synchronous_commit', 'local', true) = 'local'`
 /** What a row costs beside its data. */
 export const ROW_OVERHEAD_BYTES = 100
 /** Rows of the log that one statement deletes. */
@@ -158,11 +164,10 @@ export class SnapshotTable {
 
   async addPart(id: string, part: number, bytes: Uint8Array): Promise<void> {
     const data = await compress(bytes)
-    await this.#db.query(`insert into ${this.#db.schema}.snapshot_parts values ($1, $2, $3)`, [
-      id,
-      part,
-      data,
-    ])
+    await this.#db.query(
+      `insert into ${this.#db.schema}.snapshot_parts select $1, $2, $3 where ${WITHOUT_WAITING}`,
+      [id, part, data],
+    )
   }
 
   /**
@@ -177,7 +182,7 @@ export class SnapshotTable {
     const completed = await this.#db.query(
       `update ${s}.snapshots
       set state = 'complete', held_until = '-infinity', idx = $3, revision = $4, size_bytes = $5, parts = $6
-      where id = $2 and state = 'writing'
+      where id = $2 and state = 'writing' and ${ON_DISK}
         and (select count(*) from ${s}.snapshot_parts where snapshot = $2) = $6::int4
         and exists (select from ${s}.log where store = $1 and idx = $3)
         and exists (select from ${s}.log where store = $1 and idx = $7 and origin = $8)
@@ -202,7 +207,7 @@ export class SnapshotTable {
   async deleteUnused(): Promise<void> {
     const { schema: s } = this.#db
     await this.#db.query(
-      `delete from ${s}.snapshots where store = $1 and (state = 'abandoned'
+      `delete from ${s}.snapshots where store = $1 and ${WITHOUT_WAITING} and (state = 'abandoned'
         or state = 'complete' and held_until <= clock_timestamp() and id <> (
           select id from ${s}.snapshots where store = $1 and state = 'complete' order by idx desc, id limit 1))`,
       [this.#store],
@@ -226,7 +231,11 @@ export class SnapshotTable {
     // Oldest first, and without a lower bound: the log must not have a hole at any time.
     for (let below = range.first; below < range.kept;) {
       below = Math.min(below + DELETED_ROWS, range.kept)
-      await this.#db.query(`delete from ${s}.log where store = $1 and idx < $2`, [this.#store, below], SLOW)
+      await this.#db.query(
+        `delete from ${s}.log where store = $1 and idx < $2 and ${WITHOUT_WAITING}`,
+        [this.#store, below],
+        SLOW,
+      )
     }
   }
 

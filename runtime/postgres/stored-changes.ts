@@ -8,7 +8,7 @@ import { ConcordError } from '../../core/errors.ts'
 import type { ChangeBlock } from '../../core/ports.ts'
 import type { Database } from './database.ts'
 import type { Position } from './log-table.ts'
-import { ROW_OVERHEAD_BYTES, SLOW, compress, decompress } from './snapshot-table.ts'
+import { ROW_OVERHEAD_BYTES, SLOW, WITHOUT_WAITING, compress, decompress } from './snapshot-table.ts'
 
 interface LoadedBlock {
   readonly block: ChangeBlock
@@ -55,7 +55,8 @@ export class StoredChanges {
     const data = await compress(bytes)
     await this.#db.query(
       `insert into ${s}.changes select $1, $2, $3, $4, $5, $6, $7
-      where exists (select from ${s}.log where store = $1 and idx = $8 and origin = $9) on conflict do nothing`,
+      where ${WITHOUT_WAITING} and exists (select from ${s}.log where store = $1 and idx = $8 and origin = $9)
+      on conflict do nothing`,
       [this.#store, revision, after, index, clusterTime, bytes.length, data, seen.index, seen.origin],
     )
   }
@@ -64,7 +65,7 @@ export class StoredChanges {
   async prune(retainBytes: number): Promise<void> {
     const { schema: s } = this.#db
     await this.#db.query(
-      `delete from ${s}.changes where store = $1 and revision <= (
+      `delete from ${s}.changes where store = $1 and ${WITHOUT_WAITING} and revision <= (
         select max(revision) from (
           select revision, sum(size_bytes + ${ROW_OVERHEAD_BYTES}) over newer as bytes, lag(after) over newer as next
           from ${s}.changes where store = $1 window newer as (order by revision desc)

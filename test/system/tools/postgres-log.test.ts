@@ -127,6 +127,20 @@ test('a write whose wait for the standby was ended is visible, but is acknowledg
   assert.equal(await db.get('n'), 1)
 })
 
+test('a snapshot and its compaction wait for no standby', async (t) => {
+  const config = { snapshot: { keepBytes: 0 }, plugins: { 'event-stream': true } } as const
+  const db = await node(t, 'no-standby', server.url, config)
+  await db.put('k', 1)
+  await db.cluster.snapshot()
+  const { revision } = await db.put('k', 2)
+  await server.configure({ synchronous_standby_names: 'absent' })
+  atEnd(t, () => server.configure({ synchronous_standby_names: null }))
+  await server.query('checkpoint')
+  assert.equal((await db.cluster.snapshot()).revision, revision)
+  assert.deepEqual(await server.query("select from pg_stat_activity where wait_event = 'SyncRep'"), [])
+  await server.configure({ synchronous_standby_names: null })
+})
+
 test('a write that has timed out cannot overtake a later one', async (t) => {
   const { proxy, db, other } = await behindProxy(t, 'overtaking')
   const { reached, release } = await gate(t)
