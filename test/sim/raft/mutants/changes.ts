@@ -39,7 +39,7 @@ export const changeMutants: readonly Mutant[] = [
     id: 'W03',
     name: 'drops blocks without reporting that their changes are gone',
     needs,
-    edits: [inLog('    throw compacted(after, block.after)\n  }', '    return block\n  }')],
+    edits: [inLog('this.gap?.next) throw compacted(after, block.after)', 'this.gap?.next) return block')],
   },
   {
     id: 'W04',
