@@ -46,10 +46,14 @@ export type {
 export type {
   EventStream,
   EventStreamStats,
+  History,
+  HistoryChange,
+  HistoryOptions,
   Mirror,
   MirrorChange,
   MirrorEvents,
   MirrorOptions,
+  RevertOptions,
   SchemaIssue,
   StandardSchema,
   Subscription,
@@ -138,7 +142,7 @@ export const builtins: BuiltinPlugins = {
     },
   }),
   'event-stream': Object.assign(() => import('./event-stream/index.ts'), {
-    operations: { watch: 'stream' } satisfies OperationNames,
+    operations: { watch: 'stream', history: 'promise', revert: 'promise' } satisfies OperationNames,
     methods: { names: ['mirror'], load: () => import('./event-stream/mirror/mirror.ts') },
   }),
   http: () => import('./http/index.ts'),

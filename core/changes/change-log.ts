@@ -4,9 +4,10 @@
  * while the Raft log is replayed. A snapshot removes the entries needed for that, so it waits until the blocks have
  * been written (`flush`).
  */
+import { TimeSlice } from '../base/time.ts'
 import { Writer } from '../codec/bytes.ts'
-import { ConcordError } from '../errors.ts'
-import type { ChangeLog, ChangeRetention, ChangeSelection } from './types.ts'
+import { AbortError, ConcordError } from '../errors.ts'
+import type { ChangeLog, ChangeRetention, ChangeSearch, ChangeSelection, FoundChanges } from './types.ts'
 import { type CommittedEntry, type Machine, Recorder } from '../machine/index.ts'
 import type { ChangeBlock, ChangeStore, Clock } from '../ports.ts'
 import type { Entry, SnapshotMeta } from '../raft/types.ts'
@@ -16,6 +17,7 @@ import { Dispatcher } from './dispatcher.ts'
 import { BLOCK_BYTES, type BlockStart, type ChangeGap, KeptBlocks } from './kept-blocks.ts'
 import { ChangeReader } from './reader.ts'
 import { type Recovered, recoverBlocks } from './recovery.ts'
+import { changesOfKey } from './search.ts'
 
 /**
  * Number of blocks whose decoded changes stay in memory for other readers. With more, the garbage collector copies
@@ -26,6 +28,8 @@ const DECODED_BLOCKS = 4
 const MEMORY_BYTES = 2 * BLOCK_BYTES
 /** Buffers kept for reuse. Several are in use at once while the disk is slow for a moment. */
 const MAX_FREE = 8
+/** How long a search may occupy the event loop. */
+const SEARCH_SLICE_MS = 2
 /** Ranges of skipped revisions that are remembered. */
 const MAX_SKIPS = 64
 
@@ -39,6 +43,7 @@ export class NodeChangeLog implements ChangeLog {
   readonly batchLimit: BatchLimit
   /** Serves the readers that have a prefix. */
   readonly dispatcher = new Dispatcher(() => this.read({ after: this.#revision }))
+  readonly #clock: Clock
   readonly #store: ChangeStore
   readonly #blocks: KeptBlocks
   readonly #writer: BlockWriter
@@ -66,6 +71,7 @@ export class NodeChangeLog implements ChangeLog {
   constructor(retention: ChangeRetention, { clock, store }: ChangeLogPorts) {
     this.retention = retention
     this.batchLimit = new BatchLimit(clock)
+    this.#clock = clock
     this.#store = store
     this.#recorder = new Recorder(new Writer())
     this.#writer = new BlockWriter(store, {
@@ -269,11 +275,46 @@ export class NodeChangeLog implements ChangeLog {
 
   read(selection: ChangeSelection): ChangeReader {
     const { after } = selection
-    if (!Number.isSafeInteger(after) || after < 0) {
-      throw new ConcordError('INVALID_ARGUMENT', `after: found ${String(after)}, expected a revision`)
-    }
+    checkRevision('after', after)
     if (this.#skips.some(([from, to]) => from < after && after < to)) throw lost(after, this.#revision)
     return new ChangeReader(this, selection)
+  }
+
+  async search({ key, through: wanted, signal }: ChangeSearch): Promise<FoundChanges | undefined> {
+    checkRevision('through', wanted)
+    const through = Math.min(wanted, this.#revision)
+    const slice = new TimeSlice(this.#clock, SEARCH_SLICE_MS)
+    for (;;) {
+      await slice.next()
+      if (this.#failure !== undefined) throw this.#failure
+      if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+      const block = this.#blocks.endingAfter(through - 1)
+      if (block === undefined || through === 0) return { batches: [], after: 0, searchedBytes: 0 }
+      const { after } = block
+      if (after < through) {
+        const bytes = await this.load(block)
+        if (bytes === undefined) return undefined
+        const batches = await changesOfKey(bytes, key, { after, through }, slice)
+        return { batches, after, searchedBytes: bytes.length }
+      }
+      if (block !== this.gap?.next) return undefined
+      // The next steps would ask for the earlier blocks one by one, and wait for a tick each time.
+      this.#awaitedAfter = 0
+      await this.#changed(signal)
+    }
+  }
+
+  /** Resolves when there may be more to read, or the signal aborts. */
+  #changed(signal: AbortSignal | undefined): Promise<void> {
+    return new Promise((resolve) => {
+      const done = (): void => {
+        this.unlisten(done)
+        signal?.removeEventListener('abort', done)
+        resolve()
+      }
+      this.listen(done)
+      signal?.addEventListener('abort', done)
+    })
   }
 
   /**
@@ -326,6 +367,11 @@ export class NodeChangeLog implements ChangeLog {
     this.#wake()
     await this.#writer.stop()
   }
+}
+
+function checkRevision(field: string, found: number): void {
+  if (Number.isSafeInteger(found) && found >= 0) return
+  throw new ConcordError('INVALID_ARGUMENT', `${field}: found ${String(found)}, expected a revision`)
 }
 
 const notYet = (revision: number): ConcordError =>

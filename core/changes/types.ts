@@ -3,7 +3,7 @@
  */
 import type { BufferedIterator } from '../base/buffered-iterator.ts'
 import type { Change } from '../api/hook-events.ts'
-import type { Revision } from '../api/types.ts'
+import type { Key, Revision } from '../api/types.ts'
 
 /** A change in the change log. */
 export interface LoggedChange extends Change {
@@ -46,6 +46,26 @@ export interface ChangeSelection {
   readonly signal?: AbortSignal | undefined
 }
 
+/** One step of a search for the changes of a key. */
+export interface ChangeSearch {
+  /** The key, which need not exist. */
+  readonly key: Key
+  /** The newest revision to look at. */
+  readonly through: Revision
+  /** Aborts the search: it rejects with `AbortError`. */
+  readonly signal?: AbortSignal | undefined
+}
+
+/** The result of one step of a search. */
+export interface FoundChanges {
+  /** Newest first, with only the changes of the key. */
+  readonly batches: readonly ChangeBatch[]
+  /** The revisions after this one have been searched: pass it as `through` to continue. */
+  readonly after: Revision
+  /** Size of the searched block, in bytes. */
+  readonly searchedBytes: number
+}
+
 /** One reader of the change log. */
 export interface ChangeReading extends BufferedIterator<ChangeBatch> {
   /** All selected batches up to this revision have been read. Also rises while `next` waits. */
@@ -70,6 +90,14 @@ export interface ChangeLog {
    * `signal`.
    */
   read(selection: ChangeSelection): ChangeReading
+  /**
+   * Searches backwards: the changes of a key in the block that has the revision `through`, up to that revision. A block
+   * has about 128 KiB, or the changes of one log entry. Yields to the event loop at least once, and every 2 ms. Waits
+   * for changes that the node has missed and can still fetch. Undefined: the revision is no longer kept.
+   *
+   * @throws `INVALID_ARGUMENT` - `through` is not a revision. `NOT_READY`, `STOPPED`, `AbortError`.
+   */
+  search(search: ChangeSearch): Promise<FoundChanges | undefined>
   /**
    * `oldest`: the lowest `after` that can be read from; it may rise without a write while the node fetches changes
    * that it has missed from other members. `newest`: the revision of the store, as applied on this node.

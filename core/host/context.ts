@@ -302,6 +302,7 @@ function changesFor(plugin: string, hasAsked: () => boolean, log: () => ChangeLo
   }
   return Object.freeze<ChangeLog>({
     read: (selection) => checked().read(selection),
+    search: (search) => checked().search(search),
     get range() {
       return checked().range
     },

@@ -251,7 +251,15 @@ export class Admission {
   runReadHooks(record: RecordView, request: CallRequest): unknown {
     const value = openStored(record.value)
     if (!this.hasReadHooks) return value
-    const { key, revision } = record
+    return this.afterReadHooks(value, record, request)
+  }
+
+  /** The same for a value that has been decoded. */
+  afterReadHooks(
+    value: unknown,
+    { key, revision }: Pick<RecordView, 'key' | 'revision'>,
+    request: CallRequest,
+  ): unknown {
     return this.#hooks.read.call(value, { ...request, key, revision })
   }
 }

@@ -1,8 +1,13 @@
 /**
- * Watches for committed changes of keys, for applications and other processes: `db.watch` and `db.mirror`. It reads the node's change
- * log, so a watch can be resumed after a restart and on another node.
+ * Watches for committed changes of keys, for applications and other processes: `db.watch` and `db.mirror`; and the
+ * earlier changes of a key: `db.history` and `db.revert`. It reads the node's change log, so
+ * a watch can be resumed after a restart and on another node.
  */
 import { definePlugin, type Context } from '../../core/plugin.ts'
+import { history } from './history/history.ts'
+import { KeyHistory } from './history/key-history.ts'
+import { revert } from './history/revert.ts'
+import type { HistoryMethod, RevertMethod } from './history/types.ts'
 import { watchRoutes } from './http/routes.ts'
 import { Tickets } from './http/tickets.ts'
 import type { WatchMethod } from './methods.ts'
@@ -23,6 +28,7 @@ export type {
   WatchOptions,
   WatchSelection,
 } from './methods.ts'
+export type * from './history/types.ts'
 export type * from './mirror/types.ts'
 export type { EventStream, EventStreamStats } from './service.ts'
 export type { Subscription } from './service.ts'
@@ -35,7 +41,7 @@ export const eventStream = definePlugin({
   options,
   packages: () => [{ name: 're2js', version: '^2', for: '`regex` as text in a watch', optional: true }],
   after: ['auth'],
-  operations: { watch },
+  operations: { watch, history, revert },
   methods,
   setup(ctx: Context, { retainBytes, retainMs, watchesPerCaller }: EventStreamConfig): EventStream {
     const { changes, clock, log } = ctx
@@ -51,7 +57,9 @@ export const eventStream = definePlugin({
     const hasAuth = ctx.plugin('auth', { optional: true }) !== undefined
     const tickets = new Tickets(ctx.space, clock)
     for (const route of watchRoutes({ clock, tickets, hasAuth })) ctx.routes.add(route)
-    return serviceOf(ctx.applicationStore, { changes, clock, contact, limiter: new SnapshotLimiter(), open })
+    const limiter = new SnapshotLimiter()
+    const keyHistory = new KeyHistory(changes)
+    return serviceOf(ctx.applicationStore, { changes, clock, contact, limiter, open, keyHistory })
   },
 })
 
@@ -62,5 +70,7 @@ declare module '../../core/plugin.ts' {
   interface StoreOperations {
     watch: WatchMethod
     mirror: MirrorMethod
+    history: HistoryMethod
+    revert: RevertMethod
   }
 }

@@ -171,7 +171,7 @@ function watchedChangeOf(
 }
 
 /** In seconds. Rounded, because the deadline is a sum of floats: a put with `ttl: 60` must report 60. */
-const ttlAt = (clusterTime: number, expiresAt: number | undefined): number | null =>
+export const ttlAt = (clusterTime: number, expiresAt: number | undefined): number | null =>
   expiresAt === undefined ? null : Math.max(1, Math.round(expiresAt - clusterTime)) / 1000
 
 const SLICE_MS = 5

@@ -317,6 +317,11 @@ export class OperationCalls implements PluginCalls {
         return answer as Result
       },
       mayRead: (keys) => store.admission.mayRead(call, keys),
+      afterReadHooks: (stored) => {
+        const { admission } = store
+        const { request } = admitted ?? admission.admit(name, [{ permission: 'read', key: stored.key }], call)
+        return admission.afterReadHooks(stored.value, stored, request)
+      },
       token: call.options.token,
       actor: admitted?.request.actor,
       requestId: call.requestId,

@@ -107,6 +107,13 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
    * that depend on keys which were not read through `store` or `scan`.
    */
   mayRead(keys: { readonly key: Key } | { readonly prefix: string }): boolean
+  /**
+   * A stored value as `store.get` would return it to the caller: after the `read` taps of plugins, which may decrypt it, for
+   * example. For values from `ctx.changes`.
+   *
+   * @throws `UNAUTHORIZED`, `FORBIDDEN` - the operation declares no permissions, and the caller may not read the key.
+   */
+  afterReadHooks(stored: { readonly key: Key; readonly revision: Revision; readonly value: unknown }): unknown
   /** The caller's token: for services that authorize by it, never for a log. */
   readonly token: string | undefined
   /** The caller, if a plugin identified it. */

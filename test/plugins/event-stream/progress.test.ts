@@ -54,7 +54,7 @@ function streamOf(keyOf: (revision: number) => string): WatchStream {
   const clock = new ManualClock()
   const reading = new Endless(clock, keyOf)
   const range = { oldest: 0, newest: 1e9, clusterTime: 0, clusterTimeNow: 0 }
-  const changes = { read: () => reading, range, left: () => 1 }
+  const changes = { read: () => reading, range, left: () => 1, search: async () => undefined }
   const begin = async function* (): Beginning {
     yield { revision: 0, clusterTime: 0, changes: [] }
     return 0
@@ -65,6 +65,7 @@ function streamOf(keyOf: (revision: number) => string): WatchStream {
       clock,
       contact: { leaderlessMs: 0 } as never,
       limiter: new SnapshotLimiter(),
+      keyHistory: undefined as never,
       open: new OpenWatches({ changes, clock, log: undefined as never, maxPerCaller: 1 }),
     },
     selected: selectionOf({ pattern: '*mine' }),

@@ -2,6 +2,7 @@
 
 import { errorTests } from './errors.ts'
 import { guardTests } from './guards.ts'
+import { historyTests } from './history.ts'
 import { lockTests } from './locks.ts'
 import { methodTests } from './methods.ts'
 import { mirrorTests } from './mirrors.ts'
@@ -18,6 +19,7 @@ onEverySurface({}, (subject, surface) => {
   optionTests(subject, surface)
   guardTests(subject, surface)
   selectionTests(subject)
+  historyTests(subject)
   errorTests(subject, surface)
 })
 
@@ -28,6 +30,7 @@ onEverySurface(
     methodTests(subject)
     mirrorTests(subject)
     lockTests(subject)
+    historyTests(subject)
   },
   [ON_THREAD],
 )

@@ -21,6 +21,7 @@ const JSON_WRITES: Writes = {
 }
 const WRITES: Writes = {
   ...JSON_WRITES,
+  revert: async (db, options) => db.revert({ key, revision: (await db.getEntry(key))!.revision, ...options }),
   'a put of a Buffer': (db, options) => db.put(key, Buffer.from('hi'), options),
   delete: (db, options) => db.delete(key, options),
   touch: (db, options) => db.touch(key, 3600, options),

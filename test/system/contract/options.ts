@@ -18,6 +18,7 @@ const JSON_READS: Calls = {
   query: (db) => listOf(db.query({ prefix })),
   queryPage: (db) => db.queryPage({ prefix }),
   count: (db) => db.count({ prefix }),
+  history: (db) => db.history({ key }),
   watch: (db) => changesOf(db, { prefix, snapshot: true }, 1),
 }
 const READS: Calls = { ...JSON_READS, getEntry: (db) => db.getEntry(key), ttl: (db) => db.ttl(key) }

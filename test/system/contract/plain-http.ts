@@ -21,11 +21,11 @@ export function plainHttpStore(url: string, defaults: Fields): Store {
     const body: Record<string, unknown> = {}
     for (const [name, value] of Object.entries(fields)) {
       if (value === undefined) continue
-      if (name === 'guard' && path !== 'delete-where') {
+      if (name === 'guard' && path !== 'delete-where' && path !== 'revert') {
         const { key, createRevision } = value as Guard
         if (method === 'PUT' || path === 'txn' || path === 'kv/bulk')
           query.set(name, `${createRevision}:${key}`)
-      } else if (name in PARAMETERS || name === 'key' || method === 'GET')
+      } else if (name in PARAMETERS || (name === 'key' && path !== 'revert') || method === 'GET')
         query.set(PARAMETERS[name] ?? name, typeof value === 'string' ? value : JSON.stringify(value))
       else body[name] = toJson(value)
     }
@@ -87,6 +87,8 @@ export function plainHttpStore(url: string, defaults: Fields): Store {
     queryPage: (input?: Fields) => data('POST', 'query-page', input),
     count: (input?: Fields) => data('POST', 'count', input),
     deleteWhere: (input?: Fields) => data('POST', 'delete-where', input),
+    history: (input?: Fields) => data('GET', 'history', input),
+    revert: (input?: Fields) => data('POST', 'revert', input),
     watch: (input?: Fields) => lines('watch', input),
   }
   return store as unknown as Store

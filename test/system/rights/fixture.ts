@@ -19,6 +19,8 @@ export interface Fixture {
   readonly spareToken: string
   /** Name of a backup. */
   readonly backup: string
+  /** A revision of `app/k`. */
+  readonly revision: number
   /** An address at which no member listens. Default: one in the simulated network. */
   readonly address: string
 }
@@ -94,8 +96,8 @@ export async function fill(db: Store, keys = 10): Promise<Fixture> {
   await putAll(db, users('app/user/', keys))
   const { name } = await db.backup.create()
   // Written after the backup, so that a restore shows.
-  await db.putMany(['app/k', 'app/n'].map((key) => ({ key, value: 1 })))
-  return { spareToken: id, backup: name, address: 'n9:4100' }
+  const [written] = await db.putMany(['app/k', 'app/n'].map((key) => ({ key, value: 1 })))
+  return { spareToken: id, backup: name, revision: written!.revision, address: 'n9:4100' }
 }
 
 /** All that the examples can change in the replicated state, except the callers' own tokens. */

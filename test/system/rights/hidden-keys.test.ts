@@ -21,11 +21,12 @@ const AUTH = { auth: { embedded: 'trusted' } } as const
 
 /** Revisions, which count the writes to all keys; clocks, random ids, and the resources of the node. */
 const OF_NODE =
-  /^(?:revision|createRevision|clusterTime|wallTime|wallMs|ttl|id|node|leader|clusterId|incarnation|memory|audit-log|backup|\w*Index|index)$/
+  /^(?:revision|createRevision|clusterTime|wallTime|time|wallMs|ttl|id|node|leader|clusterId|incarnation|memory|audit-log|backup|\w*Index|index)$/
 
 function comparable(name: string, result: unknown): string {
   const isStatus = /status|members/.test(name)
-  const isLeftOut = (field: string): boolean => OF_NODE.test(field) && (isStatus || field !== 'index')
+  const isLeftOut = (field: string): boolean =>
+    (OF_NODE.test(field) && (isStatus || field !== 'index')) || (name === 'history' && field === 'current')
   return JSON.stringify(result, (field, value: unknown) => (isLeftOut(field) ? undefined : value))
 }
 

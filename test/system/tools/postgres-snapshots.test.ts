@@ -318,7 +318,7 @@ test('a write whose answer was lost is not applied again after a reload', async 
   assert.equal(await b.get('count'), 1)
 })
 
-test('a watch resumes on a new process before snapshots that different processes have taken', async (t) => {
+test('a watch and the history reach, on a new process, before snapshots that different processes have taken', async (t) => {
   const { join } = newStore(t, WATCHES)
   const revisions: number[] = []
   for (let run = 0; run < 3; run++) {
@@ -333,6 +333,13 @@ test('a watch resumes on a new process before snapshots that different processes
   const resumed = (at: number) => last.watch({ after: revisions[at]! })[Symbol.asyncIterator]()
   assert.deepEqual(await next(resumed(10), 4), upTo(15, 11))
   assert.deepEqual(await next(resumed(0), 14), upTo(15, 1))
+
+  const fresh = await join()
+  const { changes, oldest } = await fresh.history({ key: 'n' })
+  assert.deepEqual([changes.map(({ revision }) => revision), oldest], [revisions.toReversed(), 0])
+  const another = await join()
+  assert.equal((await another.revert({ key: 'n', revision: revisions[1]! })).ok, true)
+  assert.equal(await last.get('n'), 1)
 })
 
 test('a watch from changes that are no longer stored, or damaged, gets COMPACTED', async (t) => {

@@ -1,0 +1,111 @@
+/** The operation `history`: one page of the changes of a key. */
+import { type ChangeBatch, type JsonSchema, operation, type OperationCall } from '../../../core/plugin.ts'
+import { ttlAt } from '../selected-reading.ts'
+import { type EventStream, watchingOf } from '../service.ts'
+import { historyText } from './text.ts'
+import type { History, HistoryChange } from './types.ts'
+
+/** A page takes no further change when its values have this size. */
+const PAGE_BYTES = 4 * 1024 * 1024
+/** One call searches this much of the change log, twice the default retention, so that it ends before its deadline. */
+const SEARCHED_BYTES = 128 * 1024 * 1024
+
+const revisionSchema = { type: 'integer', minimum: 0 } as const
+
+const result: JsonSchema = {
+  type: 'object',
+  required: ['changes', 'current', 'next', 'oldest'],
+  properties: {
+    changes: {
+      type: 'array',
+      description: 'Newest first, one for each revision.',
+      items: {
+        type: 'object',
+        required: ['type', 'revision', 'time', 'version'],
+        properties: {
+          type: { type: 'string', enum: ['put', 'touch', 'delete', 'expire'] },
+          revision: revisionSchema,
+          time: { type: 'number', description: 'Milliseconds since 1970 UTC.' },
+          version: { type: 'integer' },
+          value: { description: 'Absent if the key was deleted or has expired.' },
+          ttl: { type: ['number', 'null'], description: 'Seconds that the key had left at that time.' },
+          actor: { type: 'string' },
+          requestId: { type: 'string' },
+          trace: { type: 'string' },
+        },
+      },
+    },
+    current: { ...revisionSchema, description: 'The revision of the key now; 0 if it is absent.' },
+    next: { type: ['integer', 'null'], description: '`before` for the next page; null on the last.' },
+    oldest: { ...revisionSchema, description: 'The changes after this revision are kept.' },
+    earliest: {
+      type: 'object',
+      description: 'On the last page: the value that the key had where retention ends.',
+      properties: { revision: revisionSchema, value: {} },
+    },
+  },
+}
+
+export const history = operation({
+  summary: 'the kept changes of a key, newest first',
+  input: {
+    key: { type: 'string', description: 'the key; it need not exist any more' },
+    limit: {
+      type: 'integer',
+      minimum: 1,
+      maximum: 1000,
+      default: 20,
+      description: 'at most this many changes',
+    },
+    before: { type: 'integer', minimum: 1, optional: true, description: 'only changes before this revision' },
+  },
+  access: ({ key }) => [{ permission: 'read', key }],
+  effect: 'read',
+  result,
+  route: { examples: [{ summary: 'The last changes of a key', query: { key: 'app/colour' } }] },
+  verb: { text: historyText },
+  async run(call: OperationCall<EventStream>, { key, limit, before = Infinity }): Promise<History> {
+    const { changes: log, keyHistory } = watchingOf(call.service)
+    // Also brings this node as far up to date as the consistency of the call requires.
+    const entry = await call.store.getEntry(key)
+    const through = Math.min(before - 1, entry?.revision ?? log.range.newest)
+    const changes: HistoryChange[] = []
+    let bytes = 0
+    const visit = (batch: ChangeBatch): boolean => {
+      if (changes.length === limit || bytes >= PAGE_BYTES) return false
+      bytes += batch.changes.at(-1)!.uncompressedValueBytes
+      changes.push(historyChangeOf(call, batch))
+      return true
+    }
+    const { signal } = call
+    const { next, cutOff } = await keyHistory.walk({ key, through, signal, maxBytes: SEARCHED_BYTES, visit })
+    const page = { changes, current: entry?.revision ?? 0, next, oldest: log.range.oldest }
+    if (cutOff !== undefined) {
+      const { previousRevision: revision, previous: value } = cutOff
+      return { ...page, earliest: { revision, value: call.afterReadHooks({ key, revision, value }) } }
+    }
+    if (next === null && changes.length === 0 && entry?.revision === through)
+      return { ...page, earliest: { revision: through, value: entry.value } }
+    return page
+  },
+})
+
+/** @param batch the changes of one key. */
+export function historyChangeOf(
+  call: Pick<OperationCall, 'afterReadHooks'>,
+  { changes, revision, clusterTime, wallTime }: ChangeBatch,
+): HistoryChange {
+  const last = changes.at(-1)!
+  const { type, version, expiresAt, actor, requestId, trace } = last
+  const hasValue = type === 'put' || type === 'touch'
+  return {
+    type,
+    revision,
+    time: wallTime,
+    version,
+    ...(hasValue && { value: call.afterReadHooks(last), ttl: ttlAt(clusterTime, expiresAt) }),
+    ...(actor !== undefined && { actor }),
+    ...(requestId !== undefined && { requestId }),
+    ...(trace !== undefined && { trace }),
+  }
+}

@@ -1,0 +1,138 @@
+/** The operation `revert`: finds an earlier value of a key, and writes it with `putIf`. */
+import {
+  type ConditionalResult,
+  ConcordError,
+  type Entry,
+  invalidArgument,
+  type Key,
+  operation,
+  type OperationCall,
+  type Revision,
+  type Value,
+} from '../../../core/plugin.ts'
+import { type EventStream, watchingOf } from '../service.ts'
+import { historyChangeOf } from './history.ts'
+import { revertText } from './text.ts'
+import type { HistoryChange } from './types.ts'
+
+type Call = OperationCall<EventStream>
+type Earlier = Pick<HistoryChange, 'value' | 'ttl'>
+
+/** The exit code of `concord put --if-revision` when its condition does not hold. */
+const EXIT_CONFLICT = 6
+
+export const revert = operation({
+  summary: 'write an earlier value of a key again',
+  input: {
+    key: { type: 'string', description: 'the key; it need not exist any more' },
+    revision: { type: 'integer', minimum: 1, description: 'the revision of the value, from its history' },
+    ifRevision: {
+      type: 'integer',
+      minimum: 0,
+      optional: true,
+      description: 'only if the key has this revision; 0: only if it is absent',
+    },
+    ttl: { type: 'duration', optional: true, description: 'time to live; default: as at that revision' },
+  },
+  access: ({ key }) => [
+    { permission: 'read', key },
+    { permission: 'write', key },
+  ],
+  effect: 'write',
+  requestId: true,
+  result: {
+    type: 'object',
+    required: ['ok'],
+    properties: {
+      ok: { type: 'boolean', description: 'False: the condition does not hold, and nothing was written.' },
+      revision: { type: 'integer', description: 'The revision of the new change.' },
+      reason: { type: 'string', enum: ['absent', 'present', 'changed'] },
+      current: { type: 'object', description: 'The entry of the key, if the condition does not hold.' },
+    },
+  },
+  route: {
+    responses: { 410: { description: 'The value of that revision is no longer kept.' } },
+  },
+  verb: {
+    text: revertText,
+    exitCode: (result) => ((result as ConditionalResult).ok ? 0 : EXIT_CONFLICT),
+  },
+  async run(call: Call, { key, revision, ifRevision, ttl }): Promise<ConditionalResult> {
+    const { store, requestId } = call
+    // A node that is behind would not know the revision.
+    const entry = await store.getEntry(key, { consistency: 'strong' })
+    const earlier = await valueAt(call, key, revision, entry)
+    const write = (expected: Revision): Promise<ConditionalResult> =>
+      store.putIf(key, earlier.value as Value, {
+        ifRevision: expected,
+        ttl: ttl ?? earlier.ttl ?? undefined,
+        requestId,
+      })
+    try {
+      return await write(ifRevision ?? entry?.revision ?? 0)
+    } catch (error) {
+      if (ifRevision !== undefined || !ConcordError.is(error) || error.code !== 'REQUEST_ID_REUSED')
+        throw error
+      // A retry has read the revision that its first attempt wrote. With the first condition it gets the first result.
+      const replaced = await replacedByRequest(call, key, entry)
+      if (replaced === undefined) throw error
+      return write(replaced)
+    }
+  },
+})
+
+/** @throws `INVALID_ARGUMENT`, `COMPACTED` */
+async function valueAt(call: Call, key: Key, revision: Revision, entry: Entry | undefined): Promise<Earlier> {
+  const { changes, keyHistory } = watchingOf(call.service)
+  const { signal } = call
+  const name = JSON.stringify(key)
+  const invalid = (expected: string): ConcordError =>
+    invalidArgument('revision', revision, expected, { prefix: 'revert' })
+  let change: HistoryChange | undefined
+  // One block: it has the revision, or the revision is not kept.
+  await keyHistory.walk({
+    key,
+    through: revision,
+    signal,
+    maxBytes: 1,
+    visit(batch) {
+      if (batch.revision === revision) change = historyChangeOf(call, batch)
+      return false
+    },
+  })
+  if (change?.type === 'put' || change?.type === 'touch') return change
+  if (change !== undefined)
+    throw invalid(
+      `one that has a value: at this one, ${name} ${change.type === 'delete' ? 'was deleted' : 'expired'}`,
+    )
+  if (revision > changes.range.oldest) throw invalid(`the revision of a change of ${name}`)
+  if (entry?.revision === revision) return entry
+  const through = entry?.revision ?? changes.range.newest
+  const { cutOff } = await keyHistory.walk({ key, through, signal, visit: () => true })
+  if (cutOff?.previousRevision === revision)
+    return { value: call.afterReadHooks({ key, revision, value: cutOff.previous }) }
+  const { oldest } = changes.range
+  const text = `revert: revision ${revision} of ${name} is no longer kept, only the changes after revision ${oldest}. Choose one from its history`
+  throw new ConcordError('COMPACTED', text, { details: { revision, oldest } })
+}
+
+/** The revision that the key had before the write with the caller's request id; undefined if that is not kept. */
+async function replacedByRequest(
+  call: Call,
+  key: Key,
+  entry: Entry | undefined,
+): Promise<Revision | undefined> {
+  const { changes, keyHistory } = watchingOf(call.service)
+  let replaced: Revision | undefined
+  await keyHistory.walk({
+    key,
+    through: entry?.revision ?? changes.range.newest,
+    signal: call.signal,
+    visit(batch) {
+      const { actor, requestId, previousRevision } = batch.changes.at(-1)!
+      if (actor === call.actor && requestId === call.requestId) replaced = previousRevision
+      return replaced === undefined
+    },
+  })
+  return replaced
+}

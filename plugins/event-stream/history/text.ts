@@ -1,0 +1,48 @@
+/** What `concord history` and `concord revert` print in a terminal. */
+import { type ConditionalResult, escapeLine, toJson } from '../../../core/plugin.ts'
+import type { History } from './types.ts'
+
+/** Longer values are cut; `-o json` has them whole. */
+const VALUE_CHARACTERS = 200
+
+const TITLES = ['REVISION', 'TIME', 'ACTOR', 'TYPE', 'TTL', 'VALUE']
+
+export function historyText({ changes, next, oldest, earliest }: History): string {
+  const rows = changes.map((change) => [
+    String(change.revision),
+    new Date(change.time).toISOString(),
+    escapeLine(change.actor ?? '-'),
+    change.type,
+    typeof change.ttl === 'number' ? `${change.ttl}s` : '-',
+    'value' in change ? valueText(change.value) : '',
+  ])
+  if (earliest !== undefined)
+    rows.push([String(earliest.revision), '?', '?', '?', '?', valueText(earliest.value)])
+  const lines = rows.length === 0 ? ['no changes'] : aligned([TITLES, ...rows])
+  if (next !== null) lines.push(`older changes: --before ${next}`)
+  else if (oldest > 0) lines.push(`changes up to revision ${oldest} are no longer kept`)
+  return lines.join('\n')
+}
+
+export function revertText(result: ConditionalResult): string {
+  if (result.ok) return `written at revision ${result.revision}`
+  const { current } = result
+  return `nothing was written: the key ${current === undefined ? 'does not exist' : `has revision ${current.revision}`}`
+}
+
+function valueText(value: unknown): string {
+  const text = JSON.stringify(toJson(value))
+  return escapeLine(
+    text.length > VALUE_CHARACTERS ? `${text.slice(0, VALUE_CHARACTERS).toWellFormed()}…` : text,
+  )
+}
+
+function aligned(rows: readonly (readonly string[])[]): string[] {
+  const widths = TITLES.map((_, at) => Math.max(...rows.map((row) => row[at]!.length)))
+  return rows.map((row) =>
+    row
+      .map((cell, at) => cell.padEnd(widths[at]!))
+      .join('  ')
+      .trimEnd(),
+  )
+}
