@@ -33,16 +33,18 @@ export default defineConfig({
   // How long close() waits for pending calls.
   shutdownMs: 10_000,
 
-  // The ten built-in plugins, all off by default. Turn one on with `true` or with its options, or for one
+  // The eleven built-in plugins, all off by default. Turn one on with `true` or with its options, or for one
   // run with a variable: CONCORD_PLUGINS_HTTP=true npm start
   plugins: {
     // The HTTP API, for other languages and browsers: { port: 4000 }. Needs the package fastify.
-    http: false,
+    // http: true,
+    // A web page for the cluster and its keys, at /console. Turns on http and event-stream.
+    // console: true,
     // Every call needs a token. `concord token create --bootstrap` creates the first one.
     // With `false`, this node serves without tokens even if the rest of its cluster requires them.
     auth: false,
     // db.watch(): committed changes, in order.
-    'event-stream': false,
+    // 'event-stream': true,
     // db.lock(), db.elect(), db.limit(), db.register(): locks, elections, rate limits, service discovery.
     coordination: false,
     // db.query(): find keys by their values, with indexes.

@@ -24,6 +24,7 @@ export type {
   RestoreRequest,
 } from './backup/index.ts'
 export type { CompressedValue, CompressionService, CompressionStats } from './compression/index.ts'
+export type { ConsoleService } from './console/index.ts'
 export type {
   Candidacy,
   ElectOptions,
@@ -134,6 +135,7 @@ export const builtins: BuiltinPlugins = {
   }),
   backup: Object.assign(() => import('./backup/index.ts'), { operations: ofBackup }),
   compression: Object.assign(() => import('./compression/index.ts'), { callOptions: ['compress'] }),
+  console: () => import('./console/index.ts'),
   coordination: Object.assign(() => import('./coordination/index.ts'), {
     operations: ofCoordination,
     methods: {

@@ -6,6 +6,7 @@ import { spawnSync } from 'node:child_process'
 import { appendFileSync, chmodSync, globSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { basename, dirname, join, posix, relative } from 'node:path'
+import { bundle } from '../plugins/console/bundle.ts'
 import { compiledValidators } from './compile-validators.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
@@ -60,6 +61,10 @@ try {
     // Replaces the module that would load ajv and compile core's schemas in every process.
     writeFileSync(join(fresh, 'runtime/config/validate/core-validators.js'), compiledValidators())
     rmSync(join(fresh, 'runtime/config/validate/core-validators.js.map'))
+    // Replaces the module that would bundle the console's page with esbuild.
+    const page = JSON.stringify(await bundle())
+    writeFileSync(join(fresh, 'plugins/console/bundle.js'), `export const bundle = async () => (${page})\n`)
+    rmSync(join(fresh, 'plugins/console/bundle.js.map'))
     // A plugin that imports only `concord-kv/plugin` sees the events of the built-in ones, which core may not import.
     appendFileSync(join(fresh, 'core/plugin.d.ts'), "import '../plugins/index.js';\n")
     const seen = declarationsSeen()

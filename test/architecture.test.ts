@@ -52,6 +52,8 @@ const oneOf =
 const inCore = under('core')
 const inPlugins = under('plugins')
 const inRuntime = under('runtime')
+/** Runs in a browser, so the rules for the code of a node do not apply. */
+const inBrowser = under('plugins/console/app')
 
 const raft = under('core/raft')
 const machine = under('core/machine')
@@ -85,6 +87,17 @@ const rankOf = (path: string) =>
 const pluginNames = new Set(found('plugins/*/index.ts').map((path) => path.split('/')[1]!))
 
 const rules: readonly Rule[] = [
+  {
+    name: "the console's page imports only itself, plugins/console/report.ts, Preact and uPlot",
+    holds: inBrowser,
+    allows: ({ target }) =>
+      inBrowser(target) || oneOf('plugins/console/report.ts', 'preact', 'preact/hooks', 'uplot')(target),
+  },
+  {
+    name: "a node does not import the console's page",
+    holds: (file) => !inBrowser(file),
+    allows: ({ target }) => !inBrowser(target),
+  },
   {
     name: `the order in core/ is ${coreOrder.join(' < ')}`,
     holds: inCore,
@@ -320,6 +333,7 @@ function violations(file: string, source: string): string[] {
       }
     }
   }
+  if (inBrowser(file)) return wrong
   for (const ban of bans) {
     if (!ban.holds(file)) continue
     text.code.split('\n').forEach((line, i) => {
@@ -399,7 +413,7 @@ const foreignNames =
 
 // ------------------------------------------------------------------------------------------------ the tests
 
-const files = found('{core,plugins,runtime}/**/*.ts')
+const files = found('{core,plugins,runtime}/**/*.{ts,tsx}')
 const allFiles = [...files, ...found('{test,bench,scripts,docs/examples}/**/*.ts'), ...found('*.ts')]
 
 describe('architecture', () => {
@@ -511,6 +525,8 @@ describe('architecture', () => {
         `import { Admission } from '../../core/store/admission.ts'`,
         /plugins\/ import of core only/,
       ],
+      ['plugins/console/app/a.tsx', `import { x } from '../../../core/plugin.ts'`, /imports only itself/],
+      ['plugins/console/a.ts', `import { x } from './app/main.tsx'`, /does not import the console's page/],
       ['plugins/http/a.ts', `import { x } from '../auth/index.ts'`, /of other plugins only types/],
     ]
     for (const [file, source, expected] of bad) {

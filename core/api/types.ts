@@ -325,6 +325,8 @@ export interface MemberState {
    * URLs at which clients reach its plugins, by their names: `http`. Only of plugins that have reported one.
    */
   readonly urls?: Readonly<Record<string, string>> | undefined
+  /** Data that its plugins report to all members, by plugin. Absent if none does. */
+  readonly reports?: Readonly<Record<string, object>> | undefined
   /** How much data it can hold. Absent for a member of a version without a quota. */
   readonly memory?: MemoryLimits | undefined
 }

@@ -242,6 +242,12 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    * throw.
    */
   reports(fn: (reader: StatusReader) => object): void
+  /**
+   * Only during `setup`: adds data of this plugin to `state.reports` of this member, in `cluster.status()` of every node.
+   * Every caller that may read any key sees it. `fn` is called from `onReady` on, whenever a member asks, and returns an
+   * object of at most 8,192 characters as JSON. If it throws or returns more, that is reported, and the data is left out.
+   */
+  reportsToMembers(fn: () => object): void
   /** Publishes the URL of this plugin on this node: `cluster.status()` of any node has it in `state.urls`. */
   reachedAt(url: string): void
   /** Adds HTTP routes of this plugin. `all` has those of all plugins, and is complete from `onReady` on. */

@@ -104,6 +104,8 @@ export interface ContextHost {
   readonly holds: Hold[]
   /** Data of plugins for the status of the node. */
   readonly reports: Map<string, (reader: StatusReader) => object>
+  /** Data of plugins for the other members; undefined while a plugin has none. */
+  readonly memberReports: Map<string, () => object | undefined>
   readonly knownOperations: readonly KnownOperation[]
   phase(): Phase
   /** Requests this retention of the change log. */
@@ -164,6 +166,10 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
       if (host.phase() !== 'setup') throw calledTooLate(name, 'reports', 'during setup')
       host.reports.set(name, fn)
     },
+    reportsToMembers: (fn: () => object) => {
+      if (host.phase() !== 'setup') throw calledTooLate(name, 'reportsToMembers', 'during setup')
+      plugin.onReady.push(() => void host.memberReports.set(name, () => memberReportOf(name, fn, host)))
+    },
     holdAnswers: (fn: Hold) => {
       if (host.phase() !== 'setup') throw calledTooLate(name, 'holdAnswers', 'during setup')
       host.holds.push(async () => {
@@ -192,6 +198,22 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
       host.dependency(definition, typeof ref === 'string' ? ref : ref.name, options?.optional === true),
     ...handlersOf(plugin, host),
   }) as Context<unknown, unknown>
+}
+
+/** Members exchange their states every few seconds, and on PostgreSQL they store them. */
+const MAX_REPORT_LENGTH = 8192
+
+/** Never throws: the state of a member also carries its memory quota, which the others need. */
+function memberReportOf(plugin: string, fn: () => object, { guard }: ContextHost): object | undefined {
+  try {
+    const json = JSON.stringify(fn()) as string | undefined
+    if (json?.[0] === '{' && json.length <= MAX_REPORT_LENGTH) return JSON.parse(json) as object
+    const found = json?.[0] === '{' ? `${json.length} characters` : 'no object'
+    throw new Error(`found ${found}, expected an object of at most ${MAX_REPORT_LENGTH} characters as JSON`)
+  } catch (error) {
+    guard.failed(plugin, 'reportsToMembers', error)
+    return undefined
+  }
 }
 
 function routesOf({ definition }: Installed, host: ContextHost) {

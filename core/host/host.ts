@@ -92,6 +92,8 @@ export class PluginHost {
   readonly holds: Hold[] = []
   /** Data of plugins for the status of the node. */
   readonly reports = new Map<string, (reader: StatusReader) => object>()
+  /** Data of plugins for the other members. */
+  readonly memberReports = new Map<string, () => object | undefined>()
   /** The retention of the change log that plugins have requested; undefined if none has. Complete after `setup`. */
   retention: ChangeRetention | undefined
   /** The operations that plugins add to the store, by name. */
@@ -240,6 +242,7 @@ export class PluginHost {
       urls: this.urls,
       holds: this.holds,
       reports: this.reports,
+      memberReports: this.memberReports,
       knownOperations: this.#knownOperations,
       phase: () => this.#phase,
       keepChanges: (retention) => (this.retention = widerRetention(this.retention, retention)),

@@ -97,6 +97,8 @@ export interface NodeStart {
   readonly sliceSettings?: ReadonlyMap<string, string> | undefined
   /** Where clients reach the plugins of this node, by their names; more may come while it runs. */
   readonly urls?: ReadonlyMap<string, string> | undefined
+  /** Return the data that plugins report to the other members, by their names; more may come while it runs. */
+  readonly reports?: ReadonlyMap<string, () => object | undefined> | undefined
 }
 
 export interface NodeLimits {

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import type { SystemPorts } from '../open/system-ports.ts'
 import { Child } from './child.ts'
 import { Mesh } from './mesh.ts'
-import type { DevNode, Facts, FromNode } from './messages.ts'
+import type { DevConsole, DevNode, Facts, FromNode } from './messages.ts'
 
 /** `ended`: by itself, with `exitCode`. */
 export type NodeState = 'starting' | 'running' | 'paused' | 'killed' | 'stopping' | 'stopped' | 'ended'
@@ -22,6 +22,7 @@ export interface NodeView {
   readonly facts: Facts | undefined
   /** The ports of its plugins. */
   readonly ports: Readonly<Record<string, number>>
+  readonly console: DevConsole | undefined
   readonly exitCode: number | undefined
 }
 
@@ -63,7 +64,7 @@ export class DevCluster {
     this.#secret = system.entropy.id()
     this.#events = events
     for (const name of options.names) {
-      const unknown = { pid: undefined, facts: undefined, ports: {}, exitCode: undefined }
+      const unknown = { pid: undefined, facts: undefined, ports: {}, console: undefined, exitCode: undefined }
       this.#nodes.set(name, { name, state: 'stopped', isCutOff: false, ...unknown })
     }
   }
@@ -113,6 +114,7 @@ export class DevCluster {
       members,
       dial: this.#mesh.dialOf(name),
       secret: this.#secret,
+      lastHttpPort: this.#nodes.get(name)!.ports['http'],
     }
     const child = new Child(module, node, join(dir, `${name}.log`), {
       onMessage: (message) => this.#received(name, message),
@@ -200,7 +202,7 @@ export class DevCluster {
         void this.#mesh.lead(name, message.address).catch((error: Error) => this.#events.note(error.message))
         return
       case 'opened':
-        return this.#change(name, { ports: message.ports })
+        return this.#change(name, { ports: message.ports, console: message.console })
       case 'facts':
         // A report from before it was paused or killed.
         if (node.state !== 'starting' && node.state !== 'running') return
@@ -208,6 +210,8 @@ export class DevCluster {
       case 'note':
         return this.#events.note(`${name}: ${message.message}`)
       case 'failed':
+        // Another program may have taken a port: the next start chooses again.
+        this.#change(name, { ports: {} })
         this.#events.failed(name, message.sentence)
     }
   }

@@ -1,13 +1,15 @@
 /**
  * The config of one of several nodes on one machine, made from the user's own: its name, its directory and
- * its cluster are replaced, and the ports of plugins are shifted. Everything else is as written, in the
- * active mode.
+ * its cluster are replaced, and the ports of plugins are shifted, and the console is turned on. Everything else is as
+ * written, in the active mode.
  */
 import { dirname, join } from 'node:path'
 import type { Environment } from '../config/load/environment.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { isPlainObject, type Tree } from '../config/load/layers.ts'
 import { readConfig } from '../config/load/read-file.ts'
+import { specifiersOf, unmetPackages } from '../config/packages/unmet.ts'
+import { addCommand, packageManagerOf } from '../config/packages/package-manager.ts'
 import { resolveRaw } from '../config/resolve.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { DevNode } from './messages.ts'
@@ -15,29 +17,56 @@ import type { DevNode } from './messages.ts'
 /** Environment variables for the user's own node, which do not apply to these. */
 const NOT_OURS = /^CONCORD_(?:NODE_ID|DATA_DIR|STORAGE|STORAGE_POSTGRES_\w+|SHARED|CLUSTER_\w+)$/
 
+export interface DevConfig extends ResolvedConfig {
+  /** Why the console is off; undefined if it is on. */
+  readonly consoleOff: string | undefined
+}
+
 /** @throws what loadConfig does. */
 export async function configOf(
   node: DevNode,
   env: Environment,
   builtins: BuiltinPlugins,
-): Promise<ResolvedConfig> {
+): Promise<DevConfig> {
   const { file, mode, at } = node
   const cwd = process.cwd()
   const written = file === undefined ? {} : await readConfig(file)
-  const config = await resolveRaw({
-    values: oursIn(written, node),
-    file,
-    baseDir: file === undefined ? cwd : dirname(file),
-    cwd,
-    mode,
-    env: Object.fromEntries(Object.entries(env).filter(([name]) => !NOT_OURS.test(name))),
-    builtins,
-    noConfig: false,
-  })
+  const values = oursIn(written, node)
+  const resolve = (tree: Tree): Promise<ResolvedConfig> =>
+    resolveRaw({
+      values: tree,
+      file,
+      baseDir: file === undefined ? cwd : dirname(file),
+      cwd,
+      mode,
+      env: Object.fromEntries(Object.entries(env).filter(([name]) => !NOT_OURS.test(name))),
+      builtins,
+      noConfig: false,
+    })
+  const own = await resolve(values)
+  const config = await withConsole(own, () =>
+    resolve({ ...values, plugins: { ...(values['plugins'] as Tree | undefined), console: true } }),
+  )
   const plugins = Object.entries(config.plugins).map(
     ([name, options]) => [name, withOwnDirectory(name, shifted(options, at), node.name)] as const,
   )
-  return { ...config, plugins: Object.fromEntries(plugins) }
+  // The user has asked for no port, so the console must not take one that their programs may need.
+  const { http } = config.plugins
+  const forConsole = http &&
+    !own.plugins['http'] && { ...http, host: '127.0.0.1', port: node.lastHttpPort ?? 0 }
+  return { ...config, plugins: { ...Object.fromEntries(plugins), ...(forConsole && { http: forConsole }) } }
+}
+
+/** The config with the console, unless that contradicts the user's config or needs a package that is missing. */
+async function withConsole(own: ResolvedConfig, turnedOn: () => Promise<ResolvedConfig>): Promise<DevConfig> {
+  if (own.plugins['console']) return { ...own, consoleOff: undefined }
+  const off = ['console', 'http', 'event-stream'].find((name) => own.plugins[name] === false)
+  if (off !== undefined) return { ...own, consoleOff: `plugins.${off} is false in the config` }
+  const config = await turnedOn()
+  const unmet = unmetPackages({ ...config, definitions: { http: config.definitions['http']! } })
+  const missing = specifiersOf(unmet.filter(({ optional }) => optional !== true))
+  if (missing.length === 0) return { ...config, consoleOff: undefined }
+  return { ...own, consoleOff: `it needs a package: ${addCommand(packageManagerOf(own.baseDir), missing)}` }
 }
 
 /** The user's config, with this node's identity in place of any that it, or one of its modes, has. */

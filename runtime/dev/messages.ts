@@ -19,7 +19,12 @@ export interface DevNode {
   readonly dial: Readonly<Record<string, string>>
   /** The shared secret of the nodes of this run. */
   readonly secret: string
+  /** The port of its HTTP API in its last run, so that an open console finds it again. */
+  readonly lastHttpPort?: number | undefined
 }
+
+/** The URL of a node's console, or why it has none. */
+export type DevConsole = { readonly url: string } | { readonly off: string }
 
 export type ToNode =
   | { readonly kind: 'start'; readonly node: DevNode }
@@ -38,7 +43,11 @@ export interface Facts extends Pick<Status, 'role' | 'term' | 'ready' | 'commitI
 export type FromNode =
   /** The node listens at this address: the links of its peers must lead there. */
   | { readonly kind: 'listens'; readonly address: string }
-  | { readonly kind: 'opened'; readonly ports: Readonly<Record<string, number>> }
+  | {
+      readonly kind: 'opened'
+      readonly ports: Readonly<Record<string, number>>
+      readonly console: DevConsole
+    }
   | { readonly kind: 'facts'; readonly facts: Facts }
   | { readonly kind: 'note'; readonly message: string }
   | { readonly kind: 'failed'; readonly sentence: string; readonly exitCode: number }

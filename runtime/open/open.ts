@@ -246,6 +246,7 @@ class NodeBuilder {
       slices: host.slices,
       sliceSettings: host.sliceSettings,
       urls: host.urls,
+      reports: host.memberReports,
       events: nodeListener({
         id,
         hooks: host.hooks,

@@ -54,8 +54,17 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
   if (cut !== undefined)
     logger.warn({ ...cut }, 'removed an incomplete, unacknowledged write from the end of the log')
   const wanted = peers && wantedSettings(config)
-  const { sliceSettings, urls } = parts
-  const start = { machine, slices, recoveredIndex: last.index, sliceHistory, wanted, sliceSettings, urls }
+  const { sliceSettings, urls, reports } = parts
+  const start = {
+    machine,
+    slices,
+    recoveredIndex: last.index,
+    sliceHistory,
+    wanted,
+    sliceSettings,
+    urls,
+    reports,
+  }
   return createNode(parts, raft, start, { consensus, promisedMs })
 }
 

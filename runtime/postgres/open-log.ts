@@ -77,7 +77,7 @@ function createNode(parts: PostgresParts, start: PostgresStart): OpenedLog {
 }
 
 async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTable): Promise<PostgresStart> {
-  const { config, telemetry, logger, changeLog, slices, sliceSettings, urls } = parts
+  const { config, telemetry, logger, changeLog, slices, sliceSettings, urls, reports } = parts
   const { loaded, ...tail } = await readState(snapshots, table)
   const { entries, position } = tail
   const machine = loaded?.machine ?? createMachine(slices)
@@ -90,7 +90,18 @@ async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTa
   const sliceHistory = slices.length === 0 ? undefined : await readSliceHistory(parts, tail)
   const wanted = wantedSettings(config)
   const recoveredIndex = position.index
-  return { machine, slices, entries, position, recoveredIndex, sliceHistory, wanted, sliceSettings, urls }
+  return {
+    machine,
+    slices,
+    entries,
+    position,
+    recoveredIndex,
+    sliceHistory,
+    wanted,
+    sliceSettings,
+    urls,
+    reports,
+  }
 }
 
 /** Begins again if another process has compacted the log meanwhile. */

@@ -28,12 +28,12 @@ export class MemberQueries {
   readonly sliceAgreement: SliceAgreement
   readonly #node: NodeState
   readonly #others: OtherMembers
-  readonly #start: Pick<NodeStart, 'urls' | 'wanted' | 'sliceSettings'>
+  readonly #start: Pick<NodeStart, 'urls' | 'reports' | 'wanted' | 'sliceSettings'>
 
-  constructor(node: NodeState, others: OtherMembers, { urls, wanted, sliceSettings }: NodeStart) {
+  constructor(node: NodeState, others: OtherMembers, { urls, reports, wanted, sliceSettings }: NodeStart) {
     this.#node = node
     this.#others = others
-    this.#start = { urls, wanted, sliceSettings }
+    this.#start = { urls, reports, wanted, sliceSettings }
     this.agreement = new SettingsAgreement(node, others, wanted ?? {})
     this.sliceAgreement = new SliceAgreement(node, others, this.agreement, sliceSettings ?? new Map())
   }
@@ -57,6 +57,10 @@ export class MemberQueries {
     const log = { commitIndex, appliedIndex, lastIndex, snapshotIndex }
     const wallMs = this.#node.ports.clock.wallMs()
     const urls = Object.fromEntries(this.#start.urls ?? [])
+    const reports = [...(this.#start.reports ?? [])].flatMap(([plugin, report]) => {
+      const data = report()
+      return data === undefined ? [] : [[plugin, data] as const]
+    })
     return {
       role,
       term,
@@ -68,6 +72,7 @@ export class MemberQueries {
       stateHash: hash,
       wallMs,
       urls,
+      ...(reports.length > 0 && { reports: Object.fromEntries(reports) }),
       memory: this.#node.memory.own,
     }
   }

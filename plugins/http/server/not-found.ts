@@ -45,6 +45,7 @@ export const OWNERS: Readonly<Record<string, string>> = {
 }
 
 function ownerOf(path: string): string | undefined {
+  if (/^\/console\/?$/.test(path)) return 'console'
   const [, step = ''] = /^\/api\/v1\/([^/]+)/.exec(path) ?? []
   return Object.hasOwn(OWNERS, step) ? OWNERS[step] : undefined
 }

@@ -6,7 +6,7 @@
 import { readSync } from 'node:fs'
 import { builtins } from '../../../plugins/index.ts'
 import { openResolved } from '../../open/open.ts'
-import { withOperatorLog } from '../../config/index.ts'
+import { type ResolvedConfig, withOperatorLog } from '../../config/index.ts'
 import { configOf } from '../../dev/config.ts'
 import { type DevNode, type Facts, type FromNode, PAUSE_FD, type ToNode } from '../../dev/messages.ts'
 import { openTcp, type OpenTransport } from '../../open/node-peers.ts'
@@ -46,17 +46,13 @@ function send(message: FromNode): Promise<void> {
 
 async function run(node: DevNode): Promise<void> {
   try {
-    const config = withOperatorLog(await configOf(node, process.env, builtins))
+    const { consoleOff, ...resolved } = await configOf(node, process.env, builtins)
+    const config = withOperatorLog(resolved)
     const db = await openResolved(config, { openTransport: through(node) })
     opening.resolve(db)
-    const ports = Object.entries(config.plugins).map(([name, options]) => [name, options && options['port']])
-    void send({
-      kind: 'opened',
-      ports: Object.fromEntries(ports.filter(([, port]) => typeof port === 'number')) as Record<
-        string,
-        number
-      >,
-    })
+    const url = consoleOff === undefined ? db.plugin('console').url : undefined
+    const off = consoleOff ?? 'plugins.http.listen is false in the config'
+    void send({ kind: 'opened', ports: portsOf(config, db), console: url === undefined ? { off } : { url } })
     setInterval(() => void sendFacts(db), FACTS_MS)
     const { error } = await db.closed
     if (error !== undefined) throw error
@@ -66,6 +62,15 @@ async function run(node: DevNode): Promise<void> {
     await send({ kind: 'failed', sentence: sentenceOf(error, { verb: 'start', dir: node.dir }), exitCode })
     process.exit(exitCode)
   }
+}
+
+/** The ports of the plugins; for the HTTP API with `port: 0`, the one that it has got. */
+function portsOf({ plugins }: ResolvedConfig, db: OpenNode): Record<string, number> {
+  const ports: Record<string, number> = {}
+  for (const [name, options] of Object.entries(plugins))
+    if (options && typeof options['port'] === 'number') ports[name] = options['port']
+  const url = ports['http'] === 0 ? db.plugin('http').url : undefined
+  return url === undefined ? ports : { ...ports, http: Number(new URL(url).port) }
 }
 
 /** Dials peers through the links of the parent, and reports the listen address so that other nodes' links lead here. */

@@ -5,7 +5,7 @@
 import { fileURLToPath } from 'node:url'
 import { relative, resolve } from 'node:path'
 import { locateConfig } from '../../config/load/locate.ts'
-import { DevCluster } from '../../dev/cluster.ts'
+import { DevCluster, type NodeView } from '../../dev/cluster.ts'
 import { type DevDirectory, takeDirectory } from '../../dev/directory.ts'
 import { asRecord, inWords, KEYS, Screen, tableOf } from '../../dev/screen.ts'
 import { VERSION } from '../../../core/base/version.ts'
@@ -226,11 +226,12 @@ class DevSession {
   #announce(): void {
     const { nodes } = this.#cluster
     if (this.#isJson) {
-      const all = nodes.map(({ name, pid, ports }) => ({
+      const all = nodes.map(({ name, pid, ports, console: page }) => ({
         name,
         pid,
         data: this.#cluster.dataOf(name),
         ports,
+        console: page !== undefined && 'url' in page ? page.url : null,
       }))
       return this.#cli.json({ event: 'ready', nodes: all })
     }
@@ -243,6 +244,7 @@ class DevSession {
     this.#line(
       facts([
         ...ports,
+        ...consoleLines(nodes),
         ['  try', `${COMMAND} put hello world --data ${at(this.#names[0]!)}`],
         ['', `${COMMAND} get hello --data ${at(last)}`],
         ['', `${COMMAND} members --data ${at(last)}`],
@@ -261,6 +263,14 @@ class DevSession {
     const here = relative(process.cwd(), path)
     return here !== '' && here.length < path.length ? here : path
   }
+}
+
+/** All nodes have the same config, so the reason why the console is off is given once. */
+function consoleLines(nodes: readonly NodeView[]): (readonly [string, string])[] {
+  const texts = nodes.flatMap(({ name, console: page }) =>
+    page === undefined ? [] : 'url' in page ? `${page.url}  (${name})` : `off: ${page.off}`,
+  )
+  return [...new Set(texts)].map((text, at) => [at === 0 ? '  console' : '', text])
 }
 
 const quoted = (path: string): string => (/^[\w./~+-]+$/.test(path) ? path : `'${path}'`)

@@ -144,6 +144,7 @@ async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugi
   const { node: self, storage, keys } = await node.forPlugins.status()
   const socket = node.socketPath
   const { url, docsUrl } = isOn(plugins['http']) ? node.plugin('http') : NO_HTTP
+  const consoleUrl = isOn(plugins['console']) ? node.plugin('console').url : undefined
   if (cli.isOutputChosen && cli.output !== 'table') {
     cli.json({
       ready: true,
@@ -153,6 +154,7 @@ async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugi
       data: storage.dir,
       socket: socket ?? null,
       http: url ?? null,
+      ...(consoleUrl !== undefined && { console: consoleUrl }),
     })
     return
   }
@@ -168,6 +170,7 @@ async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugi
       ...(url === undefined
         ? []
         : [['  http', `${url}${docsUrl === undefined ? '' : '  (in a browser: /api/docs)'}`] as const]),
+      ...(consoleUrl === undefined ? [] : [['  console', consoleUrl] as const]),
     ]),
   )
   if (socket === undefined) return

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { builtins } from '../../../plugins/index.ts'
 import { configOf } from '../../../runtime/dev/config.ts'
 import type { DevNode } from '../../../runtime/dev/messages.ts'
 import { temporary } from '../../support/node.ts'
@@ -41,21 +42,46 @@ test('each dev node gets its own name, directory, cluster and ports', async (t) 
     CONCORD_CLUSTER_SECRET: 'of the living cluster',
     CONCORD_LIMITS_BATCH: '99',
   }
-  const found = await configOf(node, env, {})
+  const found = await configOf(node, { ...env, CONCORD_PLUGINS_CONSOLE: 'false' }, builtins)
   assert.deepEqual(found.node, { id: 'n2' })
   assert.ok(found.storage !== 'memory' && 'dir' in found.storage)
   assert.deepEqual([found.storage.dir, found.storage.fsync], [node.dir, 'interval'])
   const { name, members, listen, secret } = found.cluster!
   assert.deepEqual([name, members, listen, secret], ['dev', node.members, '127.0.0.1:0', node.secret])
   assert.deepEqual([found.timeoutMs, found.limits.batch], [1234, 99])
-  assert.deepEqual(found.plugins, { served: { port: 4001 }, silent: { port: 0 } })
+  assert.deepEqual(found.plugins, { console: false, served: { port: 4001 }, silent: { port: 0 } })
 
-  const tested = await configOf({ ...node, at: 2, mode: 'test' }, {}, {})
+  const tested = await configOf({ ...node, at: 2, mode: 'test' }, {}, builtins)
   assert.equal(tested.cluster?.name, 'dev')
   assert.ok(tested.storage !== 'memory' && 'dir' in tested.storage)
   assert.deepEqual([tested.storage.dir, tested.storage.fsync], [node.dir, 'interval'])
   assert.deepEqual(tested.plugins['served'], { port: 5002, word: 'tested' })
 
-  const fleet = await configOf({ ...node, mode: 'fleet' }, {}, {})
+  const fleet = await configOf({ ...node, mode: 'fleet' }, {}, builtins)
   assert.deepEqual(fleet.storage, found.storage)
+})
+
+test('the console is on, unless the config turns it or its plugins off', async (t) => {
+  const dir = await temporary(t)
+  const members = { n1: 'n1.localhost:4100', n2: 'n2.localhost:4100' }
+  const node = {
+    name: 'n2',
+    at: 1,
+    dir,
+    file: undefined,
+    mode: 'development',
+    members,
+    dial: {},
+    secret: 'of this run alone',
+  }
+  const found = async (env: Record<string, string>, lastHttpPort?: number) => {
+    const { plugins, consoleOff } = await configOf({ ...node, lastHttpPort }, env, builtins)
+    const { host, port } = plugins['http'] || {}
+    return consoleOff ?? `${Object.keys(plugins).sort().join()} at ${String(host)}:${String(port)}`
+  }
+  assert.equal(await found({ CONCORD_HTTP_HOST: '0.0.0.0' }), 'console,event-stream,http at 127.0.0.1:0')
+  assert.equal(await found({}, 40_123), 'console,event-stream,http at 127.0.0.1:40123')
+  assert.equal(await found({ CONCORD_PLUGINS_HTTP: 'true' }), 'console,event-stream,http at 127.0.0.1:4001')
+  assert.equal(await found({ CONCORD_PLUGINS_CONSOLE: 'false' }), 'plugins.console is false in the config')
+  assert.equal(await found({ CONCORD_PLUGINS_HTTP: 'false' }), 'plugins.http is false in the config')
 })

@@ -27,7 +27,9 @@ describe('concord dev', { timeout: 120_000 }, () => {
     const dev = session(t, cwd, ['dev'])
     await dev.hear(/3 nodes on this machine\n {2}data +\.concord-dev\/n1/)
     await dev.hear(/n\d leads \(term \d+\)/)
-    await dev.hear(/ready\n.* put hello world --data \.concord-dev\/n1\n/)
+    const [ready] = await dev.hear(/ready\n[^]* put hello world --data \.concord-dev\/n1\n/)
+    const consoleOf = (name: string): string =>
+      new RegExp(`(http\\S+/console)  \\(${name}\\)`).exec(ready)![1]!
 
     const second = await commands(t, cwd)(['dev'])
     assert.equal(second.code, 5)
@@ -45,6 +47,7 @@ describe('concord dev', { timeout: 120_000 }, () => {
     await dev.hear(new RegExp(`${first} {2}follower`))
     const returned = await nodeAt(t, cwd, first)
     assert.equal(await returned.get('k', LONG), 2)
+    assert.match(await (await fetch(consoleOf(first))).text(), /<title>Concord</)
 
     const next = leaderIn(dev)
     dev.press(`${next.slice(1)}x\n`)

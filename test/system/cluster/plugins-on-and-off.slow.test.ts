@@ -16,6 +16,8 @@ const TIMEOUT_MS = 1_000_000_000
 interface Usage {
   /** The options of the member with this directory. Default `true`. */
   readonly options?: (dir: string) => object
+  /** The config of the plugins that it turns on. */
+  readonly besides?: object
   /** Makes the plugin store what it stores, and checks that it works. `round` is 1, and 2 when it is on again. */
   readonly use: (db: Concord, round: number) => Promise<unknown>
 }
@@ -47,6 +49,12 @@ const USAGES: Readonly<Record<string, Usage>> = {
     use: async (db) => {
       await db.put('compressed', TEXT)
       assert.ok((await db.plugin('compression').stats(TEXT)).savingsBytes > 0)
+    },
+  },
+  console: {
+    besides: { http: { listen: false } },
+    use: async (db) => {
+      for (const { state } of await db.cluster.status()) assert.ok(state?.reports?.['console'])
     },
   },
   coordination: {
@@ -84,9 +92,9 @@ const USAGES: Readonly<Record<string, Usage>> = {
 
 for (const plugin of Object.keys(builtins)) {
   test(`${plugin} is turned off and on again, member by member`, async (t) => {
-    const { options = () => true, use } = USAGES[plugin]!
+    const { options = () => true, besides, use } = USAGES[plugin]!
     const dir = await temporary(t)
-    const plugins: Record<string, unknown> = { [plugin]: false }
+    const plugins: Record<string, unknown> = { ...besides, [plugin]: false }
     const cluster = await testCluster({ config: { plugins, timeoutMs: TIMEOUT_MS } })
     t.after(() => cluster.close())
     const isOn = new Set<string>()

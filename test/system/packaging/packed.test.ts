@@ -330,7 +330,7 @@ describe('use', () => {
     const name = index === 0 ? 'on this Node.js' : `on Node.js ${OLDEST_NODE}`
 
     test(`HTTP and tokens ${name}`, () => {
-      assert.equal(ok(nodes[index]!.path, ['served.mjs'], served), '200 200 hello 401 200\n')
+      assert.equal(ok(nodes[index]!.path, ['served.mjs'], served), '200 200 hello 401 200 200\n')
     })
 
     test(`HTTP without fastify says what to install ${name}`, () => {

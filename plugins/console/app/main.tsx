@@ -1,0 +1,79 @@
+/** The frame of the console: navigation, the connection to the node, and the current view. */
+import { type ComponentType, render, type VNode } from 'preact'
+import { useEffect } from 'preact/hooks'
+import { ClusterView } from './cluster/view.tsx'
+import { call, hasCode } from './shared/api.ts'
+import { Empty, Problem } from './shared/components.tsx'
+import { Dialogs } from './shared/dialogs.tsx'
+import { useLoad } from './shared/hooks.ts'
+import { href, useRoute } from './shared/route.ts'
+import { session, signOut } from './shared/session.ts'
+import { type NodeStatus, StatusContext } from './shared/status.ts'
+import { SignIn } from './sign-in.tsx'
+
+const VIEWS: readonly { readonly id: string; readonly title: string; readonly View: ComponentType }[] = [
+  { id: 'cluster', title: 'Cluster', View: ClusterView },
+]
+
+const STATUS_MS = 1000
+const STATUS_TIMEOUT_MS = 4000
+
+const loadStatus = (signal: AbortSignal): Promise<NodeStatus> =>
+  call('GET', 'status', { signal, timeoutMs: STATUS_TIMEOUT_MS })
+
+function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
+  const { view } = useRoute()
+  const current = VIEWS.find(({ id }) => id === view) ?? VIEWS[0]!
+  const { data: status, error } = useLoad(loadStatus, [], STATUS_MS)
+  // A token that may read no key gets no status, but may have other permissions.
+  const isForbidden = hasCode(error, 'FORBIDDEN')
+  const isDisconnected = hasCode(error, 'DISCONNECTED')
+  useEffect(() => void (document.title = `${current.title} · Concord`), [current])
+  return (
+    <StatusContext.Provider value={status}>
+      <header>
+        <span class="brand">Concord</span>
+        <nav aria-label="Views">
+          {VIEWS.map(({ id, title }) => (
+            <a href={href(id)} aria-current={id === current.id ? 'page' : undefined}>
+              {title}
+            </a>
+          ))}
+        </nav>
+        {status && <span class={`served-by ${isDisconnected ? 'bad' : 'good'}`}>{status.node}</span>}
+        {hasToken && <button onClick={() => signOut()}>Sign out</button>}
+      </header>
+      <main>
+        <h1 class="unseen">{current.title}</h1>
+        {isDisconnected && status ? (
+          <p class="notice bad sticky" role="alert">
+            <strong>Disconnected.</strong> {status.node} does not respond, so this page may be out of date.
+            Reconnecting…
+          </p>
+        ) : (
+          <Problem error={isForbidden ? undefined : error} />
+        )}
+        {status || isForbidden ? <current.View /> : !error && <Empty>Loading…</Empty>}
+        <Dialogs />
+      </main>
+    </StatusContext.Provider>
+  )
+}
+
+function App(): VNode {
+  const { token, isSignedOut, refusal } = session.use()
+  // Signing out removes the frame, and with it all data that the token could read.
+  if (isSignedOut !== true) return <Frame hasToken={token !== undefined} />
+  return (
+    <>
+      <header>
+        <span class="brand">Concord</span>
+      </header>
+      <main>
+        <SignIn refusal={refusal} />
+      </main>
+    </>
+  )
+}
+
+render(<App />, document.querySelector('#app')!)

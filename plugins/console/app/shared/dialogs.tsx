@@ -1,0 +1,65 @@
+/** The question before a destructive action, and the message after an action. */
+import type { ComponentChildren, VNode } from 'preact'
+import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
+import { PageState } from './state.ts'
+
+interface Question {
+  readonly title: string
+  readonly text: ComponentChildren
+  /** The label of the button that confirms. */
+  readonly action: string
+}
+
+const MESSAGE_MS = 6000
+
+const question = new PageState<(Question & { readonly resolve: (yes: boolean) => void }) | undefined>(
+  undefined,
+)
+const message = new PageState({ text: '' })
+
+/** Resolves with false if the user cancels, or is signed out meanwhile. */
+export const confirm = (asked: Question): Promise<boolean> =>
+  new Promise((resolve) => question.set({ ...asked, resolve }))
+
+export const notify = (text: string): void => message.set({ text })
+
+function answer(yes: boolean): void {
+  question.value?.resolve(yes)
+  question.set(undefined)
+}
+
+export function Dialogs(): VNode {
+  const asked = question.use()
+  const shown = message.use()
+  const dialog = useRef<HTMLDialogElement>(null)
+  useLayoutEffect(() => dialog.current?.showModal(), [asked])
+  useEffect(() => () => answer(false), [])
+  useEffect(() => {
+    const timer = shown.text === '' ? undefined : setTimeout(() => notify(''), MESSAGE_MS)
+    return () => clearTimeout(timer)
+  }, [shown])
+  return (
+    <>
+      {asked && (
+        <dialog
+          ref={dialog}
+          aria-labelledby="question"
+          aria-describedby="consequence"
+          onClose={({ currentTarget }) => answer(currentTarget.returnValue === 'yes')}
+        >
+          <h2 id="question">{asked.title}</h2>
+          <div id="consequence">{asked.text}</div>
+          <div class="toolbar">
+            <button onClick={() => dialog.current!.close()}>Cancel</button>
+            <button class="danger" onClick={() => dialog.current!.close('yes')}>
+              {asked.action}
+            </button>
+          </div>
+        </dialog>
+      )}
+      <p class="toast" role="status">
+        {shown.text}
+      </p>
+    </>
+  )
+}
