@@ -2,6 +2,7 @@
 import { type ComponentType, render, type VNode } from 'preact'
 import { useEffect } from 'preact/hooks'
 import { ClusterView } from './cluster/view.tsx'
+import { KeysView } from './keys/view.tsx'
 import { call, hasCode } from './shared/api.ts'
 import { Empty, Problem } from './shared/components.tsx'
 import { Dialogs } from './shared/dialogs.tsx'
@@ -13,6 +14,7 @@ import { SignIn } from './sign-in.tsx'
 
 const VIEWS: readonly { readonly id: string; readonly title: string; readonly View: ComponentType }[] = [
   { id: 'cluster', title: 'Cluster', View: ClusterView },
+  { id: 'keys', title: 'Keys', View: KeysView },
 ]
 
 const STATUS_MS = 1000

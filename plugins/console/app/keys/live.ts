@@ -1,0 +1,87 @@
+/** Keeps loaded data current, at a cost to the node that does not grow with the rate of changes. */
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { hasCode } from '../shared/api.ts'
+import { type Loaded, useLoad, useWatch } from '../shared/hooks.ts'
+import { useStatus } from '../shared/status.ts'
+
+/** The pause after a load: at least `minMs`, and `factor` times the duration of the load. */
+const PAUSE = { minMs: 250, factor: 4 } as const
+/** Above this rate, polling costs less than a watch, which carries every value. */
+const MAX_CHANGES_PER_SECOND = 500
+
+type Load<T> = (signal: AbortSignal) => Promise<T>
+type Test<T> = (data: T) => boolean
+
+interface Paced<T> extends Loaded<T> {
+  /** Reloads after the load in progress and its pause, if the data is then outdated. Default: it is. */
+  readonly refresh: (isOutdated?: Test<T>) => void
+}
+
+export function usePaced<T>(load: Load<T>, deps: readonly unknown[]): Paced<T> {
+  const pace = useMemo(() => ({ isPausing: true, tests: new Set<Test<T>>() }), deps)
+  const latest = useRef<Loaded<T> | null>(null)
+  const maybeReload = (): void => {
+    const { data, error, reload } = latest.current!
+    if (pace.isPausing || hasCode(error, 'FORBIDDEN')) return
+    pace.isPausing = [...pace.tests].some((isOutdated) => data === undefined || isOutdated(data))
+    pace.tests.clear()
+    if (pace.isPausing) reload()
+  }
+  latest.current = useLoad((signal) => {
+    const start = performance.now()
+    pace.isPausing = true
+    pace.tests.clear()
+    const resume = (): void => {
+      if (signal.aborted) return
+      pace.isPausing = false
+      maybeReload()
+    }
+    const pauseMs = (): number => Math.max(PAUSE.minMs, PAUSE.factor * (performance.now() - start))
+    return load(signal).then(
+      (data) => (setTimeout(resume, pauseMs()), data),
+      (error: unknown) => {
+        setTimeout(resume, PAUSE.minMs)
+        throw error
+      },
+    )
+  }, deps)
+  const refresh = (isOutdated: Test<T> = always): void => {
+    pace.tests.add(isOutdated)
+    maybeReload()
+  }
+  return { ...latest.current, refresh }
+}
+
+const always = (): boolean => true
+
+interface Batch {
+  readonly changes: readonly { readonly key: string }[]
+}
+
+/**
+ * Reloads after changes of the selected keys. Without a watch, it reloads whenever the store's revision has moved: a
+ * token may list a prefix of which it can read only a part, but not watch it.
+ *
+ * @param affects whether a change of this key outdates the data.
+ */
+export function useLive<T>(
+  load: Load<T>,
+  deps: readonly unknown[],
+  selection: { readonly prefix: string } | { readonly key: string },
+  affects: (key: string, data: T) => boolean = always,
+): Loaded<T> {
+  const paced = usePaced(load, deps)
+  const rate = useMemo(() => ({ since: 0, changes: 0 }), deps)
+  const [exceeded, setExceeded] = useState<object>()
+  const failure = useWatch<Batch>(exceeded === rate ? undefined : selection, ({ changes }, isFirst) => {
+    if (performance.now() - rate.since > 1000) Object.assign(rate, { since: performance.now(), changes: 0 })
+    rate.changes += changes.length
+    if (rate.changes > MAX_CHANGES_PER_SECOND) return setExceeded(rate)
+    const keys = changes.map(({ key }) => key)
+    paced.refresh((data) => isFirst || keys.some((key) => affects(key, data)))
+  })
+  const revision = useStatus()?.revision
+  const isPolling = failure !== undefined || exceeded === rate
+  useEffect(() => (isPolling ? paced.refresh() : undefined), [isPolling, revision])
+  return paced
+}

@@ -1,0 +1,45 @@
+/** Keys and values as text. Values are in the tagged JSON of the HTTP API, which expresses every type exactly. */
+
+export const FORMATS = { json: 'JSON', string: 'String', crlf: 'String with CRLF' } as const
+export type Format = keyof typeof FORMATS
+
+/** A text area turns every line break into LF. Strings that it would damage, or show incompletely, are edited as JSON. */
+export function formatOf(value: unknown): Format {
+  if (typeof value !== 'string' || !value.isWellFormed() || /[^\P{Cc}\t\r\n]/u.test(value)) return 'json'
+  if (!value.includes('\r')) return 'string'
+  return /\r(?!\n)|(?<!\r)\n/.test(value) ? 'json' : 'crlf'
+}
+
+/** @param value undefined for an absent key. */
+export function textOf(value: unknown, format: Format): string {
+  if (value === undefined) return ''
+  return format === 'json' ? JSON.stringify(value, null, 2) : (value as string).replaceAll('\r\n', '\n')
+}
+
+/** JSON is passed on as typed, so that the node refuses duplicate fields and numbers that would lose digits. */
+export function jsonOf(text: string, format: Format): string {
+  if (format !== 'json') return JSON.stringify(format === 'crlf' ? text.replaceAll('\n', '\r\n') : text)
+  try {
+    JSON.parse(text)
+    return text
+  } catch (error) {
+    const message = `The value is not JSON: ${(error as Error).message}. For plain text, choose the type String.`
+    throw new Error(message, { cause: error })
+  }
+}
+
+const INVISIBLE = /[\p{Cc}\p{Bidi_Control}]|^\s|\s$/gu
+
+/** Quotes a key that has invisible characters, which would make it look like another key. */
+export function labelOf(key: string): string {
+  if (key.search(INVISIBLE) < 0) return key
+  const escape = (found: string): string => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`
+  return JSON.stringify(key).replace(INVISIBLE, escape)
+}
+
+/** The store's order, by bytes of UTF-8, which is the order of code points. */
+export function compareKeys(a: string, b: string): number {
+  let at = 0
+  while (at < a.length && a[at] === b[at]) at++
+  return (a.codePointAt(at) ?? -1) - (b.codePointAt(at) ?? -1)
+}

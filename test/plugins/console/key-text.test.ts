@@ -1,0 +1,68 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { diffOf } from '../../../plugins/console/app/keys/diff.ts'
+import { compareKeys, formatOf, jsonOf, labelOf, textOf } from '../../../plugins/console/app/keys/text.ts'
+
+const RUNS = { seed: 1, numRuns: 300 }
+const textFrom = (...units: string[]) => fc.string({ unit: fc.constantFrom(...units) })
+const SIGNS = { same: ' ', removed: '-', added: '+', gap: '…' }
+const shown = (before: unknown, after: unknown): string[] =>
+  diffOf(before, after).map(({ kind, text }) => SIGNS[kind] + text)
+
+test('a string passes through a text area unchanged', () => {
+  const check = (value: string): void => {
+    const format = formatOf(value)
+    const inTextArea = textOf(value, format).replace(/\r\n?/g, '\n')
+    assert.equal(JSON.parse(jsonOf(inTextArea, format)), value)
+  }
+  fc.assert(fc.property(textFrom('1', '"', '\r\n', '\r', '\n', '\0', '\ud800'), check), RUNS)
+  assert.deepEqual(['1', 'a\r\nb', 'a\r\nb\n', 1].map(formatOf), ['string', 'crlf', 'json', 'json'])
+})
+
+test('JSON is sent as typed, and must be one value', () => {
+  assert.equal(jsonOf('12345678901234567890', 'json'), '12345678901234567890')
+  assert.throws(() => jsonOf('1,"ttl":5', 'json'), /The value is not JSON/)
+})
+
+test('keys are ordered by their bytes', () => {
+  const key = textFrom('a', '1', '\uffff', '😀', '😁')
+  const check = (a: string, b: string): void =>
+    assert.equal(Math.sign(compareKeys(a, b)), Buffer.compare(Buffer.from(a), Buffer.from(b)))
+  fc.assert(fc.property(key, key, check), RUNS)
+})
+
+test('keys with invisible characters are quoted', () => {
+  assert.deepEqual(['a b', 'a ', 'a\nb', 'a\u202eb'].map(labelOf), ['a b', '"a "', '"a\\nb"', '"a\\u202eb"'])
+})
+
+test('a diff has exactly the lines that turn one value into the other', () => {
+  const lines = fc.array(fc.constantFrom('a', 'b', 'c', ''), { minLength: 1, maxLength: 4 })
+  const check = (old: string[], now: string[]): void => {
+    const diff = diffOf(old.join('\n'), now.join('\n'))
+    const without = (left: string): string[] =>
+      diff.filter(({ kind }) => kind !== left).map(({ text }) => text)
+    if (old.join() === now.join()) assert.deepEqual(diff, [])
+    else assert.deepEqual([without('added'), without('removed')], [old, now])
+  }
+  fc.assert(fc.property(lines, lines, check), RUNS)
+})
+
+test('a diff shows changes of the type, and of existence', () => {
+  assert.deepEqual(shown('1', 1), ['-"1"', '+1'])
+  assert.deepEqual(shown('a\r\n', 'a\n'), ['-"a\\r\\n"', '+"a\\n"'])
+  assert.deepEqual(shown(undefined, null), ['+null'])
+  assert.deepEqual(shown('', undefined), ['-'])
+})
+
+test('a diff of large values is short, and shows the change', () => {
+  const numbers = Array.from({ length: 5000 }, (_, at) => `${at}`)
+  assert.equal(
+    shown(numbers.join('\n'), numbers.with(0, 'x').with(4999, 'y').join('\n')).join('|'),
+    '-0|+x| 1| 2| 3|…4992 unchanged lines| 4996| 4997| 4998|-4999|+y',
+  )
+  const half = 'a'.repeat(100_000)
+  assert.ok(shown(`${half}b${half}`, `${half}c${half}`).some((line) => line.startsWith('+ca')))
+  const rewritten = shown(numbers.join('\n'), numbers.join('!\n'))
+  assert.deepEqual([rewritten.length, rewritten.at(-1)], [202, '…4900 more added lines'])
+})
