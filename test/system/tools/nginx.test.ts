@@ -2,64 +2,13 @@
 // with compression, and with a cache.
 
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { mkdir, writeFile } from 'node:fs/promises'
-import { type AddressInfo, createServer } from 'node:net'
-import { join } from 'node:path'
-import { describe, test, type TestContext } from 'node:test'
+import { describe, test } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
-import { atEnd, temporary } from '../../support/node.ts'
+import { atEnd } from '../../support/node.ts'
 import { api } from '../../plugins/http/api.ts'
 import { until } from '../../support/until.ts'
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  server.close()
-  await once(server, 'close')
-  return port
-}
-
-/** An nginx with this in its `server` block, in which `NODE` stands for the URL of the node. */
-async function nginx(t: TestContext, node: string, locations: string): Promise<string> {
-  const dir = await temporary(t)
-  const port = await freePort()
-  await mkdir(join(dir, 'logs'))
-  const kinds = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
-  const text = `daemon off; master_process off; pid ${dir}/pid; error_log stderr error;
-events {}
-http {
-  access_log off;
-  ${kinds.map((kind) => `${kind}_temp_path ${dir}/${kind};`).join('\n  ')}
-  proxy_cache_path ${dir}/cache keys_zone=values:1m;
-  server { listen 127.0.0.1:${port}; ${locations.replaceAll('NODE', node)} }
-}`
-  await writeFile(join(dir, 'nginx.conf'), text)
-  const child = spawn('nginx', ['-p', dir, '-c', join(dir, 'nginx.conf')], {
-    stdio: ['ignore', 'ignore', 'pipe'],
-    // Debian has it where only root looks for commands.
-    env: { ...process.env, PATH: `${process.env['PATH']}:/usr/sbin` },
-  })
-  let complaints = ''
-  child.stderr.on('data', (piece) => (complaints += String(piece)))
-  const ended = once(child, 'exit')
-  atEnd(t, async () => {
-    child.kill('SIGKILL')
-    await ended
-  })
-  const url = `http://127.0.0.1:${port}`
-  await until('nginx listens', async () => {
-    assert.equal(child.exitCode, null, complaints)
-    return fetch(url).then(
-      () => true,
-      () => false,
-    )
-  })
-  return url
-}
+import { nginx } from './nginx.ts'
 
 const put = (url: string, body: string, headers = {}): Promise<Response> =>
   fetch(url, { method: 'PUT', body, headers: { 'content-type': 'application/json', ...headers } })
