@@ -1,8 +1,11 @@
 /** The frame of the console: navigation, the connection to the node, and the current view. */
 import { type ComponentType, render, type VNode } from 'preact'
 import { useEffect } from 'preact/hooks'
+import { AuditView } from './audit.tsx'
+import { BackupsView } from './backups.tsx'
 import { ClusterView } from './cluster/view.tsx'
 import { KeysView } from './keys/view.tsx'
+import { LocksView } from './locks.tsx'
 import { call, hasCode } from './shared/api.ts'
 import { Empty, Problem } from './shared/components.tsx'
 import { Dialogs } from './shared/dialogs.tsx'
@@ -15,6 +18,9 @@ import { SignIn } from './sign-in.tsx'
 const VIEWS: readonly { readonly id: string; readonly title: string; readonly View: ComponentType }[] = [
   { id: 'cluster', title: 'Cluster', View: ClusterView },
   { id: 'keys', title: 'Keys', View: KeysView },
+  { id: 'locks', title: 'Locks', View: LocksView },
+  { id: 'backups', title: 'Backups', View: BackupsView },
+  { id: 'audit', title: 'Audit', View: AuditView },
 ]
 
 const STATUS_MS = 1000

@@ -21,3 +21,11 @@ export function duration(ms: number): string {
 
 /** `2026-01-31 14:05:09`, in the browser's time zone. */
 export const dateTime = (time: Date | string | number): string => new Date(time).toLocaleString('sv-SE')
+
+const EXCERPT_LENGTH = 160
+
+/** The beginning of a string, or of the JSON of another value. */
+export function excerpt(value: unknown): string {
+  const text = typeof value === 'string' ? value : JSON.stringify(value)
+  return text.length > EXCERPT_LENGTH ? `${text.slice(0, EXCERPT_LENGTH).toWellFormed()}…` : text
+}

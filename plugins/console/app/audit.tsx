@@ -1,0 +1,196 @@
+/** A search in the audit log of the node. The filters are in the route, so that a search can be linked. */
+import type { VNode } from 'preact'
+import { useLayoutEffect, useMemo, useRef } from 'preact/hooks'
+import { call, lines } from './shared/api.ts'
+import { Badge, type Column, Field, NeedsPlugin, Panel, Show, Table, Time } from './shared/components.tsx'
+import { count, dateTime, excerpt } from './shared/format.ts'
+import { useLoad } from './shared/hooks.ts'
+import { href, navigate, useRoute } from './shared/route.ts'
+import { useStatus } from './shared/status.ts'
+
+const PAGE_SIZE = 100
+const MAX_ENTRIES = 1000
+const FILTERS = ['key', 'user', 'operation', 'result', 'from', 'to'] as const
+
+type Filter = Readonly<Record<string, string | undefined>>
+type Texts = 'code' | 'user' | 'via' | 'on_behalf_of' | 'target' | 'key' | 'key_hash'
+
+interface Entry extends Readonly<Partial<Record<Texts, string>>> {
+  readonly timestamp: string
+  readonly operation: string
+  readonly result: 'ok' | 'error'
+  readonly outcome?: string
+  readonly keys?: readonly string[]
+  readonly key_hashes?: readonly string[]
+  readonly revision?: number
+  readonly metadata?: unknown
+}
+
+const isTime = (name: string): boolean => name === 'from' || name === 'to'
+
+async function search(filter: Filter, limit: number, signal: AbortSignal): Promise<Entry[]> {
+  const query = { ...Object.fromEntries(FILTERS.map((name) => [name, filter[name]])), limit }
+  const entries: Entry[] = []
+  // The response begins with the first match, which may be in the oldest file.
+  for await (const entry of lines<Entry>('GET', 'audit', { query, signal, timeoutMs: 600_000 }))
+    entries.push(entry)
+  return entries
+}
+
+/** The fields have times in the browser's zone and to the second, and the route has them in UTC. */
+function SearchForm({ filter }: { readonly filter: Filter }): VNode {
+  const form = useRef<HTMLFormElement>(null)
+  const field = (name: string) => form.current!.elements.namedItem(name) as HTMLInputElement
+  useLayoutEffect(() => {
+    for (const name of FILTERS) {
+      const value = filter[name] ?? ''
+      field(name).value = value && isTime(name) ? dateTime(value) : value
+    }
+  }, [filter])
+  const submit = (event: Event): void => {
+    event.preventDefault()
+    const filled = FILTERS.map(field).filter(({ value }) => value !== '')
+    const params = filled.map(({ name, value }) => [
+      name,
+      isTime(name) ? new Date(Date.parse(value) + (name === 'to' ? 999 : 0)).toJSON() : value,
+    ])
+    navigate('audit', Object.fromEntries(params))
+  }
+  const time = { type: 'datetime-local', step: 1, max: '9999-01-01T00:00' } as const
+  return (
+    <form class="toolbar filters" ref={form} onSubmit={submit}>
+      <Field label="Key">
+        <input name="key" />
+      </Field>
+      <Field label="Caller">
+        <input
+          name="user"
+          placeholder="token:ID"
+          pattern="(?!.*sk_concord_).*"
+          title="The id of a token, not its secret"
+        />
+      </Field>
+      <Field label="Operation">
+        <input name="operation" placeholder="put" />
+      </Field>
+      <Field label="Result">
+        <select name="result">
+          <option value="">any</option>
+          <option>ok</option>
+          <option>error</option>
+        </select>
+      </Field>
+      <Field label="From">
+        <input name="from" {...time} />
+      </Field>
+      <Field label="To">
+        <input name="to" {...time} />
+      </Field>
+      <button class="primary">Search</button>
+    </form>
+  )
+}
+
+/** @param wanted the key that was searched for: an entry that was found names it, if only by its pseudonym. */
+function subjectOf(entry: Entry, wanted: string | undefined): VNode {
+  const key = wanted ?? entry.key ?? entry.keys?.[0]
+  const pseudonym = entry.key_hash ?? entry.key_hashes?.[0]
+  const others = ((entry.keys ?? entry.key_hashes)?.length ?? 1) - 1
+  const details = [others > 0 && `and ${count(others)} more`, entry.target, entry.metadata].filter(Boolean)
+  return (
+    <>
+      {key === undefined ? (
+        pseudonym && <span class="muted">pseudonym {pseudonym.slice(0, 8)}</span>
+      ) : (
+        <a class="mono" href={href('keys', { key })}>
+          {excerpt(key)}
+        </a>
+      )}
+      {details.map((detail) => ` ${excerpt(detail)}`)}
+    </>
+  )
+}
+
+function Audit(): VNode {
+  const status = useStatus()
+  const { params: filter } = useRoute()
+  const shown = useMemo(() => ({ limit: PAGE_SIZE }), [filter])
+  const found = useLoad(
+    async (signal) => {
+      const { limit } = shown
+      const entries = await search(filter, limit + 1, signal)
+      return Object.assign(entries.slice(0, limit), { hasMore: entries.length > limit })
+    },
+    [filter],
+  )
+  const hasTokens = found.data !== undefined && status?.plugins.includes('auth') === true
+  const tokens = useLoad(
+    async (signal) => (hasTokens ? call<{ id: string; name: string }[]>('GET', 'tokens', { signal }) : []),
+    [hasTokens],
+  )
+  const names = new Map(tokens.data?.map(({ id, name }) => [`token:${id}`, name]))
+  const columns: Column<Entry>[] = [
+    { title: 'Time', cell: ({ timestamp }) => <Time at={timestamp} /> },
+    { title: 'Operation', cell: ({ operation }) => <code>{excerpt(operation)}</code> },
+    { title: 'Key or target', kind: 'wide', cell: (entry) => subjectOf(entry, filter['key']) },
+    {
+      title: 'Caller',
+      cell: ({ user, via, on_behalf_of: person }) => (
+        <>
+          {user ? (
+            <a href={href('audit', { user })} title={user}>
+              {names.get(user) ?? user}
+            </a>
+          ) : (
+            via
+          )}
+          {person && ` for ${excerpt(person)}`}
+        </>
+      ),
+    },
+    {
+      title: 'Result',
+      cell: ({ result, code = result, outcome }) => (
+        <>
+          <Badge tone={result === 'ok' ? 'good' : 'bad'}>{code}</Badge>
+          {outcome === 'unknown' && ' may have been applied'}
+        </>
+      ),
+    },
+    { title: 'Revision', kind: 'number', cell: ({ revision }) => revision },
+  ]
+  const showMore = (): void => {
+    shown.limit = found.data!.length + PAGE_SIZE
+    found.reload()
+  }
+  return (
+    <Panel title="Audit log">
+      <SearchForm filter={filter} />
+      <p class="muted">
+        Each node records the calls that it receives. This search covers only {status?.node ?? 'this node'},
+        newest first.
+      </p>
+      <Show of={found} what="entries" empty="No entries match.">
+        {(entries) => (
+          <>
+            <Table label="Entries" columns={columns} rows={entries} rowKey={(_, at) => at} />
+            {entries.hasMore &&
+              (entries.length < MAX_ENTRIES ? (
+                <button onClick={showMore}>Show more</button>
+              ) : (
+                <p class="muted">
+                  These are the newest {count(MAX_ENTRIES)} matches. Set “To” for older ones.
+                </p>
+              ))}
+          </>
+        )}
+      </Show>
+    </Panel>
+  )
+}
+
+export const AuditView = (): VNode => (
+  <NeedsPlugin name="audit-log">
+    <Audit />
+  </NeedsPlugin>
+)

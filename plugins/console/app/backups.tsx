@@ -1,0 +1,185 @@
+/** The backups that the node finds: create, verify, download and restore. */
+import type { VNode } from 'preact'
+import { useEffect, useMemo, useState } from 'preact/hooks'
+import { call, request } from './shared/api.ts'
+import {
+  Badge,
+  type Column,
+  Field,
+  NeedsPlugin,
+  Panel,
+  Problem,
+  Show,
+  Table,
+  Time,
+} from './shared/components.tsx'
+import { confirm, notify } from './shared/dialogs.tsx'
+import { bytes, count, dateTime } from './shared/format.ts'
+import { useAction, useLoad } from './shared/hooks.ts'
+import { useStatus } from './shared/status.ts'
+
+const REFRESH_MS = 30_000
+/** The node's own limit: the duration grows with the number of keys. */
+const timeoutMs = 86_400_000
+
+interface Backup {
+  readonly name: string
+  readonly sizeBytes: number
+  readonly createdAt: string
+  readonly keys: number | null
+  readonly cluster: string | null
+  readonly isEncrypted: boolean
+  readonly problem: string | null
+}
+
+interface Plan extends Readonly<Record<'added' | 'changed' | 'removed' | 'expired', number>> {
+  readonly leftOut?: readonly { readonly message: string }[]
+  readonly warnings?: readonly string[]
+}
+
+const pathOf = ({ name }: Backup): string => `backups/${encodeURIComponent(name)}`
+
+async function create(): Promise<void> {
+  notify(`Created ${(await call<Backup>('POST', 'backups', { timeoutMs })).name}.`)
+}
+
+async function verify(backup: Backup): Promise<void> {
+  const { problem } = await call<Pick<Backup, 'problem'>>('GET', `${pathOf(backup)}/verify`, { timeoutMs })
+  notify(`${backup.name} is ${problem === null ? 'intact' : 'damaged'}.`)
+}
+
+/** A plain link could not send the token. */
+async function download(backup: Backup): Promise<void> {
+  const url = URL.createObjectURL(await (await request('GET', pathOf(backup), { timeoutMs })).blob())
+  Object.assign(document.createElement('a'), { href: url, download: backup.name }).click()
+  URL.revokeObjectURL(url)
+}
+
+/** @param signal ends the dry run, but not a restore that the user has confirmed. */
+async function restore(backup: Backup, prefix: string, signal: AbortSignal): Promise<void> {
+  const path = `${pathOf(backup)}/restore`
+  const body = prefix === '' ? {} : { prefix }
+  const plan = await call<Plan>('POST', path, { body: { ...body, dryRun: true }, timeoutMs, signal })
+  const text = (
+    <div class="stack">
+      <p>
+        {prefix === '' ? (
+          'All keys of the cluster'
+        ) : (
+          <>
+            The keys that start with <code>{prefix}</code>
+          </>
+        )}{' '}
+        are replaced with those of <code>{backup.name}</code>. Changes since then are lost.
+      </p>
+      <strong>{`Keys: ${count(plan.added)} added, ${count(plan.changed)} changed, ${count(plan.removed)} deleted.`}</strong>
+      {plan.expired > 0 && <p class="muted">Left out because they have expired: {count(plan.expired)}.</p>}
+      {plan.leftOut?.map(({ message }) => (
+        <p class="muted">Left out: {message}</p>
+      ))}
+      {plan.warnings?.map((warning) => (
+        <p class="notice warn">{warning}</p>
+      ))}
+    </div>
+  )
+  const title = `Restore the backup of ${dateTime(backup.createdAt)}?`
+  if (!(await confirm({ title, text, action: 'Restore' }))) return
+  const { revision } = await call<{ revision: number }>('POST', path, { body, timeoutMs })
+  notify(`Restored at revision ${revision}.`)
+}
+
+function Backups(): VNode {
+  const status = useStatus()
+  const { place, next } = (status?.reports['backup'] ?? {}) as { place?: string; next?: string }
+  const list = useLoad((signal) => call<Backup[]>('GET', 'backups', { signal, timeoutMs }), [], REFRESH_MS)
+  const { run, isBusy, error } = useAction()
+  const [progress, setProgress] = useState('')
+  const [prefix, setPrefix] = useState('')
+  const closed = useMemo(() => new AbortController(), [])
+  useEffect(() => () => closed.abort(), [])
+  const button = (label: string, doing: string, work: () => Promise<void>, style?: string): VNode => (
+    <button
+      class={style}
+      aria-disabled={isBusy}
+      onClick={() => run(() => (setProgress(doing), work().finally(list.reload)))}
+    >
+      {label}
+    </button>
+  )
+  const columns: Column<Backup>[] = [
+    {
+      title: 'Backup',
+      kind: 'wide',
+      cell: ({ name, isEncrypted, cluster, problem }) => (
+        <>
+          <code>{name}</code> {isEncrypted && <Badge>encrypted</Badge>}{' '}
+          {cluster !== null && cluster !== status?.clusterId && <Badge tone="warn">another cluster</Badge>}
+          {problem !== null && <p class="notice bad">{problem}</p>}
+        </>
+      ),
+    },
+    { title: 'Created', kind: 'wide', cell: ({ createdAt }) => <Time at={createdAt} /> },
+    { title: 'Keys', kind: 'number', cell: ({ keys }) => keys !== null && count(keys) },
+    { title: 'Size', kind: 'number', cell: ({ sizeBytes }) => bytes(sizeBytes) },
+    {
+      title: 'Actions',
+      kind: 'actions',
+      cell: (backup) => (
+        <>
+          {button('Verify', 'Verifying the backup…', () => verify(backup))}{' '}
+          {button('Download', 'Downloading the backup…', () => download(backup))}{' '}
+          {button('Restore…', 'Preparing or running the restore…', () =>
+            restore(backup, prefix, closed.signal),
+          )}
+        </>
+      ),
+    },
+  ]
+  return (
+    <Panel
+      title="Backups"
+      actions={list.data && button('Create backup', 'Creating a backup…', create, 'primary')}
+    >
+      <Problem error={error} />
+      {list.data && (
+        <p class="muted" role="status">
+          {isBusy ? (
+            `${progress} Keep this tab open.`
+          ) : (
+            <>
+              {status?.node} keeps backups in <code>{place}</code>.{' '}
+              {next ? (
+                <>
+                  The next is due at <Time at={next} />.
+                </>
+              ) : (
+                'None is scheduled.'
+              )}
+            </>
+          )}
+        </p>
+      )}
+      <Show of={list} what="backups" empty="There are no backups.">
+        {(backups) => (
+          <>
+            <Field label="Restore only keys that start with">
+              <input
+                class="mono"
+                placeholder="all keys"
+                value={prefix}
+                onInput={({ currentTarget }) => setPrefix(currentTarget.value)}
+              />
+            </Field>
+            <Table label="Backups" columns={columns} rows={backups} rowKey={({ name }) => name} />
+          </>
+        )}
+      </Show>
+    </Panel>
+  )
+}
+
+export const BackupsView = (): VNode => (
+  <NeedsPlugin name="backup">
+    <Backups />
+  </NeedsPlugin>
+)

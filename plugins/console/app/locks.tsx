@@ -1,0 +1,191 @@
+/** The holders of locks and elections, and the instances of services. */
+import type { VNode } from 'preact'
+import { useState } from 'preact/hooks'
+import { call, envelope } from './shared/api.ts'
+import { type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table } from './shared/components.tsx'
+import { confirm, notify } from './shared/dialogs.tsx'
+import { count, duration, excerpt } from './shared/format.ts'
+import { useAction, useLoad } from './shared/hooks.ts'
+import { href } from './shared/route.ts'
+
+const PAGE_SIZE = 50
+const REFRESH_MS = 2000
+/** A semaphore may have thousands of holders. Its name links to the keys of all of them. */
+const HOLDERS_SHOWN = 10
+
+/** A key with a TTL that a process renews. */
+interface Lease {
+  readonly name: string
+  readonly key: string
+  readonly ttl: number | null
+}
+
+interface Holder {
+  readonly id: string
+  readonly token: number
+  readonly ttl: number | null
+  readonly value?: unknown
+}
+interface Lock {
+  readonly name: string
+  readonly permits: number
+  readonly holders: readonly Holder[]
+  readonly waiting: number
+}
+type Holding = Lease & Holder & Lock
+type Instance = Lease & { readonly address: string; readonly meta: unknown }
+
+type LoadPage<Row> = (
+  prefix: string,
+  cursor: string | undefined,
+  signal: AbortSignal,
+) => Promise<{ rows: Row[]; next: string | undefined }>
+
+const loadLocks: LoadPage<Holding> = async (prefix, after, signal) => {
+  const locks = await call<Lock[]>('GET', 'locks', { query: { prefix, after, limit: PAGE_SIZE + 1 }, signal })
+  const rows = locks
+    .slice(0, PAGE_SIZE)
+    .flatMap((lock) =>
+      lock.holders
+        .slice(0, HOLDERS_SHOWN)
+        .map((holder) => ({ ...lock, ...holder, key: `locks/${lock.name}/${holder.id}` })),
+    )
+  return { rows, next: locks.length > PAGE_SIZE ? rows.at(-1)!.name : undefined }
+}
+
+const loadServices: LoadPage<Instance> = async (prefix, cursor, signal) => {
+  const query = { prefix: `services/${prefix}`, cursor, limit: PAGE_SIZE, with_ttl: true }
+  const { data, page } = await envelope<{
+    data: Record<string, { value: unknown; ttl: number | null }>
+    page: { next_cursor: string | null }
+  }>('GET', 'kv', { query, signal })
+  // Like `db.services`, this skips other values that an application keeps below the prefix.
+  const rows = Object.entries(data).flatMap(([key, { value, ttl }]) => {
+    const { id, address, meta } = Object(value) as Record<string, unknown>
+    if (typeof id !== 'string' || typeof address !== 'string') return []
+    return {
+      key,
+      name: key.split('/')[1]!,
+      address,
+      ttl,
+      meta: '$undefined' in Object(meta) ? undefined : meta,
+    }
+  })
+  return { rows, next: page.next_cursor ?? undefined }
+}
+
+interface ListProps<Row> {
+  readonly title: string
+  readonly empty: string
+  readonly load: LoadPage<Row>
+  readonly columns: (reload: () => void) => readonly Column<Row>[]
+  readonly error?: Error | undefined
+}
+
+function LeaseList<Row extends Lease>({ title, empty, load, columns, error }: ListProps<Row>): VNode {
+  const [{ prefix, cursors }, setPosition] = useState({ prefix: '', cursors: [] as string[] })
+  const page = useLoad((signal) => load(prefix, cursors.at(-1), signal), [prefix, cursors], REFRESH_MS)
+  const next = page.data?.next
+  const isFirst = cursors.length === 0
+  const what = title.toLowerCase()
+  const actions = (
+    <>
+      <input
+        type="search"
+        aria-label={`Prefix of ${what}`}
+        placeholder="Name starts with…"
+        value={prefix}
+        onInput={({ currentTarget }) => setPosition({ prefix: currentTarget.value, cursors: [] })}
+      />
+      <button
+        aria-disabled={isFirst}
+        onClick={() => isFirst || setPosition({ prefix, cursors: cursors.slice(0, -1) })}
+      >
+        Previous
+      </button>
+      <button
+        aria-disabled={!next}
+        onClick={() => next && setPosition({ prefix, cursors: [...cursors, next] })}
+      >
+        Next
+      </button>
+    </>
+  )
+  return (
+    <Panel title={title} actions={actions}>
+      <Problem error={error} />
+      <Show of={page} what={what}>
+        {({ rows }) =>
+          rows.length > 0 ? (
+            <Table label={title} columns={columns(page.reload)} rows={rows} rowKey={({ key }) => key} />
+          ) : (
+            <Empty>{prefix === '' && isFirst && !next ? empty : `No ${what} match on this page.`}</Empty>
+          )
+        }
+      </Show>
+    </Panel>
+  )
+}
+
+const nameColumn = (title: string, root: string): Column<Lease> => ({
+  title,
+  kind: 'wide',
+  cell: ({ name }) => (
+    <a class="mono" href={href('keys', { prefix: `${root}/${name}/` })}>
+      {name}
+    </a>
+  ),
+})
+
+const EXPIRY: Column<Lease> = {
+  title: 'Expires in',
+  kind: 'number',
+  cell: ({ ttl }) => (ttl === null ? 'never' : duration(ttl * 1000)),
+}
+
+async function release({ name, id, token }: Holding): Promise<void> {
+  const text = `The holder with the fencing token ${token} keeps working until its next renewal, while the next caller may get the lock at once. Only its writes with a guard are refused.`
+  if (!(await confirm({ title: `Release ${name}?`, text, action: 'Release' }))) return
+  const { released } = await call<{ released: boolean }>('POST', 'locks/release', {
+    body: { name, id, fencingToken: token },
+  })
+  notify(released ? `Released ${name}.` : 'This holder had already lost or released the lock.')
+}
+
+export function LocksView(): VNode {
+  const { run, error } = useAction()
+  const locks = (reload: () => void): Column<Holding>[] => [
+    nameColumn('Lock', 'locks'),
+    { title: 'Holder', kind: 'wide', cell: ({ id, value }) => <code>{excerpt(value ?? id)}</code> },
+    { title: 'Fencing token', kind: 'number', cell: ({ token }) => token },
+    {
+      title: 'Permits',
+      kind: 'number',
+      cell: (lock) => `${count(lock.holders.length)} of ${count(lock.permits)}`,
+    },
+    { title: 'Waiting', kind: 'number', cell: ({ waiting }) => count(waiting) },
+    EXPIRY,
+    {
+      title: 'Actions',
+      kind: 'actions',
+      cell: (row) => <button onClick={() => run(() => release(row).then(reload))}>Release…</button>,
+    },
+  ]
+  const services = (): Column<Instance>[] => [
+    nameColumn('Service', 'services'),
+    { title: 'Address', kind: 'wide', cell: ({ address }) => <code>{excerpt(address)}</code> },
+    { title: 'Meta', cell: ({ meta }) => meta !== undefined && <code>{excerpt(meta)}</code> },
+    EXPIRY,
+  ]
+  return (
+    <NeedsPlugin name="coordination">
+      <LeaseList title="Locks" empty="No locks are held." load={loadLocks} columns={locks} error={error} />
+      <LeaseList
+        title="Services"
+        empty="No services are registered."
+        load={loadServices}
+        columns={services}
+      />
+    </NeedsPlugin>
+  )
+}
