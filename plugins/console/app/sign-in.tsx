@@ -17,7 +17,9 @@ export function SignIn({ refusal }: { readonly refusal: string | undefined }): V
       <h1>Sign in</h1>
       {refusal !== undefined && (
         <p class="notice bad" role="alert">
-          <strong>The token was refused.</strong> {refusal}
+          <strong>The token was refused.</strong>
+          <br />
+          {refusal.charAt(0).toUpperCase() + refusal.slice(1)}
         </p>
       )}
       <Field label="Token">

@@ -53,7 +53,8 @@ function optionsOf({ lines, format }: ChartProps, element: HTMLElement): uPlot.O
     ],
     series: [
       {},
-      ...lines.map(({ tone }): uPlot.Series => {
+      // In reverse, so that the first line is on top where they coincide.
+      ...lines.toReversed().map(({ tone }): uPlot.Series => {
         const stroke = colourOf(tone, element)
         return { stroke, width: 1.5, points: { show: false, filter: isolatedPoints, size: 4, fill: stroke } }
       }),
@@ -86,7 +87,10 @@ export function Chart(props: ChartProps): VNode {
       made.destroy()
     }
   }, [scheme])
-  useEffect(() => plot.current!.setData([times, ...lines.map(({ values }) => values)]), [times, scheme])
+  useEffect(
+    () => plot.current!.setData([times, ...lines.toReversed().map(({ values }) => values)]),
+    [times, scheme],
+  )
   const text = (value: number | null | undefined): string => (value == null ? '–' : format(value))
   const peaks = lines.map((line) => `${line.label} ${text(Math.max(...line.values.map(Number)))}`)
   return (

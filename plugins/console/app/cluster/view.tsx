@@ -4,7 +4,7 @@ import { useMemo, useRef } from 'preact/hooks'
 import type { ConsoleReport } from '../../report.ts'
 import { call, hasCode } from '../shared/api.ts'
 import { Badge, type Column, Panel, Show, Table } from '../shared/components.tsx'
-import { bytes, count, duration, rounded } from '../shared/format.ts'
+import { bytes, count, duration } from '../shared/format.ts'
 import { useLoad } from '../shared/hooks.ts'
 import { type NodeStatus, useStatus } from '../shared/status.ts'
 import { Chart } from './chart.tsx'
@@ -132,7 +132,7 @@ function columnsOf({ status, members, isStale }: ClusterProps): Column<Member>[]
     { title: 'Member', cell: nameCell },
     { title: 'State', cell: stateCell },
     { title: 'Version', cell: ({ state }) => state?.version ?? '–' },
-    { title: 'Lag (entries)', kind: 'number', cell: ({ lag }) => (lag === null ? '–' : count(lag)) },
+    { title: 'Lag (entries)', cell: ({ lag }) => (lag === null ? '–' : count(lag)) },
     { title: 'Memory', kind: 'wide', cell: ({ state }) => memoryCell(status.memory, state?.memory) },
     { title: 'Disk', kind: 'wide', cell: ({ state }) => diskCell(state?.reports?.console?.disk) },
   ]
@@ -157,7 +157,7 @@ function memoryCell(use: NodeStatus['memory'], quota: MemberState['memory']): VN
 function diskCell(disk: ConsoleReport['disk'] | undefined): VNode | string {
   if (disk == null) return '–'
   const { dataBytes, freeBytes, volumeBytes } = disk
-  const text = `${bytes(dataBytes)} data, ${bytes(freeBytes)} of ${bytes(volumeBytes)} free`
+  const text = `${bytes(dataBytes)} of data, ${bytes(freeBytes)} free`
   return <Meter share={1 - freeBytes / volumeBytes} text={text} />
 }
 
@@ -182,11 +182,11 @@ function Charts(props: {
   return (
     <>
       <div class="columns">
-        <Panel title="Calls per second" actions={<span class="muted">all members, last 5 minutes</span>}>
+        <Panel title="Calls per second" actions={<span class="muted">all members</span>}>
           <Chart
             label="Calls per second"
             times={times}
-            format={rounded}
+            format={(rate) => count(rate < 10 ? Math.round(rate * 10) / 10 : Math.round(rate))}
             lines={[
               { label: 'Reads', tone: 'accent', values: reads },
               { label: 'Writes', tone: 'good', values: writes },
@@ -194,7 +194,7 @@ function Charts(props: {
             ]}
           />
         </Panel>
-        <Panel title="Latency" actions={<span class="muted">slowest member, last 5 minutes</span>}>
+        <Panel title="Latency" actions={<span class="muted">slowest member</span>}>
           <Chart
             label="Latency"
             times={times}

@@ -1,0 +1,110 @@
+/** The console's frame and its Cluster view, in Chromium. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
+import { test } from 'node:test'
+import express from 'express'
+import type { Locator, Page } from 'playwright-core'
+import { open as openStore } from '../../../runtime/index.ts'
+import { atEnd } from '../../support/node.ts'
+import { startPostgres } from '../../support/postgres.ts'
+import { ADMIN, spawnedCluster } from './console-nodes.ts'
+import { checkAppearance, consoleBrowser, press, shows, signIn, typeInto } from './console-page.ts'
+import { belowPath } from './nginx.ts'
+
+const facts = (page: Page): Locator => page.locator('.facts')
+const members = (page: Page): Locator => page.getByRole('table', { name: 'Members' })
+const row = (page: Page, name: string): Locator =>
+  members(page)
+    .getByRole('row')
+    .filter({ has: page.getByText(name, { exact: true }) })
+
+test('the frame and the Cluster view', async (t) => {
+  const [{ db, url, nodes, token }, open] = await Promise.all([spawnedCluster(t), consoleBrowser(t)])
+
+  await t.test('signs in and out by keyboard, and keeps the token only in the tab', async (t) => {
+    const page = await open(t, { url })
+    await typeInto(page.getByLabel('Token'), `sk_concord_${'x'.repeat(43)}`)
+    await page.keyboard.press('Enter')
+    await shows(page.getByRole('alert'), 'The token was refused.')
+    await checkAppearance(page, 'sign-in')
+    await signIn(page, ` ${ADMIN} `)
+    await page.reload()
+    await shows(facts(page), 'Responding 3 of 3')
+    assert.deepEqual(await page.context().storageState(), { cookies: [], origins: [] })
+    await press(page.getByRole('button', { name: 'Sign out' }))
+    await page.getByLabel('Token').waitFor()
+    assert.equal(await page.evaluate('sessionStorage.length'), 0)
+  })
+
+  await t.test('counts only readable keys, and asks again when the token has ended', async (t) => {
+    await db.putMany([
+      { key: 'app/a', value: 1 },
+      { key: 'other', value: 2 },
+    ])
+    const narrow = await token({ name: 'narrow', grants: [{ prefix: 'app/', permissions: ['read'] }] })
+    const page = await open(t, { url, token: narrow })
+    await shows(facts(page), 'Keys 1 ')
+    await db.tokens.revoke({ id: narrow })
+    await shows(page.getByRole('alert'), 'The token was refused.')
+    assert.equal(await facts(page).count(), 0)
+    await signIn(page, await token({ name: 'none', roles: ['none'] }))
+    await shows(page.getByRole('alert'), /^Forbidden\./)
+  })
+
+  await t.test('behind nginx: shows the members, and the calls that another one has received', async (t) => {
+    const page = await open(t, { url: await belowPath(t, nodes[2]!.url), token: ADMIN })
+    await shows(facts(page), /Leader n\d Responding 3 of 3/)
+    await shows(row(page, 'n2'), /(leader|follower) \S+ 0 \S+ \w+ of \S+ \w+.* of data, \S+ \w+ free$/)
+    assert.equal(
+      await page.getByRole('link', { name: 'n2' }).getAttribute('href'),
+      `${nodes[1]!.url}/console`,
+    )
+    await Promise.all(Array.from({ length: 500 }, (_, at) => db.put(`key/${at}`, at)))
+    await page.getByRole('img', { name: /^Calls per second.* Writes [1-9]\d/ }).waitFor()
+    await page.getByRole('img', { name: /^Latency.* 99th percentile (?!0 ms)/ }).waitFor()
+    await checkAppearance(page, 'cluster')
+  })
+
+  await t.test('shows a killed leader, also on the page that it has served', async (t) => {
+    const { name } = (await db.cluster.members()).find(({ leader }) => leader)!
+    const leader = nodes.find((node) => node.name === name)!
+    const follower = nodes.find((node) => node !== leader)!
+    const pages = await Promise.all(
+      [follower, leader].map((node) => open(t, { url: node.url, token: ADMIN })),
+    )
+    const [other, own] = pages as [Page, Page]
+    for (const page of pages) await shows(facts(page), 'Responding 3 of 3')
+    const killedAtMs = performance.now()
+    await leader.kill()
+    await Promise.all(pages.map((page) => shows(row(page, name), 'unreachable')))
+    t.diagnostic(`both pages show the killed leader after ${Math.round(performance.now() - killedAtMs)} ms`)
+    assert.doesNotMatch(await facts(other).innerText(), new RegExp(name))
+    await shows(own.getByRole('alert'), `Disconnected. ${name} does not respond`)
+    await shows(facts(own), 'Leader unknown')
+    await shows(facts(other), /Leader n\d Responding 2 of 3/)
+    await checkAppearance(own, 'disconnected')
+    await leader.start()
+    await own.getByRole('alert').waitFor({ state: 'detached' })
+    for (const page of pages) await shows(facts(page), /Leader n\d Responding 3 of 3/)
+  })
+
+  await t.test("lists the processes on PostgreSQL, mounted in an application's server", async (t) => {
+    const postgres = await startPostgres()
+    atEnd(t, () => postgres.close())
+    const start = async (id: string) => {
+      const plugins = { console: true, http: { listen: false } }
+      const store = await openStore({ node: { id }, storage: { postgres: { url: postgres.url } }, plugins })
+      atEnd(t, () => store.close())
+      return store
+    }
+    const [web] = await Promise.all([start('web'), start('worker')])
+    const server = express().use('/admin', web.plugin('http').handler).listen(0, '127.0.0.1')
+    atEnd(t, async () => void server.close().closeAllConnections())
+    await once(server, 'listening')
+    const page = await open(t, { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/admin` })
+    await shows(facts(page), 'Storage PostgreSQL Responding 2 of 2')
+    await shows(row(page, 'worker'), / process /)
+    assert.equal(await page.getByRole('button', { name: 'Sign out' }).count(), 0)
+  })
+})
