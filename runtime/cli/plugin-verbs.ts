@@ -195,7 +195,7 @@ function pluginOffError(error: unknown, { name, plugin }: PluginVerb): unknown {
   const on = `plugins: { ${JSON.stringify(plugin)}: true }`
   return new ConcordError(
     error.code,
-    `"${name}" belongs to the plugin "${plugin}", which is not on at this node. Write ${on} into its config, and restart the node`,
+    `"${name}" belongs to the plugin "${plugin}", which is not on at this node. Write ${on} into its config, and restart the node. If it is on, the node is too old for this verb`,
     { details: { ...error.details, plugin }, cause: error },
   )
 }

@@ -232,6 +232,11 @@ export class RemoteStore extends StoreMethods implements Remote {
   #offered(name: string, method: PluginMethod): OfferedOperation {
     const offered = this.#operations?.[name]
     if (offered !== undefined) return offered
+    const { plugin } = method
+    if (Object.values(this.#operations ?? {}).some((other) => other.plugin === plugin)) {
+      const text = `db.${name}: the node has a version of the plugin "${plugin}" without this operation: upgrade the node`
+      throw new ConcordError('UNSUPPORTED', text, { details: { plugin, operation: name } })
+    }
     if (this.#operations !== undefined) throw pluginIsOff(name, method)
     throw new ConcordError('UNSUPPORTED', `db.${name}: the node runs a version without plugin operations`, {
       details: { operation: name },

@@ -86,6 +86,17 @@ describe('a method of a plugin', () => {
     await fails(connect('./data', { use: ['desk' as never] }), 'INVALID_OPTION', /use\[0\].*imported plugin/)
   })
 
+  test('an operation that the plugin of an older node lacks is UNSUPPORTED', async (t) => {
+    const operations = { watch: { plugin: 'event-stream', isStream: true, effect: 'read' } }
+    const client = await connect(await fakeNode(t, () => undefined, undefined, { operations }))
+    atEnd(t, () => client.close())
+    await fails(
+      client.history({ key: 'a' }),
+      'UNSUPPORTED',
+      /^db\.history: .*"event-stream".*upgrade the node$/,
+    )
+  })
+
   test('is refused if it is no function, or its name is taken', async () => {
     assert.throws(
       () => definePlugin({ ...base, name: 'a', methods: { go: 1 as never } }),

@@ -43,6 +43,7 @@ const pages = [
   'docs/guides/rate-limits.md',
   'docs/guides/service-discovery.md',
   'docs/guides/sessions.md',
+  'docs/history.md',
   'docs/http.md',
   'docs/metrics.md',
   'docs/query.md',
