@@ -58,7 +58,7 @@ function SearchForm({ filter }: { readonly filter: Filter }): VNode {
   }
   const time = { type: 'datetime-local', step: 1, max: '9999-01-01T00:00' } as const
   return (
-    <form class="toolbar filters" ref={form} onSubmit={submit}>
+    <form class="toolbar" ref={form} onSubmit={submit}>
       <Field label="Key">
         <input name="key" />
       </Field>
@@ -100,7 +100,11 @@ function subjectOf(entry: Entry, wanted: string | undefined): VNode {
   return (
     <>
       {key === undefined ? (
-        pseudonym && <span class="muted">pseudonym {pseudonym.slice(0, 8)}</span>
+        pseudonym && (
+          <span class="muted" title="The log has no plain keys, but a search by key finds its entries">
+            pseudonym {pseudonym.replace('keyed:', '').slice(0, 8)}
+          </span>
+        )
       ) : (
         <a class="mono" href={href('keys', { key })}>
           {excerpt(key)}

@@ -56,7 +56,12 @@ async function download(backup: Backup): Promise<void> {
 }
 
 /** @param signal ends the dry run, but not a restore that the user has confirmed. */
-async function restore(backup: Backup, prefix: string, signal: AbortSignal): Promise<void> {
+async function restore(
+  backup: Backup,
+  prefix: string,
+  signal: AbortSignal,
+  onConfirm: () => void,
+): Promise<void> {
   const path = `${pathOf(backup)}/restore`
   const body = prefix === '' ? {} : { prefix }
   const plan = await call<Plan>('POST', path, { body: { ...body, dryRun: true }, timeoutMs, signal })
@@ -84,6 +89,7 @@ async function restore(backup: Backup, prefix: string, signal: AbortSignal): Pro
   )
   const title = `Restore the backup of ${dateTime(backup.createdAt)}?`
   if (!(await confirm({ title, text, action: 'Restore' }))) return
+  onConfirm()
   const { revision } = await call<{ revision: number }>('POST', path, { body, timeoutMs })
   notify(`Restored at revision ${revision}.`)
 }
@@ -113,8 +119,14 @@ function Backups(): VNode {
       cell: ({ name, isEncrypted, cluster, problem }) => (
         <>
           <code>{name}</code> {isEncrypted && <Badge>encrypted</Badge>}{' '}
-          {cluster !== null && cluster !== status?.clusterId && <Badge tone="warn">another cluster</Badge>}
-          {problem !== null && <p class="notice bad">{problem}</p>}
+          {cluster !== null && status && cluster !== status.cluster.id && (
+            <Badge tone="warn">another cluster</Badge>
+          )}
+          {problem !== null && (
+            <p>
+              <Badge tone="bad">unusable</Badge> {problem}
+            </p>
+          )}
         </>
       ),
     },
@@ -128,8 +140,8 @@ function Backups(): VNode {
         <>
           {button('Verify', 'Verifying the backup…', () => verify(backup))}{' '}
           {button('Download', 'Downloading the backup…', () => download(backup))}{' '}
-          {button('Restore…', 'Preparing or running the restore…', () =>
-            restore(backup, prefix, closed.signal),
+          {button('Restore…', 'Comparing the backup with the store…', () =>
+            restore(backup, prefix, closed.signal, () => setProgress('Restoring the backup…')),
           )}
         </>
       ),
@@ -140,7 +152,11 @@ function Backups(): VNode {
       title="Backups"
       actions={list.data && button('Create backup', 'Creating a backup…', create, 'primary')}
     >
-      <Problem error={error} />
+      {error && (
+        <div class="sticky">
+          <Problem error={error} />
+        </div>
+      )}
       {list.data && (
         <p class="muted" role="status">
           {isBusy ? (

@@ -86,6 +86,9 @@ function LeaseList<Row extends Lease>({ title, empty, load, columns, error }: Li
   const [{ prefix, cursors }, setPosition] = useState({ prefix: '', cursors: [] as string[] })
   const page = useLoad((signal) => load(prefix, cursors.at(-1), signal), [prefix, cursors], REFRESH_MS)
   const next = page.data?.next
+  // The buttons stay while a page loads, so that they keep the focus.
+  const [hasPages, setHasPages] = useState(false)
+  if (next && !hasPages) setHasPages(true)
   const isFirst = cursors.length === 0
   const what = title.toLowerCase()
   const actions = (
@@ -97,23 +100,31 @@ function LeaseList<Row extends Lease>({ title, empty, load, columns, error }: Li
         value={prefix}
         onInput={({ currentTarget }) => setPosition({ prefix: currentTarget.value, cursors: [] })}
       />
-      <button
-        aria-disabled={isFirst}
-        onClick={() => isFirst || setPosition({ prefix, cursors: cursors.slice(0, -1) })}
-      >
-        Previous
-      </button>
-      <button
-        aria-disabled={!next}
-        onClick={() => next && setPosition({ prefix, cursors: [...cursors, next] })}
-      >
-        Next
-      </button>
+      {hasPages && (
+        <div class="toolbar">
+          <button
+            aria-disabled={isFirst}
+            onClick={() => isFirst || setPosition({ prefix, cursors: cursors.slice(0, -1) })}
+          >
+            Previous
+          </button>
+          <button
+            aria-disabled={!next}
+            onClick={() => next && setPosition({ prefix, cursors: [...cursors, next] })}
+          >
+            Next
+          </button>
+        </div>
+      )}
     </>
   )
   return (
     <Panel title={title} actions={actions}>
-      <Problem error={error} />
+      {error && (
+        <div class="sticky">
+          <Problem error={error} />
+        </div>
+      )}
       <Show of={page} what={what}>
         {({ rows }) =>
           rows.length > 0 ? (

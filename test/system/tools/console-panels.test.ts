@@ -96,6 +96,7 @@ test('the console behind nginx', async (suite) => {
     await press(button(page, 'Create backup'))
     await hasRows(page, 1)
     const { name } = (await db.backup.list())[0]!
+    await shows(rows(page), /^concord_backup_\S+ \d{4}-/)
     await press(button(page, 'Verify'))
     await shows(main, `${name} is intact.`)
     const [file] = await Promise.all([page.waitForEvent('download'), press(button(page, 'Download'))])
@@ -129,6 +130,11 @@ test('the console behind nginx', async (suite) => {
     await press(button(damaged, 'Restore…'))
     await shows(page.getByRole('alert'), 'Failed.')
     await checkAppearance(page, 'backups')
+
+    const foreign = await memoryNode(suite, { plugins: { backup: { dir } } })
+    await foreign.backup.create()
+    await press(button(damaged, 'Verify'))
+    await shows(rows(page).first(), 'another cluster')
   })
 
   await suite.test('a narrow token sees only its locks, and is told what is forbidden', async (t) => {
@@ -154,7 +160,7 @@ test('the console behind nginx', async (suite) => {
       await page.keyboard.press('Enter')
     }
     await goTo(page, 'Audit')
-    await shows(rows(page).first(), /put pseudonym \S+ billing FORBIDDEN/)
+    await shows(rows(page).first(), /put pseudonym [\da-f]{8} billing FORBIDDEN/)
     await search('Key', 'counter')
     await shows(rows(page).first(), 'put counter application ok')
     await hasRows(page, 100)

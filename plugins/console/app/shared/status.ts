@@ -5,7 +5,7 @@ import { useContext } from 'preact/hooks'
 /** The fields of `GET /status` that the console shows. */
 export interface NodeStatus {
   readonly id: string
-  readonly clusterId: string
+  readonly cluster: { readonly id: string }
   readonly node: string
   readonly version: string
   readonly revision: number
