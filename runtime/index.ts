@@ -97,6 +97,7 @@ export type {
   CompressedValue,
   CompressionService,
   CompressionStats,
+  ConsoleService,
   ElectOptions,
   EventStream,
   EventStreamStats,

@@ -20,8 +20,8 @@ import { configOfNode, refuseDataWithPostgres } from '../connection.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { endOfLog } from './recover-directory.ts'
 
-/** Plugins that listen on ports: clients must not take this node for a running one. */
-const SERVERS = ['http', 'prometheus']
+/** Plugins that listen on ports, or need one that does: clients must not take this node for a running one. */
+const SERVERS = ['console', 'http', 'prometheus']
 /** A large log may take long to apply. */
 const READY_MS = 600_000
 

@@ -115,7 +115,9 @@ suite('the command line of backups', () => {
     ])
     await first.close()
     const command = commands(t, dir)
-    const run = (...words: string[]) => command(['backup', ...words], { env: { CONCORD_BACKUP_KEY: key } })
+    // The node of a restore runs without HTTP, which the console requires.
+    const env = { CONCORD_BACKUP_KEY: key, CONCORD_PLUGINS_CONSOLE: 'true' }
+    const run = (...words: string[]) => command(['backup', ...words], { env })
     const file = join('data', 'backups', name)
     assert.equal(JSON.parse((await run('list')).stdout)[0].keys, 1)
     const mistyped = await run('list', '--data', 'mistyped')
