@@ -173,7 +173,7 @@ export function Editor({ name, isNew = false, entry, onWrite }: EditorProps): VN
         <button type="button" aria-disabled={edited === undefined} onClick={() => setDraft(undefined)}>
           Discard edit
         </button>
-        {entry.revision > 0 && (
+        {entry.revision > 0 && !hasConflict && (
           <button type="button" class="danger last" aria-disabled={isBusy} onClick={() => run(remove)}>
             Delete…
           </button>

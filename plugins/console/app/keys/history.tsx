@@ -78,8 +78,12 @@ function Row({ change, previous, actorName, isNewest, onRevert }: RowProps): VNo
           <Badge>{type ?? 'oldest known value'}</Badge>
         )}{' '}
         <span class="muted">
-          {time !== undefined && <Time at={time} />}
-          {actor !== undefined && <span title={actor}> by {actorName ?? actor}</span>}
+          {time !== undefined && <Time at={time} />}{' '}
+          {actor !== undefined && (
+            <span class="actor" title={actor}>
+              by {actorName ?? actor}
+            </span>
+          )}
           {ttl != null && `, TTL ${duration(ttl * 1000)}`}
         </span>
       </summary>

@@ -5,7 +5,7 @@ import { envelope } from '../shared/api.ts'
 import { type Column, Empty, Show, Table } from '../shared/components.tsx'
 import { href } from '../shared/route.ts'
 import { expiryOf, timeLeft } from './entry.ts'
-import { useLive } from './live.ts'
+import { type Feed, useLive } from './live.ts'
 import { compareKeys, labelOf } from './text.ts'
 
 const PAGE_KEYS = 25
@@ -51,20 +51,22 @@ async function loadPage(prefix: string, cursor: string | undefined, signal: Abor
 }
 
 export function KeyList({
+  feed,
   prefix,
   open,
 }: {
+  readonly feed: Feed
   readonly prefix: string
   readonly open: string | undefined
 }): VNode {
   const [starts, setStarts] = useState<readonly Start[]>([])
   const { cursor, after = '' } = starts.at(-1) ?? {}
   const page = useLive(
+    feed,
     (signal) => loadPage(prefix, cursor, signal),
-    [prefix, cursor],
-    { prefix },
     (key, { next }) =>
       compareKeys(key, after) > 0 && (next === undefined || compareKeys(key, next.after) <= 0),
+    [prefix, cursor],
   )
   const next = page.data?.next
   const columns: readonly Column<Row>[] = [
@@ -80,6 +82,8 @@ export function KeyList({
     { title: 'Value', kind: 'wide', cell: ({ preview }) => <code class="preview muted">{preview}</code> },
     { title: 'TTL', kind: 'number', cell: ({ expiresAt }) => expiresAt && timeLeft(expiresAt) },
   ]
+  // A deleted key is in no list, so its name is the only way to its history.
+  const mayBeDeleted = /[^/]$/.test(prefix) && !cursor && page.data && page.data.rows[0]?.key !== prefix
   const none = `No ${cursor ? 'further ' : ''}keys${prefix && ` begin with ${JSON.stringify(prefix)}`}.`
   return (
     <>
@@ -92,6 +96,9 @@ export function KeyList({
           )
         }
       </Show>
+      {mayBeDeleted && (
+        <a href={href('keys', { prefix, key: prefix })}>History of the key {labelOf(prefix)}</a>
+      )}
       {(cursor ?? next) && (
         <div class="toolbar pager">
           <span class="muted" role="status">

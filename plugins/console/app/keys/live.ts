@@ -1,5 +1,5 @@
 /** Keeps loaded data current, at a cost to the node that does not grow with the rate of changes. */
-import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { hasCode } from '../shared/api.ts'
 import { type Loaded, useLoad, useWatch } from '../shared/hooks.ts'
 import { useStatus } from '../shared/status.ts'
@@ -58,30 +58,51 @@ interface Batch {
   readonly changes: readonly { readonly key: string }[]
 }
 
+/** Listeners to the changed keys; undefined means that any key may have changed. */
+export type Feed = Set<(keys?: readonly string[]) => void>
+
 /**
- * Reloads after changes of the selected keys. Without a watch, it reloads whenever the store's revision has moved: a
- * token may list a prefix of which it can read only a part, but not watch it.
- *
- * @param affects whether a change of this key outdates the data.
+ * Follows the keys with a prefix and the open key in one watch, because a browser has only six connections to a host.
+ * Without a watch, it reports each move of the store's revision: a token may list a prefix of which it can read only a
+ * part, but not watch it.
  */
-export function useLive<T>(
-  load: Load<T>,
-  deps: readonly unknown[],
-  selection: { readonly prefix: string } | { readonly key: string },
-  affects: (key: string, data: T) => boolean = always,
-): Loaded<T> {
-  const paced = usePaced(load, deps)
-  const rate = useMemo(() => ({ since: 0, changes: 0 }), deps)
+export function useFeed(prefix: string, key: string | undefined): Feed {
+  const feed = useMemo<Feed>(() => new Set(), [])
+  const report = (keys?: readonly string[]): void => feed.forEach((listener) => listener(keys))
+  const rate = useMemo(() => ({ since: 0, changes: 0 }), [prefix])
   const [exceeded, setExceeded] = useState<object>()
+  const both = {
+    selections: [
+      { name: 'list', prefix },
+      { name: 'open', key },
+    ],
+  }
+  const selection = key === undefined || key.startsWith(prefix) ? { prefix } : both
   const failure = useWatch<Batch>(exceeded === rate ? undefined : selection, ({ changes }, isFirst) => {
     if (performance.now() - rate.since > 1000) Object.assign(rate, { since: performance.now(), changes: 0 })
     rate.changes += changes.length
-    if (rate.changes > MAX_CHANGES_PER_SECOND) return setExceeded(rate)
-    const keys = changes.map(({ key }) => key)
-    paced.refresh((data) => isFirst || keys.some((key) => affects(key, data)))
+    if (rate.changes > MAX_CHANGES_PER_SECOND) setExceeded(rate)
+    else report(isFirst ? undefined : changes.map((change) => change.key))
   })
   const revision = useStatus()?.revision
   const isPolling = failure !== undefined || exceeded === rate
-  useEffect(() => (isPolling ? paced.refresh() : undefined), [isPolling, revision])
+  useEffect(() => (isPolling ? report() : undefined), [isPolling, revision])
+  return feed
+}
+
+/** @param affects whether a change of this key outdates the data. Like `load`, it depends only on `deps`. */
+export function useLive<T>(
+  feed: Feed,
+  load: Load<T>,
+  affects: (key: string, data: T) => boolean,
+  deps: readonly unknown[],
+): Loaded<T> {
+  const paced = usePaced(load, deps)
+  useLayoutEffect(() => {
+    const listener = (keys?: readonly string[]): void =>
+      paced.refresh(keys && ((data) => keys.some((key) => affects(key, data))))
+    feed.add(listener)
+    return () => feed.delete(listener)
+  }, deps)
   return paced
 }

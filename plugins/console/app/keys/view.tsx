@@ -7,7 +7,7 @@ import { Editor } from './editor.tsx'
 import { ABSENT, type Entry, readEntry, timeLeft } from './entry.ts'
 import { History } from './history.tsx'
 import { KeyList } from './list.tsx'
-import { useLive } from './live.ts'
+import { type Feed, useFeed, useLive } from './live.ts'
 import { labelOf } from './text.ts'
 
 const TYPING_MS = 200
@@ -17,8 +17,13 @@ interface DetailProps {
   readonly close: VNode
 }
 
-function OpenKey({ name, close }: DetailProps): VNode {
-  const loaded = useLive((signal) => readEntry(name, signal), [name], { key: name })
+function OpenKey({ name, close, feed }: DetailProps & { readonly feed: Feed }): VNode {
+  const loaded = useLive(
+    feed,
+    (signal) => readEntry(name, signal),
+    (key) => key === name,
+    [name],
+  )
   // The user's own write is shown until the next result arrives, so that a further edit begins at its revision.
   const [written, setWritten] = useState<Entry>()
   useLayoutEffect(() => setWritten(undefined), [loaded.data])
@@ -75,6 +80,7 @@ export function KeysView(): VNode {
   const { params } = useRoute()
   const { prefix = '', key } = params
   const isNew = key === undefined && params['new'] !== undefined
+  const feed = useFeed(prefix, key)
   const go = (more: object = {}): void => navigate('keys', { prefix: prefix || undefined, ...more })
 
   const [typed, setTyped] = useState(prefix)
@@ -108,14 +114,14 @@ export function KeysView(): VNode {
             onInput={({ currentTarget }) => setTyped(currentTarget.value)}
           />
         </Field>
-        <KeyList key={prefix} prefix={prefix} open={key} />
+        <KeyList key={prefix} feed={feed} prefix={prefix} open={key} />
       </Panel>
       {(key !== undefined || isNew) && (
         <div class="detail stack" tabIndex={-1} ref={detail}>
           {key === undefined ? (
             <NewKey name={prefix} close={close} onCreate={(created) => go({ key: created })} />
           ) : (
-            <OpenKey key={key} name={key} close={close} />
+            <OpenKey key={key} feed={feed} name={key} close={close} />
           )}
         </div>
       )}

@@ -1,0 +1,236 @@
+/** The console's Keys view, in Chromium against three nodes. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Locator, Page } from 'playwright-core'
+import { until } from '../../support/until.ts'
+import { ADMIN, consoleCluster } from './console-nodes.ts'
+import { checkAppearance, consoleBrowser, press, shows, typeInto } from './console-page.ts'
+import { belowPath } from './nginx.ts'
+
+const button = (within: Page | Locator, name: string): Locator =>
+  within.getByRole('button', { name, exact: true })
+const valueOf = (page: Page): Locator => page.getByRole('textbox', { name: 'Value' })
+const keysOf = (page: Page): Locator => page.getByRole('table', { name: 'Keys' }).getByRole('link')
+const historyOf = (page: Page): Locator => page.getByRole('region', { name: 'History' })
+const changeAt = (page: Page, revision: number): Locator =>
+  page.locator('summary', { hasText: `Revision ${revision} ` })
+const agree = (page: Page, action: string): Promise<void> => press(button(page.getByRole('dialog'), action))
+
+const holds = (page: Page, text: string): Promise<unknown> =>
+  until(`the editor holds ${text.slice(0, 80)}`, async () => (await valueOf(page).inputValue()) === text)
+
+async function openKey(page: Page, key: string): Promise<void> {
+  await page.evaluate(
+    `location.hash = ${JSON.stringify(`#/keys?prefix=none&key=${encodeURIComponent(key)}`)}`,
+  )
+  await page.getByRole('region', { name: key, exact: true }).getByRole('textbox').waitFor()
+}
+
+test('the Keys view', async (t) => {
+  const [{ db, url, token }, open] = await Promise.all([consoleCluster(t), consoleBrowser(t)])
+  const proxied = await belowPath(t, url)
+  const stores = (key: string, text: string): Promise<unknown> =>
+    until(`${key} is ${text}`, async () => JSON.stringify(await db.get(key)) === text)
+
+  await t.test('browse, edit, conflict, delete and revert, by keyboard behind nginx', async (sub) => {
+    const key = 'flags/checkout'
+    const deploy = db.with({ token: await token({ name: 'deploy', roles: ['editor'] }) })
+    const flag = { enabled: true, percent: 10, regions: ['eu-west', 'us-east'] }
+    const { revision: first } = await deploy.put(key, flag)
+    await db.put('flags/banner', 'Maintenance on Sunday', { ttl: 3600 })
+    const page = await open(sub, { url: proxied, token: ADMIN, view: 'keys' })
+    await typeInto(page.getByLabel('Prefix'), 'nothing/')
+    await shows(page.getByRole('main'), 'No keys begin with "nothing/".')
+    await typeInto(page.getByLabel('Prefix'), 'flags/')
+    await page.waitForURL(/prefix=flags/)
+    await shows(keysOf(page), /^flags\/banner flags\/checkout$/)
+
+    await press(button(page, 'New key'))
+    await typeInto(page.getByRole('textbox', { name: 'Key', exact: true }), key)
+    await typeInto(valueOf(page), 'false')
+    await press(button(page, 'Create'))
+    await shows(page.getByRole('alert'), 'exists already')
+    await typeInto(page.getByRole('textbox', { name: 'Key', exact: true }), 'flags/dark')
+    await press(button(page, 'Create'))
+    await shows(keysOf(page), 'flags/dark')
+    assert.equal(await db.get('flags/dark'), false)
+    await db.delete('flags/dark')
+    await shows(keysOf(page), /checkout$/)
+    await shows(page.getByRole('main'), 'This key does not exist.')
+
+    await press(keysOf(page).filter({ hasText: key }))
+    await holds(page, JSON.stringify(flag, null, 2))
+    await deploy.put(key, { ...flag, percent: 25 })
+    await holds(page, JSON.stringify({ ...flag, percent: 25 }, null, 2))
+    await shows(historyOf(page), /by deploy .*"percent": 10, "percent": 25,/)
+    await checkAppearance(page, 'keys')
+
+    await typeInto(valueOf(page), '{"enabled":false}')
+    await deploy.put(key, { ...flag, percent: 50 })
+    await shows(page.getByRole('alert'), 'Conflict.')
+    await shows(page.locator('form ins'), /^"percent": 50,$/)
+    await press(button(page, 'Save'))
+    await shows(page.getByRole('status'), 'Not saved')
+    assert.deepEqual(await db.get(key), { ...flag, percent: 50 })
+    await checkAppearance(page, 'keys-conflict')
+    await press(button(page, 'Overwrite…'))
+    await agree(page, 'Overwrite')
+    await stores(key, '{"enabled":false}')
+    await shows(historyOf(page), 'by bootstrap')
+
+    await press(button(page, 'Delete…'))
+    await agree(page, 'Cancel')
+    assert.deepEqual(await db.get(key), { enabled: false })
+    await press(button(page, 'Delete…'))
+    await agree(page, 'Delete')
+    await shows(historyOf(page), /^History Revision \d+ delete/)
+    assert.equal(await db.get(key), undefined)
+    await press(button(page, 'Close'))
+    await typeInto(page.getByLabel('Prefix'), key)
+    await press(page.getByRole('link', { name: `History of the key ${key}` }))
+    await press(changeAt(page, first))
+    await press(button(page, `Revert to revision ${first}…`))
+    await page.getByRole('dialog').waitFor()
+    await checkAppearance(page, 'keys-revert')
+    await agree(page, 'Revert')
+    await holds(page, JSON.stringify(flag, null, 2))
+    assert.deepEqual(await db.get(key), flag)
+  })
+
+  const page = await open(t, { url: proxied, token: ADMIN, view: 'keys' })
+
+  await t.test('delete and revert keep a change that is made during their question', async () => {
+    const { revision } = await db.put('raced', 1)
+    await db.put('raced', 2)
+    await openKey(page, 'raced')
+    await changeAt(page, revision).click()
+    for (const [start, action, value] of [
+      ['Delete…', 'Delete', 3],
+      [`Revert to revision ${revision}…`, 'Revert', 4],
+    ] as const) {
+      await button(page, start).click()
+      await db.put('raced', value)
+      await holds(page, `${value}`)
+      await agree(page, action)
+      await shows(page.getByRole('alert'), new RegExp(`has changed meanwhile, and was not ${action}`, 'i'))
+      assert.equal(await db.get('raced'), value)
+    }
+  })
+
+  await t.test('types and the time of expiry survive an edit', async () => {
+    const typed = (word: string) => ({
+      object: {
+        word,
+        at: new Date(5),
+        big: 2n ** 70n,
+        map: new Map([[1, new Set([-0])]]),
+        like: { $date: 1 },
+      },
+      bytes: [word, new Uint8Array([0, 255])],
+      json: `{"${word}": 1}`,
+      crlf: `${word}\r\nb\r\n`,
+      mixed: `${word}\r\nb\n\0`,
+      large: `${word}${' lorem ipsum'.repeat(20_000)}`,
+    })
+    for (const [name, value] of Object.entries(typed('old'))) {
+      const key = `types/${name}`
+      const { revision } = await db.put(key, value, { ttl: 3600 })
+      await openKey(page, key)
+      await valueOf(page).fill((await valueOf(page).inputValue()).replace('old', 'new'))
+      await button(page, 'Save').click()
+      await until(`${key} is saved`, async () => (await db.getEntry(key))!.revision > revision)
+      const entry = (await db.getEntry(key))!
+      assert.deepEqual(entry.value, typed('new')[name as 'json'])
+      assert.ok(entry.ttl! > 3000 && entry.ttl! < 3600, `${key}: ${entry.ttl} s`)
+    }
+    await openKey(page, 'types/json')
+    await page.getByRole('combobox', { name: 'Type' }).selectOption('JSON')
+    await page.getByRole('combobox', { name: 'Expires' }).selectOption('Never')
+    await button(page, 'Save').click()
+    await stores('types/json', '{"new":1}')
+    assert.equal(await db.ttl('types/json'), null)
+  })
+
+  await t.test('an invalid value is refused, and the edit survives a look at another key', async () => {
+    await openKey(page, 'invalid')
+    for (const [text, message] of [
+      ['hello', 'The value is not JSON'],
+      ['12345678901234567891', 'cannot be represented exactly'],
+    ] as const) {
+      await valueOf(page).fill(text)
+      await button(page, 'Create').click()
+      await shows(page.getByRole('alert'), message)
+    }
+    await openKey(page, 'other')
+    await openKey(page, 'invalid')
+    await page.getByRole('combobox', { name: 'Type' }).selectOption('String')
+    await page.getByRole('combobox', { name: 'Expires' }).selectOption('After…')
+    await page.getByLabel('Seconds').fill('7200')
+    await button(page, 'Create').click()
+    await stores('invalid', '"12345678901234567891"')
+    assert.ok((await db.ttl('invalid'))! > 7000)
+  })
+
+  await t.test('unusual keys can be edited, and markup stays text', async () => {
+    const markup = '<img src=x onerror=alert(1)>'
+    const keys = ['%2F +&#?', '..', '10', '9', markup, '__proto__', 'a//b']
+    await db.putMany(keys.map((key) => ({ key, value: markup })))
+    await page.getByLabel('Prefix').fill('')
+    await shows(keysOf(page), keys.join(' '))
+    for (const key of keys) {
+      await page.getByRole('link', { name: key, exact: true }).click()
+      await page.getByRole('region', { name: key, exact: true }).getByRole('textbox').fill(`${markup}!`)
+      await button(page, 'Save').click()
+      await stores(key, `"${markup}!"`)
+    }
+    await shows(historyOf(page).locator('ins'), `${markup}!`)
+    assert.equal(await page.locator('main img').count(), 0)
+  })
+
+  await t.test('a long history is shown in steps', async () => {
+    for (let value = 1; value <= 12; value++) await db.put('counter', value)
+    await openKey(page, 'counter')
+    await shows(historyOf(page).locator('summary strong'), /^(Revision \d+ ?){10}$/)
+    await historyOf(page).locator('summary').last().click()
+    await shows(historyOf(page).locator('.diff'), /^11 12 2 3$/)
+    await button(page, 'Show older changes').click()
+    await shows(historyOf(page).locator('summary strong'), /^(Revision \d+ ?){12}$/)
+  })
+
+  await t.test('pages stay current during and after a burst', async () => {
+    const user = (at: number): string => `users/${String(at).padStart(4, '0')}`
+    await button(page, 'Close').click()
+    await page.getByLabel('Prefix').fill('users/')
+    await shows(page.getByRole('main'), 'No keys begin with')
+    for (let from = 0; from < 2000; from += 500)
+      await db.putMany(Array.from({ length: 500 }, (_, at) => ({ key: user(from + at), value: { at } })))
+    await shows(keysOf(page), /^users\/0000 .* users\/0024$/)
+    await db.delete(user(0))
+    await shows(keysOf(page), /^users\/0001 .* users\/0025$/)
+    await button(page, 'Next').click()
+    await shows(keysOf(page), /^users\/0026 .* users\/0050$/)
+    await db.delete(user(50))
+    await shows(keysOf(page), /users\/0049 users\/0051$/)
+    await checkAppearance(page, 'keys-list')
+    await button(page, 'Previous').click()
+    await shows(keysOf(page), /^users\/0001 /)
+  })
+
+  await t.test('a narrow token finds only its keys, and sees them change', async (sub) => {
+    await db.putMany(['shared/a', 'secret/a', 'team/a'].map((key) => ({ key, value: 1 })))
+    const grants = ['shared/', 'team/'].map((prefix) => ({ prefix, permissions: ['read'] as const }))
+    const narrow = await open(sub, { url, token: await token({ name: 'narrow', grants }), view: 'keys' })
+    await shows(keysOf(narrow), /^shared\/a team\/a$/)
+    await db.putMany(['secret/b', 'team/b'].map((key) => ({ key, value: 1 })))
+    await shows(keysOf(narrow), /^shared\/a team\/a team\/b$/)
+    await keysOf(narrow).first().click()
+    await shows(historyOf(narrow), 'Revision')
+    await button(narrow, 'Save').click()
+    await shows(narrow.getByRole('alert'), 'Forbidden. the token may not write the key "shared/a"')
+    await narrow.evaluate('location.hash = "#/keys?prefix=secret/&key=secret/a"')
+    await shows(
+      narrow.getByRole('alert'),
+      /Forbidden.* keys below "secret\/".*Forbidden.* the key "secret\/a"/,
+    )
+  })
+})
