@@ -79,7 +79,8 @@ async function run(config: ResolvedConfig, plugin: string, cleanUp: () => Promis
 
 async function configFor(cli: Cli, plugin: string): Promise<ResolvedConfig> {
   const { definitions } = await configOfNode(cli)
-  const needed = new Set([plugin, ...Object.values(definitions).flatMap(({ requires = [] }) => requires)])
+  const others = Object.values(definitions).filter(({ name }) => !SERVERS.includes(name))
+  const needed = new Set([plugin, ...others.flatMap(({ requires = [] }) => requires)])
   const off = SERVERS.filter((name) => !needed.has(name))
   const switches = Object.fromEntries(off.map((name) => [pluginSwitch(name).variable!, 'false']))
   if (definitions[plugin] === undefined) switches[pluginSwitch(plugin).variable!] = 'true'

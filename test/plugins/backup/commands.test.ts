@@ -115,8 +115,13 @@ suite('the command line of backups', () => {
     ])
     await first.close()
     const command = commands(t, dir)
-    // The node of a restore runs without HTTP, which the console requires.
-    const env = { CONCORD_BACKUP_KEY: key, CONCORD_PLUGINS_CONSOLE: 'true' }
+    // The node of a restore serves no HTTP, even for the console: with this host it would refuse to start.
+    const http = {
+      CONCORD_PLUGINS_CONSOLE: 'true',
+      CONCORD_PLUGINS_HTTP: 'true',
+      CONCORD_HTTP_HOST: '0.0.0.0',
+    }
+    const env = { CONCORD_BACKUP_KEY: key, ...http }
     const run = (...words: string[]) => command(['backup', ...words], { env })
     const file = join('data', 'backups', name)
     assert.equal(JSON.parse((await run('list')).stdout)[0].keys, 1)
