@@ -13,7 +13,16 @@ const MAX_ENTRIES = 1000
 const FILTERS = ['key', 'user', 'operation', 'result', 'from', 'to'] as const
 
 type Filter = Readonly<Record<string, string | undefined>>
-type Texts = 'code' | 'user' | 'via' | 'on_behalf_of' | 'target' | 'key' | 'key_hash'
+type Texts =
+  | 'code'
+  | 'user'
+  | 'via'
+  | 'within'
+  | 'on_behalf_of'
+  | 'on_behalf_of_hash'
+  | 'target'
+  | 'key'
+  | 'key_hash'
 
 interface Entry extends Readonly<Partial<Record<Texts, string>>> {
   readonly timestamp: string
@@ -25,6 +34,8 @@ interface Entry extends Readonly<Partial<Record<Texts, string>>> {
   readonly revision?: number
   readonly metadata?: unknown
 }
+
+const pseudonymOf = (hash: string): string => `pseudonym ${hash.replace('keyed:', '').slice(0, 8)}`
 
 const isTime = (name: string): boolean => name === 'from' || name === 'to'
 
@@ -102,7 +113,7 @@ function subjectOf(entry: Entry, wanted: string | undefined): VNode {
       {key === undefined ? (
         pseudonym && (
           <span class="muted" title="The log has no plain keys, but a search by key finds its entries">
-            pseudonym {pseudonym.replace('keyed:', '').slice(0, 8)}
+            {pseudonymOf(pseudonym)}
           </span>
         )
       ) : (
@@ -135,11 +146,19 @@ function Audit(): VNode {
   const names = new Map(tokens.data?.map(({ id, name }) => [`token:${id}`, name]))
   const columns: Column<Entry>[] = [
     { title: 'Time', cell: ({ timestamp }) => <Time at={timestamp} /> },
-    { title: 'Operation', cell: ({ operation }) => <code>{excerpt(operation)}</code> },
+    {
+      title: 'Operation',
+      cell: ({ operation, within }) => (
+        <>
+          <code>{excerpt(operation)}</code>
+          {within && <span class="muted"> in {within}</span>}
+        </>
+      ),
+    },
     { title: 'Key or target', kind: 'wide', cell: (entry) => subjectOf(entry, filter['key']) },
     {
       title: 'Caller',
-      cell: ({ user, via, on_behalf_of: person }) => (
+      cell: ({ user, via, on_behalf_of_hash: hash, on_behalf_of: person = hash && pseudonymOf(hash) }) => (
         <>
           {user ? (
             <a href={href('audit', { user })} title={user}>

@@ -164,7 +164,7 @@ async function release({ name, id, token }: Holding): Promise<void> {
 }
 
 export function LocksView(): VNode {
-  const { run, error } = useAction()
+  const { run, isBusy, error } = useAction()
   const locks = (reload: () => void): Column<Holding>[] => [
     nameColumn('Lock', 'locks'),
     { title: 'Holder', kind: 'wide', cell: ({ id, value }) => <code>{excerpt(value ?? id)}</code> },
@@ -179,7 +179,11 @@ export function LocksView(): VNode {
     {
       title: 'Actions',
       kind: 'actions',
-      cell: (row) => <button onClick={() => run(() => release(row).then(reload))}>Release…</button>,
+      cell: (row) => (
+        <button aria-disabled={isBusy} onClick={() => run(() => release(row).then(reload))}>
+          Release…
+        </button>
+      ),
     },
   ]
   const services = (): Column<Instance>[] => [

@@ -59,6 +59,7 @@ test('the console behind nginx', async (suite) => {
     assert.equal((await db.locks.list({ name: 'billing/run' }))[0]!.holders[0]!.token, first.token)
     await press(button(locks, 'Release…').first())
     await press(button(dialog, 'Release'))
+    await shows(main, 'Released billing/run.')
     const second = await waiting
     await shows(locks, `worker-2 ${second.token} 1 of 1 0 `)
 
@@ -153,6 +154,7 @@ test('the console behind nginx', async (suite) => {
 
   await suite.test('the audit log is searched by key, caller, operation, result and time', async () => {
     await Promise.all(Array.from({ length: 120 }, (_, at) => db.put('counter', at)))
+    await db.audit.log({ operation: 'login', user: 'ada', metadata: { note: MARKUP } })
     const { revision } = await db.with({ token: ADMIN }).put(MARKUP, 1)
     await assert.rejects(db.with({ token: narrow }).put(MARKUP, 2), { code: 'FORBIDDEN' })
     const search = async (label: string, text: string): Promise<void> => {
@@ -161,6 +163,7 @@ test('the console behind nginx', async (suite) => {
     }
     await goTo(page, 'Audit')
     await shows(rows(page).first(), /put pseudonym [\da-f]{8} billing FORBIDDEN/)
+    await shows(rows(page).nth(2), /login in audit\.log \{"note":"<img .* for pseudonym [\da-f]{8} ok/)
     await search('Key', 'counter')
     await shows(rows(page).first(), 'put counter application ok')
     await hasRows(page, 100)
