@@ -19,10 +19,10 @@ const row = (page: Page, name: string): Locator =>
     .getByRole('row')
     .filter({ has: page.getByText(name, { exact: true }) })
 
-test('the frame and the Cluster view', async (t) => {
-  const [{ db, url, nodes, token }, open] = await Promise.all([spawnedCluster(t), consoleBrowser(t)])
+test('the frame and the Cluster view', async (suite) => {
+  const [{ db, url, nodes, token }, open] = await Promise.all([spawnedCluster(suite), consoleBrowser(suite)])
 
-  await t.test('signs in and out by keyboard, and keeps the token only in the tab', async (t) => {
+  await suite.test('signs in and out by keyboard, and keeps the token only in the tab', async (t) => {
     const page = await open(t, { url })
     await typeInto(page.getByLabel('Token'), `sk_concord_${'x'.repeat(43)}`)
     await page.keyboard.press('Enter')
@@ -37,7 +37,7 @@ test('the frame and the Cluster view', async (t) => {
     assert.equal(await page.evaluate('sessionStorage.length'), 0)
   })
 
-  await t.test('counts only readable keys, and asks again when the token has ended', async (t) => {
+  await suite.test('counts only readable keys, and asks again when the token has ended', async (t) => {
     await db.putMany([
       { key: 'app/a', value: 1 },
       { key: 'other', value: 2 },
@@ -52,21 +52,24 @@ test('the frame and the Cluster view', async (t) => {
     await shows(page.getByRole('alert'), /^Forbidden\./)
   })
 
-  await t.test('behind nginx: shows the members, and the calls that another one has received', async (t) => {
-    const page = await open(t, { url: await belowPath(t, nodes[2]!.url), token: ADMIN })
-    await shows(facts(page), /Leader n\d Responding 3 of 3/)
-    await shows(row(page, 'n2'), /(leader|follower) \S+ 0 \S+ \w+ of \S+ \w+.* of data, \S+ \w+ free$/)
-    assert.equal(
-      await page.getByRole('link', { name: 'n2' }).getAttribute('href'),
-      `${nodes[1]!.url}/console`,
-    )
-    await Promise.all(Array.from({ length: 500 }, (_, at) => db.put(`key/${at}`, at)))
-    await page.getByRole('img', { name: /^Calls per second.* Writes [1-9]\d/ }).waitFor()
-    await page.getByRole('img', { name: /^Latency.* 99th percentile (?!0 ms)/ }).waitFor()
-    await checkAppearance(page, 'cluster')
-  })
+  await suite.test(
+    'behind nginx: shows the members, and the calls that another one has received',
+    async (t) => {
+      const page = await open(t, { url: await belowPath(t, nodes[2]!.url), token: ADMIN })
+      await shows(facts(page), /Leader n\d Responding 3 of 3/)
+      await shows(row(page, 'n2'), /(leader|follower) \S+ 0 \S+ \w+ of \S+ \w+.* of data, \S+ \w+ free$/)
+      assert.equal(
+        await page.getByRole('link', { name: 'n2' }).getAttribute('href'),
+        `${nodes[1]!.url}/console`,
+      )
+      await Promise.all(Array.from({ length: 500 }, (_, at) => db.put(`key/${at}`, at)))
+      await page.getByRole('img', { name: /^Calls per second.* Writes [1-9]\d/ }).waitFor()
+      await page.getByRole('img', { name: /^Latency.* 99th percentile (?!0 ms)/ }).waitFor()
+      await checkAppearance(page, 'cluster')
+    },
+  )
 
-  await t.test('shows a killed leader, also on the page that it has served', async (t) => {
+  await suite.test('shows a killed leader, also on the page that it has served', async (t) => {
     const { name } = (await db.cluster.members()).find(({ leader }) => leader)!
     const leader = nodes.find((node) => node.name === name)!
     const follower = nodes.find((node) => node !== leader)!
@@ -89,7 +92,7 @@ test('the frame and the Cluster view', async (t) => {
     for (const page of pages) await shows(facts(page), /Leader n\d Responding 3 of 3/)
   })
 
-  await t.test("lists the processes on PostgreSQL, mounted in an application's server", async (t) => {
+  await suite.test("lists the processes on PostgreSQL, mounted in an application's server", async (t) => {
     const postgres = await startPostgres()
     atEnd(t, () => postgres.close())
     const start = async (id: string) => {
@@ -100,7 +103,7 @@ test('the frame and the Cluster view', async (t) => {
     }
     const [web] = await Promise.all([start('web'), start('worker')])
     const server = express().use('/admin', web.plugin('http').handler).listen(0, '127.0.0.1')
-    atEnd(t, async () => void server.close().closeAllConnections())
+    atEnd(t, async () => server.close().closeAllConnections())
     await once(server, 'listening')
     const page = await open(t, { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/admin` })
     await shows(facts(page), 'Storage PostgreSQL Responding 2 of 2')
