@@ -36,6 +36,7 @@ const pages = [
   'docs/auth.md',
   'docs/backup.md',
   'docs/compression.md',
+  'docs/console.md',
   'docs/from-elixir.md',
   'docs/guides/feature-flags.md',
   'docs/guides/leader-election.md',
