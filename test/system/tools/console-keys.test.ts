@@ -14,7 +14,12 @@ const keysOf = (page: Page): Locator => page.getByRole('table', { name: 'Keys' }
 const historyOf = (page: Page): Locator => page.getByRole('region', { name: 'History' })
 const changeAt = (page: Page, revision: number): Locator =>
   page.locator('summary', { hasText: `Revision ${revision} ` })
-const agree = (page: Page, action: string): Promise<void> => press(button(page.getByRole('dialog'), action))
+
+/** Resolves when the page has received the answer. */
+async function answer(page: Page, action: string): Promise<void> {
+  await press(button(page.getByRole('dialog'), action))
+  await page.locator('dialog').waitFor({ state: 'detached' })
+}
 
 const holds = (page: Page, text: string): Promise<unknown> =>
   until(`the editor holds ${text.slice(0, 80)}`, async () => (await valueOf(page).inputValue()) === text)
@@ -74,15 +79,15 @@ test('the Keys view', async (t) => {
     assert.deepEqual(await db.get(key), { ...flag, percent: 50 })
     await checkAppearance(page, 'keys-conflict')
     await press(button(page, 'Overwrite…'))
-    await agree(page, 'Overwrite')
+    await answer(page, 'Overwrite')
     await stores(key, '{"enabled":false}')
     await shows(historyOf(page), 'by bootstrap')
 
     await press(button(page, 'Delete…'))
-    await agree(page, 'Cancel')
+    await answer(page, 'Cancel')
     assert.deepEqual(await db.get(key), { enabled: false })
     await press(button(page, 'Delete…'))
-    await agree(page, 'Delete')
+    await answer(page, 'Delete')
     await shows(historyOf(page), /^History Revision \d+ delete/)
     assert.equal(await db.get(key), undefined)
     await press(button(page, 'Close'))
@@ -92,7 +97,7 @@ test('the Keys view', async (t) => {
     await press(button(page, `Revert to revision ${first}…`))
     await page.getByRole('dialog').waitFor()
     await checkAppearance(page, 'keys-revert')
-    await agree(page, 'Revert')
+    await answer(page, 'Revert')
     await holds(page, JSON.stringify(flag, null, 2))
     assert.deepEqual(await db.get(key), flag)
   })
@@ -111,7 +116,7 @@ test('the Keys view', async (t) => {
       await button(page, start).click()
       await db.put('raced', value)
       await holds(page, `${value}`)
-      await agree(page, action)
+      await answer(page, action)
       await shows(page.getByRole('alert'), new RegExp(`has changed meanwhile, and was not ${action}`, 'i'))
       assert.equal(await db.get('raced'), value)
     }
