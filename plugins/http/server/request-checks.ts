@@ -21,6 +21,25 @@ export function watchRequests(app: FastifyInstance, { pendingResponses, clock }:
   })
 }
 
+/** The media types that a page may send to another origin without a preflight, and none at all. */
+const NO_PREFLIGHT = /^\s*(?:text\/plain|multipart\/form-data|application\/x-www-form-urlencoded|$)/i
+
+/**
+ * Protects a node without auth against cross-site request forgery. A browser sends a form, or a POST without a body, for
+ * any page: CORS only hides the response. With auth such a request lacks the token.
+ */
+export function refuseCrossOriginPosts(app: FastifyInstance, { config, idOf }: AppOwner): void {
+  if (idOf !== undefined || config.corsOrigins.includes('*')) return
+  const allowed = new Set(config.corsOrigins.map((each) => URL.parse(each)?.origin))
+  app.addHook('onRequest', ({ method, headers }, _reply, done) => {
+    const { origin = 'null', 'sec-fetch-site': site, 'content-type': type = '' } = headers
+    const isCrossOrigin = site === 'cross-site' || site === 'same-site'
+    if (!isCrossOrigin || method !== 'POST' || allowed.has(origin) || !NO_PREFLIGHT.test(type)) return done()
+    const text = `Origin: found ${JSON.stringify(origin)}, expected that of the API, or one in plugins.http.corsOrigins`
+    done(new ConcordError('FORBIDDEN', text))
+  })
+}
+
 /**
  * Further requests would only wait for each other, so they are refused at once, and nothing was applied. Liveness
  * probes are exempt: a busy node must not be killed for its load.

@@ -116,6 +116,28 @@ describe('clients', () => {
     })
     assert.equal(refused.headers.get('access-control-allow-origin'), null)
   })
+
+  test('of another origin cannot POST without a preflight to a node without auth', async (t) => {
+    const { url } = await api(t, { corsOrigins: ['https://Shop.example.com:443'] })
+    const status = async (site: string, origin: string, more = {}): Promise<number> => {
+      const headers = { 'sec-fetch-site': site, origin, ...more }
+      const response = await fetch(`${url}/api/v1/cluster/snapshot`, { method: 'POST', headers })
+      await response.arrayBuffer()
+      return response.status
+    }
+    assert.equal(await status('cross-site', 'https://other.example.com'), 403)
+    assert.equal(
+      await status('same-site', 'http://127.0.0.1:3000', { 'content-type': 'Text/Plain; a=b' }),
+      403,
+    )
+    assert.equal(await status('cross-site', 'https://shop.example.com'), 200)
+    assert.equal(await status('same-origin', 'https://proxy.example.com'), 200)
+    // The browser has asked first, and a proxy has allowed it.
+    assert.equal(
+      await status('cross-site', 'https://app.example.com', { 'content-type': 'application/json' }),
+      200,
+    )
+  })
 })
 
 describe('limits', () => {
