@@ -30,6 +30,8 @@ const MEMORY_BYTES = 2 * BLOCK_BYTES
 const MAX_FREE = 8
 /** How long a search may occupy the event loop. */
 const SEARCH_SLICE_MS = 2
+/** How long searches wait for the next missing block. The member that has it may be down for much longer. */
+const SEARCH_WAIT_MS = 2000
 /** Ranges of skipped revisions that are remembered. */
 const MAX_SKIPS = 64
 
@@ -59,6 +61,8 @@ export class NodeChangeLog implements ChangeLog {
   #offeredAfter = Infinity
   /** The lowest position of a reader that has found its next changes missing. */
   #awaitedAfter = Infinity
+  /** The gap for which searches have last waited, and when they stop. Each fetched block makes another gap. */
+  #searchWait: { readonly gap: ChangeGap; readonly untilMs: number } | undefined
   readonly #waiting = new Set<() => void>()
   #isWaking = false
   #readers = 0
@@ -297,21 +301,28 @@ export class NodeChangeLog implements ChangeLog {
         const batches = await changesOfKey(bytes, key, { after, through }, slice)
         return { batches, after, searchedBytes: bytes.length }
       }
-      if (block !== this.gap?.next) return undefined
+      const { gap } = this
+      if (block !== gap?.next) return undefined
       // The next steps would ask for the earlier blocks one by one, and wait for a tick each time.
       this.#awaitedAfter = 0
-      await this.#changed(signal)
+      const nowMs = this.#clock.monotonicMs()
+      if (this.#searchWait?.gap !== gap) this.#searchWait = { gap, untilMs: nowMs + SEARCH_WAIT_MS }
+      const leftMs = this.#searchWait.untilMs - nowMs
+      if (leftMs <= 0) return { batches: [], after, searchedBytes: 0, isMissing: true }
+      await this.#changed(leftMs, signal)
     }
   }
 
-  /** Resolves when there may be more to read, or the signal aborts. */
-  #changed(signal: AbortSignal | undefined): Promise<void> {
+  /** Resolves when there may be more to read, the time is over, or the signal aborts. */
+  #changed(limitMs: number, signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve) => {
       const done = (): void => {
+        this.#clock.cancel(timer)
         this.unlisten(done)
         signal?.removeEventListener('abort', done)
         resolve()
       }
+      const timer = this.#clock.after(Math.ceil(limitMs), done)
       this.listen(done)
       signal?.addEventListener('abort', done)
     })

@@ -64,6 +64,8 @@ export interface FoundChanges {
   readonly after: Revision
   /** Size of the searched block, in bytes. */
   readonly searchedBytes: number
+  /** Nothing was searched, and the search cannot continue: the node lacks the changes up to `after`, but may still get them. */
+  readonly isMissing?: true
 }
 
 /** One reader of the change log. */
@@ -93,7 +95,8 @@ export interface ChangeLog {
   /**
    * Searches backwards: the changes of a key in the block that has the revision `through`, up to that revision. A block
    * has about 128 KiB, or the changes of one log entry. Yields to the event loop at least once, and every 2 ms. Waits
-   * for changes that the node has missed and can still fetch. Undefined: the revision is no longer kept.
+   * for changes that the node has missed and can still fetch, until none has arrived for 2 s.
+   * Undefined: the revision is no longer kept.
    *
    * @throws `INVALID_ARGUMENT` - `through` is not a revision. `NOT_READY`, `STOPPED`, `AbortError`.
    */

@@ -23,6 +23,7 @@ import { wantedSettingsOf } from './state/wanted-settings.ts'
 import type { AnyDefinition } from './definition.ts'
 import type { Registered } from './operations/operation-calls.ts'
 import { knownOperations, operationsOf, routesOf } from './operations/operation-registry.ts'
+import { withoutReplaced } from './operations/fallbacks.ts'
 import { commandsOf } from './operations/operation-verb.ts'
 import {
   type ResultFormat,
@@ -107,7 +108,11 @@ export class PluginHost {
   /** Throws the errors of `sortPlugins` and `wantedSettingsOf`, and `PLUGIN_INVALID` if two plugins declare the same call option. */
   constructor(options: HostOptions) {
     this.#options = options
-    this.#sorted = sortPlugins(options.plugins, options.known)
+    const definitions = options.plugins.map(({ definition }) => definition)
+    this.#sorted = sortPlugins(options.plugins, options.known).map((plugin) => ({
+      definition: withoutReplaced(plugin.definition, definitions),
+      options: plugin.options,
+    }))
     this.names = this.#sorted.map(({ definition }) => definition.name)
     this.slices = slicesOf(this.#sorted.map(({ definition }) => definition))
     for (const plugin of this.#sorted) {
@@ -140,6 +145,9 @@ export class PluginHost {
     this.#phase = 'setup'
     try {
       for (const plugin of this.#sorted) await this.#setUp(plugin)
+      for (const name of this.names)
+        for (const route of routesOf(this.operations, name, { areFallbacks: true }))
+          if (!this.#routes.has(route)) this.#routes.add(name, route)
     } catch (error) {
       await this.close().catch((also: unknown) =>
         this.#options.log.error({ err: also }, 'plugins failed to close'),

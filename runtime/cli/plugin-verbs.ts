@@ -8,6 +8,7 @@ import type { CommandArgument, CommandOption, PluginCommand } from '../../core/p
 import { ConcordError } from '../../core/errors.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import { pluginCommands } from '../../core/host/host.ts'
+import { withoutReplaced } from '../../core/host/operations/fallbacks.ts'
 import { verbName } from '../../core/host/operations/operation-verb.ts'
 import type { VerbDescription } from '../../core/host/operations/verb-description.ts'
 import { builtins } from '../../plugins/index.ts'
@@ -50,7 +51,7 @@ export const isWatch = (verb: PluginVerb): boolean =>
 
 async function inConfig(cli: Cli): Promise<readonly AnyDefinition[]> {
   const { definitions } = await loadConfig(cli)
-  return Object.values(definitions)
+  return Object.values(definitions).map((definition, _, all) => withoutReplaced(definition, all))
 }
 
 /** Which plugins a remote node has enabled is not known here: the node refuses a verb that it does not have. */

@@ -12,6 +12,7 @@ const FIELDS = [
   'access',
   'effect',
   'isAdminChange',
+  'isFallback',
   'target',
   'isPart',
   'requestId',

@@ -100,6 +100,12 @@ export function knownOperations(ofPlugins: ReadonlyMap<string, Registered>): rea
   ])
 }
 
-/** The HTTP routes of a plugin's operations. */
-export const routesOf = (operations: ReadonlyMap<string, Registered>, plugin: string): readonly Route[] =>
-  [...operations.values()].flatMap((one) => (one.plugin === plugin ? (routeOf(one) ?? []) : []))
+/** The HTTP routes of a plugin's operations: of its fallbacks, or of the others. */
+export const routesOf = (
+  operations: ReadonlyMap<string, Registered>,
+  plugin: string,
+  { areFallbacks = false } = {},
+): readonly Route[] =>
+  [...operations.values()]
+    .filter((one) => one.plugin === plugin && (one.operation.isFallback === true) === areFallbacks)
+    .flatMap((one) => routeOf(one) ?? [])

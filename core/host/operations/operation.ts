@@ -208,6 +208,11 @@ export interface OperationDeclaration<F extends Fields, Input> {
    */
   readonly isAdminChange?: true | undefined
   /**
+   * For an operation that is added to a published plugin. If another plugin on the node has an operation or a method of this
+   * name, this one is left out; if it has the verb or the route, only that is. Default: the node does not start.
+   */
+  readonly isFallback?: true | undefined
+  /**
    * The string fields of the input that identify the object of a call: the id of a token, the name of a role. They appear in
    * telemetry and in the audit log, so they must contain neither a value nor a secret. The `id` of the result, if there is
    * one, is added: it names what the call has created. A function makes the text itself, from an input that is not validated

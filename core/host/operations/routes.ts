@@ -229,6 +229,9 @@ export const PERMISSIONS: readonly unknown[] = Object.keys({
 } satisfies Record<RoutePermission, true>)
 const PATH = /^(\/(:[a-z]\w*|[a-z0-9][a-z0-9._-]*))+$/
 
+const placeOf = ({ method, path, atRoot }: Route): string =>
+  `${method} ${atRoot === true ? '' : API_BASE}${path.replaceAll(/:\w+/g, ':')}`
+
 /** All routes of a node. */
 export class Routes {
   readonly #offered: OfferedRoute[] = []
@@ -236,6 +239,11 @@ export class Routes {
 
   get all(): readonly OfferedRoute[] {
     return this.#offered
+  }
+
+  /** Whether a route with this method and path exists. */
+  has(route: Route): boolean {
+    return this.#taken.has(placeOf(route))
   }
 
   /** @throws `PLUGIN_INVALID` - a route without a permission, or one that another plugin has. */
@@ -259,7 +267,7 @@ export class Routes {
     if (typeof responses !== 'object' || responses === null) {
       throw invalid('responses', responses, 'its responses, by status')
     }
-    const place = `${method} ${route.atRoot === true ? '' : API_BASE}${path.replaceAll(/:\w+/g, ':')}`
+    const place = placeOf(route)
     const owner = this.#taken.get(place)
     if (owner !== undefined) {
       const text = `plugin "${plugin}": the route ${at} exists already, in plugin "${owner}"`

@@ -61,6 +61,7 @@ export const history = operation({
   },
   access: ({ key }) => [{ permission: 'read', key }],
   effect: 'read',
+  isFallback: true,
   result,
   route: { examples: [{ summary: 'The last changes of a key', query: { key: 'app/colour' } }] },
   verb: { text: historyText },
@@ -78,8 +79,14 @@ export const history = operation({
       return true
     }
     const { signal } = call
-    const { next, cutOff } = await keyHistory.walk({ key, through, signal, maxBytes: SEARCHED_BYTES, visit })
-    const page = { changes, current: entry?.revision ?? 0, next, oldest: log.range.oldest }
+    const { next, cutOff, missingThrough } = await keyHistory.walk({
+      key,
+      through,
+      signal,
+      maxBytes: SEARCHED_BYTES,
+      visit,
+    })
+    const page = { changes, current: entry?.revision ?? 0, next, oldest: missingThrough ?? log.range.oldest }
     if (cutOff !== undefined) {
       const { previousRevision: revision, previous: value } = cutOff
       return { ...page, earliest: { revision, value: call.afterReadHooks({ key, revision, value }) } }

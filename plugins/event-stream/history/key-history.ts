@@ -31,6 +31,8 @@ export interface WalkEnd {
   readonly next: Revision | null
   /** The oldest kept change, if it has replaced a value: its `previous` is all that is left of that value. */
   readonly cutOff?: LoggedChange | undefined
+  /** The walk has ended because the node could not fetch the changes up to this revision in time. */
+  readonly missingThrough?: Revision
 }
 
 export class KeyHistory {
@@ -66,6 +68,7 @@ export class KeyHistory {
       if (searchedBytes >= maxBytes && through > this.#changes.range.oldest) return { next: through + 1 }
       const found = await this.#changes.search({ key, through, signal })
       if (found === undefined) break
+      if (found.isMissing === true) return { next: null, cutOff, missingThrough: found.after }
       searchedBytes += found.searchedBytes
       for (const batch of found.batches) {
         if (!visit(batch)) return { next: batch.revision + 1 }

@@ -39,6 +39,7 @@ export const revert = operation({
     { permission: 'write', key },
   ],
   effect: 'write',
+  isFallback: true,
   requestId: true,
   result: {
     type: 'object',
@@ -81,7 +82,7 @@ export const revert = operation({
   },
 })
 
-/** @throws `INVALID_ARGUMENT`, `COMPACTED` */
+/** @throws `INVALID_ARGUMENT`, `COMPACTED`, `NOT_READY` */
 async function valueAt(call: Call, key: Key, revision: Revision, entry: Entry | undefined): Promise<Earlier> {
   const { changes, keyHistory } = watchingOf(call.service)
   const { signal } = call
@@ -90,7 +91,7 @@ async function valueAt(call: Call, key: Key, revision: Revision, entry: Entry | 
     invalidArgument('revision', revision, expected, { prefix: 'revert' })
   let change: HistoryChange | undefined
   // One block: it has the revision, or the revision is not kept.
-  await keyHistory.walk({
+  const { missingThrough } = await keyHistory.walk({
     key,
     through: revision,
     signal,
@@ -105,12 +106,17 @@ async function valueAt(call: Call, key: Key, revision: Revision, entry: Entry | 
     throw invalid(
       `one that has a value: at this one, ${name} ${change.type === 'delete' ? 'was deleted' : 'expired'}`,
     )
-  if (revision > changes.range.oldest) throw invalid(`the revision of a change of ${name}`)
+  if (revision > (missingThrough ?? changes.range.oldest))
+    throw invalid(`the revision of a change of ${name}`)
   if (entry?.revision === revision) return entry
   const through = entry?.revision ?? changes.range.newest
   const { cutOff } = await keyHistory.walk({ key, through, signal, visit: () => true })
   if (cutOff?.previousRevision === revision)
     return { value: call.afterReadHooks({ key, revision, value: cutOff.previous }) }
+  if (missingThrough !== undefined) {
+    const text = `revert: this node has not fetched the changes up to revision ${missingThrough} yet: retry, or use another node`
+    throw new ConcordError('NOT_READY', text)
+  }
   const { oldest } = changes.range
   const text = `revert: revision ${revision} of ${name} is no longer kept, only the changes after revision ${oldest}. Choose one from its history`
   throw new ConcordError('COMPACTED', text, { details: { revision, oldest } })

@@ -96,7 +96,8 @@ export interface RevertMethod {
    * write, if the key does not have the expected revision.
    *
    * @throws `COMPACTED` - the value of that revision is no longer kept. `INVALID_ARGUMENT` - the revision did not change
-   *   the key, or removed it. Otherwise like `db.history` and `db.putIf`.
+   *   the key, or removed it. `NOT_READY` - the node is still fetching that revision from another member.
+   *   Otherwise like `db.history` and `db.putIf`.
    */
   <T = unknown>(options: RevertOptions): Promise<ConditionalResult<T>>
 }

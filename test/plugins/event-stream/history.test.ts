@@ -1,7 +1,7 @@
 // `db.history` and `db.revert`. test/system/contract and test/system/rights run them on every surface.
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin, operation } from '../../../core/plugin.ts'
 import { KeyHistory } from '../../../plugins/event-stream/history/key-history.ts'
 import { historyText } from '../../../plugins/event-stream/history/text.ts'
 import type { Config, History, Store } from '../../../runtime/index.ts'
@@ -243,6 +243,62 @@ test('a member that has caught up through a snapshot has the history of the othe
   for (const name of ['n1', 'n2']) await cluster.node(name).db.cluster.snapshot()
   await cluster.start('n3')
   assert.deepEqual(short(await cluster.node('n3').db.history({ key })), [3, 2, 1])
+})
+
+test('a member that cannot fetch its missing changes returns those that it has, and can undo them', async (t) => {
+  const config = {
+    plugins: { 'event-stream': { retainBytes: 200_000, retainMs: 0 } },
+    snapshot: { keepBytes: 0 },
+  }
+  const cluster = await testCluster({ nodes: 3, config })
+  t.after(() => cluster.close())
+  const { db } = cluster.node('n1')
+  const lost = await db.put(key, 'lost')
+  await cluster.stop('n3')
+  const good = await db.put(key, 'good')
+  await dropThrough(db, good.revision)
+  await db.put('other', 1)
+  for (const name of ['n1', 'n2']) await cluster.node(name).db.cluster.snapshot()
+  await cluster.stop('n2')
+  await cluster.start('n3')
+  const behind = cluster.node('n3').db
+  await behind.put(key, 'bad')
+
+  const found = await behind.history({ key })
+  assert.deepEqual([short(found), found.next, found.earliest?.value], [['bad'], null, 'good'])
+  assert.ok(found.oldest >= good.revision)
+  await assert.rejects(behind.revert({ key, revision: lost.revision + 2 }), {
+    code: 'NOT_READY',
+    retryable: true,
+  })
+  assert.equal((await behind.revert({ key, revision: good.revision })).ok, true)
+  assert.equal(await behind.get(key), 'good')
+})
+
+test('an operation, a verb or a route of another plugin keeps the name history or revert', async (t) => {
+  const own = operation({ summary: 'its own', access: 'public', effect: 'read', run: () => 'own' })
+  const nodeWith = async (parts: object) => {
+    const other = definePlugin({ name: 'other', version: '1.0.0', apiVersion: 1, setup() {}, ...parts })
+    const db = await memoryNode(t, {
+      use: [other],
+      plugins: { ...ON, http: { port: 0 }, other: true } as never,
+    })
+    await db.put(key, 1)
+    return db
+  }
+  const named = await nodeWith({ operations: { history: own } })
+  assert.equal(await named.history({} as never), 'own')
+  assert.equal((await named.revert({ key, revision: 1 })).ok, true)
+
+  const method = await nodeWith({ methods: { revert: async () => 'own' } })
+  assert.equal(await method.revert({} as never), 'own')
+
+  const routed = await nodeWith({
+    operations: { past: { ...own, verb: { name: 'history' }, route: { path: '/history' } } },
+  })
+  assert.deepEqual(short(await routed.history({ key })), [1])
+  const response = await fetch(`${routed.plugin('http').url!}/api/v1/history`)
+  assert.deepEqual(await response.json(), { status: 'ok', data: 'own' })
 })
 
 test('the command prints a table, and where retention ends', () => {
