@@ -135,7 +135,7 @@ export const builtins: BuiltinPlugins = {
   }),
   backup: Object.assign(() => import('./backup/index.ts'), { operations: ofBackup }),
   compression: Object.assign(() => import('./compression/index.ts'), { callOptions: ['compress'] }),
-  console: () => import('./console/index.ts'),
+  console: Object.assign(() => import('./console/index.ts'), { isReplaceable: true }),
   coordination: Object.assign(() => import('./coordination/index.ts'), {
     operations: ofCoordination,
     methods: {

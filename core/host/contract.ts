@@ -145,6 +145,8 @@ export interface BuiltinPlugin {
    * not mention the plugin refuses all calls, which would bypass the tokens. Default: false.
    */
   readonly holdsTokens?: boolean | undefined
+  /** Applications may have used the name before the plugin existed: a plugin in `use` replaces it. Default: false. */
+  readonly isReplaceable?: boolean | undefined
 }
 
 /** The argument of `definePlugin`. TypeScript infers from top to bottom: write `slice`, then `setup`, then the rest. */

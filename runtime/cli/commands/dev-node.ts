@@ -50,7 +50,7 @@ async function run(node: DevNode): Promise<void> {
     const config = withOperatorLog(resolved)
     const db = await openResolved(config, { openTransport: through(node) })
     opening.resolve(db)
-    const url = consoleOff === undefined ? db.plugin('console').url : undefined
+    const url = consoleOff === undefined ? db.plugin('console')?.url : undefined
     const off = consoleOff ?? 'plugins.http.listen is false in the config'
     void send({ kind: 'opened', ports: portsOf(config, db), console: url === undefined ? { off } : { url } })
     setInterval(() => void sendFacts(db), FACTS_MS)

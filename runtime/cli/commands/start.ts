@@ -144,7 +144,7 @@ async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugi
   const { node: self, storage, keys } = await node.forPlugins.status()
   const socket = node.socketPath
   const { url, docsUrl } = isOn(plugins['http']) ? node.plugin('http') : NO_HTTP
-  const consoleUrl = isOn(plugins['console']) ? node.plugin('console').url : undefined
+  const consoleUrl = isOn(plugins['console']) ? node.plugin('console')?.url : undefined
   if (cli.isOutputChosen && cli.output !== 'table') {
     cli.json({
       ready: true,

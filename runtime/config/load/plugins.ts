@@ -40,7 +40,7 @@ export async function knownPlugins(
       const candidate = await usedPlugin(item, path, from.file ?? from.baseDir + sep)
       const { name } = candidate
       const before = candidates.get(name)
-      if (before === undefined) {
+      if (before === undefined || (builtins[name]?.isReplaceable === true && !used.includes(name))) {
         candidates.set(name, candidate)
         used.push(name)
       } else {
