@@ -19,6 +19,11 @@ export interface HttpOptions {
   readonly tls?: { readonly cert: string; readonly key: string; readonly ca?: string | undefined } | undefined
   /** Origins whose pages may use the API, such as `https://console.example.com`. Default none. */
   readonly corsOrigins?: readonly string[] | undefined
+  /**
+   * Names that the `Host` of a request may have, such as `localhost`; IP addresses are always accepted. Protects a node
+   * without auth against DNS rebinding. Default: any name.
+   */
+  readonly allowedHosts?: readonly string[] | undefined
   /** Maximum requests per window for one valid token, or one address without a token; 0 means no limit. Default 0. */
   readonly rateLimit?: number | undefined
   /** Length of the window of `rateLimit`, in ms. Default 1000. */
@@ -48,6 +53,7 @@ export interface HttpConfig {
   readonly insecure: boolean
   readonly tls?: { readonly cert: string; readonly key: string; readonly ca?: string } | undefined
   readonly corsOrigins: readonly string[]
+  readonly allowedHosts?: readonly string[] | undefined
   readonly rateLimit: number
   readonly rateWindowMs: number
   readonly bodyBytes: number
@@ -127,6 +133,15 @@ export const options = optionsSchema<HttpOptions, HttpConfig>({
         'x-expected': 'an origin such as "https://console.example.com", or "*" for all',
       },
       default: [],
+    },
+    allowedHosts: {
+      type: 'array',
+      description: 'Names that the `Host` of a request may have, besides IP addresses. Default: any name.',
+      items: {
+        type: 'string',
+        pattern: '^[A-Za-z0-9_.-]+$',
+        'x-expected': 'a host name without a port, such as "localhost"',
+      },
     },
     rateLimit: {
       type: 'integer',

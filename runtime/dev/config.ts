@@ -53,7 +53,12 @@ export async function configOf(
   // The user has asked for no port, so the console must not take one that their programs may need.
   const { http } = config.plugins
   const forConsole = http &&
-    !own.plugins['http'] && { ...http, host: '127.0.0.1', port: node.lastHttpPort ?? 0 }
+    !own.plugins['http'] && {
+      allowedHosts: ['localhost'],
+      ...http,
+      host: '127.0.0.1',
+      port: node.lastHttpPort ?? 0,
+    }
   return { ...config, plugins: { ...Object.fromEntries(plugins), ...(forConsole && { http: forConsole }) } }
 }
 

@@ -45,7 +45,7 @@ import { notFoundIn, urlOf } from './not-found.ts'
 import { addCorsAndRateLimit } from './optional-extras.ts'
 import type { PendingResponses } from './pending-responses.ts'
 import { answerInOrder } from './pipelining.ts'
-import { limitRequests, refuseCrossOriginPosts, watchRequests } from './request-checks.ts'
+import { limitRequests, refuseCrossOriginPosts, refuseOtherHosts, watchRequests } from './request-checks.ts'
 import { takeStreams, uploadOf } from './uploads.ts'
 
 /** Maximum length of a path: a key of 1024 bytes, each of them percent-encoded, and the query. */
@@ -94,6 +94,7 @@ export async function createApp(owner: AppOwner, offered: readonly OfferedRoute[
   )
   answerInOrder(app, config.requests)
   watchRequests(app, owner)
+  refuseOtherHosts(app, owner)
   refuseCrossOriginPosts(app, owner)
   const clientKey = clientKeyBy(owner.idOf)
   await addCorsAndRateLimit(app, owner, offered, clientKey)

@@ -1,4 +1,5 @@
 /** Checks of every request before its route runs: whether it can be served at all, and whether the node has room for it. */
+import { isIP } from 'node:net'
 import type { FastifyInstance, FastifyRequest, onRequestHookHandler } from 'fastify'
 import { ConcordError } from '../../../core/plugin.ts'
 import type { AppOwner } from './app.ts'
@@ -18,6 +19,21 @@ export function watchRequests(app: FastifyInstance, { pendingResponses, clock }:
     if (isReadAlready(request)) return done(new HttpError('INVALID_REQUEST', READ_ALREADY))
     if (!isQueryEncoded(request.url)) return done(new HttpError('INVALID_REQUEST', QUERY_NOT_ENCODED))
     done()
+  })
+}
+
+/** With DNS rebinding a foreign page has the origin of the API, and only the name in `Host` gives it away. */
+export function refuseOtherHosts(app: FastifyInstance, { config: { allowedHosts } }: AppOwner): void {
+  if (allowedHosts === undefined) return
+  const allowed = new Set(allowedHosts.map((name) => name.toLowerCase()))
+  app.addHook('onRequest', ({ headers: { host = '' } }, _reply, done) => {
+    const name = host
+      .toLowerCase()
+      .replace(/:\d*$/, '')
+      .replace(/^\[(.*)\]$/, '$1')
+    if (name === '' || allowed.has(name) || isIP(name) !== 0) return done()
+    const text = `Host: found ${JSON.stringify(host)}, expected an IP address, or a name in plugins.http.allowedHosts`
+    done(new ConcordError('FORBIDDEN', text))
   })
 }
 

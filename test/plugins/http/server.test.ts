@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { createServer } from 'node:http'
+import { createServer, get, type IncomingMessage } from 'node:http'
 import { get as secureGet } from 'node:https'
 import { type AddressInfo, connect } from 'node:net'
 import { join } from 'node:path'
@@ -115,6 +115,20 @@ describe('clients', () => {
       headers: { origin: 'https://console.example.com' },
     })
     assert.equal(refused.headers.get('access-control-allow-origin'), null)
+  })
+
+  test('must name an IP address or one of allowedHosts, if the config has these', async (t) => {
+    const status = async (url: string, host: string): Promise<number | undefined> => {
+      const request = get(`${url}/livez`, { headers: { host }, agent: false })
+      const [response] = (await once(request, 'response')) as [IncomingMessage]
+      return response.resume().statusCode
+    }
+    const { url } = await api(t, { allowedHosts: ['LocalHost'] })
+    for (const host of ['localhost:4000', 'LOCALHOST', '127.0.0.1:1', '[::1]:4000'])
+      assert.equal(await status(url, host), 200, host)
+    for (const host of ['other.example:4000', 'localhost.other.example'])
+      assert.equal(await status(url, host), 403, host)
+    assert.equal(await status((await api(t)).url, 'other.example'), 200)
   })
 
   test('of another origin cannot POST without a preflight to a node without auth', async (t) => {
