@@ -1,5 +1,13 @@
 /** The operation `history`: one page of the changes of a key. */
-import { type ChangeBatch, type JsonSchema, operation, type OperationCall } from '../../../core/plugin.ts'
+import {
+  type ChangeBatch,
+  type Consistency,
+  type JsonSchema,
+  type Key,
+  operation,
+  type OperationCall,
+  type Revision,
+} from '../../../core/plugin.ts'
 import { ttlAt } from '../selected-reading.ts'
 import { type EventStream, watchingOf } from '../service.ts'
 import { historyText } from './text.ts'
@@ -65,37 +73,54 @@ export const history = operation({
   result,
   route: { examples: [{ summary: 'The last changes of a key', query: { key: 'app/colour' } }] },
   verb: { text: historyText },
-  async run(call: OperationCall<EventStream>, { key, limit, before = Infinity }): Promise<History> {
-    const { changes: log, keyHistory } = watchingOf(call.service)
-    // Also brings this node as far up to date as the consistency of the call requires.
-    const entry = await call.store.getEntry(key)
-    const through = Math.min(before - 1, entry?.revision ?? log.range.newest)
-    const changes: HistoryChange[] = []
-    let bytes = 0
-    const visit = (batch: ChangeBatch): boolean => {
-      if (changes.length === limit || bytes >= PAGE_BYTES) return false
-      bytes += batch.changes.at(-1)!.uncompressedValueBytes
-      changes.push(historyChangeOf(call, batch))
-      return true
-    }
-    const { signal } = call
-    const { next, cutOff, missingThrough } = await keyHistory.walk({
-      key,
-      through,
-      signal,
-      maxBytes: SEARCHED_BYTES,
-      visit,
-    })
-    const page = { changes, current: entry?.revision ?? 0, next, oldest: missingThrough ?? log.range.oldest }
-    if (cutOff !== undefined) {
-      const { previousRevision: revision, previous: value } = cutOff
-      return { ...page, earliest: { revision, value: call.afterReadHooks({ key, revision, value }) } }
-    }
-    if (next === null && changes.length === 0 && entry?.revision === through)
-      return { ...page, earliest: { revision: through, value: entry.value } }
-    return page
-  },
+  run: (call: OperationCall<EventStream>, { key, limit, before = Infinity }) =>
+    pageOf(call, key, limit, before),
 })
+
+async function pageOf(
+  call: OperationCall<EventStream>,
+  key: Key,
+  limit: number,
+  before: Revision,
+): Promise<History> {
+  const { changes: log, keyHistory } = watchingOf(call.service)
+  // Also brings this node as far up to date as the consistency of the call requires.
+  const current = await revisionOf(call, key)
+  const through = Math.min(before - 1, current ?? log.range.newest)
+  const changes: HistoryChange[] = []
+  let bytes = 0
+  const visit = (batch: ChangeBatch): boolean => {
+    if (changes.length === limit || bytes >= PAGE_BYTES) return false
+    bytes += batch.changes.at(-1)!.uncompressedValueBytes
+    changes.push(historyChangeOf(call, batch))
+    return true
+  }
+  const { signal } = call
+  const { next, cutOff, missingThrough } = await keyHistory.walk({
+    key,
+    through,
+    signal,
+    maxBytes: SEARCHED_BYTES,
+    visit,
+  })
+  const page = { changes, current: current ?? 0, next, oldest: missingThrough ?? log.range.oldest }
+  if (cutOff !== undefined) {
+    const { previousRevision: revision, previous: value } = cutOff
+    return { ...page, earliest: { revision, value: call.afterReadHooks({ key, revision, value }) } }
+  }
+  if (next !== null || changes.length > 0 || current !== through) return page
+  const entry = await call.store.getEntry(key, { consistency: 'eventual' })
+  // The key has changed during the search, and that change has the value as its `previous`.
+  if (entry?.revision !== current) return pageOf(call, key, limit, before)
+  return { ...page, earliest: { revision: current, value: entry.value } }
+}
+
+/** Drops the value: thousands of calls may wait for their search, and each would hold a copy. */
+export const revisionOf = async (
+  { store }: Pick<OperationCall, 'store'>,
+  key: Key,
+  consistency?: Consistency,
+): Promise<Revision | undefined> => (await store.getEntry(key, consistency && { consistency }))?.revision
 
 /** @param batch the changes of one key. */
 export function historyChangeOf(

@@ -2,7 +2,6 @@
 import {
   type ConditionalResult,
   ConcordError,
-  type Entry,
   invalidArgument,
   type Key,
   operation,
@@ -11,7 +10,7 @@ import {
   type Value,
 } from '../../../core/plugin.ts'
 import { type EventStream, watchingOf } from '../service.ts'
-import { historyChangeOf } from './history.ts'
+import { historyChangeOf, revisionOf } from './history.ts'
 import { revertText } from './text.ts'
 import type { HistoryChange } from './types.ts'
 
@@ -61,8 +60,8 @@ export const revert = operation({
   async run(call: Call, { key, revision, ifRevision, ttl }): Promise<ConditionalResult> {
     const { store, requestId } = call
     // A node that is behind would not know the revision.
-    const entry = await store.getEntry(key, { consistency: 'strong' })
-    const earlier = await valueAt(call, key, revision, entry)
+    const current = await revisionOf(call, key, 'strong')
+    const earlier = await valueAt(call, key, revision)
     const write = (expected: Revision): Promise<ConditionalResult> =>
       store.putIf(key, earlier.value as Value, {
         ifRevision: expected,
@@ -70,12 +69,12 @@ export const revert = operation({
         requestId,
       })
     try {
-      return await write(ifRevision ?? entry?.revision ?? 0)
+      return await write(ifRevision ?? current ?? 0)
     } catch (error) {
       if (ifRevision !== undefined || !ConcordError.is(error) || error.code !== 'REQUEST_ID_REUSED')
         throw error
       // A retry has read the revision that its first attempt wrote. With the first condition it gets the first result.
-      const replaced = await replacedByRequest(call, key, entry)
+      const replaced = await replacedByRequest(call, key, current)
       if (replaced === undefined) throw error
       return write(replaced)
     }
@@ -83,7 +82,7 @@ export const revert = operation({
 })
 
 /** @throws `INVALID_ARGUMENT`, `COMPACTED`, `NOT_READY` */
-async function valueAt(call: Call, key: Key, revision: Revision, entry: Entry | undefined): Promise<Earlier> {
+async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlier> {
   const { changes, keyHistory } = watchingOf(call.service)
   const { signal } = call
   const name = JSON.stringify(key)
@@ -108,8 +107,9 @@ async function valueAt(call: Call, key: Key, revision: Revision, entry: Entry | 
     )
   if (revision > (missingThrough ?? changes.range.oldest))
     throw invalid(`the revision of a change of ${name}`)
-  if (entry?.revision === revision) return entry
-  const through = entry?.revision ?? changes.range.newest
+  const found = await entryOrRevision(call, key, revision)
+  if (typeof found === 'object') return found
+  const through = found ?? changes.range.newest
   const { cutOff } = await keyHistory.walk({ key, through, signal, visit: () => true })
   if (cutOff?.previousRevision === revision)
     return { value: call.afterReadHooks({ key, revision, value: cutOff.previous }) }
@@ -122,17 +122,27 @@ async function valueAt(call: Call, key: Key, revision: Revision, entry: Entry | 
   throw new ConcordError('COMPACTED', text, { details: { revision, oldest } })
 }
 
+/** The entry of the key if it still has this revision. Otherwise only its revision, which is cheap to hold during a search. */
+async function entryOrRevision(
+  call: Call,
+  key: Key,
+  revision: Revision,
+): Promise<Earlier | Revision | undefined> {
+  const entry = await call.store.getEntry(key, { consistency: 'eventual' })
+  return entry?.revision === revision ? entry : entry?.revision
+}
+
 /** The revision that the key had before the write with the caller's request id; undefined if that is not kept. */
 async function replacedByRequest(
   call: Call,
   key: Key,
-  entry: Entry | undefined,
+  current: Revision | undefined,
 ): Promise<Revision | undefined> {
   const { changes, keyHistory } = watchingOf(call.service)
   let replaced: Revision | undefined
   await keyHistory.walk({
     key,
-    through: entry?.revision ?? changes.range.newest,
+    through: current ?? changes.range.newest,
     signal: call.signal,
     visit(batch) {
       const { actor, requestId, previousRevision } = batch.changes.at(-1)!

@@ -116,6 +116,30 @@ test('the value before the oldest kept change is shown, and can be written back'
   assert.equal(await db.get(key), 'good')
 })
 
+test('the earliest value is not lost if the key changes during the search', async (t) => {
+  let isArmed = false
+  const racer = definePlugin({
+    name: 'racer',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup({ hooks, store }) {
+      hooks.read.tap(() => {
+        if (isArmed) void store.put(key, 'new')
+        isArmed = false
+      })
+    },
+  })
+  const db = await memoryNode(t, { use: [racer], plugins: { ...SHORT, racer: true } as never })
+  await db.put(key, 'old')
+  await dropThrough(db, 1)
+  isArmed = true
+  // The calls before it keep it waiting for its search.
+  const others = Array.from({ length: 40 }, () => db.history({ key: 'absent' }))
+  const found = await db.history({ key })
+  await Promise.all(others)
+  assert.deepEqual([short(found), found.earliest], [['new'], { revision: 1, value: 'old' }])
+})
+
 test('the history begins again after a restore', async (t) => {
   const db = await node(t, { ...ON, backup: { dir: await temporary(t) } })
   await db.put(key, 'saved')
