@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { createServer, get, type IncomingMessage } from 'node:http'
+import { createServer, get as plainGet, type IncomingMessage } from 'node:http'
 import { get as secureGet } from 'node:https'
 import { type AddressInfo, connect } from 'node:net'
 import { join } from 'node:path'
@@ -119,7 +119,7 @@ describe('clients', () => {
 
   test('must name an IP address or one of allowedHosts, if the config has these', async (t) => {
     const status = async (url: string, host: string): Promise<number | undefined> => {
-      const request = get(`${url}/livez`, { headers: { host }, agent: false })
+      const request = plainGet(`${url}/livez`, { headers: { host }, agent: false })
       const [response] = (await once(request, 'response')) as [IncomingMessage]
       return response.resume().statusCode
     }
