@@ -1,12 +1,13 @@
 /** A search in the audit log of the node. The filters are in the route, so that a search can be linked. */
 import type { VNode } from 'preact'
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks'
-import { call, lines } from './shared/api.ts'
+import { lines } from './shared/api.ts'
 import { Badge, type Column, Field, NeedsPlugin, Panel, Show, Table, Time } from './shared/components.tsx'
 import { count, dateTime, excerpt } from './shared/format.ts'
 import { useLoad } from './shared/hooks.ts'
 import { href, navigate, useRoute } from './shared/route.ts'
 import { useStatus } from './shared/status.ts'
+import { useTokenNames } from './shared/token-names.ts'
 
 const PAGE_SIZE = 100
 const MAX_ENTRIES = 1000
@@ -138,12 +139,7 @@ function Audit(): VNode {
     },
     [filter],
   )
-  const hasTokens = found.data !== undefined && status?.plugins.includes('auth') === true
-  const tokens = useLoad(
-    async (signal) => (hasTokens ? call<{ id: string; name: string }[]>('GET', 'tokens', { signal }) : []),
-    [hasTokens],
-  )
-  const names = new Map(tokens.data?.map(({ id, name }) => [`token:${id}`, name]))
+  const names = useTokenNames(found.data?.map(({ user }) => user))
   const columns: Column<Entry>[] = [
     { title: 'Time', cell: ({ timestamp }) => <Time at={timestamp} /> },
     {
@@ -162,7 +158,7 @@ function Audit(): VNode {
         <>
           {user ? (
             <a href={href('audit', { user })} title={user}>
-              {names.get(user) ?? user}
+              {names?.get(user) ?? user}
             </a>
           ) : (
             via

@@ -152,11 +152,7 @@ function Backups(): VNode {
       title="Backups"
       actions={list.data && button('Create backup', 'Creating a backup…', create, 'primary')}
     >
-      {error && (
-        <div class="sticky">
-          <Problem error={error} />
-        </div>
-      )}
+      <Problem error={error} isSticky />
       {list.data && (
         <p class="muted" role="status">
           {isBusy ? (

@@ -6,6 +6,7 @@ import { type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table } from './
 import { confirm, notify } from './shared/dialogs.tsx'
 import { count, duration, excerpt } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
+import { Pager } from './shared/pager.tsx'
 import { href } from './shared/route.ts'
 
 const PAGE_SIZE = 50
@@ -83,48 +84,23 @@ interface ListProps<Row> {
 }
 
 function LeaseList<Row extends Lease>({ title, empty, load, columns, error }: ListProps<Row>): VNode {
-  const [{ prefix, cursors }, setPosition] = useState({ prefix: '', cursors: [] as string[] })
+  const [{ prefix, cursors }, setPosition] = useState({ prefix: '', cursors: [] as readonly string[] })
   const page = useLoad((signal) => load(prefix, cursors.at(-1), signal), [prefix, cursors], REFRESH_MS)
   const next = page.data?.next
-  // The buttons stay while a page loads, so that they keep the focus.
-  const [hasPages, setHasPages] = useState(false)
-  if (next && !hasPages) setHasPages(true)
   const isFirst = cursors.length === 0
   const what = title.toLowerCase()
   const actions = (
-    <>
-      <input
-        type="search"
-        aria-label={`Prefix of ${what}`}
-        placeholder="Name starts with…"
-        value={prefix}
-        onInput={({ currentTarget }) => setPosition({ prefix: currentTarget.value, cursors: [] })}
-      />
-      {hasPages && (
-        <div class="toolbar">
-          <button
-            aria-disabled={isFirst}
-            onClick={() => isFirst || setPosition({ prefix, cursors: cursors.slice(0, -1) })}
-          >
-            Previous
-          </button>
-          <button
-            aria-disabled={!next}
-            onClick={() => next && setPosition({ prefix, cursors: [...cursors, next] })}
-          >
-            Next
-          </button>
-        </div>
-      )}
-    </>
+    <input
+      type="search"
+      aria-label={`Prefix of ${what}`}
+      placeholder="Name starts with…"
+      value={prefix}
+      onInput={({ currentTarget }) => setPosition({ prefix: currentTarget.value, cursors: [] })}
+    />
   )
   return (
     <Panel title={title} actions={actions}>
-      {error && (
-        <div class="sticky">
-          <Problem error={error} />
-        </div>
-      )}
+      <Problem error={error} isSticky />
       <Show of={page} what={what}>
         {({ rows }) =>
           rows.length > 0 ? (
@@ -134,6 +110,12 @@ function LeaseList<Row extends Lease>({ title, empty, load, columns, error }: Li
           )
         }
       </Show>
+      <Pager
+        key={prefix}
+        starts={cursors}
+        next={next}
+        onChange={(starts) => setPosition({ prefix, cursors: starts })}
+      />
     </Panel>
   )
 }

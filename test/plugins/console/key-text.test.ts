@@ -2,7 +2,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { diffOf } from '../../../plugins/console/app/keys/diff.ts'
-import { compareKeys, formatOf, jsonOf, labelOf, textOf } from '../../../plugins/console/app/keys/text.ts'
+import {
+  compareKeys,
+  formatOf,
+  guessFormat,
+  jsonOf,
+  labelOf,
+  textOf,
+} from '../../../plugins/console/app/keys/text.ts'
 
 const RUNS = { seed: 1, numRuns: 300 }
 const textFrom = (...units: string[]) => fc.string({ unit: fc.constantFrom(...units) })
@@ -23,6 +30,13 @@ test('a string passes through a text area unchanged', () => {
 test('JSON is sent as typed, and must be one value', () => {
   assert.equal(jsonOf('12345678901234567890', 'json'), '12345678901234567890')
   assert.throws(() => jsonOf('1,"ttl":5', 'json'), /The value is not JSON/)
+})
+
+test('a new value is JSON if it is or begins like JSON, and otherwise a string', () => {
+  for (const text of ['true', 'null\n', ' -1.5e3', '0', '"a"', '{"a":1,}', '[1'])
+    assert.equal(guessFormat(text), 'json', text)
+  for (const text of ['', 'billing', 'true story', '007', '1.2.3', '30s'])
+    assert.equal(guessFormat(text), 'string', text)
 })
 
 test('keys are ordered by their bytes', () => {

@@ -57,7 +57,10 @@ test('the frame and the Cluster view', async (suite) => {
     async (t) => {
       const page = await open(t, { url: await belowPath(t, nodes[2]!.url), token: ADMIN })
       await shows(facts(page), /Leader n\d Responding 3 of 3/)
-      await shows(row(page, 'n2'), /(leader|follower) \S+ 0 \S+ \w+ of \S+ \w+.* of data, \S+ \w+ free$/)
+      await shows(
+        row(page, 'n2'),
+        /(leader|follower) \S+ 0 \S+ \w+ of \S+ \w+.* of data, \S+ \w+ of \S+ \w+ free$/,
+      )
       assert.equal(
         await page.getByRole('link', { name: 'n2' }).getAttribute('href'),
         `${nodes[1]!.url}/console`,

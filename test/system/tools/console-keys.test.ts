@@ -74,6 +74,7 @@ test('the Keys view', async (t) => {
     await deploy.put(key, { ...flag, percent: 50 })
     await shows(page.getByRole('alert'), 'Conflict.')
     await shows(page.locator('form ins'), /^"percent": 50,$/)
+    assert.ok(await button(page, 'Save').isDisabled())
     await press(button(page, 'Save'))
     await shows(page.getByRole('status'), 'Not saved')
     assert.deepEqual(await db.get(key), { ...flag, percent: 50 })
@@ -122,6 +123,35 @@ test('the Keys view', async (t) => {
     }
   })
 
+  await t.test('plain text becomes a string, and the last change or deletion can be undone', async () => {
+    await openKey(page, 'raced')
+    await button(page, 'New key').click()
+    await page.getByRole('textbox', { name: 'Key', exact: true }).fill('plain')
+    await valueOf(page).fill('billing')
+    await button(page, 'Create').click()
+    await shows(historyOf(page), 'billing')
+    assert.equal(await db.get('plain'), 'billing')
+    for (const change of [() => db.put('plain', 'bad'), () => db.delete('plain')]) {
+      await change()
+      await changeAt(page, (await db.history({ key: 'plain' })).changes[0]!.revision).waitFor()
+      await button(page, 'Undo this change…').click()
+      await shows(page.locator(':focus'), /^Cancel$/)
+      await answer(page, 'Revert')
+      await stores('plain', '"billing"')
+    }
+    await page.goBack()
+    assert.match(page.url(), /key=raced$/)
+  })
+
+  await t.test('the browser asks before it leaves an unsaved edit', async () => {
+    const mayLeave = () => page.evaluate('dispatchEvent(new Event("beforeunload", { cancelable: true }))')
+    await openKey(page, 'plain')
+    await valueOf(page).fill('unsaved')
+    assert.equal(await mayLeave(), false)
+    await button(page, 'Discard edit').click()
+    assert.equal(await mayLeave(), true)
+  })
+
   await t.test('types and the time of expiry survive an edit', async () => {
     const typed = (word: string) => ({
       object: {
@@ -159,7 +189,7 @@ test('the Keys view', async (t) => {
   await t.test('an invalid value is refused, and the edit survives a look at another key', async () => {
     await openKey(page, 'invalid')
     for (const [text, message] of [
-      ['hello', 'The value is not JSON'],
+      ['{hello', 'The value is not JSON'],
       ['12345678901234567891', 'cannot be represented exactly'],
     ] as const) {
       await valueOf(page).fill(text)

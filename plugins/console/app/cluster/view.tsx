@@ -157,7 +157,7 @@ function memoryCell(use: NodeStatus['memory'], quota: MemberState['memory']): VN
 function diskCell(disk: ConsoleReport['disk'] | undefined): VNode | string {
   if (disk == null) return '–'
   const { dataBytes, freeBytes, volumeBytes } = disk
-  const text = `${bytes(dataBytes)} of data, ${bytes(freeBytes)} free`
+  const text = `${bytes(dataBytes)} of data, ${bytes(freeBytes)} of ${bytes(volumeBytes)} free`
   return <Meter share={1 - freeBytes / volumeBytes} text={text} />
 }
 

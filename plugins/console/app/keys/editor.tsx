@@ -7,24 +7,35 @@ import { useAction } from '../shared/hooks.ts'
 import { type Session, session } from '../shared/session.ts'
 import { Difference } from './difference.tsx'
 import { ABSENT, deleteEntry, type Entry, writeEntry } from './entry.ts'
-import { type Format, formatOf, FORMATS, jsonOf, labelOf, textOf } from './text.ts'
+import { type Format, formatOf, FORMATS, guessFormat, jsonOf, labelOf, textOf } from './text.ts'
 
 interface Draft {
   /** The entry at which the edit began. */
   readonly base: Entry
   readonly text: string
-  readonly format: Format
+  /** Undefined for a new value, until the user chooses one. */
+  readonly format: Format | undefined
   readonly expiry: 'keep' | 'never' | 'after'
   readonly seconds: string
 }
 
 function draftOf(base: Entry): Draft {
   const format = formatOf(base.value)
-  return { base, text: textOf(base.value, format), format, expiry: 'keep', seconds: '' }
+  return {
+    base,
+    text: textOf(base.value, format),
+    format: base.revision === 0 ? undefined : format,
+    expiry: 'keep',
+    seconds: '',
+  }
 }
 
 /** Unsaved edits by key. They survive a look at another key or view, and end when the user signs out. */
 const unsaved = new WeakMap<Session, Map<string | undefined, Draft>>()
+
+addEventListener('beforeunload', (event) => {
+  if (unsaved.get(session.value)?.size) event.preventDefault()
+})
 
 function useDraft(key: string | undefined): [Draft | undefined, (draft: Draft | undefined) => void] {
   const drafts = unsaved.get(session.value) ?? new Map<string | undefined, Draft>()
@@ -51,13 +62,14 @@ export function Editor({ name, isNew = false, entry, onWrite }: EditorProps): VN
   const [edited, setDraft] = useDraft(isNew ? undefined : name)
   const stored = useMemo(() => draftOf(entry), [entry.revision])
   const draft = edited ?? stored
+  const format = draft.format ?? guessFormat(draft.text)
   const edit = (fields: Partial<Draft>): void => setDraft({ ...draft, ...fields })
   const { run, isBusy, error } = useAction()
   const hasTtl = entry.expiresAt !== undefined
   const label = <code>{labelOf(name)}</code>
 
   async function save(base: Entry): Promise<void> {
-    const { text, format, expiry, seconds } = draft
+    const { text, expiry, seconds } = draft
     const ttl = { keep: 'keep' as const, never: null, after: Number(seconds) }[expiry]
     const written = await writeEntry(name, base, jsonOf(text, format), ttl)
     onWrite(written)
@@ -70,7 +82,7 @@ export function Editor({ name, isNew = false, entry, onWrite }: EditorProps): VN
   }
 
   async function overwrite(): Promise<void> {
-    const mine: unknown = JSON.parse(jsonOf(draft.text, draft.format))
+    const mine: unknown = JSON.parse(jsonOf(draft.text, format))
     const text = (
       <div class="stack">
         <p>Your edit replaces the other change of {label}:</p>
@@ -115,11 +127,11 @@ export function Editor({ name, isNew = false, entry, onWrite }: EditorProps): VN
       <div class="toolbar">
         <Field label="Type">
           <select
-            value={draft.format}
+            value={format}
             onChange={({ currentTarget }) => edit({ format: currentTarget.value as Format })}
           >
-            {Object.entries(FORMATS).map(([format, title]) => (
-              <option value={format}>{title}</option>
+            {Object.entries(FORMATS).map(([value, title]) => (
+              <option value={value}>{title}</option>
             ))}
           </select>
         </Field>
@@ -158,7 +170,7 @@ export function Editor({ name, isNew = false, entry, onWrite }: EditorProps): VN
       )}
       <Problem error={error} />
       <div class="toolbar">
-        <button class="primary" aria-disabled={isBusy}>
+        <button class="primary" aria-disabled={isBusy || hasConflict}>
           {draft.base.revision === 0 ? 'Create' : 'Save'}
         </button>
         {hasConflict && (

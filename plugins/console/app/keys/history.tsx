@@ -5,7 +5,8 @@ import { call } from '../shared/api.ts'
 import { Badge, Empty, Panel, Problem, Show, Time } from '../shared/components.tsx'
 import { confirm, notify } from '../shared/dialogs.tsx'
 import { duration } from '../shared/format.ts'
-import { useAction, useLoad } from '../shared/hooks.ts'
+import { useAction } from '../shared/hooks.ts'
+import { useTokenNames } from '../shared/token-names.ts'
 import { Difference } from './difference.tsx'
 import type { Entry } from './entry.ts'
 import { usePaced } from './live.ts'
@@ -46,25 +47,17 @@ async function loadHistory(
   }
 }
 
-/** The names of tokens by actor. Only an admin may list them, and a refusal would be an entry in the audit log. */
-async function loadNames(signal: AbortSignal): Promise<ReadonlyMap<string, string>> {
-  const { allowed } = await call<{ allowed: boolean }>('GET', 'can-i', {
-    query: { permission: 'admin' },
-    signal,
-  })
-  const tokens = allowed ? await call<{ id: string; name: string }[]>('GET', 'tokens', { signal }) : []
-  return new Map(tokens.map(({ id, name }) => [`token:${id}`, name]))
-}
-
 interface RowProps {
   readonly change: Change
   readonly previous: Change | undefined
   readonly actorName: string | undefined
   readonly isNewest: boolean
-  readonly onRevert: (() => void) | undefined
+  /** The value that the button writes: for the current value, the one before it. */
+  readonly target: Change | undefined
+  readonly onRevert: (target: Change) => void
 }
 
-function Row({ change, previous, actorName, isNewest, onRevert }: RowProps): VNode {
+function Row({ change, previous, actorName, isNewest, target, onRevert }: RowProps): VNode {
   const { type, revision, time, value, ttl, actor } = change
   const [chosen, setOpen] = useState<boolean>()
   const isOpen = chosen ?? isNewest
@@ -88,9 +81,18 @@ function Row({ change, previous, actorName, isNewest, onRevert }: RowProps): VNo
         </span>
       </summary>
       {isOpen && <Difference before={previous?.value} after={value} />}
-      {onRevert && <button onClick={onRevert}>Revert to revision {revision}…</button>}
+      {target?.value !== undefined && (
+        <button onClick={() => onRevert(target)}>
+          {target === change ? `Revert to revision ${revision}…` : 'Undo this change…'}
+        </button>
+      )}
     </details>
   )
+}
+
+/** Undefined while the history lags behind the key: its newest change is then not the one that would be undone. */
+function undoTarget([newest, previous]: readonly Change[], entry: Entry): Change | undefined {
+  return entry.revision === (newest?.value === undefined ? 0 : newest.revision) ? previous : undefined
 }
 
 interface HistoryProps {
@@ -103,8 +105,7 @@ export function History({ name, entry, onRevert }: HistoryProps): VNode {
   const wanted = useRef(STEP)
   const history = usePaced((signal) => loadHistory(name, wanted.current, signal), [name])
   useEffect(() => history.refresh(), [entry.revision])
-  const actors = [...new Set(history.data?.changes.flatMap(({ actor }) => actor ?? []))].sort().join()
-  const names = useLoad(async (signal) => (actors === '' ? undefined : loadNames(signal)), [actors]).data
+  const names = useTokenNames(history.data?.changes.map(({ actor }) => actor))
   const { run, error } = useAction()
 
   async function revert({ revision, value, ttl }: Change): Promise<void> {
@@ -143,11 +144,8 @@ export function History({ name, entry, onRevert }: HistoryProps): VNode {
                 previous={changes[at + 1]}
                 actorName={names?.get(change.actor ?? '')}
                 isNewest={at === 0}
-                onRevert={
-                  change.value === undefined || change.revision === entry.revision
-                    ? undefined
-                    : () => run(() => revert(change))
-                }
+                target={at === 0 ? undoTarget(changes, entry) : change}
+                onRevert={(target) => run(() => revert(target))}
               />
             ))}
             {changes.length === 0 && <Empty>No changes of this key are known.</Empty>}

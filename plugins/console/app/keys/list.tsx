@@ -3,6 +3,7 @@ import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import { envelope } from '../shared/api.ts'
 import { type Column, Empty, Show, Table } from '../shared/components.tsx'
+import { Pager } from '../shared/pager.tsx'
 import { href } from '../shared/route.ts'
 import { expiryOf, timeLeft } from './entry.ts'
 import { type Feed, useLive } from './live.ts'
@@ -68,7 +69,6 @@ export function KeyList({
       compareKeys(key, after) > 0 && (next === undefined || compareKeys(key, next.after) <= 0),
     [prefix, cursor],
   )
-  const next = page.data?.next
   const columns: readonly Column<Row>[] = [
     {
       title: 'Key',
@@ -99,19 +99,7 @@ export function KeyList({
       {mayBeDeleted && (
         <a href={href('keys', { prefix, key: prefix })}>History of the key {labelOf(prefix)}</a>
       )}
-      {(cursor ?? next) && (
-        <div class="toolbar pager">
-          <span class="muted" role="status">
-            Page {starts.length + 1}
-          </span>
-          <button aria-disabled={cursor === undefined} onClick={() => setStarts(starts.slice(0, -1))}>
-            Previous
-          </button>
-          <button aria-disabled={next === undefined} onClick={() => next && setStarts([...starts, next])}>
-            Next
-          </button>
-        </div>
-      )}
+      <Pager starts={starts} next={page.data?.next} onChange={setStarts} />
     </>
   )
 }

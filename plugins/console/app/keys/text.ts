@@ -10,6 +10,13 @@ export function formatOf(value: unknown): Format {
   return /\r(?!\n)|(?<!\r)\n/.test(value) ? 'json' : 'crlf'
 }
 
+/** For a new value: JSON if it parses, as `concord put` decides, or begins like JSON, so that a typo in it is reported. */
+export function guessFormat(text: string): Format {
+  return /^\s*(?:[[{"]|(?:true|false|null|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?)\s*$)/.test(text)
+    ? 'json'
+    : 'string'
+}
+
 /** @param value undefined for an absent key. */
 export function textOf(value: unknown, format: Format): string {
   if (value === undefined) return ''
@@ -23,7 +30,7 @@ export function jsonOf(text: string, format: Format): string {
     JSON.parse(text)
     return text
   } catch (error) {
-    const message = `The value is not JSON: ${(error as Error).message}. For plain text, choose the type String.`
+    const message = `The value is not JSON. For plain text, choose the type String. (${(error as Error).message})`
     throw new Error(message, { cause: error })
   }
 }

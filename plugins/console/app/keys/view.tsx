@@ -81,7 +81,8 @@ export function KeysView(): VNode {
   const { prefix = '', key } = params
   const isNew = key === undefined && params['new'] !== undefined
   const feed = useFeed(prefix, key)
-  const go = (more: object = {}): void => navigate('keys', { prefix: prefix || undefined, ...more })
+  const go = (more: object = {}, replace = false): void =>
+    navigate('keys', { prefix: prefix || undefined, ...more }, { replace })
 
   const [typed, setTyped] = useState(prefix)
   useLayoutEffect(() => setTyped(prefix), [prefix])
@@ -119,7 +120,7 @@ export function KeysView(): VNode {
       {(key !== undefined || isNew) && (
         <div class="detail stack" tabIndex={-1} ref={detail}>
           {key === undefined ? (
-            <NewKey name={prefix} close={close} onCreate={(created) => go({ key: created })} />
+            <NewKey name={prefix} close={close} onCreate={(created) => go({ key: created }, true)} />
           ) : (
             <OpenKey key={key} feed={feed} name={key} close={close} />
           )}

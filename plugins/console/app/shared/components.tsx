@@ -31,12 +31,18 @@ export const Empty = ({ children }: Parent): VNode => (
 
 const HEADINGS: Readonly<Record<string, string>> = { FORBIDDEN: 'Forbidden.', DISCONNECTED: 'Disconnected.' }
 
-/** Shows an error, if there is one. */
-export function Problem({ error }: { readonly error: Error | undefined }): VNode | null {
+/** Shows an error, if there is one. A sticky one stays in view above a long table. */
+export function Problem({
+  error,
+  isSticky,
+}: {
+  readonly error: Error | undefined
+  readonly isSticky?: boolean
+}): VNode | null {
   if (error === undefined) return null
   const { code = '', outcome } = error instanceof ApiError ? error : {}
   return (
-    <p class="notice bad" role="alert">
+    <p class={`notice bad ${isSticky ? 'sticky' : ''}`} role="alert">
       <strong>{HEADINGS[code] ?? 'Failed.'}</strong> {error.message}
       {outcome === 'unknown' && ' If the request was a change, it may have been applied.'}
     </p>

@@ -50,7 +50,9 @@ export function Dialogs(): VNode {
           <h2 id="question">{asked.title}</h2>
           <div id="consequence">{asked.text}</div>
           <div class="toolbar">
-            <button onClick={() => dialog.current!.close()}>Cancel</button>
+            <button autofocus onClick={() => dialog.current!.close()}>
+              Cancel
+            </button>
             <button class="danger" onClick={() => dialog.current!.close('yes')}>
               {asked.action}
             </button>

@@ -12,7 +12,6 @@ export interface NodeStatus {
   readonly waitsFor: string | null
   readonly plugins: readonly string[]
   readonly reports: Readonly<Record<string, object | undefined>>
-  readonly settings: Readonly<Record<string, number>>
   readonly unsafe: readonly string[]
   readonly storage: { readonly kind: 'file' | 'memory' | 'postgres'; readonly size: number }
   readonly memory: { readonly usedBytes: number; readonly heapUsedBytes: number }
