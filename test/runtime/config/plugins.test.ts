@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { loadConfig, resolveConfig, type Config } from '../../../runtime/config/index.ts'
 import { definePlugin, optionsSchema } from '../../../core/plugin.ts'
-import { builtins } from '../../../plugins/index.ts'
+import { builtins as real } from '../../../plugins/index.ts'
 import { failure, lines, project, put } from './project.ts'
 
 interface HttpOptions {
@@ -232,9 +232,12 @@ describe('use', () => {
 
   test("an application's plugin keeps the name console", async () => {
     const mine = definePlugin({ name: 'console', version: '9.0.0', apiVersion: 1, setup() {} })
-    const { definitions } = await resolveConfig({ use: [mine], plugins: { console: true } }, { builtins })
+    const { definitions } = await resolveConfig(
+      { use: [mine], plugins: { console: true } },
+      { builtins: real },
+    )
     assert.deepEqual(definitions, { console: mine })
-    await failure('CONFIG_INVALID', resolveConfig({ use: [mine, mine] }, { builtins }))
+    await failure('CONFIG_INVALID', resolveConfig({ use: [mine, mine] }, { builtins: real }))
   })
 })
 
