@@ -161,7 +161,7 @@ function Audit(): VNode {
               {names?.get(user) ?? user}
             </a>
           ) : (
-            via
+            via && <span class="muted">via {via}</span>
           )}
           {person && ` for ${excerpt(person)}`}
         </>

@@ -2,6 +2,7 @@
 import type { VNode } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
 import { Field } from './shared/components.tsx'
+import { sentence } from './shared/format.ts'
 import { signIn } from './shared/session.ts'
 
 export function SignIn({ refusal }: { readonly refusal: string | undefined }): VNode {
@@ -19,7 +20,7 @@ export function SignIn({ refusal }: { readonly refusal: string | undefined }): V
         <p class="notice bad" role="alert">
           <strong>The token was refused.</strong>
           <br />
-          {refusal.charAt(0).toUpperCase() + refusal.slice(1)}
+          {sentence(refusal)}
         </p>
       )}
       <Field label="Token">
@@ -35,7 +36,7 @@ export function SignIn({ refusal }: { readonly refusal: string | undefined }): V
       </Field>
       <button class="primary">Sign in</button>
       <p class="muted">
-        The token stays in this tab. <code>concord token create</code> creates one.
+        The token stays in this tab. To get one, run <code>concord token create</code>.
       </p>
     </form>
   )

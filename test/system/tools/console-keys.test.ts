@@ -261,7 +261,7 @@ test('the Keys view', async (t) => {
     await keysOf(narrow).first().click()
     await shows(historyOf(narrow), 'Revision')
     await button(narrow, 'Save').click()
-    await shows(narrow.getByRole('alert'), 'Forbidden. the token may not write the key "shared/a"')
+    await shows(narrow.getByRole('alert'), 'Forbidden. The token may not write the key "shared/a".')
     await narrow.evaluate('location.hash = "#/keys?prefix=secret/&key=secret/a"')
     await shows(
       narrow.getByRole('alert'),

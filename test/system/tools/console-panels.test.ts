@@ -165,7 +165,7 @@ test('the console behind nginx', async (suite) => {
     await shows(rows(page).first(), /put pseudonym [\da-f]{8} billing FORBIDDEN/)
     await shows(rows(page).nth(2), /login in audit\.log \{"note":"<img .* for pseudonym [\da-f]{8} ok/)
     await search('Key', 'counter')
-    await shows(rows(page).first(), 'put counter application ok')
+    await shows(rows(page).first(), 'put counter via application ok')
     await hasRows(page, 100)
     await button(page, 'Show more').press('Enter')
     await hasRows(page, 120)

@@ -1,7 +1,7 @@
 /** The components that all views share. */
 import type { ComponentChildren, VNode } from 'preact'
 import { ApiError } from './api.ts'
-import { dateTime } from './format.ts'
+import { dateTime, sentence } from './format.ts'
 import type { Loaded } from './hooks.ts'
 import { useStatus } from './status.ts'
 
@@ -43,7 +43,7 @@ export function Problem({
   const { code = '', outcome } = error instanceof ApiError ? error : {}
   return (
     <p class={`notice bad ${isSticky ? 'sticky' : ''}`} role="alert">
-      <strong>{HEADINGS[code] ?? 'Failed.'}</strong> {error.message}
+      <strong>{HEADINGS[code] ?? 'Failed.'}</strong> {sentence(error.message)}
       {outcome === 'unknown' && ' If the request was a change, it may have been applied.'}
     </p>
   )

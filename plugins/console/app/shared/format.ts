@@ -22,6 +22,12 @@ export function duration(ms: number): string {
 /** `2026-01-31 14:05:09`, in the browser's time zone. */
 export const dateTime = (time: Date | string | number): string => new Date(time).toLocaleString('sv-SE')
 
+/** A message of the node as a sentence. A name at its start, such as that of a field, keeps its case. */
+export const sentence = (message: string): string =>
+  message
+    .replace(/^(?:the|this|an?|no) /, (word) => word[0]!.toUpperCase() + word.slice(1))
+    .replace(/[^.)]$/, '$&.')
+
 const EXCERPT_LENGTH = 160
 
 /** The beginning of a string, or of the JSON of another value. */
