@@ -175,10 +175,12 @@ async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugi
   )
   if (socket === undefined) return
   const hadTokens = isOn(plugins['auth']) ? await hadTokensIn(node) : undefined
-  const [first, ...more] = toTry(hadTokens, flagsFor(cli, storage.dir))
-  if (hadTokens === true) cli.line('  token   needed: in the variable CONCORD_TOKEN, or by --token-file FILE')
-  cli.line(`  try     ${first}`)
-  for (const next of more) cli.line(`          ${next}`)
+  // As wide as the longest name above.
+  const row = (name: string, text: string): void =>
+    cli.line(`  ${name.padEnd((consoleUrl === undefined ? 'socket' : 'console').length)}  ${text}`)
+  if (hadTokens === true) row('token', 'needed: in the variable CONCORD_TOKEN, or by --token-file FILE')
+  for (const [at, command] of toTry(hadTokens, flagsFor(cli, storage.dir)).entries())
+    row(at === 0 ? 'try' : '', command)
 }
 
 /** When the node cannot tell now, the user is not advised to create the first token. */
