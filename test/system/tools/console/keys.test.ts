@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
-import { until } from '../../support/until.ts'
-import { ADMIN, consoleCluster } from './console-nodes.ts'
-import { checkAppearance, consoleBrowser, press, shows, typeInto } from './console-page.ts'
-import { belowPath } from './nginx.ts'
+import { until } from '../../../support/until.ts'
+import { ADMIN, consoleCluster } from './nodes.ts'
+import { checkAppearance, consoleBrowser, press, shows, typeInto } from './page.ts'
+import { belowPath } from '../nginx.ts'
 
 const button = (within: Page | Locator, name: string): Locator =>
   within.getByRole('button', { name, exact: true })

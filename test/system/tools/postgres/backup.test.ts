@@ -1,11 +1,11 @@
 // Backups of a store in PostgreSQL, and moving between Raft and PostgreSQL with them.
 import assert from 'node:assert/strict'
 import { type TestContext, after, test } from 'node:test'
-import { type Concord, type Config, open } from '../../../runtime/index.ts'
-import { memoryPlace } from '../../plugins/backup/memory-place.ts'
-import { atEnd, fileNode, temporary } from '../../support/node.ts'
-import { startPostgres } from '../../support/postgres.ts'
-import { until } from '../../support/until.ts'
+import { type Concord, type Config, open } from '../../../../runtime/index.ts'
+import { memoryPlace } from '../../../plugins/backup/memory-place.ts'
+import { atEnd, fileNode, temporary } from '../../../support/node.ts'
+import { startPostgres } from '../../../support/postgres.ts'
+import { until } from '../../../support/until.ts'
 
 const server = await startPostgres()
 after(() => server.close())

@@ -5,12 +5,12 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import express from 'express'
 import type { Locator, Page } from 'playwright-core'
-import { open as openStore } from '../../../runtime/index.ts'
-import { atEnd } from '../../support/node.ts'
-import { startPostgres } from '../../support/postgres.ts'
-import { ADMIN, spawnedCluster } from './console-nodes.ts'
-import { checkAppearance, consoleBrowser, press, shows, signIn, typeInto } from './console-page.ts'
-import { belowPath } from './nginx.ts'
+import { open as openStore } from '../../../../runtime/index.ts'
+import { atEnd } from '../../../support/node.ts'
+import { startPostgres } from '../../../support/postgres.ts'
+import { ADMIN, spawnedCluster } from './nodes.ts'
+import { checkAppearance, consoleBrowser, press, shows, signIn, typeInto } from './page.ts'
+import { belowPath } from '../nginx.ts'
 
 const facts = (page: Page): Locator => page.locator('.facts')
 const members = (page: Page): Locator => page.getByRole('table', { name: 'Members' })

@@ -1,15 +1,15 @@
 // The contract of the store on PostgreSQL: consecutive calls go to different processes.
 
-import { errorTests } from '../contract/errors.ts'
-import { guardTests } from '../contract/guards.ts'
-import { lockTests } from '../contract/locks.ts'
-import { methodTests } from '../contract/methods.ts'
-import { mirrorTests } from '../contract/mirrors.ts'
-import { optionTests } from '../contract/options.ts'
-import { selectionTests } from '../contract/selections.ts'
-import { onEverySurface, type Subject, type Surface } from '../contract/surfaces.ts'
-import { valueTests } from '../contract/values.ts'
-import { type Fleet, inTurn, routesToServer, startFleet } from './postgres-fleet.ts'
+import { errorTests } from '../../contract/errors.ts'
+import { guardTests } from '../../contract/guards.ts'
+import { lockTests } from '../../contract/locks.ts'
+import { methodTests } from '../../contract/methods.ts'
+import { mirrorTests } from '../../contract/mirrors.ts'
+import { optionTests } from '../../contract/options.ts'
+import { selectionTests } from '../../contract/selections.ts'
+import { onEverySurface, type Subject, type Surface } from '../../contract/surfaces.ts'
+import { valueTests } from '../../contract/values.ts'
+import { type Fleet, inTurn, routesToServer, startFleet } from './fleet.ts'
 
 for (const route of routesToServer()) {
   let fleet: Fleet

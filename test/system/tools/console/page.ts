@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import axe from 'axe-core'
 import { type BrowserContextOptions, chromium, type Locator, type Page } from 'playwright-core'
-import { atEnd, temporary } from '../../support/node.ts'
-import { until } from '../../support/until.ts'
+import { atEnd, temporary } from '../../../support/node.ts'
+import { until } from '../../../support/until.ts'
 
 const DEADLINE_MS = 60_000
 const DESKTOP = { width: 1280, height: 800 }

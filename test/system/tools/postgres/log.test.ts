@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { type TestContext, after, test } from 'node:test'
 import { promisify } from 'node:util'
-import { type Concord, type Config, open } from '../../../runtime/index.ts'
-import { atEnd } from '../../support/node.ts'
-import { startPostgres, startProxy } from '../../support/postgres.ts'
-import { until } from '../../support/until.ts'
+import { type Concord, type Config, open } from '../../../../runtime/index.ts'
+import { atEnd } from '../../../support/node.ts'
+import { startPostgres, startProxy } from '../../../support/postgres.ts'
+import { until } from '../../../support/until.ts'
 
 const server = await startPostgres()
 after(() => server.close())
@@ -214,7 +214,7 @@ test('a key expires without a read after the node that wrote it has closed', asy
 
 test('a script that does not close its node ends after its last call', async () => {
   const script = `
-    import { open } from ${JSON.stringify(import.meta.resolve('../../../runtime/index.ts'))}
+    import { open } from ${JSON.stringify(import.meta.resolve('../../../../runtime/index.ts'))}
     const db = await open({ log: { level: 'silent' }, timeoutMs: 60000, storage: { postgres: { url: process.argv[1], name: 'script' } } })
     await db.put('k', 'done')
     console.log(await db.get('k'))`

@@ -8,10 +8,10 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import type { Config, ConcordError, Store } from '../../../runtime/index.ts'
-import { until } from '../../support/until.ts'
-import { changesOf, listOf } from '../contract/reads.ts'
-import { type Fleet, inTurn, routesToServer, startFleet, TOKEN } from './postgres-fleet.ts'
+import type { Config, ConcordError, Store } from '../../../../runtime/index.ts'
+import { until } from '../../../support/until.ts'
+import { changesOf, listOf } from '../../contract/reads.ts'
+import { type Fleet, inTurn, routesToServer, startFleet, TOKEN } from './fleet.ts'
 
 const headers = { authorization: `Bearer ${TOKEN}`, 'content-type': 'application/json' }
 const times = <T>(length: number, call: (n: number) => Promise<T>): Promise<T[]> =>

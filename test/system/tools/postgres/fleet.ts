@@ -4,11 +4,16 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { after, before } from 'node:test'
-import { type Config, type Store, connect, open } from '../../../runtime/index.ts'
-import { type PgBouncer, type PostgresServer, startPgBouncer, startPostgres } from '../../support/postgres.ts'
-import { until } from '../../support/until.ts'
+import { type Config, type Store, connect, open } from '../../../../runtime/index.ts'
+import {
+  type PgBouncer,
+  type PostgresServer,
+  startPgBouncer,
+  startPostgres,
+} from '../../../support/postgres.ts'
+import { until } from '../../../support/until.ts'
 
-const SCRIPT = join(import.meta.dirname, 'postgres-fleet-process.ts')
+const SCRIPT = join(import.meta.dirname, 'fleet-process.ts')
 /** Of an admin. */
 export const TOKEN = `sk_concord_${'p'.repeat(32)}`
 

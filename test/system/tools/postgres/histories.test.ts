@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { runPostgresEpisode } from '../chaos/postgres/episode.ts'
-import { postgresFaultsNamed } from '../chaos/postgres/faults.ts'
+import { runPostgresEpisode } from '../../chaos/postgres/episode.ts'
+import { postgresFaultsNamed } from '../../chaos/postgres/faults.ts'
 
 test('histories are strictly serializable through a kill, lost connections, a crash and a failover', async (t) => {
   const faults = postgresFaultsNamed(['kill', 'resets', 'lost-replies', 'crash', 'failover'])
