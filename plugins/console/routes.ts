@@ -1,5 +1,5 @@
 /** Serves the page and its files. They are public, because they contain no data: the page asks for a token. */
-import { hash } from 'node:crypto'
+import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import { answer, type Route, type RouteAnswer, type RouteCall } from '../../core/plugin.ts'
@@ -44,7 +44,12 @@ interface PageFile {
 
 async function fileOf(type: string, text: string): Promise<PageFile> {
   const gzipped = await promisify(gzip)(text)
-  return { type: `${type}; charset=utf-8`, text, gzipped, etag: `W/"${hash('sha256', text, 'base64url')}"` }
+  return {
+    type: `${type}; charset=utf-8`,
+    text,
+    gzipped,
+    etag: `W/"${createHash('sha256').update(text).digest('base64url')}"`,
+  }
 }
 
 /** By their paths after `/console`. */

@@ -10,7 +10,7 @@ export interface Session {
 }
 
 /** A proxy may serve several stores at one origin. */
-const ITEM = `concord token ${new URL('.', import.meta.url).pathname}`
+const ITEM = `concord-token:${new URL('.', import.meta.url).pathname}`
 
 /** Undefined if the browser blocks storage: the token then lasts until a reload. */
 function storage(): Storage | undefined {
