@@ -26,8 +26,11 @@ before(() => {
     if (file !== '' && existsSync(join(root, file))) cpSync(join(root, file), join(clone, file))
   }
   const manifest = JSON.parse(readFileSync(join(clone, 'package.json'), 'utf8'))
-  // The build needs the compiler and the types of all peers. The repository's other tools are large, and would take minutes.
-  const builders = ['typescript', '@types/node', ...Object.keys(manifest.peerDependencies)]
+  // The build needs the compiler, the types of all peers, and what makes the console's page. The repository's other tools
+  // are large, and would take minutes.
+  const forConsole = ['esbuild', 'preact', 'uplot']
+  const peers = Object.keys(manifest.peerDependencies)
+  const builders = ['typescript', '@types/node', '@types/pg', ...forConsole, ...peers]
   manifest.devDependencies = Object.fromEntries(
     builders.map((name) => [name, manifest.devDependencies[name]]),
   )
