@@ -96,7 +96,7 @@ export interface ChangeLog {
    * Searches backwards: the changes of a key in the block that has the revision `through`, up to that revision. A block
    * has about 128 KiB, or the changes of one log entry. Yields to the event loop at least once, and every 2 ms. Waits
    * for changes that the node has missed and can still fetch, until none has arrived for 2 s.
-   * Undefined: the revision is no longer kept.
+   * Undefined: the node's change log has dropped the revision.
    *
    * @throws `INVALID_ARGUMENT` - `through` is not a revision. `NOT_READY`, `STOPPED`, `AbortError`.
    */

@@ -119,7 +119,7 @@ export class ReadWaiters {
     return true
   }
 
-  /** The read cannot be confirmed now, as when there is no leader: it waits for `takeHeld`, until its deadline. */
+  /** Holds a read that the node cannot confirm yet, until `takeHeld` or the read's deadline. */
   hold(id: number): void {
     if (this.#waiting.has(id)) this.#held.add(id)
   }

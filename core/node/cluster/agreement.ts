@@ -58,7 +58,7 @@ export class SettingsAgreement {
     return pending.length === 0 ? undefined : Object.fromEntries(pending)
   }
 
-  /** Tries once to put the values of this node's config into effect. An objection is reported, and is no error. */
+  /** Tries once to put the values of this node's config into effect. If a member objects, the node reports it and does not throw. */
   async agree(deadline: CallDeadline): Promise<void> {
     const values = this.#pending()
     if (values === undefined) return

@@ -95,7 +95,7 @@ export interface RevertMethod {
    * Writes an earlier value of a key again, as a new change. Resolves like `db.putIf`: with `ok: false`, and without a
    * write, if the key does not have the expected revision.
    *
-   * @throws `COMPACTED` - the value of that revision is no longer kept. `INVALID_ARGUMENT` - the revision did not change
+   * @throws `COMPACTED` - the node has dropped that revision's value. `INVALID_ARGUMENT` - the revision did not change
    *   the key, or removed it. `NOT_READY` - the node is still fetching that revision from another member.
    *   Otherwise like `db.history` and `db.putIf`.
    */
