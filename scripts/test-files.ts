@@ -134,3 +134,23 @@ export function testProcesses(root: string, selection: Selection): TestProcess[]
   }
   return [...processes].map(([name, files]) => ({ name, files }))
 }
+
+/**
+ * The processes for the names on a command line. A folder stands for the files of the selection in it. Any other name,
+ * a file or a pattern, is left to the test runner.
+ */
+export function processesFor(root: string, selection: Selection, names: readonly string[]): TestProcess[] {
+  const all = testProcesses(root, selection)
+  const folders = names.map((name) => name.replace(/\/?$/, '/'))
+  const inFolders = all
+    .map(({ name, files }) => ({
+      name,
+      files: files.filter((file) => folders.some((folder) => file.startsWith(folder))),
+    }))
+    .filter(({ files }) => files.length > 0)
+  const covered = inFolders.flatMap(({ files }) => files)
+  const others = names.filter(
+    (name, at) => !covered.some((file) => file === name || file.startsWith(folders[at]!)),
+  )
+  return [...inFolders, ...others.map((name) => ({ name, files: [name] }))]
+}

@@ -1,25 +1,27 @@
 // Runs the suite of `npm test`, or the named part of it:
-// `npm test -- --test-name-pattern=lease test/core/raft/scripts.test.ts`.
+// `npm test -- --test-name-pattern=lease test/core/raft/scripts.test.ts`. A folder, such as `test/plugins/auth`, stands
+// for the files of the suite in it.
 //   --slow        the files named `*.slow.test.ts` instead of the others
 //   --platform    the tests, slow or not, that may differ on another version of Node.js
 //   --coverage    also reports the coverage of the source
 //   --all-times   the CPU time of every file, not only of the costliest
+//   --quiet       only failures and a summary
 //
-// The processes of one run load the same sources. They share the compile cache of Node.js (sources
-// without types, compiled) in NODE_COMPILE_CACHE or a directory of the run, which halves the CPU time of a process
-// that opens a node. Four files run at a time, even on two cores, because many wait for timers or the disk; slow files,
-// which start processes of their own, run two at a time. All files of a folder run in one process if their tests do not
-// affect each other (test-files.ts).
+// All processes load the same sources. They share the compile cache of Node.js (sources without types, compiled), which
+// cuts the CPU time of a small file to a third. It is kept between runs, in NODE_COMPILE_CACHE or node_modules/.cache/.
+// Four files run at a time, even on two cores, because many wait for timers or the disk; slow files, which start
+// processes of their own, run two at a time. All files of a folder run in one process if their tests do not affect each
+// other (test-files.ts).
 
 import { spawn } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FileUsage, Usage } from './test-cpu-time.ts'
-import { type TestProcess, testProcesses } from './test-files.ts'
+import { type TestProcess, processesFor, testProcesses } from './test-files.ts'
 
-const OWN_OPTIONS = ['--slow', '--platform', '--coverage', '--all-times']
+const OWN_OPTIONS = ['--slow', '--platform', '--coverage', '--all-times', '--quiet']
 /** Ends a test that hangs. Node.js 22 applies it to each process, later versions to each test. */
 const TIMEOUT_MS = 240_000
 /**
@@ -28,6 +30,8 @@ const TIMEOUT_MS = 240_000
  */
 const HAS_SUITES = Number.parseInt(process.versions.node, 10) >= 24
 const TABLE_ROWS = 12
+/** The cache gains a file for each program that a test writes to a temporary directory. The sources need about 6,000. */
+const MAX_CACHED_FILES = 30_000
 const PRELOADED = ['test-thread-cache.ts', 'test-cpu-time.ts']
 /** Goes into `NODE_OPTIONS`, so that child processes inherit it. A test that cleans that variable finds it in `TEST_LOADER`. */
 const TEST_LOADER = `--import=${new URL('test-loader.ts', import.meta.url).href}`
@@ -46,10 +50,18 @@ const named = given.filter((one) => !one.startsWith('-'))
 const options = given.filter((one) => one.startsWith('-') && !OWN_OPTIONS.includes(one))
 const selection = (['slow', 'platform'] as const).find((one) => given.includes(`--${one}`)) ?? 'quick'
 const hasCoverage = given.includes('--coverage')
+const isQuiet = given.includes('--quiet')
 /** V8 counts the branches only of code that it compiles anew. */
 const compileCache = hasCoverage
   ? { NODE_DISABLE_COMPILE_CACHE: '1' }
-  : { NODE_COMPILE_CACHE: environment['NODE_COMPILE_CACHE'] ?? join(own, 'compiled') }
+  : { NODE_COMPILE_CACHE: environment['NODE_COMPILE_CACHE'] ?? keptCache() }
+
+function keptCache(): string {
+  const dir = join(root, 'node_modules/.cache/concord-tests')
+  const isFull = existsSync(dir) && readdirSync(dir, { recursive: true }).length > MAX_CACHED_FILES
+  if (isFull) rmSync(dir, { recursive: true, force: true })
+  return dir
+}
 
 /** The file to run: the test file itself, or a new one that runs the test files of the folder. */
 function entryOf({ name, files }: TestProcess): string {
@@ -87,14 +99,15 @@ function printTimes(): void {
   }
 }
 
-const entries = named.length > 0 ? named : testProcesses(root, selection).map(entryOf)
+const processes = named.length > 0 ? processesFor(root, selection, named) : testProcesses(root, selection)
+const entries = processes.map(entryOf)
 writeFileSync(timesFile, '')
 
 const suite = spawn(
   process.execPath,
   [
     '--test',
-    '--test-reporter=spec',
+    `--test-reporter=${isQuiet ? new URL('test-reporter.ts', import.meta.url).href : 'spec'}`,
     `--test-concurrency=${selection === 'slow' ? 2 : 4}`,
     `--test-timeout=${TIMEOUT_MS}`,
     ...PRELOADED.map((file) => `--import=${new URL(file, import.meta.url).href}`),
@@ -116,7 +129,7 @@ const suite = spawn(
 )
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => suite.kill(signal))
 suite.on('close', (code) => {
-  printTimes()
+  if (!isQuiet) printTimes()
   rmSync(own, { recursive: true, force: true })
   process.exitCode = code ?? 1
 })

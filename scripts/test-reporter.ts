@@ -1,0 +1,27 @@
+// The reporter of `scripts/test.ts --quiet`: each failure as it happens, and one line of totals.
+
+import { relative } from 'node:path'
+import type { TestEvent } from 'node:test/reporters'
+import { inspect } from 'node:util'
+
+/** How much of the end of a process's stderr is shown with a failure. */
+const STDERR_CHARACTERS = 8000
+
+export default async function* report(events: AsyncIterable<TestEvent>): AsyncGenerator<string> {
+  /** A file that does not load, or whose process ends early, says why only on stderr. */
+  const stderrOf = new Map<string, string>()
+  for await (const { type, data } of events) {
+    if (type === 'test:stderr') {
+      stderrOf.set(data.file, `${stderrOf.get(data.file) ?? ''}${data.message}`.slice(-STDERR_CHARACTERS))
+    } else if (type === 'test:fail') {
+      const { error } = data.details
+      if ('failureType' in error && error.failureType === 'subtestsFailed') continue
+      const place = data.file === undefined ? '' : ` (${relative('', data.file)}:${data.line})`
+      yield `✖ ${data.name}${place}\n${stderrOf.get(data.name) ?? ''}${inspect(error.cause ?? error)}\n\n`
+    } else if (type === 'test:summary' && data.file === undefined) {
+      const { tests, passed, skipped, todo } = data.counts
+      const seconds = (data.duration_ms / 1000).toFixed(1)
+      yield `${passed} passed, ${tests - passed - skipped - todo} failed, ${skipped + todo} skipped in ${seconds} s\n`
+    }
+  }
+}
