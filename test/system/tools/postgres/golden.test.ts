@@ -1,18 +1,23 @@
-// The tables in their first format keep opening. test/golden/README.md describes how the dump was made.
+// The tables in their first format keep opening. test/golden/README.md describes how the dumps were made.
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
 import { open } from '../../../../runtime/index.ts'
 import { LONG_TEXT } from '../../../golden/plugins-workload.ts'
 import { atEnd } from '../../../support/node.ts'
-import { startPostgres } from '../../../support/postgres.ts'
+import { type PostgresServer, startPostgres } from '../../../support/postgres.ts'
 
-test('a store in format 1 has its snapshot, log, indexes and history, and takes writes', async (t) => {
+async function serverWith(t: TestContext, file: string): Promise<PostgresServer> {
   const server = await startPostgres()
   atEnd(t, () => server.close())
-  const dump = gunzipSync(readFileSync(new URL('../../../golden/postgres.sql.gz', import.meta.url)))
+  const dump = gunzipSync(readFileSync(new URL(`../../../golden/${file}`, import.meta.url)))
   await server.query(`set role app; ${dump.toString()}`)
+  return server
+}
+
+test('a store in format 1 has its snapshot, log, indexes and history, and takes writes', async (t) => {
+  const server = await serverWith(t, 'postgres.sql.gz')
   const db = await open({
     log: { level: 'silent' },
     timeoutMs: 60_000,
@@ -34,5 +39,56 @@ test('a store in format 1 has its snapshot, log, indexes and history, and takes 
   await assert.rejects(db.put('user/4', { email: 'ada@example.com' }), { code: 'NOT_UNIQUE' })
   await db.put('user/4', { email: 'grace@example.com' })
   assert.equal(await db.count({ prefix: 'user/' }), 3)
+  await db.cluster.snapshot()
+})
+
+test('a store of a02cb9ec has its locks, counters and history', async (t) => {
+  const server = await serverWith(t, 'postgres-coordination.sql.gz')
+  // Cluster time continues from the last entry by the wall clock, and a lock lasts one day at most.
+  await server.query(
+    'update concord.log set wall_ms = concord.now_ms() where idx = (select max(idx) from concord.log)',
+  )
+  const db = await open({
+    log: { level: 'silent' },
+    timeoutMs: 60_000,
+    storage: { postgres: { url: server.url } },
+    plugins: { coordination: true, 'event-stream': true },
+  })
+  atEnd(t, () => db.close())
+
+  const locks = await db.locks.list()
+  assert.deepEqual(
+    locks.flatMap(({ name, holders }) => holders.map(({ token, value }) => [name, token, value])),
+    [
+      ['lock/log', 16, 'log'],
+      ['lock/snapshot', 4, 'snapshot'],
+      ['semaphore', 5, 'snapshot'],
+      ['semaphore', 17, 'log'],
+    ],
+  )
+  await assert.rejects(db.lock('lock/snapshot', { waitMs: 0 }), { code: 'LOCK_HELD' })
+  await assert.rejects(db.lock('semaphore', { permits: 2, waitMs: 0 }), { code: 'LOCK_HELD' })
+  await db.locks.release({ name: 'lock/log', id: locks[0]!.holders[0]!.id })
+  assert.ok((await db.lock('lock/log', { waitMs: 0 }, ({ token }) => token)) > 27)
+
+  for (const algorithm of ['fixed-window', 'sliding-window', 'token-bucket'] as const) {
+    const remaining = async (key: string): Promise<number> =>
+      (await db.limit(key, { limit: 10, window: 3e9, algorithm })).remaining
+    assert.deepEqual(await Promise.all(['snapshot', 'log', 'both'].map(remaining)), [6, 6, 3], algorithm)
+  }
+  assert.equal(await db.get('count'), 4)
+
+  const { changes } = await db.history({ key: 'price' })
+  assert.deepEqual(
+    changes.map(({ revision, type, value }) => [revision, type, value]),
+    [
+      [27, 'delete', undefined],
+      [26, 'put', 'second in the log'],
+      [25, 'put', 'first in the log'],
+      [15, 'delete', undefined],
+      [14, 'put', 'second in the snapshot'],
+      [13, 'put', 'first in the snapshot'],
+    ],
+  )
   await db.cluster.snapshot()
 })
