@@ -152,6 +152,7 @@ export type { CheckFieldsOptions, InvalidArgumentOptions } from './base/argument
 // Helpers: time and streams
 export type * from './base/buffered-iterator.ts'
 export { derivedStream } from './base/derived-stream.ts'
+export { Listeners } from './base/listeners.ts'
 export { LogThrottle } from './base/log-throttle.ts'
 export { Backoff, TimeSlice, sleep, withDeadline } from './base/time.ts'
 export type { WaitOptions } from './base/time.ts'

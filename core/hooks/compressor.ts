@@ -3,7 +3,7 @@
  * encoded values that are large enough. Reads do not need the plugin, because core decompresses by itself.
  */
 import { describe } from '../base/arguments.ts'
-import { isThenable } from '../base/guards.ts'
+import { discardPromise, isThenable } from '../base/guards.ts'
 import { type Compression, type Packed, isCompression, packCompressed } from '../codec/index.ts'
 import type { CallOptions } from '../api/types.ts'
 import { type Tap, type ObserverGuard, refusal } from './taps.ts'
@@ -56,6 +56,7 @@ export function wrapCompress(
     try {
       const found = fn(options)
       if (found === undefined) return undefined
+      if (discardPromise(found)) throw new Error('it returned a promise, and this hook is synchronous')
       if (found !== last) {
         checked = packing(found, tap, guard)
         last = found

@@ -5,7 +5,7 @@
 import type { Logger } from 'pino'
 import { AbortError, ConcordError, messageOf } from '../errors.ts'
 import { describe } from '../base/arguments.ts'
-import { isThenable } from '../base/guards.ts'
+import { discardPromise, isThenable } from '../base/guards.ts'
 import { type Clock, MAX_TTL_SECONDS } from '../base/time.ts'
 import type { Telemetry, TimedListener } from '../telemetry.ts'
 import type { CallRequest, ReadRequest, TracedCall, Write, WriteRequest } from '../api/hook-events.ts'
@@ -27,7 +27,7 @@ export function wrapAuthorize(tap: Tap): (request: CallRequest) => void {
     try {
       const returned = fn(request)
       if (returned === undefined) return
-      if (isThenable(returned)) throw returnedPromise(returned)
+      if (discardPromise(returned)) throw returnedPromise()
       // A tap that returns false probably means to refuse, so the call must not pass.
       if (returned === false) throw new Error('it returned false; throw to refuse')
     } catch (error) {
@@ -41,7 +41,7 @@ export function wrapRead(tap: Tap): (value: unknown, request: ReadRequest) => un
   return (value, request) => {
     try {
       const returned = fn(value, request)
-      if (isThenable(returned)) throw returnedPromise(returned)
+      if (discardPromise(returned)) throw returnedPromise()
       return returned
     } catch (error) {
       throw refusal(tap, error)
@@ -222,7 +222,7 @@ export function wrapTrace(
       const trace = (fn as (call: TracedCall) => unknown)(call)
       if (trace === undefined) return undefined
       if (typeof trace === 'string' && trace.length > 0 && trace.length <= MAX_TRACE_LENGTH) return trace
-      if (isThenable(trace)) throw returnedPromise(trace)
+      if (discardPromise(trace)) throw returnedPromise()
       throw new Error(`it returned ${describe(trace)}, expected a W3C traceparent`)
     } catch (error) {
       guard.failed(plugin, hook, error)
@@ -246,7 +246,7 @@ export function guarded<E>(
     for (const event of events) {
       try {
         const returned = fn(event)
-        if (isThenable(returned)) throw returnedPromise(returned)
+        if (discardPromise(returned)) throw returnedPromise()
       } catch (error) {
         guard.failed(plugin, hook, error)
       }
@@ -257,8 +257,4 @@ export function guarded<E>(
   }
 }
 
-/** Nothing waits for the promise, and an unhandled rejection would end the process. */
-function returnedPromise(promise: PromiseLike<unknown>): Error {
-  promise.then(undefined, () => {})
-  return new Error('it returned a promise, and this hook is synchronous')
-}
+const returnedPromise = (): Error => new Error('it returned a promise, and this hook is synchronous')

@@ -37,6 +37,7 @@ import type { LockedDirectories } from './locked-directories.ts'
 import type { MetricRegistry } from './metrics/registry.ts'
 import { guarded, type ObserverGuard } from '../hooks/taps.ts'
 import { invalidArgument } from '../base/arguments.ts'
+import { discardPromise } from '../base/guards.ts'
 
 /** What the node provides to its plugins. The store and the space of a plugin reject until the node runs. */
 export interface HostPorts {
@@ -164,7 +165,7 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
     },
     reports: (fn: (reader: StatusReader) => object) => {
       if (host.phase() !== 'setup') throw calledTooLate(name, 'reports', 'during setup')
-      host.reports.set(name, fn)
+      host.reports.set(name, (reader) => statusReportOf(name, fn(reader), host))
     },
     reportsToMembers: (fn: () => object) => {
       if (host.phase() !== 'setup') throw calledTooLate(name, 'reportsToMembers', 'during setup')
@@ -200,13 +201,23 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
   }) as Context<unknown, unknown>
 }
 
+const ASYNC_REPORT = 'it returned a promise, and a report must be synchronous'
+
+function statusReportOf(plugin: string, report: object, { guard }: ContextHost): object {
+  if (!discardPromise(report)) return report
+  guard.failed(plugin, 'reports', new Error(ASYNC_REPORT))
+  return {}
+}
+
 /** Members exchange their states every few seconds, and on PostgreSQL they store them. */
 const MAX_REPORT_LENGTH = 8192
 
 /** Never throws: the state of a member also carries its memory quota, which the others need. */
 function memberReportOf(plugin: string, fn: () => object, { guard }: ContextHost): object | undefined {
   try {
-    const json = JSON.stringify(fn()) as string | undefined
+    const report = fn()
+    if (discardPromise(report)) throw new Error(ASYNC_REPORT)
+    const json = JSON.stringify(report) as string | undefined
     if (json?.[0] === '{' && json.length <= MAX_REPORT_LENGTH) return JSON.parse(json) as object
     const found = json?.[0] === '{' ? `${json.length} characters` : 'no object'
     throw new Error(`found ${found}, expected an object of at most ${MAX_REPORT_LENGTH} characters as JSON`)

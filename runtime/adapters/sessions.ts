@@ -34,13 +34,20 @@ export type Callback<T = undefined> = (error?: unknown, result?: T) => void
 /** Both libraries' sessions and cookies are class instances, which the store refuses. */
 export const toJson = <T>(value: T): T => JSON.parse(JSON.stringify(value)) as T
 
-/** Reports the outcome to `callback`, once. Without one, a failure becomes a warning: a logout must not fail silently. */
+/**
+ * Reports the outcome to `callback`, once. Without one, a failure becomes a warning: a logout must not fail silently. So does an
+ * error of the callback, which would otherwise end the process.
+ */
 export function settle<T>(work: Promise<T>, callback: Callback<T> | undefined): void {
-  work.then(
-    (result) => callback?.(null, result),
-    (error: Error) => (callback === undefined ? process.emitWarning(error) : callback(error)),
-  )
+  work
+    .then(
+      (result) => callback?.(null, result),
+      (error: Error) => (callback === undefined ? warn(error) : callback(error)),
+    )
+    .catch(warn)
 }
+
+const warn = (error: unknown): void => process.emitWarning(error instanceof Error ? error : String(error))
 
 export class Sessions {
   readonly live: Collection<SessionLike>

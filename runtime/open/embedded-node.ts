@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import { IN_DOUBT } from './accept-loss.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
-import { inMicrotask } from '../../core/base/deferred.ts'
+import { Listeners } from '../../core/base/listeners.ts'
 import { describe } from '../../core/base/arguments.ts'
 import { type ResolvedConfig, describeStore, filesIn, postgresIn } from '../config/index.ts'
 import { CallEvents } from '../../core/store/call-events.ts'
@@ -27,7 +27,7 @@ import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { PluginHost } from '../../core/host/host.ts'
-import type { DeclaredMetric, Plugin, PluginName, ServiceOf, StatusReader } from '../../core/plugin.ts'
+import type { DeclaredMetric, Log, Plugin, PluginName, ServiceOf, StatusReader } from '../../core/plugin.ts'
 import type { Clock, Failure, Timer } from '../../core/ports.ts'
 import type { LocalReads, Store } from '../../core/api/store.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
@@ -56,7 +56,7 @@ export interface Concord extends Store, AsyncDisposable {
   /** What the plugin's `setup` returned. Throws `PLUGIN_NOT_ENABLED`, or `PLUGIN_UNKNOWN` with a suggestion. */
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R>
   /**
-   * `fn` is called synchronously; its errors are logged. If the node is already ready, a new listener for `ready` is called
+   * `fn` is called synchronously; its errors are logged, also those of an async function. If the node is already ready, a new listener for `ready` is called
    * at once. Returns a function that removes the listener.
    */
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void
@@ -96,6 +96,10 @@ export function checkListener(event: keyof ConcordEvents, fn: unknown): void {
   )
 }
 
+/** The listeners of `db.on`. */
+export const nodeListeners = <Events>(log: Log): Listeners<Events> =>
+  new Listeners((err, event) => log.error({ err, event }, 'a listener of db.on failed'))
+
 export class OpenNode extends Kv implements Concord {
   readonly closed: Promise<Closed>
   readonly forPlugins: Kv
@@ -110,7 +114,7 @@ export class OpenNode extends Kv implements Concord {
   readonly #operations: OperationCalls
   readonly #replicatedLog: ManagedLog
   readonly #storage: NodeStorage
-  readonly #listeners = new Map<keyof ConcordEvents, Set<(event: never) => void>>()
+  readonly #listeners: Listeners<ConcordEvents>
   #resolveClosed!: (closed: Closed) => void
   #closing: Promise<void> | undefined
   #stopping: Promise<void> | undefined
@@ -167,6 +171,7 @@ export class OpenNode extends Kv implements Concord {
     this.#readers = new OpenReaders(parts.clock, iterators)
     this.#monitor = shared.monitor
     this.#parts = parts
+    this.#listeners = nodeListeners(parts.nodeLog.log)
     this.#forgottenPlugin = isForgotten ? tokenPlugin : undefined
     this.#events = events
     this.#operations = operations
@@ -199,14 +204,8 @@ export class OpenNode extends Kv implements Concord {
 
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
     checkListener(event, fn)
-    const listeners = this.#listeners.get(event) ?? new Set()
-    this.#listeners.set(event, listeners.add(fn))
-    if (event === 'ready' && this.#wasReady) {
-      inMicrotask(() =>
-        this.#call(event, fn, { revision: this.#replicatedLog.machine.revision } as ConcordEvents[E]),
-      )
-    }
-    return () => void listeners.delete(fn)
+    const missed = event === 'ready' && this.#wasReady ? { revision: this.appliedRevision } : undefined
+    return this.#listeners.add(event, fn, missed as ConcordEvents[E] | undefined)
   }
 
   close(): Promise<void> {
@@ -280,19 +279,7 @@ export class OpenNode extends Kv implements Concord {
 
   emitEvent<E extends keyof ConcordEvents>(event: E, payload: ConcordEvents[E]): void {
     if (event === 'stall') this.#parts.host.hooks.stall.call(payload as ConcordEvents['stall'])
-    for (const fn of this.#listeners.get(event) ?? []) this.#call(event, fn, payload)
-  }
-
-  #call<E extends keyof ConcordEvents>(
-    event: E,
-    fn: (payload: never) => void,
-    payload: ConcordEvents[E],
-  ): void {
-    try {
-      fn(payload as never)
-    } catch (error) {
-      this.#parts.nodeLog.log.error({ err: error, event }, 'a listener of db.on failed')
-    }
+    this.#listeners.emit(event, payload)
   }
 
   stop(why: Closed): Promise<void> {

@@ -15,6 +15,7 @@ import {
   type LoggerOptions,
 } from 'pino'
 import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
+import { discardPromise } from '../../core/base/guards.ts'
 
 export interface LogOptions {
   /** The name of the node, for every line. */
@@ -89,7 +90,8 @@ function harmless(log: Logger, about: LogOptions['about']): Logger {
     log[level] = function attempt(this: Logger, ...line: Parameters<Logger['info']>) {
       try {
         const fields = about?.()
-        write.apply(this, fields === undefined ? line : beside(fields, line))
+        // The application's logger may wrap pino's methods in async functions.
+        discardPromise(write.apply(this, fields === undefined ? line : beside(fields, line)))
       } catch {
         // The line is dropped, see above.
       }

@@ -18,7 +18,7 @@ import type {
   Value,
 } from '../../core/api/types.ts'
 import { describe } from '../../core/base/arguments.ts'
-import { inMicrotask } from '../../core/base/deferred.ts'
+import type { Listeners } from '../../core/base/listeners.ts'
 import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
@@ -33,7 +33,7 @@ import { dialerOf } from '../client/dialer.ts'
 import { sendWithFailover } from '../client/failover.ts'
 import { RemoteStore } from '../client/remote-store.ts'
 import { type StreamInput, beginsAtCall } from '../client/stream-position.ts'
-import type { Concord, OpenNode } from '../open/embedded-node.ts'
+import { type Concord, type OpenNode, nodeListeners } from '../open/embedded-node.ts'
 import { systemPorts } from '../open/system-ports.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 
@@ -262,7 +262,7 @@ class SharedStore extends StoreMethods {
 export class SharedHandle extends SharedStore implements Shared {
   readonly #usage: Usage
   readonly #closed = Promise.withResolvers<Closed>()
-  readonly #listeners = new Set<(node: OwnedNode) => void>()
+  readonly #listeners: Listeners<{ owner: OwnedNode }>
   readonly #stopListening: () => void
   #closing: Promise<void> | undefined
 
@@ -270,9 +270,8 @@ export class SharedHandle extends SharedStore implements Shared {
     const usage = new Usage(parts)
     super(usage, {})
     this.#usage = usage
-    this.#stopListening = parts.access.onOwner((node) => {
-      for (const fn of this.#listeners) this.#notify(fn, node)
-    })
+    this.#listeners = nodeListeners(parts.access.log)
+    this.#stopListening = parts.access.onOwner((node) => this.#listeners.emitLater('owner', node))
     void parts.access.ended?.then((closed) => {
       if (closed.reason === 'closed') return
       usage.abort(closed.error)
@@ -317,20 +316,9 @@ export class SharedHandle extends SharedStore implements Shared {
       const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" and a function. With ${this.#usage.parts.access.option}: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
       throw new ConcordError('INVALID_ARGUMENT', text)
     }
+    if (this.#closing !== undefined) return () => undefined
     // A copy for each registration, so that each can be removed alone.
-    const listener = (node: OwnedNode): void => fn(node)
-    this.#listeners.add(listener)
-    const { owned } = this.#usage.parts.access
-    if (owned !== undefined) this.#notify(listener, owned)
-    return () => void this.#listeners.delete(listener)
-  }
-
-  #notify(listener: (node: OwnedNode) => unknown, node: OwnedNode): void {
-    const call = async (): Promise<unknown> =>
-      this.#listeners.has(listener) && this.#closing === undefined ? listener(node) : undefined
-    const report = (err: unknown): void =>
-      this.#usage.parts.access.log.error({ err, event: 'owner' }, 'a listener of db.on failed')
-    inMicrotask(() => void call().catch(report))
+    return this.#listeners.add(event, (node) => fn(node), this.#usage.parts.access.owned)
   }
 
   close(): Promise<void> {
@@ -339,6 +327,7 @@ export class SharedHandle extends SharedStore implements Shared {
 
   async #close(): Promise<void> {
     this.#stopListening()
+    this.#listeners.clear()
     await this.#usage.parts.release(this.#usage.finish())
     this.#closed.resolve({ reason: 'closed' })
   }

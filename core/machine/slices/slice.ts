@@ -5,7 +5,7 @@
  * A command in which the slice throws is undone and refused (slice-failure.ts). So is one from which it returns before
  * it has finished: its later effects would be outside of the log, and different on every node.
  */
-import { isThenable } from '../../base/guards.ts'
+import { discardPromise } from '../../base/guards.ts'
 import { openStored } from '../../codec/index.ts'
 import { messageOf } from '../../errors.ts'
 import type { Command } from '../commands/command.ts'
@@ -160,10 +160,7 @@ function runOrUndo(
 /** The answer of a slice must be a value, like its input, because the caller may be on another node. */
 function checkAnswer(answer: unknown): unknown {
   if (answer === undefined) return undefined
-  if (isThenable(answer)) {
-    answer.then(undefined, () => {}) // an unhandled rejection would end the process
-    throw new InvalidResult('returned a promise; it must be synchronous')
-  }
+  if (discardPromise(answer)) throw new InvalidResult('returned a promise; it must be synchronous')
   try {
     encode(answer)
   } catch (cause) {

@@ -9,6 +9,7 @@
  * Works with any store, embedded or remote: it only reads and commits data.
  */
 import { nameKeyIn } from '../../base/arguments.ts'
+import { discardPromise } from '../../base/guards.ts'
 import { checkKey, deepEqualValues } from '../../codec/index.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../errors.ts'
 import { add } from '../../machine/index.ts'
@@ -73,15 +74,12 @@ export function satisfying(condition: (value: never, entry: never) => boolean): 
       // A promise is truthy: an async condition would always hold.
       throw new ConcordError(
         'INVALID_ARGUMENT',
-        `condition: returned ${kindOf(result)}, expected true or false`,
+        `condition: returned ${discardPromise(result) ? 'a promise' : typeof result}, expected true or false`,
       )
     }
     return result ? undefined : { ok: false, reason: 'changed', current: entry }
   }
 }
-
-const kindOf = (result: unknown): string =>
-  typeof result === 'object' && result !== null && 'then' in result ? 'a promise' : typeof result
 
 /** Commits one write of `key` if `precondition` permits it for the current entry. */
 export async function writeIfPermitted(

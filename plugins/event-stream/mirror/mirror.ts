@@ -6,6 +6,7 @@ import {
   type ErrorCode,
   invalidArgument,
   type Key,
+  Listeners,
   type Log,
   LogThrottle,
   type MethodContext,
@@ -17,8 +18,7 @@ import {
 } from '../../../core/plugin.ts'
 import type { Watch, WatchBatch } from '../methods.ts'
 import { MirrorContent, newUpdate, type Update } from './content.ts'
-import { Listeners } from './listeners.ts'
-import { checkWaitOptions, type MirrorSettings, settingsOf } from './options.ts'
+import { checkListener, checkWaitOptions, type MirrorSettings, settingsOf } from './options.ts'
 import type { Mirror, MirrorChange, MirrorEvents, MirrorOptions } from './types.ts'
 
 const LOAD_MS = 60_000
@@ -74,7 +74,7 @@ class LiveMirror<T> implements Mirror<T> {
   readonly #log: Log
   readonly #content: MirrorContent<T>
   readonly #values: Map<Key, T>
-  readonly #listeners: Listeners<T>
+  readonly #listeners: Listeners<MirrorEvents<T>>
   readonly #invalidLines: LogThrottle
   readonly #waiters = new Set<Waiter>()
   /** Aborts when the mirror is closed or fails, with the error for those who wait. */
@@ -104,7 +104,9 @@ class LiveMirror<T> implements Mirror<T> {
     this.#log = ctx.log.child({ prefix: settings.prefix })
     this.#content = new MirrorContent(settings)
     this.#values = this.#content.values
-    this.#listeners = new Listeners(this.#log)
+    this.#listeners = new Listeners((err, event) =>
+      this.#log.error({ err, event }, 'a listener of a mirror failed'),
+    )
     this.#invalidLines = new LogThrottle(ctx.clock, 10)
     ctx.signal.addEventListener('abort', this.#onStoreClosed)
     settings.signal?.addEventListener('abort', this.#onAbort)
@@ -174,6 +176,7 @@ class LiveMirror<T> implements Mirror<T> {
   }
 
   on<E extends keyof MirrorEvents>(event: E, fn: (event: MirrorEvents<T>[E]) => unknown): () => void {
+    checkListener(event, fn)
     return this.#listeners.add(event, fn)
   }
 

@@ -1,6 +1,6 @@
-/** Checks the options of `db.mirror` and of `reached`, before anything is sent. */
+/** Checks the options of `db.mirror`, and the arguments of a mirror's methods, before anything is sent. */
 import { type CallOptions, checkFields, invalidArgument } from '../../../core/plugin.ts'
-import type { MirrorOptions, StandardSchema } from './types.ts'
+import type { MirrorEvents, MirrorOptions, StandardSchema } from './types.ts'
 
 export interface MirrorSettings<T> {
   readonly prefix: string
@@ -17,6 +17,7 @@ export interface MirrorSettings<T> {
 
 const OWN = ['prefix', 'stripPrefix', 'schema', 'localExpiry', 'heartbeatMs', 'maxKeys', 'maxBytes']
 const OF_WAITS = ['timeoutMs', 'signal']
+const EVENTS: readonly (keyof MirrorEvents)[] = ['change', 'invalid', 'stale', 'fresh', 'error']
 const MAX_TIMEOUT_MS = 2 ** 31 - 1
 
 /** @throws `INVALID_OPTION` */
@@ -54,6 +55,13 @@ export function checkWaitOptions(call: string, options: CallOptions, others: rea
   if (timeoutMs !== undefined) checkInteger(call, 'timeoutMs', timeoutMs, 1, MAX_TIMEOUT_MS)
   if (signal !== undefined && typeof signal?.addEventListener !== 'function')
     throw invalid(call, 'signal', signal, 'an AbortSignal')
+}
+
+/** @throws `INVALID_ARGUMENT` */
+export function checkListener(event: keyof MirrorEvents, fn: unknown): void {
+  const at = { prefix: 'mirror.on' }
+  if (!EVENTS.includes(event)) throw invalidArgument('event', event, `one of ${EVENTS.join(', ')}`, at)
+  if (typeof fn !== 'function') throw invalidArgument('listener', fn, 'a function', at)
 }
 
 function checkInteger(call: string, name: string, found: number, min: number, max: number): void {
