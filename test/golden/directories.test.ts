@@ -22,6 +22,7 @@ import { systemPorts } from '../../runtime/open/system-ports.ts'
 import { LONG_TIMEOUT, localCluster } from '../system/cluster/local-cluster.ts'
 import { atEnd, fileNode, rejection, temporary } from '../support/node.ts'
 import { until } from '../support/until.ts'
+import { ALGORITHMS, COORDINATION, LIMIT } from './coordination-workload.ts'
 import { LONG_TEXT, PLUGINS } from './plugins-workload.ts'
 import { tickets } from './tickets.ts'
 
@@ -269,6 +270,47 @@ test('the files of plugins: indexes, Buffers, compressed values, the change log,
   )
   assert.deepStrictEqual(await db.get('buffer'), firstBuffer)
   assert.equal(await db.get('compressed/snapshot'), LONG_TEXT)
+})
+
+test('locks keep their holders, their waiters and their fencing tokens', async (t) => {
+  const db = await opened(t, 'coordination', MINUTE_MS, { plugins: COORDINATION })
+  const queues = async () =>
+    (await db.locks.list()).map(({ name, permits, holders, waiters }) => [
+      `${name} ${permits}`,
+      ...[holders, waiters].map((callers) => callers.map(({ value, token }) => `${String(value)} ${token}`)),
+    ])
+  assert.deepEqual(await queues(), [
+    ['exports 2', ['first holder 6', 'second holder 21'], ['waiter 22']],
+    ['report 1', ['holder 4'], ['first waiter 5', 'second waiter 20']],
+  ])
+  assert.equal((await rejection(db.lock('report', { waitMs: 0 }))).code, 'LOCK_HELD')
+  const { id, ttl } = (await db.locks.list({ name: 'report' }))[0]!.holders[0]!
+  assert.ok(ttl! > 86_400 - 180 && ttl! < 86_400 - 50, `${ttl} s left`)
+  await db.locks.release({ name: 'report', id })
+  assert.deepEqual((await queues())[1], ['report 1', ['first waiter 5'], ['second waiter 20']])
+})
+
+test('rate limits keep their counts', async (t) => {
+  const db = await opened(t, 'coordination', MINUTE_MS, { plugins: COORDINATION })
+  for (const algorithm of ALGORITHMS) {
+    assert.equal((await db.limit('both', { ...LIMIT, algorithm })).remaining, 2, algorithm)
+    assert.equal((await db.limit('reset', { ...LIMIT, algorithm })).remaining, 9, algorithm)
+  }
+  assert.equal((await db.limit('log', LIMIT)).remaining, 8)
+  assert.equal((await db.limit('snapshot', LIMIT)).ok, false)
+  const retry = await db.limit('snapshot', { ...LIMIT, cost: 10, requestId: 'golden-limit' })
+  assert.equal(retry.ok, true)
+})
+
+test('keys keep their history from before and after the snapshot', async (t) => {
+  const db = await opened(t, 'coordination', MINUTE_MS, { plugins: COORDINATION })
+  const { changes, oldest } = await db.history({ key: 'pool-size' })
+  assert.deepEqual([changes.map(({ value }) => value), oldest], [[50, 2000, 20], 0])
+  assert.equal(changes[1]!.requestId, 'golden-pool')
+  const [deletion, put] = (await db.history({ key: 'gone' })).changes
+  assert.equal(deletion!.type, 'delete')
+  await db.revert({ key: 'gone', revision: put!.revision })
+  assert.equal(await db.get('gone'), 'soon')
 })
 
 /** The state in a snapshot's file of one block: behind the header, before the checksum of the block and the footer. */
