@@ -125,7 +125,8 @@ function mapped(waiter: Waiter, result: CommandResult): void {
   }
 }
 
-function afterwards(error: unknown, hasRequestId: boolean): Error {
+/** The error of a command that has taken effect, but whose result cannot be converted. */
+export function afterwards(error: unknown, hasRequestId: boolean): Error {
   if (!ConcordError.is(error) || error.outcome === 'unknown') return error as Error
   const { code, message, details } = error
   return new ConcordError(code, `the command took effect, and its answer cannot be given: ${message}`, {

@@ -158,7 +158,9 @@ export class Admission {
   }
 
   /** Authorizes an admitted call again, as if it were new. Throws if it is refused now. */
-  reauthorize(request: CallRequest): Admitted {
+  reauthorize(
+    request: Pick<CallRequest, 'operation' | 'access' | 'options' | 'caller' | 'isDryRun'>,
+  ): Admitted {
     return this.#authorize(requestOf(request.operation, request.access, request, true))
   }
 

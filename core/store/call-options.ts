@@ -314,6 +314,13 @@ function isRequestId(value: unknown): value is string {
   )
 }
 
+/** @throws `BATCH_TOO_LARGE` */
+export function checkCount({ length }: readonly unknown[], what: string, limit: number): void {
+  if (length <= limit) return
+  const text = `${what}: found ${length}, expected at most ${limit} in one call`
+  throw new ConcordError('BATCH_TOO_LARGE', text, { details: { found: length, limit } })
+}
+
 /** Throws `BATCH_TOO_LARGE` or `INVALID_ARGUMENT`; errors inside an item name its position. */
 export function checkList<Item, Out>(
   list: readonly Item[],
@@ -322,15 +329,7 @@ export function checkList<Item, Out>(
   check: (item: Item, index: number) => Out,
 ): Out[] {
   if (!Array.isArray(list)) throw invalidArgument(what, list, 'an array', NO_DETAILS)
-  if (list.length > limit) {
-    throw new ConcordError(
-      'BATCH_TOO_LARGE',
-      `${what}: found ${list.length}, expected at most ${limit} in one call`,
-      {
-        details: { found: list.length, limit },
-      },
-    )
-  }
+  checkCount(list, what, limit)
   return list.map((item, index) => {
     try {
       return check(item, index)

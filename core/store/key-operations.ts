@@ -3,6 +3,7 @@ import { secondsLeft, toIncrement, toMany } from './results.ts'
 import {
   type Call,
   OPTIONS,
+  checkCount,
   checkList,
   checkPutItem,
   checkTouchItem,
@@ -51,14 +52,22 @@ const checkKeys = (_: unknown, keys: readonly Key[]): void =>
 /** The cluster's setting, which the machine checks again when it applies the command. */
 const batchLimit = ({ log }: Backend): number => log.machine.settings.batch
 
+/** A call with a request id may be the retry of one that met a higher limit: `writeBatch` checks it. */
+const writeLimit = (backend: Backend, call: Call): number =>
+  call.requestId === undefined ? batchLimit(backend) : Infinity
+
 /** One command, however many writes it has. The results have their order, duplicates included. */
 const writeBatch = (
   backend: Backend,
   name: string,
+  what: 'items' | 'keys',
   writes: readonly Write[],
   call: Call,
-): Promise<OpResult[]> =>
-  writes.length === 0 ? Promise.resolve([]) : write(backend, name, writes, call, encodeBatch, toMany)
+): Promise<OpResult[]> => {
+  if (writes.length === 0) return Promise.resolve([])
+  const checkLimit = (): undefined => void checkCount(writes, what, batchLimit(backend))
+  return write(backend, name, writes, call, encodeBatch, toMany, undefined, checkLimit)
+}
 
 export const put = storeOperation<Key, unknown>({
   name: 'put',
@@ -224,12 +233,12 @@ export const keyOperations: readonly StoreOperation[] = [
     },
     run: (backend, call, items) => {
       const common = checkTtl(call.options.ttl)
-      const writes = checkList(items, 'items', batchLimit(backend), (item, at) => {
+      const writes = checkList(items, 'items', writeLimit(backend, call), (item, at) => {
         const { key: name, value, ttl } = checkPutItem(item, at)
         return { op: 'put', key: name, value, ttlMs: ttl === undefined ? common : checkTtl(ttl) } as const
       })
       if (call.record !== undefined) call.record.hasTtl = writes.some(({ ttlMs }) => ttlMs !== undefined)
-      return writeBatch(backend, 'putMany', writes, call)
+      return writeBatch(backend, 'putMany', 'items', writes, call)
     },
     event: 'api.put_many',
     describe: ofList,
@@ -262,7 +271,8 @@ export const keyOperations: readonly StoreOperation[] = [
     check: checkKeys,
     run: (backend, call, keys) => {
       const toDelete = (name: Key): Write => ({ op: 'delete', key: checkKey(name) })
-      return writeBatch(backend, 'deleteMany', checkList(keys, 'keys', batchLimit(backend), toDelete), call)
+      const writes = checkList(keys, 'keys', writeLimit(backend, call), toDelete)
+      return writeBatch(backend, 'deleteMany', 'keys', writes, call)
     },
     event: 'api.delete_many',
     describe: ofList,
@@ -276,11 +286,11 @@ export const keyOperations: readonly StoreOperation[] = [
     result: 'data',
     check: (_, items) => void checkList(items, 'items', Infinity, checkTouchItem),
     run: (backend, call, items) => {
-      const writes = checkList(items, 'items', batchLimit(backend), (item, at) => {
+      const writes = checkList(items, 'items', writeLimit(backend, call), (item, at) => {
         const { key: name, ttlMs } = checkTouchItem(item, at)
         return { op: 'touch', key: name, ttlMs } as const
       })
-      return writeBatch(backend, 'touchMany', writes, call)
+      return writeBatch(backend, 'touchMany', 'items', writes, call)
     },
     event: 'api.touch_many',
     describe: ofList,

@@ -13,6 +13,7 @@ import {
   satisfying,
   writeIfPermitted,
 } from '../../core/store/txn/optimistic.ts'
+import { unlessApplied } from '../../core/store/write/first-result.ts'
 import type {
   ConditionalResult,
   PutResult,
@@ -70,11 +71,10 @@ async function writeWithCondition(
   given: Call,
 ): Promise<ConditionalResult> {
   const call = withoutOption(withoutOption(given, 'condition'), 'ttl')
-  if (call.requestId !== undefined) {
+  const recall = async (): Promise<PutResult | undefined> => {
     const values: unknown[] = []
     const fields = { operation: operationOut(values, operation) }
-    const recorded = await calls.data<PutResult | null>({ method: 'recall', fields, values, call })
-    if (recorded !== null) return { ok: true, revision: recorded.revision }
+    return (await calls.data<PutResult | null>({ method: 'recall', fields, values, call })) ?? undefined
   }
   const store = optimist(calls, call, { for: operation.op === 'put' ? 'putIf' : 'deleteIf' })
   const commit = (request: TxnRequest): Promise<TxnResult> => {
@@ -85,7 +85,9 @@ async function writeWithCondition(
       calls.txnAnswer({ method: 'commitJudged', fields, values, call: withGrace(call), isWrite: true }),
     )
   }
-  return writeIfPermitted({ ...store, commit }, operation.key, precondition, operation)
+  const attempt = (): Promise<ConditionalResult> =>
+    writeIfPermitted({ ...store, commit }, operation.key, precondition, operation)
+  return call.requestId === undefined ? attempt() : unlessApplied(recall, attempt)
 }
 
 interface RemoteOptimist extends OptimisticStore {

@@ -25,6 +25,8 @@ import {
 } from '../../store/call-events.ts'
 import { type Call, type CallRules, OPTIONS, isIgnoredToken, withGrace } from '../../store/call-options.ts'
 import type { Monitoring } from '../../store/access-monitor.ts'
+import { fingerprintOf } from '../../store/write/copied-values.ts'
+import { type OperationRequest, forRequest } from '../../store/write/first-result.ts'
 import { cannotBeGuarded, withGuardAccess } from '../../store/write/guard.ts'
 import type { CallerState, WriteAuthority } from '../state/space.ts'
 import type { FollowedCall } from '../../tracing.ts'
@@ -301,15 +303,18 @@ export class OperationCalls implements PluginCalls {
       isChanged = true
       store.changed?.()
     }
+    const { requestId } = call
+    const request: OperationRequest | undefined =
+      requestId === undefined ? undefined : { requestId, fingerprint: undefined }
     const state = one.stateFor({
-      defaults: () => ({ ...limits(), guard }),
+      defaults: () => forRequest({ ...limits(), guard }, request),
       admit: () => rights.admitWrite(),
       changed,
     })
     const scanParts = { plugin, clock: this.#clock, onAdmitted: rights.onScan }
     const operationCall: OperationCall = {
       service: service(),
-      store: store.scopedStore(name, ofStore, changed),
+      store: store.scopedStore(name, forRequest(ofStore, request), changed),
       space: state,
       propose: async <Result>(command: unknown, more?: WriteOptions) => {
         const answer = await state.proposeSlice(command, { requestId: call.requestId, ...more })
@@ -324,7 +329,14 @@ export class OperationCalls implements PluginCalls {
       },
       token: call.options.token,
       actor: admitted?.request.actor,
-      requestId: call.requestId,
+      requestId,
+      firstResult: async () => {
+        if (request === undefined) return undefined
+        // The order of the fields depends on the caller.
+        const sorted = Object.entries(input).toSorted(([a], [b]) => (a < b ? -1 : 1))
+        request.fingerprint ??= fingerprintOf(call, [name, sorted])
+        return state.firstResult(call, request.fingerprint)
+      },
       calledAt,
       signal,
       scan: (range, pick) => store.scan(scanParts, ofStore, range, pick),

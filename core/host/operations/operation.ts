@@ -2,6 +2,7 @@
  * Operations: what a plugin adds to the store, declared once. From a declaration the host derives the method of the store
  * (`operation-calls.ts`), the HTTP route (`operation-route.ts`) and the verb of the command line (`operation-verb.ts`).
  */
+import type { FirstResult } from '../../store/write/first-result.ts'
 import type { Access } from '../../api/hook-events.ts'
 import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { JsonSchema } from '../contract.ts'
@@ -120,6 +121,14 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
   readonly actor: string | undefined
   /** If the operation accepts one: to be passed to its single write. */
   readonly requestId: string | undefined
+  /**
+   * The write that an earlier attempt with this `requestId` and input has made: its `revision`, and the `answer` of the slice.
+   * Undefined if there is none, or the call has no `requestId`. Call it first in a `run` that reads, checks or invents
+   * something before it writes: from then on the write is identified by the input, so a retry may compute another one.
+   *
+   * @throws the errors of a linearizable read.
+   */
+  firstResult(): Promise<FirstResult | undefined>
   /** Revision of the store on this node when the method was called: a stream starts later, with its first `next`. */
   readonly calledAt: Revision
   /**

@@ -13,7 +13,14 @@ import {
 } from '../../store/call-options.ts'
 import { toEntry } from '../../store/results.ts'
 import { checkTxn } from '../../store/txn/conditions.ts'
+import {
+  type FirstResult,
+  mayHideFirstResult,
+  operationFingerprint,
+  recordedResult,
+} from '../../store/write/first-result.ts'
 import { enableGuards, mustEnableGuards } from '../../store/write/guard.ts'
+import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { checkKey, openStored } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import { retireCommand } from '../../base/hints.ts'
@@ -21,13 +28,14 @@ import {
   type CommandResult,
   type Header,
   type Keyspace,
-  type Machine,
   type SliceDone,
   type SpaceDone,
   type TxnDone,
   USERS,
+  decodeCommand,
   dueAt,
   encodeDelete,
+  encodeInto,
   encodePut,
   encodeSlice,
   encodeSliceRegister,
@@ -40,7 +48,7 @@ import {
   revisionAt,
   scan,
 } from '../../machine/index.ts'
-import type { Writer } from '../../codec/bytes.ts'
+import { Writer } from '../../codec/bytes.ts'
 import type { StoreDefaults } from '../../api/store.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type {
@@ -73,10 +81,13 @@ export interface WriteAuthority {
   changed(): void
 }
 
-export type CallerState = PluginSpace & Pick<PluginState, 'proposeSlice'>
+export type CallerState = PluginSpace & Pick<PluginState, 'proposeSlice' | 'firstResult'>
 
 /** The fields of a command's header that name the caller and its rights. */
 type Origin = Pick<Header, 'actor' | 'rights'>
+
+/** `maxBytes` is the limit of each value. */
+type EncodeCommand = (writer: Writer, origin: Origin, maxBytes: number) => void
 
 export class PluginState implements PluginSpace {
   readonly #plugin: string
@@ -147,8 +158,8 @@ export class PluginState implements PluginSpace {
     const call = this.#check(options, OPTIONS.write)
     const txn = checkTxn(request, this.#log().machine.settings.batch)
     const space = await this.#space(call)
-    const { succeeded, revision } = await this.#propose<TxnDone>(call, (writer, origin, machine) =>
-      encodeTxn(writer, headerOf(space, call, origin), txn, machine.settings.valueBytes),
+    const { succeeded, revision } = await this.#propose<TxnDone>(call, (writer, origin, maxBytes) =>
+      encodeTxn(writer, headerOf(space, call, origin), txn, maxBytes),
     )
     if (succeeded) this.#authority?.changed()
     return { succeeded, revision }
@@ -159,8 +170,8 @@ export class PluginState implements PluginSpace {
     checkKey(key)
     const ttlMs = checkTtl(call.options.ttl)
     const space = await this.#space(call)
-    const done = await this.#propose<PutResult>(call, (writer, origin, machine) =>
-      encodePut(writer, headerOf(space, call, origin), key, value, ttlMs, machine.settings.valueBytes),
+    const done = await this.#propose<PutResult>(call, (writer, origin, maxBytes) =>
+      encodePut(writer, headerOf(space, call, origin), key, value, ttlMs, maxBytes),
     )
     this.#authority?.changed()
     return done
@@ -200,12 +211,19 @@ export class PluginState implements PluginSpace {
       throw new ConcordError('PLUGIN_INVALID', `plugin "${this.#plugin}" has no slice`)
     const call = { ...this.#check(options, PROPOSE_OPTIONS), freesMemory: options?.freesMemory === true }
     const space = await this.#slice(version, call)
-    const done = await this.#propose<SliceDone>(call, (writer, origin, machine) =>
-      encodeSlice(writer, headerOf(space, call, origin), version, command, machine.settings.valueBytes),
+    const done = await this.#propose<SliceDone>(call, (writer, origin, maxBytes) =>
+      encodeSlice(writer, headerOf(space, call, origin), version, command, maxBytes),
     ).catch((error: unknown) => {
       throw this.#asRetired(error)
     })
     return done.answer
+  }
+
+  /** See `OperationCall.firstResult`. */
+  async firstResult(call: Call, fingerprint: string | undefined): Promise<FirstResult | undefined> {
+    const result = await recordedResult(this.#log(), call, () => this.#actor(), [fingerprint])
+    if (result === undefined || !('revision' in result)) return undefined
+    return { revision: result.revision, ...('answer' in result && { answer: result.answer }) }
   }
 
   /** The slice existed when the command was proposed. A retry registers it again. */
@@ -245,10 +263,7 @@ export class PluginState implements PluginSpace {
   }
 
   /** If rights have changed before the command is applied, it is authorized and proposed again, until the deadline. */
-  async #propose<R extends CommandResult>(
-    call: Call,
-    encode: (writer: Writer, origin: Origin, machine: Machine) => void,
-  ): Promise<R> {
+  async #propose<R extends CommandResult>(call: Call, encode: EncodeCommand): Promise<R> {
     const log = this.#log()
     for (;;) {
       const entering = this.#authority?.admit()
@@ -256,11 +271,27 @@ export class PluginState implements PluginSpace {
       if (mustEnableGuards(log, call.guard)) await log.within(enableGuards(log, call), withGrace(call))
       const origin = { actor: admitted?.request.actor, rights: admitted?.rights }
       try {
-        return await log.propose<R>((writer) => encode(writer, origin, log.machine), call)
+        return await log.propose<R>((writer) => encode(writer, origin, log.machine.settings.valueBytes), call)
       } catch (error) {
-        if (!ConcordError.is(error) || error.code !== 'RIGHTS_CHANGED') throw error
+        if (ConcordError.is(error) && error.code === 'RIGHTS_CHANGED') continue
+        if (call.requestId === undefined || !mayHideFirstResult(error)) throw error
+        const first = await this.#recorded(call, encode).catch(() => undefined)
+        if (first === undefined) throw error
+        return first as R
       }
     }
+  }
+
+  /** The result of an earlier attempt of a command that was refused. */
+  async #recorded(call: Call, encode: EncodeCommand): Promise<CommandResult | undefined> {
+    const writer = new Writer()
+    encodeInto(writer, () => encode(writer, {}, MAX_VALUE_BYTES))
+    const fingerprint = decodeCommand(writer.take()).header.call
+    return recordedResult(this.#log(), call, () => this.#actor(), [fingerprint])
+  }
+
+  async #actor(): Promise<string | undefined> {
+    return (await this.#authority?.admit())?.request.actor
   }
 
   #keyspace(): Keyspace | undefined {
@@ -313,9 +344,10 @@ function visibleIn(space: Keyspace | undefined, key: Key, clusterTime: number): 
   return space === undefined || slot === -1 || dueAt(space, slot, clusterTime) ? -1 : slot
 }
 
-const headerOf = (space: number, { requestId, guard }: Call, origin: Origin): Header => ({
+const headerOf = (space: number, call: Call, origin: Origin): Header => ({
   space,
-  requestId,
-  guard,
+  requestId: call.requestId,
+  fingerprint: operationFingerprint(call),
+  guard: call.guard,
   ...origin,
 })

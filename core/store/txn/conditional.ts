@@ -24,6 +24,7 @@ import { appliedEntry, readAccess } from '../read.ts'
 import { toConditional } from '../results.ts'
 import type { Encode } from '../write/bare-command.ts'
 import { copyOf, fingerprintOf } from '../write/copied-values.ts'
+import { operationFingerprint, unlessApplied } from '../write/first-result.ts'
 import { withGuardAccess } from '../write/guard.ts'
 import { write, writeAccess } from '../write/write.ts'
 import { type CheckedCondition, checkCondition } from './conditions.ts'
@@ -63,11 +64,15 @@ async function writeIfValue(
     condition.kind === 'expected' ? expecting(copyOf(condition.value)) : satisfying(condition.fn)
   // Functions cannot be compared: two calls with a `condition` are the same if all other arguments are.
   const mark = condition.kind === 'expected' ? ['expected', condition.value] : 'condition'
-  const marked = { ...call, fingerprint: fingerprintOf(call, [name, requested, mark]) }
+  const fingerprint = operationFingerprint(call) ?? fingerprintOf(call, [name, requested, mark])
+  const marked = { ...call, fingerprint }
   await admitting
-  const earlier = await earlierResult(backend, marked)
-  if (earlier !== undefined) return { ok: true, revision: earlier.revision }
-  return writeIfPermitted(optimisticStore(backend, name, marked), change.key, precondition, requested)
+  const store = optimisticStore(backend, name, marked)
+  const attempt = (): Promise<ConditionalResult> =>
+    writeIfPermitted(store, change.key, precondition, requested)
+  return call.requestId === undefined
+    ? attempt()
+    : unlessApplied(() => earlierResult(backend, marked), attempt)
 }
 
 /** For a client that checks the condition itself: the result of an earlier attempt that has taken effect. */

@@ -67,13 +67,18 @@ export function checkTxn(request: TxnRequest, limit: number): CheckedTxn {
     success: eachOf(success, 'success', checkOperation),
     failure: eachOf(failure, 'failure', checkOperation),
   }
-  const count = Math.max(checked.compares.length, checked.success.length, checked.failure.length)
+  checkTxnSize(checked, limit)
+  return checked
+}
+
+/** @throws `BATCH_TOO_LARGE` */
+export function checkTxnSize({ compares, success, failure }: CheckedTxn, limit: number): void {
+  const count = Math.max(compares.length, success.length, failure.length)
   if (count > limit) {
     throw new ConcordError('BATCH_TOO_LARGE', `txn: found ${count} operations, expected at most ${limit}`, {
       details: { found: count, limit },
     })
   }
-  return checked
 }
 
 /** Whether neither branch writes: such a transaction needs no entry in the log. */

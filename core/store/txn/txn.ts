@@ -15,7 +15,7 @@ import { toTxn } from '../results.ts'
 import { type ViewRevision, notingRevision } from '../scan/view-revision.ts'
 import type { Encode } from '../write/bare-command.ts'
 import { write } from '../write/write.ts'
-import { type CheckedTxn, checkTxn, isReadOnly } from './conditions.ts'
+import { type CheckedTxn, checkTxn, checkTxnSize, isReadOnly } from './conditions.ts'
 import type { TxnFunction } from './key-locks.ts'
 import { type OptimisticStore, runTransaction } from './optimistic.ts'
 
@@ -25,10 +25,10 @@ export function commitTxn(
   request: TxnRequest,
   call: Call,
 ): Promise<TxnResult> {
-  const txn = checkTxn(request, backend.log.machine.settings.batch)
-  return isReadOnly(txn)
-    ? readTxn(backend, operation, txn, linearizable(call))
-    : writeTxn(backend, operation, txn, call)
+  const txn = checkTxn(request, Infinity)
+  if (!isReadOnly(txn)) return writeTxn(backend, operation, txn, call)
+  checkTxnSize(txn, backend.log.machine.settings.batch)
+  return readTxn(backend, operation, txn, linearizable(call))
 }
 
 /** Runs a transaction function until everything that it read is unchanged at its commit. */
@@ -71,11 +71,16 @@ function writeTxn(backend: Backend, operation: string, txn: CheckedTxn, call: Ca
       call.record.hasTtl = writes.some((each) => 'ttlMs' in each && each.ttlMs !== undefined)
   }
   const gets = all.filter(({ op }) => op === 'get')
-  // Reads are part of the result, which is built in one step: if they are too large, the call is refused before it writes.
-  try {
-    needsSteps(backend.log.machine.users, gets.map(keyOf))
-  } catch (error) {
-    return rejectIfAuthorized(backend, operation, gets.map(keyOf), call, error)
+  const checkLimits = (): Promise<never> | undefined => {
+    const { settings, users } = backend.log.machine
+    checkTxnSize(txn, settings.batch)
+    // Reads are part of the result, which is built in one step: if they are too large, the call is refused before it writes.
+    try {
+      needsSteps(users, gets.map(keyOf))
+      return undefined
+    } catch (error) {
+      return rejectIfAuthorized(backend, operation, gets.map(keyOf), call, error)
+    }
   }
   // The result of an increment reveals the value.
   const reads = [...txn.compares, ...gets, ...writes.filter(({ op }) => op === 'increment')]
@@ -85,7 +90,7 @@ function writeTxn(backend: Backend, operation: string, txn: CheckedTxn, call: Ca
     return result
   }
   const access = reads.map(({ key }) => readAccess(key))
-  return write(backend, operation, writes, call, encodeRewritten(txn), map, access)
+  return write(backend, operation, writes, call, encodeRewritten(txn), map, access, checkLimits)
 }
 
 /** Encodes a transaction with the writes that hooks have returned in place of its own, in order. */

@@ -34,6 +34,7 @@ import {
   headerOf,
 } from './revocable-write.ts'
 import { enableGuards, mustEnableGuards, withGuardAccess } from './guard.ts'
+import { type RequestedWrite, orFirstResult } from './retried-write.ts'
 import { asPromise } from './write-order.ts'
 import { PostponedProposal } from '../../node/replicated-log.ts'
 
@@ -57,7 +58,8 @@ export function put(
   const ttlMs = checkTtl(call.options.ttl)
   checkKey(key)
   const { admission } = backend
-  if (admission.hasNoWriteTaps && admission.writeOrder.isIdle && !mustEnableGuards(backend.log, call.guard))
+  const isPlain = admission.hasNoWriteTaps && call.requestId === undefined
+  if (isPlain && admission.writeOrder.isIdle && !mustEnableGuards(backend.log, call.guard))
     return proposePut(backend, call, key, value, ttlMs, observer)
   return observe(write(backend, 'put', [{ op: 'put', key, value, ttlMs }], call, encodeOne), observer)
 }
@@ -88,6 +90,7 @@ function proposePut(
  * Authorizes the writes of a call, and proposes them as one command. Throws if the call is refused.
  *
  * @param reads permissions to read that the call needs in addition to those of its writes.
+ * @param checkLimits throws or rejects if the call exceeds a limit, which its first attempt may have met.
  */
 export function write<R>(
   backend: Backend,
@@ -97,9 +100,19 @@ export function write<R>(
   encode: Encode,
   map?: MapResult<R>,
   reads = NO_ACCESS,
+  checkLimits?: () => Promise<never> | undefined,
 ): Promise<R> {
+  const access = backend.admission.hasNoTaps
+    ? NO_ACCESS
+    : withGuardAccess(accessOf(writes, reads), call.guard)
+  const requested = { operation, writes, access, encode, map }
+  if (call.requestId === undefined) return checkLimits?.() ?? attempt(backend, requested, call)
+  return orFirstResult(backend, requested, call, (own) => checkLimits?.() ?? attempt(backend, requested, own))
+}
+
+function attempt<R>(backend: Backend, requested: RequestedWrite<R>, call: Call): Promise<R> {
   const { log, admission } = backend
-  const access = admission.hasNoTaps ? NO_ACCESS : withGuardAccess(accessOf(writes, reads), call.guard)
+  const { operation, writes, access, encode, map } = requested
   const admitting = admission.admitOrRefresh(log, operation, access, call)
   const admitted = mustEnableGuards(log, call.guard)
     ? afterEnablingGuards(backend, admitting, call)

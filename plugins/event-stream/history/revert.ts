@@ -59,6 +59,9 @@ export const revert = operation({
   },
   async run(call: Call, { key, revision, ifRevision, ttl }): Promise<ConditionalResult> {
     const { store, requestId } = call
+    // The history may no longer have the value that the first attempt wrote.
+    const first = await call.firstResult()
+    if (first !== undefined) return { ok: true, revision: first.revision }
     // A node that is behind would not know the revision.
     const current = await revisionOf(call, key, 'strong')
     const earlier = await valueAt(call, key, revision)
@@ -73,7 +76,7 @@ export const revert = operation({
     } catch (error) {
       if (ifRevision !== undefined || !ConcordError.is(error) || error.code !== 'REQUEST_ID_REUSED')
         throw error
-      // A retry has read the revision that its first attempt wrote. With the first condition it gets the first result.
+      // A member of an earlier version identifies the first attempt by its write, whose condition the history reveals.
       const replaced = await replacedByRequest(call, key, current)
       if (replaced === undefined) throw error
       return write(replaced)

@@ -178,6 +178,13 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
   if ((prefix === true || ifRevision !== undefined) && keys.length !== 1) {
     throw new CliError('USAGE', `--prefix and --if-revision take one key, found ${keys.length}`)
   }
+  if (prefix === true && requestId !== undefined) {
+    const why = 'a retry would delete the keys that were created since'
+    throw new CliError(
+      'USAGE',
+      `--prefix deletes in several writes, so it cannot have a --request-id: ${why}`,
+    )
+  }
   const guard = parseGuard(flags.guard)
   await withNode(cli, async (connected) => {
     const node = connected.with({ guard })

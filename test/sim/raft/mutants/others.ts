@@ -229,6 +229,18 @@ export const otherMutants: readonly Mutant[] = [
     ],
   },
   {
+    id: 'Q01',
+    name: 'forgets a request id when the store has changed since its first attempt',
+    needs: 'node',
+    edits: [
+      {
+        file: 'core/machine/requests.ts',
+        find: '  return open(valueAt(requests, slot))',
+        put: "  const known = open(valueAt(requests, slot))\n  return 'revision' in known.result && known.result.revision < machine.revision ? undefined : known",
+      },
+    ],
+  },
+  {
     id: 'F01',
     name: 'elects itself at once when an uncommitted membership makes it the only voter',
     edits: [
