@@ -243,7 +243,7 @@ export function tick(node: RaftNode): void {
     node.divergence.maybeCompare()
     node.memberQueries.agreement.maybeAgree()
     node.memberQueries.sliceAgreement.maybeAgree()
-    node.peerQueries.pollQuotas()
+    node.peerQueries.pollReports()
     node.memory.check()
     node.sliceFailures.maybeRecord()
     node.installs.closeIdleReader()

@@ -9,7 +9,7 @@ import type { Objection, OtherMembers, Question } from './support-check.ts'
 
 /** A member that has not answered within this time counts as an objection, or is listed as unreachable. */
 const ANSWER_MS = 1000
-/** Interval between two requests for a member's quota, once it has answered. */
+/** Interval between two requests for a member's report, once it has answered. */
 const POLL_MS = 5000
 
 export interface NodeWithPeers extends NodeState {
@@ -18,16 +18,19 @@ export interface NodeWithPeers extends NodeState {
   readonly membership: Membership
 }
 
-interface Quota {
+/** What a member has reported last. It also holds while the member is down. */
+interface Report {
   readonly name: string
   nextPollMs: number
-  /** The member's last report, which also holds while it is down: it has to load the state when it returns. */
+  /** The member has to load the state within these when it returns. */
   limits: MemoryLimits | undefined
+  /** 0: unknown. */
+  maxApplyVersion: number
 }
 
 export class PeerQueries implements OtherMembers {
   readonly #node: NodeWithPeers
-  readonly #quotas = new Map<NodeId, Quota>()
+  readonly #reports = new Map<NodeId, Report>()
 
   constructor(node: NodeWithPeers) {
     this.#node = node
@@ -39,11 +42,24 @@ export class PeerQueries implements OtherMembers {
       others.map(([id, { name: member }]) =>
         this.#call(id, question, deadline).then(
           (answer): Objection => ({ member, reason: decodeObjection(answer), isAnswer: true }),
-          (error: Error): Objection => ({ member, reason: error.message, isAnswer: false }),
+          (error: Error): Objection => {
+            const reason = this.#hasReportedSupport(id, question) ? '' : error.message
+            return { member, reason, isAnswer: false }
+          },
         ),
       ),
     )
     return all.filter(({ reason }) => reason !== '')
+  }
+
+  /**
+   * A member that is down keeps no feature of its version from being used. Other questions depend on its config, which may
+   * be what it is down for.
+   */
+  #hasReportedSupport(id: NodeId, question: Question): boolean {
+    if (question.kind !== 'settings') return false
+    const { applyVersion = Infinity, ...others } = question.values
+    return Object.keys(others).length === 0 && applyVersion <= (this.#reports.get(id)?.maxApplyVersion ?? 0)
   }
 
   async statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
@@ -63,27 +79,34 @@ export class PeerQueries implements OtherMembers {
     })
   }
 
-  /** Called at every tick: passes the quotas of the members on to the node's own. */
-  pollQuotas(): void {
+  /** Called at every tick: asks for the members' reports, and passes their quotas on to the node's own. */
+  pollReports(): void {
     const { members } = this.#node.membership
     const nowMs = this.#node.nowMs()
-    for (const id of this.#quotas.keys()) {
-      if (!Object.hasOwn(members, id) && this.#quotas.delete(id)) this.#passQuotasOn()
+    for (const id of this.#reports.keys()) {
+      if (!Object.hasOwn(members, id) && this.#reports.delete(id)) this.#passQuotasOn()
     }
     for (const [id, { name }] of Object.entries(members)) {
       if (id === this.#node.id) continue
-      const quota = this.#quotas.get(id) ?? { name, nextPollMs: nowMs, limits: undefined }
-      this.#quotas.set(id, quota)
-      if (nowMs >= quota.nextPollMs) void this.#pollQuota(id, quota, nowMs)
+      const report = this.#reports.get(id) ?? {
+        name,
+        nextPollMs: nowMs,
+        limits: undefined,
+        maxApplyVersion: 0,
+      }
+      this.#reports.set(id, report)
+      if (nowMs >= report.nextPollMs) void this.#poll(id, report, nowMs)
     }
   }
 
-  async #pollQuota(id: NodeId, quota: Quota, nowMs: number): Promise<void> {
-    quota.nextPollMs = nowMs + ANSWER_MS
+  async #poll(id: NodeId, report: Report, nowMs: number): Promise<void> {
+    report.nextPollMs = nowMs + ANSWER_MS
     try {
-      const answer = await this.#call(id, { kind: 'state' }, { deadlineMs: quota.nextPollMs })
-      quota.limits = decodeState(answer).memory
-      quota.nextPollMs = nowMs + POLL_MS
+      const answer = await this.#call(id, { kind: 'state' }, { deadlineMs: report.nextPollMs })
+      const { memory, maxApplyVersion = 0 } = decodeState(answer)
+      report.limits = memory
+      report.maxApplyVersion = maxApplyVersion
+      report.nextPollMs = nowMs + POLL_MS
       this.#passQuotasOn()
     } catch {
       // The next poll asks again.
@@ -92,7 +115,7 @@ export class PeerQueries implements OtherMembers {
 
   #passQuotasOn(): void {
     this.#node.memory.setOthers(
-      [...this.#quotas.values()].flatMap(({ name, limits }) =>
+      [...this.#reports.values()].flatMap(({ name, limits }) =>
         limits === undefined ? [] : { name, limits },
       ),
     )

@@ -32,7 +32,7 @@ export interface BareCommand {
 export interface PendingCommand {
   /** Memory that it uses until then. */
   readonly bytes: number
-  /** Never rejects. */
+  /** Rejects with the error of the write. */
   readonly ready: Promise<BareCommand>
 }
 
@@ -71,10 +71,12 @@ function encodeAfterAsking(
   encode: Encode,
 ): PendingCommand {
   const { own, bytes } = copyWrites(writes)
-  const ready = backend.buffers.ask().then(() => {
+  const ready = backend.buffers.ask(call).then(() => {
     const bare = encodeBare(backend, own, call, encode)
     return 'ready' in bare ? bare.ready : bare
   })
+  // The write may fail for another reason before it awaits this promise.
+  ready.catch(() => undefined)
   return { bytes, ready }
 }
 

@@ -1,19 +1,20 @@
 /**
  * Decides whether a `Buffer` in a value is stored as a `Buffer`, which members of earlier versions cannot read. The first
- * write with one queries all members; while a member lacks support, a `Buffer` is stored as any `Uint8Array`.
+ * write with one asks all members. Only a member's answer that it lacks support turns a `Buffer` into a `Uint8Array`; if a
+ * member's support is unknown, the write is refused.
  */
 import type { Writer } from '../../codec/bytes.ts'
+import { ConcordError } from '../../errors.ts'
 import { BUFFER_VERSION } from '../../machine/index.ts'
-import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { CallDeadline, ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Call } from '../call-options.ts'
+import { requireApplyVersion } from './apply-version.ts'
 
-/** The first writes wait for the members' responses no longer than this. */
-const ASK_MS = 1000
+/** For how long the answer of a member without support holds. */
 const ASK_AGAIN_MS = 60_000
 
 export class BufferRules {
   readonly #log: ReplicatedLog
-  #asking: Promise<void> | undefined
   #notBeforeMs = -Infinity
 
   constructor(log: ReplicatedLog) {
@@ -38,18 +39,20 @@ export class BufferRules {
 
   /** Whether a write with a `Buffer` has to wait for `ask`. */
   get mustAsk(): boolean {
-    return !this.#areKept && (this.#asking !== undefined || this.#log.nowMs() >= this.#notBeforeMs)
+    return !this.#areKept && this.#log.nowMs() >= this.#notBeforeMs
   }
 
-  /** Resolves when the members have responded, or at the deadline. */
-  ask(): Promise<void> {
-    this.#asking ??= this.#log
-      .raiseApplyVersion(BUFFER_VERSION, { deadlineMs: this.#log.nowMs() + ASK_MS })
-      .catch(() => undefined)
-      .finally(() => {
-        this.#asking = undefined
-        this.#notBeforeMs = this.#log.nowMs() + ASK_AGAIN_MS
-      })
-    return this.#asking
+  /**
+   * Resolves when all members support Buffers, or one has answered that it does not.
+   *
+   * @throws `NOT_READY` - a member has not answered. Also the errors of a read.
+   */
+  async ask(deadline: CallDeadline): Promise<void> {
+    try {
+      await requireApplyVersion(this.#log, BUFFER_VERSION, 'Buffers', deadline)
+    } catch (error) {
+      if (!ConcordError.is(error) || error.code !== 'UNSUPPORTED') throw error
+      this.#notBeforeMs = this.#log.nowMs() + ASK_AGAIN_MS
+    }
   }
 }

@@ -9,6 +9,7 @@ import { checkKey } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import { GUARD_VERSION } from '../../machine/index.ts'
 import type { CallDeadline, ReplicatedLog } from '../../node/replicated-log.ts'
+import { requireApplyVersion } from './apply-version.ts'
 
 const AS_OPTION = { code: 'INVALID_OPTION' } as const
 
@@ -54,40 +55,6 @@ export const cannotBeGuarded = (operation: string): ConcordError =>
 export const mustEnableGuards = (log: ReplicatedLog, guard: Guard | undefined): boolean =>
   guard !== undefined && log.machine.settings.applyVersion < GUARD_VERSION
 
-/** The attempt in progress on each node, which concurrent writes share. */
-const attempts = new WeakMap<ReplicatedLog, { readonly deadlineMs: number; readonly done: Promise<void> }>()
-
-/**
- * Raises the apply version for guards.
- *
- * @throws `UNSUPPORTED`, `NOT_READY` - the member that the error names is too old, or does not answer. Also the errors
- *   of a read; the outcome is always `not-applied`.
- */
-export async function enableGuards(log: ReplicatedLog, { deadlineMs }: CallDeadline): Promise<void> {
-  while (log.machine.settings.applyVersion < GUARD_VERSION) {
-    const attempt = attempts.get(log) ?? {
-      deadlineMs,
-      done: log.raiseApplyVersion(GUARD_VERSION, { deadlineMs }).finally(() => attempts.delete(log)),
-    }
-    attempts.set(log, attempt)
-    try {
-      return await attempt.done
-    } catch (error) {
-      // The attempt may have ended at the earlier deadline of another write.
-      const nowMs = log.nowMs()
-      if (nowMs < attempt.deadlineMs || nowMs >= deadlineMs) throw asErrorOfWrite(error)
-    }
-  }
-}
-
-/** An unknown outcome is that of the change of the version: the write itself was not proposed. */
-function asErrorOfWrite(error: unknown): unknown {
-  if (!ConcordError.is(error)) return error
-  const { code, message, outcome, retryable, details } = error
-  return new ConcordError(code, `guards cannot be used in this cluster yet: ${message}`, {
-    outcome: 'not-applied',
-    retryable: retryable || outcome === 'unknown',
-    details,
-    cause: error,
-  })
-}
+/** Raises the apply version for guards. Throws like `requireApplyVersion`. */
+export const enableGuards = (log: ReplicatedLog, deadline: CallDeadline): Promise<void> =>
+  requireApplyVersion(log, GUARD_VERSION, 'guards', deadline)

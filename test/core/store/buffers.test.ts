@@ -11,9 +11,10 @@ import { encodeObjection } from '../../../core/node/peers/peer-answers.ts'
 import { decodeCall } from '../../../core/node/peers/peer-calls.ts'
 import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { connect } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { helloOf, RawClient } from '../../runtime/client/endpoint.ts'
 import { TestCluster } from '../node/nodes.ts'
-import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
 
 const PLAIN = new Uint8Array([104, 105])
 const given = (): Buffer => Buffer.from('-hi-').subarray(1, 3)
@@ -101,21 +102,54 @@ test('a client of an earlier version gets plain bytes', async (t) => {
 test('Buffers are plain bytes until all members support them', async (t) => {
   const cluster = new TestCluster(3)
   atEnd(t, () => cluster.stop())
+  let areEarlier = true
+  for (const { driver } of cluster.nodes) {
+    const answer = driver.answer.bind(driver)
+    driver.answer = async (question) =>
+      areEarlier && decodeCall(question).kind === 'settings'
+        ? encodeObjection('no such setting')
+        : answer(question)
+  }
   const leader = await cluster.elect()
-  const [earlier] = cluster.followers(leader)
-  const answer = earlier!.driver.answer.bind(earlier!.driver)
-  earlier!.driver.answer = async (question) =>
-    decodeCall(question).kind === 'settings' ? encodeObjection('no such setting') : answer(question)
   const putAndGet = async (key: string): Promise<unknown> => {
     const done = leader.db.put(key, given()).then(() => leader.db.get(key))
     await cluster.clock.advance(500)
     return done
   }
   assert.deepStrictEqual(await putAndGet('a'), PLAIN)
-  assert.equal(earlier!.driver.machine.settings.applyVersion, 1)
-  earlier!.driver.answer = answer
+  assert.equal(leader.driver.machine.settings.applyVersion, 1)
+  areEarlier = false
   await cluster.clock.advance(60_000)
   assert.deepStrictEqual(await putAndGet('b'), Buffer.from('hi'))
   assert.deepStrictEqual(await leader.db.get('a'), PLAIN, 'stored values are unchanged')
   for (const { driver } of cluster.nodes) assert.equal(driver.machine.settings.applyVersion, BUFFER_VERSION)
+})
+
+test('the first Buffer keeps its type while a member is down', async (t) => {
+  const cluster = await testCluster()
+  t.after(() => cluster.close())
+  await cluster.advance(2000)
+  cluster.crash('n3')
+  const { db } = await cluster.leader()
+  await db.put('k', given())
+  await cluster.start('n3')
+  assert.deepStrictEqual(await cluster.node('n3').db.get('k'), Buffer.from('hi'))
+})
+
+test('the first Buffer waits for a leader, and is refused while the support of a member is unknown', async (t) => {
+  const cluster = await testCluster()
+  t.after(() => cluster.close())
+  for (const { name } of cluster.nodes) cluster.crash(name)
+  await cluster.start('n1')
+  const { db } = cluster.node('n1')
+  const early = rejection(db.put('k', given(), { timeoutMs: 60_000 }))
+  await cluster.advance(3000)
+  await cluster.start('n2')
+  const error = await early
+  assert.partialDeepStrictEqual({ ...error }, { code: 'NOT_READY', outcome: 'not-applied', retryable: true })
+  assert.match(error.message, /^Buffers cannot be used in this cluster yet: n3 has not confirmed/)
+  await cluster.start('n3')
+  await cluster.advance(2000)
+  await db.put('k', given())
+  assert.deepStrictEqual(await db.get('k'), Buffer.from('hi'))
 })

@@ -26,15 +26,19 @@ async function world(
   t: TestContext,
   {
     nodes = 1,
+    lastIsSilent = false,
     space: changed,
     ...more
   }: Partial<Omit<StatePorts, 'space'>> & {
     readonly nodes?: number
+    /** The last member is cut off from the start, so it has reported nothing. */
+    readonly lastIsSilent?: boolean
     readonly space?: (space: PluginSpace) => Partial<PluginSpace>
   } = {},
 ): Promise<World> {
   const cluster = new TestCluster(nodes)
   t.after(() => cluster.stop())
+  if (lastIsSilent) cluster.network.groups = [cluster.nodes.slice(0, -1).map(({ id }) => id)]
   const leader = await cluster.elect()
   const { clock } = cluster
   const { driver } = leader
@@ -160,13 +164,11 @@ suite('a restore', () => {
   })
 
   test('waits for a member that is starting, and names one that does not respond', async (t) => {
-    const one = await world(t, { nodes: 3 })
+    const one = await world(t, { nodes: 3, lastIsSilent: true })
     const { cluster, leader } = one
     await one.settle(leader.db.put('a', 1))
     const chunks = await taken(one)
-    const [second, third] = cluster.followers(leader).map(({ id }) => id)
-    cluster.network.groups = [[leader.id, second!], [third!]]
-    const name = third!.slice(0, 2)
+    const name = 'n3'
     const before = cluster.clock.nowMs
     await assert.rejects(one.restore(pieces(chunks)), {
       code: 'NOT_READY',
