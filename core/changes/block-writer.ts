@@ -5,6 +5,7 @@
 import { ConcordError } from '../errors.ts'
 import type { ChangeStore } from '../ports.ts'
 import type { Block } from './block.ts'
+import { storedBlock } from './restores.ts'
 
 /** Memory for recently written or read blocks, all of which are in the store. */
 const RECENT_BYTES = 8 * 1024 * 1024
@@ -101,7 +102,8 @@ export class BlockWriter {
   }
 
   async #write(block: Block): Promise<void> {
-    while (!(await isDone(this.#store.append(block, block.bytes ?? NOTHING)))) {
+    const bytes = block.bytes ?? NOTHING
+    while (!(await isDone(this.#store.append(storedBlock(block, bytes), bytes)))) {
       if (!(await this.#owner.makeRoom())) return this.#owner.lost()
     }
     // `forget` may have emptied the queue during the write.

@@ -8,7 +8,13 @@ import { TimeSlice } from '../base/time.ts'
 import { Writer } from '../codec/bytes.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import type { ChangeLog, ChangeRetention, ChangeSearch, ChangeSelection, FoundChanges } from './types.ts'
-import { type CommittedEntry, type Machine, Recorder } from '../machine/index.ts'
+import {
+  type CommittedEntry,
+  type Machine,
+  Recorder,
+  restoreMarkIn,
+  writeRestoreMark,
+} from '../machine/index.ts'
 import type { ChangeBlock, ChangeStore, Clock } from '../ports.ts'
 import type { Entry, SnapshotMeta } from '../raft/types.ts'
 import type { Block } from './block.ts'
@@ -123,6 +129,17 @@ export class NodeChangeLog implements ChangeLog {
   /** The recorder with which `apply` writes the changes of this entry; undefined if they have already been recorded. */
   recorderFor({ index }: Entry): Recorder | undefined {
     return index > this.#recordedIndex ? this.#recorder : undefined
+  }
+
+  /**
+   * A restore has replaced the keys that start with the prefix, at this revision. Called before the other commands of its
+   * entry are applied.
+   */
+  restored({ index }: Entry, prefix: string, revision: number): void {
+    if (index <= this.#recordedIndex) return
+    if (prefix === '') return this.#startOver({ ...this.#blocks.open, revision })
+    this.close()
+    writeRestoreMark(this.#recorder.writer, { after: this.#blocks.open.after, revision, prefix })
   }
 
   /** The entry has been applied. */
@@ -299,7 +316,10 @@ export class NodeChangeLog implements ChangeLog {
         const bytes = await this.load(block)
         if (bytes === undefined) return undefined
         const batches = await changesOfKey(bytes, key, { after, through }, slice)
-        return { batches, after, searchedBytes: bytes.length }
+        const found = { batches, after, searchedBytes: bytes.length }
+        const mark = restoreMarkIn(bytes)
+        const isRestored = mark !== undefined && mark.revision <= through && key.startsWith(mark.prefix)
+        return isRestored ? { ...found, restoredAt: mark.revision } : found
       }
       const { gap } = this
       if (block !== gap?.next) return undefined

@@ -66,9 +66,12 @@ export class Notices {
     return true
   }
 
-  leave(): void {
+  detach(): void {
     this.isFollowed = false
     this.#position = { position: this.position }
+  }
+
+  wake(): void {
     this.#reader.wake()
   }
 }
@@ -103,7 +106,12 @@ export class Dispatcher {
 
   leave(notices: Notices): void {
     if (!notices.isFollowed) return
-    notices.leave()
+    this.#remove(notices)
+    notices.wake()
+  }
+
+  #remove(notices: Notices): void {
+    notices.detach()
     const { prefix } = notices
     const others = this.#byPrefix.get(prefix)!
     others.delete(notices)
@@ -128,7 +136,7 @@ export class Dispatcher {
     reading.whenMore(follow)
   }
 
-  /** An error drops all readers: each continues by itself, and gets the error at its own position. */
+  /** An error, also that for a restore, drops all readers: each continues by itself, and finds out whether it is affected. */
   #follow(reading: ChangeReading): void {
     try {
       for (let batch = reading.take(); batch !== undefined; batch = reading.take()) {
@@ -138,7 +146,10 @@ export class Dispatcher {
       this.position = reading.position
     } catch {
       if (this.#reading !== reading) return
-      for (const notices of [...this.#byPrefix.values()].flatMap((some) => [...some])) this.leave(notices)
+      const all = [...this.#byPrefix.values()].flatMap((some) => [...some])
+      for (const notices of all) this.#remove(notices)
+      // Only now: a reader may join again at once, which must start a new reading.
+      for (const notices of all) notices.wake()
     }
   }
 

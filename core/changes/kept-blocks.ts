@@ -8,6 +8,7 @@ import type { ChangeBlock, ChangeStore } from '../ports.ts'
 import { Block, indexAfter } from './block.ts'
 import type { BlockWriter } from './block-writer.ts'
 import type { RecoveredBlocks } from './recovery.ts'
+import { storedBlock } from './restores.ts'
 import type { ChangeRetention } from './types.ts'
 
 /** Size of one read from the store, and of what a reader that is far behind holds in memory. */
@@ -189,7 +190,7 @@ export class KeptBlocks {
       clusterTime: block.clusterTime,
       sizeBytes: bytes.length,
     }
-    await this.#store.append(filled, bytes)
+    await this.#store.append(storedBlock(filled, bytes), bytes)
     if (this.#gap !== gap) return this.#store.drop([filled])
     const next = Block.stored(filled)
     this.#blocks.splice(this.#blocks.indexOf(gap.next), 0, next)

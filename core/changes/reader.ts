@@ -2,12 +2,13 @@
  * One reader of the change log. It holds its position, and at most one block of unread changes. It shares the decoded
  * batches of blocks in memory with other readers, and decodes other blocks itself.
  */
-import { AbortError } from '../errors.ts'
+import { AbortError, ConcordError } from '../errors.ts'
 import type { ChangeBatch, ChangeReading, ChangeSelection } from './types.ts'
 import { type RecordedBatch, RecordedReader } from '../machine/index.ts'
 import type { Block } from './block.ts'
 import type { NodeChangeLog } from './change-log.ts'
 import type { Follower, Notices } from './dispatcher.ts'
+import { prefixesOverlap } from './restores.ts'
 
 type Log = Pick<
   NodeChangeLog,
@@ -22,6 +23,7 @@ const PASSED = 8
 export class ChangeReader implements ChangeReading, Follower {
   readonly #log: Log
   readonly #prefix: string
+  readonly #needsPrefix: (restored: string) => boolean
   readonly #signal: AbortSignal | undefined
   #after: number
   #block: Block | undefined
@@ -48,10 +50,11 @@ export class ChangeReader implements ChangeReading, Follower {
   /** Called once, when there may be more. */
   #waiter: (() => void) | undefined
 
-  constructor(log: Log, { after, prefix = '', signal }: ChangeSelection) {
+  constructor(log: Log, { after, prefix = '', needsPrefix, signal }: ChangeSelection) {
     this.#log = log
     this.#after = after
     this.#prefix = prefix
+    this.#needsPrefix = needsPrefix ?? ((restored) => prefixesOverlap(prefix, restored))
     this.#signal = signal
   }
 
@@ -229,9 +232,12 @@ export class ChangeReader implements ChangeReading, Follower {
         if (this.#own === undefined) this.#place = undefined
         continue
       }
+      const { restoredPrefix } = batch
+      if (restoredPrefix !== undefined && this.#needsPrefix(restoredPrefix))
+        throw restored(this.#after, batch.revision)
       if (this.#own === undefined) this.#place!++
       this.#after = batch.revision
-      return batch
+      if (restoredPrefix === undefined) return batch
     }
   }
 
@@ -309,3 +315,11 @@ export class ChangeReader implements ChangeReading, Follower {
     this.wake()
   }
 }
+
+/** Does not name the prefix, which the reader's caller may have no right to know. */
+const restored = (after: number, oldest: number): ConcordError =>
+  new ConcordError(
+    'COMPACTED',
+    `a restore has replaced keys at revision ${oldest}: read the current state, then continue from its revision`,
+    { details: { after, oldest, restored: true } },
+  )

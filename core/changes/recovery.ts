@@ -1,7 +1,9 @@
 /** Finds the blocks in the store that belong to the state of the node after a restart. */
+import { ConcordError } from '../errors.ts'
 import type { Machine } from '../machine/index.ts'
 import type { ChangeBlock, ChangeStore } from '../ports.ts'
 import type { Entry, SnapshotMeta } from '../raft/types.ts'
+import { loadedBlock } from './restores.ts'
 
 /** The state and the log that the node has recovered. */
 export interface Recovered {
@@ -46,11 +48,24 @@ export async function recoverBlocks(
     if (found.length > 0) await store.cut(found[0]!)
     return undefined
   }
+  for (const [at, block] of ordered.entries())
+    if (block.after !== (ordered[at - 1]?.revision ?? 0)) ordered[at] = await withRestore(store, block)
   const chain = chainTo(ordered)
   const older = ordered.filter(({ revision }) => revision < chain[0]!.after)
   const kept = new Set([...(older.length === 0 ? [] : chainTo(older)), ...chain])
   await store.drop(ordered.filter((block) => !kept.has(block)))
   return { blocks: [...kept], joined: kept.size - chain.length }
+}
+
+/** What seems to be missing before a block may be a restore, whose mark is in the block. */
+async function withRestore(store: ChangeStore, block: ChangeBlock): Promise<ChangeBlock> {
+  try {
+    return loadedBlock(block, await store.read(block))
+  } catch (error) {
+    // The first reader of the block drops it.
+    if (ConcordError.is(error) && error.code === 'CORRUPTED') return block
+    throw error
+  }
 }
 
 /** From blocks in order, the sequence without a gap that ends with the last one. */

@@ -42,6 +42,11 @@ export interface ChangeSelection {
   readonly after: Revision
   /** Only batches in which a key starts with this; default all. These batches still contain all their changes. */
   readonly prefix?: string | undefined
+  /**
+   * Whether the reader needs any key that starts with this prefix, which a restore has replaced: it then ends there with
+   * `COMPACTED`. Must not throw. Default: whether a key can start with both prefixes.
+   */
+  readonly needsPrefix?: ((restored: string) => boolean) | undefined
   /** Aborts the reading: `next` rejects with `AbortError`. */
   readonly signal?: AbortSignal | undefined
 }
@@ -64,6 +69,8 @@ export interface FoundChanges {
   readonly after: Revision
   /** Size of the searched block, in bytes. */
   readonly searchedBytes: number
+  /** A restore has replaced or removed the key at this revision, before all of `batches`. The log lacks that change. */
+  readonly restoredAt?: Revision
   /** Nothing was searched, and the search cannot continue: the node lacks the changes up to `after`, but may still get them. */
   readonly isMissing?: true
 }
@@ -87,9 +94,9 @@ export interface ChangeLog {
    * Throws `NOT_READY` before the node runs, and `INVALID_ARGUMENT` when `after` is not a revision, and `REVISION_UNKNOWN`
    * when it was lost in a failover of the database. Once reading has begun, `next` rejects and the iteration ends with:
    *
-   * @throws `COMPACTED` - the changes after the reader's position have been dropped; `details.oldest` is the lowest
-   * `after` that can be read from. No earlier change was skipped. `STOPPED` - the node has stopped. `AbortError` - by
-   * `signal`.
+   * @throws `COMPACTED` - the changes after the reader's position have been dropped, or a restore has replaced keys that it
+   * needs (`details.restored` is true); `details.oldest` is the lowest `after` that can be read from. No earlier change was
+   * skipped. `STOPPED` - the node has stopped. `AbortError` - by `signal`.
    */
   read(selection: ChangeSelection): ChangeReading
   /**

@@ -121,8 +121,6 @@ export function apply(
     }
     if (run.conflicts !== undefined) applied.conflicts = run.conflicts
     if (run.sliceFailures !== undefined) applied.sliceFailures = run.sliceFailures
-    // A restore's changes were not recorded one by one: readers have to start again after it.
-    if (recorder !== undefined && restored !== undefined && 'restored' in restored) recorder.isTooLarge = true
   }
   machine.appliedTerm = entry.term
   machine.appliedIndex = entry.index

@@ -64,8 +64,8 @@ export {
   noUse,
 } from './memory-use.ts'
 export { add } from './ops.ts'
-export { type RecordedBatch, RecordedReader } from './recorded.ts'
-export { Recorder } from './recorder.ts'
+export { type RecordedBatch, RecordedReader, restoreMarkIn } from './recorded.ts'
+export { Recorder, writeRestoreMark } from './recorder.ts'
 export { findRequest } from './requests.ts'
 export {
   CONTINUED_REVISIONS_VERSION,

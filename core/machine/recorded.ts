@@ -4,7 +4,7 @@
  */
 import { MalformedError, Reader } from '../codec/bytes.ts'
 import { Encoded, openEncoded, openedBytes, readEncoded } from '../codec/index.ts'
-import { CALLER_FLAG, CHANGE_FLAG, RECORD } from './recorder.ts'
+import { CALLER_FLAG, CHANGE_FLAG, RECORD, RESTORE_MARK, type RestoreMark } from './recorder.ts'
 
 /** All changes of one revision, in the order in which they were made. */
 export interface RecordedBatch {
@@ -12,6 +12,19 @@ export interface RecordedBatch {
   readonly clusterTime: number
   readonly wallTime: number
   readonly changes: readonly RecordedChange[]
+  /** The batch is a `RestoreMark` with this prefix, and has neither changes nor times. */
+  readonly restoredPrefix?: string
+}
+
+/** The mark with which the bytes of a block begin, if they do. */
+export function restoreMarkIn(bytes: Uint8Array): RestoreMark | undefined {
+  return bytes[0] === RESTORE_MARK ? readRestoreMark(new Reader(bytes)) : undefined
+}
+
+function readRestoreMark(reader: Reader): RestoreMark {
+  reader.u8()
+  const body = new Reader(reader.bytes(reader.varint()))
+  return { after: body.varint(), revision: body.varint(), prefix: body.utf8() }
 }
 
 interface Caller {
@@ -150,6 +163,8 @@ export class RecordedReader {
 
   /** The changes of the next revision; undefined after the last. */
   next(): RecordedBatch | undefined {
+    const { offset, remaining, buffer } = this.#reader
+    if (offset === 0 && remaining > 0 && buffer[0] === RESTORE_MARK) return this.#restore()
     const first = this.#readChange()
     if (first === undefined) return undefined
     const { revision } = first
@@ -164,6 +179,12 @@ export class RecordedReader {
     const changes = [first]
     while (this.#isSameRevision()) changes.push(this.#readChange()!)
     return Object.freeze({ revision, clusterTime, wallTime, changes: Object.freeze(changes) })
+  }
+
+  #restore(): RecordedBatch {
+    const { revision, prefix } = readRestoreMark(this.#reader)
+    this.#read = revision
+    return { revision, clusterTime: 0, wallTime: 0, changes: [], restoredPrefix: prefix }
   }
 
   /** Whether the next change has the same revision. */

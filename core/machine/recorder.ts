@@ -5,7 +5,7 @@
  * The entry already contains most of a plain put. So its data is copied once, as a whole, and the record of a put
  * refers to the key and the value in it: copying both for each change would cost several times as much.
  */
-import type { Writer } from '../codec/bytes.ts'
+import { Writer } from '../codec/bytes.ts'
 import type { Encoded } from '../codec/index.ts'
 import type { Entry } from '../raft/types.ts'
 import type { CommandHeader } from './commands/command.ts'
@@ -20,6 +20,29 @@ export const RECORD = { put: 0, touch: 1, delete: 2, expire: 3, entry: 4, data: 
 export const CHANGE_FLAG = { deadline: 8, previous: 16, inData: 32 } as const
 /** Flags of a caller: which of its fields are known. */
 export const CALLER_FLAG = { actor: 8, requestId: 16, trace: 32 } as const
+/** The first byte of a `RestoreMark`. Earlier versions take it for data to which no change refers. */
+export const RESTORE_MARK = RECORD.data | 8
+
+/** Stands for the changes of a restore, which are not recorded one by one. Only as the first record of a block. */
+export interface RestoreMark {
+  /** Revision of the store before the restore. */
+  readonly after: number
+  /** Revision of the restore. */
+  readonly revision: number
+  /** Any key that starts with this may have changed. */
+  readonly prefix: string
+}
+
+export function writeRestoreMark(writer: Writer, { after, revision, prefix }: RestoreMark): void {
+  const body = new Writer(64)
+  body.varint(after)
+  body.varint(revision)
+  // A prefix that ends inside a surrogate pair has no UTF-8, and the shorter one covers its keys.
+  body.utf8(prefix.isWellFormed() ? prefix : prefix.slice(0, -1).toWellFormed())
+  writer.u8(RESTORE_MARK)
+  writer.varint(body.length)
+  writer.bytes(body.take())
+}
 
 /**
  * Maximum size of the records of one entry, including the values that it replaces: with 500 values of up to 16 MiB

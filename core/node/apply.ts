@@ -106,6 +106,7 @@ export class Applier {
     const { events, snapshots } = node
     const { changeLog } = node.ports
     if (restored !== undefined) node.machine = restored.machine
+    if (restored?.prefix !== undefined) changeLog?.restored(entry, restored.prefix, node.machine.revision)
     const wantsChanges = events.wantsChanges()
     const hasListeners = this.#applyEvent.isWanted
     const startedMs = hasListeners ? node.nowMs() : 0

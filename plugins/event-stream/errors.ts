@@ -10,6 +10,11 @@ export function compacted(after: Revision, oldest: Revision): ConcordError {
   return new ConcordError('COMPACTED', text, { details: { after, oldest } })
 }
 
+export function restored(after: Revision, revision: Revision): ConcordError {
+  const text = `a restore at revision ${revision} may have changed any selected key. Watch with snapshot: true to continue with the current keys`
+  return new ConcordError('COMPACTED', text, { details: { after, oldest: revision, restored: true } })
+}
+
 /** The size of a batch, and the limit that it exceeds. */
 export type BatchSize =
   | { readonly bytes: number; readonly maxBatchBytes: number }

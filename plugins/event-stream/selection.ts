@@ -54,6 +54,8 @@ export interface Selected {
    * @throws `INVALID_ARGUMENT`, and `PLUGIN_FAILED` if re2js is needed and not installed.
    */
   compile(pause: () => Promise<void> | undefined): Promise<void>
+  /** Whether a selected key may start with this prefix. */
+  readonly overlaps: (prefix: string) => boolean
   /** Undefined: the change is not selected. */
   match(change: Selectable): Match | undefined
 }
@@ -142,6 +144,12 @@ function combined(all: readonly ParsedSelection[]): Omit<Selected, 'match'> {
     access: all.flatMap(({ access }) => access),
     keys: all.every(({ keys }) => keys !== undefined) ? listed : undefined,
     prefix: commonPrefix(all.map(({ beginning }) => beginning)),
+    overlaps: (prefix) =>
+      all.some(({ keys, beginning }) =>
+        keys === undefined
+          ? beginning.startsWith(prefix) || prefix.startsWith(beginning)
+          : [...keys].some((key) => key.startsWith(prefix)),
+      ),
     hasRegex: regexes.length > 0,
     compile: (pause) => compileAll(regexes, pause),
   }

@@ -3,7 +3,7 @@
  * reports of its position. Available batches are returned without a promise.
  */
 import { type BufferedIterator, ConcordError, type Revision } from '../../core/plugin.ts'
-import { compacted, tooLarge } from './errors.ts'
+import { compacted, restored, tooLarge } from './errors.ts'
 import type { WatchBatch } from './methods.ts'
 import type { OpenWatch } from './open-watches.ts'
 import { TimedReader } from './timed-reader.ts'
@@ -125,7 +125,8 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     const { watching, selected, options, signal } = this.#parts
     const { previous, maxBatchBytes } = options
     this.#delivered = after
-    this.#reading = new SelectedReading(watching.changes.read({ after, prefix: selected.prefix, signal }), {
+    const { prefix, overlaps: needsPrefix } = selected
+    this.#reading = new SelectedReading(watching.changes.read({ after, prefix, needsPrefix, signal }), {
       selected,
       previous,
       maxBatchBytes,
@@ -194,8 +195,11 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       this.#beginning = snapshot()
       return
     }
-    const isSlow = code === 'COMPACTED' && (error as ConcordError).details?.['bytes'] === undefined
-    if (!isReading || !isSlow) throw error
-    throw compacted(this.#reading!.position, watching.changes.range.oldest)
+    if (!isReading || code !== 'COMPACTED') throw error
+    const { details = {} } = error as ConcordError
+    if (details['bytes'] !== undefined) throw error
+    const { position } = this.#reading!
+    if (details['restored'] === true) throw restored(position, details['oldest'] as Revision)
+    throw compacted(position, watching.changes.range.oldest)
   }
 }

@@ -4,6 +4,7 @@
  * a start does not get slower with the length of the history.
  */
 import type { NodeChangeLog } from '../../core/changes/change-log.ts'
+import { loadedBlock, storedBlock } from '../../core/changes/restores.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { ChangeBlock } from '../../core/ports.ts'
 import type { Database } from './database.ts'
@@ -51,7 +52,7 @@ export class StoredChanges {
   /** @param seen the last entry of the block, or a later one. Nothing is added if the log lacks it. */
   async add({ block, bytes }: LoadedBlock, seen: Position): Promise<void> {
     const { schema: s } = this.#db
-    const { revision, after, index, clusterTime } = block
+    const { revision, after, index, clusterTime } = storedBlock(block, bytes)
     const data = await compress(bytes)
     await this.#db.query(
       `insert into ${s}.changes select $1, $2, $3, $4, $5, $6, $7
@@ -69,10 +70,26 @@ export class StoredChanges {
         select max(revision) from (
           select revision, sum(size_bytes + ${ROW_OVERHEAD_BYTES}) over newer as bytes, lag(after) over newer as next
           from ${s}.changes where store = $1 window newer as (order by revision desc)
-        ) blocks where bytes > $2 or next > revision)`,
-      [this.#store, retainBytes],
+        ) blocks where bytes > $2 or (next > revision and revision <> all($3::bigint[])))`,
+      [this.#store, retainBytes, `{${(await this.#beforeRestores()).join()}}`],
       SLOW,
     )
+  }
+
+  /** The revisions of the blocks after which only the restore of a prefix seems to be missing. */
+  async #beforeRestores(): Promise<number[]> {
+    const ends = await this.#db.query<{ revision: number }>(
+      `select revision from (
+        select revision, lead(after) over (order by revision) as next from ${this.#db.schema}.changes where store = $1
+      ) blocks where next > revision`,
+      [this.#store],
+    )
+    const found: number[] = []
+    for (const { revision } of ends) {
+      const next = await this.#blockWith(revision + 1).catch(unlessCorrupted)
+      if (next !== undefined) found.push(revision)
+    }
+    return found
   }
 
   /**
@@ -93,7 +110,7 @@ export class StoredChanges {
   async #blockWith(revision: number): Promise<LoadedBlock | undefined> {
     const [row] = await this.#db.query<Omit<ChangeBlock, 'term'> & { data: Uint8Array }>(
       `select after, revision, idx as index, cluster_ms as "clusterTime", size_bytes as "sizeBytes", data
-      from ${this.#db.schema}.changes where store = $1 and revision >= $2 and after < $2 order by revision limit 1`,
+      from ${this.#db.schema}.changes where store = $1 and revision >= $2 order by revision limit 1`,
       [this.#store, revision],
     )
     if (row === undefined) return undefined
@@ -104,6 +121,11 @@ export class StoredChanges {
     if (bytes.length !== block.sizeBytes)
       throw new ConcordError('CORRUPTED', `${where} has ${bytes.length} bytes, expected ${block.sizeBytes}`)
     // The term only matters for blocks that a node recovers from its own disk.
-    return { block: { ...block, term: 1 }, bytes }
+    const loaded = loadedBlock({ ...block, term: 1 }, bytes)
+    return loaded.after < revision ? { block: loaded, bytes } : undefined
   }
+}
+
+function unlessCorrupted(error: unknown): undefined {
+  if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error
 }

@@ -41,6 +41,8 @@ type RestoreCommand = Command & { readonly kind: 'restore' }
 export interface Restored {
   readonly machine: Machine
   readonly result: RestoreDone | Refused
+  /** The users' keys that start with this were replaced. Undefined: none has changed. */
+  readonly prefix?: string | undefined
   /** As in `Applied`. */
   readonly sliceFailures?: readonly SliceFailure[] | undefined
 }
@@ -84,8 +86,14 @@ export function* restoring(
     effects: 0,
     history,
   }
-  const result = yield* restoreInto(run, command)
-  return { machine: 'refused' in result ? machine : copy, result, sliceFailures: run.sliceFailures }
+  const staging = spaceOf(copy, header.space)
+  const plan = openStored(command.body) as RestorePlan
+  if (staging === undefined || !isPlan(plan))
+    return { machine, result: refusal('INVALID_ARGUMENT', { field: 'restore' }) }
+  const result = yield* restorePlanned(run, plan, staging)
+  const { sliceFailures } = run
+  if ('refused' in result) return { machine, result, sliceFailures }
+  return { machine: copy, result, prefix: plan.prefix, sliceFailures }
 }
 
 export function* copied(machine: Machine): Generator<void, Machine> {
@@ -100,14 +108,6 @@ export function* copied(machine: Machine): Generator<void, Machine> {
   } finally {
     source.close()
   }
-}
-
-/** After a refusal, the copy must be discarded. */
-function* restoreInto(run: Run, { header, body }: RestoreCommand): Generator<void, RestoreDone | Refused> {
-  const staging = spaceOf(run.machine, header.space)
-  const plan = openStored(body) as RestorePlan
-  if (staging === undefined || !isPlan(plan)) return refusal('INVALID_ARGUMENT', { field: 'restore' })
-  return yield* restorePlanned(run, plan, staging)
 }
 
 /** Changes the machine of the run, also when it refuses. */

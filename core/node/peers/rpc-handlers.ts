@@ -3,6 +3,7 @@
  * looks for the leader itself (one hop, so that no call goes in circles).
  */
 import type { NodeChangeLog } from '../../changes/change-log.ts'
+import { storedBlock } from '../../changes/restores.ts'
 import { ConcordError } from '../../errors.ts'
 import type { EntryId } from '../../raft/index.ts'
 import {
@@ -94,7 +95,6 @@ async function changes(
 ): Promise<Uint8Array> {
   if (changeLog === undefined) throw new ConcordError('PLUGIN_NOT_ENABLED', 'no change log is kept here')
   const { block, bytes } = await changeLog.blockWith(through)
-  const { after, revision, index, term, clusterTime, sizeBytes } = block
   const piece = bytes.subarray(offset, offset + PIECE_BYTES)
-  return encodeChanges({ after, revision, index, term, clusterTime, sizeBytes, piece })
+  return encodeChanges({ ...storedBlock(block, bytes), piece })
 }

@@ -5,6 +5,7 @@
  */
 import type { NodeChangeLog } from '../../changes/change-log.ts'
 import type { ChangeGap } from '../../changes/kept-blocks.ts'
+import { loadedBlock } from '../../changes/restores.ts'
 import { ConcordError } from '../../errors.ts'
 import type { ChangeBlock } from '../../ports.ts'
 import type { NodeId } from '../../raft/index.ts'
@@ -105,18 +106,20 @@ export class MissingChanges {
       const call = encodeCall({ kind: 'changes', through, offset })
       const deadlineMs = this.#node.nowMs() + TIMEOUT_MS
       const { piece, ...block } = decodeChanges(await this.#network.call(member, call, { deadlineMs }))
-      if (block.after >= through || block.revision < through)
-        throw new ConcordError(
-          'INTERNAL',
-          `${member}: expected the changes of revision ${through}, received others`,
-        )
       first ??= block
       const isSame = block.index === first.index && block.after === first.after
       if (!isSame || block.sizeBytes !== first.sizeBytes || (piece.length === 0 && offset < block.sizeBytes))
         throw new ConcordError('NOT_READY', `${member} has another block now`)
       pieces.push(piece)
       offset += piece.length
-      if (offset >= block.sizeBytes) return { block, bytes: Buffer.concat(pieces) }
+      if (offset < block.sizeBytes) continue
+      const bytes = Buffer.concat(pieces)
+      const whole = loadedBlock(block, bytes)
+      if (whole.after < through && through <= whole.revision) return { block: whole, bytes }
+      throw new ConcordError(
+        'INTERNAL',
+        `${member}: expected the changes of revision ${through}, received others`,
+      )
     }
   }
 }

@@ -96,14 +96,19 @@ async function pageOf(
     return true
   }
   const { signal } = call
-  const { next, cutOff, missingThrough } = await keyHistory.walk({
+  const { next, cutOff, missingThrough, restoredAt } = await keyHistory.walk({
     key,
     through,
     signal,
     maxBytes: SEARCHED_BYTES,
     visit,
   })
-  const page = { changes, current: current ?? 0, next, oldest: missingThrough ?? log.range.oldest }
+  const page = {
+    changes,
+    current: current ?? 0,
+    next,
+    oldest: missingThrough ?? restoredAt ?? log.range.oldest,
+  }
   if (cutOff !== undefined) {
     const { previousRevision: revision, previous: value } = cutOff
     return { ...page, earliest: { revision, value: call.afterReadHooks({ key, revision, value }) } }

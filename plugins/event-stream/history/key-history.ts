@@ -33,6 +33,8 @@ export interface WalkEnd {
   readonly cutOff?: LoggedChange | undefined
   /** The walk has ended because the node could not fetch the changes up to this revision in time. */
   readonly missingThrough?: Revision
+  /** The walk has ended at a restore of the key, which has this revision. */
+  readonly restoredAt?: Revision
 }
 
 export class KeyHistory {
@@ -75,6 +77,7 @@ export class KeyHistory {
         const first = batch.changes[0]!
         cutOff = first.previousRevision === 0 ? undefined : first
       }
+      if (found.restoredAt !== undefined) return { next: null, cutOff, restoredAt: found.restoredAt }
       through = Math.min(found.after, cutOff?.previousRevision ?? Infinity)
     }
     return { next: null, cutOff }

@@ -93,7 +93,7 @@ async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlie
     invalidArgument('revision', revision, expected, { prefix: 'revert' })
   let change: HistoryChange | undefined
   // One block: it has the revision, or the revision is not kept.
-  const { missingThrough } = await keyHistory.walk({
+  const { missingThrough, restoredAt } = await keyHistory.walk({
     key,
     through: revision,
     signal,
@@ -108,8 +108,8 @@ async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlie
     throw invalid(
       `one that has a value: at this one, ${name} ${change.type === 'delete' ? 'was deleted' : 'expired'}`,
     )
-  if (revision > (missingThrough ?? changes.range.oldest))
-    throw invalid(`the revision of a change of ${name}`)
+  const keptAfter = missingThrough ?? restoredAt ?? changes.range.oldest
+  if (revision > keptAfter) throw invalid(`the revision of a change of ${name}`)
   const found = await entryOrRevision(call, key, revision)
   if (typeof found === 'object') return found
   const through = found ?? changes.range.newest

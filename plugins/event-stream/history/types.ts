@@ -54,7 +54,10 @@ export interface History<T = unknown> {
    * of the change log have been searched, so even an empty page may have a next one.
    */
   readonly next: Revision | null
-  /** Where retention ends: this node keeps the changes after this revision. 0: it keeps all that were ever made. */
+  /**
+   * Where retention ends: this node keeps the changes after this revision. 0: it keeps all that were ever made. On the last
+   * page it may be the revision of a restore of the key.
+   */
   readonly oldest: Revision
   /**
    * On the last page: the value that the key had where retention ends, if it existed then. The time, actor and TTL of
