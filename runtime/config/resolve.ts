@@ -7,7 +7,6 @@ import { isAbsolute, resolve } from 'node:path'
 import type { Logger } from 'pino'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
-import { didYouMean } from '../../core/base/hints.ts'
 import {
   type ConfigLayer,
   copyPlain,
@@ -39,6 +38,7 @@ import {
 import { loggerIn, withoutLogger } from './logger.ts'
 import { ownCopy, pluginsIn, split, type Parts, type Switched } from './load/split-config.ts'
 import { knownPlugins, loadPlugins, type KnownPlugins } from './load/plugins.ts'
+import { warningsOfMode } from './validate/modes.ts'
 import { oddPath } from './validate/odd-paths.ts'
 import { problemsOfPostgres, unusedWithPostgres } from './validate/postgres-checks.ts'
 import { distinct, invalid, placeOf, type Problem } from './validate/problems.ts'
@@ -252,16 +252,6 @@ function optionsOfPlugins(definitions: ReadonlyMap<string, AnyDefinition>): Opti
 }
 
 const variablesOf = (options: readonly Option[]) => new Set(options.flatMap(({ variable }) => variable ?? []))
-
-/**
- * Warns about a mode that is probably misspelt: there are sections, but none for it, and its name is not a usual one.
- */
-function warningsOfMode(mode: string | undefined, modes: readonly string[]): string[] {
-  if (mode === undefined || modes.length === 0 || modes.includes(mode)) return []
-  const near = didYouMean(mode, modes)
-  if (near === '' && ['development', 'test', 'production'].includes(mode)) return []
-  return [`mode "${mode}" has no section in env.${near}`]
-}
 
 /**
  * The part that core's schema checks: without `plugins`, which are checked one by one, and without the logger, which

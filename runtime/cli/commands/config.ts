@@ -3,6 +3,8 @@ import { readFile } from 'node:fs/promises'
 import { findPackageJSON } from 'node:module'
 import { dirname, join } from 'node:path'
 import { type ResolvedConfig, explain, optionPaths, printable } from '../../config/index.ts'
+import { warningsOfUsualModes } from '../../config/validate/modes.ts'
+import { lacksOnlyVariables } from '../../config/validate/problems.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { readCertificates } from '../../transport/certificates.ts'
 import type { Cli } from '../cli.ts'
@@ -13,16 +15,23 @@ import { facts, inCell } from '../text.ts'
 
 /**
  * Checks the active mode and every mode that has a section. Missing packages are only a warning: a config is often
- * validated on another machine than it runs on.
+ * validated on another machine than it runs on. With `--env`, so are the variables and files that only other modes need.
  */
 export async function validate(cli: Cli): Promise<void> {
   const problems: Problem[] = []
+  const unchecked = new Map<string, string>()
   const check = async (mode: string | undefined): Promise<ResolvedConfig | undefined> => {
+    let loaded: ResolvedConfig | undefined
     try {
-      return await checkFiles(await loadConfig(cli, mode))
+      loaded = await loadConfig(cli, mode)
+      return await checkFiles(loaded)
     } catch (error) {
       if (!ConcordError.is(error)) throw error
-      problems.push({ error, text: mode === undefined ? error.message : `mode ${mode}: ${error.message}` })
+      const isOther = mode !== undefined && cli.mode !== undefined && mode !== cli.mode
+      if (isOther && (loaded !== undefined || lacksOnlyVariables(error)))
+        unchecked.set(mode, `mode ${mode} cannot be checked completely here: ${error.message}`)
+      else
+        problems.push({ error, text: mode === undefined ? error.message : `mode ${mode}: ${error.message}` })
       return undefined
     }
   }
@@ -31,11 +40,12 @@ export async function validate(cli: Cli): Promise<void> {
   const others: (ResolvedConfig | undefined)[] = []
   for (const mode of modes) others.push(await check(mode))
   if (problems.length > 0) throw failed(cli, problems, config)
-  const { file, warnings } = config!
+  const { file, mode: active, modes: sections } = config!
+  const warnings = [...config!.warnings, ...warningsOfUsualModes(active, sections), ...unchecked.values()]
   for (const warning of warnings) cli.hint(`warning: ${warning}`)
   const missing = missingPackages(...[config, ...others].filter((each) => each !== undefined))
   if (missing !== undefined) cli.hint(`warning: ${textOf(missing)}`)
-  const checked = [config!.mode ?? '', ...modes].filter((mode) => mode !== '')
+  const checked = [active ?? '', ...modes].filter((mode) => mode !== '' && !unchecked.has(mode))
   cli.show(
     { ok: true, file: file ?? null, modes: checked, warnings, ...(missing && { install: missing.install }) },
     () =>

@@ -6,7 +6,7 @@ import type { Layer, Tree } from '../load/layers.ts'
 import { isPlainObject, sourceOf, valueAt } from '../load/layers.ts'
 import type { Option } from '../options.ts'
 import { unreplacedIn } from './odd-paths.ts'
-import { describe, placeOf, type Problem } from './problems.ts'
+import { asUnset, describe, placeOf, type Problem } from './problems.ts'
 
 /** How far two monotonic clocks may drift apart within one lease: an election has to wait that much longer. */
 export const DRIFT_MS = 15
@@ -35,6 +35,8 @@ export function checkTogether(
   const problems: Problem[] = []
   const wrong = (path: string, message: string) =>
     problems.push({ path: placeOf(path, sourceOf(sources, path)), message })
+  const unset = (path: string, message: string) =>
+    problems.push(asUnset({ path: placeOf(path, sourceOf(sources, path)), message }))
   const { raft, snapshot, limits, cluster } = config
 
   if (raft.leaseMs < 2 * raft.heartbeatMs) {
@@ -76,7 +78,7 @@ export function checkTogether(
   if (isOfSeveral && !sources.has('node.id')) {
     const names = Object.keys(cluster.members ?? {}).join(', ')
     const known = names === '' ? 'different on each node' : `cluster.members has ${names}`
-    wrong('node.id', `expected the name of this node (${known}), found none`)
+    unset('node.id', `expected the name of this node (${known}), found none`)
   }
   if ((cluster.members === undefined) === (cluster.expect === undefined)) {
     const found = cluster.members === undefined ? 'neither' : 'both'
@@ -95,11 +97,12 @@ export function checkTogether(
     )
   }
   if (cluster.members === undefined && cluster.advertise === undefined && isWildcard(cluster.listen)) {
-    wrong('cluster.advertise', `expected, since other nodes cannot reach this node at ${cluster.listen}`)
+    unset('cluster.advertise', `expected, since other nodes cannot reach this node at ${cluster.listen}`)
   }
   const isFounder = cluster.members === undefined || Object.hasOwn(cluster.members, config.node.id)
   if (!isFounder && cluster.advertise === undefined) {
-    wrong(
+    const report = sources.has('node.id') ? wrong : unset
+    report(
       'cluster.members',
       `expected this node, whose node.id is "${config.node.id}", among the founders, or cluster.advertise, the address of a node that joins them`,
     )
@@ -118,7 +121,7 @@ export function checkTogether(
   }
   const open = cluster.secret === undefined && cluster.tls === undefined && !cluster.insecure
   if (open && !isLoopback(parseAddress(cluster.listen)?.host ?? '')) {
-    wrong(
+    unset(
       'cluster.listen',
       `${cluster.listen} is not a loopback address; set cluster.secret, cluster.tls or insecure: true`,
     )

@@ -3,7 +3,7 @@ import { type Layer, type Tree, sourceOf, valueAt } from '../load/layers.ts'
 import { longestPollMs, parsePostgresUrl, postgresIn, type WithStorage } from '../storage.ts'
 import type { CoreConfig } from '../types.ts'
 import { isQuoted, unreplacedIn } from './odd-paths.ts'
-import { describe, placeOf, type Problem } from './problems.ts'
+import { asUnset, describe, placeOf, type Problem } from './problems.ts'
 
 type Checked = Pick<CoreConfig, 'cluster' | 'shared'> & WithStorage
 
@@ -37,9 +37,11 @@ export function problemsOfPostgres(
       config.shared &&
       'expected false with storage.postgres, where every process opens the store itself; found true',
   }
-  return Object.entries(messages).flatMap(([path, message]) =>
-    typeof message === 'string' ? [{ path: placeOf(path, sourceOf(sources, path)), message }] : [],
-  )
+  return Object.entries(messages).flatMap(([path, message]) => {
+    if (typeof message !== 'string') return []
+    const problem = { path: placeOf(path, sourceOf(sources, path)), message }
+    return path === 'storage.postgres.url' && url === '' ? asUnset(problem) : problem
+  })
 }
 
 function problemOfUrl(url: string): string | undefined {

@@ -18,6 +18,26 @@ export interface Problem {
   readonly message: string
 }
 
+const unsetProblems = new WeakSet<Problem>()
+
+/** Marks a problem that a variable would solve: an option is missing, or a secret is empty. */
+export function asUnset(problem: Problem): Problem {
+  unsetProblems.add(problem)
+  return problem
+}
+
+/** Whether the config of this error may be valid where its variables are set. */
+export function lacksOnlyVariables({ details }: ConcordError): boolean {
+  const problems = details?.['problems'] as readonly Problem[] | undefined
+  return problems?.every((problem) => unsetProblems.has(problem)) === true
+}
+
+/** Whether ajv reports a missing option, or a secret such as `process.env.SECRET ?? ''`. */
+export const isUnset = ({ keyword, data, parentSchema, instancePath }: ErrorObject): boolean =>
+  keyword === 'required' ||
+  (data === '' &&
+    (parentSchema?.['x-secret'] === true || looksSecret(pointerKeys(instancePath).at(-1) ?? '')))
+
 /** One error for all problems. `where` is the file, or a description of the object. */
 export function invalid(where: string, problems: readonly Problem[]): ConcordError {
   const lines = problems.map(({ path, message }) => (path === '' ? message : `${path}: ${message}`))
@@ -74,7 +94,8 @@ export function problemsOf(
     const extra = extraKey(error)
     const path = keys.join('.')
     const layer = sourceOf(sources, extra === undefined ? path : [...keys, extra].join('.'))
-    return { path: placeOf(written(keys), layer), message: messageOf(error, keys, plugins) }
+    const problem = { path: placeOf(written(keys), layer), message: messageOf(error, keys, plugins) }
+    return isUnset(error) ? asUnset(problem) : problem
   })
 }
 

@@ -11,7 +11,7 @@ import { DIALECT, type Validate } from './dialect.ts'
 import { ownsVariable, isInjectedByKubernetes } from '../load/environment.ts'
 import type { Layer, Tree } from '../load/layers.ts'
 import type { Option, Schema } from '../options.ts'
-import { problemsOf, type Problem, withoutNoise } from './problems.ts'
+import { isUnset, problemsOf, type Problem, withoutNoise } from './problems.ts'
 
 /**
  * Checks a config without `plugins`, `use` and `env` against core's schema.
@@ -26,14 +26,14 @@ export function validateCore(
   return compiledCore(values) ? [] : problemsOf(compiledCore.errors ?? [], [], sources, plugins)
 }
 
-/** The same for an inactive mode: missing options are ignored, because another layer may set them. */
+/** The same for an inactive mode: missing options and empty secrets are ignored, because another layer may set them. */
 export function validatePartial(
   values: Tree,
   sources: ReadonlyMap<string, Layer>,
   plugins: readonly string[],
 ): Problem[] {
   if (compiledCore(values)) return []
-  const errors = withoutNoise(compiledCore.errors ?? []).filter(({ keyword }) => keyword !== 'required')
+  const errors = withoutNoise(compiledCore.errors ?? []).filter((error) => !isUnset(error))
   return problemsOf(errors, [], sources, plugins)
 }
 

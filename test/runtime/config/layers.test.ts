@@ -72,6 +72,31 @@ describe('the layers', () => {
     assert.deepEqual(warnings, ['mode "prodution" has no section in env. Did you mean "production"?'])
   })
 
+  test('a section whose name is a near miss of the mode causes a warning', async (t) => {
+    const cases: [mode: string, sections: string[], named: string | undefined][] = [
+      ['production', ['dev', 'prod'], 'prod'],
+      ['production', ['Production'], 'Production'],
+      ['production', ['prodution'], 'prodution'],
+      ['production', ['live'], 'live'],
+      ['production', ['production', 'prod'], 'prod'],
+      ['development', ['dev', 'prod'], 'dev'],
+      ['test', ['testing'], 'testing'],
+      ['prod', ['test', 'production'], 'production'],
+      ['production ', ['production'], 'production'],
+      ['stage', ['staging'], 'staging'],
+      ['prod', ['dev', 'prod'], undefined],
+      ['production', ['production', 'production-eu', 'preproduction'], undefined],
+      ['development', ['test', 'staging', 'production'], undefined],
+    ]
+    for (const [mode, sections, named] of cases) {
+      const env = Object.fromEntries(sections.map((name) => [name, {}]))
+      const cwd = project(t, { 'concord.config.json': JSON.stringify({ env }) })
+      const { warnings } = await loadConfig({ cwd, env: { NODE_ENV: mode } })
+      const found = warnings.map((text) => /(?:^env\.|Did you mean ")(\w+)/.exec(text)?.[1])
+      assert.deepEqual(found, named === undefined ? [] : [named], `${mode}: ${warnings.join()}`)
+    }
+  })
+
   test('an object is exactly that object: no file, no NODE_ENV, no CONCORD_*', async (t) => {
     const cwd = project(t, files)
     process.env['CONCORD_TIMEOUT_MS'] = '7'
