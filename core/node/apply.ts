@@ -14,6 +14,7 @@ import type { CommittedEntry, Recorder, Restored, SliceHistory } from '../machin
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import type { NodeStart, NodeState } from './node-state.ts'
+import { Replay } from './replay.ts'
 import type { Installed } from './snapshots/installs.ts'
 import { unusableStateError } from './state-errors.ts'
 
@@ -26,7 +27,7 @@ const MAX_BACKLOG_BYTES = 64 * 1024 * 1024
 
 interface Committed {
   readonly entry: Entry
-  /** When the entry was committed here, in monotonic time. */
+  /** When the state before the entry was last known to be up to date, in monotonic time. */
   readonly atMs: number
 }
 
@@ -35,8 +36,8 @@ interface Restore extends Committed {
 }
 
 export class Applier {
+  readonly replay: Replay
   readonly #node: NodeState
-  readonly #recoveredIndex: number
   readonly #history: SliceHistory | undefined
   readonly #applyEvent: TelemetryEvent<TelemetryEvents['operation.apply']>
   #restore: Restore | undefined
@@ -50,21 +51,28 @@ export class Applier {
 
   constructor(node: NodeState, start: NodeStart) {
     this.#node = node
-    this.#recoveredIndex = start.recoveredIndex
+    this.replay = new Replay(
+      { index: start.recoveredIndex, term: start.recoveredTerm ?? Infinity },
+      start.machine,
+    )
     this.#history = start.sliceHistory
     this.#applyEvent = node.ports.telemetry.event('operation.apply')
   }
 
   /** Everything that this node had in its log when it started is applied. */
   get hasCaughtUp(): boolean {
-    return this.#node.machine.appliedIndex >= this.#recoveredIndex
+    return this.replay.isOver
+  }
+
+  get #recoveredIndex(): number {
+    return this.replay.lastIndex
   }
 
   get isBacklogFull(): boolean {
     return this.#backlogBytes > MAX_BACKLOG_BYTES
   }
 
-  /** For how long the oldest committed entry has waited to be applied, in ms; 0: none is waiting. */
+  /** While committed entries wait: how long ago the machine was last known to be up to date, in ms. Otherwise 0. */
   get behindMs(): number {
     const oldest = this.#restore ?? this.#next.at(-1) ?? this.#backlog[0]
     return oldest === undefined ? 0 : this.#node.nowMs() - oldest.atMs
@@ -73,19 +81,22 @@ export class Applier {
   /**
    * Applies a committed entry, or adds it to the backlog.
    *
+   * @param currentAtMs when the entries before it were last known to be all that is committed, in monotonic time; -Infinity:
+   *   never. The entry itself may be much older, if this node is catching up.
    * @throws an error that must stop this node: an entry that cannot be applied cannot be skipped.
    */
-  add(entry: CommittedEntry): void {
+  add(entry: CommittedEntry, currentAtMs: number): void {
+    this.replay.committed(entry, this.#node.machine)
     const isReplay = entry.index <= this.#recoveredIndex
     if (isReplay) this.#replayedBytes += entry.data.length
     const isBusy = this.isBusy
     if (isBusy || (isReplay && this.#replayedBytes > DIRECT_REPLAY_BYTES)) {
-      this.#backlog.push({ entry, atMs: this.#node.nowMs() })
+      this.#backlog.push({ entry, atMs: currentAtMs })
       if (!isReplay) this.#backlogBytes += entry.data.length
       if (!isBusy) this.#scheduleSlice()
       return
     }
-    this.#applyOrBeginRestore(entry)
+    this.#applyOrBeginRestore(entry, currentAtMs)
     if (this.#restore !== undefined) this.#scheduleSlice()
   }
 
@@ -94,10 +105,10 @@ export class Applier {
     return this.#restore !== undefined || this.#backlog.length > 0 || this.#next.length > 0
   }
 
-  #applyOrBeginRestore(entry: Entry, atMs?: number): void {
+  #applyOrBeginRestore(entry: Entry, atMs: number): void {
     const steps = restoringIn(this.#node.machine, entry, this.#historyOf(entry))
     if (steps === undefined) this.#apply(entry)
-    else this.#restore = { entry, atMs: atMs ?? this.#node.nowMs(), steps }
+    else this.#restore = { entry, atMs, steps }
   }
 
   /** @param restored the new state, if the entry restores a backup. */
@@ -124,6 +135,7 @@ export class Applier {
       node.sliceFailures.applied(index, failures)
       if (failures.length > 0) snapshots.sliceFailed(index)
     }
+    this.replay.advance(node.machine)
     node.proposals.settle(index, entry.term, results)
     if (wantsChanges && changes.length > 0) events.applied(entry, node.machine.revision, changes, replay)
     if (restored !== undefined && 'restored' in restored.result)
@@ -167,6 +179,7 @@ export class Applier {
     const node = this.#node
     this.clearBacklog()
     assert(installed !== undefined, `the snapshot at ${meta.index} was loaded before it counted as received`)
+    this.replay.installed(meta, node.machine.revision)
     node.machine = installed.machine
     node.ports.changeLog?.installed(installed.machine, meta)
     node.snapshots.installed(meta.index)

@@ -8,6 +8,7 @@ import { holdSlab } from '../codec/slabs.ts'
 import { ConcordError } from '../errors.ts'
 import { tracesInAll } from '../machine/index.ts'
 import {
+  contactMs,
   hasReady,
   propose,
   releasedIndex,
@@ -53,7 +54,11 @@ export function turn(node: RaftNode): void {
     setRoom(raft, node.ports.log.room())
     for (const input of node.inputs.splice(0)) step(raft, time, input)
     appendProposals(node, time)
-    if (hasReady(raft)) handleReady(node, takeReady(raft))
+    if (hasReady(raft)) {
+      // Raft counts an entry as applied once it has handed it out.
+      const currentAtMs = time.monotonicMs - contactMs(raft, time)
+      handleReady(node, takeReady(raft), currentAtMs)
+    }
     if (hasReady(raft)) node.turns.continueLater()
     node.proposals.slabs.recycle(Math.min(releasedIndex(raft), node.machine.appliedIndex))
     node.changes.advance()
@@ -110,7 +115,8 @@ function startTimers(node: RaftNode, ids: readonly EntryId[]): void {
   node.replicationTimes.appended(ids)
 }
 
-function handleReady(node: RaftNode, ready: Ready): void {
+/** @param currentAtMs see `Applier.add`. */
+function handleReady(node: RaftNode, ready: Ready, currentAtMs: number): void {
   const { reader, installs, applier, leader } = node
   if (ready.persist !== undefined) persist(node, ready.persist)
   for (const { to, message } of ready.send) node.ports.network.send(to, message)
@@ -125,7 +131,7 @@ function handleReady(node: RaftNode, ready: Ready): void {
   if (ready.installed !== undefined) applier.install(ready.installed, installs.take(ready.installed))
   for (const entry of ready.committed) {
     node.commitTimes.committed(entry)
-    applier.add(entry)
+    applier.add(entry, currentAtMs)
   }
   if (ready.committed.length > 0) waitForChangeLog(node)
   reader.advance()

@@ -89,6 +89,8 @@ export interface NodeStart {
   readonly slices: readonly Slice[]
   /** Index of the last entry that was found at startup: entries up to here are replayed. */
   readonly recoveredIndex: number
+  /** Term of that entry. Absent for a log whose entries are all committed. */
+  readonly recoveredTerm?: Term | undefined
   /** How the calls of slices in those entries have ended before the restart. */
   readonly sliceHistory?: RecordedHistory | undefined
   /** Replicated settings that this node's config requests. */

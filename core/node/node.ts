@@ -37,6 +37,7 @@ import { type ServingNode, serve } from './peers/rpc-handlers.ts'
 import { Proposals, propose, proposeFollowUp, proposeInternal } from './proposals.ts'
 import type { ReadPoint } from './read-waiters.ts'
 import { Reader } from './read.ts'
+import type { ReplayProgress } from './replay.ts'
 import type { DueKey } from './expiry.ts'
 import type { AuthorizedCall, CallDeadline, LogFigures, LogStatus, ManagedLog } from './replicated-log.ts'
 import { Installs } from './snapshots/installs.ts'
@@ -291,6 +292,10 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
 
   figures(): LogFigures {
     return figuresOf(this, status(this.raft))
+  }
+
+  get replay(): ReplayProgress {
+    return this.applier.replay
   }
 
   contactMs(): number {

@@ -9,6 +9,7 @@ import type { Consistency, Member, MemberStatus, Status } from '../api/types.ts'
 import type { DueKey } from './expiry.ts'
 import type { AdminResult, AdminRequest } from './cluster/admin.ts'
 import type { ReadPoint } from './read-waiters.ts'
+import type { ReplayProgress } from './replay.ts'
 import type { NodeFigures } from './status/figures.ts'
 import type { Observer } from './waiters.ts'
 
@@ -35,6 +36,8 @@ export interface ReplicatedLog {
    * 1000 for each ms that passes.
    */
   readonly skipsSinceMs?: number | undefined
+  /** Absent for a log that takes no calls before it has replayed its entries. */
+  readonly replay?: ReplayProgress | undefined
   nowMs(): number
   /**
    * Encodes one command at the end of the entry that is being collected, and resolves with its result,

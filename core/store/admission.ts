@@ -6,6 +6,7 @@ import { WriteOrder } from './write/write-order.ts'
 import { Writer } from '../codec/bytes.ts'
 import type { Call } from './call-options.ts'
 import { openStored } from '../codec/index.ts'
+import { ConcordError } from '../errors.ts'
 import type { PackingCompressor } from '../hooks/compressor.ts'
 import { type Hooks, callWrite } from '../hooks/hooks.ts'
 import { RightsOrder } from './write/rights-order.ts'
@@ -31,6 +32,9 @@ const HELD_BYTES = 64 * 1024 * 1024
 /** At most this many headers are cached, one for each actor. */
 const MAX_HEADERS = 1000
 
+/** Operators need these calls on a node that cannot replay its log, because it finds no leader. They reveal no keys or values. */
+const NODE_STATUS_CALLS: ReadonlySet<string> = new Set(['status', 'members'])
+
 /** An admitted call, and the rights revision that admitted it, for the command that results. */
 export interface Admitted {
   readonly request: CallRequest
@@ -40,6 +44,8 @@ export interface Admitted {
 export class Admission {
   readonly #hooks: Hooks
   readonly #machine: () => Machine
+  /** See `ReplicatedLog.replay`. */
+  readonly replay: ReplicatedLog['replay']
   /** Refusals that are based on the applied state: a more recent state may lead to another decision. */
   readonly #byState = new WeakSet<object>()
   /** A plugin taps `authorize`. */
@@ -74,9 +80,15 @@ export class Admission {
    * @param machine this node's applied state, as it is now.
    * @param limitBytes bound of the memory of writes that wait here, and, separately, of those that wait for their turn.
    */
-  constructor(hooks: Hooks, machine: () => Machine, limitBytes = HELD_BYTES) {
+  constructor(
+    hooks: Hooks,
+    machine: () => Machine,
+    limitBytes = HELD_BYTES,
+    replay?: ReplicatedLog['replay'],
+  ) {
     this.#hooks = hooks
     this.#machine = machine
+    this.replay = replay
     this.writeOrder = new WriteOrder(limitBytes)
     this.rightsOrder = new RightsOrder(limitBytes)
     this.authorizes = hooks.authorize.isUsed()
@@ -115,7 +127,7 @@ export class Admission {
   ): boolean {
     const request = requestOf(operation, [access], call)
     try {
-      this.#hooks.authorize.call(request)
+      this.#runTaps(request)
       return true
     } catch (error) {
       if (request.decidedBy === undefined) throw error
@@ -179,16 +191,31 @@ export class Admission {
     const operation = keys.key === undefined ? 'entries' : 'get'
     const request = requestOf(operation, [{ permission: 'read', ...keys }], call, true)
     try {
-      this.#hooks.authorize.call(request)
+      this.#runTaps(request)
       return request.visible === undefined
     } catch {
       return false
     }
   }
 
-  #authorize(request: CallRequest): Admitted {
+  /** Calls the `authorize` taps. Throws the error that refuses the call. */
+  #runTaps(request: CallRequest): void {
     try {
       this.#hooks.authorize.call(request)
+    } catch (error) {
+      if (!this.#isDecidedByOlderState(request)) throw error
+    }
+    if (this.#isDecidedByOlderState(request)) throw notReplayed()
+  }
+
+  /** The state may still have a token whose revocation this node had applied before it stopped, or lack a new one. */
+  #isDecidedByOlderState({ decidedBy, operation }: CallRequest): boolean {
+    return decidedBy !== undefined && this.replay?.isOver === false && !NODE_STATUS_CALLS.has(operation)
+  }
+
+  #authorize(request: CallRequest): Admitted {
+    try {
+      this.#runTaps(request)
     } catch (error) {
       if (request.decidedBy !== undefined) this.#byState.add(error as object)
       throw error
@@ -290,6 +317,12 @@ async function recheckAtReadPoint(
   await log.readPoint('strong', 0, call)
   return admission.recheck(admitted)
 }
+
+const notReplayed = (): ConcordError =>
+  new ConcordError(
+    'NOT_READY',
+    'this node has restarted, and cannot authorize calls until it has found a leader and applied its log again',
+  )
 
 type DecidedBy = NonNullable<CallRequest['decidedBy']>
 

@@ -136,7 +136,12 @@ export class OpenNode extends Kv implements Concord {
     const isOnPostgres = postgresIn(config) !== undefined
     const hasOthers = config.cluster !== undefined || isOnPostgres
     const unguarded = isForgotten && hasOthers ? () => this.#unguarded() : undefined
-    const admission = new Admission(host.hooks, () => replicatedLog.machine, config.limits.queueBytes)
+    const admission = new Admission(
+      host.hooks,
+      () => replicatedLog.machine,
+      config.limits.queueBytes,
+      replicatedLog.replay,
+    )
     const shared = {
       log:
         unguarded === undefined ? replicatedLog : new TokenGuardedLog(replicatedLog, unguarded, isOnPostgres),

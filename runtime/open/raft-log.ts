@@ -59,6 +59,7 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
     machine,
     slices,
     recoveredIndex: last.index,
+    recoveredTerm: last.term,
     sliceHistory,
     wanted,
     sliceSettings,

@@ -219,7 +219,7 @@ export class PostgresNode implements ManagedLog, NodeState {
     this.sharedSnapshots.start(this)
     this.#ticker.start()
     try {
-      for (const entry of this.#recovered.splice(0)) this.applier.add(entry)
+      for (const entry of this.#recovered.splice(0)) this.applier.add(entry, -Infinity)
     } catch (error) {
       this.fail(error as Error)
     }

@@ -223,7 +223,7 @@ export class Rounds {
     this.position = { index, origin, epoch }
     // Not by the index in the answer: a database that loses the entry may put another one there.
     if (origin === this.#pending?.origin) this.#placed(this.#pending, row)
-    this.#node.applier.add(entry)
+    this.#node.applier.add(entry, this.#currentAtMs)
   }
 
   #placed({ taken, takenAtMs }: PendingEntry, { index, data }: LogRow): void {

@@ -163,9 +163,10 @@ async function runOperation({ node, head, values, options, iterators, abort }: R
   const given = { ...input, ...options, ...(input['guard'] !== undefined && { guard: input['guard'] }) }
   const result = callPlugin(node, String(head['name']), given)
   if (result instanceof OperationStream) {
-    await result.opened()
+    const isProbe = head['isProbe'] === true
+    await (isProbe ? result.started() : result.opened())
     const { calledAt: revision } = result
-    if (head['isProbe'] === true) {
+    if (isProbe) {
       await result.return()
       return data({ page: { records: [], revision } satisfies Page })
     }

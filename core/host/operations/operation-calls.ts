@@ -69,7 +69,9 @@ interface Entered {
   readonly rights: CallRights
   /** Whether `run` has written something before it failed with this error. */
   readonly hasChanged: (error: unknown) => boolean
-  readonly work: () => unknown
+  readonly input: object
+  /** @param calledAt replaces that of the call. */
+  readonly work: (calledAt?: Revision) => unknown
 }
 
 /** How long a call may occupy the event loop before `pause` yields. */
@@ -204,6 +206,8 @@ export class OperationCalls implements PluginCalls {
     let begun: BegunCall | undefined
     let monitoring: Monitoring | undefined
     const calledAt = store.revision()
+    const { replay } = store.admission
+    const isDuringReplay = replay?.isOver === false
     const known = one instanceof Error ? undefined : one
     const record = recordOf(name, known, store)
     // Nothing starts, and no resources are held, before the first record is requested.
@@ -217,7 +221,7 @@ export class OperationCalls implements PluginCalls {
       const source = new StreamSource(begun?.ended)
       this.#streams.add(record, stream, store.caller, source.dropped)
       monitoring = store.monitor.start(stream)
-      const { call, work, rights, hasChanged } = await this.#enter(
+      const { call, input, work, rights, hasChanged } = await this.#enter(
         one,
         { given, store, record, calledAt, monitoring },
         signal,
@@ -225,8 +229,8 @@ export class OperationCalls implements PluginCalls {
       stream.endWith(call.signal)
       let isOpened = false
       return {
-        source: async () => source.from(iterableOf(await work())),
-        calledAt,
+        source: async (revision) => source.from(iterableOf(await work(revision))),
+        calledAt: isDuringReplay && beginsNow(one.operation, input) ? replay.finalRevision(signal) : calledAt,
         reauthorize: () => {
           rights.recheck()
           if (isOpened) return
@@ -346,7 +350,11 @@ export class OperationCalls implements PluginCalls {
       call,
       rights,
       hasChanged: (error) => isChanged || (hasProposed && !mayBeAnswerOfSlice(error)),
-      work: () => operation.run(operationCall as never, input as never),
+      input,
+      work: (at) => {
+        const given = at === undefined ? operationCall : { ...operationCall, calledAt: at }
+        return operation.run(given as never, input as never)
+      },
     }
   }
 
@@ -360,6 +368,12 @@ export class OperationCalls implements PluginCalls {
 /** @param one undefined: its plugin is off, so the call does nothing. */
 const recordOf = (name: string, one: Registered | undefined, store: CalledStore): CallRecord =>
   callRecord({ name, effect: one?.operation.effect ?? 'read' }, store.caller, store.within)
+
+/** Whether a stream delivers what happens from its call on, and so needs the revision that is current. */
+function beginsNow({ resumable }: Operation, input: object): boolean {
+  const { after, snapshot } = input as { readonly after?: unknown; readonly snapshot?: unknown }
+  return resumable === true && after === undefined && snapshot !== true
+}
 
 /** Applies the timeout of the operation if neither the call nor its store sets one. */
 export function withTimeOf(

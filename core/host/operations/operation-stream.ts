@@ -12,13 +12,13 @@ import type { Admission, Admitted } from '../../store/admission.ts'
 
 /** The source of the records, once the call is admitted. */
 export interface Opened {
-  readonly source: () => Promise<AsyncIterable<unknown>>
+  readonly source: (calledAt?: Revision) => Promise<AsyncIterable<unknown>>
   /** Called before each record is returned; throws when the reader has lost its permission. */
   readonly reauthorize?: (() => void) | undefined
   /** Awaited between two records, so that a source which always has one does not block the event loop. */
   readonly pause?: (() => Promise<void> | undefined) | undefined
-  /** Revision of the store on the node when the method was called. */
-  readonly calledAt?: Revision | undefined
+  /** See `OperationCall.calledAt`. While it is a promise, the stream is open, but its source is not called yet. */
+  readonly calledAt?: Revision | Promise<Revision> | undefined
   /** Converts an error of the source, or of the function that returns it, for the reader. */
   readonly toCallerError?: ((error: unknown) => unknown) | undefined
 }
@@ -68,7 +68,10 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   /** Ends the call of `next` that waits for a record. */
   #settle: ((error: unknown) => void) | undefined
   #opening: Promise<void> | undefined
+  /** Set if the source is called only after the opening. */
+  #starting: Promise<void> | undefined
   #opened: Opened | undefined
+  #calledAt: Revision | undefined
   #iterator:
     | (AsyncIterator<unknown> &
         Partial<Pick<BufferedIterator<unknown>, 'take' | 'whenMore' | 'contentId'> & OfView>)
@@ -98,13 +101,19 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   /** Resolves when the call is admitted, before the first record: HTTP has to send its status by then. */
   opened(): Promise<void> {
-    this.#opening ??= this.#start()
+    this.#opening ??= this.#orEnd(() => this.#start())
     return this.#opening
   }
 
-  /** See `Opened`; undefined until the call is admitted. */
+  /** Resolves when the call is admitted, and `calledAt` is known. */
+  async started(): Promise<void> {
+    await this.opened()
+    await this.#starting
+  }
+
+  /** See `Opened`; undefined until it is known. */
   get calledAt(): Revision | undefined {
-    return this.#opened?.calledAt
+    return this.#calledAt
   }
 
   /** Whether the source is `OfView`; false until the call is admitted. */
@@ -139,11 +148,25 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   async #start(): Promise<void> {
     if (this.#isOver) return
+    const opened = (this.#opened = await this.#open(this.#abort.signal))
+    const { calledAt } = opened
+    if (!(calledAt instanceof Promise)) return this.#callSource(opened, calledAt)
+    this.#starting = calledAt
+      .then((revision) => this.#callSource(opened, revision))
+      .catch((error: unknown) => this.end(opened.toCallerError?.(error) ?? error))
+  }
+
+  async #callSource({ source }: Opened, calledAt: Revision | undefined): Promise<void> {
+    this.#calledAt = calledAt
+    if (this.#isOver) return
+    this.#iterator = (await source(calledAt))[Symbol.asyncIterator]()
+    if (this.#isOver) this.#release()
+  }
+
+  /** An error of `work` ends the stream, and is reported by the returned promise alone. */
+  async #orEnd(work: () => Promise<void>): Promise<void> {
     try {
-      this.#opened = await this.#open(this.#abort.signal)
-      if (this.#isOver) return
-      this.#iterator = (await this.#opened.source())[Symbol.asyncIterator]()
-      if (this.#isOver) this.#release()
+      await work()
     } catch (error) {
       const shown = this.#opened?.toCallerError?.(error) ?? error
       this.end(shown)
@@ -221,7 +244,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   }
 
   async #take(): Promise<Result> {
-    if (this.#iterator === undefined) await this.opened()
+    if (this.#iterator === undefined) await this.started()
     // The stream was ended while the call was being admitted.
     if (this.#iterator === undefined) return DONE
     const { done, value } = await this.#ask(this.#iterator)

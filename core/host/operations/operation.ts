@@ -129,7 +129,11 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
    * @throws the errors of a linearizable read.
    */
   firstResult(): Promise<FirstResult | undefined>
-  /** Revision of the store on this node when the method was called: a stream starts later, with its first `next`. */
+  /**
+   * Revision of the store on this node when the method was called: a stream starts later, with its first `next`. A restarted
+   * member is at an older revision until it has applied its log again; a `resumable` stream without `after` and `snapshot`
+   * then waits for that, and gets the revision at the end of that log.
+   */
   readonly calledAt: Revision
   /**
    * Aborts when the caller aborts or disconnects, at the deadline, and when the node closes. For a stream also when its

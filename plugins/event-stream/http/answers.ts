@@ -6,6 +6,7 @@ import {
   derivedStream,
   toJson,
   type Clock,
+  withDeadline,
   type Revision,
   type RouteCall,
 } from '../../../core/plugin.ts'
@@ -20,6 +21,9 @@ const JSON_TYPE = 'application/json; charset=utf-8'
 
 /** Without this header nginx buffers several kilobytes of a response before it forwards them. */
 const HEADERS = { 'cache-control': 'no-store', 'x-accel-buffering': 'no' } as const
+
+/** A long poll waits at least this long for the revision at which it begins: longer than a call's default deadline. */
+const FIRST_BATCH_MS = 10_000
 
 export interface WatchOwner {
   readonly clock: Clock
@@ -43,8 +47,9 @@ export async function answerWatch(
   const admission = ticket === undefined ? undefined : await owner.tickets.admit(ticket, selectedBy(options))
   const heartbeatMs = waitMs === undefined ? options.heartbeatMs : POSITION_MS
   const stream = openWatch(owner, call, admission, { ...options, heartbeatMs })
-  // The first batch arrives at once, with the revision at which the watch begins.
-  const { value: first } = await stream.next()
+  const beginsNow = options.after === undefined && options.snapshot !== true
+  const limitMs = waitMs !== undefined && beginsNow ? Math.max(waitMs, FIRST_BATCH_MS) : undefined
+  const first = await firstBatch(stream, owner.clock, limitMs)
   if (first === undefined) throw new ConcordError('STOPPED', 'the watch has ended', { retryable: true })
   if (waitMs === undefined) {
     const form = type === EVENTS ? eventFormatter() : lineOf
@@ -58,6 +63,19 @@ export async function answerWatch(
   if ('batches' in found) return answer({ headers: HEADERS, data: toJson(found) })
   const body = bodyOf(found, stream, snapshotFormatter(), ({ snapshot }) => snapshot === 'end')
   return answer({ headers: HEADERS, raw: { type: JSON_TYPE, body, reader: admission?.id } })
+}
+
+/** It has the revision at which the watch begins, which a restarted member knows only once it has a leader. */
+async function firstBatch(
+  stream: AsyncIterableIterator<WatchBatch, undefined>,
+  clock: Clock,
+  limitMs: number | undefined,
+): Promise<WatchBatch | undefined> {
+  if (limitMs === undefined) return (await stream.next()).value
+  const first = await withDeadline(clock, limitMs, stream.next(), () => undefined)
+  if (first !== undefined) return first.value
+  await stream.return?.()
+  throw new ConcordError('NOT_READY', `this node has not learned the current revision within ${limitMs} ms`)
 }
 
 const lineOf = (batch: WatchBatch): string => `${escapeLine(JSON.stringify(toJson(batch)))}\n`

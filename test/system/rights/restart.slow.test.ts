@@ -2,7 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { simulated } from './fixture.ts'
+import { setImmediate } from 'node:timers/promises'
+import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
+import { putAll, simulated, users } from './fixture.ts'
 import { outcomeOf } from './operations.ts'
 
 test('after all members restart, eventual reads never go by the tokens of an old snapshot', async (t) => {
@@ -27,4 +29,33 @@ test('after all members restart, eventual reads never go by the tokens of an old
     isBack = ofValid.every((outcome) => outcome === 'done')
     assert.ok(cluster.now < 60_000)
   }
+})
+
+test('a revoked token never reads while real members replay a long log', async (t) => {
+  const names = ['n1', 'n2', 'n3']
+  const { start, startAll } = await localCluster(t, names, {
+    ...LONG_TIMEOUT,
+    plugins: { auth: { embedded: 'trusted' } },
+  })
+  const before = await startAll()
+  const db = before[0]!
+  const revoked = await db.tokens.create({ name: 'revoked', roles: ['viewer'] })
+  for (const node of before) await node.get('k').then(() => node.cluster.snapshot())
+  await putAll(db, users('user/', 20_000))
+  await db.tokens.revoke({ id: revoked.id })
+  const valid = await db.tokens.create({ name: 'valid', roles: ['viewer'] })
+  for (const node of before) await node.get('k')
+  await Promise.all(before.map((node) => node.close()))
+
+  const seen = new Set<string>()
+  await Promise.all(
+    names.map(async (name) => {
+      const node = await start(name)
+      const read = ({ token }: typeof valid) => outcomeOf(node.get('k', { token, consistency: 'eventual' }))
+      for (let ofValid = ''; ofValid !== 'done'; await setImmediate()) {
+        seen.add(`revoked: ${await read(revoked)}`).add(`valid: ${(ofValid = await read(valid))}`)
+      }
+    }),
+  )
+  assert.ok(!seen.has('revoked: done') && !seen.has('valid: UNAUTHORIZED'), [...seen].join(', '))
 })

@@ -1,0 +1,80 @@
+/** A member that has restarted decides nothing by the state of its snapshot, which is older than what it had applied. */
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import type { Config } from '../../../runtime/index.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { rejection } from '../../support/node.ts'
+
+async function clusterWith(t: TestContext, plugins: Config['plugins']): Promise<TestCluster> {
+  const cluster = await testCluster({ config: { plugins } })
+  t.after(() => cluster.close())
+  return cluster
+}
+
+/** Kills all members, and starts `n1`, which finds no leader. */
+async function restartAlone(cluster: TestCluster) {
+  await cluster.node('n1').db.ready()
+  for (const { name } of cluster.nodes) cluster.crash(name)
+  return (await cluster.start('n1')).db
+}
+
+test('with staleReads, a restarted member without a leader does not accept a token that it had seen revoked', async (t) => {
+  const cluster = await clusterWith(t, { auth: { embedded: 'trusted', staleReads: true } })
+  const before = cluster.node('n1').db
+  const revoked = await before.tokens.create({ name: 'revoked', roles: ['viewer'] })
+  const valid = await before.tokens.create({ name: 'valid', roles: ['viewer'] })
+  await before.put('k', 'secret')
+  await before.cluster.snapshot()
+  await before.tokens.revoke({ id: revoked.id })
+
+  const db = await restartAlone(cluster)
+  const read = ({ token }: typeof valid) => db.get('k', { token, consistency: 'eventual' })
+  const refusal = /^(?:NOT_READY|UNAUTHORIZED)$/
+  assert.match((await rejection(read(revoked))).code!, refusal)
+  assert.equal((await db.status({ token: valid.token })).leader, null, 'operators still see the status')
+
+  await cluster.start('n2')
+  assert.equal(await db.get('k', { token: valid.token }), 'secret')
+  await assert.rejects(read(revoked), { code: 'UNAUTHORIZED' })
+})
+
+test('a watch from now on a restarted member gets no change from before the restart', async (t) => {
+  const cluster = await clusterWith(t, { 'event-stream': true })
+  await cluster.node('n1').db.put('old', 1)
+  const db = await restartAlone(cluster)
+  const firstKey = async (watch: ReturnType<typeof db.watch>) => {
+    for await (const { changes } of watch) if (changes.length > 0) return changes[0]!.key
+    return undefined
+  }
+  const waiting = firstKey(db.watch())
+  const unread = db.watch()
+  const abort = new AbortController()
+  const aborted = rejection(firstKey(db.watch({ signal: abort.signal })))
+  // Longer than the deadline of a call.
+  await cluster.advance(20_000)
+  abort.abort()
+  assert.equal((await aborted).name, 'AbortError')
+
+  const written = db.put('new', 1)
+  await cluster.start('n2')
+  await written
+  assert.deepEqual([await waiting, await firstKey(unread)], ['new', 'new'])
+})
+
+test('a restarted member whose last entries were never committed becomes ready in an idle cluster', async (t) => {
+  const cluster = await clusterWith(t, { auth: { embedded: 'trusted' } })
+  const { name, db: before } = await cluster.leader()
+  const { token } = await before.tokens.create({ name: 'valid', roles: ['viewer'] })
+  await cluster.advance(100)
+  cluster.partition([name])
+  for (let at = 0; at < 20; at++) {
+    before.put('lost', at).catch(() => undefined)
+    await cluster.advance(5)
+  }
+  cluster.crash(name)
+  cluster.heal()
+  await cluster.leader()
+  const { db } = await cluster.start(name)
+  assert.equal(await db.get('lost', { token }), undefined)
+  assert.equal((await db.status()).ready, true)
+})
