@@ -157,7 +157,13 @@ export interface Store extends StoreOperations {
    */
   entries<T = unknown>(options?: EntriesOptions): Entries<T>
 
-  /** The same store with defaults for every call. */
+  /**
+   * The same store with defaults for every call. `undefined` never removes its token or guard, here or in a call. With auth on,
+   * `{ token: undefined }` on a store without a token gives one whose calls reject with `UNAUTHORIZED`, even if the application
+   * is trusted.
+   *
+   * @throws `INVALID_OPTION`
+   */
   with(defaults: StoreDefaults): Store
 
   /**

@@ -5,6 +5,7 @@
 import { setMaxListeners } from 'node:events'
 import type { Store } from '../api/store.ts'
 import { withDeadline } from '../base/time.ts'
+import { copyArgument } from '../codec/copy-argument.ts'
 import { ConcordError } from '../errors.ts'
 import type { Clock, Entropy } from '../ports.ts'
 import { addPluginMethod } from '../store/store-methods.ts'
@@ -64,7 +65,8 @@ export class MethodRunner {
   /** Undefined if no plugin has a method of that name. Never throws. */
   call(name: string, store: Store, given: readonly unknown[]): Promise<unknown> | undefined {
     const source = this.#sources.get(name)
-    return source && this.#run(source, name, store, given)
+    // Copied, because the method starts when its code has been loaded.
+    return source && this.#run(source, name, store, given.map(copyArgument))
   }
 
   /** Aborts the signal of all methods, without running their `onClose` functions. */

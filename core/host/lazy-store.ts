@@ -1,5 +1,6 @@
 /** A store that exists before the node runs, for plugins, which are set up earlier. */
 import { type PluginMethod, StoreMethods, storeOperations } from '../store/store-methods.ts'
+import { copyOptions } from '../codec/copy-argument.ts'
 import type { StoreOperation } from '../store/operation.ts'
 import type { Store, StoreDefaults } from '../api/store.ts'
 import type { Entries, EntriesOptions, Entry } from '../api/types.ts'
@@ -39,11 +40,12 @@ export class LazyStore extends StoreMethods {
 
   /** Based on the actual store as soon as the node runs. */
   override with(defaults: StoreDefaults): Store {
-    return this.#found()?.with(defaults) ?? new LazyStore(() => this.#find().with(defaults))
+    const copied = copyOptions(defaults)
+    return this.#found()?.with(copied) ?? new LazyStore(() => this.#find().with(copied))
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
-    return new ViewEntries((viewRevision) => this.#entries<T>(options, viewRevision))
+    return new ViewEntries((viewRevision) => this.#entries<T>(copyOptions(options), viewRevision))
   }
 
   async *#entries<T>(

@@ -4,6 +4,7 @@
  * was expected.
  */
 import type { CallRecord } from './call-events.ts'
+import { copyArgument } from '../codec/copy-argument.ts'
 import { checkKey } from '../codec/index.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { checkFields, describe, invalidArgument } from '../base/arguments.ts'
@@ -153,7 +154,13 @@ function checkGiven(
   start: ReportedStart | undefined,
 ): Call {
   for (const name of Object.keys(given)) {
-    if (allowed.has(name) || rules.pluginOptions.has(name)) continue
+    if (rules.pluginOptions.has(name)) {
+      // The store's own options are primitives, or are copied where they are checked.
+      if (typeof given[name] === 'object')
+        (given as Record<string, unknown>)[name] = copyArgument(given[name])
+      continue
+    }
+    if (allowed.has(name)) continue
     if (!isIgnoredToken(rules, name)) throw unknownOption(name, allowed, rules.off)
     if (given[name] === undefined) continue
     // A fencing token in this place would leave the write unguarded.
@@ -165,9 +172,8 @@ function checkGiven(
   const timeoutMs = given.timeoutMs ?? defaults.timeoutMs ?? rules.timeoutMs
   const consistency = given.consistency ?? defaults.consistency ?? rules.consistency
   checkTypes({ timeoutMs, consistency, minRevision, requestId, signal })
-  // `guard: undefined` must not remove the guard of the store.
   const guard = guardIn(rules, given.guard) ?? guardIn(rules, defaults.guard)
-  const merged = defaults === NO_DEFAULTS ? given : { ...defaults, ...given }
+  const merged = defaults === NO_DEFAULTS ? given : mergeOptions(defaults, given)
   const options: CopiedOptions = guard === undefined ? merged : { ...merged, guard }
   const caller = rules.caller ?? 'application'
   return {
@@ -182,6 +188,18 @@ function checkGiven(
     options,
     record: start?.record,
   }
+}
+
+/**
+ * Options over the defaults of their store. `undefined` never removes the token or the guard: a wrapper that passes on an
+ * optional argument would gain rights, or write without its lock.
+ */
+export function mergeOptions(defaults: StoreDefaults, given: object | undefined): CopiedOptions {
+  const merged: Record<string, unknown> = { ...defaults, ...given }
+  const { token, guard } = defaults as CopiedOptions
+  if (token !== undefined && merged['token'] === undefined) merged['token'] = token
+  if (guard !== undefined && merged['guard'] === undefined) merged['guard'] = guard
+  return merged
 }
 
 /** A plugin may declare a call option `guard` of its own: it gets the values that have no `createRevision`. */
@@ -274,9 +292,13 @@ export const invalidOption = (option: string, found: unknown, expected: string):
 /** For `invalidArgument` and `checkFields`: the errors about the store's arguments have no details of their own. */
 export const NO_DETAILS = { details: null } as const
 
-/** Defaults of `with`, copied and checked once, as the options of a call are. */
-export function checkDefaults(rules: CallRules, defaults: StoreDefaults): StoreDefaults {
-  return checkCall(rules, {}, defaults, OPTIONS.with).options
+/** The defaults of the store that `with(given)` derives from one with the defaults `current`: copied and checked once. */
+export function checkDefaults(rules: CallRules, current: StoreDefaults, given: StoreDefaults): StoreDefaults {
+  const merged = mergeOptions(current, checkCall(rules, {}, given, OPTIONS.with).options)
+  // The store was made for a caller whose token is missing, and must not count as the application, which may be trusted.
+  const isTokenMissing =
+    'token' in merged && merged['token'] === undefined && rules.pluginOptions.has('token')
+  return isTokenMissing ? ({ ...merged, token: null } as object) : merged
 }
 
 /** Milliseconds of a TTL in seconds; undefined for none. */

@@ -2,6 +2,7 @@
 import { type Call, NO_DETAILS, OPTIONS, throwIfAborted, withGrace } from './call-options.ts'
 import type { Status } from '../api/types.ts'
 import { describe, invalidArgument } from '../base/arguments.ts'
+import { copyArgument } from '../codec/copy-argument.ts'
 import { type Admitted, admitLinearizably } from './admission.ts'
 import { AbortError, ConcordError } from '../errors.ts'
 import { type RetireDone, USERS, encodeSliceRetire } from '../machine/index.ts'
@@ -47,9 +48,10 @@ const ofMember = (name: string, kind: 'remove' | 'promote' | 'demote'): StoreOpe
       void (await operate(backend, name, { kind, member: checkMember(member) }, call)),
   })
 
+/** A copy, like the lists of members: parts of it belong to the node and to its plugins. */
 function statusFor({ log, status }: Backend, { request: { visiblePrefixes } }: Admitted): Status {
-  if (visiblePrefixes === undefined) return status({ mayReadAllKeys: true })
-  return restrictedStatus(status({ mayReadAllKeys: false }), log.machine.users, visiblePrefixes)
+  if (visiblePrefixes === undefined) return copyArgument(status({ mayReadAllKeys: true }))
+  return restrictedStatus(copyArgument(status({ mayReadAllKeys: false })), log.machine.users, visiblePrefixes)
 }
 
 /** The status once this node has applied every write that was acknowledged before the call. */
@@ -82,7 +84,7 @@ export const clusterOperations: readonly StoreOperation[] = [
     run: ({ log, admission }, call) => {
       throwIfAborted(call)
       admission.admit('members', READ, call)
-      return log.members(call)
+      return log.members(call).then(copyArgument)
     },
   }),
   storeOperation({
@@ -93,7 +95,7 @@ export const clusterOperations: readonly StoreOperation[] = [
     result: 'data',
     run: ({ log, admission }, call) => {
       const { visiblePrefixes } = admission.admit('members', READ, call).request
-      const members = log.within(log.memberStates(call), call)
+      const members = log.within(log.memberStates(call), call).then(copyArgument)
       return visiblePrefixes === undefined ? members : members.then((all) => all.map(restrictedMember))
     },
   }),

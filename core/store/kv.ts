@@ -20,6 +20,7 @@ import type {
   Value,
 } from '../api/types.ts'
 import { nameKeyIn } from '../base/arguments.ts'
+import { copyOptions } from '../codec/copy-argument.ts'
 import { checkKey } from '../codec/index.ts'
 import type { ConcordError } from '../errors.ts'
 import { openAt } from '../machine/index.ts'
@@ -37,6 +38,7 @@ import {
   type ReportedStart,
   checkCall,
   checkDefaults,
+  mergeOptions,
 } from './call-options.ts'
 import { wantsEntries } from './entry-reads.ts'
 import { get, getEntry, put } from './key-operations.ts'
@@ -121,7 +123,7 @@ export class Kv extends StoreMethods {
 
   override with(defaults: StoreDefaults): Kv {
     // Frozen, because plugins may cache what they derive from it.
-    const merged = Object.freeze({ ...this.#defaults, ...checkDefaults(this.#parts.rules, defaults) })
+    const merged = Object.freeze(checkDefaults(this.#parts.rules, this.#defaults, defaults))
     return new Kv(this.#parts, merged, this.#backend)
   }
 
@@ -194,7 +196,7 @@ export class Kv extends StoreMethods {
     try {
       const given =
         options === undefined && report === undefined ? undefined : this.#check(options, OPTIONS.read, report)
-      if (report !== undefined) report.record.consistency = given!.consistency
+      report?.checked(given!)
       const slot = this.#slotNow(checkKey(key), given)
       if (slot !== undefined && this.#admitsNow(operation, key, given)) {
         const answer = slot === -1 ? undefined : this.#answerAt(operation, slot, given)
@@ -219,7 +221,7 @@ export class Kv extends StoreMethods {
   // ------------------------------------------------------------------------------------ the general path
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
-    return new ViewEntries((viewRevision) => this.#entries<T>(options, viewRevision))
+    return new ViewEntries((viewRevision) => this.#entries<T>(copyOptions(options), viewRevision))
   }
 
   /** Errors of the call are thrown by the first `next`. */
@@ -328,7 +330,7 @@ export class Kv extends StoreMethods {
   /** An operation of a plugin. */
   override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
     this.#called ??= this.#asCalled()
-    return this.#parts.operations.invoke(name, method, given, this.#called)
+    return this.#parts.operations.invoke(name, method, copyOptions(given), this.#called)
   }
 
   override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {
@@ -345,7 +347,7 @@ export class Kv extends StoreMethods {
       admission: this.#admission,
       monitor: this.#parts.monitor,
       scopedStore: (within, defaults, onChange) => {
-        const merged = { ...this.#defaults, ...checkDefaults(this.#parts.rules, defaults) }
+        const merged = checkDefaults(this.#parts.rules, this.#defaults, defaults)
         return new Kv({ ...this.#parts, onChange, within }, merged, this.#backend)
       },
       changed: this.#onChange,
@@ -376,7 +378,7 @@ export class Kv extends StoreMethods {
   #actorOf(operation: string, options: object | undefined): string | undefined {
     if (this.#admission.hasNoTaps) return undefined
     const record = callRecord({ name: operation, effect: 'read' }, this.#caller)
-    const given = { ...this.#defaults, ...options }
+    const given = mergeOptions(this.#defaults, options)
     try {
       this.#admission.admit(operation, [], { options: given, caller: this.#caller, record })
     } catch {} // the call has failed with another error already
@@ -392,10 +394,7 @@ export class Kv extends StoreMethods {
   /** Like `#check`, and records the options that the events of the call report. */
   #checkReported(operation: StoreOperation, options: object | undefined, report?: ReportedCall): Call {
     const call = this.#check(options, operation.options, report)
-    if (report !== undefined) {
-      if (operation.acceptsConsistency) report.record.consistency = call.consistency
-      if (operation.acceptsTtl) report.record.hasTtl = call.options.ttl !== undefined
-    }
+    report?.checked(call)
     return call
   }
 

@@ -7,7 +7,7 @@ import type { Observer } from '../node/waiters.ts'
 import type { CoreEvent } from '../telemetry.ts'
 import type { FollowedCall } from '../tracing.ts'
 import { type CallEvents, type CallRecord, callRecord, codeOf, revisionIn } from './call-events.ts'
-import type { CopiedOptions } from './call-options.ts'
+import type { Call, CopiedOptions } from './call-options.ts'
 import type { StoreOperation } from './operation.ts'
 import type { Consistency } from '../api/types.ts'
 
@@ -30,7 +30,8 @@ export class ReportedCall implements Observer {
   readonly #own: CoreEvent<object> | undefined
   readonly #store: CalledOn
   readonly #first: unknown
-  readonly #options: object | undefined
+  /** Those of the caller, until they are checked and copied. */
+  #options: object | undefined
   readonly #span: FollowedCall | undefined
 
   /** Reports the start of the call. */
@@ -50,10 +51,18 @@ export class ReportedCall implements Observer {
     this.#operation = operation
     this.#own = own
     this.#store = store
-    this.#first = first
+    // The specific event has the length of a list, which the caller may change before the call ends.
+    this.#first = own?.isWanted === true && Array.isArray(first) ? first.slice() : first
     this.#options = options
     this.#span = span
     this.startedMs = store.events.start(this.record)
+  }
+
+  /** Records the options that the events report. */
+  checked({ consistency, options }: Call): void {
+    this.#options = options
+    if (this.#operation.acceptsConsistency) this.record.consistency = consistency
+    if (this.#operation.acceptsTtl) this.record.hasTtl = options.ttl !== undefined
   }
 
   done(result: unknown): void {

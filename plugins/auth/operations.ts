@@ -45,7 +45,7 @@ export const operations = {
       examples: [{ summary: 'Write a key', query: { permission: 'write', key: 'app/a' } }],
     },
     run: ({ service, token }: Call, { permission, key }) =>
-      token === undefined ? TRUSTED : service.can(token, permission, key),
+      token === undefined ? { ...TRUSTED } : service.can(token, permission, key),
   }),
 } satisfies DeclarationsOf<'tokens', TokenMethods> &
   DeclarationsOf<'roles', RoleMethods> & { readonly canI: DeclarationOf<AuthMethods['canI']> }

@@ -45,7 +45,8 @@ export class Roles {
   /** All roles, the predefined ones first. */
   async list(): Promise<Role[]> {
     await this.#space.get(EPOCH) // a linearizable read: this node has now applied everything acknowledged earlier
-    const found = [...PREDEFINED.values()]
+    // Copies, because a caller that changed these objects would change the permissions of tokens.
+    const found = structuredClone([...PREDEFINED.values()])
     for await (const { key, value } of this.#space.scan<RoleRecord>({ prefix: ROLES })) {
       found.push({ name: key.slice(ROLES.length), grants: value.grants })
     }

@@ -166,7 +166,6 @@ class LiveRegistration implements Registration {
   readonly #failureLines: LogThrottle
   readonly #backoff: Backoff
   readonly #forgetOnClose: () => void
-  #instance: ServiceInstance
   #revision: Revision = 0
   #renewal: Renewal | undefined
   #retryTimer: Timer
@@ -177,7 +176,6 @@ class LiveRegistration implements Registration {
     this.id = parts.instance.id
     this.#ctx = ctx
     this.#parts = parts
-    this.#instance = parts.instance
     this.#log = ctx.log.child({ key: parts.key })
     this.#failureLines = new LogThrottle(ctx.clock)
     this.#backoff = new Backoff(25, Math.min(MAX_PAUSE_MS, (parts.ttl * 1000) / 3))
@@ -202,8 +200,6 @@ class LiveRegistration implements Registration {
       throw error
     }
     this.#ctx.signal.throwIfAborted()
-    // The caller may change its `meta` before the instance is registered again.
-    this.#instance = structuredClone(this.#instance)
     if (signal?.aborted === true) this.#onAbort()
     else signal?.addEventListener('abort', this.#onAbort)
   }
@@ -219,9 +215,9 @@ class LiveRegistration implements Registration {
 
   async #put(options: Pick<RegisterOptions, 'timeoutMs' | 'signal'> = {}): Promise<void> {
     const { store, clock } = this.#ctx
-    const { key, ttl } = this.#parts
+    const { key, instance, ttl } = this.#parts
     const sent = stamp(clock)
-    this.#revision = (await store.put(key, this.#instance, { ...options, ttl })).revision
+    this.#revision = (await store.put(key, instance, { ...options, ttl })).revision
     if (this.#isStopped) return
     this.#renewal = new Renewal({
       clock,

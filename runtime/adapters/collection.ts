@@ -9,6 +9,7 @@ import { createHash } from 'node:crypto'
 import type { Entry, Value } from '../../core/api/types.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { MAX_KEY_BYTES } from '../../core/codec/keys.ts'
 import type { StoreSource } from './arguments.ts'
 
@@ -31,7 +32,9 @@ export function keyPart(name: string, maxBytes: number): string {
 }
 
 /** Like `Promise.all` over `items`, with a bounded number of calls in flight. */
-export async function mapInWindows<T, R>(items: readonly T[], run: (item: T) => Promise<R>): Promise<R[]> {
+export async function mapInWindows<T, R>(given: readonly T[], run: (item: T) => Promise<R>): Promise<R[]> {
+  // Only the first window starts at the call.
+  const items = given.length > WINDOW ? copyArgument(given) : given
   const results: R[] = []
   for (let at = 0; at < items.length; at += WINDOW) {
     results.push(...(await Promise.all(items.slice(at, at + WINDOW).map((item) => run(item)))))
@@ -77,7 +80,7 @@ export class Collection<T = unknown> {
   /** `ttl` in seconds. A value whose time is over already deletes the previous one. */
   async put(name: string, value: T, ttl: number | undefined): Promise<void> {
     if (typeof ttl === 'number' && ttl <= 0) return void (await this.delete(name))
-    const item = this.itemOf(name, value)
+    const item = this.itemOf(name, copyArgument(value))
     const isEndless = typeof ttl === 'number' && ttl > MAX_TTL_SECONDS
     await (await this.#db).put(item.key, item.value, { ttl: isEndless ? undefined : ttl })
   }

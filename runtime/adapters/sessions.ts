@@ -82,18 +82,20 @@ export class Sessions {
    * @param loadedMaxAge the `originalMaxAge` of the cookie when the request began; undefined if that is not known.
    */
   async touch(id: string, session: SessionLike, loadedMaxAge: number | null | undefined): Promise<undefined> {
-    const db = await this.#db
     const isUnchanged = loadedMaxAge !== undefined && hasMaxAge(session, loadedMaxAge)
+    const renewed = toJson({ cookie: session.cookie })
+    const ttl = this.#ttlOf(session)
+    const db = await this.#db
     // An attempt fails only if another request has written meanwhile, which has renewed the session too.
     for (let attempts = isUnchanged ? 1 : 10; attempts > 0; attempts--) {
       const entry = await this.live.getEntry(id)
       if (entry === undefined) return
       // A parallel request has given the cookie another lifetime.
       if (isUnchanged && !hasMaxAge(entry.value, loadedMaxAge)) return
-      const value = { ...entry.value, ...toJson({ cookie: session.cookie }) } as SessionLike
+      const value = { ...entry.value, ...renewed } as SessionLike
       const { succeeded } = await db.txn({
         compare: [{ key: entry.key, revision: entry.revision }],
-        success: [this.#write(id, value, this.#ttlOf(session))],
+        success: [this.#write(id, value, ttl)],
       })
       if (succeeded) return
     }

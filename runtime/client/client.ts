@@ -10,6 +10,7 @@ import type { Link, Links } from './request.ts'
 import { Connection, cannotConnect } from './connection.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import type { ReadSpread } from './read-spread.ts'
+import { RequestValues } from './request-values.ts'
 import type { NodeHello, RequestHead } from '../protocol/messages.ts'
 import type { Candidacy, ClosingNotice, HelloToStandby } from '../protocol/standby.ts'
 
@@ -56,6 +57,7 @@ export class EndpointClient implements Links {
   readonly clock: Clock
   /** Key locks of this client's transactions. */
   readonly locks: KeyLocks
+  readonly values = new RequestValues()
   /**
    * The node queues the transactions of its clients: a transaction waits there once it holds the lock in this
    * client.

@@ -31,6 +31,7 @@ import { Outbox } from '../protocol/outbox.ts'
 import { RequestTable } from '../protocol/request-table.ts'
 import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby.ts'
 import { Keepalive } from './keepalive.ts'
+import { forFormats } from './request-values.ts'
 
 /** After an abort, time for the node to report whether the write takes effect. */
 const ABORT_TIMEOUT_MS = 1000
@@ -158,9 +159,9 @@ export class Connection implements Link {
         return reject(new ConcordError('OVERLOADED', 'too many requests wait for the connection; slow down'))
       }
       const id = this.#nextId++
-      const values = carriesRecords(request.head.method)
-        ? request.values.map(this.#encoder.record)
-        : request.values
+      const { formats, record } = this.#encoder
+      const readable = request.values.map((value) => forFormats(value, formats))
+      const values = carriesRecords(request.head.method) ? readable.map(record) : readable
       this.#send({ kind: KIND.request, id, head: withTimeLeft(request.head, leftMs), values })
       const { deadlineMs: dueMs, head, signal } = request
       const pending: Pending = { id, request, sentAtMs, resolve, dueMs, onAbort: undefined }

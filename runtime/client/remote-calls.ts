@@ -2,16 +2,23 @@
  * From a checked call to a request: the call's options are sent, except its deadline and its signal, which the client
  * keeps. Transactions are encoded and decoded here for all their callers.
  */
+import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { type Call, type CallRules, checkCall } from '../../core/store/call-options.ts'
 import { txn } from '../../core/store/key-operations.ts'
 import type { StoreDefaults } from '../../core/api/store.ts'
 import type { TxnRequest, TxnResult } from '../../core/api/types.ts'
 import { decodeResult, encodeParams } from '../protocol/call-codec.ts'
 import type { EndpointClient } from './client.ts'
-import type { Reply } from './request.ts'
+import type { ClientRequest, Reply } from './request.ts'
 import { sendWithFailover } from './failover.ts'
 import { SPREAD_METHODS } from './read-spread.ts'
-import type { ClientTransaction, ReadsFor, RequestHead } from '../protocol/messages.ts'
+import {
+  type ClientTransaction,
+  type NodeHello,
+  type ReadsFor,
+  type RequestHead,
+  carriesRecords,
+} from '../protocol/messages.ts'
 import { traceFields } from './tracing.ts'
 
 export interface Sending {
@@ -30,12 +37,23 @@ export interface PartOf {
   readonly for?: ReadsFor | undefined
 }
 
+/** How a client checks the options of calls, by the hello of its node. */
+export function rulesOf(client: EndpointClient, hello: NodeHello): CallRules {
+  const { timeoutMs, consistency, callOptions, offPlugins: off } = hello
+  const pluginOptions = new Map(Object.entries(callOptions))
+  return { nowMs: () => client.nowMs(), timeoutMs, consistency, pluginOptions, off }
+}
+
 export class RemoteCalls {
   readonly client: EndpointClient
   readonly rules: CallRules
   readonly defaults: StoreDefaults
+  /** Bound of the values of unanswered requests: what the node may queue, and as much again that waits for the connection. */
+  readonly #heldBytes: number
 
-  constructor(client: EndpointClient, rules: CallRules, defaults: StoreDefaults) {
+  /** @param frameBytes see `NodeHello`. */
+  constructor(client: EndpointClient, rules: CallRules, defaults: StoreDefaults, frameBytes: number) {
+    this.#heldBytes = 2 * frameBytes
     this.client = client
     this.rules = rules
     this.defaults = defaults
@@ -50,20 +68,36 @@ export class RemoteCalls {
       : call
   }
 
+  /**
+   * The request shares no object with `fields` and `values` once this has returned.
+   *
+   * @throws `INVALID_VALUE`, `VALUE_TOO_LARGE`, `OVERLOADED` - synchronously.
+   */
   send(sending: Sending): Promise<Reply> {
-    const { method, fields, values = [], call, isWrite = false, isBound = false } = sending
+    const { method, fields, values: given = [], call, isWrite = false, isBound = false } = sending
+    const { client } = this
     const options = optionsToSend(call, isWrite)
-    const head: RequestHead = { method, ...fields, ...traceFields(), ...(options && { options }) }
+    const head: RequestHead = {
+      method,
+      ...copyArgument(fields),
+      ...traceFields(),
+      ...(options && { options }),
+    }
+    const values = given.map((value) => client.values.encode(value, carriesRecords(method)))
     const { deadlineMs, signal, requestId } = call
     const request = { head, values, isWrite, hasRequestId: requestId !== undefined, deadlineMs, signal }
+    return client.values.holdDuring(values, this.#heldBytes, () => this.#route(request, call, isBound))
+  }
+
+  #route(request: ClientRequest, call: Call, isBound: boolean): Promise<Reply> {
     const { client } = this
     const { spread } = client
-    if (spread !== undefined && call.consistency === 'eventual' && SPREAD_METHODS.has(method))
+    if (spread !== undefined && call.consistency === 'eventual' && SPREAD_METHODS.has(request.head.method))
       return spread.send(request)
     const replied = isBound
       ? client.link(request).then((link) => link.send(request))
       : sendWithFailover(client, request)
-    if (spread === undefined || !isWrite) return replied
+    if (spread === undefined || !request.isWrite) return replied
     return replied.then((reply) => {
       spread.noteWrite(reply)
       return reply

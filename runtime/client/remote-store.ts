@@ -7,6 +7,7 @@ import { isRegExp } from 'node:util/types'
 import { nameKeyIn } from '../../core/base/arguments.ts'
 import { fromCaller } from '../../core/base/late-rejection.ts'
 import { Writer } from '../../core/codec/bytes.ts'
+import { copyOptions } from '../../core/codec/copy-argument.ts'
 import { checkKey, encodeValue } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
@@ -26,8 +27,8 @@ import {
   pluginIsOff,
 } from '../../core/store/store-methods.ts'
 import type { Store, StoreDefaults } from '../../core/api/store.ts'
-import type { Entries, EntriesOptions, Entry, Key, TxnOperation, Value } from '../../core/api/types.ts'
-import { encodeParams, decodeResult } from '../protocol/call-codec.ts'
+import type { Entries, EntriesOptions, Entry, Key, TxnOperation } from '../../core/api/types.ts'
+import { decodeParams, decodeResult, encodeParams } from '../protocol/call-codec.ts'
 import {
   type NodeHello,
   type OfferedOperation,
@@ -37,10 +38,11 @@ import {
 } from '../protocol/messages.ts'
 import { CallRevision, ResumableStream } from './resumable-stream.ts'
 import type { EndpointClient } from './client.ts'
-import { RemoteCalls, type Sending, withoutOption } from './remote-calls.ts'
+import { RemoteCalls, type Sending, rulesOf, withoutOption } from './remote-calls.ts'
 import { conditionalWrite, runRemoteTransaction } from './remote-transactions.ts'
 import { remoteEntries, remoteRecords } from './remote-pages.ts'
 import type { Reply } from './request.ts'
+import { openRequestValue } from './request-values.ts'
 import { type StreamInput, StreamPosition, beginsAtCall } from './stream-position.ts'
 import { traced } from './tracing.ts'
 
@@ -76,7 +78,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     methods?: MethodRunner,
   ) {
     super()
-    const { timeoutMs, consistency, callOptions, offPlugins: off, batch, clusterId, operations } = hello
+    const { offPlugins: off, batch, clusterId, operations } = hello
     this.batch = batch
     this.clusterId = clusterId
     this.#hello = hello
@@ -84,11 +86,9 @@ export class RemoteStore extends StoreMethods implements Remote {
     this.#operations = operations
     addMethodsOfOffPlugins(off)
     for (const [name, offered] of Object.entries(operations ?? {})) addPluginMethod(name, offered)
-    const pluginOptions = new Map(Object.entries(callOptions))
-    const rules = { nowMs: () => client.nowMs(), timeoutMs, consistency, pluginOptions, off }
-    this.#calls = new RemoteCalls(client, rules, defaults)
-    this.with = (changed) =>
-      new RemoteStore(client, hello, { ...defaults, ...checkDefaults(rules, changed) }, methods)
+    const rules = rulesOf(client, hello)
+    this.#calls = new RemoteCalls(client, rules, defaults, hello.frameBytes)
+    this.with = (changed) => new RemoteStore(client, hello, checkDefaults(rules, defaults, changed), methods)
   }
 
   async close(): Promise<void> {
@@ -107,10 +107,19 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   #traced<R>(operation: string, first: unknown, work: () => Promise<R>, served?: Served): Promise<R> {
-    return traced({ operation, first, server: () => (served?.by ?? this.#calls.client).endpoint }, work)
+    return traced(
+      {
+        operation,
+        items: Array.isArray(first) ? first.length : 0,
+        server: () => (served?.by ?? this.#calls.client).endpoint,
+      },
+      work,
+    )
   }
 
   async #invoke(operation: StoreOperation, given: readonly unknown[], served: Served): Promise<unknown> {
+    // For an error that comes later, when the caller may have changed its objects.
+    let asCalled = (): readonly unknown[] => given
     try {
       const { name, arity, effect } = operation
       const options = given[arity] as object | undefined
@@ -119,34 +128,40 @@ export class RemoteStore extends StoreMethods implements Remote {
       const isDefaultIgnored = operation.options === OPTIONS.status && checked.ownConsistency === undefined
       const call = isDefaultIgnored ? withoutOption(checked, 'consistency') : checked
       if (operation === runTxn) return await runRemoteTransaction(this.#calls, given[0] as never, call)
-      if (name === 'putIf' || name === 'deleteIf') return await this.#writeIf(name, given, options, call)
+      if (name === 'putIf' || name === 'deleteIf') {
+        checkTtl(call.options.ttl)
+        const key = checkKey(given[0])
+        const value = name === 'putIf' ? this.#encode(given[1]) : undefined
+        asCalled = () => [key, value]
+        return await this.#writeIf(name, key, value, call)
+      }
       operation.check?.(call.options, given[0] as never, given[1] as never)
-      const values: unknown[] = []
-      const fields = encodeParams(operation, values, given)
+      const setAside: unknown[] = []
+      const fields = encodeParams(operation, setAside, given)
+      const values = setAside.map((value) => this.#encode(value))
+      asCalled = () => decodeParams(operation, values, fields)
       const reply = await this.#calls.send({ method: name, fields, values, call, isWrite: effect !== 'read' })
       if ('endpoint' in reply) served.by = reply
       return decodeResult(operation.result, reply)
     } catch (error) {
-      throw fromCaller(withRefusedKey(error, operation, given, this.#hello))
+      throw fromCaller(withRefusedKey(error, operation, asCalled(), this.#hello))
     }
   }
 
-  #writeIf(
-    name: ReadsFor,
-    given: readonly unknown[],
-    options: object | undefined,
-    call: Call,
-  ): Promise<unknown> {
-    const [key, value] = given as [Key, Value]
-    const { ttl } = call.options
-    checkTtl(ttl)
+  #encode(value: unknown): unknown {
+    return this.#calls.client.values.encode(value)
+  }
+
+  /** @param value encoded already, like `expected` here: the call may wait for a lock, or send it several times. */
+  #writeIf(name: ReadsFor, key: Key, value: unknown, call: Call): Promise<unknown> {
+    const { ttl, expected } = call.options
     const write = name === 'putIf' ? { op: 'put', key, value, ttl } : { op: 'delete', key }
-    checkKey(key)
-    return conditionalWrite(this.#calls, name, write as TxnOperation, options ?? {}, call)
+    const options = { ...call.options, expected: this.#encode(expected) }
+    return conditionalWrite(this.#calls, name, write as TxnOperation, options, call)
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
-    return new ViewEntries((moment) => this.#entries<T>(options, moment))
+    return new ViewEntries((moment) => this.#entries<T>(copyOptions(options), moment))
   }
 
   async *#entries<T>(
@@ -170,9 +185,10 @@ export class RemoteStore extends StoreMethods implements Remote {
     // Another node in this process may have a plugin with an operation of that name, and of the other kind.
     if (!(this.#operations?.[name] ?? method).isStream)
       return this.#traced(name, undefined, () => this.#result(name, method, given))
-    const calledAt = this.#revisionOf(name, method, given)
+    const input = copyOptions(given)
+    const calledAt = this.#revisionOf(name, method, input)
     const stream = new OperationStream(async (signal) => {
-      const { sending, call } = this.#buildRequest(name, method, given)
+      const { sending, call } = this.#buildRequest(name, method, input)
       stream.endWith(call.signal)
       if (this.#offered(name, method).isResumable === true) {
         const position = new StreamPosition(sending.values![0] as StreamInput, await calledAt?.take())
@@ -321,7 +337,7 @@ function itemsOf({ params }: StoreOperation, [first, second]: readonly unknown[]
 
 function refusalOf(value: unknown, maxBytes: number | undefined): unknown {
   try {
-    if (value !== undefined) encodeValue(new Writer(64), value, maxBytes)
+    if (value !== undefined) encodeValue(new Writer(64), openRequestValue(value), maxBytes)
     return undefined
   } catch (error) {
     return error

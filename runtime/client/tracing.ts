@@ -63,8 +63,8 @@ export function traceFields(): TraceFields | undefined {
 export interface TracedCall {
   /** `put`, `putMany`. */
   readonly operation: string
-  /** Its first parameter: for a bulk call, the items. */
-  readonly first: unknown
+  /** The number of items of a bulk call; otherwise 0. */
+  readonly items: number
   /** The endpoint that was used last, once the call has ended. */
   readonly server: () => URL | undefined
 }
@@ -99,13 +99,13 @@ function nameOf({ operation }: TracedCall): string {
   return one === undefined ? operation : `BATCH ${one}`
 }
 
-function attributesOf({ first, server }: TracedCall, name: string, code: string | undefined): Attributes {
+function attributesOf({ items, server }: TracedCall, name: string, code: string | undefined): Attributes {
   const url = server()
   return {
     'db.system.name': 'concord',
     'db.operation.name': name,
     ...(hasOldNames && { 'db.system': 'concord', 'db.operation': name }),
-    ...(Array.isArray(first) && first.length > 1 && { 'db.operation.batch.size': first.length }),
+    ...(items > 1 && { 'db.operation.batch.size': items }),
     ...(code !== undefined && { 'db.response.status_code': code, 'error.type': code }),
     ...(url !== undefined && { 'server.address': url.hostname, 'server.port': portOf(url) }),
   }

@@ -24,13 +24,14 @@ import { ConcordError } from '../../core/errors.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
-import { OPTIONS, checkCall } from '../../core/store/call-options.ts'
+import { OPTIONS, checkCall, checkDefaults } from '../../core/store/call-options.ts'
 import type { Kv } from '../../core/store/kv.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../core/store/store-methods.ts'
 import { EndpointClient } from '../client/client.ts'
 import { dialerOf } from '../client/dialer.ts'
 import { sendWithFailover } from '../client/failover.ts'
+import { rulesOf } from '../client/remote-calls.ts'
 import { RemoteStore } from '../client/remote-store.ts'
 import { type StreamInput, beginsAtCall } from '../client/stream-position.ts'
 import { type Concord, type OpenNode, nodeListeners } from '../open/embedded-node.ts'
@@ -200,9 +201,8 @@ class SharedStore extends StoreMethods {
   }
 
   override with(defaults: StoreDefaults): Store {
-    // Throws if they are invalid.
-    ;(this.#directStore() ?? this.#remoteStore()).with(defaults)
-    return new SharedStore(this.#usage, { ...this.#defaults, ...defaults })
+    const rules = rulesOf(this.#usage.client, this.#access.hello)
+    return new SharedStore(this.#usage, checkDefaults(rules, this.#defaults, defaults))
   }
 
   override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
@@ -298,10 +298,7 @@ export class SharedHandle extends SharedStore implements Shared {
 
   async ready(options?: CallOptions): Promise<void> {
     const { client, parts } = this.#usage
-    const { timeoutMs, consistency, callOptions, offPlugins: off } = parts.access.hello
-    const pluginOptions = new Map(Object.entries(callOptions))
-    const rules = { nowMs: () => client.nowMs(), timeoutMs, consistency, pluginOptions, off }
-    const { deadlineMs, signal } = checkCall(rules, {}, options, OPTIONS.call)
+    const { deadlineMs, signal } = checkCall(rulesOf(client, parts.access.hello), {}, options, OPTIONS.call)
     await sendWithFailover(client, {
       head: { method: 'ready' },
       values: [],

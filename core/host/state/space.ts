@@ -20,6 +20,7 @@ import {
   recordedResult,
 } from '../../store/write/first-result.ts'
 import { enableGuards, mustEnableGuards } from '../../store/write/guard.ts'
+import { copyArgument, copyOptions } from '../../codec/copy-argument.ts'
 import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { checkKey, openStored } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
@@ -119,7 +120,7 @@ export class PluginState implements PluginSpace {
       get: <T>(key: Key) => this.#valueNow(checkKey(key), this.#eventually()) as T | undefined,
       revision: (key: Key) => this.#revisionNow(checkKey(key), this.#eventually()),
       storeRevision: () => this.#running().machine.revision,
-      scan: <T>(options?: ScanOptions) => this.#scanNow<T>(options ?? {}),
+      scan: <T>(options?: ScanOptions) => this.#scanNow<T>({ ...options }),
     }
   }
 
@@ -156,7 +157,7 @@ export class PluginState implements PluginSpace {
     options?: WriteOptions,
   ): Promise<{ readonly succeeded: boolean; readonly revision: Revision }> {
     const call = this.#check(options, OPTIONS.write)
-    const txn = checkTxn(request, this.#log().machine.settings.batch)
+    const txn = checkTxn(copyArgument(request), this.#log().machine.settings.batch)
     const space = await this.#space(call)
     const { succeeded, revision } = await this.#propose<TxnDone>(call, (writer, origin, maxBytes) =>
       encodeTxn(writer, headerOf(space, call, origin), txn, maxBytes),
@@ -165,7 +166,8 @@ export class PluginState implements PluginSpace {
     return { succeeded, revision }
   }
 
-  async put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
+  async put(key: Key, given: Value, options?: PutOptions): Promise<PutResult> {
+    const value = copyArgument(given)
     const call = this.#check(options, OPTIONS.put)
     checkKey(key)
     const ttlMs = checkTtl(call.options.ttl)
@@ -188,9 +190,11 @@ export class PluginState implements PluginSpace {
     return done
   }
 
-  async *scan<T = unknown>(
-    options: ScanOptions = {},
-  ): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
+  scan<T = unknown>(options: ScanOptions = {}): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
+    return this.#scan<T>(copyOptions(options))
+  }
+
+  async *#scan<T>(options: ScanOptions): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
     let { after } = options
     let left = options.limit ?? Infinity
     while (left > 0) {
@@ -205,7 +209,8 @@ export class PluginState implements PluginSpace {
   }
 
   /** Proposes a command to the plugin's slice, which becomes part of the state with its first command. */
-  async proposeSlice(command: unknown, options?: ProposeOptions): Promise<unknown> {
+  async proposeSlice(given: unknown, options?: ProposeOptions): Promise<unknown> {
+    const command = copyArgument(given)
     const version = this.#sliceVersion
     if (version === undefined)
       throw new ConcordError('PLUGIN_INVALID', `plugin "${this.#plugin}" has no slice`)

@@ -10,6 +10,7 @@
  */
 import { nameKeyIn } from '../../base/arguments.ts'
 import { discardPromise } from '../../base/guards.ts'
+import { copyArgument } from '../../codec/copy-argument.ts'
 import { checkKey, deepEqualValues } from '../../codec/index.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../errors.ts'
 import { add } from '../../machine/index.ts'
@@ -241,8 +242,9 @@ class Attempt implements Transaction {
 
   async getMany<T = unknown>(keys: readonly Key[]): Promise<(T | undefined)[]> {
     this.#checkOpen()
-    await this.#readInTurn(keys.map(checkKey))
-    return keys.map((key) => this.#valueOf(key) as T | undefined)
+    const checked = keys.map(checkKey)
+    await this.#readInTurn(checked)
+    return checked.map((key) => this.#valueOf(key) as T | undefined)
   }
 
   put(key: Key, value: Value, options: { readonly ttl?: number | undefined } = {}): void {
@@ -265,10 +267,11 @@ class Attempt implements Transaction {
   increment(key: Key, options?: Pick<IncrementOptions, 'by' | 'ttl'>): Promise<number | bigint>
   async increment(key: Key, options: Pick<IncrementOptions, 'by' | 'ttl'> = {}): Promise<number | bigint> {
     this.#checkOpen()
+    const { by, ttl } = options
     await this.#readInTurn([checkKey(key)])
-    const sum = sumOf(key, this.#valueOf(key), options.by ?? 1)
+    const sum = sumOf(key, this.#valueOf(key), by ?? 1)
     this.#written.set(key, sum)
-    this.#writes.push({ op: 'increment', key, by: options.by, ttl: options.ttl })
+    this.#writes.push({ op: 'increment', key, by, ttl })
     return sum
   }
 
@@ -315,10 +318,9 @@ class Attempt implements Transaction {
     for (const [at, key] of fresh.entries()) this.#read.set(key, entries[earlier.length + at])
   }
 
+  /** A copy for each read: the function may change it, and read the key again. */
   #valueOf(key: Key): unknown {
-    if (!this.#written.has(key)) return this.#read.get(key)?.value
-    const written = this.#written.get(key)
-    return written === undefined ? undefined : copyOf(written)
+    return copyArgument(this.#written.has(key) ? this.#written.get(key) : this.#read.get(key)?.value)
   }
 
   #checkOpen(): void {

@@ -99,7 +99,8 @@ export const operations = {
 const infoOf = ({ name: of, prefix, paths, unique, multi, isReady }: SliceIndex): IndexInfo => ({
   name: of,
   prefix,
-  paths,
+  // A copy: these belong to the index.
+  paths: structuredClone(paths),
   unique,
   multi,
   isReady,

@@ -1,5 +1,6 @@
 // The contract of the store, on every surface of surfaces.ts. limits.slow.test.ts has the largest limits.
 
+import { argumentTests } from './arguments.ts'
 import { errorTests } from './errors.ts'
 import { guardTests } from './guards.ts'
 import { historyTests } from './history.ts'
@@ -15,6 +16,7 @@ onEverySurface({}, (subject, surface) => {
   if (surface.api === 'full') methodTests(subject)
   if (surface.api === 'full') mirrorTests(subject)
   if (surface.api === 'full') lockTests(subject)
+  if (surface.api === 'full') argumentTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)
   guardTests(subject, surface)
@@ -30,6 +32,7 @@ onEverySurface(
     methodTests(subject)
     mirrorTests(subject)
     lockTests(subject)
+    argumentTests(subject)
     historyTests(subject)
   },
   [ON_THREAD],

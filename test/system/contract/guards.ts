@@ -109,6 +109,8 @@ export function guardTests(subject: Subject, { api }: Surface): void {
       await subject.direct.put(key, 1)
       await assert.rejects(db.put(key, 2, { guard: undefined }), { code: 'GUARD_FAILED' })
       await assert.rejects(db.deleteWhere({ prefix: key, guard: undefined }), { code: 'GUARD_FAILED' })
+      for (const [name, write] of writes)
+        await assert.rejects(write(db.with({ guard: undefined }), {}), { code: 'GUARD_FAILED' }, name)
     })
 
     test("a guard covers a plugin's own keys and the commands of its slice", async () => {

@@ -134,6 +134,18 @@ export function optionTests(subject: Subject, { api }: Surface): void {
         assert.deepEqual(seen('label'), ['new'], name)
       }))
 
+    test('an option of a plugin that is an object', () =>
+      each(calls, async (call, name) => {
+        await call(withDefaults({ label: { tags: ['a'] } }))
+        for (const label of seen('label')) assert.deepEqual(label, { tags: ['a'] }, name)
+      }))
+
+    test('token: undefined keeps the token of the store', async () => {
+      await each(calls, async (call) => void (await call(withDefaults({ token: undefined }))))
+      await subject.db.put(key, 2, { token: undefined })
+      assert.equal(await subject.db.count({ prefix, token: undefined }), 1)
+    })
+
     test('refuses an option that no call takes', () => {
       assert.throws(() => withDefaults({ ttl: 1 }), { code: 'INVALID_OPTION', details: { option: 'ttl' } })
     })

@@ -9,6 +9,7 @@ import { definePlugin } from '../../../core/plugin.ts'
 import { type Concord, type Config, type Store, connect, open } from '../../../runtime/index.ts'
 import { openParty } from '../../runtime/shared/parties.ts'
 import { until } from '../../support/until.ts'
+import { mutating } from './mutating.ts'
 import { plainHttpStore } from './plain-http.ts'
 
 export interface Surface {
@@ -122,7 +123,8 @@ const observer = ({ options, storedBytes }: Observed) =>
   })
 
 /**
- * Declares tests once for each surface. The tests of a surface share one store, so each uses keys of its own.
+ * Declares tests once for each surface. The tests of a surface share one store, so each uses keys of its own. Every
+ * argument is changed after its call, and every result after it has arrived: see mutating.ts.
  *
  * @param declare gets the subject as an object that is filled before the first test runs.
  */
@@ -155,7 +157,9 @@ export function onEverySurface(
           ...config,
           plugins: { ...plugins, observer: true, ...config.plugins },
         } as Config
-        Object.assign(subject, await surface.start(whole, dir, (close) => endings.push(close)))
+        const { db, direct } = await surface.start(whole, dir, (close) => endings.push(close))
+        // Nothing but JSON passes plain HTTP, whose client belongs to the tests.
+        Object.assign(subject, { db: surface.api === 'json' ? db : mutating(db), direct: mutating(direct) })
       })
       after(async () => {
         for (const end of endings.reverse()) await end()

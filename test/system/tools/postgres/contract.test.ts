@@ -1,10 +1,12 @@
 // The contract of the store on PostgreSQL: consecutive calls go to different processes.
 
+import { argumentTests } from '../../contract/arguments.ts'
 import { errorTests } from '../../contract/errors.ts'
 import { guardTests } from '../../contract/guards.ts'
 import { lockTests } from '../../contract/locks.ts'
 import { methodTests } from '../../contract/methods.ts'
 import { mirrorTests } from '../../contract/mirrors.ts'
+import { mutating } from '../../contract/mutating.ts'
 import { optionTests } from '../../contract/options.ts'
 import { selectionTests } from '../../contract/selections.ts'
 import { onEverySurface, type Subject, type Surface } from '../../contract/surfaces.ts'
@@ -29,15 +31,16 @@ for (const route of routesToServer()) {
     const observed: Subject = {
       ...subject,
       get db() {
-        return fleet[0].db
+        return mutating(fleet[0].db)
       },
       get direct() {
-        return fleet[1].db
+        return mutating(fleet[1].db)
       },
     }
     methodTests(subject, { role: 'follower', members: 3 })
     mirrorTests(subject)
     lockTests(subject)
+    argumentTests(observed)
     valueTests(subject, surface)
     optionTests(observed, surface)
     guardTests(subject, surface)
