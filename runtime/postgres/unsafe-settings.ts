@@ -1,5 +1,6 @@
-/** Finds settings of the server and the connection that can lose acknowledged writes, or expose them. */
+/** Finds settings of the server, the connection and the tables that can lose acknowledged writes, or expose them. */
 import type { Database, QueryOptions } from './database.ts'
+import { OTHER_READERS, type OtherReader, describeReaders } from './other-readers.ts'
 
 interface ServerFacts {
   readonly fsync: boolean
@@ -7,6 +8,7 @@ interface ServerFacts {
   readonly standbyNames: string
   readonly standbys: number
   readonly hasStatementTimeout: boolean
+  readonly readers: readonly OtherReader[] | null
 }
 
 /**
@@ -21,7 +23,8 @@ const FACTS = `select
   greatest(
     (select count(*) from pg_stat_replication r join pg_stat_activity a using (pid)
       where a.datid is null and r.application_name <> 'pg_basebackup'),
-    (select count(*) from pg_replication_slots where slot_type = 'physical' and not temporary)) as standbys`
+    (select count(*) from pg_replication_slots where slot_type = 'physical' and not temporary)) as standbys,
+  (${OTHER_READERS}) as readers`
 
 /**
  * Sentences for `status().unsafe` and `concord doctor`. `synchronous_commit` is not among them: appends override it.
@@ -29,8 +32,10 @@ const FACTS = `select
  * @throws like `Database.query`.
  */
 export async function unsafeSettings(db: Database, options?: QueryOptions): Promise<string[]> {
-  const [facts] = await db.query<ServerFacts>(FACTS, [], options)
-  return [...ofServer(facts!), ...ofConnection(db)].map((text) => `storage.postgres: ${text}`)
+  const [facts] = await db.query<ServerFacts>(FACTS, [db.schemaName], options)
+  return [...ofServer(facts!), ...ofConnection(db), ...describeReaders(facts!.readers ?? [], db.schema)].map(
+    (text) => `storage.postgres: ${text}`,
+  )
 }
 
 function* ofServer(facts: ServerFacts): Generator<string> {
