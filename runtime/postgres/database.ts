@@ -8,8 +8,10 @@ import * as tls from 'node:tls'
 import type pg from 'pg'
 import { formatAddress, isLoopback } from '../../core/base/address.ts'
 import { missingPackage } from '../../core/base/optional-package.ts'
+import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
+import { AbandonedSessions, newTag } from './abandoned-sessions.ts'
 import { adviceFor } from './connection-advice.ts'
 import { type DatabaseOptions, malformedUrl, targetOf } from './connection-options.ts'
 import { OWN_SEARCH_PATH, identifier } from './quoting.ts'
@@ -28,12 +30,17 @@ interface Endpoint {
   readonly address: string
   readonly isLocal: boolean
   readonly encryption: 'none' | 'unverified' | 'verified'
+  readonly abandoned: AbandonedSessions
   newClient(): pg.Client
   redact(text: string): string
 }
 
 interface Connection {
   readonly client: pg.Client
+  /** Precedes each statement, so that its session can be found. */
+  readonly tag: string
+  /** A statement has been sent. */
+  isUsed: boolean
   isReady: boolean
   /** The session on the server is ours alone, so it may hold state. False through a pooler. */
   isDirect: boolean
@@ -53,6 +60,12 @@ interface Statement {
 const OLDEST_SERVER = 13
 const MAX_QUEUED = 1024
 const MAX_PREPARED = 256
+/** While this many abandoned sessions still run a statement, no new connection is used. */
+const MAX_ABANDONED = 3
+/** `end` waits no longer for the server. */
+const END_MS = 1000
+/** The share of `timeoutMs` after which the server gives up a wait for a lock: its error arrives before the client gives up. */
+const LOCK_TIMEOUT_SHARE = 0.8
 /** The server is silent while it receives a statement: the timeout grows as if this were the speed of the network. */
 const UPLOAD_BYTES_PER_MS = 1000
 const DISK_FULL = '53100'
@@ -93,6 +106,8 @@ export class Database {
   /** The server is reached by loopback or a Unix socket. */
   readonly isLocal: boolean
   readonly encryption: Endpoint['encryption']
+  /** The server's `lock_timeout` for the statements of this process, in ms. */
+  readonly lockTimeoutMs: number
   /** Empty until the first connection is made. */
   serverVersion = ''
   readonly #endpoint: Endpoint
@@ -120,6 +135,7 @@ export class Database {
     this.address = endpoint.address
     this.isLocal = endpoint.isLocal
     this.encryption = endpoint.encryption
+    this.lockTimeoutMs = Math.min(Math.ceil(endpoint.options.timeoutMs * LOCK_TIMEOUT_SHARE), 2 ** 31 - 1)
   }
 
   get isConnected(): boolean {
@@ -166,6 +182,17 @@ export class Database {
     return Promise.resolve()
   }
 
+  /** Closes, and ends what any connection of this process has left on the server. Takes a second at most; never rejects. */
+  async end(): Promise<void> {
+    const { abandoned, clock } = this.#endpoint
+    await this.close()
+    if (abandoned.isEmpty) return
+    // A new connection begins with that.
+    const last = this.another()
+    await withDeadline(clock, END_MS, last.connect(), () => undefined).catch(() => undefined)
+    await last.close()
+  }
+
   #enqueue(text: string | undefined, values: readonly unknown[], options: QueryOptions): Promise<never[]> {
     return new Promise((resolve, reject) => {
       if (this.#isClosed) throw this.#closed('not-applied')
@@ -183,6 +210,10 @@ export class Database {
     for (let statement; (statement = this.#queue[0]) !== undefined;) {
       const connection = this.#connection ?? (await this.#open())
       if (connection === undefined) continue
+      if (this.#endpoint.abandoned.isDue(this.#endpoint.clock.monotonicMs())) {
+        await this.#endAbandoned(connection).catch((error: unknown) => this.#failed(connection, error))
+        continue
+      }
       try {
         const { text, values, options } = statement
         statement.resolve(text === undefined ? [] : await this.#send(connection, text, values, options))
@@ -216,7 +247,14 @@ export class Database {
 
   #newConnection(): Connection {
     const client = this.#endpoint.newClient()
-    const connection: Connection = { client, isReady: false, isDirect: false, interrupt: undefined }
+    const connection: Connection = {
+      client,
+      tag: newTag(),
+      isUsed: false,
+      isReady: false,
+      isDirect: false,
+      interrupt: undefined,
+    }
     client.on('error', (error) => this.#drop(connection, error))
     client.on('notification', ({ channel, payload }) => this.#listeners.get(channel)?.(payload ?? ''))
     client.on('notice', ({ routine }) => {
@@ -236,9 +274,18 @@ export class Database {
     this.serverVersion = version
     // A pooler greets its clients with a process id of its own invention.
     connection.isDirect = pid === (connection.client as { processID?: number }).processID
+    const running = this.#endpoint.abandoned.isEmpty ? 0 : await this.#endAbandoned(connection)
+    if (running >= MAX_ABANDONED)
+      throw new Error(`${running} earlier sessions of this process still run statements that it has given up`)
     if (!connection.isDirect) return
+    const settings = [SESSION_SETTINGS, `set lock_timeout = ${this.lockTimeoutMs}`, OWN_SEARCH_PATH]
     const listens = [...this.#listeners.keys()].map((channel) => `listen ${identifier(channel)}`)
-    await this.#send(connection, [SESSION_SETTINGS, OWN_SEARCH_PATH, ...listens].join('; '))
+    await this.#send(connection, [...settings, ...listens].join('; '))
+  }
+
+  #endAbandoned(connection: Connection): Promise<number> {
+    const { abandoned, clock } = this.#endpoint
+    return abandoned.end((text, values) => this.#send(connection, text, values), clock.monotonicMs())
   }
 
   async #send<Row = never>(
@@ -251,7 +298,9 @@ export class Database {
     for (const value of values)
       if (ArrayBuffer.isView(value)) uploadMs += Math.floor(value.byteLength / UPLOAD_BYTES_PER_MS)
     const name = connection.isDirect && values.length > 0 ? this.#nameOf(text) : undefined
-    const sent = connection.client.query({ text, values: values as unknown[], name: name ?? '' })
+    const tagged = `${connection.tag} ${text}`
+    connection.isUsed = true
+    const sent = connection.client.query({ text: tagged, values: values as unknown[], name: name ?? '' })
     const result: pg.QueryResult | pg.QueryResult[] = await this.#request(
       connection,
       sent,
@@ -308,6 +357,9 @@ export class Database {
   #drop(connection: Connection, why: unknown): void {
     if (this.#connection !== connection) return
     this.#connection = undefined
+    const isClosedInOrder = this.#isClosed && connection.interrupt === undefined
+    if (connection.isUsed && !isClosedInOrder)
+      this.#endpoint.abandoned.add(connection.tag, connection.isDirect)
     connection.interrupt?.(why as Error)
     // `end` writes the goodbye at once, but would wait for a server that may never close its side.
     if (connection.isReady) connection.client.end().catch(() => undefined)
@@ -321,8 +373,10 @@ export class Database {
     // After a switchover, a new connection may reach the new primary.
     if (sqlState === undefined || SESSION_ENDED.test(sqlState) || sqlState === READ_ONLY) {
       this.#drop(connection, error)
-      const what = sqlState === READ_ONLY ? 'cannot write' : 'lost the connection'
-      const text = `${what} to PostgreSQL at ${this.address}: ${this.#describe(error)}`
+      const text =
+        sqlState === READ_ONLY
+          ? `cannot write to PostgreSQL at ${this.address}: the server is read-only or a standby, expected the primary`
+          : `lost the connection to PostgreSQL at ${this.address}: ${this.#describe(error)}`
       return new ConcordError('CONNECTION_LOST', text, { details })
     }
     const code = sqlState === DISK_FULL ? 'STORAGE_FULL' : 'STORAGE_FAILED'
@@ -375,6 +429,7 @@ async function endpointOf(options: DatabaseOptions, clock: Clock): Promise<Endpo
     address,
     isLocal: host.startsWith('/') || isLoopback(host),
     encryption: ssl === false ? 'none' : ssl.rejectUnauthorized === true ? 'verified' : 'unverified',
+    abandoned: new AbandonedSessions(options.timeoutMs),
     newClient: () => new Client({ ...config, ssl: ssl && { checkServerIdentity, ...ssl } }),
     redact: (text) => (isSecret ? text.replaceAll(password, '***') : text),
   }
