@@ -2,6 +2,7 @@
  * The tables of the log, and the functions that append to it and read it on the server. They are part of the format:
  * docs/internals/postgres-format.md has the protocol and its reasons. log-table.ts calls them.
  */
+import type { Database } from './database.ts'
 import { OWN_SEARCH_PATH, body } from './quoting.ts'
 
 /** Bounds of one response. It has at least one row, whatever its size. */
@@ -22,7 +23,7 @@ const READ_COMMITTED = `
  * The commit waits for the disk and for synchronous standbys, whatever the defaults of the role are. Only a warning tells
  * the client that this wait was canceled.
  */
-const DURABLE = `
+export const DURABLE = `
   if current_setting('synchronous_commit') not in ('on', 'remote_apply') then
     perform set_config('synchronous_commit', 'on', true);
   end if;
@@ -37,8 +38,35 @@ const DURABLE = `
 const awaitStandbys = (s: string): string => `perform setval(${body(`${s}.standby_wait`)}, 1);`
 
 /** `s` is the quoted schema. */
-export const logTables = (s: string): string =>
-  [tables, waitForLock, openStore, beginEpoch, readLog, placeEntry, append].map((part) => part(s)).join('\n')
+export const logTables = (s: string): string => `${tables(s)}\n${logFunctions(s, 'create')}`
+
+/** The functions whose bodies name the schema. */
+export const logFunctions = (s: string, create: 'create' | 'create or replace'): string =>
+  [waitForLock, openStore, beginEpoch, readLog, placeEntry, append]
+    .map((part) => `${create} ${part(s)}`)
+    .join('\n')
+
+/**
+ * A condition: the functions of the schema use its own tables. Their bodies keep the old name when it is renamed, and
+ * another schema may have that name now. They are all written in one transaction, so the shortest stands for the others.
+ */
+export const hasOwnFunctions = (s: string): string =>
+  `pg_catalog.strpos(pg_catalog.pg_get_functiondef(${body(`${s}.open_store(text)`)}::pg_catalog.regprocedure),
+    ${body(`insert into ${s}.stores`)}) > 0`
+
+/**
+ * The first argument of every call of these functions. It checks on the server that runs the call what the functions of
+ * existing schemas do not check, and a role may lack the right to replace them.
+ *
+ * - A read-only server may be the old primary after a switchover, whose log is stale. `nextval` raises the error for it.
+ * - The argument is null if the functions would use another schema's tables. No store has that id or name.
+ * - A wait for a lock ends on the server, also behind a pooler, where the session has none of our settings.
+ */
+export const checkedArgument = ({ schema: s, lockTimeoutMs }: Database, argument: string): string => `case
+  when pg_catalog.current_setting('transaction_read_only') = 'on'
+    then case when pg_catalog.nextval(${body(`${s}.inbox_order`)}) is null then ${argument} end
+  when ${hasOwnFunctions(s)} and pg_catalog.set_config('lock_timeout', '${lockTimeoutMs}', true) is not null
+    then ${argument} end`
 
 const tables = (s: string): string => `
   create function ${s}.now_ms() returns int8 language sql
@@ -88,7 +116,7 @@ const markEpoch = (s: string): string => `
  * reconnects would leave one more session waiting, until the server has none left.
  */
 const waitForLock = (s: string): string => `
-  create function ${s}.wait_for_lock(p_store int8) returns bool language plpgsql set lock_timeout = '3s' as ${body(`
+  function ${s}.wait_for_lock(p_store int8) returns bool language plpgsql set lock_timeout = '3s' as ${body(`
   begin
     perform pg_advisory_xact_lock(p_store);
     return true;
@@ -97,7 +125,7 @@ const waitForLock = (s: string): string => `
   end`)};`
 
 const openStore = (s: string): string => `
-  create procedure ${s}.open_store(p_name text) language plpgsql as ${body(`
+  procedure ${s}.open_store(p_name text) language plpgsql as ${body(`
   declare
     p_store int8;
     created int8 := ${s}.now_ms();
@@ -119,7 +147,7 @@ const openStore = (s: string): string => `
   end`)};`
 
 const beginEpoch = (s: string): string => `
-  create procedure ${s}.begin_epoch(p_store int8, inout is_done bool) language plpgsql as ${body(`
+  procedure ${s}.begin_epoch(p_store int8, inout is_done bool) language plpgsql as ${body(`
   declare
     head record;
     wall int8;
@@ -140,7 +168,7 @@ const beginEpoch = (s: string): string => `
 
 /** `stable`, so that all of its statements see one snapshot. The data of the entry `p_omit` is left out. */
 const readLog = (s: string): string => `
-  create function ${s}.read_log(
+  function ${s}.read_log(
     p_store int8, p_after int8, p_after_origin text, p_after_epoch int8, p_omit text,
     out status text, out head_idx int8, out cluster_now int8, out entries json
   ) language plpgsql stable ${BY_INDEX} ${OWN_SEARCH_PATH} as ${body(`
@@ -182,7 +210,7 @@ const readLog = (s: string): string => `
  * `was_grouped`: another session has committed the entry.
  */
 const placeEntry = (s: string): string => `
-  create function ${s}.place_entry(
+  function ${s}.place_entry(
     p_store int8, p_after int8, p_after_origin text, p_origin text, p_data bytea, p_is_resent bool, p_seq int8,
     out placed int8, out was_grouped bool, out cluster_now int8, out entries json
   ) language plpgsql ${BY_INDEX} ${OWN_SEARCH_PATH} as ${body(`
@@ -234,7 +262,7 @@ const placeEntry = (s: string): string => `
 
 /** Commits before it responds, so the lock is never held while the server waits for a client. */
 const append = (s: string): string => `
-  create procedure ${s}.append(
+  procedure ${s}.append(
     p_store int8, p_after int8, p_after_origin text, p_after_epoch int8, p_origin text, p_data bytea, p_is_resent bool,
     inout placed int8, inout status text, inout head_idx int8, inout cluster_now int8, inout entries json
   ) language plpgsql as ${body(`

@@ -1,6 +1,7 @@
 /** The log of one store, as calls of the functions in log-functions.ts. */
 import { ConcordError } from '../../core/errors.ts'
 import type { Database, QueryOptions } from './database.ts'
+import { checkedArgument } from './log-functions.ts'
 import type { StoreRow } from './schema.ts'
 
 /** An entry that a process has received. Index and origin identify it, as index and term do in Raft. */
@@ -65,13 +66,16 @@ export class LogTable {
   readonly #channel: string
   readonly #read: string
   readonly #append: string
+  readonly #beginEpoch: string
 
   constructor(db: Database, store: StoreRow) {
     this.#db = db
     this.#store = store.id
     this.#channel = `concord_${store.id}`
-    this.#read = `select * from ${db.schema}.read_log($1, $2, $3, $4, null)`
-    this.#append = `call ${db.schema}.append($1, $2, $3, $4, $5, $6, $7, null, null, null, null, null)`
+    const id = checkedArgument(db, '$1::int8')
+    this.#beginEpoch = `call ${db.schema}.begin_epoch(${id}, null)`
+    this.#read = `select * from ${db.schema}.read_log(${id}, $2, $3, $4, null)`
+    this.#append = `call ${db.schema}.append(${id}, $2, $3, $4, $5, $6, $7, null, null, null, null, null)`
   }
 
   /**
@@ -128,8 +132,7 @@ export class LogTable {
     values: unknown[],
     options: QueryOptions | undefined,
   ): Promise<Reply> {
-    const begin = `call ${this.#db.schema}.begin_epoch($1, null)`
-    const [begun] = await this.#db.query<{ is_done: boolean }>(begin, [this.#store], options)
+    const [begun] = await this.#db.query<{ is_done: boolean }>(this.#beginEpoch, [this.#store], options)
     if (!begun!.is_done) throw this.#busy()
     return (await this.#db.query<Reply>(text, values, options))[0]!
   }

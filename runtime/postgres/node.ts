@@ -279,15 +279,17 @@ export class PostgresNode implements ManagedLog, NodeState {
     this.unsafe = unsafe
   }
 
+  /** Another server may have taken over. Behind a pooler, a new epoch can be the only sign of that. */
+  serverChanged(): void {
+    this.#checkSettingsAtMs = -Infinity
+    this.processes.reconnected()
+  }
+
   #reportLeader(): void {
     const id = this.availability.isAvailable && this.applier.hasCaughtUp ? LEADER : null
     if (id === this.leader.id) return
     this.leader.id = id
-    if (id !== null && this.leader.changes++ > 0) {
-      // Another server may have taken over.
-      this.#checkSettingsAtMs = -Infinity
-      this.processes.reconnected()
-    }
+    if (id !== null && this.leader.changes++ > 0) this.serverChanged()
     this.events.leadership({ role: 'follower', term: TERM, leader: id, established: false })
   }
 
@@ -316,7 +318,7 @@ export class PostgresNode implements ManagedLog, NodeState {
       await Promise.all([this.processes.leave(), this.sharedSnapshots.stop()])
       await this.ports.changeLog?.stop()
     } finally {
-      await this.database.close()
+      await this.database.end()
     }
   }
 

@@ -10,7 +10,7 @@ import { Database } from './database.ts'
 import { TERM, entryOf, originPrefixOf } from './entries.ts'
 import { LogTable, type Position, START } from './log-table.ts'
 import { PostgresNode, type PostgresParts, type PostgresStart } from './node.ts'
-import { forkedError, gapError } from './rounds.ts'
+import { forkedError } from './rounds.ts'
 import { openStore } from './schema.ts'
 import { type LoadedSnapshot, SharedSnapshots } from './shared-snapshots.ts'
 
@@ -56,7 +56,7 @@ export async function openPostgresLog(parts: LogParts, options: PostgresConfig):
       start,
     )
   } catch (error) {
-    await database.close()
+    await database.end()
     throw error
   }
 }
@@ -104,31 +104,30 @@ async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTa
   }
 }
 
-/** Begins again if another process has compacted the log meanwhile. */
+/** Begins again if another process has compacted the log meanwhile, or a failover has lost what was read. */
 async function readState(
   snapshots: SharedSnapshots,
   table: LogTable,
 ): Promise<Tail & { readonly loaded: LoadedSnapshot | undefined }> {
-  for (let triedIndex = -1; ;) {
+  for (let hasForked = false; ;) {
     const loaded = await snapshots.load()
     const from = loaded?.position ?? START
-    if (from.index === triedIndex) throw gapError(from)
-    triedIndex = from.index
     const tail = await readTail(table, from)
-    if (tail !== undefined) return { ...tail, loaded }
+    if (typeof tail !== 'string') return { ...tail, loaded }
+    if (tail === 'forked' && hasForked) throw forkedError(from)
+    hasForked ||= tail === 'forked'
   }
 }
 
-/** Reads up to the end that the log had at the first request. Undefined if it has been compacted. */
-async function readTail(table: LogTable, from: Position): Promise<Tail | undefined> {
+/** Reads up to the end that the log had at the first request. */
+async function readTail(table: LogTable, from: Position): Promise<Tail | 'compacted' | 'forked'> {
   const entries: CommittedEntry[] = []
   const origins = new Map<number, string>()
   let position = from
   let endIndex = Infinity
   while (position.index < endIndex) {
     const round = await table.read(position)
-    if (round.status === 'forked') throw forkedError(position)
-    if (round.status !== 'ok') return undefined
+    if (round.status !== 'ok') return round.status
     endIndex = Math.min(endIndex, round.headIndex)
     for (const row of round.rows) {
       entries.push(entryOf(row, position))

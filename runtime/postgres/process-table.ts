@@ -48,6 +48,8 @@ export interface ProcessRow {
   readonly id: string
   /** Time since its last heartbeat. */
   readonly ageMs: number
+  /** The time of that heartbeat, by the server's clock. */
+  readonly seenMs: number
   /** Undefined if this version cannot read it. */
   readonly report: Report | undefined
 }
@@ -55,6 +57,7 @@ export interface ProcessRow {
 interface StoredRow {
   readonly id: string
   readonly age_ms: number
+  readonly seen_ms: number
   readonly report: string
 }
 
@@ -75,7 +78,7 @@ export class ProcessTable {
   read(): Promise<ProcessRow[]> {
     const { schema } = this.#database
     return this.#rows(
-      `select id, ${schema}.now_ms() - seen_ms as age_ms, report from ${schema}.processes
+      `select id, ${schema}.now_ms() - seen_ms as age_ms, seen_ms, report from ${schema}.processes
        where store = $1 order by started_ms, id`,
       [],
     )
@@ -103,26 +106,29 @@ export class ProcessTable {
            for update of p skip locked)
          returning id
        )
-       select id, case when id = $2 then 0 else own.seen_ms - p.seen_ms end as age_ms, report from ${schema}.processes p, own
-       where store = $1 and id not in (select id from dead) order by started_ms, id`,
+       select id, case when id = $2 then 0 else own.seen_ms - p.seen_ms end as age_ms, p.seen_ms, report
+       from ${schema}.processes p, own where store = $1 and id not in (select id from dead) order by started_ms, id`,
       [id, JSON.stringify(report)],
     )
   }
 
-  async remove(ids: readonly string[]): Promise<void> {
+  /** Deletes rows, except those with a later heartbeat than `seenMs`: their processes are alive after all. */
+  async remove(rows: readonly Pick<ProcessRow, 'id' | 'seenMs'>[]): Promise<void> {
     await this.#database.query(
-      `delete from ${this.#database.schema}.processes using ${ASYNCHRONOUS}
-       where store = $1 and id in (select json_array_elements_text($2::json))`,
-      [this.#store, JSON.stringify(ids)],
+      `delete from ${this.#database.schema}.processes p
+       using ${ASYNCHRONOUS}, unnest($2::text[], $3::float8[]) as found (id, seen_ms)
+       where store = $1 and p.id = found.id and p.seen_ms <= found.seen_ms`,
+      [this.#store, rows.map(({ id }) => id), rows.map(({ seenMs }) => seenMs)],
       BACKGROUND,
     )
   }
 
   async #rows(text: string, values: readonly unknown[]): Promise<ProcessRow[]> {
     const rows = await this.#database.query<StoredRow>(text, [this.#store, ...values], BACKGROUND)
-    return rows.map(({ id, age_ms, report }) => ({
+    return rows.map(({ id, age_ms, seen_ms, report }) => ({
       id,
       ageMs: Math.max(0, age_ms),
+      seenMs: seen_ms,
       report: reportOf(report),
     }))
   }

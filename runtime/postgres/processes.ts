@@ -143,7 +143,8 @@ export class Processes implements OtherMembers {
   async leave(): Promise<void> {
     const hasRow = this.#phase === 'joining' || this.#phase === 'joined'
     this.#phase = 'left'
-    if (hasRow) await this.#waitBriefly(this.#table.remove([this.#node.id]), { deadlineMs: Infinity })
+    const own = { id: this.#node.id, seenMs: Infinity }
+    if (hasRow) await this.#waitBriefly(this.#table.remove([own]), { deadlineMs: Infinity })
   }
 
   #beatOftenFor(forMs: number): void {
@@ -298,7 +299,7 @@ export class Processes implements OtherMembers {
     this.#others = rows.filter((row) => row.id !== id)
     this.#updateMembers(rows)
     this.#compareHashes()
-    if (ended.length > 0) await this.#table.remove(ended.map((row) => row.id))
+    if (ended.length > 0) await this.#table.remove(ended)
   }
 
   #report(nowMs: number): Report {

@@ -220,6 +220,7 @@ export class Rounds {
   #receive(row: LogRow): void {
     const { index, origin, epoch } = row
     const entry = entryOf(row, this.position)
+    if (epoch !== this.position.epoch) this.#node.serverChanged()
     this.position = { index, origin, epoch }
     // Not by the index in the answer: a database that loses the entry may put another one there.
     if (origin === this.#pending?.origin) this.#placed(this.#pending, row)
@@ -266,12 +267,11 @@ export class Rounds {
     else if (entry !== undefined) node.proposals.failUnknown(entry.taken, skippedBySnapshot)
     this.#pending = undefined
     this.#isRequested = true
-    const loaded = await node.sharedSnapshots.load().catch((error: unknown) => {
-      this.#failed(error)
-      return null
-    })
-    if (loaded === null || node.isStopped) return
-    if (loaded === undefined || loaded.position.index <= this.position.index) throw gapError(this.position)
+    const loaded = await node.sharedSnapshots
+      .load(this.position)
+      .catch((error: unknown) => this.#failed(error))
+    // The next round tells what the present server has.
+    if (loaded === undefined || node.isStopped) return
     this.position = loaded.position
     this.headIndex = Math.max(this.headIndex, loaded.position.index)
     node.applier.install(loaded.meta, loaded)
@@ -280,11 +280,6 @@ export class Rounds {
 }
 
 export function forkedError({ index }: Position): ConcordError {
-  const why = `the database no longer has entry ${index}, which this process has read: a standby that was behind was promoted, a backup of the database was restored, or the store was dropped. Acknowledged writes may be lost. Restart the process to continue with what the database has`
+  const why = `the database no longer has entry ${index}, which this process has read: a standby that was behind was promoted, a backup of the database was restored, or the store was dropped or its schema replaced. Acknowledged writes may be lost. Restart the process to continue with what the database has`
   return new ConcordError('DIVERGED', why, { details: { index } })
-}
-
-export function gapError({ index }: Position): ConcordError {
-  const why = `the database has neither the log after entry ${index} nor a later snapshot: rows were deleted from the tables of the store`
-  return new ConcordError('CORRUPTED', why, { details: { index } })
 }

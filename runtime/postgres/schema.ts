@@ -1,7 +1,7 @@
 /** Creates the schema and its stores, and checks their format. docs/internals/postgres-format.md describes the tables. */
 import { ConcordError } from '../../core/errors.ts'
 import type { Database } from './database.ts'
-import { logTables } from './log-functions.ts'
+import { DURABLE, checkedArgument, hasOwnFunctions, logFunctions, logTables } from './log-functions.ts'
 import { processTables } from './process-table.ts'
 import { body } from './quoting.ts'
 import { snapshotTables } from './snapshot-table.ts'
@@ -26,12 +26,14 @@ const PARTS: readonly ((schema: string) => string)[] = [logTables, snapshotTable
 /**
  * The store of this name. Creates it, the tables and the schema, if they are missing; many processes may do so at once.
  *
- * @throws like `Database.query`. `UNSUPPORTED` - the tables need a newer version of Concord.
+ * @throws like `Database.query`. `UNSUPPORTED` - the tables need a newer version of Concord. `STORAGE_FAILED` - the schema
+ *   has been renamed, and this role does not own its functions.
  */
 export async function openStore(db: Database, name: string): Promise<StoreRow> {
   if (!(await hasTables(db))) await createTables(db)
-  await checkFormat(db)
-  await db.query(`call ${db.schema}.open_store($1)`, [name])
+  const format = await checkFormat(db)
+  if (await isRenamed(db)) await replaceFunctions(db, format)
+  await db.query(`call ${db.schema}.open_store(${checkedArgument(db, '$1::text')})`, [name])
   const store = await readStore(db, name)
   if (store !== undefined) return store
   throw new ConcordError(
@@ -61,7 +63,8 @@ async function hasTables(db: Database): Promise<boolean> {
   return (await db.query(findFormatTable('$1'), [db.schemaName])).length > 0
 }
 
-async function checkFormat(db: Database): Promise<void> {
+/** Resolves with the version of the format. */
+async function checkFormat(db: Database): Promise<number> {
   const [row] = await db
     .query<{ version: number; oldest_reader: number }>(
       `select version, oldest_reader from ${db.schema}.concord_format`,
@@ -73,12 +76,48 @@ async function checkFormat(db: Database): Promise<void> {
         'Another role owns the tables: connect as that role or as a member of it, or set another storage.postgres.schema'
       throw new ConcordError(code, `${message}. ${advice}`, { outcome: 'not-applied', details })
     })
-  const where = `the schema ${db.schema} at ${db.address}`
-  if (row === undefined) throw new ConcordError('CORRUPTED', `${where} has an empty table concord_format`)
-  if (row.oldest_reader <= FORMAT) return
-  const text = `${where} has format ${row.version}, and this version of Concord supports format ${FORMAT}: upgrade Concord`
-  throw new ConcordError('UNSUPPORTED', text, { details: { found: row.version, expected: FORMAT } })
+  if (row === undefined)
+    throw new ConcordError('CORRUPTED', `${placeOf(db)} has an empty table concord_format`)
+  if (row.oldest_reader <= FORMAT) return row.version
+  throw newerFormatError(placeOf(db), row.version)
 }
+
+const placeOf = ({ schema, address }: Database): string => `the schema ${schema} at ${address}`
+
+function newerFormatError(subject: string, found: number): ConcordError {
+  const text = `${subject} has format ${found}, and this version of Concord supports format ${FORMAT}: upgrade Concord`
+  return new ConcordError('UNSUPPORTED', text, { details: { found, expected: FORMAT } })
+}
+
+/** Whether the functions of an existing schema were written for another name. */
+export async function isRenamed(db: Database): Promise<boolean> {
+  const [row] = await db.query<{ own: boolean }>(`select ${hasOwnFunctions(db.schema)} as own`)
+  return !row!.own
+}
+
+/** Writes the functions for the schema's present name. Their owner and grants stay, and other versions call them as before. */
+async function replaceFunctions(db: Database, format: number): Promise<void> {
+  const { schema } = db
+  if (format > FORMAT) throw newerFormatError(`${placeOf(db)} has been renamed, and`, format)
+  const replacement = `begin
+    perform pg_advisory_xact_lock(${CREATION_LOCK});
+    if exists (select from ${schema}.concord_format where version > ${FORMAT}) then return; end if;
+    ${DURABLE}
+    execute ${body(logFunctions(schema, 'create or replace'))};
+  end`
+  await runBlock(db, replacement).catch((error: ConcordError) => {
+    const { code, message, details } = error
+    if (details?.['sqlState'] !== INSUFFICIENT_PRIVILEGE) throw error
+    const text = `${placeOf(db)} has been renamed, and its functions still use the tables under the old name: ${message}. Open the store once as the role that owns them`
+    throw new ConcordError(code, text, { outcome: 'not-applied', details })
+  })
+}
+
+/** Runs PL/pgSQL as one transaction, whose statements see what was committed while it waited for a lock. */
+const runBlock = (db: Database, block: string): Promise<unknown> =>
+  db.query(
+    `set transaction isolation level read committed; set local lock_timeout = ${db.lockTimeoutMs}; do ${body(block)}`,
+  )
 
 /** One message and one transaction: all tables exist or none, and the lock is never held while the server waits for us. */
 async function createTables(db: Database): Promise<void> {
@@ -96,7 +135,7 @@ async function createTables(db: Database): Promise<void> {
     execute ${body(definitions)};
   end`
   try {
-    await db.query(`set transaction isolation level read committed; do ${body(creation)}`)
+    await runBlock(db, creation)
   } catch (error) {
     throw withAdvice(error as ConcordError, schema)
   }

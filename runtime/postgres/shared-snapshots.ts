@@ -33,6 +33,7 @@ const REPEATED_MS = 60_000
 const STOP_MS = 1000
 /** The size of the log is noted this often per `snapshot.logBytes`. */
 const MARKS = 1024
+const NO_SNAPSHOT = { index: 0, revision: 0, sizeBytes: 0 }
 
 export interface SnapshotParts extends WriterParts {
   readonly clock: Clock
@@ -61,7 +62,7 @@ export class SharedSnapshots {
   readonly #table: SnapshotTable
   readonly #changes: StoredChanges
   #node!: SnapshottingNode
-  #newest: Pick<StoredSnapshot, 'index' | 'revision' | 'sizeBytes'> = { index: 0, revision: 0, sizeBytes: 0 }
+  #newest: Pick<StoredSnapshot, 'index' | 'revision' | 'sizeBytes'> = NO_SNAPSHOT
   /** Index of the snapshot after which the node counts the log. */
   #countedFrom = 0
   /** `Snapshots.countedBytes` at some applied indexes: that of another process's snapshot becomes known later. */
@@ -70,6 +71,8 @@ export class SharedSnapshots {
   #writer: RowWriter | undefined
   /** Id of a snapshot of this process whose lease may still be in the table, where it holds up all processes. */
   #leaseId: string | undefined
+  /** Id of the last snapshot whose lease this process has ended. A failover can bring that lease back. */
+  #endedLeaseId: string | undefined
   #lookedMs = -Infinity
   #loadedMs = -Infinity
   #notBeforeMs = -Infinity
@@ -91,14 +94,22 @@ export class SharedSnapshots {
   /**
    * Loads the newest snapshot, in steps; undefined if there is none.
    *
+   * @param after the position of a running process. The result is also undefined unless the log after this position has been
+   *   compacted on the server that has the snapshot: the round that said so may have reached another one.
    * @throws `CORRUPTED`, `SLICE_MISSING`, `UNSUPPORTED`, and the errors of the database.
    */
-  async load(): Promise<LoadedSnapshot | undefined> {
+  async load(after?: Position): Promise<LoadedSnapshot | undefined> {
     const { clock, slices, database, changeLog } = this.#parts
     const startedMs = clock.monotonicMs()
     for (let isPinned = startedMs - this.#loadedMs < REPEATED_MS; ; isPinned = true) {
-      const { newest, baseIndex } = await this.#table.overview()
-      if (newest === null && baseIndex === 0) return undefined
+      const { newest, baseIndex, hasPosition } = await this.#table.overview(undefined, after)
+      if (after !== undefined && (!hasPosition || baseIndex <= after.index)) return undefined
+      if (newest === null && baseIndex === 0) {
+        // An earlier call may have loaded one that a failover has lost.
+        this.#newest = NO_SNAPSHOT
+        this.#countedFrom = 0
+        return undefined
+      }
       if (newest === null) {
         const text = `the store in ${database.address} has no snapshot, and its log begins at index ${baseIndex}: restore the database, or restore a backup into a new store`
         throw new ConcordError('CORRUPTED', text)
@@ -244,6 +255,10 @@ export class SharedSnapshots {
     const isBeingTaken = await this.#look().catch((error: unknown) => {
       if (isWanted()) throw error
     })
+    if (isBeingTaken === true && this.#endedLeaseId !== undefined) {
+      await this.#table.abandon(this.#endedLeaseId)
+      this.#endedLeaseId = undefined
+    }
     if (isBeingTaken !== false || !isWanted()) return
     const id = (this.#leaseId = this.#parts.entropy.id())
     if (!(await this.#table.begin(id, this.index))) {
@@ -256,6 +271,7 @@ export class SharedSnapshots {
       await this.#node.snapshots.take()
       this.#leaseId = undefined
     } finally {
+      this.#endedLeaseId = id
       await this.#endLease()
       await writer.close()
       this.#writer = undefined
@@ -280,7 +296,8 @@ export class SharedSnapshots {
   async #look(): Promise<boolean> {
     this.#lookedMs = this.#parts.clock.monotonicMs()
     const { newest, isBeingTaken } = await this.#table.overview({ background: true })
-    if (newest !== null) this.#newest = newest
+    // After a failover it may be an older one than before, or none.
+    this.#newest = newest ?? NO_SNAPSHOT
     this.#countFromNewest()
     return isBeingTaken
   }

@@ -3,19 +3,22 @@
  *
  * A snapshot is a row and its parts. While it is written, the row is a lease that keeps other processes from taking one
  * too. Each method is safe beside the same method of another process, and after its own failure.
+ *
+ * Any two statements may reach two servers, without an error between them: a pooler keeps the connection through a failover,
+ * and the new server may lack the latest commits. So each statement checks what it relies on itself.
  */
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Database } from './database.ts'
-import type { Position } from './log-table.ts'
+import { type Position, START } from './log-table.ts'
 
 /** A snapshot whose writer or pinning reader has been silent for this long is given up. */
 const HELD_UNTIL = `clock_timestamp() + interval '30 seconds'`
 /**
  * A condition that lets its statement commit at once. While a synchronous standby is away, a commit that waits for it would
- * keep its session and its locks, and each new attempt one more. A server that loses such a commit loses all later ones,
- * so the log is never deleted without the snapshot that replaces it.
+ * keep its session and its locks, and each new attempt one more. A server that loses such a commit loses all that it made
+ * later, so it never keeps a deletion without the snapshot that the deletion has seen.
  */
 export const WITHOUT_WAITING = `set_config('synchronous_commit', 'off', true) = 'off'`
 /** The same, but the commit waits for the server's own disk. */
@@ -75,7 +78,25 @@ export interface SnapshotOverview {
   readonly isBeingTaken: boolean
   /** The log has the entries after this one. */
   readonly baseIndex: number
+  /** The position that the caller has named, if any, is one of this server's history. */
+  readonly hasPosition: boolean
 }
+
+/**
+ * A condition: the entry at an index, in an epoch, belongs to the history of the store `$1` on this server. Unlike its row in
+ * the log, this outlasts a compaction.
+ */
+export const isInHistory = (s: string, index: string, epoch: string): string => `(
+  ${epoch} = (select max(epoch) from ${s}.epochs where store = $1 and idx <= ${index})
+  and ${index} <= (select max(idx) from ${s}.log where store = $1))`
+
+/** Renews the lease of the snapshot `$1`. */
+const renewal = (s: string): string =>
+  `update ${s}.snapshots set held_until = ${HELD_UNTIL} where id = $1 and state = 'writing' and ${WITHOUT_WAITING} returning id`
+
+/** The index of the oldest complete snapshot of the store `$1`; null if there is none. */
+const oldestSnapshot = (s: string): string =>
+  `(select min(idx) from ${s}.snapshots where store = $1 and state = 'complete')`
 
 export class SnapshotTable {
   readonly #db: Database
@@ -86,7 +107,10 @@ export class SnapshotTable {
     this.#store = store
   }
 
-  async overview(options?: { readonly background: boolean }): Promise<SnapshotOverview> {
+  async overview(
+    options?: { readonly background: boolean },
+    position: Position = START,
+  ): Promise<SnapshotOverview> {
     const { schema: s } = this.#db
     const [row] = await this.#db.query<SnapshotOverview>(
       `select
@@ -96,8 +120,9 @@ export class SnapshotTable {
           where n.store = $1 and n.state = 'complete' order by n.idx desc, n.id limit 1) found) as newest,
         exists (select from ${s}.snapshots
           where store = $1 and state = 'writing' and held_until > clock_timestamp()) as "isBeingTaken",
-        coalesce((select min(idx) from ${s}.log where store = $1), 0) as "baseIndex"`,
-      [this.#store],
+        coalesce((select min(idx) from ${s}.log where store = $1), 0) as "baseIndex",
+        ${isInHistory(s, '$2::int8', '$3::int8')} is true as "hasPosition"`,
+      [this.#store, position.index, position.epoch],
       options,
     )
     return row!
@@ -106,7 +131,7 @@ export class SnapshotTable {
   // ------------------------------------------------------------------------------------------ reading
 
   /**
-   * Undefined if a newer snapshot has replaced this one.
+   * Undefined if a newer snapshot has replaced this one, or a failover has lost it.
    *
    * @throws `CORRUPTED`
    */
@@ -114,7 +139,7 @@ export class SnapshotTable {
     const { schema: s } = this.#db
     const [row] = await this.#db.query<{ data: Uint8Array | null }>(
       `select p.data from ${s}.snapshots n left join ${s}.snapshot_parts p on p.snapshot = n.id and p.part = $2
-      where n.id = $1`,
+      where n.id = $1 and n.state = 'complete'`,
       [id, part],
     )
     if (row === undefined) return undefined
@@ -154,29 +179,32 @@ export class SnapshotTable {
 
   /** Renews the lease. False if it has been lost. */
   async renew(id: string): Promise<boolean> {
-    const renewed = await this.#db.query(
-      `update ${this.#db.schema}.snapshots set held_until = ${HELD_UNTIL}
-      where id = $1 and state = 'writing' and ${WITHOUT_WAITING} returning id`,
-      [id],
-    )
-    return renewed.length > 0
+    return (await this.#db.query(renewal(this.#db.schema), [id])).length > 0
   }
 
-  async addPart(id: string, part: number, bytes: Uint8Array): Promise<void> {
+  /** Also renews the lease. False if it has been lost. */
+  async addPart(id: string, part: number, bytes: Uint8Array): Promise<boolean> {
+    const { schema: s } = this.#db
     const data = await compress(bytes)
-    await this.#db.query(
-      `insert into ${this.#db.schema}.snapshot_parts select $1, $2, $3 where ${WITHOUT_WAITING}`,
+    const added = await this.#db.query(
+      `with lease as (${renewal(s)}) insert into ${s}.snapshot_parts select id, $2, $3 from lease returning part`,
       [id, part, data],
     )
+    return added.length > 0
   }
 
   /**
-   * Makes the snapshot visible, and ends the lease. False if the lease has been lost, or if the log lacks `seen`: the
-   * state then belongs to a history that a failover has replaced.
+   * Makes the snapshot visible, and ends the lease. False if the lease, a part or a block of changes has been lost, or if
+   * the log lacks `seen`: the state then belongs to a history that a failover has replaced.
    *
    * @param seen the entry of the snapshot, or a later one.
+   * @param blocks the revisions of the blocks of changes that were added for it.
    */
-  async complete(snapshot: Omit<StoredSnapshot, 'origin' | 'epoch'>, seen: Position): Promise<boolean> {
+  async complete(
+    snapshot: Omit<StoredSnapshot, 'origin' | 'epoch'>,
+    seen: Position,
+    blocks: readonly number[] = [],
+  ): Promise<boolean> {
     const { schema: s } = this.#db
     const { id, index, revision, sizeBytes, parts } = snapshot
     const completed = await this.#db.query(
@@ -186,8 +214,9 @@ export class SnapshotTable {
         and (select count(*) from ${s}.snapshot_parts where snapshot = $2) = $6::int4
         and exists (select from ${s}.log where store = $1 and idx = $3)
         and exists (select from ${s}.log where store = $1 and idx = $7 and origin = $8)
+        and (select count(*) from ${s}.changes where store = $1 and revision = any($9::int8[])) = $10::int4
       returning id`,
-      [this.#store, id, index, revision, sizeBytes, parts, seen.index, seen.origin],
+      [this.#store, id, index, revision, sizeBytes, parts, seen.index, seen.origin, blocks, blocks.length],
     )
     return completed.length > 0
   }
@@ -222,7 +251,7 @@ export class SnapshotTable {
       `select (select min(idx) from ${s}.log where store = $1) as first, idx as kept from (
         select idx, sum(octet_length(data) + ${ROW_OVERHEAD_BYTES}) over (order by idx desc rows unbounded preceding) as bytes
         from ${s}.log
-        where store = $1 and idx <= (select min(idx) from ${s}.snapshots where store = $1 and state = 'complete')
+        where store = $1 and idx <= ${oldestSnapshot(s)}
       ) behind where bytes > $2 order by idx desc limit 1`,
       [this.#store, keepBytes],
       SLOW,
@@ -232,11 +261,17 @@ export class SnapshotTable {
     for (let below = range.first; below < range.kept;) {
       below = Math.min(below + DELETED_ROWS, range.kept)
       await this.#db.query(
-        `delete from ${s}.log where store = $1 and idx < $2 and ${WITHOUT_WAITING}`,
+        `delete from ${s}.log where store = $1 and idx < $2 and idx < ${oldestSnapshot(s)} and ${WITHOUT_WAITING}`,
         [this.#store, below],
         SLOW,
       )
     }
+    // Sessions that were ended while they waited for the lock have left these.
+    await this.#db.query(
+      `delete from ${s}.inbox
+      where store = $1 and after_idx < (select min(idx) from ${s}.log where store = $1) and ${WITHOUT_WAITING}`,
+      [this.#store],
+    )
   }
 
   /**

@@ -113,8 +113,8 @@ export class RowWriter implements SnapshotWriter {
   }
 
   async #addPart(): Promise<void> {
-    await this.#renew()
-    await this.#table.addPart(this.#id, this.#parts++, this.#part.subarray(0, this.#filled))
+    const bytes = this.#part.subarray(0, this.#filled)
+    if (!(await this.#table.addPart(this.#id, this.#parts++, bytes))) throw leaseLostError()
     this.#filled = 0
   }
 
@@ -122,12 +122,14 @@ export class RowWriter implements SnapshotWriter {
     const node = this.#node
     const { changeLog } = this.#process
     if (this.#filled > 0) await this.#addPart()
-    for (const block of changeLog ? await this.#changes.unsaved(changeLog, this.#state.revision) : []) {
+    const blocks = changeLog ? await this.#changes.unsaved(changeLog, this.#state.revision) : []
+    for (const block of blocks) {
       await this.#renew()
       await this.#changes.add(block, node.position)
     }
     const snapshot = { ...this.#state, id: this.#id, sizeBytes: this.#sizeBytes, parts: this.#parts }
-    if (!(await this.#table.complete(snapshot, node.position))) throw leaseLostError()
+    const revisions = blocks.map(({ block }) => block.revision)
+    if (!(await this.#table.complete(snapshot, node.position, revisions))) throw leaseLostError()
   }
 
   async #renew(): Promise<void> {

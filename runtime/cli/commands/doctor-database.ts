@@ -4,7 +4,7 @@ import type { CheckResult } from '../../../core/plugin.ts'
 import type { PostgresConfig } from '../../config/index.ts'
 import { systemPorts } from '../../open/system-ports.ts'
 import { Database } from '../../postgres/database.ts'
-import { findStore } from '../../postgres/schema.ts'
+import { findStore, isRenamed } from '../../postgres/schema.ts'
 import { unsafeSettings } from '../../postgres/unsafe-settings.ts'
 
 const ROUND_TRIPS = 9
@@ -53,7 +53,7 @@ export async function checkDatabase(postgres: PostgresConfig): Promise<CheckResu
   } catch (error) {
     return [{ ...reachable, result: 'failed', found: messageOf(error) }]
   } finally {
-    await database?.close()
+    await database?.end()
   }
 }
 
@@ -68,7 +68,16 @@ async function checkStore(
     next: `as an administrator: CREATE SCHEMA ${database.schema} AUTHORIZATION the_role`,
   }
   const store = `${name} in schema ${schema}`
-  if ((await findStore(database, name)) !== undefined) return { ...about, result: 'ok', found: store }
+  if ((await findStore(database, name)) !== undefined) {
+    if (!(await isRenamed(database))) return { ...about, result: 'ok', found: store }
+    return {
+      check: 'store',
+      result: 'warning',
+      found: `${store}; the schema has been renamed, and its functions still use the tables under the old name`,
+      expected: 'functions that use the tables of their own schema',
+      next: 'open the store once as the role that owns them',
+    }
+  }
   if (mayCreate)
     return { ...about, result: 'ok', found: `${store} does not exist yet; the first node creates it` }
   return {
