@@ -16,6 +16,9 @@ interface Connection {
   dropsReplies: boolean
 }
 
+/** The text of a statement of Concord in the bytes of a request. A prepared one has it only the first time. */
+const STATEMENT = /\/\* concord \S+ \*\/ ([^\0]{0,2000})/
+
 export async function startProxy(target: Target): Promise<PostgresProxy> {
   const proxy = new PostgresProxy(target)
   await proxy.listening
@@ -23,6 +26,8 @@ export async function startProxy(target: Target): Promise<PostgresProxy> {
 }
 
 export class PostgresProxy implements AsyncDisposable {
+  /** Gets the first 2,000 characters of each statement of Concord, and can hold it back until a promise settles. */
+  beforeStatement: ((text: string) => Promise<void> | undefined) | undefined
   readonly #server = createServer({ noDelay: true }, (client) => this.#accept(client))
   readonly listening: Promise<unknown> = once(this.#server.listen(0, '127.0.0.1'), 'listening')
   readonly #connections = new Set<Connection>()
@@ -83,6 +88,12 @@ export class PostgresProxy implements AsyncDisposable {
     return this.close()
   }
 
+  #hold(request: Buffer): Promise<void> | undefined {
+    if (this.beforeStatement === undefined) return undefined
+    const text = STATEMENT.exec(request.toString('latin1'))?.[1]
+    return text === undefined ? undefined : this.beforeStatement(text)
+  }
+
   #accept(client: Socket): void {
     client.on('error', () => undefined)
     if (this.#fault === 'refuse') return reset(client)
@@ -91,10 +102,19 @@ export class PostgresProxy implements AsyncDisposable {
     const connection: Connection = { sockets: [client, server], dropsRequests: false, dropsReplies: false }
     this.#connections.add(connection)
     const forward = (from: Socket, to: Socket, isDropped: () => boolean): void => {
-      from.on('data', (data) => {
+      const pass = (data: Buffer): void => {
         if (isDropped() || to.destroyed || to.write(data)) return
         from.pause()
         to.once('drain', () => from.resume())
+      }
+      from.on('data', (data: Buffer) => {
+        const held = from === client ? this.#hold(data) : undefined
+        if (held === undefined) return pass(data)
+        from.pause()
+        void held.finally(() => {
+          from.resume()
+          pass(data)
+        })
       })
       from.once('close', (hasFailed) => {
         if (to.destroyed) this.#connections.delete(connection)

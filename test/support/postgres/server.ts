@@ -121,6 +121,11 @@ export class PostgresServer implements AsyncDisposable {
     return this.#daemon.stop()
   }
 
+  /** Crashes, and removes its directory. Its standbys continue. */
+  discard(): Promise<void> {
+    return this.#daemon.close()
+  }
+
   /** A fast, orderly shutdown. */
   stop(): Promise<void> {
     return this.#daemon.stop('SIGINT')

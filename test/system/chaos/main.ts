@@ -11,7 +11,7 @@
  * (combined/run.ts).
  *
  * `npm run chaos -- postgres --minutes 10 [--seed S] [--fault NAME...] [--weak]` has the log in PostgreSQL
- * (postgres/episode.ts).
+ * (postgres/episode.ts). The fault `boundaries` runs once, before the episodes and their minutes (postgres/boundaries.ts).
  *
  * `npm run chaos -- failover | partition | transfer | pause | slow | busy | idle | readers | locks [--tries N]`
  * runs one measurement.
@@ -22,6 +22,7 @@ import { runCombined } from './combined/run.ts'
 import { type Episode, runEpisode } from './episode.ts'
 import { FAULTS, faultsNamed } from './faults/faults.ts'
 import { MEASUREMENTS } from './measure/measurements.ts'
+import { failOverAtEveryBoundary } from './postgres/boundaries.ts'
 import { runPostgresEpisode } from './postgres/episode.ts'
 import { POSTGRES_FAULTS, postgresFaultsNamed } from './postgres/faults.ts'
 
@@ -116,17 +117,21 @@ async function chaos(): Promise<number> {
 }
 
 async function postgres(): Promise<number> {
-  const faults = values.fault === undefined ? POSTGRES_FAULTS : postgresFaultsNamed(values.fault)
-  const endMs = performance.now() + number('minutes') * 60_000
+  const names = values.fault?.filter((name) => name !== 'boundaries')
+  const faults = names === undefined ? POSTGRES_FAULTS : postgresFaultsNamed(names)
   console.log(`chaos on PostgreSQL: ${values.minutes} minutes, seed ${values.seed}`)
   let seed = number('seed')
-  do {
+  if (values.fault?.includes('boundaries') ?? !values.weak)
+    console.log(JSON.stringify({ seed, boundaries: await failOverAtEveryBoundary(seed, teller()) }))
+  const endMs = performance.now() + number('minutes') * 60_000
+  while (faults.length > 0) {
     const episode = await runPostgresEpisode({ seed, faults, isWeak: values.weak, tell: teller() })
     if (values.weak) return rejected(episode)
     console.log(JSON.stringify({ seed, ...episode.facts }))
     reportProblems(seed++, episode)
     if (episode.problems.length > 0) return 1
-  } while (performance.now() < endMs)
+    if (performance.now() >= endMs) break
+  }
   console.log('ok: nothing broke')
   return 0
 }

@@ -39,7 +39,7 @@ export async function runPostgresEpisode(plan: PostgresPlan): Promise<PostgresEp
     await fleet.start(join(dir, 'records'), plan.seed)
     const episode = await played(fleet, plan, dir)
     if (episode.dir === undefined) await rm(dir, { recursive: true, force: true })
-    else await writeFile(join(dir, 'postgres.log'), fleet.primary.log())
+    else await writeFile(join(dir, 'postgres.log'), fleet.servers.primary.log())
     return episode
   } finally {
     await fleet.close()

@@ -1,5 +1,6 @@
 /** What happens to a fleet on PostgreSQL. Each fault lasts until clients have seen its effect, and then repairs itself. */
 import type { Stream } from '../../../../runtime/testing/prng.ts'
+import { until } from '../../../support/until.ts'
 import { pause } from '../node-cluster.ts'
 import type { PostgresFleet } from './fleet.ts'
 
@@ -48,8 +49,8 @@ export const POSTGRES_FAULTS: readonly PostgresFault[] = [
     name: 'resets',
     async run({ fleet, progress }) {
       for (let n = 0; n < 6; n++) {
-        if (n % 2 === 0) fleet.proxy.reset()
-        else await fleet.primary.resetConnections()
+        if (n % 2 === 0) fleet.servers.address.reset()
+        else await fleet.servers.primary.resetConnections()
         await progress(3)
       }
     },
@@ -59,25 +60,25 @@ export const POSTGRES_FAULTS: readonly PostgresFault[] = [
   {
     name: 'crash',
     async run({ fleet, failure }) {
-      await fleet.primary.crash()
+      await fleet.servers.primary.crash()
       await failure()
-      await fleet.primary.start()
+      await fleet.servers.primary.start()
     },
   },
   {
     name: 'restart',
     async run({ fleet }) {
-      await fleet.primary.stop()
-      await fleet.primary.start()
+      await fleet.servers.primary.stop()
+      await fleet.servers.primary.start()
     },
   },
   {
     // Commits wait for the standby meanwhile.
     name: 'standby-crash',
     async run({ fleet, failure }) {
-      await fleet.standby.crash()
+      await fleet.servers.standby.crash()
       await failure()
-      await fleet.standby.start()
+      await fleet.servers.standby.start()
     },
   },
   {
@@ -85,14 +86,29 @@ export const POSTGRES_FAULTS: readonly PostgresFault[] = [
     async run(scene) {
       const { fleet, random } = scene
       // The standby falls behind first: the primary then dies with commits that only it has.
-      await fleet.standby.stopReplication()
+      await fleet.servers.standby.stopReplication()
       await pause(random.between(50, 500))
-      await fleet.primary.crash()
-      await fleet.standby.promote()
-      fleet.primary = fleet.standby
-      fleet.proxy.retarget(fleet.primary)
-      fleet.proxy.reset()
-      fleet.standby = await fleet.primary.standby({ synchronous: true })
+      await fleet.servers.failOver()
+      await fleet.servers.addStandby()
+    },
+  },
+  {
+    // The process behind PgBouncer has no statement under way, so it keeps its connection and sees no error.
+    name: 'pooled-failover',
+    async run({ fleet: { servers }, random }) {
+      const { promise: failedOver, resolve } = Promise.withResolvers<void>()
+      let remaining = random.between(1, 50)
+      servers.gate.beforeStatement = () => (--remaining <= 0 ? failedOver : undefined)
+      try {
+        await until('a statement is held', () => remaining <= 0)
+        await servers.standby.stopReplication()
+        await pause(random.between(50, 500))
+        await servers.failOver()
+      } finally {
+        servers.gate.beforeStatement = undefined
+        resolve()
+      }
+      await servers.addStandby()
     },
   },
 ]
@@ -103,14 +119,15 @@ export function postgresFaultsNamed(names: readonly string[]): readonly Postgres
     const fault = POSTGRES_FAULTS.find((each) => each.name === name)
     if (fault !== undefined) return fault
     const known = POSTGRES_FAULTS.map((each) => each.name).join(', ')
-    throw new RangeError(`--fault ${name}: there is none of that name; there are ${known}`)
+    throw new RangeError(`--fault ${name}: there is none of that name; there are ${known}, boundaries`)
   })
 }
 
 function silence(name: string, direction: 'both' | 'replies'): PostgresFault {
   return {
     name,
-    async run({ fleet: { proxy }, failure }) {
+    async run({ fleet, failure }) {
+      const proxy = fleet.servers.address
       proxy.blackhole(direction)
       await failure()
       proxy.restore()

@@ -7,14 +7,7 @@ import { join } from 'node:path'
 import type { Remote } from '../../../../runtime/client/remote-store.ts'
 import { connectToDirectory } from '../../../../runtime/connect.ts'
 import type { Status } from '../../../../runtime/index.ts'
-import {
-  type PgBouncer,
-  type PostgresProxy,
-  type PostgresServer,
-  startPgBouncer,
-  startPostgres,
-  startProxy,
-} from '../../../support/postgres.ts'
+import { PooledPair, UNEXPECTED_ERROR } from '../../../support/postgres.ts'
 import { addresses } from '../../cluster/local-cluster.ts'
 import type { Target } from '../clients.ts'
 import type { Hashed, Problem } from '../history.ts'
@@ -26,32 +19,23 @@ const PATIENCE = { timeoutMs: 10_000 }
 /** Small, so that snapshots are always under way, and a paused process finds the log compacted. */
 const SNAPSHOT_LOG_BYTES = 128 * 1024
 const RETAIN_BYTES = 512 * 1024
-/** A failed statement in the server's log, unless its SQLSTATE is of a lost connection, a cancellation or a `raise`. */
-const UNEXPECTED_ERROR = /^.*\] (?!08|57|P0001)\w{5} ERROR: .*$/m
 
 export class PostgresFleet {
   readonly founders: readonly string[] = ['n1', 'n2', 'n3']
   readonly problems: Problem[] = []
   readonly hashes: Hashed[] = []
-  primary!: PostgresServer
-  standby!: PostgresServer
-  proxy!: PostgresProxy
-  #bouncer: PgBouncer | undefined
+  readonly servers = new PooledPair()
   readonly nodes = new Map<string, NodeProcess>()
   /** By the directory of the socket, which is another one in each run of a process. */
   readonly #remotes = new Map<string, Remote>()
-  #firstServer: PostgresServer | undefined
 
   /** @param records a directory for the logs and the recorded changes. */
   async start(records: string, seed: number): Promise<void> {
     mkdirSync(records, { recursive: true })
-    this.primary = this.#firstServer = await startPostgres({ settings: { log_line_prefix: '%m [%p] %e ' } })
-    this.standby = await this.primary.standby({ synchronous: true })
-    this.proxy = await startProxy(this.primary)
-    this.#bouncer = await startPgBouncer(this.proxy)
+    await this.servers.start()
     const http = await addresses(this.founders)
     for (const name of this.founders) {
-      const { url } = name === 'n3' ? this.#bouncer : this.proxy
+      const { url } = name === 'n3' ? this.servers.gate : this.servers.address
       const plan = {
         name,
         data: join(records, name),
@@ -114,13 +98,13 @@ export class PostgresFleet {
 
   /** Processes retry a failed statement, so clients may never notice one that always fails on a certain path. */
   checkServerLog(): void {
-    const [message] = UNEXPECTED_ERROR.exec(this.primary.log()) ?? []
+    const [message] = UNEXPECTED_ERROR.exec(this.servers.primary.log()) ?? []
     if (message !== undefined) this.problems.push({ rule: 'statements succeed', message, evidence: [] })
   }
 
   async close(): Promise<void> {
     await Promise.all([...this.#remotes.values()].map((remote) => remote.close()))
     await Promise.all(this.processes.map((node) => node.kill()))
-    await Promise.all([this.#bouncer?.close(), this.proxy?.close(), this.#firstServer?.close()])
+    await this.servers.close()
   }
 }

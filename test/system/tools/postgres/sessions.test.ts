@@ -1,0 +1,128 @@
+// The sessions that a process occupies on the server while its statements do not end.
+import assert from 'node:assert/strict'
+import { type TestContext, after, test } from 'node:test'
+import pg from 'pg'
+import { type Concord, open } from '../../../../runtime/index.ts'
+import { systemPorts } from '../../../../runtime/open/system-ports.ts'
+import { Database } from '../../../../runtime/postgres/database.ts'
+import { ManualClock } from '../../../support/clock.ts'
+import { atEnd } from '../../../support/node.ts'
+import { startPgBouncer, startPostgres, startProxy } from '../../../support/postgres.ts'
+import { until } from '../../../support/until.ts'
+
+const server = await startPostgres()
+const pooler = await startPgBouncer(server)
+after(() => Promise.all([pooler.close(), server.close()]))
+
+const ROUTES = { directly: server, 'through PgBouncer': pooler }
+
+async function node(t: TestContext, url: string, timeoutMs: number): Promise<Concord> {
+  const config = {
+    log: { level: 'silent' },
+    timeoutMs: 60_000,
+    storage: { postgres: { url, timeoutMs } },
+  } as const
+  // On a loaded machine a start may miss a short timeout.
+  const db = await until('the store opens', () => open(config).catch(() => undefined))
+  atEnd(t, () => db.close())
+  return db
+}
+
+/** Resolves with the function that releases the lock. */
+async function lockTable(t: TestContext, table: string): Promise<() => Promise<void>> {
+  const client = new pg.Client({ connectionString: server.adminUrl, ssl: false })
+  await client.connect()
+  atEnd(t, () => client.end())
+  await client.query(`begin; lock table concord.${table}`)
+  return async () => void (await client.query('commit'))
+}
+
+/** The sessions of Concord that meet a condition. */
+const sessions = (condition: string): Promise<{ pid: number; began: string }[]> =>
+  server.query(
+    `select pid, query_start::text as began from pg_stat_activity where usename = 'app' and ${condition}`,
+  )
+
+const waiting = (): ReturnType<typeof sessions> => sessions(`wait_event_type = 'Lock'`)
+
+for (const [route, target] of Object.entries(ROUTES)) {
+  // The log is locked inside a function, and the other table before its statement begins.
+  for (const table of ['log', 'processes'])
+    test(`attempts behind a lock on ${table} leave no sessions, ${route}`, async (t) => {
+      const db = await node(t, target.url, 300)
+      const release = await lockTable(t, table)
+      const attempts = new Set<string>()
+      await until('five attempts have waited', async () => {
+        const [found] = await Promise.all([
+          waiting(),
+          db.cluster.members({ timeoutMs: 50 }).catch(() => undefined),
+        ])
+        assert.ok(found.length <= 2, `${found.length} sessions wait`)
+        for (const { began } of found) attempts.add(began)
+        return attempts.size >= 5
+      })
+      await release()
+      await db.put('k', route)
+    })
+
+  test(`close() ends a statement that waits for a lock, ${route}`, async (t) => {
+    const db = await node(t, target.url, 600_000)
+    await lockTable(t, 'log')
+    await until('a round waits', async () => (await waiting()).length > 0)
+    await db.close()
+    await until('no session waits', async () => (await waiting()).length === 0)
+  })
+
+  test(`the server ends the round of a process that never returns, ${route}`, async (t) => {
+    const proxy = await startProxy(target)
+    atEnd(t, () => proxy.close())
+    await node(t, proxy.url, 1000)
+    await lockTable(t, 'log')
+    await until(
+      'a round waits',
+      async () => (await sessions(`wait_event_type = 'Lock' and query like '%read_log%'`)).length > 0,
+    )
+    proxy.refuse()
+    await until(
+      'no round waits',
+      async () => (await sessions(`wait_event_type = 'Lock' and query like '%read_log%'`)).length === 0,
+    )
+  })
+}
+
+test('the idle session of a connection that the network has lost is ended', async (t) => {
+  const proxy = await startProxy(server)
+  atEnd(t, () => proxy.close())
+  const db = await node(t, `${proxy.url}?application_name=lost`, 300)
+  const own = (): ReturnType<typeof sessions> => sessions(`application_name = 'lost'`)
+  const [first] = await own()
+  proxy.blackhole()
+  await assert.rejects(db.get('k', { timeoutMs: 50 }))
+  proxy.restore()
+  await db.get('k')
+  await until('the session has ended', async () => (await own()).every(({ pid }) => pid !== first!.pid))
+})
+
+test('commits that wait for a standby are not ended, and their number is bounded', async (t) => {
+  const clock = new ManualClock()
+  const options = { url: server.url, schema: 'concord', timeoutMs: 1 }
+  const db = await Database.create(options, clock)
+  const other = await Database.create({ ...options, timeoutMs: 60_000 }, systemPorts.clock)
+  atEnd(t, () => Promise.all([db.close(), other.close()]))
+  await other.query('create table public.commits (n int4)')
+  await server.configure({ synchronous_standby_names: 'absent' })
+  atEnd(t, () => server.configure({ synchronous_standby_names: null }))
+  // The checkpointer tells the sessions that they have to wait.
+  await server.query('checkpoint')
+  for (const count of [1, 2, 3]) {
+    let code: string | undefined
+    db.query('insert into public.commits values (1)').catch((error: { code: string }) => (code = error.code))
+    await until('the commit waits', async () => (await sessions(`wait_event = 'SyncRep'`)).length === count)
+    await clock.advanceUntil('the timeout', () => code !== undefined, 1)
+    assert.equal(code, 'CONNECTION_LOST')
+  }
+  await assert.rejects(db.query('select 1'), { code: 'CANNOT_CONNECT', message: /3 earlier sessions/ })
+  assert.deepEqual(await other.query('select from public.commits'), [])
+  await server.configure({ synchronous_standby_names: null })
+  await until('the connection works again', () => db.query('select 1').catch(() => undefined))
+})
