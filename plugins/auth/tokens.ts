@@ -31,14 +31,14 @@ export class Tokens {
   }
 
   async #create(token: Token, given: NewToken, by: string): Promise<Shown> {
-    const { roles = [], ttl } = given
+    const { ttl } = given
     checkSeconds(ttl, 'ttl')
     const plain = await this.#recordOf(token, given, by)
     const record: TokenRecord = ttl === undefined ? plain : { ...plain, expires: true }
     await change(this.#space, async () => {
       if (await has(this.#space, TOKENS + token.id))
         throw changeRefused('a token with this id already exists')
-      for (const role of roles) await checkRoleExists(this.#space, role)
+      for (const role of record.roles) await checkRoleExists(this.#space, role)
       return {
         seen: [absent(TOKENS + token.id)],
         writes: [

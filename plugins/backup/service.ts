@@ -62,6 +62,7 @@ export function serviceOf(ctx: Context, backups: Backups): BackupService {
     input: { readonly name?: string },
     work: () => Promise<R>,
   ): Promise<R> => ctx.asOperation(`backup.${operation}`, { actor: by?.actor, input }, work)
+  // Requests are copied, because they are read long after the call.
   return {
     unreported: backups,
     place: backups.place,
@@ -69,11 +70,11 @@ export function serviceOf(ctx: Context, backups: Backups): BackupService {
     verify: (name) => backups.verify(name),
     create: (by) => report('create', by, {}, () => backups.create(by)),
     restore: (request, store, by) =>
-      report('restore', by, { name: request.name }, () => backups.restore(request, store, by)),
+      report('restore', by, { name: request.name }, () => backups.restore({ ...request }, store, by)),
     contentOf: (name, by) => report('download', by, { name }, () => backups.contentOf(name)),
     receive: (name, content, signal, by) =>
       report('upload', by, { name }, () => backups.receive(name, content, signal)),
-    cleanup: (given, by) => report('cleanup', by, {}, () => backups.cleanup(given, by?.signal)),
+    cleanup: (given, by) => report('cleanup', by, {}, () => backups.cleanup({ ...given }, by?.signal)),
   }
 }
 

@@ -6,7 +6,7 @@ import { type Context, definePlugin } from '../../../core/plugin.ts'
 import { keyvStore } from '../../../runtime/adapters/keyv.ts'
 import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
 import type { Config } from '../../../runtime/index.ts'
-import { memoryNode } from '../../support/node.ts'
+import { memoryNode, temporary } from '../../support/node.ts'
 
 const own = definePlugin({
   name: 'own',
@@ -82,4 +82,21 @@ test('the adapters take their arguments at the call', async (t) => {
   await Promise.all(calls)
   const found = [await driver.getItemRaw('raw'), ...(await keyv.getMany(['k0', 'k299']))]
   assert.deepEqual(found, [{ n: 1 }, { n: 1 }, { n: 1 }])
+})
+
+test('the services of auth and backup take their arguments at the call', async (t) => {
+  const backup = { dir: await temporary(t) }
+  const db = await memoryNode(t, { plugins: { auth: { embedded: 'trusted' }, backup } })
+  const roles = ['missing']
+  const creating = db.plugin('auth').createToken({ name: 'a', roles })
+  roles.length = 0
+  await assert.rejects(creating, { code: 'INVALID_ARGUMENT' })
+
+  const { name } = await db.backup.create()
+  await db.putMany(['a/1', 'b/1'].map((key) => ({ key, value: 1 })))
+  const request = { name, prefix: 'a/' }
+  const restoring = db.plugin('backup').restore(request, db, { signal: t.signal } as never)
+  request.prefix = 'b/'
+  await restoring
+  assert.deepEqual(await db.getMany(['a/1', 'b/1']), [undefined, 1])
 })
