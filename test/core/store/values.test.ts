@@ -2,11 +2,14 @@
  * Values of every type come back deeply equal: at once, from a snapshot, from the log, and from an iterator.
  */
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { test } from 'node:test'
+import { inspect } from 'node:util'
 import fc from 'fast-check'
 import { deepEqualValues } from '../../../core/codec/index.ts'
 import { anyValue, values as corpus } from '../codec/corpus.ts'
-import { fileNode, temporary } from '../../support/node.ts'
+import { connect } from '../../../runtime/index.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 
 test('H68, H69: any value survives put, get, snapshot and restart', async (t) => {
   const dir = await temporary(t)
@@ -57,3 +60,22 @@ function asStored(value: unknown): unknown {
   }
   return plain
 }
+
+test('plain data of frameworks is stored as a plain object, also by a client', async (t) => {
+  const dir = await temporary(t)
+  const db = await fileNode(t, dir)
+  const client = await connect(join(dir, 'data'), { timeoutMs: 60_000 })
+  atEnd(t, () => client.close())
+  const parsedQuery: object = Object.assign(Object.create(Object.create(null)), { id: '7' })
+  const row = { id: '7', [inspect.custom]: () => 'row' }
+  for (const store of [db, client]) {
+    for (const value of [parsedQuery, row]) {
+      await store.put('one', value)
+      await store.putMany([{ key: 'many', value }])
+      await store.txn((tx) => tx.put('nested', { value }))
+      const found = await store.getMany(['one', 'many', 'nested'])
+      assert.deepEqual(found, [{ id: '7' }, { id: '7' }, { value: { id: '7' } }])
+      assert.equal((await store.deleteIf('one', { expected: value })).ok, true)
+    }
+  }
+})

@@ -12,7 +12,7 @@ import { type AuditEntry, type Store, connect } from '../../../runtime/index.ts'
 import { commands } from '../../runtime/cli/command.ts'
 import { api, apiOf } from '../http/api.ts'
 import { atEnd, rejection } from '../../support/node.ts'
-import { audited, entriesOf, inWords } from './log.ts'
+import { all, audited, entriesOf, inWords } from './log.ts'
 
 test('over HTTP, entries can be written, found, exported and verified', async (t) => {
   const { call } = await api(t, {}, { plugins: { 'audit-log': { plainKeys: true } } })
@@ -85,6 +85,13 @@ test('conditional writes are logged under the called operation', async (t) => {
     'deleteIf k plugin',
     'putIf k client',
   ])
+})
+
+test('an export as CSV has no formula for a spreadsheet that splits at semicolons', async (t) => {
+  const { db } = await audited(t)
+  await db.audit.log({ operation: 'login;=1+1;@SUM(1)' })
+  const csv = (await all(db.audit.export({ format: 'csv' }))).join('')
+  assert.match(csv, /,"login;'=1\+1;'@SUM\(1\)",/)
 })
 
 test('a custom plugin command is logged as its operation', async (t) => {

@@ -263,6 +263,28 @@ suite('backups in a bucket', () => {
     }
   })
 
+  test('an upload without an answer ends with its call, and does not block the next backup', async (t) => {
+    withAws(t, KEYS)
+    const server = await s3Server(t)
+    // Only the end of the call can end the request.
+    const db = await opened(t, server, { timeoutMs: 3_600_000 })
+    await db.put('a', 1)
+    const call = new AbortController()
+    let isClosed = false
+    server.intercept = ({ method }, response) => {
+      if (method !== 'PUT' || call.signal.aborted) return false
+      response.on('close', () => (isClosed = true))
+      call.abort()
+      return true
+    }
+    await assert.rejects(db.backup.create({ signal: call.signal }))
+    await until('the connection is closed', () => isClosed)
+    const { name } = await until('another backup succeeds', () =>
+      db.backup.create().catch((error) => void assert.equal(error.code, 'CONFLICT')),
+    )
+    assert.deepEqual(await namesIn(db), [name])
+  })
+
   test('each kind of request fails at its deadline, and closes its connection', async (t) => {
     withAws(t, KEYS)
     const server = await s3Server(t)

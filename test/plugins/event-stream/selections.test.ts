@@ -112,6 +112,20 @@ test('empty or accidentally wide selections are refused by field', async (t) => 
   await refused({ selections: [{ name }], prefix: 'a' }, /prefix: found a value next to selections/)
 })
 
+test('a prefix or pattern that is far longer than any key is refused', async (t) => {
+  const db = await memoryNode(t, { plugins })
+  for (const field of ['prefix', 'pattern']) {
+    const selection = (length: number) => ({ [field]: '*'.repeat(length) })
+    for (const options of [selection(2049), { selections: [{ name: 'a', ...selection(2049) }] }]) {
+      const message = new RegExp(`${field}: found 2049 characters, expected at most 2048`)
+      await assert.rejects(db.watch(options).next(), { code: 'INVALID_ARGUMENT', message })
+    }
+    const longest = db.watch(selection(2048))
+    assert.equal((await longest.next()).done, false)
+    await longest.return?.()
+  }
+})
+
 test('each prefix of a selection needs a permission', async (t) => {
   const db = await memoryNode(t, { plugins: { ...plugins, auth: true } })
   const auth = db.plugin('auth')

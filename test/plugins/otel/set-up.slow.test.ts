@@ -11,6 +11,7 @@ import * as resources from '@opentelemetry/resources'
 import { conventionsFor } from '../../../plugins/otel/conventions.ts'
 import { resourceOf, urlFor } from '../../../plugins/otel/endpoint.ts'
 import { Variables } from '../../../plugins/otel/variables.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { rejection } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { tracedNode } from './node.ts'
@@ -182,6 +183,24 @@ for (const exporter of ['otlp', 'otlp-grpc', 'zipkin'] as const) {
     await Promise.all(ends)
   })
 }
+
+test('close waits for the last spans and the last metrics at the same time', async (t) => {
+  const clock = stopSystemClock(t)
+  const pending = new Set<string | undefined>()
+  const silent = createHttpServer(({ url }, response) => {
+    pending.add(url)
+    response.on('close', () => pending.delete(url))
+  })
+  await new Promise<void>((resolve) => silent.listen(0, '127.0.0.1', resolve))
+  t.after(() => silent.close().closeAllConnections())
+  const endpoint = `http://127.0.0.1:${(silent.address() as AddressInfo).port}`
+  const { db } = await tracedNode(t, { exporter: 'otlp', endpoint, metrics: true })
+  await db.put('a', 1)
+  const closing = db.close()
+  await until('both requests are pending', () => pending.has('/v1/traces') && pending.has('/v1/metrics'))
+  await clock.advance(2000)
+  await until('the node has closed', () => closing.then(() => true))
+})
 
 test('the process is described by the config and the variables of OpenTelemetry', () => {
   const of = (serviceName: string | undefined, variables: Record<string, string>) => {

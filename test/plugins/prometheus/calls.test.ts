@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { definePlugin, operation } from '../../../core/plugin.ts'
 import { Calls } from '../../../plugins/prometheus/calls.ts'
 import { Exporter } from '../../../plugins/prometheus/exporter.ts'
+import { apiOf } from '../http/api.ts'
 import { failure, scraped } from './node.ts'
 import { read, valueOf } from './page.ts'
 
@@ -162,4 +163,20 @@ test('a transaction that conflicts with another write is counted as a retry', as
   })
   assert.equal(await db.get('a'), 6)
   assert.equal(valueOf(await scrape(), 'concord_txn_retries_total'), 1)
+})
+
+test('a GET over HTTP counts as a get under the original names, unless it asks for the TTL', async (t) => {
+  const { db, scrape } = await scraped(t, {}, { plugins: { http: { port: 0 } } })
+  await db.put('a', 1)
+  for (const query of ['', '', '?with_ttl=true']) await apiOf(db).call('GET', `/api/v1/kv/a${query}`)
+  const metrics = await scrape()
+  const names = [
+    'get_count_total',
+    'get_duration_milliseconds_count',
+    'get_with_ttl_duration_milliseconds_count',
+  ]
+  assert.deepEqual(
+    names.map((name) => valueOf(metrics, `concord_api_${name}`, { result: 'ok', consistency: 'leader' })),
+    [2, 2, 1],
+  )
 })

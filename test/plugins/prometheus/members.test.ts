@@ -85,3 +85,19 @@ test('a hanging member is unreachable and delays no scrape', async (t) => {
   assert.ok(cluster.now - before < 50, `${cluster.now - before} ms`)
   assert.equal(valueOf(metrics, 'concord_member_reachable', { member }), 0)
 })
+
+// test/system/tools/dashboard-panels.test.ts shows that the dashboard marks the member by these values.
+test('a member that is cut off reaches only itself, and the others reach only each other', async (t) => {
+  const cluster = await testCluster({ config: { plugins: { prometheus: { listen: false } } } })
+  t.after(() => cluster.close())
+  await cluster.leader()
+  cluster.partition(['n3'])
+  await cluster.advance(14_000)
+  const reached: string[] = []
+  for (const { db } of cluster.nodes) {
+    const metrics = read(await cluster.settle(db.plugin('prometheus').text()))
+    const isReached = (member: string) => valueOf(metrics, 'concord_member_reachable', { member }) === 1
+    reached.push(['n1', 'n2', 'n3'].filter(isReached).join())
+  }
+  assert.deepEqual(reached, ['n1,n2', 'n1,n2', 'n3'], `seed ${cluster.seed}`)
+})

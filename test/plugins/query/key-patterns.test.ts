@@ -73,3 +73,12 @@ test('the start of a glob counts for permissions; a regex does not', async (t) =
   assert.equal((await db.deleteWhere({ glob: 'tmp/*' })).deleted, 2)
   assert.equal(await admin.count(), 2)
 })
+
+test('a selector that is far longer than any key is refused', async (t) => {
+  const db = await memoryNode(t, { plugins: { query: true } })
+  for (const field of ['prefix', 'suffix', 'contains', 'glob']) {
+    const message = new RegExp(`${field}: found 2049 characters, expected at most 2048`)
+    await assert.rejects(db.count({ [field]: 'k'.repeat(2049) }), { code: 'INVALID_ARGUMENT', message })
+    assert.equal(await db.count({ [field]: 'k'.repeat(2048) }), 0)
+  }
+})

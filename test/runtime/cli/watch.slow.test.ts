@@ -205,6 +205,22 @@ describe('concord watch with a command', { concurrency: 2 }, () => {
   })
 })
 
+test('a watch reports on stderr that it has lost its node, and that it has one again', async (t) => {
+  const at = await world(t)
+  await at.db.put('before', 1)
+  const watch = at.launch(['--after', '0'])
+  let stdout = ''
+  watch.child.stdout!.on('data', (chunk: Buffer) => (stdout += chunk.toString()))
+  await until('the first change is printed', () => stdout.includes('before'))
+  await at.db.close()
+  await until('the loss is reported', () => watch.stderr().includes('lost the node at revision 1'))
+  assert.doesNotMatch(watch.stderr(), /connected again/)
+  const db = await fileNode(t, at.cwd, { plugins: { 'event-stream': true } })
+  await until('the return is reported', () => watch.stderr().includes('connected again, at revision 1'))
+  await db.put('later', 1)
+  await until('the next change is printed', () => stdout.includes('later'))
+})
+
 test('a prefix that begins with a dash is written after --', async (t) => {
   const at = await world(t)
   await at.db.put('-a/1', 1)

@@ -6,6 +6,7 @@ import fs from 'node:fs'
 import { join } from 'node:path'
 import { suite, test, type TestContext } from 'node:test'
 
+import { pino } from 'pino'
 import { sentenceOf } from '../../../runtime/cli/failure.ts'
 import { connect } from '../../../runtime/index.ts'
 import { buildOutputWarning } from '../../../runtime/storage/file/build-output.ts'
@@ -223,6 +224,19 @@ suite('a running node', { ...POSIX, concurrency: true }, () => {
     assert.equal(await client.get('a'), 'new')
   })
 
+  test('confirms no more writes once it has found that its log was deleted', async (t) => {
+    const root = await temporary(t)
+    const db = await fileNode(t, root)
+    await db.put('a', 1)
+    // Creating these checks the directory, too. Afterwards only the periodic check finds the loss.
+    await until('the spare files exist', () => pathsOf(root, /\.zeros$/).length === 3)
+    for (const path of pathsOf(root, /\.log$/)) fs.rmSync(path)
+    const { reason, error } = await until('the node has stopped', () => db.closed)
+    assert.equal(reason, 'failed')
+    assert.match(error!.message, /\.log was deleted/)
+    await assert.rejects(db.put('a', 2), { code: 'STOPPED' })
+  })
+
   test('writes no backup into a directory that has replaced its own', async (t) => {
     const root = await temporary(t)
     const dir = join(root, 'data')
@@ -268,10 +282,12 @@ suite('a running node', { ...POSIX, concurrency: true }, () => {
     const root = await temporary(t)
     for (const name of ['shared', 'release']) fs.mkdirSync(join(root, name), { mode: 0o700 })
     fs.symlinkSync('../shared', join(root, 'release', 'data'))
-    const db = await fileNode(t, join(root, 'release'))
+    const storage = { dir: join(root, 'release', 'data'), segmentBytes: 2 ** 20 }
+    const db = await fileNode(t, root, { storage })
     fs.rmSync(join(root, 'release'), { recursive: true })
     const client = await clientOf(t, join(root, 'shared'))
-    await client.put('a', 1)
+    for (let n = 0; n < 5; n++) await client.put('a', Buffer.alloc(500_000))
+    assert.ok(pathsOf(root, /\.log$/).length > 1, 'further segments were started')
     await db.cluster.snapshot()
     assert.deepEqual([fs.readdirSync(root), pathsOf(root, /\.snap$/).length], [['shared'], 1])
   })
@@ -302,4 +318,13 @@ test('only a directory in the output of a build gets a warning', async (t) => {
     'app/next',
   ])
     assert.equal(await warning(path), undefined, path)
+})
+
+test('a node in the output of a build reports that in its log and its status', async (t) => {
+  const lines: string[] = []
+  const logger = pino({ level: 'warn' }, { write: (line) => void lines.push(line) })
+  const db = await fileNode(t, join(await temporary(t), '.next', 'standalone'), { log: { logger } })
+  const warning = /storage\.dir.* is inside \S+\.next, which each build of Next\.js/
+  assert.match((await db.status()).unsafe.join(), warning)
+  assert.match(lines.join(), warning)
 })

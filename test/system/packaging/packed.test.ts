@@ -213,6 +213,32 @@ describe('on a Node.js that is too old', () => {
   })
 })
 
+test("under Yarn Plug'n'Play the audit log and a backup are written", BEFORE_RELEASE, () => {
+  const tools = join(temp, 'yarn')
+  const app = join(temp, 'plug-and-play')
+  for (const dir of [tools, app]) {
+    mkdirSync(dir)
+    writeFileSync(join(dir, 'package.json'), '{}')
+  }
+  ok('npm', [...INSTALL, '--ignore-scripts', '@yarnpkg/cli-dist@4'], tools)
+  const npmRegistryServer = ok('npm', ['config', 'get', 'registry'], tools).trim()
+  const settings = { npmRegistryServer, globalFolder: join(tools, 'cache'), enableTelemetry: false }
+  writeFileSync(join(app, '.yarnrc.yml'), JSON.stringify(settings))
+  writeFileSync(join(app, 'yarn.lock'), '')
+  writeFileSync(
+    join(app, 'app.mjs'),
+    `import { open } from 'concord-kv'
+    const db = await open({ storage: { dir: 'data' }, plugins: { 'audit-log': { plainKeys: true }, backup: true } })
+    await db.put('audited', 1)
+    const { isValid } = await db.backup.verify({ name: (await db.backup.create()).name })
+    const [{ key }] = await Array.fromAsync(db.audit.query({ operation: 'put' }))
+    console.log('pnp' in process.versions, isValid, key)
+    await db.close()`,
+  )
+  ok(bin('yarn', tools), ['add', `concord-kv@file:${tarball}`], app)
+  assert.equal(ok(bin('yarn', tools), ['node', 'app.mjs'], app), 'true true audited\n')
+})
+
 describe('beside another fastify', BEFORE_RELEASE, () => {
   const version = '4.29.1'
   test(`an application with fastify ${version} can install it, and gets the reason when it turns HTTP on`, () => {
