@@ -73,6 +73,8 @@ export class SharedSnapshots {
   #leaseId: string | undefined
   /** Id of the last snapshot whose lease this process has ended. A failover can bring that lease back. */
   #endedLeaseId: string | undefined
+  /** The log has been deleted without a snapshot, as earlier versions could do in a failover. No process can start then. */
+  #isSnapshotMissing = false
   #lookedMs = -Infinity
   #loadedMs = -Infinity
   #notBeforeMs = -Infinity
@@ -210,6 +212,7 @@ export class SharedSnapshots {
     const { snapshots, machine } = this.#node
     if (!snapshots.mayBegin || machine.appliedIndex <= this.index) return false
     if (this.#parts.clock.monotonicMs() < this.#notBeforeMs) return false
+    if (this.#isSnapshotMissing) return true
     return snapshots.isDue || snapshots.bytesSinceLast >= Math.max(EARLY_BYTES, 2 * this.#newest.sizeBytes)
   }
 
@@ -295,9 +298,10 @@ export class SharedSnapshots {
   /** Resolves with whether a process is taking a snapshot. */
   async #look(): Promise<boolean> {
     this.#lookedMs = this.#parts.clock.monotonicMs()
-    const { newest, isBeingTaken } = await this.#table.overview({ background: true })
+    const { newest, baseIndex, isBeingTaken } = await this.#table.overview({ background: true })
     // After a failover it may be an older one than before, or none.
     this.#newest = newest ?? NO_SNAPSHOT
+    this.#isSnapshotMissing = newest === null && baseIndex > 0
     this.#countFromNewest()
     return isBeingTaken
   }

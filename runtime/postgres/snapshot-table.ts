@@ -170,7 +170,8 @@ export class SnapshotTable {
       `insert into ${s}.snapshots (id, store, state, held_until)
       select $2, $1, 'writing', ${HELD_UNTIL}
       where ${WITHOUT_WAITING}
-        and not exists (select from ${s}.snapshots where store = $1 and state = 'complete' and idx > $3)
+        and not exists (select from ${s}.snapshots n join ${s}.log l using (store, idx)
+          where store = $1 and n.state = 'complete' and idx > $3)
       on conflict (store) where state = 'writing' do nothing returning id`,
       [this.#store, id, knownIndex],
     )

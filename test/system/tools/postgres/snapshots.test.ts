@@ -269,6 +269,17 @@ test('a damaged or missing snapshot is refused', async (t) => {
   await assert.rejects(join(), { code: 'CORRUPTED', message: /has no snapshot, and its log begins at index/ })
 })
 
+test('a running process replaces a snapshot whose log an earlier version has deleted', async (t) => {
+  const { join, sql } = newStore(t)
+  const a = await join()
+  await a.put('k', 1)
+  await a.cluster.snapshot()
+  await a.put('k', 2)
+  await sql('delete from S.log where idx < (select max(idx) from S.log)')
+  const b = await until('the store opens again', () => join().catch(() => undefined))
+  assert.equal(await b.get('k'), 2)
+})
+
 test('a process that fell behind reloads: its watch and mirror miss nothing, and its waiting write is applied', async (t) => {
   const proxy = await proxied(t)
   const { join, number } = newStore(t, WATCHES)
