@@ -40,8 +40,9 @@ export class PooledPair implements AsyncDisposable {
     this.gate = await startProxy(this.#bouncer)
   }
 
-  /** Needed again after a failover. */
+  /** Needed again after a failover. Does nothing while there is a standby. */
   async addStandby(): Promise<void> {
+    if (this.standby !== undefined && this.standby !== this.primary) return
     this.standby = await this.primary.standby({ synchronous: true })
   }
 

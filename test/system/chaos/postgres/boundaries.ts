@@ -32,6 +32,10 @@ export interface Trial {
 const VALUE_BYTES = 300 * 1024
 let schemas = 0
 
+/** A query: the log begins at index 0, or reaches back to a snapshot. */
+const hasBeginning = (schema: string): string => `select exists (select from ${schema}.log
+  where idx = 0 or idx in (select idx from ${schema}.snapshots where state = 'complete')) as holds`
+
 /** Runs a trial for each boundary; the seed chooses how far the standby is behind. Resolves with their number. */
 export async function failOverAtEveryBoundary(seed: number, tell: (line: string) => void): Promise<number> {
   await using pair = await startPooledPair()
@@ -55,20 +59,29 @@ export async function failOverAtEveryBoundary(seed: number, tell: (line: string)
 
 const nameOf = ({ step, statement }: Boundary): string => `${step}: ${String(statement).slice(0, 70)}`
 
-/** Resolves with whether both boundaries were reached. The pair has a standby again afterwards. */
+/** Resolves with whether both boundaries were reached. */
 export async function runTrial(pair: PooledPair, { lagFrom, failAt }: Trial): Promise<boolean> {
+  await pair.addStandby()
   let lag: Promise<void> | undefined
   let failover: Promise<void> | undefined
   const failOver = async (): Promise<void> => {
     await lag
     await pair.failOver()
   }
+  // The next snapshot would hide that no process could have started before it.
+  const checkLog = async (): Promise<void> => {
+    await failover
+    const [row] = await pair.primary.query<{ holds: boolean }>(hasBeginning(`life_${schemas}`))
+    isLogComplete &&= row!.holds
+  }
+  let isLogComplete = true
   let hasHappened = false
   await runLife(
     pair,
     (step, text) => {
       if (failover === undefined && matches(lagFrom, step, text)) lag ??= pair.freezeStandby()
       if (matches(failAt, step, text)) failover ??= failOver()
+      if (failover !== undefined && text.startsWith('insert into S.snapshots')) return checkLog()
       return failover ?? lag
     },
     () => {
@@ -76,21 +89,21 @@ export async function runTrial(pair: PooledPair, { lagFrom, failAt }: Trial): Pr
       return (failover ??= failOver())
     },
   )
+  assert.ok(isLogComplete, 'the log was deleted without a snapshot')
   // A start may fail on a server that lacks what it has just created; no other statement may.
   if (failAt.step !== 'create') assert.doesNotMatch(pair.primary.log(), UNEXPECTED_ERROR)
-  await pair.addStandby()
   return hasHappened
 }
 
-function matches(boundary: Boundary | undefined, step: Step, text: string): boolean {
-  if (boundary?.step !== step) return false
+function matches(boundary: Boundary | undefined, step: Step | undefined, text: string): boolean {
+  if (boundary === undefined || boundary.step !== step) return false
   return typeof boundary.statement === 'string' ? boundary.statement === text : boundary.statement.test(text)
 }
 
 /** Resolves with the boundaries that it has passed. */
 async function runLife(
   pair: PooledPair,
-  beforeStatement: (step: Step, text: string) => Promise<void> | undefined,
+  beforeStatement: (step: Step | undefined, text: string) => Promise<void> | undefined,
   afterLastStep?: () => Promise<void>,
 ): Promise<Boundary[]> {
   const schema = `life_${++schemas}`
@@ -100,9 +113,9 @@ async function runLife(
   const values = new Map<string, Buffer>()
   let step: Step | undefined
   pair.gate.beforeStatement = (sent) => {
-    if (step === undefined) return undefined
     const text = sent.replaceAll(schema, 'S').replaceAll('"S"', 'S').replace(/\s+/g, ' ')
-    if (!boundaries.some((known) => matches(known, step!, text))) boundaries.push({ step, statement: text })
+    if (step !== undefined && !boundaries.some((known) => matches(known, step, text)))
+      boundaries.push({ step, statement: text })
     return beforeStatement(step, text)
   }
   const start = async (): Promise<Concord> => {

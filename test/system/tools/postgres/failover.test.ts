@@ -39,6 +39,7 @@ test('a process that fell behind continues on a server that has not compacted th
 })
 
 test('a process that fell behind does not load a snapshot of another history', async (t) => {
+  await pair.addStandby()
   const [behind, writer] = [await node(t, 'forks', pair.gate.url), await node(t, 'forks', pair.primary.url)]
   await pair.freezeStandby()
   await pair.primary.configure({ synchronous_standby_names: null })
@@ -55,10 +56,7 @@ test('a process that fell behind does not load a snapshot of another history', a
   let replaced: Promise<void> | undefined
   pair.gate.beforeStatement = (text) =>
     text.includes('as newest') ? (replaced ??= replaceHistory()) : replaced
-  atEnd(t, async () => {
-    pair.gate.beforeStatement = undefined
-    await pair.addStandby()
-  })
+  atEnd(t, async () => (pair.gate.beforeStatement = undefined))
   await assert.rejects(behind.get('lost'))
   assert.equal(((await behind.closed).error as { code?: string }).code, 'DIVERGED')
 })
@@ -77,7 +75,9 @@ test('a process is not removed from the list after it has sent another heartbeat
   assert.deepEqual(listed, [{ id: 'back' }])
 })
 
+// The last test: it leaves two servers that do not replicate.
 test('after a switchover, the old read-only primary answers no default read', async (t) => {
+  await pair.addStandby()
   const { primary: old, standby: next, address } = pair
   const nodes = [await node(t, 'switch', address.url), await node(t, 'switch', pair.gate.url)]
   await nodes[0]!.put('k', 'old')

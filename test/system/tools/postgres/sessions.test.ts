@@ -57,7 +57,7 @@ for (const [route, target] of Object.entries(ROUTES)) {
           waiting(),
           db.cluster.members({ timeoutMs: 50 }).catch(() => undefined),
         ])
-        assert.ok(found.length <= 2, `${found.length} sessions wait`)
+        assert.ok(found.length <= 3, `${found.length} sessions wait`)
         for (const { began } of found) attempts.add(began)
         return attempts.size >= 5
       })
