@@ -3,6 +3,7 @@ import { isDate } from 'node:util/types'
 import { ConcordError, type ErrorCode } from '../errors.ts'
 import { isThenable } from './guards.ts'
 import { didYouMeanOption } from './hints.ts'
+import { abridge, quote } from './quote.ts'
 
 /** Options of `invalidArgument`. */
 export interface InvalidArgumentOptions {
@@ -55,13 +56,13 @@ export function checkFields(
 ): void {
   for (const name of Object.keys(record)) {
     if (known.includes(name)) continue
-    const { details = () => ({ field: `${at}.${name}` }) } = options
+    const { details = () => ({ field: `${at}.${abridge(name)}` }) } = options
     const expected = known.length === 0 ? 'no fields' : `only ${known.join(', ')}`
-    throw invalidArgument(at, JSON.stringify(name), expected, {
+    throw invalidArgument(at, quote(name), expected, {
       ...options,
       described: true,
       hint: didYouMeanOption(name, known),
-      details: details?.(name) ?? null,
+      details: details?.(abridge(name)) ?? null,
     })
   }
 }
@@ -79,8 +80,6 @@ export function describe(value: unknown): string {
 }
 
 const INPUT_ERRORS = /^(?:INVALID_(?:VALUE|TTL|OPTION|ARGUMENT)|VALUE_TOO_LARGE)$/
-/** Keys may have 1024 bytes; their beginning is enough to recognize them. */
-const SHOWN_UNITS = 100
 
 /**
  * Adds the key to the message and `details` of an error about invalid input, so that an application can tell which
@@ -91,8 +90,7 @@ export function nameKeyIn(error: unknown, key: unknown): unknown {
     return error
   const { code, message, outcome, retryable, details, cause } = error
   if (details?.['key'] !== undefined) return error
-  const shown = JSON.stringify(key.length > SHOWN_UNITS ? `${key.slice(0, SHOWN_UNITS)}…` : key)
-  return new ConcordError(code, `${message} (key ${shown})`, {
+  return new ConcordError(code, `${message} (key ${quote(key)})`, {
     outcome,
     retryable,
     cause,

@@ -1,5 +1,8 @@
 /** Advice in error messages: the word that was meant, how to write a number, a command to run. */
 
+/** A longer text is no misspelt name and no number, and comparing it would take long. */
+const MAX_HINTED_LENGTH = 256
+
 /** ` Did you mean "port"?` with its leading space, or nothing when no candidate is close. */
 export function didYouMean(found: string, candidates: Iterable<string>): string {
   const closest = closestTo(found, candidates)
@@ -11,9 +14,11 @@ export function didYouMean(found: string, candidates: Iterable<string>): string 
  * equal.
  */
 export function closestTo(found: string, candidates: Iterable<string>): string | undefined {
+  if (found.length > MAX_HINTED_LENGTH) return undefined
   let best: string | undefined
   let fewest = Math.max(1, Math.floor(found.length / 3)) + 1
   for (const candidate of candidates) {
+    if (Math.abs(found.length - candidate.length) >= fewest) continue
     const distance = typingErrors(found.toLowerCase(), candidate.toLowerCase())
     if (distance >= fewest) continue
     best = candidate
@@ -61,6 +66,7 @@ const plain = (name: string): string => name.toLowerCase().replaceAll(/[-_]/g, '
 
 /** The option of this API that `name` stands for elsewhere; undefined for any other name. */
 export function optionElsewhere(name: string): string | undefined {
+  if (name.length > MAX_HINTED_LENGTH) return undefined
   const found = plain(name)
   return Object.keys(OTHER_NAMES).find((option) => OTHER_NAMES[option]!.split(' ').includes(found))
 }
@@ -70,6 +76,7 @@ export function optionElsewhere(name: string): string | undefined {
  * Empty when none of the `known` options was meant.
  */
 export function didYouMeanOption(name: string, known: Iterable<string>): string {
+  if (name.length > MAX_HINTED_LENGTH) return ''
   const options = [...known]
   const meant = optionElsewhere(name)
   const same = options.find((option) => plain(option) === plain(meant ?? name))
@@ -95,7 +102,7 @@ export function secondsIn(text: string): number | undefined {
  * text is a number or a duration in quotes.
  */
 export function numberHint(found: unknown, unit: 'seconds' | 'milliseconds' | undefined): string {
-  if (typeof found !== 'string') return ''
+  if (typeof found !== 'string' || found.length > MAX_HINTED_LENGTH) return ''
   const text = found.trim().toLowerCase()
   if (/^\d{1,3}(?:[_,' ]\d{3})+$/.test(text)) return ` Write ${text.replaceAll(/\D/g, '')}.`
   if (/^\d+(?:\.\d+)?$/.test(text)) return ` Write ${Number(text)}, without quotes.`

@@ -2,6 +2,7 @@
  * Finds errors that `JSON.parse` accepts (RFC 8259 leaves them to the parser): duplicate fields, of which all but
  * the last would be lost, and nesting so deep that a recursive function would overflow the stack.
  */
+import { quote } from '../base/quote.ts'
 
 /**
  * A stored value has up to 64 nested containers, and a `Map` takes three levels of JSON. The rest is for the JSON
@@ -50,7 +51,7 @@ export function duplicateIn(text: string): JsonFlaw | undefined {
       if (fields !== undefined && isFollowedByColon(text, end)) {
         const written = text.slice(at, end + 1)
         const name = written.includes('\\') ? (JSON.parse(written) as string) : written.slice(1, -1)
-        if (fields.has(name)) return { message: `duplicate field ${written.slice(0, 80)}`, at }
+        if (fields.has(name)) return { message: `duplicate field ${quote(name)}`, at }
         fields.add(name)
       }
       at = end

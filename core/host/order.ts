@@ -5,6 +5,7 @@
 import { ConcordError } from '../errors.ts'
 import type { AnyDefinition } from './definition.ts'
 import { closestTo, didYouMean } from '../base/hints.ts'
+import { abridge, quote } from '../base/quote.ts'
 
 interface Ordered {
   readonly definition: AnyDefinition
@@ -108,7 +109,7 @@ export function unknownPlugin(name: string, known: Iterable<string>, where: stri
     names.length === 0 ? 'No plugin is built in, and `use` has none' : `There are ${names.join(', ')}`
   return new ConcordError(
     'PLUGIN_UNKNOWN',
-    `${where}: no plugin is named "${name}".${didYouMean(name, names)} ${all}.`,
-    { details: { plugin: name, known: names, suggestion: closestTo(name, names) } },
+    `${where}: no plugin is named ${quote(name)}.${didYouMean(name, names)} ${all}.`,
+    { details: { plugin: abridge(name), known: names, suggestion: closestTo(name, names) } },
   )
 }

@@ -25,6 +25,7 @@ import type {
   ReadOptions,
   TouchItem,
 } from '../api/types.ts'
+import { abridge, quote } from '../base/quote.ts'
 
 const MAX_TIMEOUT_MS = 2 ** 31 - 1
 const MAX_REQUEST_ID_LENGTH = 128
@@ -195,7 +196,8 @@ function checkGiven(
  * optional argument would gain rights, or write without its lock.
  */
 export function mergeOptions(defaults: StoreDefaults, given: object | undefined): CopiedOptions {
-  const merged: Record<string, unknown> = { ...defaults, ...given }
+  // The options of a refused call may be a text, of which spreading would make a field of each character.
+  const merged: Record<string, unknown> = { ...defaults, ...(typeof given === 'object' ? given : undefined) }
   const { token, guard } = defaults as CopiedOptions
   if (token !== undefined && merged['token'] === undefined) merged['token'] = token
   if (guard !== undefined && merged['guard'] === undefined) merged['guard'] = guard
@@ -232,7 +234,7 @@ function unknownOption(
   off: OffPlugins | undefined,
 ): ConcordError {
   const owner = ownerOf(name, off)
-  const option = `option ${JSON.stringify(name)}`
+  const option = `option ${quote(name)}`
   if (owner !== undefined) {
     const advice = `Turn it on: plugins: { ${JSON.stringify(owner)}: true }`
     return new ConcordError(
@@ -247,7 +249,7 @@ function unknownOption(
   return new ConcordError(
     'INVALID_OPTION',
     `${option} is not an option of this call; it takes ${[...allowed].join(', ')}${perhaps || dot(didYouMeanOption(name, allowed)) || ofConditionalWrite(name, allowed)}`,
-    { details: { option: name } },
+    { details: { option: abridge(name) } },
   )
 }
 

@@ -11,6 +11,7 @@ import { ConcordError } from '../errors.ts'
 import { keyOperations, runTxn, txn } from './key-operations.ts'
 import type { StoreOperation } from './operation.ts'
 import type { Cluster, Store } from '../api/store.ts'
+import { quote } from '../base/quote.ts'
 
 /**
  * The plugin of an operation, and whether it returns a stream: all that a store knows about operations that it lacks.
@@ -137,7 +138,7 @@ export function addMethodsOfOffPlugins(off: OffPlugins | undefined): void {
 export function callPlugin(store: Store, name: string, given: unknown): unknown {
   const method = ofPlugins.get(name)
   if (method !== undefined) return (store as unknown as Methods).invokePlugin(name, method, given)
-  const text = `no plugin that is on at this node has the operation ${JSON.stringify(name)}`
+  const text = `no plugin that is on at this node has the operation ${quote(name)}`
   throw new ConcordError('PLUGIN_NOT_ENABLED', text, { details: { operation: name } })
 }
 

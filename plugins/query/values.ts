@@ -8,9 +8,14 @@ import { compareKeys, deepEqualValues, invalidArgument } from '../../core/plugin
 /** The path to a field of a value: names separated by dots, or a list of names; `[]` is the value itself. */
 export type Path = string | readonly string[]
 
+/** More than a value has levels. */
+const MAX_NAMES = 256
+
 /** @param at position of the path in the input, for the error. */
 export function namesIn(path: unknown, at: string): readonly string[] {
-  const names = typeof path === 'string' ? path.split('.') : path
+  const names = typeof path === 'string' ? path.split('.', MAX_NAMES + 1) : path
+  if (Array.isArray(names) && names.length > MAX_NAMES)
+    throw invalidArgument(at, path, `at most ${MAX_NAMES} names`)
   const isList = Array.isArray(names) && names.every((name) => typeof name === 'string')
   if (!isList || (typeof path === 'string' && names.includes(''))) {
     throw invalidArgument(
@@ -37,7 +42,7 @@ export function fieldAt(value: unknown, names: readonly string[]): unknown {
   return found
 }
 
-const ARRAY_INDEX = /^(0|[1-9]\d*)$/
+const ARRAY_INDEX = /^(0|[1-9]\d{0,9})$/
 
 /** The order of values of different types; missing values come first. */
 const TYPES = [

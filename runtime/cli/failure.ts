@@ -5,6 +5,7 @@
 import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 import { inShell } from '../../core/base/hints.ts'
 import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
+import { boundMessage } from '../../core/base/quote.ts'
 
 /** Works in every project that has the package installed, and in the package itself. */
 export const COMMAND = 'npx concord-kv'
@@ -59,7 +60,7 @@ export class CliError extends Error {
   constructor(code: CliCode, message: string, next?: string)
   constructor(code: CliCode | ErrorCode, message: string, next: string | undefined, exitCode: number)
   constructor(code: CliCode | ErrorCode, message: string, next?: string, exitCode?: number) {
-    super(message)
+    super(boundMessage(message))
     this.code = code
     this.next = next
     this.exitCode = exitCode ?? CLI_EXIT[code as CliCode]

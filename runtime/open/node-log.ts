@@ -3,7 +3,7 @@
  * There is no global logger: code that logs gets one as an argument.
  *
  * Fields whose names indicate a value of the store, a token or a secret are redacted at any depth. Messages are
- * not searched: put variable data into fields.
+ * not searched: put variable data into fields. Messages and texts in fields are cut at 8192 characters.
  */
 import { isatty } from 'node:tty'
 import {
@@ -16,6 +16,7 @@ import {
 } from 'pino'
 import { escapeLine, escapeText } from '../../core/base/control-characters.ts'
 import { discardPromise } from '../../core/base/guards.ts'
+import { boundMessage } from '../../core/base/quote.ts'
 
 export interface LogOptions {
   /** The name of the node, for every line. */
@@ -90,8 +91,11 @@ function harmless(log: Logger, about: LogOptions['about']): Logger {
     log[level] = function attempt(this: Logger, ...line: Parameters<Logger['info']>) {
       try {
         const fields = about?.()
+        const bounded = line.map((part) =>
+          typeof part === 'string' ? boundMessage(part) : part,
+        ) as typeof line
         // The application's logger may wrap pino's methods in async functions.
-        discardPromise(write.apply(this, fields === undefined ? line : beside(fields, line)))
+        discardPromise(write.apply(this, fields === undefined ? bounded : beside(fields, bounded)))
       } catch {
         // The line is dropped, see above.
       }
@@ -134,6 +138,7 @@ function redactObject(fields: object, depth: number): Record<string, unknown> {
 }
 
 function redactAny(field: unknown, depth: number): unknown {
+  if (typeof field === 'string') return boundMessage(field)
   if (typeof field !== 'object' || field === null || field instanceof Error || field instanceof Date)
     return field
   if (depth === 0) return REDACTED

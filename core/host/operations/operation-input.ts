@@ -5,6 +5,7 @@ import { ConcordError } from '../../errors.ts'
 import type { JsonSchema } from '../contract.ts'
 import { type Field, type Fields, type Operation, isRequired } from './operation.ts'
 import { MAX_TTL_SECONDS } from '../../base/time.ts'
+import { abridge, quote } from '../../base/quote.ts'
 
 /**
  * The input with its defaults filled in, read once: later changes to the caller's object have no effect.
@@ -20,8 +21,8 @@ export function checkInput(
     if (Object.hasOwn(fields, name)) continue
     const known = Object.keys(fields)
     const takes = known.length === 0 ? 'takes no input' : `takes ${known.join(', ')}`
-    const text = `${operation}: found ${JSON.stringify(name)}; it ${takes}.${didYouMeanOption(name, known)}`
-    throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: name } })
+    const text = `${operation}: found ${quote(name)}; it ${takes}.${didYouMeanOption(name, known)}`
+    throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: abridge(name) } })
   }
   const input: Record<string, unknown> = {}
   for (const [name, field] of Object.entries(fields)) {
@@ -45,7 +46,7 @@ export const toleratedFields = ({ strict }: Pick<Operation, 'strict'>): readonly
  * @throws `INVALID_ARGUMENT` - names the path of a field that is undefined.
  */
 export function checkDefined(operation: string, field: string, value: unknown): void {
-  const path = undefinedIn(value, field, new Set())
+  const path = undefinedIn(value, abridge(field), new Set())
   if (path === undefined) return
   const text = `${operation}: ${path}: found undefined, expected a value, or no such field`
   throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: path } })
@@ -61,7 +62,7 @@ function undefinedIn(value: unknown, path: string, seen: Set<object>): string | 
   // Not `Object.entries`: it leaves out the holes of an array.
   const names = isArray ? value.keys() : Object.keys(value)
   for (const name of names) {
-    const inner = isArray ? `${path}[${name}]` : `${path}.${name}`
+    const inner = isArray ? `${path}[${name}]` : `${path}.${abridge(String(name))}`
     const found = undefinedIn((value as Record<string | number, unknown>)[name], inner, seen)
     if (found !== undefined) return found
   }

@@ -7,6 +7,7 @@ import { demote, promote, remove } from '../../raft/index.ts'
 import type { Membership, NodeId } from '../../raft/index.ts'
 import type { ChangeRequest } from './cluster-changes.ts'
 import type { AuthorizedCall } from '../replicated-log.ts'
+import { abridge } from '../../base/quote.ts'
 
 export type AdminRequest =
   /** Adds the empty node at an address. It need not know where the cluster is. */
@@ -90,9 +91,9 @@ function memberNamed({ members }: Membership, name: string): NodeId {
   const found = Object.entries(members).map(([id, info]) => (ids.includes(id) ? id : info.name))
   const why =
     ids.length === 0
-      ? `no member is named ${name}; the members are ${found.join(', ')}`
+      ? `no member is named ${abridge(name)}; the members are ${found.join(', ')}`
       : `${ids.length} members are named ${name}: give one of the ids ${ids.join(', ')}`
-  throw new ConcordError('INVALID_ARGUMENT', why, { details: { field: 'member', found: name } })
+  throw new ConcordError('INVALID_ARGUMENT', why, { details: { field: 'member', found: abridge(name) } })
 }
 
 /** Checks a request from a peer; undefined when it is invalid. */

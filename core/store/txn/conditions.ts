@@ -7,6 +7,7 @@ import { checkKey } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Op } from '../../machine/index.ts'
 import type { Key, TxnOperation, TxnRequest } from '../../api/types.ts'
+import { quote } from '../../base/quote.ts'
 
 /** One condition of a conditional call. */
 export type CheckedCondition =
@@ -57,7 +58,7 @@ export function checkTxn(request: TxnRequest, limit: number): CheckedTxn {
     if (name !== 'compare' && name !== 'success' && name !== 'failure') {
       throw new ConcordError(
         'INVALID_ARGUMENT',
-        `txn: unknown field ${JSON.stringify(name)}; there are compare, success, failure`,
+        `txn: unknown field ${quote(name)}; there are compare, success, failure`,
       )
     }
   }

@@ -11,6 +11,7 @@ import { inObject, instanceHint, placeElsewhere, rewritten, wordFor } from './hi
 import { looksSecret } from '../redact.ts'
 import { isConnectionString } from '../storage.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
+import { quote } from '../../../core/base/quote.ts'
 
 export interface Problem {
   /** Where to look: `storage.fsync`, `env.production.storage.fsync`, `CONCORD_STORAGE_FSYNC (storage.fsync)`. */
@@ -38,13 +39,19 @@ export const isUnset = ({ keyword, data, parentSchema, instancePath }: ErrorObje
   (data === '' &&
     (parentSchema?.['x-secret'] === true || looksSecret(pointerKeys(instancePath).at(-1) ?? '')))
 
+/** A message lists no more problems than this; `details.problems` has all. */
+const MAX_LISTED = 40
+
 /** One error for all problems. `where` is the file, or a description of the object. */
 export function invalid(where: string, problems: readonly Problem[]): ConcordError {
-  const lines = problems.map(({ path, message }) => (path === '' ? message : `${path}: ${message}`))
+  const lines = problems
+    .slice(0, MAX_LISTED)
+    .map(({ path, message }) => (path === '' ? message : `${path}: ${message}`))
+  if (problems.length > MAX_LISTED) lines.push(`and ${problems.length - MAX_LISTED} more`)
   const message =
     lines.length === 1
       ? `${where}: ${lines[0]!}`
-      : `${where}: ${lines.length} problems\n${lines.map((line) => `  ${line}`).join('\n')}`
+      : `${where}: ${problems.length} problems\n${lines.map((line) => `  ${line}`).join('\n')}`
   return new ConcordError('CONFIG_INVALID', message, { details: { where, problems } })
 }
 
@@ -222,7 +229,7 @@ function missingOption(name: string, section: Schema): string {
 function unknownOption(name: string, keys: readonly string[], known: readonly string[]): string {
   const near = placeElsewhere(name, keys) || didYouMean(name, known)
   const all = near === '' && known.length > 0 && known.length <= 16 ? ` Expected ${listed(known)}.` : near
-  return `unknown option "${name}".${all}`
+  return `unknown option ${quote(name)}.${all}`
 }
 
 function extraKey(error: ErrorObject): string | undefined {
