@@ -5,6 +5,7 @@
  * A condition that is not met is a result, not an error. With the outcome `unknown`, the operation may have been
  * applied, may still be applied, or never will be; only a `requestId` makes a retry safe then.
  */
+import { MAX_MESSAGE_LENGTH, abridge, boundMessage } from './base/quote.ts'
 
 /**
  * Whether the operation was applied. `not-applied`: it was not, and never will be. `unknown`: it may have been, or
@@ -188,6 +189,15 @@ function limitStack(frames: number): void {
   }
 }
 
+/** Returns the same object, unless one of its texts is longer than a message may be. */
+function boundDetails(details: ErrorOptions['details']): ErrorOptions['details'] {
+  const isLong = (one: unknown): one is string => typeof one === 'string' && one.length > MAX_MESSAGE_LENGTH
+  if (!details || !Object.values(details).some(isLong)) return details
+  return Object.fromEntries(
+    Object.entries(details).map(([name, one]) => [name, isLong(one) ? abridge(one) : one]),
+  )
+}
+
 /** The class of all errors that Concord rejects with, besides `AbortError`. */
 export class ConcordError extends Error {
   override readonly name = 'ConcordError'
@@ -205,13 +215,13 @@ export class ConcordError extends Error {
 
   constructor(code: ErrorCode, message: string, options: ErrorOptions = {}) {
     const usual = deeperStack()
-    super(message, options.cause === undefined ? undefined : { cause: options.cause })
+    super(boundMessage(String(message)), options.cause === undefined ? undefined : { cause: options.cause })
     limitStack(usual)
     const kind: ErrorKind = ERROR_CODES[code]
     this.code = code
     this.outcome = options.outcome ?? kind.outcome
     this.retryable = options.retryable ?? (this.outcome === kind.outcome ? kind.retryable : false)
-    this.details = options.details
+    this.details = boundDetails(options.details)
     Object.defineProperty(this, BRAND, { value: true })
   }
 
