@@ -5,7 +5,6 @@
  * A condition that is not met is a result, not an error. With the outcome `unknown`, the operation may have been
  * applied, may still be applied, or never will be; only a `requestId` makes a retry safe then.
  */
-import { MAX_MESSAGE_LENGTH, abridge, boundMessage } from './base/quote.ts'
 
 /**
  * Whether the operation was applied. `not-applied`: it was not, and never will be. `unknown`: it may have been, or
@@ -187,6 +186,27 @@ function limitStack(frames: number): void {
   } catch {
     // The application has frozen it.
   }
+}
+
+/** Enough to recognize a name or a key. */
+const QUOTED_LENGTH = 100
+
+/** The bound of a whole message, and of one text in the `details` of an error or in a line of the log. */
+const MAX_MESSAGE_LENGTH = 8192
+
+/** The first 100 characters of a longer text, and `…`: for a caller's name in a path, or in the `details` of an error. */
+export const abridge = (text: string): string =>
+  text.length <= QUOTED_LENGTH ? text : `${text.slice(0, QUOTED_LENGTH).toWellFormed()}…`
+
+/**
+ * Cuts the middle out of a message beyond `MAX_MESSAGE_LENGTH`: its start names the subject, and its end says what was
+ * expected. For messages that contain a caller's text without `quote`, such as those of plugins and libraries.
+ */
+export function boundMessage(message: string): string {
+  if (message.length <= MAX_MESSAGE_LENGTH) return message
+  const kept = MAX_MESSAGE_LENGTH / 2 - 32
+  const gap = `… (${message.length - 2 * kept} more characters) …`
+  return `${message.slice(0, kept)}${gap}${message.slice(-kept)}`.toWellFormed()
 }
 
 /** Returns the same object, unless one of its texts is longer than a message may be. */
