@@ -8,6 +8,7 @@
 export type * from './ports/system.ts'
 export type * from './ports/identity.ts'
 export type * from './ports/log-store.ts'
+export type * from './ports/commit-store.ts'
 export type * from './ports/snapshot-store.ts'
 export type * from './ports/change-store.ts'
 export type * from './ports/handshake.ts'

@@ -12,6 +12,7 @@ import type {
   MemberInfo,
   Membership,
   SnapshotMeta,
+  TermStart,
   WallMark,
 } from '../raft/types.ts'
 
@@ -131,6 +132,35 @@ function readWallMark(reader: Reader): WallMark {
   const offsetMs = reader.f64le()
   if (!Number.isFinite(offsetMs)) throw new MalformedError(`expected a time, found ${offsetMs}`, at)
   return { offsetMs, term: reader.varint() }
+}
+
+export function writeTermStarts(writer: Writer, starts: readonly TermStart[]): void {
+  writer.varint(starts.length)
+  for (const { index, term, clusterTime, wallTime } of starts) {
+    writer.varint(index)
+    writer.varint(term)
+    writer.f64le(clusterTime)
+    writer.f64le(wallTime)
+  }
+}
+
+/** Throws `MalformedError` unless indexes and terms ascend, and times are finite. */
+export function readTermStarts(reader: Reader): TermStart[] {
+  const starts: TermStart[] = []
+  for (let left = reader.varint(); left > 0; left--) {
+    const at = reader.offset
+    const [index, term] = [reader.varint(), reader.varint()]
+    const [clusterTime, wallTime] = [reader.f64le(), reader.f64le()]
+    const before = starts.at(-1) ?? { index: 0, term: 0 }
+    if (index <= before.index || term <= before.term) {
+      const expected = `the start of a term after entry ${before.index} of term ${before.term}`
+      throw new MalformedError(`expected ${expected}, found entry ${index} of term ${term}`, at)
+    }
+    if (!Number.isFinite(clusterTime) || !Number.isFinite(wallTime))
+      throw new MalformedError(`expected two times, found ${clusterTime} and ${wallTime}`, at)
+    starts.push({ index, term, clusterTime, wallTime })
+  }
+  return starts
 }
 
 export function writeSnapshotMeta(writer: Writer, meta: SnapshotMeta): void {

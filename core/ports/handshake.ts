@@ -23,6 +23,8 @@ export interface Hello extends NodeDescriptor {
    * is in doubt. Undefined: an earlier version, which does not report it.
    */
   readonly lossRun?: string | undefined
+  /** The node accepts `termStarts` in the messages of a leader. Undefined: an earlier version, which does not. */
+  readonly readsTermStarts?: boolean | undefined
 }
 
 export type RefusalReason =

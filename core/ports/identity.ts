@@ -75,6 +75,8 @@ export interface IdentityStore {
     readonly history?: readonly MemberRecord[]
     /** The reason why no node may start on this data again. */
     readonly quarantine?: string
+    /** With `quarantine`: the data is intact, but the cluster has another history. */
+    readonly hasOtherHistory?: boolean
     readonly failure?: Failure
     readonly promisedMs?: number
   }): Promise<void>

@@ -17,6 +17,7 @@ import { beginRound } from './read.ts'
 import { appendOwn } from './replication.ts'
 import { becomeCandidate, becomeFollower, becomeLeader, becomePreCandidate } from './role.ts'
 import type { Candidate } from './role.ts'
+import { startsThrough } from './term-starts.ts'
 import { armElectionTimer } from './timer.ts'
 import type { NodeId } from './types.ts'
 
@@ -144,6 +145,7 @@ function lead(raft: RaftState, elected: Candidate): void {
   startClock(raft, elected)
   const leader = becomeLeader(raft)
   appendOwn(raft, leader, [{ kind: 'noop' }])
+  leader.termStarts = startsThrough(raft.log.termStarts, leader.noopIndex)
   beginRound(raft, leader)
 }
 

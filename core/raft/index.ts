@@ -5,6 +5,7 @@
 import { proposeMembership as proposeMembershipIn } from './membership-change.ts'
 import type { MembershipProposal } from './membership-change.ts'
 import { clusterTimeNow as clusterTimeIn } from './clock.ts'
+import { commitRecord as commitRecordOf } from './committed-conflict.ts'
 import { contactAtMs } from './contact.ts'
 import type { Input } from './input.ts'
 import { checkInvariants as checkInvariantsOf } from './invariants.ts'
@@ -34,7 +35,17 @@ import {
   successorWithRoom as successorWithRoomOf,
 } from './transfer.ts'
 import { nextDeadline as nextDeadlineOf } from './timer.ts'
-import type { EntryId, Index, NodeId, RaftConfig, Recovered, SnapshotMeta, Term, Time } from './types.ts'
+import type {
+  CommitRecord,
+  EntryId,
+  Index,
+  NodeId,
+  RaftConfig,
+  Recovered,
+  SnapshotMeta,
+  Term,
+  Time,
+} from './types.ts'
 
 declare const opaque: unique symbol
 /** The whole state of one node's consensus. The same state and the same inputs give the same outputs. */
@@ -243,6 +254,14 @@ export function durableEnd(raft: Raft): EntryId {
  */
 export function committedOn(raft: Raft): ReadonlyMap<NodeId, EntryId> {
   return committedOnIn(inside(raft))
+}
+
+/**
+ * What the driver stores from time to time, and passes to the next run as `Recovered.committed`. Nothing waits for it.
+ * Undefined while a new term is being written.
+ */
+export function commitRecord(raft: Raft): CommitRecord | undefined {
+  return commitRecordOf(inside(raft))
 }
 
 export function status(raft: Raft): Status {

@@ -8,9 +8,11 @@
  * 3. memberships[0] is the snapshot's; the others are the membership entries above it, ascending.
  * 4. Entries at or below the snapshot are committed and never truncated.
  * 5. base.index <= releasedIndex <= stagedIndex; released entries are committed.
+ * 6. termStarts has the start of every term above the base, and of the latest ones before, as far as they are known.
  */
 import { assert, AssertionError } from '../base/assert.ts'
-import type { Entry, EntryId, Index, Membership, SnapshotMeta, Term } from './types.ts'
+import { startAt, startOf, startsThrough } from './term-starts.ts'
+import type { Entry, EntryId, Index, Membership, SnapshotMeta, Term, TermStart } from './types.ts'
 
 export interface MembershipRecord {
   readonly index: Index
@@ -35,6 +37,7 @@ export interface Log {
   /** Entries that the disk still has from here on are no longer in the log; null: none. */
   truncateFrom: Index | null
   readonly memberships: MembershipRecord[]
+  termStarts: TermStart[]
 }
 
 export const NO_DATA: Uint8Array = new Uint8Array(0)
@@ -69,6 +72,7 @@ export function createLog(snapshot: SnapshotMeta): Log {
     stagedIndex: snapshot.index,
     truncateFrom: null,
     memberships: [{ index: snapshot.index, membership: snapshot.membership }],
+    termStarts: [],
   }
 }
 
@@ -106,6 +110,7 @@ export function* recoverLog(
     if (last.index < snapshot.index || atSnapshot?.term !== snapshot.term) return { log, stale: true }
     log.base = { index: first.index, term: first.term }
     log.releasedIndex = first.index
+    if (first.index === 1) log.termStarts.push(startOf(first))
   }
   for (let at = hasLed ? 1 : 0; at < entries.length; at += STEP_ENTRIES) {
     append(log, entries.slice(at, at + STEP_ENTRIES))
@@ -152,6 +157,7 @@ export function append(log: Log, entries: readonly Entry[]): void {
     end += entryBytes(entry)
     log.entries.push(entry)
     log.ends.push(end)
+    if (entry.term !== previous.term) log.termStarts.push(startOf(entry))
     if (entry.membership !== undefined && entry.index > log.snapshot.index) {
       log.memberships.push({ index: entry.index, membership: entry.membership })
     }
@@ -179,6 +185,17 @@ export function truncate(log: Log, from: Index): void {
   }
   log.durableIndex = Math.min(log.durableIndex, from - 1)
   while (log.memberships.at(-1)!.index >= from) log.memberships.pop()
+  while ((log.termStarts.at(-1)?.index ?? 0) >= from) log.termStarts.pop()
+}
+
+/**
+ * Takes the starts of compacted terms from another list of the same history: a leader's, or that of an earlier run. A list
+ * that does not reach the term of the base is ignored.
+ */
+export function adoptTermStarts(log: Log, starts: readonly TermStart[]): void {
+  const { index, term } = log.base
+  if (startAt(starts, index)?.term !== term) return
+  log.termStarts = [...startsThrough(starts, index), ...log.termStarts.filter((start) => start.index > index)]
 }
 
 /**
@@ -270,6 +287,8 @@ export function compact(log: Log, index: Index): void {
   log.ends.splice(0, count)
   log.base = { index, term }
   log.releasedIndex = Math.max(log.releasedIndex, index)
+  // Bounds the list.
+  adoptTermStarts(log, log.termStarts)
 }
 
 /** Drops the data of the entries up to `through` from memory. They must be committed, and in the log on disk. */

@@ -7,13 +7,14 @@
  * harmless.
  *
  * All are plain data. Terms, indexes, rounds and offsets are integers from 0 to 2^53 - 1, times are finite
- * numbers of milliseconds. All have a fixed size, except two. AppendEntries: `maxMessageBytes` of entries, or
+ * numbers of milliseconds. All have a fixed size, except two, which also have up to 64 term starts.
+ * AppendEntries: `maxMessageBytes` of entries, or
  * a single larger entry. InstallSnapshot: 64 KiB of data, and in the first message a membership of at most 64
  * members (128 while it is joint) and 256 tombstones. A sender has at most `inflightBytes` of entries (and
  * one message more) or 1 MiB of a snapshot in flight to one peer. Of all other messages there is one per
  * heartbeat, read round or response.
  */
-import type { Entry, EntryId, Index, NodeId, SnapshotMeta, Term } from './types.ts'
+import type { Entry, EntryId, Index, NodeId, SnapshotMeta, Term, TermStart } from './types.ts'
 
 /** Why a node campaigns. This decides for how long a voter protects its leader from the candidate (4.2.3). */
 export type CampaignReason =
@@ -85,6 +86,11 @@ export interface AppendEntries {
   readonly round: number
   /** The leader's cluster time when it sent this. */
   readonly clusterTime: number
+  /**
+   * The starts of the latest terms in the leader's log, the last of which is its own: the same in all messages of a term.
+   * Absent if the leader is of an earlier version.
+   */
+  readonly termStarts?: readonly TermStart[] | undefined
 }
 
 export interface AppendEntriesResult {
@@ -133,6 +139,8 @@ export interface InstallSnapshot {
   readonly data: Uint8Array
   readonly done: boolean
   readonly clusterTime: number
+  /** As in AppendEntries. */
+  readonly termStarts?: readonly TermStart[] | undefined
 }
 
 export interface InstallSnapshotResult {

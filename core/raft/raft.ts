@@ -9,7 +9,7 @@ import { estimateFromWallClock } from './clock.ts'
 import type { Anchor } from './clock.ts'
 import { NO_CONTACT } from './contact.ts'
 import type { Contact } from './contact.ts'
-import { effectiveMembership, recoverLog } from './log.ts'
+import { adoptTermStarts, effectiveMembership, recoverLog, termAt } from './log.ts'
 import type { Log } from './log.ts'
 import { isSolitary, isSoleVoter } from './membership.ts'
 import type { Envelope } from './message.ts'
@@ -25,6 +25,7 @@ import type {
   Recovered,
   SnapshotMeta,
   Term,
+  TermStart,
   Time,
   WallMark,
 } from './types.ts'
@@ -49,6 +50,8 @@ export interface Install {
   /** The node that sends it. */
   readonly from: NodeId
   readonly meta: SnapshotMeta
+  /** The sender's; empty if it has sent none. */
+  readonly termStarts: readonly TermStart[]
   /** Bytes accepted, and how many of these are written. */
   offset: number
   writtenOffset: number
@@ -89,6 +92,8 @@ export interface RaftState {
   role: Role
   readonly log: Log
   commitIndex: Index
+  /** An earlier run knew the entries up to here as committed. They are applied only when a leader confirms it. */
+  readonly recordedCommitIndex: Index
   /**
    * Entries up to here were passed to the driver to be applied; snapshotIndex <= appliedIndex <= commitIndex.
    */
@@ -181,8 +186,10 @@ export function* recoverRaft(
   time: Time,
 ): Generator<void, RaftState> {
   assert(config.leaseMs + config.driftMs <= config.electionTimeoutMs, 'leaseMs + driftMs > electionTimeoutMs')
-  const { hardState, snapshot } = recovered
+  const { hardState, snapshot, committed } = recovered
   const { log, stale } = yield* recoverLog(snapshot, recovered.entries)
+  adoptTermStarts(log, committed?.termStarts ?? [])
+  const hasRecorded = committed !== undefined && termAt(log, committed.entry.index) === committed.entry.term
   const lastTerm = recovered.entries.at(-1)?.term ?? 0
   if (hardState.term < lastTerm) {
     throw new Error(`the log has an entry of term ${lastTerm}, but the saved term is ${hardState.term}`)
@@ -204,6 +211,7 @@ export function* recoverRaft(
     role: { kind: 'follower', leader: null, receivedIndex: 0, owesResult: false },
     log,
     commitIndex: snapshot.index,
+    recordedCommitIndex: hasRecorded ? committed.entry.index : 0,
     appliedIndex: snapshot.index,
     clock: null,
     wallEstimate: estimateFromWallClock(hardState.wallMark, time),

@@ -81,6 +81,7 @@ function sendHeartbeat(raft: RaftState, leader: Leader, peer: Peer): void {
     commitIndex: raft.commitIndex,
     round: leader.round,
     clusterTime: clusterTimeNow(raft, raft.time),
+    termStarts: leader.termStarts,
   })
 }
 

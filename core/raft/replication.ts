@@ -102,7 +102,7 @@ function stream(raft: RaftState, leader: Leader, peer: Peer, progress: Replicate
   }
   // An idle follower has no other way to learn that its entries are committed.
   if (peer.sentCommitIndex < Math.min(raft.commitIndex, peer.matchIndex)) {
-    sendAppend(raft, peer, provenEntry(raft, peer), [])
+    sendAppend(raft, leader, peer, provenEntry(raft, peer), [])
   }
 }
 
@@ -141,13 +141,19 @@ function sendEntries(
 ): void {
   const from = progress.nextIndex
   assert(entries[0]?.index === from, `no entry ${from} to send`)
-  sendAppend(raft, peer, entryBefore(raft, from), entries)
+  sendAppend(raft, leader, peer, entryBefore(raft, from), entries)
   const throughIndex = from + entries.length - 1
   if (progress.kind === 'probe') progress.sent = { throughIndex, round: leader.round }
   else progress.nextIndex = throughIndex + 1
 }
 
-function sendAppend(raft: RaftState, peer: Peer, prev: EntryId, entries: readonly Entry[]): void {
+function sendAppend(
+  raft: RaftState,
+  leader: Leader,
+  peer: Peer,
+  prev: EntryId,
+  entries: readonly Entry[],
+): void {
   const through = entries.at(-1)?.index ?? peer.matchIndex
   peer.sentCommitIndex = Math.max(peer.sentCommitIndex, Math.min(raft.commitIndex, through))
   send(raft, peer.id, {
@@ -159,6 +165,7 @@ function sendAppend(raft: RaftState, peer: Peer, prev: EntryId, entries: readonl
     commitIndex: raft.commitIndex,
     round: 0,
     clusterTime: clusterTimeNow(raft, raft.time),
+    termStarts: leader.termStarts,
   })
 }
 

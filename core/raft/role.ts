@@ -13,7 +13,7 @@ import type { RaftState } from './raft.ts'
 import { initialDiskDelay } from './slow-disk.ts'
 import type { DiskDelay } from './slow-disk.ts'
 import { armElectionTimer } from './timer.ts'
-import type { Index, NodeId, Term, Time } from './types.ts'
+import type { Index, NodeId, Term, TermStart, Time } from './types.ts'
 
 export interface Follower {
   readonly kind: 'follower'
@@ -78,6 +78,8 @@ export interface Leader {
   readonly kind: 'leader'
   /** Index of its no-op: nothing may be answered before it is committed. */
   readonly noopIndex: Index
+  /** For its messages; set when the no-op is appended. */
+  termStarts: readonly TermStart[]
   readonly peers: Map<NodeId, Peer>
   heartbeatDeadlineMs: number
   /**
@@ -173,6 +175,7 @@ export function becomeLeader(raft: RaftState): Leader {
   const role: Leader = {
     kind: 'leader',
     noopIndex: nextIndex,
+    termStarts: [],
     peers: new Map(others.map((id) => [id, createPeer(id, nextIndex, time.monotonicMs)])),
     heartbeatDeadlineMs: time.monotonicMs,
     quorumGraceUntilMs: time.monotonicMs + config.electionTimeoutMs,

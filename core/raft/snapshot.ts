@@ -11,7 +11,15 @@ import { assert } from '../base/assert.ts'
 import { clusterTimeNow } from './clock.ts'
 import { checkCommitted } from './committed-conflict.ts'
 import { followLeader, sendOwedResult } from './follower.ts'
-import { adoptSnapshot, bytesBetween, compact, membershipAt, restart, termAt } from './log.ts'
+import {
+  adoptSnapshot,
+  adoptTermStarts,
+  bytesBetween,
+  compact,
+  membershipAt,
+  restart,
+  termAt,
+} from './log.ts'
 import type { InstallSnapshot, InstallSnapshotResult } from './message.ts'
 import { send } from './outbox.ts'
 import { acknowledge, becomeSnapshot } from './progress.ts'
@@ -139,6 +147,7 @@ export function onChunkRead(raft: RaftState, chunk: ChunkRead): void {
     data: chunk.data,
     done: chunk.done,
     clusterTime: clusterTimeNow(raft, raft.time),
+    termStarts: (raft.role as Leader).termStarts,
   })
 }
 
@@ -207,14 +216,14 @@ function moveOffset(progress: Snapshot, { offset, gap }: InstallSnapshotResult, 
 
 export function onInstallSnapshot(raft: RaftState, from: NodeId, message: InstallSnapshot): void {
   const role = followLeader(raft, from, message)
-  const { meta, offset, data, done } = message
+  const { meta, offset, data, done, termStarts = [] } = message
   checkCommitted(raft, from, meta)
   if (meta.index <= raft.commitIndex) return reportNotNeeded(raft, role, meta.index)
   if (raft.install?.finishing === true) return
   const isOurs = raft.install?.from === from && isSame(raft.install.meta, meta)
   if (!isOurs) {
     if (!isWhole(meta) || offset > 0) return sendProgress(raft, from, meta.index, 0, true)
-    raft.install = { from, meta, offset: 0, writtenOffset: 0, finishing: false }
+    raft.install = { from, meta, termStarts, offset: 0, writtenOffset: 0, finishing: false }
   }
   const install = raft.install!
   if (offset > install.offset) return sendProgress(raft, from, meta.index, install.offset, true)
@@ -272,7 +281,7 @@ export function onSnapshotReceived(raft: RaftState, index: Index): void {
   if (install?.meta.index !== index || !install.finishing) return
   raft.install = null
   // Entries that are committed by now may not be applied yet, and are about to be dropped.
-  if (index > raft.appliedIndex) installSnapshot(raft, install.meta)
+  if (index > raft.appliedIndex) installSnapshot(raft, install)
   else onSnapshotTaken(raft, install.meta)
   const { role } = raft
   if (role.kind !== 'follower' || role.leader === null) return
@@ -286,13 +295,14 @@ export function onSnapshotReceived(raft: RaftState, index: Index): void {
  * Figure 5.3, 6 to 8: "If existing log entry has same index and term as lastIndex and lastTerm, discard log up
  * through lastIndex (but retain any following entries) and reply. Discard the entire log. Reset state machine"
  */
-function installSnapshot(raft: RaftState, meta: SnapshotMeta): void {
+function installSnapshot(raft: RaftState, { meta, termStarts }: Install): void {
   if (termAt(raft.log, meta.index) === meta.term) {
     adoptSnapshot(raft.log, meta)
     compactLog(raft)
   } else {
     assert(raft.role.kind !== 'leader', 'a leader lacks what is committed')
     restart(raft.log, meta)
+    adoptTermStarts(raft.log, termStarts)
     raft.resetTo = meta
   }
   raft.commitIndex = Math.max(raft.commitIndex, meta.index)

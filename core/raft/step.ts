@@ -3,6 +3,7 @@
  * adopts it and follows; the sender of a lower one gets the current term, or is ignored.
  */
 import { assert, assertNever } from '../base/assert.ts'
+import { checkHistory } from './committed-conflict.ts'
 import {
   campaignIfAlone,
   ignoresVoteRequest,
@@ -118,11 +119,11 @@ function onMessage(raft: RaftState, from: NodeId, message: Message): void {
   if (rejectRemoved(raft, from, message)) return
   if (message.type === 'preVote') return onPreVote(raft, from, message)
   if (message.type === 'requestVote' && ignoresVoteRequest(raft, message)) return
+  const leads = message.type === 'appendEntries' || message.type === 'installSnapshot'
+  const isCompatible = !leads || checkHistory(raft, from, message)
   if (message.term < raft.term) return answerStale(raft, from, message)
-  if (message.term > raft.term) {
-    const leads = message.type === 'appendEntries' || message.type === 'installSnapshot'
-    becomeFollower(raft, message.term, leads ? from : null)
-  }
+  if (!isCompatible) return
+  if (message.term > raft.term) becomeFollower(raft, message.term, leads ? from : null)
   switch (message.type) {
     case 'preVoteResult':
       return onPreVoteResult(raft, from, message)

@@ -47,6 +47,17 @@ export interface Entry {
   readonly membership?: Membership | undefined
 }
 
+/** The first entry of a term in a log. Its clock readings identify the election that began the term. */
+export type TermStart = Pick<Entry, 'index' | 'term' | 'clusterTime' | 'wallTime'>
+
+/** What a node knew as committed, kept across restarts to recognize a leader with another history. */
+export interface CommitRecord {
+  /** A committed entry that was durable on this node; 0 and 0: none. */
+  readonly entry: EntryId
+  /** The starts of the latest committed terms, ascending. */
+  readonly termStarts: readonly TermStart[]
+}
+
 export interface MemberInfo {
   readonly name: string
   readonly incarnation: string
@@ -152,4 +163,6 @@ export interface Recovered {
    * the node then grants no vote and does not campaign until it has caught up with a leader.
    */
   readonly tailInDoubt?: boolean | undefined
+  /** Any earlier result of `commitRecord`; the later, the better. What does not fit the log is ignored. */
+  readonly committed?: CommitRecord | undefined
 }

@@ -4,6 +4,7 @@ import { DEFAULT_LISTEN } from '../config/peer-address.ts'
 import { dnsDiscovery, type DnsQuestion } from '../discovery/dns.ts'
 import { multicastDiscovery } from '../discovery/multicast.ts'
 import { staticDiscovery } from '../discovery/static.ts'
+import { CommitRecorder } from '../../core/node/cluster/commit-recorder.ts'
 import { HistorySync } from '../../core/node/cluster/history-sync.ts'
 import { ClusterBootstrap, type BootstrapPlan } from '../../core/node/cluster/bootstrap.ts'
 import { Peering } from '../../core/node/peers/peering.ts'
@@ -83,7 +84,7 @@ export function peersOf(
   log: Log,
   system: SystemPorts,
 ): Peers {
-  const { identity, runId, previousRunId } = storage
+  const { identity, runId, previousRunId, commits } = storage
   const address = addressOf(cluster, config.node.id)
   const fsync = filesIn(config)?.fsync ?? 'never'
   const peering = new Peering({
@@ -108,6 +109,15 @@ export function peersOf(
     committedOn: () => peering.committedOn(),
     send: (to, request, deadline) => peering.call(to, request, deadline),
   })
+  const recorder =
+    commits &&
+    new CommitRecorder({
+      clock: system.clock,
+      store: commits,
+      current: () => peering.commitRecord(),
+      report: (error) =>
+        log.warn({ err: error }, 'could not record how much of the log is committed; trying again'),
+    })
   const discovery = discoveryOf(cluster, identity.incarnation, address, log, system)
   const bootstrap = new ClusterBootstrap({
     ...system,
@@ -141,6 +151,7 @@ export function peersOf(
       await discovery.start()
       finder.start()
       historySync.start()
+      recorder?.start()
     },
     close: async () => {
       finder.stop()
@@ -149,6 +160,7 @@ export function peersOf(
       waiting.stop()
       await discovery.close()
       await peering.close()
+      await recorder?.stop()
     },
     remember: () => peering.remember(),
   }

@@ -14,7 +14,7 @@ import { MemoryIdentity, openMemoryStorage } from '../storage/memory.ts'
 import type { SystemPorts } from './system-ports.ts'
 
 /** The storage of a node: durable files, or memory. */
-export interface NodeStorage extends Partial<Pick<FileStorage, 'dir' | 'verify' | 'watch'>> {
+export interface NodeStorage extends Partial<Pick<FileStorage, 'dir' | 'commits' | 'verify' | 'watch'>> {
   readonly identity: IdentityStore
   /** Id of this run, and of the previous one; null if there was none, or for storage in memory. */
   readonly runId: string
@@ -79,6 +79,7 @@ export async function filesOf(
     log: opened.log,
     snapshots: opened.snapshots,
     changes: opened.changes,
+    commits: opened.commits,
     settle: () => opened.settle(),
     close: (clean) => opened.close(clean),
   }

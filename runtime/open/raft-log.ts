@@ -1,6 +1,7 @@
 /** Builds the Raft implementation of the replicated log. The rest of this folder uses its interface alone. */
 import { ConcordError } from '../../core/errors.ts'
 import { RecordedHistory } from '../../core/machine/index.ts'
+import { isOtherHistory } from '../../core/node/cluster/divergence.ts'
 import { alone, beginning, foundingOf } from '../../core/node/cluster/initial-state.ts'
 import { forgetPromise, rememberPromise } from '../../core/node/cluster/lease-promise.ts'
 import type { NodeStart } from '../../core/node/node-state.ts'
@@ -37,7 +38,11 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
   const tailInDoubt = await isInDoubt(storage, parts.act, logger, last.term)
   const time = { monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() }
   const raft = await inSteps(
-    recoverRaft(consensus, { hardState, snapshot, entries, tailInDoubt }, time),
+    recoverRaft(
+      consensus,
+      { hardState, snapshot, entries, tailInDoubt, committed: storage.commits?.recovered },
+      time,
+    ),
     clock,
   )
   const sliceHistory = slices.length === 0 ? undefined : await readSliceHistory(parts, recovered, raft)
@@ -83,6 +88,12 @@ function createNode(
     await storage.settle()
     if (doubted) logger.info('caught up with a leader: the node votes again')
   }
+  const failed = (error: Error): void => {
+    // Marks the data as intact for `concord recover`. If the write fails, the node's stop reports that.
+    if (isOtherHistory(error))
+      identity.update({ quarantine: error.message, hasOtherHistory: true }).catch(() => undefined)
+    events.failed(error)
+  }
   const network = peers?.peering ?? noPeers
   const node = new RaftNode(
     raft,
@@ -98,7 +109,7 @@ function createNode(
       settle: storage.tailInDoubt ? settle : undefined,
     },
     nodeLimits(parts),
-    events,
+    { ...events, failed },
   )
   return {
     log: node,

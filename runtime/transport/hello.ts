@@ -68,7 +68,9 @@ export function writeHelloMessage(writer: Writer, message: HelloMessage): void {
   writer.varint(message.maxPayloadBytes)
   if (hello.mayHaveLost === undefined) return
   writer.u8(hello.mayHaveLost ? 1 : 0)
-  if (hello.lossRun !== undefined) writer.utf8(hello.lossRun)
+  if (hello.lossRun === undefined) return
+  writer.utf8(hello.lossRun)
+  if (hello.readsTermStarts !== undefined) writer.u8(hello.readsTermStarts ? 1 : 0)
 }
 
 /** Throws `MalformedError`, and `NoCommonVersion` when only the first fields can be understood. */
@@ -99,10 +101,11 @@ export function readHelloMessage(reader: Reader): HelloMessage {
   }
   const [to, nonce, echo] = [reader.utf8(), reader.utf8(), reader.utf8()]
   const maxPayloadBytes = reader.varint()
-  // Earlier builds of this version end here, or after the first of these fields.
+  // Earlier builds of this version end here, or after one of these fields.
   const mayHaveLost = reader.remaining === 0 ? {} : { mayHaveLost: reader.u8() === 1 }
   const lossRun = reader.remaining === 0 ? {} : { lossRun: reader.utf8() }
-  const whole = { ...hello, ...mayHaveLost, ...lossRun }
+  const readsTermStarts = reader.remaining === 0 ? {} : { readsTermStarts: reader.u8() === 1 }
+  const whole = { ...hello, ...mayHaveLost, ...lossRun, ...readsTermStarts }
   return { minVersion, maxVersion, lane, hello: whole, to, nonce, echo, maxPayloadBytes }
 }
 

@@ -7,7 +7,14 @@
  */
 import { assert, assertNever } from '../../core/base/assert.ts'
 import { MalformedError, type Reader, type Writer } from '../../core/codec/bytes.ts'
-import { readEntry, readSnapshotMeta, writeEntry, writeSnapshotMeta } from '../../core/codec/entry.ts'
+import {
+  readEntry,
+  readSnapshotMeta,
+  readTermStarts,
+  writeEntry,
+  writeSnapshotMeta,
+  writeTermStarts,
+} from '../../core/codec/entry.ts'
 import type {
   AppendEntries,
   AppendEntriesResult,
@@ -19,7 +26,7 @@ import type {
   RequestVote,
   RequestVoteResult,
 } from '../../core/raft/message.ts'
-import type { Entry, Index, SnapshotMeta, Term } from '../../core/raft/types.ts'
+import type { Entry, Index, SnapshotMeta, Term, TermStart } from '../../core/raft/types.ts'
 
 const FORMAT = 1
 
@@ -47,7 +54,18 @@ const REASONS: readonly CampaignReason[] = ['timeout', 'leaderLost', 'transfer']
 
 // ---------------------------------------------------------------------------------------------- writing
 
-export function writeMessage(writer: Writer, message: Message): void {
+/** The term starts in a message of a leader; undefined for any other message. */
+export const termStartsIn = (message: Message): readonly TermStart[] | undefined =>
+  message.type === 'appendEntries' || message.type === 'installSnapshot' ? message.termStarts : undefined
+
+/** @param omitsStarts the receiver has the term starts of the message already, or cannot read them. */
+export function writeMessage(writer: Writer, message: Message, omitsStarts = false): void {
+  writeFields(writer, message)
+  const starts = omitsStarts ? undefined : termStartsIn(message)
+  if (starts !== undefined) writeTermStarts(writer, starts)
+}
+
+function writeFields(writer: Writer, message: Message): void {
   writer.u8(FORMAT)
   writer.u8(TYPES[message.type])
   writer.varint(message.term)
@@ -143,8 +161,12 @@ function writeInstallSnapshot(writer: Writer, message: InstallSnapshot): void {
 
 // ---------------------------------------------------------------------------------------------- reading
 
-/** Reads exactly one message. Data of entries and chunks are views. Throws `MalformedError`. */
-export function readMessage(reader: Reader): Message {
+/**
+ * Reads exactly one message. Data of entries and chunks are views. Throws `MalformedError`.
+ *
+ * @param known the last term starts from this sender: a message of the same term that omits them gets these.
+ */
+export function readMessage(reader: Reader, known?: readonly TermStart[]): Message {
   const at = reader.offset
   const format = reader.u8()
   if (format !== FORMAT) throw new MalformedError(`expected message format ${FORMAT}, found ${format}`, at)
@@ -152,8 +174,24 @@ export function readMessage(reader: Reader): Message {
   const type = TYPE_OF.get(number)
   if (type === undefined) throw new MalformedError(`unknown type of message ${number}`, at + 1)
   const message = readFields(reader, type, reader.varint())
+  const leads = message.type === 'appendEntries' || message.type === 'installSnapshot'
+  const termStarts = leads ? readStartsOf(reader, message.term, known) : undefined
   reader.finish()
-  return message
+  return termStarts === undefined ? message : Object.assign(message, { termStarts })
+}
+
+function readStartsOf(
+  reader: Reader,
+  term: Term,
+  known?: readonly TermStart[],
+): readonly TermStart[] | undefined {
+  if (reader.remaining === 0) return known?.at(-1)?.term === term ? known : undefined
+  const at = reader.offset
+  const starts = readTermStarts(reader)
+  const last = starts.at(-1)?.term
+  if (last !== term)
+    throw new MalformedError(`expected the start of term ${term} last, found ${last ?? 'none'}`, at)
+  return starts
 }
 
 function readFields(reader: Reader, type: Message['type'], term: Term): Message {

@@ -10,11 +10,11 @@ import { MalformedError, Reader } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import type { Deadline, Caller, Hello, Timer } from '../../core/ports.ts'
 import type { Message } from '../../core/raft/message.ts'
-import type { NodeId } from '../../core/raft/types.ts'
+import type { NodeId, TermStart } from '../../core/raft/types.ts'
 import { Answering, Calls, cannotReach, STATUS } from './calls.ts'
 import { type Frame, frameBytesFor, KIND } from './frames.ts'
 import type { Lane } from './hello.ts'
-import { readMessage, writeMessage } from './message-codec.ts'
+import { readMessage, termStartsIn, writeMessage } from './message-codec.ts'
 import type { TransportContext } from './options.ts'
 import { InFlight } from './in-flight.ts'
 import type { Closing, FramedSocket } from './framed-socket.ts'
@@ -61,6 +61,9 @@ export class PeerSession implements PeerSessionFacts {
   readonly #answering = new Answering()
   readonly #inFlight = new InFlight()
   readonly #caller: Caller
+  /** A leader's term starts do not change within its term, so they cross a connection once. */
+  #sentStarts: readonly TermStart[] | undefined
+  #receivedStarts: readonly TermStart[] | undefined
   #received = 0
   #owesReceived = false
   #pings = 0
@@ -142,11 +145,16 @@ export class PeerSession implements PeerSessionFacts {
    */
   send(message: Message): boolean {
     if (this.#inFlight.covers(message)) return true
-    const frame = this.#context.frames.frame(KIND.message, (writer) => writeMessage(writer, message))
+    const starts = termStartsIn(message) ?? this.#sentStarts
+    const omitsStarts = starts === this.#sentStarts || this.hello.readsTermStarts !== true
+    const frame = this.#context.frames.frame(KIND.message, (writer) =>
+      writeMessage(writer, message, omitsStarts),
+    )
     if (!this.#fits(frame, true)) {
       this.dropped++
       return false
     }
+    this.#sentStarts = starts
     this.#inFlight.add(message, frame.bytes, this.#context.clock.monotonicMs())
     // Votes and results go before calls; large messages keep their order.
     if (this.lane === 'control') this.#wire.sendSoon(frame)
@@ -225,7 +233,8 @@ export class PeerSession implements PeerSessionFacts {
   }
 
   #message(reader: Reader): void {
-    const message = readMessage(reader)
+    const message = readMessage(reader, this.#receivedStarts)
+    this.#receivedStarts = termStartsIn(message) ?? this.#receivedStarts
     this.#received++
     if (!this.#owesReceived) {
       this.#owesReceived = true

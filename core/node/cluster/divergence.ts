@@ -119,9 +119,12 @@ export class Divergence {
 export function causeOfEnd(error: unknown): Error {
   if (!(error instanceof CommittedConflict)) return error as Error
   const { index, leader } = error
-  const why = `entry ${index} is committed here, and the leader ${leader} has another one in its place: acknowledged writes were lost on other members, or the data here is not from this cluster's history. ${SET_ASIDE}`
+  const why = `the leader ${leader} has another history than this node: their logs differ at entry ${index}, and acknowledged writes may exist only here. Usually a member was started on an older copy of its data directory. This directory keeps those writes, and no node starts on it again. To continue with the leader's history, move it aside and start the node on an empty directory. To continue with this one, stop all members and run "npx concord-kv recover" on it`
   return new ConcordError('DIVERGED', why, { cause: error, details: { index, leader } })
 }
+
+/** Whether a node has stopped because of a leader with another history. Its own data is intact then. */
+export const isOtherHistory = (error: Error): boolean => error.cause instanceof CommittedConflict
 
 const SET_ASIDE =
   'The data directory is marked as unusable: keep a copy of it, and start the node on an empty directory'

@@ -184,7 +184,16 @@ export class Peering implements Network, TransportHandlers {
     const mayHaveLost = isInDoubt || last.term <= (identity.lossTerm ?? -1)
     const lossRun = isInDoubt ? '' : (identity.lossRun ?? '')
     const runs = { runId, previousRunId: previousRunId ?? '' }
-    return { ...this.self, clusterName, clusterId, ...runs, last, mayHaveLost, lossRun }
+    return {
+      ...this.self,
+      clusterName,
+      clusterId,
+      ...runs,
+      last,
+      mayHaveLost,
+      lossRun,
+      readsTermStarts: true,
+    }
   }
 
   acknowledged(): Acknowledged {
@@ -194,6 +203,11 @@ export class Peering implements Network, TransportHandlers {
   /** See `ConsensusView.committedOn`. */
   committedOn(): ReturnType<ConsensusView['committedOn']> {
     return this.#node.consensus.committedOn()
+  }
+
+  /** See `ConsensusView.commitRecord`; undefined while this node belongs to no cluster. */
+  commitRecord(): ReturnType<ConsensusView['commitRecord']> {
+    return this.#begun ? this.#node.consensus.commitRecord() : undefined
   }
 
   admit({

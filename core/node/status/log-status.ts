@@ -1,7 +1,14 @@
 /** The state of a node's log that is visible from outside: for users, and for the checks of peers. */
-import { committedOn, durableEnd, isMembershipSettled, membershipNow, status } from '../../raft/index.ts'
+import {
+  commitRecord,
+  committedOn,
+  durableEnd,
+  isMembershipSettled,
+  membershipNow,
+  status,
+} from '../../raft/index.ts'
 import type { Acknowledged } from '../../ports.ts'
-import type { EntryId, Membership, NodeId, Raft, Status } from '../../raft/index.ts'
+import type { CommitRecord, EntryId, Membership, NodeId, Raft, Status } from '../../raft/index.ts'
 import type { Member } from '../../api/types.ts'
 import type { LogStatus } from '../replicated-log.ts'
 
@@ -19,6 +26,8 @@ export interface ConsensusView {
   readonly isInDoubt: boolean
   /** The last committed entry that each member has acknowledged to this leader, itself included; empty elsewhere. */
   committedOn(): ReadonlyMap<NodeId, EntryId>
+  /** What this node knows as committed, for its next start; undefined while a new term is being written. */
+  commitRecord(): CommitRecord | undefined
   /** Up to where followers have acknowledged the log; empty on a node that does not lead. */
   acknowledged(): Acknowledged
   /** Monotonic time at which the leader last heard from a member, or began to lead; `undefined` on a node that does not lead. */
@@ -36,6 +45,7 @@ export function consensusViewOf(raft: Raft): ConsensusView {
       return status(raft).tailInDoubt
     },
     committedOn: () => committedOn(raft),
+    commitRecord: () => commitRecord(raft),
     acknowledged: () => {
       const { term, peers } = status(raft)
       return { term, upTo: new Map(peers.map(({ id, matchIndex }) => [id, matchIndex])) }

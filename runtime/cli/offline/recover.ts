@@ -32,7 +32,8 @@ const AFTERWARDS =
 
 async function recoverLocked(cli: Cli, dir: string, unasked: boolean): Promise<Recovered> {
   const examined = await examine(dir, () => slicesAt(cli))
-  const problem = examined.problems[0]
+  const isIntact = examined.content?.identity.hasOtherHistory === true
+  const problem = examined.problems.find(({ code }) => !(isIntact && code === 'DIVERGED'))
   if (problem !== undefined) throw problem
   const { loaded } = examined
   if (loaded?.needs) {

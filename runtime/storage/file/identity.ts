@@ -32,6 +32,8 @@ export interface Identity {
   readonly createdAt: number
   /** Why no node may start with this data again; normally absent. */
   readonly quarantine?: string | undefined
+  /** With `quarantine`: the data is intact, but the cluster has another history. `concord recover` accepts it. */
+  readonly hasOtherHistory?: boolean | undefined
   /** The error that ended the last run that failed; absent if none has. */
   readonly failure?: Failure | undefined
   /** The longest lease that the node may have promised, in ms; absent: none. */
@@ -153,6 +155,7 @@ const IDENTITY: Record<keyof Identity, Check> = {
   history: (value) => value === undefined || isListOf(value, (each) => holds(each, RECORD)),
   createdAt: isNumber,
   quarantine: (value) => value === undefined || isText(value),
+  hasOtherHistory: (value) => value === undefined || isFlag(value),
   failure: (value) => value === undefined || holds(value, FAILURE),
   promisedMs: (value) => value === undefined || isNumber(value),
 }

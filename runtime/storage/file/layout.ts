@@ -3,6 +3,7 @@
  * neither read nor deleted.
  *
  *   identity.json, identity                the identity of the node: see identity-files.ts
+ *   committed                              how much of the log a member knows as committed: see commit-file.ts
  *   .lock                                  locked by the process that has the directory open; empty
  *   lock, lock.sock                        names that process; a second lock, and the only one of earlier versions
  *   log/segment-0000000000000001.log       the log
@@ -32,6 +33,7 @@ export const snapshotDir = (dir: string): string => join(dir, 'snapshots')
 export const changesDir = (dir: string): string => join(dir, 'changes')
 export const identityPath = (dir: string): string => join(dir, 'identity.json')
 export const latestIdentityPath = (dir: string): string => join(dir, 'identity')
+export const commitPath = (dir: string): string => join(dir, 'committed')
 
 /** The names of the files that lock a directory. */
 export interface LockFiles {
@@ -71,7 +73,7 @@ export const isTemporary = (name: string): boolean => TEMPORARY.test(name)
 
 /** Whether the name belongs to a data directory, even if that has no identity yet. */
 export const isOwn = (name: string): boolean =>
-  /^(?:identity(?:\.json)?|lock(?:\.sock)?|log|snapshots|changes|backups?|endpoint(?:\.json|\.sock)?|before-.+)$/.test(
+  /^(?:identity(?:\.json)?|lock(?:\.sock)?|log|committed|snapshots|changes|backups?|endpoint(?:\.json|\.sock)?|before-.+)$/.test(
     name,
   ) ||
   isTemporary(name) ||

@@ -8,6 +8,7 @@ import { ConcordError } from '../../../core/errors.ts'
 import type {
   ChangeStore,
   Clock,
+  CommitStore,
   Entropy,
   IdentityStore,
   LogStore,
@@ -17,6 +18,7 @@ import { bootId } from '../../boot.ts'
 import { groupWarning, identify, prepareDirectory, checkNotForeign, sweepDirectory } from './directory.ts'
 import { checkChangeFormat } from './change-file.ts'
 import { FileChanges } from './change-store.ts'
+import { CommitFile } from './commit-file.ts'
 import { type Disk, isDiskFull, nodeDisk, statFile } from './disk.ts'
 import { cannotOpen, storageFailed } from './errors.ts'
 import { readIdentity, writeIdentity } from './identity-files.ts'
@@ -95,6 +97,8 @@ export interface FileStorage {
   readonly snapshots: SnapshotStore
   /** Uses no space until something is appended. */
   readonly changes: ChangeStore
+  /** Uses no space until something is written. */
+  readonly commits: CommitStore
   /** This node has caught up with a leader, or an operator has accepted the loss. */
   settle(): Promise<void>
   /** Rejects with `STORAGE_FAILED`, and fails the log, if `dir` no longer leads to the files of this node. */
@@ -147,6 +151,7 @@ class OpenStorage implements FileStorage {
   readonly log: FileLog
   readonly snapshots: FileSnapshots
   readonly changes: FileChanges
+  readonly commits: CommitFile
   readonly identity: IdentityStore
   readonly runId: string
   readonly previousRunId: string | null
@@ -179,8 +184,9 @@ class OpenStorage implements FileStorage {
       this.#watchdog = new Watchdog({ dir, clock, lock, segment: () => this.log.lastSegment, files, failed })
     }
     const watchdog = this.#watchdog
-    const guarded = (plain: Disk): RetryingDisk =>
-      new RetryingDisk(watchdog ? verifyingDisk(plain, () => watchdog.verify(plain.stat)) : plain, clock)
+    const verifying = (plain: Disk): Disk =>
+      watchdog ? verifyingDisk(plain, () => watchdog.verify(plain.stat)) : plain
+    const guarded = (plain: Disk): RetryingDisk => new RetryingDisk(verifying(plain), clock)
     const disk = guarded(host.disk)
     const urgentDisk = guarded(threads ?? host.disk)
     this.dir = dir
@@ -200,6 +206,8 @@ class OpenStorage implements FileStorage {
     this.#space = space
     this.snapshots = new FileSnapshots({ disk, dir, space, owner })
     this.changes = new FileChanges({ disk, dir, space, owner })
+    // Its writes do not wait for a file descriptor: they are repeated anyway.
+    this.commits = new CommitFile(verifying(host.disk), dir, owner)
     this.log = new FileLog({
       disk,
       urgentDisk,
@@ -259,6 +267,7 @@ class OpenStorage implements FileStorage {
   async open(): Promise<void> {
     await this.#space.open()
     await this.snapshots.open()
+    await this.commits.open()
   }
 
   /** Records this run before the log can grow: the log is then no longer the one that the last run closed. */
@@ -268,6 +277,7 @@ class OpenStorage implements FileStorage {
     // Decided by the last run that could have written: the one that is still recorded.
     const lost = (content: IdentityFile): boolean => mayHaveLost(content, run.bootId, this.log.isIdle)
     await this.#replace((content) => ({ run, hasLog: true, dirtyRelaxed: lost(content) }))
+    if (this.dirtyRelaxed) this.commits.forgetEntry()
     this.#disk.begin()
     this.#urgentDisk.begin()
   }

@@ -123,7 +123,7 @@ test('H46: a node whose committed entries contradict the leader’s stops with D
   assert.deepEqual(codes(wrong!), ['DIVERGED'])
   assert.match(
     wrong!.failures[0]!.message,
-    new RegExp(`entry ${commitIndex} is committed here, .* ${leader.id} `),
+    new RegExp(`the leader ${leader.id} has another history .* at entry ${commitIndex},`),
   )
   assert.deepEqual([codes(leader), codes(right!)], [[], []])
   await cluster.stop()

@@ -89,6 +89,7 @@ async function admitting({
     durable: { index: 0, term: 0 },
     isInDoubt: false,
     committedOn: () => new Map(),
+    commitRecord: () => undefined,
     acknowledged: () => acknowledged(10),
     heardAtMs: () => (leads ? 0 : undefined),
     ...known,

@@ -18,6 +18,7 @@ import {
 } from '../../../core/raft/index.ts'
 import type {
   CheckedState,
+  CommitRecord,
   Entry,
   EntryId,
   HardState,
@@ -89,6 +90,7 @@ export interface Disk {
   hardState: HardState
   snapshot: SnapshotMeta
   snapshotBytes: number
+  committed?: CommitRecord | undefined
   entries: Entry[]
 }
 

@@ -66,7 +66,10 @@ const commands: Readonly<Record<string, Command>> = {
     const id = words[0]!
     const [index = 0, term = 0] = (named['snapshot'] ?? '0/0').split('/').map(Number)
     const members = membership(list(named['voters'] ?? words[0]), list(named['learners']))
-    const entries = entriesOf(list(named['log']).map(Number), Number(named['from'] ?? index + 1))
+    const made = entriesOf(list(named['log']).map(Number), Number(named['from'] ?? index + 1))
+    // With `of`, the entries are those that this node has written, with their times.
+    const entries =
+      named['of'] === undefined ? made : cluster.node(named['of']).disk.entries.slice(0, made.length)
     cluster.add(
       id,
       members,

@@ -268,6 +268,7 @@ const helloMessages: fc.Arbitrary<HelloMessage> = fc.record(
         last: fc.record({ index: fc.maxSafeNat(), term: fc.maxSafeNat() }, { noNullPrototype: true }),
         mayHaveLost: fc.boolean(),
         lossRun: text,
+        readsTermStarts: fc.boolean(),
       },
       { noNullPrototype: true },
     ),
@@ -291,12 +292,14 @@ test('a hello round-trips, with extra or missing trailing fields', () => {
       const found = encoded(helloMessage)
       assert.deepEqual(readHelloMessage(new Reader(Buffer.concat([found, later]))), helloMessage)
       // Earlier builds end after one of these fields.
-      const { lossRun, ...earlier } = helloMessage.hello
+      const { readsTermStarts: _reads, ...previous } = helloMessage.hello
+      const { lossRun, ...earlier } = previous
       const { mayHaveLost: _, ...first } = earlier
       const before = encoded({ ...helloMessage, hello: earlier }).length
       const ends = new Map([
         [before - 1, first],
         [before, earlier],
+        [found.length - 1, previous],
       ])
       assert.deepEqual(found.subarray(0, before), encoded({ ...helloMessage, hello: earlier }), lossRun)
       for (let end = 0; end < found.length; end++) {

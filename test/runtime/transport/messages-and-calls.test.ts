@@ -7,6 +7,7 @@ import { SlabPool } from '../../../core/codec/slabs.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Clock } from '../../../core/ports.ts'
 import type { AppendEntries } from '../../../core/raft/message.ts'
+import type { TermStart } from '../../../core/raft/types.ts'
 import { ManualClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import {
@@ -294,3 +295,35 @@ test('a peer can be dialled at another address than the known one', async (t) =>
   await connected(a, b)
   assert.equal(text(await a.transport.call({ address: 'b.somewhere:1' }, bytes('who'), inTime())), 'who')
 })
+
+const startsOf = (term: number): TermStart[] =>
+  Array.from({ length: term }, (_, at) => ({
+    index: at + 1,
+    term: at + 1,
+    clusterTime: at / 3,
+    wallTime: at,
+  }))
+
+for (const readsTermStarts of [true, undefined]) {
+  const title = readsTermStarts
+    ? 'the term starts of a leader cross a connection once, and arrive with every message'
+    : 'a peer of an earlier version gets no term starts'
+  test(title, async (t) => {
+    const [a, b] = [await startNode(t, 'a', { clock: new ManualClock() }), await startNode(t, 'b')]
+    b.hello = { ...b.hello, mayHaveLost: false, lossRun: '', readsTermStarts }
+    introduce(a, b)
+    await connected(a, b)
+    const sent = [60, 61].flatMap((term) => {
+      const termStarts = startsOf(term)
+      return Array.from({ length: 20 }, (_, at) => ({ ...heartbeat(at + 1), term, termStarts }))
+    })
+    for (const message of sent) a.transport.send(b.id, message)
+    await until('all have come', () => b.messages.length === sent.length)
+    const found = b.messages.map(({ message }) => (message as AppendEntries).termStarts)
+    assert.deepEqual(
+      found,
+      sent.map(({ termStarts }) => readsTermStarts && termStarts),
+    )
+    assert.equal(new Set(found).size, readsTermStarts ? 2 : 1, 'each list was decoded once')
+  })
+}
