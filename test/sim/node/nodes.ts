@@ -87,8 +87,8 @@ export function replace(cluster: SimulatedCluster, member: Member): void {
 // ---------------------------------------------------------------------------------------------- the config
 
 /**
- * No directory is ever replaced by an older copy, so a member that is refused for that reason is refused
- * wrongly.
+ * Only older-copy.ts replaces a directory by an older copy, so here a member that is refused for that reason is
+ * refused wrongly.
  */
 function loggerOf(cluster: SimulatedCluster): Logger {
   const write = (line: string): void => {
@@ -122,7 +122,7 @@ function templateOf(name: string, founders: number): Promise<ResolvedConfig> {
   })
 }
 
-function configOf(cluster: SimulatedCluster, member: Member): ResolvedConfig {
+export function configOf(cluster: SimulatedCluster, member: Member): ResolvedConfig {
   const { nodes, electionTimeoutMs, snapshotLogBytes, keepBytes, entryBytes, retainBytes } = cluster.profile
   const config = resolved.get(`${member.name} of ${nodes}`)!
   return {

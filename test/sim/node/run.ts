@@ -13,6 +13,7 @@ import type { Counters } from './counters.ts'
 import { applyFault, repair } from './faults.ts'
 import { requireAnswers, requireProgress } from './liveness.ts'
 import { requireLockFailover } from './lock-failover.ts'
+import { hasOlderCopy, requireOlderCopyNoticed } from './older-copy.ts'
 import { passes, step } from './passing.ts'
 import type { Plan } from './plan.ts'
 import { kill, prepareConfigs, start } from './nodes.ts'
@@ -39,6 +40,7 @@ export async function run(plan: Plan, trace?: (line: string) => void): Promise<O
     checkCoordination(cluster)
     if (plan.profile.hasLockFailover) await requireLockFailover(cluster)
     await look(cluster)
+    if (hasOlderCopy(plan.options)) await requireOlderCopyNoticed(cluster)
   } catch (error) {
     const at = { atEvent: simulation.events, atMs: simulation.now }
     const isViolation = error instanceof Violation

@@ -1,6 +1,7 @@
 /** The simulator of whole nodes. */
 import type { Simulator } from '../raft/simulator.ts'
 import { createCounters, type Counters, expected } from './counters.ts'
+import { OLDER_COPY } from './older-copy.ts'
 import { DIRECTIONS, drawPlan, type Plan, type Profile } from './plan.ts'
 import { run } from './run.ts'
 
@@ -18,7 +19,7 @@ const calm: Partial<Profile> = {
 export const simulator: Simulator<Plan, Counters> = {
   command: 'npm run sim:node',
   module: import.meta.url,
-  directions: DIRECTIONS,
+  directions: [...DIRECTIONS, OLDER_COPY],
   calm,
   expected: { perEvents: 1_000_000, counts: expected },
   createCounters,

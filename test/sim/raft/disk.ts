@@ -5,7 +5,7 @@
  * or not at all, which the batch marks of the real log guarantee (the tests of the log store tear it byte by
  * byte).
  */
-import type { Entry, HardState, Index, SnapshotMeta, Term } from '../../../core/raft/types.ts'
+import type { CommitRecord, Entry, HardState, Index, SnapshotMeta, Term } from '../../../core/raft/types.ts'
 
 export interface StoredSnapshot {
   readonly meta: SnapshotMeta
@@ -22,6 +22,8 @@ export interface Disk {
    */
   syncedIndex: Index
   snapshot: StoredSnapshot
+  /** Written beside the log, so after a power loss it may name an entry that is gone. */
+  committed?: CommitRecord | undefined
 }
 
 export interface DiskBatch {

@@ -11,6 +11,7 @@ import { coordinationMutants } from './mutants/coordination.ts'
 import { hunt } from './mutants/hunt.ts'
 import type { Mutant } from './mutants/mutant.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
+import { olderCopyMutants } from './mutants/older-copy.ts'
 import { otherMutants } from './mutants/others.ts'
 
 const { values } = parseArgs({
@@ -28,6 +29,7 @@ const wanted = [
   ...nodeMutants,
   ...changeMutants,
   ...coordinationMutants,
+  ...olderCopyMutants,
 ].filter(isWanted)
 
 const counts: number[] = []

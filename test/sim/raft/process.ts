@@ -7,6 +7,7 @@
  */
 import {
   checkInvariants,
+  commitRecord,
   createRaft,
   hasReady,
   type Input,
@@ -34,6 +35,8 @@ import { later, type Node, nodeEvent, traceLine, type Work, type SimulatedCluste
 
 /** Disk space that is reserved for entries that other nodes have appended; new commands must not use it. */
 const RESERVE_BYTES = 1000
+/** One turn in so many stores the commit record. */
+const RECORD_EVERY = 5
 
 // ----------------------------------------------------------------------------------------------- start, end
 
@@ -61,6 +64,7 @@ export function start(cluster: SimulatedCluster, node: Node): void {
       snapshot: meta,
       entries: disk.entries.slice(),
       tailInDoubt: node.inDoubt,
+      committed: disk.committed,
     },
     timeOf(cluster, node),
   )
@@ -267,6 +271,7 @@ function drain(cluster: SimulatedCluster, node: Node, raft: Raft): void {
   }
   if (node.retired) return stopCleanly(cluster, node)
   if (node.inDoubt) node.inDoubt = status(raft).tailInDoubt
+  if (cluster.events % RECORD_EVERY === 0) node.disk.committed = commitRecord(raft) ?? node.disk.committed
   const before = node.checked
   node.checked = checkInvariants(raft, before)
   cluster.invariants.commitIndex = Math.max(cluster.invariants.commitIndex, node.checked.commitIndex)
