@@ -121,7 +121,15 @@ export type {
   RoutePermission,
   RouteResponse,
 } from './host/operations/routes.ts'
-export type { IndexRange, KeyRange, Scan, ScannedRecord, StatusReader } from './api/operations.ts'
+export type {
+  IndexRange,
+  KeyRange,
+  ResponseMemory,
+  ResultMemory,
+  Scan,
+  ScannedRecord,
+  StatusReader,
+} from './api/operations.ts'
 
 // Contract: replicated state (slices, indexes, the change log, backups)
 export type * from './host/state/whole-state-types.ts'

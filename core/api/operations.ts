@@ -11,6 +11,51 @@ export interface StatusReader {
   readonly mayReadAllKeys: boolean
 }
 
+/**
+ * The memory that a call holds for its result. All calls of a node share one budget for it, `limits.readBytes`. What a call
+ * still holds is released when its result has been delivered, or the call has failed.
+ */
+export interface ResultMemory {
+  /** What is held now, in bytes. */
+  readonly bytes: number
+  /** Add these to the options of a read of the store: it then waits like `wait`, and returns its values like `keep`. */
+  readonly options: object
+  /**
+   * To be awaited right before about this many bytes are read. Returns undefined if there is room.
+   *
+   * @throws `OVERLOADED` - there was none until the deadline of the call. `AbortError`.
+   */
+  wait(bytes: number): Promise<void> | undefined
+  /** Counts this many bytes more; a negative number releases some. */
+  hold(bytes: number): void
+  /**
+   * Counts a value, and returns what to put into the result in its place. For a caller in another process that is an opaque
+   * object, which only the node's protocol, `toJson` and `open` can read.
+   *
+   * @param bytes the size of the value when it is encoded, and not compressed.
+   * @throws `BATCH_TOO_LARGE` - the call holds more than 128 MiB, and more than the budget.
+   */
+  keep(value: unknown, bytes: number): unknown
+  /** Like `keep` for a field of a change in `ctx.changes`, which is not decoded if the caller does not need that. */
+  keepChanged(change: object, field: 'value' | 'previous'): unknown
+  /** The value for which `keep` has returned this. */
+  open(kept: unknown): unknown
+}
+
+/** The memory of a result, for the server that sends it. */
+export interface ResponseMemory extends ResultMemory {
+  /**
+   * What is held waits for its reader from now on. Call it again whenever the reader has read some.
+   *
+   * @param onEvicted called if the reader takes too long while other calls wait for room; has to end the response.
+   */
+  park(onEvicted: (error: Error) => void): void
+  /** The reader waits for the node again. */
+  resume(): void
+  /** Releases everything. A call that still runs gets no more room. */
+  close(): void
+}
+
 /** The keys that `OperationCall.scan` reads. */
 export interface KeyRange {
   /** Only keys that start with this; default all. The caller must be permitted to read some of them. */
@@ -41,6 +86,11 @@ export interface KeyRange {
    * meanwhile, the consistent view is released, and the next page rejects with `SNAPSHOT_TOO_OLD`.
    */
   readonly releaseIdle?: true | undefined
+  /**
+   * `call.memory`, for a scan that returns values: each page waits for room, and `entry()` returns its value like
+   * `memory.keep`. The entries of a page are released when the next page is requested; those that `pick` keeps elsewhere are not.
+   */
+  readonly memory?: ResultMemory | undefined
 }
 
 /** A look-up in an index of the plugin's slice. */
@@ -104,4 +154,6 @@ export interface Scan<T> extends AsyncIterable<readonly T[]> {
    * @throws `UNAUTHORIZED`, `FORBIDDEN` - the caller has lost all access to the range.
    */
   sees(key: Key): boolean
+  /** With `memory`: releases the last page now, for a reader that waits for something else before it requests the next. */
+  releasePage(): void
 }

@@ -5,7 +5,7 @@
  * allocated, and everything that the encoder would not write is refused: a decoded value encodes to the same bytes
  * again.
  */
-import { MalformedError, Reader, latin1Of } from './bytes.ts'
+import { MalformedError, Reader, Writer, latin1Of } from './bytes.ts'
 import { decompress } from './compressed.ts'
 import {
   MAX_DEPTH,
@@ -24,7 +24,7 @@ import {
 } from './format.ts'
 import { type Scalar, readScalar } from './scalars.ts'
 import { define, readNames } from './shapes.ts'
-import { Packed, readHead, readTopScalar, type Stored, textAt, TEXT_LIMIT_BYTES } from './stored.ts'
+import { Packed, formOf, readHead, readTopScalar, type Stored, textAt, TEXT_LIMIT_BYTES } from './stored.ts'
 
 /** The value in one complete envelope. Throws `MalformedError` for anything else. */
 export function decodeValue(bytes: Uint8Array): unknown {
@@ -52,10 +52,33 @@ export function openStored(stored: Stored): unknown {
 
 /** An envelope in the form that leaves the machine: scalars are decoded. */
 export function unpacked(envelope: Packed): Stored {
-  const { content } = envelope
-  const head = typeof content === 'string' ? content.charCodeAt(0) : content[0]
-  return head === SCALAR ? (openStored(envelope) as Scalar) : envelope
+  return formOf(envelope) === SCALAR ? (openStored(envelope) as Scalar) : envelope
 }
+
+/** The tagged body of an envelope, decompressed but not decoded. Must not be modified. */
+export function bodyOf({ content }: Packed): Uint8Array {
+  const reader = new Reader(typeof content === 'string' ? Buffer.from(content, 'latin1') : content)
+  const { head, rawBytes } = readHead(reader)
+  const body = reader.bytes(reader.remaining)
+  return head <= PACKED ? body : decompress(head, body, rawBytes)
+}
+
+/** The envelope that `encodeValue` would write for the value. Must not be modified. */
+export function uncompressed(envelope: Packed): Uint8Array {
+  const { content } = envelope
+  if (formOf(envelope) <= PACKED)
+    return typeof content === 'string' ? Buffer.from(content, 'latin1') : content
+  const body = bodyOf(envelope)
+  const isContainer = body[0]! >= TAG_DATE && body[0]! <= TAG_BUFFER
+  const writer = new Writer(body.length + HEAD_BYTES)
+  writer.u8(isContainer ? PACKED : SCALAR)
+  if (isContainer) writer.varint(body.length)
+  writer.bytes(body)
+  return writer.take()
+}
+
+/** The form, and the space that a `Writer` wants for a length. */
+const HEAD_BYTES = 9
 
 /**
  * Like `openStored`, for the envelope at `buffer[from .. to)`, which `readEncoded` has checked before. The value

@@ -9,6 +9,7 @@ import { assert } from '../base/assert.ts'
 import { OutgrownError } from './bytes.ts'
 import type { Writer } from './bytes.ts'
 import { ConcordError } from '../errors.ts'
+import { bodyOf, openStored } from './decode-value.ts'
 import {
   MAX_DEPTH,
   MAX_VALUE_BYTES,
@@ -144,8 +145,16 @@ function writeContainer(writer: Writer, value: object, depth: number, limit: num
       writeSet(writer, value as Set<unknown>, depth, limit)
       break
     default:
-      throw new Refusal(unsupportedValueReason(value))
+      // Not `instanceof`: a proxy may have an endless chain of prototypes.
+      if (Object.getPrototypeOf(value) !== Packed.prototype) throw new Refusal(unsupportedValueReason(value))
+      writePacked(writer, value as Packed, depth, limit)
   }
+}
+
+/** A stored value inside a result. Its bytes are copied where the deepest value fits, and a `Buffer` may stay one. */
+function writePacked(writer: Writer, value: Packed, depth: number, limit: number): void {
+  if (depth <= 1 && writer.keepsBuffers) writer.bytes(bodyOf(value))
+  else writeAny(writer, openStored(value), depth - 1, limit)
 }
 
 function writeObject(writer: Writer, value: Record<string, unknown>, depth: number, limit: number): void {

@@ -20,12 +20,13 @@ export {
   storedAt,
   storedBytes,
   storedOf,
+  uncompressedBytes,
   writeStored,
 } from './stored.ts'
 export { WORDS_LIMIT_BYTES, hashKey, hashLong, hashWords } from './hash.ts'
 export { encodeBody, openCompressed } from './bodies.ts'
 export { type Compression, isCompressible, isCompression, packCompressed, valueBody } from './compressed.ts'
-export { decodeRecord, decodeValue, openEncoded, openStored, unpacked } from './decode-value.ts'
+export { decodeRecord, decodeValue, openEncoded, openStored, uncompressed, unpacked } from './decode-value.ts'
 export { findField, haveSameField, openField } from './field.ts'
 export { deepEqualValues } from './equal.ts'
 export { isBytes, isDate, isMap, isSet, kindOf } from './kinds.ts'

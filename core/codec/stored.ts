@@ -52,7 +52,7 @@ export class Encoded {
   }
 }
 
-/** A complete envelope; in a `Stored` always that of a container or of a compressed value. Must not be modified. */
+/** A complete envelope; in a `Stored` that of a container, a compressed value or a large scalar. Must not be modified. */
 export class Packed {
   /** The bytes of the envelope; below 4 KiB as a string with one character per byte. */
   readonly content: string | Uint8Array
@@ -206,6 +206,16 @@ export function bodyBytes(packed: Packed): number {
   const start = typeof content === 'string' ? Buffer.from(content, 'latin1') : content
   const { bytes, rawBytes } = readHead(new Reader(start))
   return rawBytes === 0 ? bytes : rawBytes
+}
+
+/** The first byte of an envelope. */
+export const formOf = ({ content }: Packed): number =>
+  typeof content === 'string' ? content.charCodeAt(0) : content[0]!
+
+/** Like `storedBytes`, but for a compressed value the size after decompression. */
+export function uncompressedBytes(stored: Stored): number {
+  if (typeof stored === 'string') return stored.length
+  return stored instanceof Packed && formOf(stored) > PACKED ? bodyBytes(stored) : storedBytes(stored)
 }
 
 /** Writes the bytes that the value was read from, or that `encodeValue` would write for it. */

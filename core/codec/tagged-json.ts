@@ -10,9 +10,11 @@
  */
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
 import { ConcordError } from '../errors.ts'
+import { openStored } from './decode-value.ts'
 import { dateIn } from './iso-date.ts'
 import { jsonHint } from './json-mistake.ts'
 import { duplicateIn, tooDeepIn } from './json-text.ts'
+import { Packed } from './stored.ts'
 
 /** Each form with the content that it expects. */
 const FORMS: ReadonlyMap<string, string> = new Map([
@@ -55,6 +57,8 @@ function objectToJson(value: object): unknown {
   if (isUint8Array(value)) return { $bytes: Buffer.from(value).toString('base64') }
   if (isMap(value)) return { $map: [...value].map(([key, item]) => [toJson(key), toJson(item)]) }
   if (isSet(value)) return { $set: [...value].map(toJson) }
+  // Decoded only while it is written, so that the values of a page are not all on the heap at once.
+  if (value instanceof Packed) return { toJSON: () => toJson(openStored(value)) }
   const form = formIn(value)
   return form === undefined ? eachField(value, toJson) : { [`$${form}`]: toJson(Object.values(value)[0]) }
 }

@@ -5,7 +5,7 @@ import type { ChangeLog, ChangeRetention } from '../changes/types.ts'
 import type { ConcordError } from '../errors.ts'
 import type { NodeFigures } from '../node/status/figures.ts'
 import type { Clock } from '../ports.ts'
-import type { StatusReader } from '../api/operations.ts'
+import type { ResponseMemory, StatusReader } from '../api/operations.ts'
 import type { Store } from '../api/store.ts'
 import type {
   DeleteResult,
@@ -299,4 +299,9 @@ export interface EndpointPort {
    * socket; calls that are permitted only on that socket are refused. `finish` completes the calls in progress, then closes.
    */
   accept(socket: Socket): { finish(): Promise<void> }
+  /**
+   * For a server with another protocol: the memory of one response, which it has to close. While the read budget is used up,
+   * clients take turns.
+   */
+  memoryFor(client: string): ResponseMemory
 }

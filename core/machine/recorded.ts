@@ -3,7 +3,7 @@
  * stay encoded until a reader accesses them.
  */
 import { MalformedError, Reader } from '../codec/bytes.ts'
-import { Encoded, openEncoded, openedBytes, readEncoded } from '../codec/index.ts'
+import { Encoded, type Stored, openEncoded, openedBytes, pack, readEncoded } from '../codec/index.ts'
 import { CALLER_FLAG, CHANGE_FLAG, RECORD, RESTORE_MARK, type RestoreMark } from './recorder.ts'
 
 /** All changes of one revision, in the order in which they were made. */
@@ -104,6 +104,12 @@ export class RecordedChange {
 
   get previous(): unknown {
     return open(this.#buffer, this.#previous)
+  }
+
+  /** A copy of `value` or `previous` that is not decoded. */
+  stored(field: 'value' | 'previous'): Stored | undefined {
+    const { from, to } = field === 'value' ? this.#value : this.#previous
+    return from < 0 ? undefined : pack(this.#buffer, from, to)
   }
 
   get valueBytes(): number {

@@ -5,6 +5,7 @@
 import { WriteOrder } from './write/write-order.ts'
 import { Writer } from '../codec/bytes.ts'
 import type { Call } from './call-options.ts'
+import { MEMORY, memoryIn } from './read-memory.ts'
 import { openStored } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
 import type { PackingCompressor } from '../hooks/compressor.ts'
@@ -332,23 +333,30 @@ interface Latest {
   readonly rights: RightsRevision
 }
 
-const requestOf = (
+function requestOf(
   operation: string,
   access: readonly Access[],
-  { options, caller, isDryRun }: Pick<Call | CallRequest, 'options' | 'caller' | 'isDryRun'>,
+  call: Pick<Call | CallRequest, 'options' | 'caller' | 'isDryRun'>,
   isRecheck = false,
-): CallRequest => ({
-  operation,
-  access,
-  options,
-  isDryRun,
-  isRecheck,
-  caller,
-  actor: undefined,
-  credential: undefined,
-  decidedBy: undefined,
-  visible: undefined,
-})
+): CallRequest {
+  const { options, caller, isDryRun } = call
+  const request: CallRequest = {
+    operation,
+    access,
+    options,
+    isDryRun,
+    isRecheck,
+    caller,
+    actor: undefined,
+    credential: undefined,
+    decidedBy: undefined,
+    visible: undefined,
+  }
+  const memory = memoryIn(options) ?? memoryIn(call)
+  if (memory === undefined) return request
+  // Beside the options: a hook may pass those to a read of its own, and must get decoded values from it.
+  return Object.assign(request, { options: { ...options, [MEMORY]: undefined }, [MEMORY]: memory })
+}
 
 function revisionOf(space: Keyspace, key: Key): number {
   const slot = find(space, key)

@@ -23,7 +23,7 @@ import { nameKeyIn } from '../base/arguments.ts'
 import { copyOptions } from '../codec/copy-argument.ts'
 import { checkKey } from '../codec/index.ts'
 import type { ConcordError } from '../errors.ts'
-import { openAt } from '../machine/index.ts'
+import { openAt, recordAt } from '../machine/index.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
 import { observe } from '../node/waiters.ts'
 import type { CoreEvent } from '../telemetry.ts'
@@ -44,7 +44,8 @@ import { wantsEntries } from './entry-reads.ts'
 import { get, getEntry, put } from './key-operations.ts'
 import type { Backend, StoreOperation } from './operation.ts'
 import type { CalledStore, MethodCalls, PluginCalls } from './plugin-calls.ts'
-import { ABSENT, entryAt, localReads, readAccess, readEntries, slotNow } from './read.ts'
+import { ABSENT, entryAt, localReads, readAccess, readEntries, slotFor, slotNow } from './read.ts'
+import { memoryIn } from './read-memory.ts'
 import { type CalledOn, ReportedCall, isInvalidCall } from './reported-call.ts'
 import { KeyScan } from './scan/key-scan.ts'
 import { ViewEntries, type ViewRevision, noteRevision } from './scan/view-revision.ts'
@@ -215,7 +216,10 @@ export class Kv extends StoreMethods {
 
   #answerAt(operation: StoreOperation, slot: number, call: Call | undefined): unknown {
     const isValue = operation === get && (call === undefined || !wantsEntries(call.options))
-    return isValue ? openAt(this.#log.machine.users, slot) : entryAt(this.#backend, slot)
+    const memory = memoryIn(call?.options)
+    if (!isValue) return entryAt(this.#backend, slot, memory)
+    const { users } = this.#log.machine
+    return memory === undefined ? openAt(users, slot) : memory.keepStored(recordAt(users, slot).value)
   }
 
   // ------------------------------------------------------------------------------------ the general path
@@ -415,7 +419,7 @@ export class Kv extends StoreMethods {
     if (call === undefined)
       return this.#defaults.signal === undefined ? slotNow(this.#backend, key, this.#consistency) : undefined
     if (call.signal?.aborted === true || call.minRevision !== 0) return undefined
-    return slotNow(this.#backend, key, call.consistency)
+    return slotFor(this.#backend, key, call)
   }
 }
 

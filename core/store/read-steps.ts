@@ -29,17 +29,24 @@ export const STEP_MS = 2
 /**
  * Whether the values of these keys are decoded in steps.
  *
+ * @throws like `answerBytes`.
+ */
+export const needsSteps = (users: Keyspace, keys: readonly Key[]): boolean =>
+  // One value is at most as large as its own limit.
+  keys.length > 1 && answerBytes(users, keys) > STEP_BYTES
+
+/**
+ * The size of the values of these keys, encoded but not compressed.
+ *
  * @throws `BATCH_TOO_LARGE` - they have more than `MAX_ANSWER_BYTES`. No value has been decoded.
  */
-export function needsSteps(users: Keyspace, keys: readonly Key[]): boolean {
-  // One value is at most as large as its own limit.
-  if (keys.length < 2) return false
+export function answerBytes(users: Keyspace, keys: readonly Key[]): number {
   let bytes = 0
   for (const key of keys) {
     const slot = find(users, key)
     if (slot !== -1) bytes += openedBytesAt(users, slot)
   }
-  if (bytes <= MAX_ANSWER_BYTES) return bytes > STEP_BYTES
+  if (bytes <= MAX_ANSWER_BYTES) return bytes
   throw new ConcordError(
     'BATCH_TOO_LARGE',
     `the values of these ${keys.length} keys have ${bytes} bytes, expected at most ${MAX_ANSWER_BYTES} in one answer: read fewer keys in one call`,

@@ -7,7 +7,7 @@ import type { Access, CallRequest } from '../api/hook-events.ts'
 import type { LocalReads } from '../api/store.ts'
 import type { Consistency, Entry, Key } from '../api/types.ts'
 import { TimeSlice } from '../base/time.ts'
-import { checkKey, openStored } from '../codec/index.ts'
+import { checkKey, openStored, storedBytes, uncompressedBytes } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
 import {
   type RecordView,
@@ -20,14 +20,16 @@ import {
   nextDue,
   openAt,
   openView,
+  openedBytesAt,
   recordAt,
 } from '../machine/index.ts'
 import type { MonitoredStream } from './access-monitor.ts'
-import type { Admitted } from './admission.ts'
+import type { Admission, Admitted } from './admission.ts'
 import { type Call, invalidOption, throwIfAborted } from './call-options.ts'
 import { withCursor } from './hidden-keys.ts'
 import type { Backend } from './operation.ts'
-import { STEP_MS, needsSteps, readInSteps } from './read-steps.ts'
+import { type ReadMemory, memoryIn } from './read-memory.ts'
+import { STEP_MS, answerBytes, needsSteps, readInSteps } from './read-steps.ts'
 import { toEntry } from './results.ts'
 import { type ViewRevision, noteRevision } from './scan/view-revision.ts'
 
@@ -44,11 +46,19 @@ export const readAccess = (key: Key): Access => ({ permission: 'read', key })
 /** Converts a record that exists to the result of a read, at the cluster time of the read. */
 type Convert<R> = (backend: Backend, record: RecordView, clusterTime: number, request: CallRequest) => R
 
+/** The value of a record as its caller gets it: after the read hooks, and in the form that its memory keeps. */
+function resultValue(admission: Admission, record: RecordView, request: CallRequest): unknown {
+  const memory = memoryIn(request)
+  if (memory === undefined) return admission.runReadHooks(record, request)
+  if (!admission.hasReadHooks) return memory.keepStored(record.value)
+  return memory.keep(admission.runReadHooks(record, request), uncompressedBytes(record.value))
+}
+
 export const valueOf: Convert<unknown> = ({ admission }, record, _, request) =>
-  admission.runReadHooks(record, request)
+  resultValue(admission, record, request)
 
 export const entryOf: Convert<Entry> = ({ admission }, record, clusterTime, request) =>
-  toEntry(record, clusterTime, admission.runReadHooks(record, request))
+  toEntry(record, clusterTime, resultValue(admission, record, request))
 
 /** An entry in the result of a command, at the cluster time of the machine. */
 export const appliedEntry = (backend: Backend, record: RecordView, request: CallRequest): Entry =>
@@ -67,9 +77,18 @@ export function slotNow({ log }: Backend, key: Key, consistency: Consistency): n
 }
 
 /** The entry in a slot that `slotNow` has just found, when no plugin taps `read`. */
-export function entryAt({ log }: Backend, slot: number): Entry {
+export function entryAt({ log }: Backend, slot: number, memory?: ReadMemory): Entry {
   const record = recordAt(log.machine.users, slot)
-  return toEntry(record, record.expiresAt === 0 ? 0 : log.clusterTimeNow(), openStored(record.value))
+  const value = memory === undefined ? openStored(record.value) : memory.keepStored(record.value)
+  return toEntry(record, record.expiresAt === 0 ? 0 : log.clusterTimeNow(), value)
+}
+
+/** Like `slotNow`, and also undefined when the read has to wait for room in the read budget. */
+export function slotFor(backend: Backend, key: Key, call: Call): number | undefined {
+  const slot = slotNow(backend, key, call.consistency)
+  const memory = memoryIn(call.options)
+  if (memory === undefined || slot === undefined || slot === -1) return slot
+  return memory.hasRoom(openedBytesAt(backend.log.machine.users, slot)) ? slot : undefined
 }
 
 /** Like `readMany` for one key, and without waiting if possible. Throws if the call is invalid or refused. */
@@ -86,7 +105,7 @@ export function readOne<R>(
     !(admitted instanceof Promise) &&
     call.minRevision <= log.machine.revision &&
     call.signal?.aborted !== true
-  const slot = isReady ? slotNow(backend, key, call.consistency) : undefined
+  const slot = isReady ? slotFor(backend, key, call) : undefined
   if (!isReady || slot === undefined) return readAdmitted(backend, admitted, [key], call, convert).then(first)
   noteRevision(call.options, log.machine.revision)
   if (slot === -1) return ABSENT
@@ -122,7 +141,16 @@ async function readAdmitted<R>(
   const { log, admission } = backend
   const admitted = await admitting
   const { clusterTime } = await log.readPoint(call.consistency, call.minRevision, call)
-  if (call.consistency !== 'eventual') await expireKeys(backend, keys, clusterTime, call)
+  const memory = memoryIn(call.options)
+  let bytes = 0
+  // Again after each wait for room, during which the values may have been replaced.
+  for (let grantedBytes = 0; ; grantedBytes = bytes) {
+    if (call.consistency !== 'eventual') await expireKeys(backend, keys, clusterTime, call)
+    if (memory !== undefined) bytes = answerBytes(log.machine.users, keys)
+    const room = bytes > grantedBytes ? memory?.wait(bytes, call) : undefined
+    if (room === undefined) break
+    await room
+  }
   const { users, revision } = log.machine
   const isLarge = needsSteps(users, keys)
   noteRevision(call.options, revision)
@@ -135,10 +163,13 @@ async function readAdmitted<R>(
   }
   // The caller's permissions may be revoked between two steps.
   const resume = (): void => void ({ request } = admission.recheck(admitted))
+  // Reserved, because other reads ask for room between the steps.
+  const reservedBytes = memory?.weigh(bytes) ?? 0
+  memory?.hold(reservedBytes)
   return readInSteps(backend, keys, call, resume, (record) => {
     const { expiresAt: due } = record
     return due !== 0 && due <= clusterTime ? undefined : convert(backend, record, clusterTime, request)
-  })
+  }).finally(() => memory?.hold(-reservedBytes))
 }
 
 /** Throws, or rejects with, the error that refuses the read. A read of this node's own state is authorized by that state. */
@@ -211,6 +242,7 @@ export async function* readEntries(
   const { prefix = '', after } = call.options
   if (typeof prefix !== 'string') throw invalidOption('prefix', prefix, 'a string')
   if (after !== undefined) checkKey(after)
+  const patienceMs = call.deadlineMs - clock.monotonicMs()
   const { admitted, clusterTime } = await admitRange(backend, prefix, call)
   let current = admission.recheck(admitted)
   // No variable holds the machine: this frame would keep it in memory as long as the reader keeps the generator.
@@ -219,6 +251,7 @@ export async function* readEntries(
   const pause = (): Promise<void> => slice.next().then(() => throwIfAborted(call))
   const reader = new MonitoredView(view)
   const monitoring = monitor.start(reader, current)
+  const memory = memoryIn(call.options)
   let cursor = after
   try {
     let step: number = ENTRIES_STEP.first
@@ -227,17 +260,28 @@ export async function* readEntries(
       reader.throwIfRefused()
       const records = view.next(step, ENTRIES_STEP.bytes)
       if (records === undefined) break
+      const stepBytes = memory === undefined ? 0 : bytesOfValues(records)
+      memory?.hold(stepBytes)
       for (const record of records) {
+        const bytes = memory === undefined ? 0 : uncompressedBytes(record.value)
+        if (memory?.hasRoom(bytes) === false)
+          await memory.wait(bytes, { deadlineMs: clock.monotonicMs() + patienceMs, signal: call.signal })
         // Before each record: the reader may be slow, and its permissions may be revoked meanwhile.
         reader.throwIfRefused()
         current = admission.recheck(current)
         view.used()
         if (current.request.visible?.(record.key) === false) continue
         cursor = record.key
-        if (record.expiresAt === 0 || record.expiresAt > clusterTime)
-          yield entryOf(backend, record, clusterTime, current.request)
+        if (record.expiresAt === 0 || record.expiresAt > clusterTime) {
+          const before = memory?.bytes ?? 0
+          const entry = entryOf(backend, record, clusterTime, current.request)
+          const entryBytes = (memory?.bytes ?? 0) - before
+          yield entry
+          memory?.hold(-entryBytes)
+        }
         if (slice.isOver) await pause()
       }
+      memory?.hold(-stepBytes)
       sincePause += step
       step = Math.min(step * 2, ENTRIES_STEP.most)
       if (sincePause < ENTRIES_STEP.most) continue
@@ -252,6 +296,9 @@ export async function* readEntries(
   }
   return undefined
 }
+
+const bytesOfValues = (records: readonly RecordView[]): number =>
+  records.reduce((sum, { value }) => sum + storedBytes(value), 0)
 
 function openRange(backend: Backend, prefix: string, after: Key | undefined, at: ViewRevision): View {
   const { machine } = backend.log

@@ -2,6 +2,7 @@
  * Converts results of the machine to those of the caller: records to entries, stored values to decoded ones,
  * and the outcome of a transaction to that of the call which was implemented by it.
  */
+import type { CallRequest } from '../api/hook-events.ts'
 import { openStored } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
 import type {
@@ -19,6 +20,7 @@ import type {
   TxnOperationResult,
   TxnResult,
 } from '../api/types.ts'
+import { memoryIn } from './read-memory.ts'
 
 /** Seconds left at a cluster time: more than 0 while the key is visible, null for a key that does not expire. */
 export function secondsLeft(expiresAt: number, clusterTime: number): number | null {
@@ -36,9 +38,12 @@ export function toEntry(record: RecordView, clusterTime: number, value: unknown)
   }
 }
 
-export function toIncrement(result: CommandResult | OpResult): IncrementResult {
+export function toIncrement(result: CommandResult | OpResult, request?: CallRequest): IncrementResult {
   const done = result as IncrementDone
-  return done.ok ? done : { ok: false, reason: done.reason, current: openStored(done.current) }
+  if (done.ok) return done
+  const memory = memoryIn(request)
+  const current = memory === undefined ? openStored(done.current) : memory.keepStored(done.current)
+  return { ok: false, reason: done.reason, current }
 }
 
 /** The result of a put or delete with one compare; `absentWanted`: the compare required an absent key. */

@@ -5,6 +5,7 @@ import type {
   ChangeBatch,
   ChangeReading,
   Clock,
+  ResultMemory,
   Revision,
 } from '../../core/plugin.ts'
 import type { BatchSize } from './errors.ts'
@@ -27,6 +28,7 @@ export interface SelectedReadingOptions {
   readonly previous: boolean
   readonly maxBatchBytes: number
   readonly clock: Clock
+  readonly memory: ResultMemory
   /** Creates the error for a batch whose selected values are too large. */
   readonly tooLarge: (revision: Revision, size: BatchSize) => Error
 }
@@ -37,12 +39,18 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   readonly #slice: SharedTimeSlice
   readonly #changesPerCheck: number
   #untilCheck: number
-  /** The batch in which the time ran out. The following fields hold the progress in it. */
+  /** The batch in which the time or the room ran out. The following fields hold the progress in it. */
   #unfinished: ChangeBatch | undefined
   #at = 0
   #found: WatchedChange[] = []
   #bytes = 0
   #uncompressedBytes = 0
+  /** What `memory` holds for the unfinished batch, or else for the last result. */
+  #heldBytes = 0
+  /** The wait for room for the next change. Never rejects. */
+  #room: Promise<void> | undefined
+  #hasRoom = false
+  #failure: { readonly error: unknown } | undefined
   /** The batch of the change log, if the last result has all its changes and no fields that depend on the watch. */
   contentId: ChangeBatch | undefined
 
@@ -64,6 +72,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   }
 
   take(): WatchBatch | undefined {
+    this.#releaseResult()
     for (;;) {
       const batch = this.#unfinished ?? this.#reading.take()
       if (batch === undefined) return undefined
@@ -75,16 +84,52 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   }
 
   whenMore(fn: () => void): (() => void) | undefined {
-    return this.#unfinished === undefined ? this.#reading.whenMore(fn) : this.#slice.whenRenewed(fn)
+    this.#releaseResult()
+    return this.#unfinished === undefined ? this.#reading.whenMore(fn) : this.#whenResumable(fn)
+  }
+
+  #whenResumable(fn: () => void): () => void {
+    if (this.#room === undefined) return this.#slice.whenRenewed(fn)
+    let isWanted = true
+    void this.#room.then(() => isWanted && fn())
+    return () => void (isWanted = false)
+  }
+
+  /** The reader asks for more, so it has passed the last result on. */
+  #releaseResult(): void {
+    if (this.#heldBytes > 0 && this.#unfinished === undefined) this.#release()
+  }
+
+  #release(): void {
+    this.#options.memory.hold(-this.#heldBytes)
+    this.#heldBytes = 0
+  }
+
+  /** Whether values of this size have to wait for room in the read budget of the node. */
+  #lacksRoom(bytes: number): boolean {
+    const room = this.#hasRoom ? undefined : this.#options.memory.wait(bytes)
+    this.#hasRoom = false
+    if (room === undefined) return false
+    const end = (failure?: { readonly error: unknown }): void => {
+      this.#room = undefined
+      this.#hasRoom = true
+      this.#failure = failure
+    }
+    this.#room = room.then(
+      () => end(),
+      (error: unknown) => end({ error }),
+    )
+    return true
   }
 
   /** Ends after one batch of the change log: the result has no changes if that had no selected ones. */
   async next(): Promise<Result> {
+    this.#releaseResult()
     const next = this.#unfinished === undefined ? await this.#reading.next() : { value: this.#unfinished }
     const batch = next.value
     if (batch === undefined) return { done: true, value: undefined }
     this.#unfinished = batch
-    while (!this.#match(batch)) await new Promise<void>((resolve) => void this.#slice.whenRenewed(resolve))
+    while (!this.#match(batch)) await new Promise<void>((resolve) => void this.#whenResumable(resolve))
     this.#unfinished = undefined
     const { revision, clusterTime } = batch
     return { done: false, value: this.#finish(batch) ?? { revision, clusterTime, changes: [] } }
@@ -92,13 +137,16 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
 
   async return(): Promise<Result> {
     this.#unfinished = undefined
+    this.#release()
     await this.#reading.return?.()
     return { done: true, value: undefined }
   }
 
-  /** Returns false when the time has run out before the last change. */
+  /** Returns false when the time or the room has run out before the last change. */
   #match({ changes, clusterTime }: ChangeBatch): boolean {
-    const { selected, previous, maxBatchBytes } = this.#options
+    const { selected, previous, maxBatchBytes, memory } = this.#options
+    if (this.#failure !== undefined) throw this.#failure.error
+    if (this.#room !== undefined) return false
     for (; this.#at < changes.length; this.#at++) {
       // The change log limits the batches of a turn, which covers the first change of each if that is cheap.
       if ((this.#at > 0 || selected.hasRegex) && --this.#untilCheck <= 0) {
@@ -108,11 +156,14 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
       const change = changes[this.#at]!
       const match = selected.match(change)
       if (match === undefined) continue
+      const bytes = change.uncompressedValueBytes + (previous ? change.uncompressedPreviousBytes : 0)
+      if (this.#lacksRoom(bytes)) return false
       this.#bytes += change.valueBytes + (previous ? change.previousBytes : 0)
-      this.#uncompressedBytes +=
-        change.uncompressedValueBytes + (previous ? change.uncompressedPreviousBytes : 0)
+      this.#uncompressedBytes += bytes
       if (this.#bytes > maxBatchBytes || this.#uncompressedBytes > MAX_UNCOMPRESSED_BYTES) continue
-      this.#found.push(watchedChangeOf(change, clusterTime, previous, match.selections))
+      const before = memory.bytes
+      this.#found.push(watchedChangeOf(change, clusterTime, previous, match.selections, memory))
+      this.#heldBytes += memory.bytes - before
     }
     return true
   }
@@ -146,6 +197,7 @@ function watchedChangeOf(
   clusterTime: number,
   withPrevious: boolean,
   selections: readonly string[] | undefined,
+  memory: ResultMemory,
 ): WatchedChange {
   const { type, key, revision, createRevision, version, expiresAt, actor, requestId, trace } = change
   const result: Writable<WatchedChange> =
@@ -153,14 +205,14 @@ function watchedChangeOf(
       ? {
           type,
           key,
-          value: change.value,
+          value: memory.keepChanged(change, 'value'),
           revision,
           createRevision,
           version,
           ttl: ttlAt(clusterTime, expiresAt),
         }
       : { type, key, revision, createRevision, version }
-  const previous: unknown = withPrevious ? change.previous : undefined
+  const previous: unknown = withPrevious ? memory.keepChanged(change, 'previous') : undefined
   // Most changes have none of these fields, and spreading an object would cost more than all the rest.
   if (previous !== undefined) result.previous = previous
   if (actor !== undefined) result.actor = actor

@@ -14,12 +14,18 @@ export interface SnapshotParts {
  * @throws `SNAPSHOT_TOO_OLD` - the reader was slower than the node can keep replaced values.
  */
 export async function* snapshot(
-  { scan }: Pick<OperationCall, 'scan'>,
+  { scan, memory }: Pick<OperationCall, 'scan' | 'memory'>,
   { limiter }: SnapshotParts,
   selected: Selected,
   consistency?: Consistency,
 ): AsyncGenerator<WatchBatch, Revision> {
-  const range = { prefix: selected.prefix, keys: selected.keys, consistency, releaseIdle: true } as const
+  const range = {
+    prefix: selected.prefix,
+    keys: selected.keys,
+    consistency,
+    releaseIdle: true,
+    memory,
+  } as const
   const found = scan(range, (record): WatchedChange | undefined => {
     const match = selected.match({ key: record.key, type: 'put', requestId: undefined })
     return match && { ...asPut(record.entry()), ...match }
@@ -33,6 +39,8 @@ export async function* snapshot(
     yield { revision, clusterTime, changes: [], snapshot: 'begin' }
     while (page.done !== true) {
       yield { revision, clusterTime, changes: page.value, snapshot: 'part' }
+      // The snapshots that have the slots may be waiting for this room.
+      found.releasePage()
       page = await limited(() => pages.next())
     }
     yield { revision, clusterTime, changes: [], snapshot: 'end' }

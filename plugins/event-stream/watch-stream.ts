@@ -2,7 +2,7 @@
  * The batches of one watch: first its beginning, then the selected changes from the change log, and between them
  * reports of its position. Available batches are returned without a promise.
  */
-import { type BufferedIterator, ConcordError, type Revision } from '../../core/plugin.ts'
+import { type BufferedIterator, ConcordError, type ResultMemory, type Revision } from '../../core/plugin.ts'
 import { compacted, restored, tooLarge } from './errors.ts'
 import type { WatchBatch } from './methods.ts'
 import type { OpenWatch } from './open-watches.ts'
@@ -38,6 +38,7 @@ export interface WatchStreamParts {
   readonly signal: AbortSignal
   /** Revision of the store when the watch was called. */
   readonly calledAt: Revision
+  readonly memory: ResultMemory
   readonly beginning: Beginning
   /** A snapshot of the current keys on this node. */
   readonly snapshot: () => Beginning
@@ -131,6 +132,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
       previous,
       maxBatchBytes,
       clock: watching.clock,
+      memory: this.#parts.memory,
       tooLarge: (revision, size) => tooLarge(this.#delivered, revision, size),
     })
     this.#reader = new TimedReader(this.#reading, watching.clock)

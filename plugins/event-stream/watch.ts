@@ -111,6 +111,7 @@ export const watch = operation({
         actor,
         signal,
         calledAt,
+        memory: call.memory,
         beginning: begin(call, selected, input),
         // Eventual, because the following changes are read on this node, too: the watch can then continue without a
         // leader.

@@ -102,6 +102,7 @@ const searchCallOf = (call: PluginCall): Call => ({
   scan: (range, pick) => call.scan(range, pick),
   pause: () => call.pause(),
   mayRead: (keys) => call.mayRead(keys),
+  memory: call.memory,
   indexes: indexingOf(call.service).all,
 })
 

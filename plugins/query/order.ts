@@ -78,11 +78,16 @@ const EMPTY: Readonly<Partial<Record<ValueType, unknown>>> = {
   object: {},
 }
 
+/** The field by which a value is sorted, without content that the order ignores. */
+export function sortField(value: unknown, names: NonNullable<Sorting['names']>): unknown {
+  const by = fieldAt(value, names)
+  return EMPTY[typeOf(by)!] ?? by
+}
+
 /** The position after an entry, as text that every interface can pass on: its key, or JSON that also has the field. */
 export function positionOf({ key, value }: Entry, sorting: Sorting | undefined): string {
   if (sorting?.names === undefined) return key
-  const by = fieldAt(value, sorting.names)
-  return JSON.stringify(toJson({ by: EMPTY[typeOf(by)!] ?? by, key }))
+  return JSON.stringify(toJson({ by: sortField(value, sorting.names), key }))
 }
 
 function parsePosition(position: string): SortPosition {

@@ -3,9 +3,14 @@
  * them, with the last one on top; at the end they are sorted, with pauses. The size of the heap is limited in bytes.
  */
 import { isMap, isSet } from 'node:util/types'
-import { ConcordError, type Entry, type OperationCall, type ScannedRecord } from '../../core/plugin.ts'
-import { comparePositions, type Sorting, type SortPosition } from './order.ts'
-import { fieldAt } from './values.ts'
+import {
+  ConcordError,
+  type Entry,
+  type OperationCall,
+  type ResultMemory,
+  type ScannedRecord,
+} from '../../core/plugin.ts'
+import { comparePositions, sortField, type Sorting, type SortPosition } from './order.ts'
 
 /** Maximum size of the matches that one query keeps at the same time. */
 export const MAX_KEPT_BYTES = 32 * 1024 * 1024
@@ -14,16 +19,21 @@ const OVERHEAD_BYTES = 200
 
 interface HeapItem extends SortPosition {
   readonly entry: Entry
+  /** What counts towards `MAX_KEPT_BYTES`. */
   readonly bytes: number
+  /** What counts towards the read budget of the node. */
+  readonly heldBytes: number
 }
 
 export class OrderedEntries {
   readonly #sorting: Sorting
+  readonly #memory: ResultMemory
   readonly #limit: number
   readonly #heap: HeapItem[] = []
   #bytes = 0
 
-  constructor(sorting: Sorting, limit = Infinity) {
+  constructor(sorting: Sorting, memory: ResultMemory, limit = Infinity) {
+    this.#memory = memory
     this.#sorting = sorting
     this.#limit = limit
   }
@@ -37,13 +47,16 @@ export class OrderedEntries {
   add(record: ScannedRecord, values: boolean): void {
     const { names } = this.#sorting
     const { key } = record
-    const by = names === undefined ? undefined : fieldAt(record.value, names)
+    const by = names === undefined ? undefined : sortField(record.value, names)
     if (this.#heap.length >= this.#limit) {
       if (this.#limit === 0 || this.#compare({ by, key }, this.#heap[0]!) >= 0) return
-      this.#pop()
+      this.#memory.hold(-this.#pop().heldBytes)
     }
     const bytes = values || names !== undefined ? record.bytes : 0
-    this.#push({ by, key, entry: record.entry(values), bytes: bytes + OVERHEAD_BYTES })
+    const before = this.#memory.bytes
+    const entry = record.entry(values)
+    this.#memory.hold(sizeOf(by))
+    this.#push({ by, key, entry, bytes: bytes + OVERHEAD_BYTES, heldBytes: this.#memory.bytes - before })
     if (this.#bytes <= MAX_KEPT_BYTES) return
     throw new ConcordError(
       'BATCH_TOO_LARGE',
@@ -52,7 +65,13 @@ export class OrderedEntries {
     )
   }
 
-  /** All matches in their order. Empties the heap. */
+  /** Drops all matches. */
+  clear(): void {
+    for (const { heldBytes } of this.#heap.splice(0)) this.#memory.hold(-heldBytes)
+    this.#bytes = 0
+  }
+
+  /** All matches in their order. Empties the heap; their memory stays counted. */
   async take(pause: OperationCall['pause']): Promise<readonly Entry[]> {
     const entries: Entry[] = []
     while (this.#heap.length > 0) {

@@ -31,14 +31,17 @@ export async function queryPage(
   let last: Entry | undefined
   let bytes = 0
   const found = await query(call, { ...input, ...reads })
+  const opened = (entry: Entry): Entry => ({ ...entry, value: call.memory.open(entry.value) })
   for await (const entry of found) {
     if (entries.length === limit || bytes >= PAGE_BYTES) {
-      const next = last !== undefined && { next: positionOf(last, sorting) }
+      const next = last !== undefined && { next: positionOf(opened(last), sorting) }
       return { entries, more: true, ...next, revision: found.viewRevision! }
     }
     last = entry
     entries.push(values ? entry : { ...entry, value: undefined })
-    bytes += sizeOfEntry(entries.at(-1)!)
+    const entryBytes = sizeOfEntry(opened(entries.at(-1)!))
+    bytes += entryBytes
+    call.memory.hold(entryBytes)
   }
   return { entries, more: false, revision: found.viewRevision! }
 }

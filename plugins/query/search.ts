@@ -16,7 +16,7 @@ import { boundsOf, readSelection, type KeyBounds, type SelectionInput } from './
 import { fieldAt } from './values.ts'
 import type { Observations } from './where.ts'
 
-export interface Call extends Pick<OperationCall, 'scan' | 'pause' | 'mayRead'> {
+export interface Call extends Pick<OperationCall, 'scan' | 'pause' | 'mayRead' | 'memory'> {
   readonly indexes: PluginIndexes
 }
 
@@ -139,12 +139,18 @@ export async function query(call: Call, input: QueryInput): Promise<EntryReader>
   const { limit, offset = 0, values = true } = input
   const sorting = readOrder(input.order, input.after)
   const read = withSkipped(input)
-  const search = await searchFor(call, input, { ...read, sorting })
+  const search = await searchFor(keeping(call), input, { ...read, sorting })
   if (sorting !== undefined) return sorted(call, search, sorting, read)
   const scan = search.scan(limit, (record) => (search.matches > offset ? record.entry(values) : undefined))
   await scan.opened()
   return new EntryReader(scan, scan)
 }
+
+/** For scans whose entries are kept, and so count towards the read budget of the node. */
+const keeping = (call: Call): Call => ({
+  ...call,
+  scan: (range, pick) => call.scan({ ...range, memory: call.memory }, pick),
+})
 
 /** The input with a limit that includes the matches which `offset` skips: they have to be found, too. */
 function withSkipped(input: QueryInput): QueryInput {
@@ -153,7 +159,7 @@ function withSkipped(input: QueryInput): QueryInput {
 }
 
 async function sorted(call: Call, search: Search, sorting: Sorting, input: QueryInput): Promise<EntryReader> {
-  const { best, scan } = await collectSorted(search, sorting, input)
+  const { best, scan } = await collectSorted(call, search, sorting, input)
   const entries = (await best.take(call.pause)).slice(input.offset)
   return new EntryReader(
     scan,
@@ -165,12 +171,13 @@ async function sorted(call: Call, search: Search, sorting: Sorting, input: Query
 
 /** All matches in their order, or the first `limit`. */
 async function collectSorted(
+  { memory }: Call,
   search: Search,
   sorting: Sorting,
   { limit, values = true }: QueryInput,
 ): Promise<{ readonly best: OrderedEntries; readonly scan: Scan<unknown> }> {
   for (;;) {
-    const best = new OrderedEntries(sorting, limit)
+    const best = new OrderedEntries(sorting, memory, limit)
     const scan = search.scan(undefined, (record) => {
       best.add(record, values)
       return undefined
@@ -178,6 +185,7 @@ async function collectSorted(
     await drain(scan)
     // Keys that are not in the part of the index read so far come after those that are.
     if (scan.found !== 'more' || search.matches >= limit! || !search.widen()) return { best, scan }
+    best.clear()
   }
 }
 
@@ -190,10 +198,14 @@ export async function count(call: Call, input: SelectionInput): Promise<number> 
 export async function explain(call: Call, given: QueryInput): Promise<Explanation> {
   const input = withSkipped(given)
   const sorting = readOrder(input.order, input.after)
-  const search = await searchFor(call, input, { ...input, sorting, isExplained: true })
+  const search = await searchFor(sorting ? keeping(call) : call, input, {
+    ...input,
+    sorting,
+    isExplained: true,
+  })
   let scan: Scan<unknown>
   if (sorting === undefined) await drain((scan = search.scan(input.limit, () => true)))
-  else ({ scan } = await collectSorted(search, sorting, { ...input, values: false }))
+  else ({ scan } = await collectSorted(call, search, sorting, { ...input, values: false }))
   const { keys, matches, otherTypes } = search
   const index = scan.found === undefined ? null : search.index
   return { index, prefix: boundsOf(input).prefix, keys, matches, otherTypes, revision: scan.revision! }

@@ -385,6 +385,15 @@ const limits = {
       'x-unit': 'bytes',
       'x-env': 'CONCORD_LIMITS_QUEUE_BYTES',
     },
+    readBytes: {
+      type: 'integer',
+      description:
+        'Memory that all reads hold at one time: unsent answers, pages, sorted matches, batches of watches. Beyond it, reads wait, and get `OVERLOADED` at their deadline. Default: a 16th of the heap, or less if the data leaves less room.',
+      minimum: MiB,
+      maximum: 1024 * 1024 * MiB,
+      'x-unit': 'bytes',
+      'x-env': 'CONCORD_LIMITS_READ_BYTES',
+    },
     memoryBytes: {
       type: 'integer',
       description:

@@ -226,6 +226,10 @@ export interface LimitsOptions {
    */
   readonly queueBytes?: number | undefined
   /**
+   * Memory that all reads hold at one time: unsent answers, pages, sorted matches, batches of watches. Beyond it, reads wait, and get `OVERLOADED` at their deadline. Default: a 16th of the heap, or less if the data leaves less room. (1 048 576 to 1 099 511 627 776; bytes)
+   */
+  readonly readBytes?: number | undefined
+  /**
    * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly memoryBytes?: number | undefined
@@ -513,6 +517,10 @@ export interface LimitsConfig {
    * Commands that wait to be written, and, counted apart, writes that a plugin holds. Past it new ones are refused with `OVERLOADED`. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes: number
+  /**
+   * Memory that all reads hold at one time: unsent answers, pages, sorted matches, batches of watches. Beyond it, reads wait, and get `OVERLOADED` at their deadline. Default: a 16th of the heap, or less if the data leaves less room. (1 048 576 to 1 099 511 627 776; bytes)
+   */
+  readonly readBytes?: number | undefined
   /**
    * Memory for keys, values and indexes. At the quota of the smallest member, writes that add data are refused with `MEMORY_FULL`. Default: what the container or the machine can hold. (1 048 576 to 1 099 511 627 776; bytes)
    */

@@ -17,6 +17,7 @@ import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { NodeEvents } from '../../core/api/hook-events.ts'
 import { Kv } from '../../core/store/kv.ts'
 import { OperationCalls } from '../../core/host/operations/operation-calls.ts'
+import type { ReadBudget } from '../../core/store/read-budget.ts'
 import { OpenReaders } from '../../core/store/scan/open-readers.ts'
 import { TokenGuardedLog } from './token-guarded-log.ts'
 import type { NodeLog } from './node-log.ts'
@@ -79,6 +80,7 @@ export interface NodeParts {
   readonly host: PluginHost
   readonly methods: MethodRunner
   readonly rules: CallRules
+  readonly reads: ReadBudget
   readonly nodeLog: NodeLog
   readonly telemetry: Telemetry
   /** The connections to other nodes; undefined for a single node. */
@@ -131,7 +133,7 @@ export class OpenNode extends Kv implements Concord {
     const { tokenPlugin } = config
     const isForgotten = tokenPlugin !== undefined && config.plugins[tokenPlugin] === undefined
     const events = new CallEvents(parts.telemetry, rules.nowMs)
-    const operations = new OperationCalls(host.operations, events, parts.clock)
+    const operations = new OperationCalls(host.operations, events, parts.clock, parts.reads)
     const iterators = createBudget(config.limits.iteratorBytes)
     const isOnPostgres = postgresIn(config) !== undefined
     const hasOthers = config.cluster !== undefined || isOnPostgres

@@ -17,6 +17,8 @@ import type { Clock, Entropy } from '../../core/ports.ts'
 import type { CallRules } from '../../core/store/call-options.ts'
 import type { Kv } from '../../core/store/kv.ts'
 import type { Sessions } from '../server/sessions.ts'
+import type { ReadBudget } from '../../core/store/read-budget.ts'
+import { ReadMemory } from '../../core/store/read-memory.ts'
 import type { OpenNode } from './embedded-node.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { lockPluginDirectory } from './plugin-directories.ts'
@@ -25,6 +27,7 @@ import { lockPluginDirectory } from './plugin-directories.ts'
 export interface OpeningNode {
   readonly clock: Clock
   readonly rules: CallRules
+  readonly reads: ReadBudget
   readonly storage: NodeStorage | undefined
   readonly log: ManagedLog | undefined
   readonly node: OpenNode | undefined
@@ -114,6 +117,7 @@ function endpointOf(opening: OpeningNode): EndpointPort {
       return opening.node?.refusalOfClients ?? present(opening.sessions).refusal
     },
     accept: (socket: Socket) => present(opening.sessions).accept(socket, false),
+    memoryFor: (client: string) => new ReadMemory(opening.reads, client, true),
   })
 }
 

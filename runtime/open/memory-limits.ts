@@ -3,6 +3,7 @@ import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import { resourceLimits } from 'node:worker_threads'
 import type { MemoryLimits } from '../../core/api/types.ts'
+import type { ChangeRetention } from '../../core/changes/types.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 
 const MiB = 1024 * 1024
@@ -17,6 +18,14 @@ const OVERHEAD_WITHOUT_DISK = OVERHEAD + 1
 const HEAP_SHARE = 0.8
 /** In a process so small that the bases take nearly all of it. */
 const MIN_SHARE = 0.25
+
+/** The part of `BASE_BYTES` that is not left for reads. */
+const RUNTIME_BYTES = 100 * MiB
+const MIN_READ_ROOM_BYTES = 16 * MiB
+/** Reads may exceed their budget by its size, and the heap quota leaves them and the application a fifth of the heap. */
+const READ_HEAP_SHARE = 1 / 16
+/** The share of the room for reads that a change log in memory may take. At the default quota, its default size fits. */
+const CHANGE_LOG_SHARE = 2 / 3
 
 export interface ProcessMemory {
   /** What the process may use before the kernel kills it. */
@@ -44,11 +53,61 @@ export function oldSpaceMiB(flags: string): number | undefined {
   return Number(last?.[1]) || undefined
 }
 
+const overheadOf = (storage: ResolvedConfig['storage']): number =>
+  storage === 'memory' ? OVERHEAD_WITHOUT_DISK : OVERHEAD
+
+/** Divides the memory that the data leaves between the budget of reads and a change log that is kept in memory. */
+export class ReadRoom {
+  readonly #config: Pick<ResolvedConfig, 'limits' | 'storage'>
+  readonly #process: ProcessMemory
+  readonly #usedBytes: () => number
+
+  /** @param usedBytes the data, as the quota counts it. */
+  constructor(
+    config: Pick<ResolvedConfig, 'limits' | 'storage'>,
+    memory: ProcessMemory,
+    usedBytes: () => number,
+  ) {
+    this.#config = config
+    this.#process = memory
+    this.#usedBytes = usedBytes
+  }
+
+  get #bytes(): number {
+    const dataBytes = this.#usedBytes() * overheadOf(this.#config.storage)
+    return Math.max(MIN_READ_ROOM_BYTES, this.#process.availableBytes - RUNTIME_BYTES - dataBytes)
+  }
+
+  get #changeLogBytes(): number {
+    return Math.floor(this.#bytes * CHANGE_LOG_SHARE)
+  }
+
+  /** The retention of a change log in memory, which shrinks when the data leaves too little for it. */
+  bound(retention: ChangeRetention | undefined): ChangeRetention | undefined {
+    if (retention === undefined) return undefined
+    const retainBytes = (): number => Math.min(retention.retainBytes, this.#changeLogBytes)
+    return {
+      retainMs: retention.retainMs,
+      get retainBytes() {
+        return retainBytes()
+      },
+    }
+  }
+
+  /** The budget of reads, beside a change log that takes this much memory. */
+  budgetBytes(changeLogBytes: number): number {
+    const { readBytes } = this.#config.limits
+    if (readBytes !== undefined) return readBytes
+    const leftBytes = this.#bytes - Math.min(changeLogBytes, this.#changeLogBytes)
+    return Math.floor(Math.min(leftBytes / 2, this.#process.heapBytes * READ_HEAP_SHARE))
+  }
+}
+
 export function memoryLimits(
   { limits, storage }: Pick<ResolvedConfig, 'limits' | 'storage'>,
   { availableBytes, heapBytes }: ProcessMemory,
 ): MemoryLimits {
-  const overhead = storage === 'memory' ? OVERHEAD_WITHOUT_DISK : OVERHEAD
+  const overhead = overheadOf(storage)
   const derivedBytes = Math.floor(
     Math.max((availableBytes - BASE_BYTES) / overhead, availableBytes * MIN_SHARE),
   )

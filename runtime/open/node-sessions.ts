@@ -9,6 +9,7 @@ import { toleratedFields } from '../../core/host/operations/operation-input.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import type { Machine } from '../../core/machine/index.ts'
 import type { Clock } from '../../core/ports.ts'
+import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import type { OpenNode } from './embedded-node.ts'
 
@@ -21,6 +22,7 @@ export interface SessionsParts {
   readonly log: Log
   readonly telemetry: Telemetry
   readonly node: OpenNode
+  readonly reads: ReadBudget
   readonly machine: () => Machine
   /** See `NodeProgress`. */
   readonly contactMs: () => number
@@ -76,6 +78,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
     reusesSignals: config.use.length === 0,
     ready: (options) => node.ready(options),
     connections: limits.connections,
+    reads: parts.reads,
     log,
     tracer: telemetry.tracer,
     telemetry,

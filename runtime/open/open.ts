@@ -33,6 +33,7 @@ import {
   openTransport,
   peersOf,
 } from './node-peers.ts'
+import { ReadRoom, memoryOfProcess } from './memory-limits.ts'
 import { sessionsOf } from './node-sessions.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { OpenNode } from './embedded-node.ts'
@@ -40,6 +41,8 @@ import { hostPortsOf } from './host-ports.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { Clock, IdentityStore } from '../../core/ports.ts'
 import type { CallRules } from '../../core/store/call-options.ts'
+import { memoryUse } from '../../core/machine/memory-use.ts'
+import { ReadBudget } from '../../core/store/read-budget.ts'
 import { addMethodsOfOffPlugins } from '../../core/store/store-methods.ts'
 import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
 import type { LogParts, OpenedLog } from './log-parts.ts'
@@ -133,6 +136,8 @@ class NodeBuilder {
   readonly host: PluginHost
   readonly methods: MethodRunner
   readonly rules: CallRules
+  readonly reads: ReadBudget
+  readonly #readRoom: ReadRoom
   readonly #system: OpenPorts
   readonly #act: StartAct
   storage: NodeStorage | undefined
@@ -156,6 +161,12 @@ class NodeBuilder {
       format: log.format,
       logger,
       about: () => this.telemetry.tracer?.logFields(),
+    })
+    const usedBytes = (): number => (this.log === undefined ? 0 : memoryUse(this.log.machine).bytes)
+    this.#readRoom = new ReadRoom(config, memoryOfProcess(), usedBytes)
+    this.reads = new ReadBudget(clock, () => {
+      const isInMemory = this.storage?.changes.isVolatile === true
+      return this.#readRoom.budgetBytes(isInMemory ? (this.changeLog?.sizeBytes ?? 0) : 0)
     })
     const pluginOptions = new Map<string, string>()
     let hasIgnoredToken = false
@@ -229,7 +240,8 @@ class NodeBuilder {
     await withPackages(config, () => host.setup())
     const id = idOf(identity)
     const peers = (this.peers = await this.#openPeers(storage))
-    const changeLog = host.retention && new NodeChangeLog(host.retention, { clock, store: storage.changes })
+    const retention = storage.changes.isVolatile ? this.#readRoom.bound(host.retention) : host.retention
+    const changeLog = retention && new NodeChangeLog(retention, { clock, store: storage.changes })
     this.changeLog = changeLog
     const opened = await openLog({
       id,
@@ -274,6 +286,7 @@ class NodeBuilder {
       log: nodeLog.log,
       telemetry: this.telemetry,
       node,
+      reads: this.reads,
       machine: () => log.machine,
       contactMs: () => log.contactMs(),
       clusterId: () => storage.identity.clusterId || undefined,

@@ -1,6 +1,6 @@
 /** Encodes the values that one side of a connection sends, in the formats that the other side has announced. */
 import { Writer } from '../../core/codec/bytes.ts'
-import { encodeValue } from '../../core/codec/index.ts'
+import { Packed, encodeValue, openStored, uncompressed } from '../../core/codec/index.ts'
 import { EncodedValue, writeRecord } from './frames.ts'
 
 /** What the other side can decode, by its hello. */
@@ -16,9 +16,11 @@ export class MessageEncoder {
   formats: Formats = { keepsBuffers: false, recordBytes: undefined }
   readonly #writer = new Writer()
 
-  /** A value of the store. @throws `INVALID_VALUE`, `VALUE_TOO_LARGE` */
+  /** A value of the store, decoded or as it is stored. @throws `INVALID_VALUE`, `VALUE_TOO_LARGE` */
   readonly value = (value: unknown): EncodedValue => {
     if (value instanceof EncodedValue) return value
+    if (value instanceof Packed)
+      return this.formats.keepsBuffers ? new EncodedValue(uncompressed(value)) : this.value(openStored(value))
     const writer = this.#freeWriter()
     encodeValue(writer, value)
     return new EncodedValue(writer.take())
@@ -35,7 +37,8 @@ export class MessageEncoder {
       recordBytes === undefined ||
       typeof record !== 'object' ||
       record === null ||
-      record instanceof EncodedValue
+      record instanceof EncodedValue ||
+      record instanceof Packed
     )
       return this.value(record)
     const writer = this.#freeWriter()

@@ -10,6 +10,7 @@ import type { CommandCall } from '../../core/plugin.ts'
 import { valueConditionOperations, conditionReads, get, put } from '../../core/store/key-operations.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import type { Kv } from '../../core/store/kv.ts'
+import type { ReadMemory } from '../../core/store/read-memory.ts'
 import { callPlugin, storeOperations } from '../../core/store/store-methods.ts'
 import { dryRun } from '../../core/store/write/dry-run.ts'
 import type { Key, TxnOperation, TxnRequest, TxnResult, Value } from '../../core/api/types.ts'
@@ -34,6 +35,7 @@ export interface Request {
   readonly locks: ClientLocks
   /** Aborts when the client cancels, or has disconnected. */
   readonly abort: AbortController
+  readonly memory: ReadMemory
 }
 
 interface Method {
@@ -103,8 +105,8 @@ const METHODS: ReadonlyMap<string, Method> = new Map<string, Method>([
     'entries',
     {
       isWrite: no,
-      run: async ({ node, options, iterators, abort }) =>
-        iterators.next(iterators.open(node.entries(options), true, abort)),
+      run: async ({ node, options, iterators, abort, memory }) =>
+        iterators.next(iterators.open(node.entries(options), true, { abort, memory })),
     },
   ],
   [
@@ -157,7 +159,15 @@ function isTxnWrite({ request }: RequestHead): boolean {
  * An operation of a plugin: the input is one value, and the options of the call are in the head. A stream that the client only
  * probes is opened and closed again: the answer has the revision at which it would begin.
  */
-async function runOperation({ node, head, values, options, iterators, abort }: Request): Promise<Answer> {
+async function runOperation({
+  node,
+  head,
+  values,
+  options,
+  iterators,
+  abort,
+  memory,
+}: Request): Promise<Answer> {
   const input = record(values[0] ?? {}, 'input')
   // The guard of the call is in the input, that of the client's store in the options.
   const given = { ...input, ...options, ...(input['guard'] !== undefined && { guard: input['guard'] }) }
@@ -170,7 +180,7 @@ async function runOperation({ node, head, values, options, iterators, abort }: R
       await result.return()
       return data({ page: { records: [], revision } satisfies Page })
     }
-    const iterator = iterators.open(result, false, abort)
+    const iterator = iterators.open(result, false, { abort, memory })
     return data({ page: { records: [], iterator, revision } satisfies Page })
   }
   return found(await result)
@@ -179,7 +189,15 @@ async function runOperation({ node, head, values, options, iterators, abort }: R
 const FORMATS = ['table', 'json'] as const
 
 /** A plugin's command. Its `signal` stays in use as long as the result is read. */
-async function runCommand({ node, isLocal, head, options, iterators, abort }: Request): Promise<Answer> {
+async function runCommand({
+  node,
+  isLocal,
+  head,
+  options,
+  iterators,
+  abort,
+  memory,
+}: Request): Promise<Answer> {
   const { signal: _, ...defaults } = options as { readonly signal?: AbortSignal; readonly token?: string }
   const result = await node.runCommand(String(head['name']), {
     store: node.with(defaults),
@@ -191,7 +209,9 @@ async function runCommand({ node, isLocal, head, options, iterators, abort }: Re
     signal: abort.signal,
   })
   if (!isAsyncIterable(result)) return found(result)
-  return data({ page: { records: [], iterator: iterators.open(result, false, abort) } satisfies Page })
+  return data({
+    page: { records: [], iterator: iterators.open(result, false, { abort, memory }) } satisfies Page,
+  })
 }
 
 function found(result: unknown): Answer {

@@ -3,6 +3,7 @@
  * are available, and while the client does not fetch them, nothing more is read from the source.
  */
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
+import type { ReadMemory } from '../../core/store/read-memory.ts'
 import type { MessageEncoder } from '../protocol/encoder.ts'
 import type { EncodedValue } from '../protocol/frames.ts'
 import { RecordCache } from './record-cache.ts'
@@ -16,6 +17,7 @@ export class ReadAhead {
   readonly #stream: OperationStream | undefined
   readonly #encoder: MessageEncoder
   readonly #cache: RecordCache
+  readonly #memory: ReadMemory
   /** `null` for a record that is undefined. */
   #records: (EncodedValue | null)[] = []
   #bytes = 0
@@ -24,7 +26,8 @@ export class ReadAhead {
   #error: unknown
   #wake: (() => void) | undefined
 
-  constructor(source: AsyncIterator<unknown>, encoder: MessageEncoder) {
+  constructor(source: AsyncIterator<unknown>, encoder: MessageEncoder, memory: ReadMemory) {
+    this.#memory = memory
     this.#source = source
     this.#stream = source instanceof OperationStream ? source : undefined
     this.#encoder = encoder
@@ -46,7 +49,9 @@ export class ReadAhead {
     }
     if (this.#records.length === 0 && this.#error !== undefined) throw this.#error as Error
     const records = this.#records.splice(0, this.#pageLength())
-    this.#bytes = bytesOf(this.#records)
+    const takenBytes = bytesOf(records)
+    this.#bytes -= takenBytes
+    this.#memory.hold(-takenBytes)
     this.#read()
     return { records, isLast: this.#isDone && this.#error === undefined && this.#records.length === 0 }
   }
@@ -67,10 +72,16 @@ export class ReadAhead {
     void this.#fill()
   }
 
+  /** Without room in the read budget, a page has one record. */
+  get #wantsMore(): boolean {
+    const { length } = this.#records
+    return length === 0 || (length < PAGE_RECORDS && this.#bytes < PAGE_BYTES && this.#memory.hasRoom(0))
+  }
+
   /** Never rejects. */
   async #fill(): Promise<void> {
     try {
-      while (this.#records.length < PAGE_RECORDS && this.#bytes < PAGE_BYTES) {
+      while (this.#wantsMore) {
         const buffered = this.#stream?.takeBuffered()
         const { done, value } =
           buffered === undefined ? await this.#source.next() : { done: false, value: buffered }
@@ -94,6 +105,7 @@ export class ReadAhead {
     const encoded =
       contentId === undefined ? this.#encoder.record(value) : this.#cache.encode(value, contentId)
     this.#bytes += encoded.bytes.length
+    this.#memory.hold(encoded.bytes.length)
     return encoded
   }
 }

@@ -9,8 +9,11 @@ import { inMicrotask } from '../../core/base/deferred.ts'
 import { reusableAbort } from '../../core/base/reusable-abort.ts'
 import { TimeSlice, withDeadline } from '../../core/base/time.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
+import { Packed, uncompressedBytes } from '../../core/codec/index.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
+import { type ReadBudget, SMALL_BYTES } from '../../core/store/read-budget.ts'
+import { MEMORY, ReadMemory } from '../../core/store/read-memory.ts'
 import {
   EncodedValue,
   FrameReader,
@@ -25,6 +28,7 @@ import {
   type Answer,
   carriesRecords,
   failureOf,
+  iteratorIn,
   type NodeHello,
   type NodeProgress,
   type RequestHead,
@@ -39,6 +43,7 @@ import type { Tracer } from '../../core/tracing.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import { type EndpointNode, type Request, methodOf, releasesSignal } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
+import { UnsentAnswers } from './unsent-answers.ts'
 
 /** Maximum time before the encoding of an answer yields to the event loop. */
 const SLICE_MS = 2
@@ -56,6 +61,11 @@ const SIGN_OF_LIFE_MS = 1000
 const SILENCE_MS = 10_000
 /** An answer without a request. */
 const SIGN_OF_LIFE: Message = { kind: KIND.answer, id: 0, head: null, values: [] }
+/** The methods that return values of the store as they are. A command of a plugin computes with those that it reads. */
+const WITH_VALUES: ReadonlySet<string> = new Set([
+  ...['get', 'getEntry', 'getMany', 'entries', 'operation'],
+  ...['txn', 'putIf', 'deleteIf', 'commitJudged', 'increment'],
+])
 const GAVE_UP = new Error('the client has canceled the request, or has disconnected')
 
 export interface ClientSessionOptions {
@@ -66,6 +76,9 @@ export interface ClientSessionOptions {
   /** `ready` of the node, for standbys. */
   readonly ready: ((options: CallOptions) => Promise<void>) | undefined
   readonly requestLimit: RequestLimit
+  readonly reads: ReadBudget
+  /** The client is the application of a node on a thread, and cannot connect again. */
+  readonly isApplication: boolean
   /** From the plugin for tracing, if there is one. */
   readonly tracer?: Tracer | undefined
   readonly answered: TelemetryEvent<TelemetryEvents['request.answered']>
@@ -89,11 +102,14 @@ interface Received {
 
 interface InFlight extends Omit<Received, 'values'> {
   readonly abort: AbortController
+  readonly memory: ReadMemory
   /**
    * It waits for a record of a stream. It does not count towards the limit of requests, because streams have
    * a limit of their own.
    */
   readonly isWaiting: boolean
+  /** It counts towards the limit of all clients: not while its answer waits for this client to read. */
+  isLimited: boolean
 }
 
 export class ClientSession {
@@ -102,6 +118,7 @@ export class ClientSession {
   readonly #reader = new FrameReader(HELLO_BYTES)
   readonly #encoder = new MessageEncoder()
   readonly #outbox: Outbox
+  readonly #unsent: UnsentAnswers
   readonly #iterators: Iterators
   readonly #locks: ClientLocks
   readonly #inFlight = new RequestTable<InFlight>()
@@ -127,6 +144,11 @@ export class ClientSession {
     this.#socket = socket
     this.#options = options
     this.#outbox = new Outbox(socket, this.#encoder)
+    this.#unsent = new UnsentAnswers(socket, options.reads, this, (error) => {
+      if (options.isApplication) return
+      this.#end(error.message)
+      socket.destroy()
+    })
     this.#iterators = new Iterators(this.#encoder, options.clock, options.iteratorIdleMs)
     this.#locks = new ClientLocks(options.node.keyLocks, options.clock)
     socket.unref()
@@ -135,7 +157,10 @@ export class ClientSession {
       this.#reader.push(chunk)
       this.#pump()
     })
-    socket.on('drain', () => this.#pump())
+    socket.on('drain', () => {
+      this.#unsent.drained()
+      this.#pump()
+    })
     socket.on('timeout', () => {
       if (!this.#isKnown) this.#end('it sent no hello')
       else if (!this.#isBlocked && this.#reader.heldBytes > 0)
@@ -155,6 +180,7 @@ export class ClientSession {
   dismiss(isSuccessor: boolean): Promise<void> | undefined {
     if (this.#isDismissed) return undefined
     this.#isDismissed = true
+    this.#unsent.flush()
     this.#waiting.length = this.#waitingBytes = 0
     const head: ClosingNotice = { lastId: this.#lastStartedId, isSuccessor }
     this.#send({ kind: KIND.closing, id: 0, head, values: [] })
@@ -170,6 +196,7 @@ export class ClientSession {
    * Answers the requests in flight, but waits no longer than `timeoutMs`, and then closes the connection.
    */
   async finish(timeoutMs: number): Promise<void> {
+    this.#unsent.flush()
     this.#iterators.closeAll()
     for (const { abort } of this.#inFlight.all())
       abort.abort(new ConcordError('STOPPED', 'this node has stopped'))
@@ -189,6 +216,7 @@ export class ClientSession {
       this.#inFlight.size - this.#waitingForRecords >= MAX_IN_FLIGHT ||
       this.#inFlightBytes >= this.#options.hello.frameBytes ||
       this.#outbox.unsentBytes >= MAX_UNSENT_BYTES ||
+      this.#unsent.blocksRequests ||
       this.#options.requestLimit.isFull
     )
   }
@@ -287,7 +315,9 @@ export class ClientSession {
   #start({ id, head, values, bytes }: Received): void {
     const abort = this.#spareAborts.pop() ?? reusableAbort()
     const isWaiting = head.method === 'next' && this.#iterators.isStream(head['iterator'])
-    const request = { id, abort, bytes, isWaiting, head }
+    // The node compares `expected` with the decoded value.
+    const memory = new ReadMemory(this.#options.reads, this, !('expected' in head))
+    const request = { id, abort, memory, bytes, isWaiting, isLimited: !isWaiting, head }
     this.#lastStartedId = id
     this.#inFlight.add(request)
     this.#inFlightBytes += bytes
@@ -295,7 +325,7 @@ export class ClientSession {
     else this.#options.requestLimit.begin()
     const fail = (error: unknown): void => this.#respond(request, undefined, error)
     try {
-      this.#run(head, values, abort).then((answer) => this.#onAnswer(request, answer), fail)
+      this.#run(request, values).then((answer) => this.#onAnswer(request, answer), fail)
     } catch (error) {
       // Not at once: the end of a request starts the next one, which would be a recursion.
       inMicrotask(() => fail(error))
@@ -303,12 +333,12 @@ export class ClientSession {
   }
 
   /** May throw. */
-  #run(head: RequestHead, values: readonly unknown[], abort: AbortController): Promise<Answer> {
+  #run({ head, abort, memory }: InFlight, values: readonly unknown[]): Promise<Answer> {
     const { node, isLocal, progress, tracer } = this.#options
     // Like the hello, it describes the node, and is no call of the store.
     if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
     if (head.method === 'ready' && this.standby !== undefined) return this.#ready(head, abort)
-    const options = optionsOf(head, abort)
+    const options = optionsOf(head, abort, memory)
     const request = {
       node,
       isLocal,
@@ -318,17 +348,43 @@ export class ClientSession {
       iterators: this.#iterators,
       locks: this.#locks,
       abort,
+      memory,
     }
     return runInTrace(tracer, request)
   }
 
   #onAnswer(request: InFlight, answer: Answer): void {
-    if (answer.values.length < 2 || answer.values.every(isEncoded)) return this.#respond(request, answer)
-    void this.#encodeAndRespond(request, answer)
+    if (answer.values.length === 0) return this.#respond(request, answer)
+    // A page of an iterator passes from the memory of the iterator to that of its request.
+    const isPage = request.head.method === 'next' || request.head.method === 'entries'
+    const memory = isPage ? new ReadMemory(this.#options.reads, this, true) : request.memory
+    memory.hold(Math.max(0, bytesOf(answer) - memory.bytes))
+    if (memory.bytes <= SMALL_BYTES) return this.#respond(request, answer)
+    this.#unlimit(request)
+    this.#unsent.add({
+      memory,
+      send: () => this.#encodeAndRespond(request, answer),
+      refuse: isWrite(request.head) ? undefined : (error) => this.#refuse(request, answer, error),
+    })
   }
 
-  async #encodeAndRespond(request: InFlight, answer: Answer): Promise<void> {
-    this.#respond(request, await encodedAnswer(answer, this.#encoder.value, this.#options.clock))
+  /** @returns a promise if the answer is encoded in steps. */
+  #encodeAndRespond(request: InFlight, answer: Answer): Promise<void> | undefined {
+    if (answer.values.length < 2 || answer.values.every(isEncoded)) return void this.#respond(request, answer)
+    const encoding = encodedAnswer(answer, this.#encoder.value, this.#options.clock)
+    return encoding.then((encoded) => this.#respond(request, encoded))
+  }
+
+  /** Drops the answer of a read. An iterator must not continue after the page that is lost. */
+  #refuse(request: InFlight, { head }: Answer, error: ConcordError): void {
+    this.#iterators.close(iteratorIn(request.head.method, head))
+    this.#respond(request, undefined, error)
+  }
+
+  #unlimit(request: InFlight): void {
+    if (!request.isLimited) return
+    request.isLimited = false
+    this.#options.requestLimit.end()
   }
 
   /** Ends a request, with its answer or else with the error. */
@@ -339,6 +395,7 @@ export class ClientSession {
     } catch (thrown) {
       this.#endWithError(thrown)
     }
+    this.#unsent.count()
     this.#done(request)
   }
 
@@ -357,7 +414,7 @@ export class ClientSession {
     const { frameBytes } = this.#options.hello
     const maxBytes = method === 'next' ? pageBytes(frameBytes, this.#encoder.formats.recordBytes) : frameBytes
     try {
-      const sent = carriesRecords(method) ? values.map(this.#encoder.record) : values
+      const sent = carriesRecords(method) ? values.map(this.#encoder.record) : values.map(this.#passOn)
       return this.#send({ kind: KIND.answer, id, head, values: sent }, maxBytes)
     } catch (error) {
       // The call has taken effect; only its answer cannot be sent.
@@ -372,6 +429,10 @@ export class ClientSession {
     }
   }
 
+  /** Other values are encoded straight into the frame. */
+  readonly #passOn = (value: unknown): unknown =>
+    value instanceof Packed ? this.#encoder.value(value) : value
+
   #fail(id: number, error: unknown): number {
     if (error instanceof MalformedError) throw error
     const failure = failureOf(error)
@@ -384,13 +445,14 @@ export class ClientSession {
   }
 
   #done(request: InFlight): void {
-    const { abort, bytes, isWaiting, head } = request
+    const { abort, memory, bytes, isWaiting, head } = request
     this.#inFlight.remove(request)
+    if (!this.#iterators.has(memory)) memory.close()
     if (this.#options.reusesSignals === true && releasesSignal(head) && !abort.signal.aborted)
       this.#spareAborts.push(abort)
     this.#inFlightBytes -= bytes
     if (isWaiting) this.#waitingForRecords--
-    else this.#options.requestLimit.end()
+    this.#unlimit(request)
     if (this.#waiting.length > 0 || this.#socket.isPaused()) this.#pump()
     if (this.#inFlight.size === 0) this.#idle?.()
     if (this.#isDismissed && !this.#hasWrites) this.#onWritesAnswered?.()
@@ -414,6 +476,7 @@ export class ClientSession {
     this.#waiting.length = 0
     for (const { abort } of this.#inFlight.all()) abort.abort(GAVE_UP)
     this.#iterators.closeAll()
+    this.#unsent.flush()
     this.#locks.end()
     this.#outbox.flush()
     this.#socket.destroySoon()
@@ -421,14 +484,26 @@ export class ClientSession {
   }
 }
 
-/** For the store: the options of the client, its deadline, and the signal of the request. */
-function optionsOf({ options, timeoutMs }: RequestHead, { signal }: AbortController): object {
-  const own = timeoutMs === undefined ? { signal } : { timeoutMs, signal }
+/** For the store: the options of the client, its deadline, and the signal and the memory of the request. */
+function optionsOf(head: RequestHead, { signal }: AbortController, memory: ReadMemory): object {
+  const { options, timeoutMs } = head
+  const own: Record<string | symbol, unknown> = timeoutMs === undefined ? { signal } : { timeoutMs, signal }
+  if (WITH_VALUES.has(head.method)) own[MEMORY] = memory
   // A `signal` from the client is not an AbortSignal, and the store refuses it.
   return options === undefined ? own : { ...options, ...own, signal: options['signal'] ?? signal }
 }
 
 const isEncoded = (value: unknown): boolean => value instanceof EncodedValue
+
+/** Size of the values of an answer that are encoded or stored ones. */
+function bytesOf({ values }: Answer): number {
+  let bytes = 0
+  for (const value of values) {
+    if (value instanceof EncodedValue) bytes += value.bytes.length
+    else if (value instanceof Packed) bytes += uncompressedBytes(value)
+  }
+  return bytes
+}
 
 function runInTrace(tracer: Tracer | undefined, request: Request): Promise<Answer> {
   const method = methodOf(request.head)

@@ -8,6 +8,7 @@ import { Writer } from '../../core/codec/bytes.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { Clock } from '../../core/ports.ts'
+import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import { HELLO_BYTES, KEEP_ALIVE_MS, KIND, PROTOCOL, writeMessage } from '../protocol/frames.ts'
@@ -34,6 +35,7 @@ export interface SessionsOptions {
   readonly ready?: ClientSessionOptions['ready']
   readonly progress: () => NodeProgress
   readonly connections: number
+  readonly reads: ReadBudget
   readonly log: Log
   /** From the plugin for tracing, if there is one. */
   readonly tracer?: Tracer | undefined
@@ -87,6 +89,8 @@ export class Sessions {
       progress,
       ready: this.#options.ready,
       requestLimit: this.#requestLimit,
+      reads: this.#options.reads,
+      isApplication: node !== this.#options.node,
       tracer,
       answered: telemetry.event('request.answered'),
       isLocal,

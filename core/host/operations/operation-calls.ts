@@ -24,6 +24,8 @@ import {
   revisionIn,
 } from '../../store/call-events.ts'
 import { type Call, type CallRules, OPTIONS, isIgnoredToken, withGrace } from '../../store/call-options.ts'
+import type { ReadBudget } from '../../store/read-budget.ts'
+import { ReadMemory, memoryIn } from '../../store/read-memory.ts'
 import type { Monitoring } from '../../store/access-monitor.ts'
 import { fingerprintOf } from '../../store/write/copied-values.ts'
 import { type OperationRequest, forRequest } from '../../store/write/first-result.ts'
@@ -72,6 +74,8 @@ interface Entered {
   readonly input: object
   /** @param calledAt replaces that of the call. */
   readonly work: (calledAt?: Revision) => unknown
+  /** For a caller in this process; that of another one belongs to its request. */
+  readonly ownMemory: ReadMemory | undefined
 }
 
 /** How long a call may occupy the event loop before `pause` yields. */
@@ -86,13 +90,20 @@ export class OperationCalls implements PluginCalls {
   readonly #operations: ReadonlyMap<string, Registered>
   readonly #events: CallEvents
   readonly #clock: Clock
+  readonly #reads: ReadBudget
   /** Open streams: they have no deadline, and a closing node does not wait for them. */
   readonly #streams = new OpenStreams()
   readonly #closing = new AbortController()
   /** Calls in progress that return a promise. */
   readonly #running = new Set<AbortController>()
 
-  constructor(operations: ReadonlyMap<string, Registered>, events: CallEvents, clock: Clock) {
+  constructor(
+    operations: ReadonlyMap<string, Registered>,
+    events: CallEvents,
+    clock: Clock,
+    reads: ReadBudget,
+  ) {
+    this.#reads = reads
     this.#operations = operations
     this.#events = events
     this.#clock = clock
@@ -166,7 +177,7 @@ export class OperationCalls implements PluginCalls {
     const { store } = called
     const abort = new AbortController()
     const startedMs = this.#clock.monotonicMs()
-    const { call, rights, hasChanged, work } = await this.#enter(one, called, abort.signal)
+    const { call, rights, hasChanged, work, ownMemory } = await this.#enter(one, called, abort.signal)
     const mayWrite = one.operation.effect !== 'read'
     const forwardAbort = (): void => abort.abort(call.signal?.reason)
     if (this.#closing.signal.aborted) abort.abort(this.#closing.signal.reason)
@@ -194,6 +205,7 @@ export class OperationCalls implements PluginCalls {
       this.#running.delete(abort)
       call.signal?.removeEventListener('abort', forwardAbort)
       abort.abort(CALL_IS_OVER)
+      ownMemory?.detach()
     }
   }
 
@@ -221,7 +233,7 @@ export class OperationCalls implements PluginCalls {
       const source = new StreamSource(begun?.ended)
       this.#streams.add(record, stream, store.caller, source.dropped)
       monitoring = store.monitor.start(stream)
-      const { call, input, work, rights, hasChanged } = await this.#enter(
+      const { call, input, work, rights, hasChanged, ownMemory } = await this.#enter(
         one,
         { given, store, record, calledAt, monitoring },
         signal,
@@ -229,7 +241,13 @@ export class OperationCalls implements PluginCalls {
       stream.endWith(call.signal)
       let isOpened = false
       return {
-        source: async (revision) => source.from(iterableOf(await work(revision))),
+        source: async (revision) => {
+          try {
+            return source.from(iterableOf(await work(revision)))
+          } finally {
+            ownMemory?.detach()
+          }
+        },
         calledAt: isDuringReplay && beginsNow(one.operation, input) ? replay.finalRevision(signal) : calledAt,
         reauthorize: () => {
           rights.recheck()
@@ -316,6 +334,9 @@ export class OperationCalls implements PluginCalls {
       changed,
     })
     const scanParts = { plugin, clock: this.#clock, onAdmitted: rights.onScan }
+    const ofRequest = memoryIn(given)
+    const memory = ofRequest ?? new ReadMemory(this.#reads, store.caller, false)
+    memory.deadline = { deadlineMs: operation.stream === true ? Infinity : call.deadlineMs, signal }
     const operationCall: OperationCall = {
       service: service(),
       store: store.scopedStore(name, forRequest(ofStore, request), changed),
@@ -344,9 +365,11 @@ export class OperationCalls implements PluginCalls {
       calledAt,
       signal,
       scan: (range, pick) => store.scan(scanParts, ofStore, range, pick),
+      memory,
       pause: this.#newPause(),
     }
     return {
+      ownMemory: ofRequest === undefined ? memory : undefined,
       call,
       rights,
       hasChanged: (error) => isChanged || (hasProposed && !mayBeAnswerOfSlice(error)),

@@ -157,7 +157,7 @@ async function handle(
     ...(body as object | undefined),
     ...params,
   }
-  const given: Record<string, unknown> = { signal }
+  const given: Record<string, unknown> = { signal, ...call.memory.options }
   if (operation.requestId === true) given['requestId'] = headers['idempotency-key']
   if (acceptsGuard(operation))
     given['guard'] = hasGuardInQuery ? parseGuard(query['guard'] as string | undefined) : found['guard']

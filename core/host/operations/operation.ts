@@ -8,7 +8,7 @@ import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { JsonSchema } from '../contract.ts'
 import type { CommandArgument, CommandCall, PluginCommand } from './plugin-command.ts'
 import type { RouteExample, RouteResponse } from './routes.ts'
-import type { Effect, KeyRange, Scan, ScannedRecord } from '../../api/operations.ts'
+import type { Effect, KeyRange, ResultMemory, Scan, ScannedRecord } from '../../api/operations.ts'
 import type { Store } from '../../api/store.ts'
 import type { CallOptions, Consistency, Guard, Key, Revision } from '../../api/types.ts'
 
@@ -146,6 +146,8 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
    * return few. Rejects with the errors of `store.entries`.
    */
   scan<T>(range: KeyRange, pick: (record: ScannedRecord) => T | undefined): Scan<T>
+  /** For results that may be large: counts them against the read budget of the node, and waits for room in it. */
+  readonly memory: ResultMemory
   /**
    * For long computations: `await call.pause()` from time to time yields to the event loop once this call has occupied it
    * for 5 ms. Returns undefined before that.

@@ -6,6 +6,7 @@
 import { invalidArgument } from '../../base/arguments.ts'
 import { ConcordError } from '../../errors.ts'
 import type { Access, Permission } from '../../api/hook-events.ts'
+import type { ResultMemory } from '../../api/operations.ts'
 import type { Store } from '../../api/store.ts'
 import type { JsonSchema } from '../contract.ts'
 
@@ -146,6 +147,11 @@ export interface RouteCall {
   readonly actor: string | undefined
   /** The store with the rights of the caller, and with the deadline and the consistency that were requested. */
   readonly store: Store
+  /**
+   * Counts what the response holds against the node's read budget, until it is sent. Add `memory.options` to reads whose values
+   * only go to `toJson`.
+   */
+  readonly memory: ResultMemory
   /** Aborts when the client disconnects, or the node closes. */
   readonly signal: AbortSignal
   /**

@@ -109,10 +109,10 @@ export function bytesAt(columns: Columns, slot: number): number {
   return to - from
 }
 
-/** A copy of one record. */
+/** A copy of one record. It shares the bytes of a large value, which are never modified. */
 export const recordAt = (columns: Columns, slot: number): RecordView => ({
   key: keyAt(columns, slot),
-  value: valueAt(columns, slot),
+  value: cellAt(columns, slot) === LARGE ? new Packed(largeAt(columns, slot)) : valueAt(columns, slot),
   revision: revisionAt(columns, slot),
   createRevision: createRevisionAt(columns, slot),
   version: versionAt(columns, slot),

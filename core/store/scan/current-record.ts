@@ -1,7 +1,8 @@
 /** The record that a scan has reached (key-scan.ts), read in place: only a value that is accessed is decoded and copied. */
 import type { Admitted, Admission } from '../admission.ts'
 import { secondsLeft } from '../results.ts'
-import { openStored, unpacked } from '../../codec/index.ts'
+import type { ReadMemory } from '../read-memory.ts'
+import { openStored, uncompressedBytes, unpacked } from '../../codec/index.ts'
 import type { ScannedRecord } from '../../api/operations.ts'
 import {
   type Keyspace,
@@ -12,14 +13,19 @@ import {
   dueAt,
   keyAt,
   openAt,
+  openedBytesAt,
   recordAt,
 } from '../../machine/index.ts'
 import type { Entry, Key, Revision } from '../../api/types.ts'
+
+/** Memory of an entry in addition to its key and value. */
+const ENTRY_BYTES = 200
 
 /** The record that `pick` gets: one object for all of them, valid until `pick` returns. */
 export class CurrentRecord implements ScannedRecord {
   readonly #admission: Admission
   readonly #clusterTime: number
+  readonly #memory: ReadMemory | undefined
   /** Set while a page is read. */
   #space: Keyspace | undefined
   #admitted: Admitted | undefined
@@ -32,7 +38,8 @@ export class CurrentRecord implements ScannedRecord {
   /** Bytes that were decoded since the clock was last read. */
   openedBytes = 0
 
-  constructor(admission: Admission, clusterTime: number) {
+  constructor(admission: Admission, clusterTime: number, memory: ReadMemory | undefined) {
+    this.#memory = memory
     this.#admission = admission
     this.#clusterTime = clusterTime
   }
@@ -72,7 +79,7 @@ export class CurrentRecord implements ScannedRecord {
     if (!this.#isOpen) {
       this.#value = this.#open()
       this.#isOpen = true
-      this.openedBytes += this.bytes
+      this.openedBytes += this.#uncompressedBytes
     }
     return this.#value
   }
@@ -80,7 +87,23 @@ export class CurrentRecord implements ScannedRecord {
   entry(withValue = true): Entry {
     const { key, revision, createRevision, version, expiresAt } = this.#about
     const ttl = secondsLeft(expiresAt, this.#clusterTime)
-    return { key, value: withValue ? this.value : undefined, revision, createRevision, version, ttl }
+    this.#memory?.hold(ENTRY_BYTES + key.length)
+    return { key, value: withValue ? this.#keep() : undefined, revision, createRevision, version, ttl }
+  }
+
+  /** The value for a result. */
+  #keep(): unknown {
+    const memory = this.#memory
+    if (memory === undefined) return this.value
+    if (!memory.isEncoded || this.#admission.hasReadHooks)
+      return memory.keep(this.value, this.#uncompressedBytes)
+    if (!this.#isOpen) this.openedBytes += this.#uncompressedBytes
+    return memory.keepStored(this.#kept?.envelope ?? recordAt(this.#space!, this.#slot).value)
+  }
+
+  get #uncompressedBytes(): number {
+    const kept = this.#kept
+    return kept === undefined ? openedBytesAt(this.#space!, this.#slot) : uncompressedBytes(kept.envelope)
   }
 
   isDueAt(clusterTime: number): boolean {

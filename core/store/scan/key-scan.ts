@@ -22,7 +22,7 @@ import {
 import { KeyRuns } from './key-runs.ts'
 import type { Backend } from '../operation.ts'
 import { admitRange } from '../read.ts'
-import { ScanStep, type SortedKeys } from './scan-step.ts'
+import { PAGE_BYTES, ScanStep, type SortedKeys } from './scan-step.ts'
 import type { Key, Revision } from '../../api/types.ts'
 
 export interface ScanParts extends Backend {
@@ -40,6 +40,7 @@ export class KeyScan<T> implements Scan<T> {
   #opening: Promise<{ readonly call: Call; readonly clusterTime: number }> | undefined
   #admitted: Admitted | undefined
   #idle: IdleRelease | undefined
+  #pageBytes = 0
   revision: Revision | undefined
   clusterTime: number | undefined
   found: Scan<T>['found']
@@ -78,9 +79,14 @@ export class KeyScan<T> implements Scan<T> {
     return this.#admitted.request.visible?.(key) !== false
   }
 
+  releasePage(): void {
+    this.#range.memory?.hold(-this.#pageBytes)
+    this.#pageBytes = 0
+  }
+
   async *[Symbol.asyncIterator](): AsyncGenerator<readonly T[], undefined, undefined> {
     const { log, admission, clock } = this.#parts
-    const { releaseIdle } = this.#range
+    const { releaseIdle, memory } = this.#range
     this.#opening ??= this.#open()
     const { call, clusterTime } = await this.#opening
     const slice = new TimeSlice(clock, STEP_MS)
@@ -90,14 +96,19 @@ export class KeyScan<T> implements Scan<T> {
     const { view, step } = begun
     try {
       for (;;) {
+        const room = memory?.wait(PAGE_BYTES)
+        if (room !== undefined) await room
         this.#admitted = admission.recheck(this.#admitted!)
+        const before = memory?.bytes ?? 0
         const page = step.take(view, this.#admitted)
+        if (page.length > 0) this.#pageBytes = (memory?.bytes ?? 0) - before
         // Once everything has been found, a slow or abandoned reader holds no resources.
         if (step.isLast) view.close()
         if (releaseIdle === true && !step.isLast) this.#idle ??= new IdleRelease(clock, view, log)
         if (page.length > 0) {
           this.#idle?.start()
           yield page
+          this.releasePage()
           this.#idle?.stop()
         }
         if (step.isLast) return undefined

@@ -6,6 +6,7 @@ import type { KeyRange, ScannedRecord } from '../../api/operations.ts'
 import type { RawRecord, RecordSink, View } from '../../machine/index.ts'
 import { CurrentRecord } from './current-record.ts'
 import { withCursor } from '../hidden-keys.ts'
+import type { ReadMemory } from '../read-memory.ts'
 import type { Key } from '../../api/types.ts'
 
 /** Keys that are read from the sorted order at once. */
@@ -18,7 +19,7 @@ const CLOCK_KEY_LENGTH = 256
 /** At most this many records in a page, however fast they are found. */
 const PAGE_RECORDS = 4096
 /** Bound of the values that are decoded for one page. */
-const PAGE_BYTES = 1024 * 1024
+export const PAGE_BYTES = 1024 * 1024
 
 /** The keys to look up, in ascending order. */
 export interface SortedKeys {
@@ -47,7 +48,7 @@ export class ScanStep<T> implements RecordSink {
   constructor(
     slice: TimeSlice,
     admission: Admission,
-    { to, limit = Infinity }: KeyRange,
+    { to, limit = Infinity, memory }: KeyRange,
     pick: (record: ScannedRecord) => T | undefined,
     clusterTime: number,
     keys: SortedKeys | undefined,
@@ -58,7 +59,7 @@ export class ScanStep<T> implements RecordSink {
     this.#pick = pick
     this.#clusterTime = clusterTime
     this.#left = limit
-    this.#record = new CurrentRecord(admission, clusterTime)
+    this.#record = new CurrentRecord(admission, clusterTime, memory as ReadMemory | undefined)
   }
 
   take(view: View, admitted: Admitted): readonly T[] {

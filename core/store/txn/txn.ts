@@ -9,7 +9,8 @@ import { type CommandResult, type TxnDone, encodeTxn } from '../../machine/index
 import { revisionIn } from '../call-events.ts'
 import { type Call, withGrace } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
-import { needsSteps } from '../read-steps.ts'
+import { memoryIn } from '../read-memory.ts'
+import { answerBytes } from '../read-steps.ts'
 import { admitRead, appliedEntry, entryOf, readAccess, readMany } from '../read.ts'
 import { toTxn } from '../results.ts'
 import { type ViewRevision, notingRevision } from '../scan/view-revision.ts'
@@ -76,7 +77,8 @@ function writeTxn(backend: Backend, operation: string, txn: CheckedTxn, call: Ca
     checkTxnSize(txn, settings.batch)
     // Reads are part of the result, which is built in one step: if they are too large, the call is refused before it writes.
     try {
-      needsSteps(users, gets.map(keyOf))
+      const bytes = answerBytes(users, gets.map(keyOf))
+      memoryIn(call.options)?.reserve(bytes)
       return undefined
     } catch (error) {
       return rejectIfAuthorized(backend, operation, gets.map(keyOf), call, error)

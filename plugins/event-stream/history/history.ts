@@ -87,12 +87,15 @@ async function pageOf(
   // Also brings this node as far up to date as the consistency of the call requires.
   const current = await revisionOf(call, key)
   const through = Math.min(before - 1, current ?? log.range.newest)
+  const { memory } = call
   const changes: HistoryChange[] = []
   let bytes = 0
   const visit = (batch: ChangeBatch): boolean => {
     if (changes.length === limit || bytes >= PAGE_BYTES) return false
-    bytes += batch.changes.at(-1)!.uncompressedValueBytes
-    changes.push(historyChangeOf(call, batch))
+    const { uncompressedValueBytes: valueBytes } = batch.changes.at(-1)!
+    const change = historyChangeOf(call, batch)
+    bytes += valueBytes
+    changes.push('value' in change ? { ...change, value: memory.keep(change.value, valueBytes) } : change)
     return true
   }
   const { signal } = call
@@ -101,6 +104,7 @@ async function pageOf(
     through,
     signal,
     maxBytes: SEARCHED_BYTES,
+    room: () => memory.wait(PAGE_BYTES),
     visit,
   })
   const page = {
@@ -111,21 +115,27 @@ async function pageOf(
   }
   if (cutOff !== undefined) {
     const { previousRevision: revision, previous: value } = cutOff
-    return { ...page, earliest: { revision, value: call.afterReadHooks({ key, revision, value }) } }
+    const kept = memory.keep(call.afterReadHooks({ key, revision, value }), cutOff.uncompressedPreviousBytes)
+    return { ...page, earliest: { revision, value: kept } }
   }
   if (next !== null || changes.length > 0 || current !== through) return page
-  const entry = await call.store.getEntry(key, { consistency: 'eventual' })
+  const entry = await call.store.getEntry(key, { consistency: 'eventual', ...memory.options })
   // The key has changed during the search, and that change has the value as its `previous`.
   if (entry?.revision !== current) return pageOf(call, key, limit, before)
   return { ...page, earliest: { revision: current, value: entry.value } }
 }
 
 /** Drops the value: thousands of calls may wait for their search, and each would hold a copy. */
-export const revisionOf = async (
-  { store }: Pick<OperationCall, 'store'>,
+export async function revisionOf(
+  { store, memory }: Pick<OperationCall, 'store' | 'memory'>,
   key: Key,
   consistency?: Consistency,
-): Promise<Revision | undefined> => (await store.getEntry(key, consistency && { consistency }))?.revision
+): Promise<Revision | undefined> {
+  const before = memory.bytes
+  const entry = await store.getEntry(key, { ...(consistency && { consistency }), ...memory.options })
+  memory.hold(before - memory.bytes)
+  return entry?.revision
+}
 
 /** @param batch the changes of one key. */
 export function historyChangeOf(

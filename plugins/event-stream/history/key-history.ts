@@ -22,6 +22,8 @@ export interface Walk {
   readonly signal: AbortSignal
   /** The walk ends when it has searched this much of the change log. Default: no limit. */
   readonly maxBytes?: number
+  /** Awaited when it is the turn of this walk. */
+  readonly room?: () => Promise<void> | undefined
   /** Gets the changes of the key at each revision, newest first. False ends the walk before this batch. */
   readonly visit: (batch: ChangeBatch) => boolean
 }
@@ -56,7 +58,10 @@ export class KeyHistory {
       )
     this.#walks++
     try {
-      return await this.#limiter.begin()(() => this.#walk(walk))
+      return await this.#limiter.begin()(async () => {
+        await walk.room?.()
+        return this.#walk(walk)
+      })
     } finally {
       this.#walks--
     }

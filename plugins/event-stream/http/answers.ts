@@ -59,7 +59,8 @@ export async function answerWatch(
     })
     return answer({ headers: HEADERS, raw: { type, body, reader: admission?.id } })
   }
-  const found = first.snapshot === undefined ? await poll(first, stream, owner.clock, waitMs) : first
+  const found =
+    first.snapshot === undefined ? await poll(first, stream, owner.clock, waitMs, call.memory) : first
   if ('batches' in found) return answer({ headers: HEADERS, data: toJson(found) })
   const body = bodyOf(found, stream, snapshotFormatter(), ({ snapshot }) => snapshot === 'end')
   return answer({ headers: HEADERS, raw: { type: JSON_TYPE, body, reader: admission?.id } })
@@ -82,12 +83,12 @@ const lineOf = (batch: WatchBatch): string => `${escapeLine(JSON.stringify(toJso
 
 function openWatch(
   { hasAuth }: WatchOwner,
-  { store, streamSignal: signal }: RouteCall,
+  { store, memory, streamSignal: signal }: RouteCall,
   admission: Admission | undefined,
   options: WatchOptions,
 ): AsyncIterableIterator<WatchBatch, undefined> {
   const caller = admission !== undefined && hasAuth ? store.with({ token: admission.token ?? '' }) : store
-  return caller.watch({ ...options, signal })
+  return caller.watch({ ...options, ...memory.options, signal })
 }
 
 /** @param isLast ends the response after this batch. Default: the response never ends. */

@@ -2,7 +2,14 @@
  * Watches for clients that cannot read a stream: each response has the changes so far, or none after a timeout. Every
  * response has the revision to pass as `after`, which advances even if no selected key has changed.
  */
-import { ConcordError, toJson, withDeadline, type Clock, type Revision } from '../../../core/plugin.ts'
+import {
+  ConcordError,
+  toJson,
+  withDeadline,
+  type Clock,
+  type ResultMemory,
+  type Revision,
+} from '../../../core/plugin.ts'
 import type { WatchBatch } from '../methods.ts'
 
 /**
@@ -33,6 +40,7 @@ export async function poll(
   stream: AsyncIterator<WatchBatch>,
   clock: Clock,
   waitMs: number,
+  memory: ResultMemory,
 ): Promise<Poll | WatchBatch> {
   const batches: WatchBatch[] = []
   let { revision } = first
@@ -51,9 +59,12 @@ export async function poll(
       if (batch === undefined || batch.snapshot !== undefined) break
       ;({ revision } = batch)
       changes += batch.changes.length
-      length += JSON.stringify(toJson(batch)).length
-      if (batch.changes.length > 0) batches.push(batch)
-      else if (batches.length > 0 || clock.monotonicMs() >= untilMs) break
+      const batchLength = JSON.stringify(toJson(batch)).length
+      length += batchLength
+      if (batch.changes.length > 0) {
+        batches.push(batch)
+        memory.hold(batchLength)
+      } else if (batches.length > 0 || clock.monotonicMs() >= untilMs) break
     }
   } catch (error) {
     // The node is closing: the client continues at this position at another node.

@@ -61,7 +61,7 @@ async function bulkGet(call: RouteCall): Promise<unknown> {
   const { keys, with_ttl: withTtl = false } = call.body as { keys: readonly string[]; with_ttl?: boolean }
   notEmpty(keys, 'Keys')
   const moment: { revision: Revision | undefined } = { revision: undefined }
-  const found = await getManyAsEntries(call.store, keys, notingRevision({}, moment))
+  const found = await getManyAsEntries(call.store, keys, notingRevision(call.memory.options, moment))
   const entries = new Map(keys.map((at, place) => [at, found[place]]))
   return answer({
     headers: { 'concord-revision': String(moment.revision) },

@@ -29,7 +29,11 @@ export async function put(call: RouteCall): Promise<unknown> {
   const revision =
     condition === undefined
       ? (await call.store.put(key, value, options)).revision
-      : revisionOrThrow(await call.store.putIf(key, value, { ...options, ...condition }), key, call)
+      : revisionOrThrow(
+          await call.store.putIf(key, value, { ...options, ...condition, ...call.memory.options }),
+          key,
+          call,
+        )
   return writtenAt(revision)
 }
 
@@ -48,15 +52,20 @@ export async function remove(call: RouteCall): Promise<unknown> {
   }
   if ('ifAbsent' in condition)
     throw new HttpError('INVALID_REQUEST', 'DELETE does not accept If-None-Match; use If-Match')
-  const revision = revisionOrThrow(await call.store.deleteIf(key, { ...options, ...condition }), key, call)
+  const revision = revisionOrThrow(
+    await call.store.deleteIf(key, { ...options, ...condition, ...call.memory.options }),
+    key,
+    call,
+  )
   return answer({ headers: { 'concord-revision': String(revision) }, data: { deleted: true, revision } })
 }
 
 export async function get(call: RouteCall): Promise<unknown> {
   const withTtl = call.query['with_ttl'] === true
-  const { result: entry, headers: about } = await found<Entry>(call, (key, options) =>
-    withTtl ? call.store.getEntry(key, options) : getAsEntry(call.store, key, options),
-  )
+  const { result: entry, headers: about } = await found<Entry>(call, (key, given) => {
+    const options = { ...given, ...call.memory.options }
+    return withTtl ? call.store.getEntry(key, options) : getAsEntry(call.store, key, options)
+  })
   const { revision: changed, value } = entry
   const headers = { ...about, 'concord-mod-revision': String(changed) }
   if (withTtl) {
@@ -67,7 +76,7 @@ export async function get(call: RouteCall): Promise<unknown> {
     ])
     return answer({ headers, json })
   }
-  const raw = rawBody(value, call.headers['accept'] as string | undefined)
+  const raw = rawBody(() => call.memory.open(value), call.headers['accept'] as string | undefined)
   const etag = etagOf(changed, raw?.form)
   if (isUnchanged(call, etag))
     return answer({ status: 304, headers: { ...headers, etag }, raw: { type: 'application/json', body: '' } })

@@ -25,7 +25,7 @@ async function list(call: RouteCall): Promise<unknown> {
   const { prefix = '', cursor, limit = LIMIT_MAX, keys_only: keysOnly, with_ttl: withTtl } = query
   const minRevision = query['min_revision'] as number | undefined
   const after = cursor === undefined ? undefined : keyIn(cursor as string)
-  const entries = call.store.entries({ prefix: prefix as string, after, minRevision })
+  const entries = call.store.entries({ prefix: prefix as string, after, minRevision, ...call.memory.options })
   const shape = withTtl === true ? valueAndTtl : valueOnly
   const texts: (readonly [string, string])[] = []
   let bytes = 0
@@ -36,6 +36,7 @@ async function list(call: RouteCall): Promise<unknown> {
     const text = keysOnly === true ? '' : shape(entry)
     texts.push([entry.key, text])
     bytes += entry.key.length + text.length
+    call.memory.hold(entry.key.length + text.length)
   }
   const last = texts.at(-1)?.[0]
   const next = hasMore && last !== undefined ? cursorAfter(last) : null

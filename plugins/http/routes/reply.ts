@@ -1,4 +1,5 @@
 /** Converts the result or the error of a route's function to the bytes of a response. */
+import type { Readable } from 'node:stream'
 import { isUint8Array } from 'node:util/types'
 import { isAnswer, toJson, type RouteAnswer } from '../../../core/plugin.ts'
 import type { FastifyReply, FastifyRequest } from 'fastify'
@@ -12,10 +13,10 @@ export type StreamingAnswer = NonNullable<RouteAnswer['raw']> & {
 }
 
 /** Opens the stream that is sent. */
-export type OpenStream = (answer: StreamingAnswer) => NodeJS.ReadableStream
+export type OpenStream = (answer: StreamingAnswer) => Readable
 
 /** Opens the stream for the parts of a large response. */
-export type OpenParts = (parts: Iterable<string>) => NodeJS.ReadableStream
+export type OpenParts = (parts: Iterable<string>) => Readable
 
 /** A response up to this length is sent as one text. */
 const JOINED_LENGTH = 256 * 1024

@@ -1,8 +1,9 @@
 /** The call object for a route's function. Expensive parts are created on first use. */
 import { isUint8Array } from 'node:util/types'
-import type { RouteCall, Store, StoreDefaults } from '../../../core/plugin.ts'
+import type { ResponseMemory, RouteCall, Store, StoreDefaults } from '../../../core/plugin.ts'
 import type { FastifyRequest } from 'fastify'
 import type { ServerResponse } from 'node:http'
+import type { Readable } from 'node:stream'
 import type { StoppedServers } from '../server/stopped-servers.ts'
 import type { ValidatedParams } from '../openapi/validation.ts'
 
@@ -13,7 +14,12 @@ export interface CallOwner {
   /** Aborts when the node accepts no more requests. */
   readonly signal: AbortSignal
   readonly stoppedServers: StoppedServers
+  /** The memory of the response to a request. */
+  memoryFor(request: FastifyRequest): ResponseMemory
 }
+
+/** A response of which the socket has this much left is counted, whatever its route has read. */
+const UNSENT_BYTES = 16 * 1024
 
 export class Call implements RouteCall {
   readonly params: RouteCall['params']
@@ -26,7 +32,9 @@ export class Call implements RouteCall {
   readonly token: string | undefined
   readonly actor: string | undefined
   readonly #owner: CallOwner
+  readonly #request: FastifyRequest
   readonly #response: ServerResponse
+  #memory: ResponseMemory | undefined
   #store: Store | undefined
   #signal: AbortSignal | undefined
   #streamSignal: AbortSignal | undefined
@@ -50,6 +58,7 @@ export class Call implements RouteCall {
     this.actor = actor
     this.stream = stream
     this.#owner = owner
+    this.#request = request
     this.#response = response
   }
 
@@ -73,6 +82,40 @@ export class Call implements RouteCall {
       consistency: consistency as StoreDefaults['consistency'],
     }
     return store.with(token === undefined ? defaults : { ...defaults, token })
+  }
+
+  get memory(): ResponseMemory {
+    if (this.#memory !== undefined) return this.#memory
+    const memory = (this.#memory = this.#owner.memoryFor(this.#request))
+    if (this.#response.closed) memory.close()
+    else this.#response.once('close', () => memory.close())
+    return memory
+  }
+
+  /** The whole response has been written: what the client has not read yet counts towards the read budget. */
+  countUnsent(): void {
+    const { writableLength: bytes } = this.#response
+    if (bytes < UNSENT_BYTES && (this.#memory?.bytes ?? 0) === 0) return
+    this.memory.hold(Math.max(0, bytes - this.memory.bytes))
+    this.memory.park(() => this.#response.destroy())
+  }
+
+  /** The same for a response in parts, whose stream is paused while the client has to read. */
+  countWhilePaused(stream: Readable): Readable {
+    let bytes = 0
+    const count = (unsentBytes: number): void => {
+      this.memory.hold(unsentBytes - bytes)
+      bytes = unsentBytes
+    }
+    const park = (): void => {
+      count(this.#response.writableLength + stream.readableLength)
+      this.memory.park(() => this.#response.destroy())
+    }
+    const resume = (): void => {
+      count(0)
+      this.memory.resume()
+    }
+    return stream.on('pause', park).on('end', park).on('resume', resume)
   }
 
   get signal(): AbortSignal {

@@ -21,7 +21,7 @@ interface Body {
 async function transact(call: RouteCall): Promise<unknown> {
   const { compare = [], success, failure = [] } = call.body as Body
   const request = { compare, success: success.map(operationOf), failure: failure.map(operationOf) }
-  const result = await call.store.txn(request, writeOptionsOf(call))
+  const result = await call.store.txn(request, { ...writeOptionsOf(call), ...call.memory.options })
   return answer({ headers: { 'concord-revision': String(result.revision) }, json: resultText(result) })
 }
 

@@ -48,13 +48,14 @@ function rawValue({ bytes, contentType }: RouteCall): Value {
 
 /** The response to a GET that accepts the value as plain text or bytes; `form` is the name of this representation. */
 export function rawBody(
-  value: unknown,
+  decode: () => unknown,
   accept: string | undefined,
 ): { type: string; body: string | Uint8Array; form: string } | undefined {
   if (accept === undefined) return undefined
   const wanted = accept.split(',').map((range) => mediaType(range))
   if (wanted.some((range) => range === 'application/json' || range === '*/*' || range === 'application/*'))
     return undefined
+  const value = decode()
   if (wanted.includes(BYTES) && isUint8Array(value)) return { type: BYTES, body: value, form: 'bytes' }
   if ((wanted.includes(TEXT) || wanted.includes('text/*')) && typeof value === 'string')
     return { type: `${TEXT}; charset=utf-8`, body: wellFormed(value), form: 'text' }

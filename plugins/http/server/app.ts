@@ -3,6 +3,7 @@
  * validated by the schemas of its route, every response has the same envelope, and every error is mapped by one
  * table. Only internal errors of a request are logged.
  */
+import type { Readable } from 'node:stream'
 import { isUint8Array } from 'node:util/types'
 import type {
   FastifyInstance,
@@ -162,12 +163,19 @@ function addRoute(
     if (route.operation === undefined) owner.requestEvents.handled(request, call)
     const result = await route.handle(call)
     announceClose(request, reply, owner)
+    let isStreamed = false
+    const counted = (body: Readable): Readable => {
+      isStreamed = true
+      return call.countWhilePaused(body)
+    }
     const open: OpenStream = (raw) =>
-      openStream(request, reply)({ ...raw, body: whileAuthorized(caller, raw.body) })
-    return sendResult(reply, result, open, (parts) => {
+      counted(openStream(request, reply)({ ...raw, body: whileAuthorized(caller, raw.body) }))
+    const sent = sendResult(reply, result, open, (parts) => {
       owner.requestEvents.stream(request, reply)
-      return partsStream(parts, owner.clock)
+      return counted(partsStream(parts, owner.clock))
     })
+    if (!isStreamed) call.countUnsent()
+    return sent
   }
   app.route({
     method: route.method,

@@ -31,7 +31,7 @@ import { listRoute } from '../routes/list-route.ts'
 import { probeRoutes } from '../routes/probe-routes.ts'
 import { txnRoute } from '../routes/txn-route.ts'
 import { createApp } from './app.ts'
-import type { TokenIdOf } from './client-key.ts'
+import { type ClientKey, clientKeyBy, type TokenIdOf } from './client-key.ts'
 import { ConnectionLimit } from './connection-limit.ts'
 import { answerUnreadable, Listeners } from './listeners.ts'
 import { PendingResponses } from './pending-responses.ts'
@@ -169,6 +169,7 @@ export class Server {
       await this.#ctx.authorize(`${method} ${name}`, [], token)
       return leaderRedirect.redirectUnlessLeader(path)
     }
+    const clientKey = clientKeyBy(this.#idOf)
     const owner = {
       log,
       config,
@@ -184,6 +185,7 @@ export class Server {
       requestEvents: this.#requestEvents,
       signal: this.#closing.signal,
       stoppedServers: new StoppedServers(this.#ctx.clock),
+      memoryFor: (request: Parameters<ClientKey>[0]) => this.#ctx.endpoint.memoryFor(clientKey(request)),
       authorize,
       sendToLeader,
     }

@@ -11,9 +11,11 @@ import { type AnyDefinition, checkDefinition } from '../../../core/host/definiti
 import type { Context, Log, PluginIndexes, PluginSpace, Store, WholeState } from '../../../core/plugin.ts'
 import type { Clock } from '../../../core/ports.ts'
 import type { CallRequest, ReadRequest, WriteRequest } from '../../../core/api/hook-events.ts'
+import { ampleMemory } from '../../support/result-memory.ts'
 
 const NO_ENDPOINT = {
   refusal: undefined,
+  memoryFor: ampleMemory,
   accept: (): never => {
     throw new Error('no connections here')
   },

@@ -6,6 +6,7 @@ import { AccessMonitor } from '../../../core/store/access-monitor.ts'
 import { Admission } from '../../../core/store/admission.ts'
 import { KeyLocks } from '../../../core/store/txn/key-locks.ts'
 import { createHooks } from '../../../core/hooks/hooks.ts'
+import { ReadBudget } from '../../../core/store/read-budget.ts'
 import { Kv } from '../../../core/store/kv.ts'
 import { createBudget, createMachine } from '../../../core/machine/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -332,7 +333,7 @@ export function storeOn(driver: RaftNode, clock: TestClock): Kv {
     monitor: new AccessMonitor(clock, admission),
     rules: { nowMs: () => clock.nowMs, timeoutMs: 5000, consistency: 'leader', pluginOptions: new Map() },
     events,
-    operations: new OperationCalls(new Map(), events, clock),
+    operations: new OperationCalls(new Map(), events, clock, new ReadBudget(clock, () => MIB)),
     iterators: createBudget(MIB),
     keyLocks: new KeyLocks(clock),
     refusal: () => undefined,

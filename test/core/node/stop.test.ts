@@ -11,9 +11,12 @@ import { PluginHost } from '../../../core/host/host.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { heldNode } from './held.ts'
+import { ReadBudget } from '../../../core/store/read-budget.ts'
+import { ampleMemory } from '../../support/result-memory.ts'
 
 const NO_ENDPOINT = {
   refusal: undefined,
+  memoryFor: ampleMemory,
   accept: (): never => {
     throw new Error('no connections here')
   },
@@ -63,8 +66,9 @@ async function nodeThat(close: NodeStorage['close']) {
   }
   const storage = { name: 'n1', log, close } as unknown as NodeStorage
   const methods = new MethodRunner([], { ...systemPorts, logOf: notUsed })
+  const reads = new ReadBudget(clock, () => Infinity)
   const node = new OpenNode(
-    { config, clock, host, methods, rules, nodeLog, telemetry, peers: undefined },
+    { config, clock, host, methods, rules, nodeLog, telemetry, peers: undefined, reads },
     driver,
     storage,
     'n1/x',

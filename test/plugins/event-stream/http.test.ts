@@ -11,6 +11,7 @@ import type { WatchBatch } from '../../../plugins/event-stream/index.ts'
 import { type Api, api } from '../http/api.ts'
 import { ManualClock } from '../../runtime/storage/fixtures.ts'
 import { until } from '../../support/until.ts'
+import { ampleMemory } from '../../support/result-memory.ts'
 
 interface Batch {
   readonly revision: number
@@ -190,7 +191,7 @@ test('a long poll returns its changes before a snapshot begins', async () => {
     batch(90, { snapshot: 'part' }),
   ]
   const stream = Readable.from(given)[Symbol.asyncIterator]()
-  const found = await poll(batch(5), stream, new ManualClock(), 1000)
+  const found = await poll(batch(5), stream, new ManualClock(), 1000, ampleMemory())
   // From there the next call is COMPACTED, and so begins with the snapshot.
   assert.deepEqual(found, { batches: given.slice(0, 1), revision: 6 })
 })

@@ -7,6 +7,7 @@ import { selectionOf } from '../../../plugins/event-stream/selection.ts'
 import { SnapshotLimiter } from '../../../plugins/event-stream/snapshot.ts'
 import { type Beginning, WatchStream } from '../../../plugins/event-stream/watch-stream.ts'
 import { ManualClock } from '../../runtime/storage/fixtures.ts'
+import { ampleMemory } from '../../support/result-memory.ts'
 
 const STEP_MS = 10
 
@@ -60,6 +61,7 @@ function streamOf(keyOf: (revision: number) => string): WatchStream {
     return 0
   }
   return new WatchStream({
+    memory: ampleMemory(),
     watching: {
       changes,
       clock,

@@ -5,6 +5,7 @@ import type { ChangeBatch, ChangeReading, Clock } from '../../../core/plugin.ts'
 import { SelectedReading } from '../../../plugins/event-stream/selected-reading.ts'
 import { selectionOf } from '../../../plugins/event-stream/selection.ts'
 import { memoryNode } from '../../support/node.ts'
+import { ampleMemory } from '../../support/result-memory.ts'
 
 const CHANGES = 1000
 
@@ -31,6 +32,7 @@ for (const [hasRegex, costMs, maxTurnMs] of [
         previous: false,
         maxBatchBytes: CHANGES,
         clock,
+        memory: ampleMemory(),
         tooLarge: () => new Error('too large'),
       })
       const take = (): void => {

@@ -13,6 +13,7 @@ import { until } from '../../support/until.ts'
 import { api, apiOf } from './api.ts'
 import { responsesTo } from './connections.ts'
 import { cuttableProxy } from './proxies.ts'
+import { ampleMemory } from '../../support/result-memory.ts'
 
 type Options = Parameters<typeof connect>[1]
 
@@ -308,6 +309,7 @@ describe('refused clients', () => {
       refused: () => undefined,
       endpoint: {
         refusal: undefined,
+        memoryFor: ampleMemory,
         accept: (socket) => {
           places.add(socket)
           socket.on('close', () => places.delete(socket))

@@ -7,6 +7,7 @@ import type { ScannedRecord } from '../../../core/plugin.ts'
 import { readOrder } from '../../../plugins/query/order.ts'
 import { OrderedEntries } from '../../../plugins/query/ordered.ts'
 import { random } from '../../core/machine/harness.ts'
+import { ampleMemory } from '../../support/result-memory.ts'
 
 const COUNT = 20_000
 
@@ -19,7 +20,7 @@ test('only kept matches are decoded, and sorting can pause', async () => {
     const entry = { key, value: n, revision: 1, createRevision: 1, version: 1, ttl: null }
     return { key, revision: 1, bytes: 8, value: n, entry: () => (made++, entry) }
   })
-  const best = new OrderedEntries(readOrder({ by: [] })!, 100)
+  const best = new OrderedEntries(readOrder({ by: [] })!, ampleMemory(), 100)
   for (const record of records) best.add(record, true)
   // For a random order, 100 and about 100 more each time that their number has grown by a factor of e.
   assert.ok(made < 1000, `${made} entries`)

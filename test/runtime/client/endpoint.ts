@@ -14,6 +14,7 @@ import {
   writeMessage,
 } from '../../../runtime/protocol/frames.ts'
 import type { NodeHello } from '../../../runtime/protocol/messages.ts'
+import { ReadBudget } from '../../../core/store/read-budget.ts'
 import { Sessions } from '../../../runtime/server/sessions.ts'
 import { writeEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
@@ -67,6 +68,7 @@ export async function listening(t: TestContext, options: ListeningOptions = {}):
     },
     progress: () => ({ revision: 0, contactMs: 0 }),
     connections,
+    reads: new ReadBudget(systemPorts.clock, () => 32 * 1024 * 1024),
     log: log as never,
     telemetry: createTelemetry('n1'),
     iteratorIdleMs,
