@@ -58,13 +58,15 @@ class Copier {
         return this.#array(value as unknown[], depth)
       case 'map': {
         const copy = this.#note(value, new Map<unknown, unknown>())
-        for (const [key, item] of [...(value as Map<unknown, unknown>)])
-          copy.set(this.copy(key, depth + 1), this.copy(item, depth + 1))
+        // Listed first, because a getter of an item may add further ones.
+        const entries = [...(value as Map<unknown, unknown>)]
+        for (const [key, item] of entries) copy.set(this.copy(key, depth + 1), this.copy(item, depth + 1))
         return copy
       }
       case 'set': {
         const copy = this.#note(value, new Set<unknown>())
-        for (const item of [...(value as Set<unknown>)]) copy.add(this.copy(item, depth + 1))
+        const items = [...(value as Set<unknown>)]
+        for (const item of items) copy.add(this.copy(item, depth + 1))
         return copy
       }
       case 'date':

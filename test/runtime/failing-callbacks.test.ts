@@ -9,7 +9,7 @@ import { type Concord, type Config, type OwnedNode, open } from '../../runtime/i
 import { atEnd, temporary } from '../support/node.ts'
 import { until } from '../support/until.ts'
 
-const fail = async (): Promise<never> => {
+const fail: () => unknown = async () => {
   throw new Error('thrown by the application')
 }
 
@@ -21,7 +21,7 @@ async function opened(t: TestContext, config: Config): Promise<{ db: Concord; fa
     if (err !== undefined) failures.push(event ?? hook ?? line)
   }
   const log = { logger: pino({ level: 'error' }, { write }) }
-  const db = (await open({ storage: 'memory', timeoutMs: 60_000, log, ...config })) as Concord
+  const db = await open({ storage: 'memory', timeoutMs: 60_000, log, ...config })
   atEnd(t, () => db.close())
   await db.ready()
   return { db, failures }
@@ -82,8 +82,8 @@ test('async reports of a plugin are logged, and an async compress tap refuses th
     version: '1.0.0',
     apiVersion: 1,
     setup(ctx) {
-      ctx.reports(fail)
-      ctx.reportsToMembers(fail)
+      ctx.reports(fail as never)
+      ctx.reportsToMembers(fail as never)
       ctx.hooks.compress.tap(fail as never)
     },
   })
@@ -104,7 +104,7 @@ test('the error of a callback of a session store becomes a warning', async (t) =
 test('a logger whose async method throws loses only its lines', async (t) => {
   const logger = pino({ level: 'info' }, { write: () => undefined })
   let lines = 0
-  logger.info = (() => (lines++, fail())) as never
+  logger.info = () => (lines++, fail())
   const { db } = await opened(t, { log: { logger } })
   await db.put('key', 1)
   assert.ok(lines > 0)

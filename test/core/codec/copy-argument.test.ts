@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Context, definePlugin } from '../../../core/plugin.ts'
+import { definePlugin } from '../../../core/plugin.ts'
 import { keyvStore } from '../../../runtime/adapters/keyv.ts'
 import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
 import type { Config } from '../../../runtime/index.ts'
@@ -14,7 +14,7 @@ const own = definePlugin({
   apiVersion: 1,
   methods: { echo: (_, given: unknown) => given },
   slice: { version: 1, apply: (_, command: unknown) => command },
-  setup: (ctx) => ({ ctx: ctx as Context<unknown, unknown> }),
+  setup: (ctx) => ({ ctx }),
 })
 const config = { use: [own], plugins: { own: true } } as Config
 
@@ -95,7 +95,7 @@ test('the services of auth and backup take their arguments at the call', async (
   const { name } = await db.backup.create()
   await db.putMany(['a/1', 'b/1'].map((key) => ({ key, value: 1 })))
   const request = { name, prefix: 'a/' }
-  const restoring = db.plugin('backup').restore(request, db, { signal: t.signal } as never)
+  const restoring = db.plugin('backup').restore(request, db, { signal: t.signal })
   request.prefix = 'b/'
   await restoring
   assert.deepEqual(await db.getMany(['a/1', 'b/1']), [undefined, 1])
