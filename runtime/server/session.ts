@@ -63,8 +63,16 @@ const SILENCE_MS = 10_000
 const SIGN_OF_LIFE: Message = { kind: KIND.answer, id: 0, head: null, values: [] }
 /** The methods that return values of the store as they are. A command of a plugin computes with those that it reads. */
 const WITH_VALUES: ReadonlySet<string> = new Set([
-  ...['get', 'getEntry', 'getMany', 'entries', 'operation'],
-  ...['txn', 'putIf', 'deleteIf', 'commitJudged', 'increment'],
+  'get',
+  'getEntry',
+  'getMany',
+  'entries',
+  'operation',
+  'txn',
+  'putIf',
+  'deleteIf',
+  'commitJudged',
+  'increment',
 ])
 const GAVE_UP = new Error('the client has canceled the request, or has disconnected')
 
@@ -370,7 +378,10 @@ export class ClientSession {
 
   /** @returns a promise if the answer is encoded in steps. */
   #encodeAndRespond(request: InFlight, answer: Answer): Promise<void> | undefined {
-    if (answer.values.length < 2 || answer.values.every(isEncoded)) return void this.#respond(request, answer)
+    if (answer.values.length < 2 || answer.values.every(isEncoded)) {
+      this.#respond(request, answer)
+      return undefined
+    }
     const encoding = encodedAnswer(answer, this.#encoder.value, this.#options.clock)
     return encoding.then((encoded) => this.#respond(request, encoded))
   }

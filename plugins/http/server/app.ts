@@ -164,9 +164,9 @@ function addRoute(
     const result = await route.handle(call)
     announceClose(request, reply, owner)
     let isStreamed = false
-    const counted = (body: Readable): Readable => {
+    const counted = (readable: Readable): Readable => {
       isStreamed = true
-      return call.countWhilePaused(body)
+      return call.countWhilePaused(readable)
     }
     const open: OpenStream = (raw) =>
       counted(openStream(request, reply)({ ...raw, body: whileAuthorized(caller, raw.body) }))

@@ -10,7 +10,7 @@ import { type Config, type Store, type Value, connect } from '../../../runtime/i
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import { settled, stopSystemClock } from '../../support/clock.ts'
-import { atEnd, fileNode, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { RawClient } from '../client/endpoint.ts'
 
@@ -23,7 +23,7 @@ const identity = definePlugin({
   name: 'identity',
   version: '1.0.0',
   apiVersion: 1,
-  setup: (ctx) => void ctx.hooks.read.tap((value) => value),
+  setup: (ctx) => ctx.hooks.read.tap((value) => value),
 })
 
 const using = (plugin: Plugin, others: Config['plugins'] = {}): Config => ({
@@ -162,7 +162,7 @@ test('a client that does not read delays only large reads, and then loses its ow
   const codes = stuck.messages
     .slice(1)
     .map(({ kind, head }) => (kind === KIND.answer ? 'ok' : Object(head).code))
-  assert.deepEqual([...new Set(codes)].sort(), ['OVERLOADED', 'ok'])
+  assert.deepEqual(new Set(codes), new Set(['OVERLOADED', 'ok']))
 })
 
 test('HTTP clients that do not read are disconnected when others need the room', async (t) => {
@@ -204,7 +204,7 @@ test('a sorted query that is not read ends with OVERLOADED when others need the 
       ),
     ),
   )
-  assert.deepEqual(ends.sort(), [KEYS.length - 1, 'OVERLOADED'])
+  assert.deepEqual(new Set(ends), new Set([KEYS.length - 1, 'OVERLOADED']))
 })
 
 test('a burst of writes that return large values is refused in part, before it writes', async (t) => {
@@ -249,7 +249,7 @@ test('a hook that reads with the options of a client gets decoded values', async
     version: '1.0.0',
     apiVersion: 1,
     setup: (ctx) =>
-      void ctx.hooks.authorize.tap(({ caller, operation, options }) => {
+      ctx.hooks.authorize.tap(({ caller, operation, options }) => {
         if (caller === 'client' && operation === 'get') read = ctx.store.get(KEYS[1]!, options)
       }),
   })
@@ -257,6 +257,17 @@ test('a hook that reads with the options of a client gets decoded values', async
   await fill()
   await (await client()).get(KEYS[0]!)
   assert.deepEqual(await read, LARGE)
+})
+
+test('a change log in memory keeps less than retainBytes when the process has no room for it', async (t) => {
+  const isKept = async (): Promise<boolean> => {
+    const db = await memoryNode(t, { plugins: { 'event-stream': true } })
+    for (let writes = 0; writes < 12; writes++) await db.put('k', LARGE)
+    return (await db.history({ key: 'k', limit: 1 })).oldest === 0
+  }
+  assert.equal(await isKept(), true)
+  t.mock.method(process, 'constrainedMemory', () => 110 * MiB)
+  assert.equal(await isKept(), false)
 })
 
 test('reads release their memory however they end', async (t) => {
