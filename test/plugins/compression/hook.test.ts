@@ -105,7 +105,10 @@ test('a faulty tap fails the call and names its plugin', async (t) => {
     const db = await tapped(t, tap)
     const error = await rejection(db.put('a', 1))
     assert.equal(error.code, 'PLUGIN_FAILED')
-    assert.match(error.message, /^plugin "tap-0" failed at hook "compress": (?:no|it returned .*leastBytes)/)
+    assert.match(
+      error.message,
+      /^plugin "tap-0" failed at hook "compress": (?:no|it returned (?:a promise|.*leastBytes))/,
+    )
     assert.equal(await db.get('a'), undefined)
   }
 })
