@@ -282,9 +282,18 @@ interface Text {
   readonly comments: readonly Comment[]
 }
 
+/** By the text of a file. Four checks read the comments, and parsing takes most of their time. */
+const parsedComments = new Map<string, readonly Comment[]>()
+
+function commentsOf(file: string, source: string): readonly Comment[] {
+  if (!parsedComments.has(source)) parsedComments.set(source, parseSync(file, source).comments)
+  return parsedComments.get(source)!
+}
+
 function parse(file: string, source: string): Text {
   const { program, comments, errors } = parseSync(file, source)
   assert.deepEqual(errors, [], `${file} cannot be parsed`)
+  parsedComments.set(source, comments)
   const code = source.split('')
   const imports: Import[] = []
   const strings: Text['strings'][number][] = []
@@ -365,7 +374,7 @@ function missingFiles(file: string, source: string, all: ReadonlySet<string>): s
       if (folder === '.') return false
     }
   }
-  return parseSync(file, source).comments.flatMap(({ start, value: text }) =>
+  return commentsOf(file, source).flatMap(({ start, value: text }) =>
     [...text.matchAll(/[\w./-]*[\w-]\.ts\b/g)]
       // After a `*` it is the end of a pattern.
       .filter(({ 0: name, index }) => text[index - 1] !== '*' && !isThere(name))
@@ -380,7 +389,7 @@ function missingFiles(file: string, source: string, all: ReadonlySet<string>): s
 function wordsIn(file: string, source: string): string[] {
   let code = ''
   let at = 0
-  for (const { start, end } of parseSync(file, source).comments) {
+  for (const { start, end } of commentsOf(file, source)) {
     code += `${source.slice(at, start)} `
     at = end
   }
@@ -389,7 +398,7 @@ function wordsIn(file: string, source: string): string[] {
 
 /** Identifiers that comments cite in backticks, alone or as in `a.b()`, and that no code contains. */
 function missingIdentifiers(file: string, source: string, known: ReadonlySet<string>): string[] {
-  return parseSync(file, source).comments.flatMap(({ start, value }) =>
+  return commentsOf(file, source).flatMap(({ start, value }) =>
     [...value.replaceAll(/```[^]*?```/g, (example) => example.replaceAll('`', ' ')).matchAll(/`([^`]*)`/g)]
       .filter(([, cited]) => /^[#\w.]+(?:\(\))?$/.test(cited!))
       .flatMap(({ 1: cited, index }) =>

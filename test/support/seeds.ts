@@ -1,3 +1,5 @@
+const IS_SLOW = process.argv[1]?.endsWith('.slow.test.ts') === true
+
 /**
  * The seeds of a randomized test: 1 to `quick` in `npm test`, and 1 to `all` when a `*.slow.test.ts` file imports the
  * test file. `SEEDS=5000` runs 1 to 5000, and `SEED=17` only 17.
@@ -5,6 +7,14 @@
 export function seeds(all: number, quick = 1): number[] {
   const { SEED, SEEDS } = process.env
   if (SEED !== undefined) return [Number(SEED)]
-  const isSlow = process.argv[1]?.endsWith('.slow.test.ts') === true
-  return Array.from({ length: Number(SEEDS ?? (isSlow ? all : quick)) }, (_, at) => at + 1)
+  return Array.from({ length: Number(SEEDS ?? (IS_SLOW ? all : quick)) }, (_, at) => at + 1)
 }
+
+/**
+ * The offsets at which a test damages `length` bytes: all when a `*.slow.test.ts` file imports the test file. In `npm test`
+ * they are the first and last 64, where formats have their headers and checksums, and every seventh between them.
+ */
+export const offsets = (length: number): number[] =>
+  Array.from({ length }, (_, at) => at).filter(
+    (at) => IS_SLOW || at < 64 || at >= length - 64 || at % 7 === 0,
+  )

@@ -3,9 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { seeded } from '../codec/fuzz.ts'
+import { omitStacks } from '../../support/stacks.ts'
 import { fuzzOnce } from './fuzz.ts'
 
-test('damaged blocks of changes are refused, or always read the same', () => {
+test('damaged blocks of changes are refused, or always read the same', (t) => {
+  omitStacks(t)
   const random = seeded(7)
   let refused = 0
   for (let n = 0; n < 4000; n++) if (fuzzOnce(random)) refused++

@@ -15,9 +15,10 @@ export const START = { index: 0, term: 0 }
 
 /** Entries with puts, one second apart. */
 export function entriesOf(count: number, valueBytes: number, term = 1, after = 0): Entry[] {
+  // A writer cuts its messages from one slab. One for each entry would allocate a slab each.
+  const [command, data] = [new Writer(), new Writer()]
   return Array.from({ length: count }, (_, i) => {
     const index = after + i + 1
-    const command = new Writer(256)
     encodePut(
       command,
       { space: 0 },
@@ -26,7 +27,6 @@ export function entriesOf(count: number, valueBytes: number, term = 1, after = 0
       undefined,
       16 * MiB,
     )
-    const data = new Writer(256)
     appendCommand(data, command.take())
     return { index, term, kind: 'commands', clusterTime: index * 1000, wallTime: index, data: data.take() }
   })

@@ -1,6 +1,7 @@
 // Values of every type, with the edge cases of each, and arbitrary values composed of them.
 
 import * as fc from 'fast-check'
+import { unicodeText } from '../../support/unicode.ts'
 
 const words = [null, true, false]
 
@@ -87,7 +88,7 @@ export function nested(depth: number): unknown {
 }
 
 const text = fc.oneof(
-  fc.string({ unit: 'binary' }),
+  unicodeText,
   fc.string({ unit: 'grapheme' }),
   fc
     .array(fc.integer({ min: 0, max: 0xffff }), { maxLength: 80 })

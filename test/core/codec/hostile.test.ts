@@ -7,6 +7,7 @@ import { brotliCompressSync, deflateSync, gzipSync, zstdCompressSync } from 'nod
 
 import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
 import { decodeValue, openStored, packCompressed, readStored } from '../../../core/codec/index.ts'
+import { omitStacks } from '../../support/stacks.ts'
 import { values } from './corpus.ts'
 import { fuzzOnce, seeded } from './fuzz.ts'
 import { encode, hex } from './help.ts'
@@ -20,7 +21,8 @@ const refuse = (bytes: Uint8Array, message?: RegExp) => {
 }
 
 describe('hostile bytes', () => {
-  test('an envelope that is cut at any point is refused', () => {
+  test('an envelope that is cut at any point is refused', (t) => {
+    omitStacks(t)
     for (const value of values) {
       const bytes = encode(value)
       const step = Math.max(1, Math.floor(bytes.length / 250))
@@ -170,7 +172,8 @@ describe('hostile bytes', () => {
     }
   })
 
-  test('thousands of damaged envelopes are refused, or decode to a value with the same bytes', () => {
+  test('thousands of damaged envelopes are refused, or decode to a value with the same bytes', (t) => {
+    omitStacks(t)
     for (const seed of [1, 2, 3]) {
       const random = seeded(seed)
       let refused = 0

@@ -6,6 +6,7 @@ import fc from 'fast-check'
 import { fromJson, parseJson, toJson } from '../../../core/codec/tagged-json.ts'
 import { inCell, readable, table } from '../../../runtime/cli/text.ts'
 import { deepEqualValues } from '../../../core/codec/index.ts'
+import { unicodeText } from '../../support/unicode.ts'
 
 const again = (value: unknown): unknown => parseJson(JSON.stringify(toJson(value)))
 
@@ -38,7 +39,7 @@ describe('values as JSON', () => {
       fc.double(),
       fc.maxSafeInteger(),
       fc.bigInt(),
-      fc.string({ unit: 'binary' }),
+      unicodeText,
       fc.date(),
       fc.uint8Array(),
     )

@@ -11,6 +11,7 @@ import {
   decodeCommands,
   stateHash,
 } from '../../../core/machine/index.ts'
+import { omitStacks } from '../../support/stacks.ts'
 import { Log, c, encode, entryData, load, random, snapshotBytes } from './harness.ts'
 import { fuzzOnce, isTyped, samples } from './fuzz.ts'
 import { commitAny, notes } from './workload.ts'
@@ -29,7 +30,8 @@ describe('commands', () => {
     assert.deepEqual([txn.success, txn.failure], [[{ op: 'get', key: 'a' }], [{ op: 'delete', key: 'a' }]])
   })
 
-  test('that are cut short, or followed by more bytes, are malformed', () => {
+  test('that are cut short, or followed by more bytes, are malformed', (t) => {
+    omitStacks(t)
     for (const sample of samples) {
       const bytes = encode(sample)
       for (let length = 0; length < bytes.length; length++) {
@@ -39,7 +41,8 @@ describe('commands', () => {
     }
   })
 
-  test('with any byte changed are another command or a typed error', () => {
+  test('with any byte changed are another command or a typed error', (t) => {
+    omitStacks(t)
     for (const sample of samples) {
       const bytes = encode(sample)
       for (let at = 0; at < bytes.length; at++) {
@@ -56,7 +59,8 @@ describe('commands', () => {
     }
   })
 
-  test('of random bytes are refused, without allocating more memory than they have', () => {
+  test('of random bytes are refused, without allocating more memory than they have', (t) => {
+    omitStacks(t)
     const chance = random(3)
     for (let i = 0; i < 20_000; i++) {
       const bytes = Buffer.from(Array.from({ length: chance(40) }, () => chance(256)))
@@ -100,7 +104,8 @@ describe('commands', () => {
 })
 
 describe('H66: apply is total', () => {
-  test('every decoded command has the same result on every node', () => {
+  test('every decoded command has the same result on every node', (t) => {
+    omitStacks(t)
     const chance = random(12)
     const log = new Log([notes])
     for (let i = 0; i < 150; i++) commitAny(log, chance, 40)

@@ -7,6 +7,8 @@ import { ConcordError } from '../../../core/errors.ts'
 import { apply, snapshotLoader, snapshotSource, stateHash } from '../../../core/machine/index.ts'
 import { UnsupportedByThisNode } from '../../../core/machine/index.ts'
 import type { Machine } from '../../../core/machine/index.ts'
+import { offsets } from '../../support/seeds.ts'
+import { omitStacks } from '../../support/stacks.ts'
 import { Log, c, dump, load, random, snapshotBytes } from './harness.ts'
 import { commitAny, notes } from './workload.ts'
 
@@ -175,8 +177,9 @@ describe('a malformed snapshot', () => {
   const isTyped = (error: unknown) =>
     error instanceof MalformedError || error instanceof UnsupportedByThisNode
 
-  test('that is cut short anywhere is refused', () => {
-    for (let length = 0; length < bytes.length; length++) {
+  test('that is cut short anywhere is refused', (t) => {
+    omitStacks(t)
+    for (const length of offsets(bytes.length)) {
       assert.throws(() => load(bytes.subarray(0, length), [notes]), isTyped, `${length} bytes`)
     }
   })
@@ -186,8 +189,9 @@ describe('a malformed snapshot', () => {
     assert.throws(() => load(Buffer.concat([bytes, bytes]), [notes]), isTyped)
   })
 
-  test('H46: with any flipped bit is refused', () => {
-    for (let at = 0; at < bytes.length; at++) {
+  test('H46: with any flipped bit is refused', (t) => {
+    omitStacks(t)
+    for (const at of offsets(bytes.length)) {
       const flipped = Buffer.from(bytes)
       flipped[at]! ^= 1 << (at % 8)
       assert.throws(() => load(flipped, [notes]), isTyped, `byte ${at}`)
@@ -203,7 +207,8 @@ describe('a malformed snapshot', () => {
     )
   })
 
-  test('of random bytes is refused, and declared sizes allocate no memory', () => {
+  test('of random bytes is refused, and declared sizes allocate no memory', (t) => {
+    omitStacks(t)
     const chance = random(77)
     for (let i = 0; i < 2000; i++) {
       const junk = Buffer.from(Array.from({ length: chance(200) }, () => chance(256)))

@@ -41,6 +41,7 @@ interface Operation {
 export interface Document {
   readonly openapi: string
   readonly paths: Record<string, Record<string, Operation>>
+  readonly components?: Json
 }
 
 export async function api(t: TestContext, options: HttpOptions = {}, config: Config = {}): Promise<Api> {
@@ -88,9 +89,22 @@ async function ask(url: string, method: string, { body, headers = {} }: Sent): P
   }
 }
 
+/** By the text of the schemas. Most nodes of a process have the same ones, and compiling them takes longer than a test. */
+const validators = new Map<string, Ajv2020>()
+
+function validatorOf({ paths, components }: Document): Ajv2020 {
+  const text = JSON.stringify([paths, components])
+  const known = validators.get(text)
+  if (known !== undefined) return known
+  // The root of a document is no schema: the meta-schema, which is costly to compile, has no rule for its members.
+  const ajv = new Ajv2020({ strict: false, validateFormats: false, validateSchema: false })
+  ajv.addSchema({ $id: 'document', paths, components }, 'document')
+  validators.set(text, ajv)
+  return ajv
+}
+
 function answerChecker(document: Document): (method: string, path: string, answer: Answer) => void {
-  const ajv = new Ajv2020({ strict: false, validateFormats: false })
-  ajv.addSchema({ $id: 'document', ...document }, 'document')
+  const ajv = validatorOf(document)
   const templates = Object.keys(document.paths).map((template) => ({
     template,
     pattern: new RegExp(`^${template.replaceAll('.', '\\.').replaceAll(/\{\w+\}/g, '[^/]*')}$`),

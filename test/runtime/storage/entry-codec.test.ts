@@ -18,6 +18,7 @@ import {
 } from '../../../core/codec/entry.ts'
 import type { Entry, HardState, SnapshotMeta } from '../../../core/raft/types.ts'
 import { membership, natural, text } from '../../core/raft/arbitraries.ts'
+import { omitStacks } from '../../support/stacks.ts'
 
 const time = fc.double({ noNaN: true })
 const head = { index: natural, term: natural, clusterTime: time, wallTime: time }
@@ -59,7 +60,8 @@ function plain(value: unknown): unknown {
 }
 
 for (const [name, { values, write, read }] of Object.entries(codecs)) {
-  test(`${name}: what is written is read back, and truncated input is refused`, () => {
+  test(`${name}: what is written is read back, and truncated input is refused`, (t) => {
+    omitStacks(t)
     fc.assert(
       fc.property(values, (value) => {
         const writer = new Writer()
@@ -76,7 +78,8 @@ for (const [name, { values, write, read }] of Object.entries(codecs)) {
     )
   })
 
-  test(`${name}: any bytes are either decoded or refused with MalformedError`, () => {
+  test(`${name}: any bytes are either decoded or refused with MalformedError`, (t) => {
+    omitStacks(t)
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         bytes[0] = 1

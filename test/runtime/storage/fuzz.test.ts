@@ -2,8 +2,10 @@
 
 import { test } from 'node:test'
 
+import { omitStacks } from '../../support/stacks.ts'
 import { fuzz } from './fuzz.ts'
 
-test('random mutations of segments, snapshots and identities are decoded or refused', async () => {
+test('random mutations of segments, snapshots and identities are decoded or refused', async (t) => {
+  omitStacks(t)
   await fuzz(1, (cases) => cases < 1500)
 })

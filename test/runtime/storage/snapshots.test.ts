@@ -7,6 +7,7 @@ import { ConcordError } from '../../../core/errors.ts'
 import type { SnapshotStore } from '../../../core/ports.ts'
 import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
+import { omitStacks } from '../../support/stacks.ts'
 import { command, DIR, metaAt, openOn, readSnapshot, recoverOn, takeSnapshot, random } from './fixtures.ts'
 
 const SNAPSHOT = (index: number, term: number) =>
@@ -90,7 +91,8 @@ test('H38: a half-written snapshot is removed at the next start, and other files
   )
 })
 
-test('H38: a snapshot damaged or truncated at any offset is not read', async () => {
+test('H38: a snapshot damaged or truncated at any offset is not read', async (t) => {
+  omitStacks(t)
   const disk = new CrashDisk()
   const { storage } = await recoverOn(disk)
   await storage.log.append({ entries: [command(1, 1, 'a')], mustSync: true })

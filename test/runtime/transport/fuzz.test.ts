@@ -4,9 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
 import { seeded } from '../../core/codec/fuzz.ts'
+import { omitStacks } from '../../support/stacks.ts'
 import { fuzzOnce } from './fuzz.ts'
 
-test('P05: thousands of malformed inputs are refused, or read and written again', () => {
+test('P05: thousands of malformed inputs are refused, or read and written again', (t) => {
+  omitStacks(t)
   const random = seeded(20_261_125)
   let refused = 0
   for (let n = 0; n < 4000; n++) if (fuzzOnce(random)) refused++

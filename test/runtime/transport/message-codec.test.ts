@@ -8,6 +8,7 @@ import fc from 'fast-check'
 import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
 import type { AppendEntries, Message } from '../../../core/raft/message.ts'
 import { readMessage, writeMessage } from '../../../runtime/transport/message-codec.ts'
+import { omitStacks } from '../../support/stacks.ts'
 import { messages, plain } from './messages.ts'
 import { entries } from './nodes.ts'
 
@@ -18,7 +19,8 @@ function encode(message: Message): Uint8Array {
 }
 
 for (const [type, values] of Object.entries(messages)) {
-  test(`${type}: is read back as written, and every shorter or longer input is refused`, () => {
+  test(`${type}: is read back as written, and every shorter or longer input is refused`, (t) => {
+    omitStacks(t)
     fc.assert(
       fc.property(values, (message) => {
         const bytes = encode(message)
@@ -32,7 +34,8 @@ for (const [type, values] of Object.entries(messages)) {
     )
   })
 
-  test(`P05: ${type}: damaged bytes are decoded or refused, and a decoded message can be encoded`, () => {
+  test(`P05: ${type}: damaged bytes are decoded or refused, and a decoded message can be encoded`, (t) => {
+    omitStacks(t)
     fc.assert(
       fc.property(
         values,

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { inspect, isDeepStrictEqual } from 'node:util'
 import fc from 'fast-check'
+import { unicodeText } from '../../support/unicode.ts'
 import { readsOn, write } from './reads.ts'
 import type { Subject, Surface } from './surfaces.ts'
 
@@ -22,14 +23,10 @@ function everyType(bytes: (text: string) => Uint8Array): unknown[] {
   return [...simple, { all: simple }]
 }
 
-/** Any but a surrogate. For its own unit `binary`, fast-check takes two seconds to build a table of them all. */
-const codePoint = fc
-  .integer({ min: 0, max: 0x10ffff - 0x800 })
-  .map((n) => String.fromCodePoint(n < 0xd800 ? n : n + 0x800))
 const scalar = fc.oneof(
   fc.double(),
   fc.bigInt(),
-  fc.string({ unit: codePoint }),
+  unicodeText,
   fc.date({ noInvalidDate: true }),
   fc.uint8Array(),
 )

@@ -1,0 +1,2 @@
+// The same tests, with damage at every offset.
+import './snapshot.test.ts'
