@@ -22,7 +22,7 @@ runAll('export and import', [
       const exported = await inDirectory(plain)(['export'])
       const imported = await inDirectory(compressed)(['import', '-'], { input: exported.stdout })
       assert.deepEqual([imported.code, imported.stdout], [0, '{"imported":3}\n'])
-      assert.ok(bytes.get('large')! < 100_000 && bytes.get('medium')! < 2500)
+      assert.ok(bytes.get('large')! < 40_000 && bytes.get('medium')! < 2500)
       assert.deepEqual(await to.getMany(['large', 'medium', 'small']), [LARGE, MEDIUM, 1n])
       const values = (lines: string): unknown[] =>
         lines

@@ -35,7 +35,7 @@ test('a node without the plugin reads all algorithms from log and snapshot', asy
     await db.put(`${algorithm}/medium`, MEDIUM)
     await db.cluster.snapshot()
     await db.put(`${algorithm}/large`, LARGE)
-    assert.ok(bytes.get(`${algorithm}/large`)! < 100_000, algorithm)
+    assert.ok(bytes.get(`${algorithm}/large`)! < 40_000, algorithm)
     await db.close()
   }
   const plain = await fileNode(t, dir)
@@ -104,7 +104,7 @@ describe('in a cluster where one of three nodes has the plugin', () => {
     const [on, off, other] = nodes
 
     await on.put('a', LARGE)
-    assert.ok(bytes.get('a')! < 100_000)
+    assert.ok(bytes.get('a')! < 40_000)
     for (const node of nodes) assert.deepEqual(await node.get('a'), LARGE)
     assert.ok((await off.putIf('a', MEDIUM, { expected: LARGE })).ok)
     assert.ok((await on.putIf('a', rows(301), { expected: MEDIUM })).ok)

@@ -19,8 +19,8 @@ export const rows = (count: number, first = 0): Row[] =>
 
 /** About 6 KB, which are compressed on the event loop. */
 export const MEDIUM = rows(300)
-/** About 200 KB, which are compressed in a thread. */
-export const LARGE = rows(10_000)
+/** About 80 KB, which every algorithm compresses in a thread. */
+export const LARGE = rows(4000)
 
 /** Incompressible bytes. */
 export const noise = (bytes: number): Uint8Array => new Uint8Array(randomBytes(bytes))

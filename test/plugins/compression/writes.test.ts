@@ -45,7 +45,7 @@ async function assertCompressed(db: Store, bytes: ReadonlyMap<string, number>): 
   for (const [way, write] of Object.entries(WAYS)) {
     for (const [size, value, most] of [
       ['medium', MEDIUM, 2500],
-      ['large', LARGE, 100_000],
+      ['large', LARGE, 40_000],
     ] as const) {
       const key = `${way}, ${size}`
       await write(db, key, value)
@@ -83,7 +83,7 @@ describe('values are stored compressed', () => {
     assert.equal((await put('a', MEDIUM)).status, 200)
     assert.equal((await put('b', LARGE)).status, 200)
     assert.equal((await put('c', MEDIUM, '?compress=false')).status, 200)
-    assert.ok(bytes.get('a')! < 2500 && bytes.get('b')! < 100_000 && bytes.get('c')! > 5000)
+    assert.ok(bytes.get('a')! < 2500 && bytes.get('b')! < 40_000 && bytes.get('c')! > 5000)
     assert.deepEqual((await call('GET', '/api/v1/kv/b')).body.data.value, LARGE)
   })
 
