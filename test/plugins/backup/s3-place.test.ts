@@ -280,7 +280,10 @@ suite('backups in a bucket', () => {
     await assert.rejects(db.backup.create({ signal: call.signal }))
     await until('the connection is closed', () => isClosed)
     const { name } = await until('another backup succeeds', () =>
-      db.backup.create().catch((error) => void assert.equal(error.code, 'CONFLICT')),
+      db.backup.create().catch((error) => {
+        if (error.code !== 'CONFLICT') throw error
+        return undefined
+      }),
     )
     assert.deepEqual(await namesIn(db), [name])
   })
