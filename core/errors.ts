@@ -294,6 +294,11 @@ export function refusedAs(code: ErrorCode, details: Readonly<Record<string, unkn
     const text = `the guard does not hold: no key ${JSON.stringify(key)} with createRevision ${String(createRevision)} exists`
     return new ConcordError(code, text, { details })
   }
+  if (code === 'COMPACTED') {
+    const text = `the call with this request id took effect at revision ${String(details['revision'])}, and is not repeated. Its result has a value that compactHistory has deleted`
+    // Not `not-applied`, which would invite the caller to make the call again under another id.
+    return new ConcordError(code, text, { outcome: 'unknown', details })
+  }
   if (code === 'PLUGIN_FAILED') {
     const { why, ...facts } = details
     return new ConcordError(code, `${String(why)}; nothing was applied`, {

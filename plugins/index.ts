@@ -144,7 +144,12 @@ export const builtins: BuiltinPlugins = {
     },
   }),
   'event-stream': Object.assign(() => import('./event-stream/index.ts'), {
-    operations: { watch: 'stream', history: 'promise', revert: 'promise' } satisfies OperationNames,
+    operations: {
+      watch: 'stream',
+      history: 'promise',
+      revert: 'promise',
+      compactHistory: 'promise',
+    } satisfies OperationNames,
     methods: { names: ['mirror'], load: () => import('./event-stream/mirror/mirror.ts') },
   }),
   http: () => import('./http/index.ts'),

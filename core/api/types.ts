@@ -317,6 +317,8 @@ export interface MemberState {
   readonly version: string
   /** The newest rules for the log that it supports; absent for members that support at most version 4. */
   readonly maxApplyVersion?: number | undefined
+  /** It has deleted its history up to this revision for `compactHistory`. Absent for a version that cannot. */
+  readonly compactedRevision?: Revision | undefined
   /** Equal on every node at the same index. `hash` is empty for a caller that may not read all keys. */
   readonly stateHash: { readonly hash: string; readonly index: number }
   /** Its wall clock when it responded, in ms since 1970: shows how far the clocks of the members differ. */

@@ -12,6 +12,7 @@ import {
   type CommittedEntry,
   type Machine,
   Recorder,
+  compactedRevision,
   restoreMarkIn,
   writeRestoreMark,
 } from '../machine/index.ts'
@@ -19,6 +20,7 @@ import type { ChangeBlock, ChangeStore, Clock } from '../ports.ts'
 import type { Entry, SnapshotMeta } from '../raft/types.ts'
 import type { Block } from './block.ts'
 import { BlockWriter } from './block-writer.ts'
+import { Compaction } from './compaction.ts'
 import { Dispatcher } from './dispatcher.ts'
 import { BLOCK_BYTES, type BlockStart, type ChangeGap, KeptBlocks } from './kept-blocks.ts'
 import { ChangeReader } from './reader.ts'
@@ -56,11 +58,13 @@ export class NodeChangeLog implements ChangeLog {
   readonly #blocks: KeptBlocks
   readonly #writer: BlockWriter
   readonly #recorder: Recorder
+  readonly #compaction: Compaction
   /** The changes of entries up to this index were recorded before the node restarted. */
   #recordedIndex = 0
   /** Index of the last entry in the last closed block. */
   #closedIndex = 0
   #revision = 0
+  #lastChange = 0
   /** The revisions strictly between these were skipped: only a history that was lost can have had them. */
   #skips: readonly (readonly [before: number, after: number])[] = []
   /** See `offerMissing`. */
@@ -71,7 +75,7 @@ export class NodeChangeLog implements ChangeLog {
   #searchWait: { readonly gap: ChangeGap; readonly untilMs: number } | undefined
   readonly #waiting = new Set<() => void>()
   #isWaking = false
-  #readers = 0
+  readonly #readers = new Set<ChangeReader>()
   /** Buffers for the next blocks: using new memory costs more than writing a block to disk. */
   readonly #free: Buffer[] = []
   #failure: ConcordError | undefined
@@ -87,13 +91,18 @@ export class NodeChangeLog implements ChangeLog {
     this.#writer = new BlockWriter(store, {
       makeRoom: () => this.#blocks.makeRoom(),
       lost: () => this.#startOver(),
-      isRead: () => this.#readers > 0,
+      isRead: () => this.#readers.size > 0,
       reuse: (memory) => {
         if (memory.length === MEMORY_BYTES && this.#free.length < MAX_FREE) this.#free.push(memory)
       },
       failed: (error) => this.#failed(error),
     })
     this.#blocks = new KeptBlocks(store, retention, this.#writer, (error) => this.#failed(error))
+    this.#compaction = new Compaction(clock, {
+      hasReaderBefore: (revision) => [...this.#readers].some(({ position }) => position < revision),
+      erase: (through) => this.#erase(through),
+      failed: (error) => this.#failed(error),
+    })
   }
 
   /** Loads the blocks that were recorded before the node restarted. Missing ones are fetched from other members. */
@@ -108,6 +117,8 @@ export class NodeChangeLog implements ChangeLog {
       this.#beginAt(last)
     }
     this.#revision = machine.revision
+    this.#lastChange = machine.revision
+    this.compact(compactedRevision(machine))
   }
 
   /**
@@ -137,6 +148,7 @@ export class NodeChangeLog implements ChangeLog {
    */
   restored({ index }: Entry, prefix: string, revision: number): void {
     if (index <= this.#recordedIndex) return
+    this.#lastChange = revision
     if (prefix === '') return this.#startOver({ ...this.#blocks.open, revision })
     this.close()
     writeRestoreMark(this.#recorder.writer, { after: this.#blocks.open.after, revision, prefix })
@@ -150,8 +162,11 @@ export class NodeChangeLog implements ChangeLog {
         -MAX_SKIPS,
       )
     this.#revision = revision
-    if (entry.index <= this.#recordedIndex) return
     const recorder = this.#recorder
+    const isRecorded = entry.index > this.#recordedIndex
+    const isKnown = isRecorded && !recorder.isTooLarge
+    this.#lastChange = isKnown ? Math.max(this.#lastChange, recorder.revision) : revision
+    if (!isRecorded) return
     const { open } = this.#blocks
     // The changes of this entry were not recorded. A reader inside the open block would skip them without noticing.
     if (recorder.isTooLarge) return this.#startOver({ ...entry, revision })
@@ -170,6 +185,8 @@ export class NodeChangeLog implements ChangeLog {
     this.#blocks.dropOpen()
     this.#revision = machine.revision
     this.#beginAfter(machine, snapshot)
+    this.#lastChange = machine.revision
+    this.compact(compactedRevision(machine))
     this.#wake()
   }
 
@@ -226,6 +243,43 @@ export class NodeChangeLog implements ChangeLog {
     this.#blocks.freeSpace()
   }
 
+  // ----------------------------------------------------------------------------------------- compaction
+
+  /** No user's key has changed after this revision. */
+  get lastChange(): number {
+    return this.#lastChange
+  }
+
+  get compaction(): Readonly<Pick<Compaction, 'through' | 'endedThrough' | 'erasedThrough'>> {
+    return this.#compaction
+  }
+
+  /** Deletes the changes up to a revision, which has been applied. Called after every entry. */
+  compact(through: number): void {
+    if (through <= this.#compaction.through) return
+    this.#blocks.refuseThrough(through)
+    this.#compaction.raise(through)
+    this.#wake()
+  }
+
+  async #erase(through: number): Promise<void> {
+    if (this.#blocks.oldest < through) {
+      this.close()
+      await this.flush()
+      await this.#blocks.dropThrough(through)
+      this.#wake()
+      await this.flush()
+    }
+    try {
+      await this.#store.erase(through)
+    } catch (error) {
+      if (!ConcordError.is(error) || !['STORAGE_FULL', 'CORRUPTED'].includes(error.code)) throw error
+      // The later changes in the same files cannot be moved, so they go too.
+      this.#startOver()
+      await this.#store.erase(through)
+    }
+  }
+
   // -------------------------------------------------------------------------------------- missing changes
 
   get gap(): ChangeGap | undefined {
@@ -269,6 +323,7 @@ export class NodeChangeLog implements ChangeLog {
    */
   async blockWith(through: number): Promise<{ readonly block: ChangeBlock; readonly bytes: Buffer }> {
     if (through > this.#revision) throw notYet(through)
+    if (through <= this.#compaction.through) throw compacted(through - 1, this.range.oldest)
     if (this.#blocks.open.after < through) this.close()
     const block = this.#blocks.endingAfter(through - 1)
     if (block === undefined || (block.after >= through && block === this.gap?.next)) throw notYet(through)
@@ -282,8 +337,9 @@ export class NodeChangeLog implements ChangeLog {
   get range(): ChangeLog['range'] {
     const { oldest, open, gap } = this.#blocks
     const { clusterTime } = open
+    const kept = gap?.through === oldest ? Math.min(oldest, this.#offeredAfter) : oldest
     return {
-      oldest: gap?.through === oldest ? Math.min(oldest, this.#offeredAfter) : oldest,
+      oldest: Math.max(kept, this.#compaction.through),
       newest: this.#revision,
       clusterTime,
       clusterTimeNow: this.#clusterTimeNow?.() ?? clusterTime,
@@ -315,8 +371,11 @@ export class NodeChangeLog implements ChangeLog {
       if (after < through) {
         const bytes = await this.load(block)
         if (bytes === undefined) return undefined
-        const batches = await changesOfKey(bytes, key, { after, through }, slice)
-        const found = { batches, after, searchedBytes: bytes.length }
+        const all = await changesOfKey(bytes, key, { after, through }, slice)
+        const oldest = Math.max(after, this.#compaction.through)
+        if (through <= oldest) return undefined
+        const batches = all.filter(({ revision }) => revision > oldest)
+        const found = { batches, after: oldest, searchedBytes: bytes.length }
         const mark = restoreMarkIn(bytes)
         const isRestored = mark !== undefined && mark.revision <= through && key.startsWith(mark.prefix)
         return isRestored ? { ...found, restoredAt: mark.revision } : found
@@ -351,9 +410,12 @@ export class NodeChangeLog implements ChangeLog {
   /**
    * The block that contains the next changes after a revision; undefined when no later entry has been applied, or
    * while that block is being fetched. Throws `COMPACTED` and `STOPPED`.
+   *
+   * @param isCompacted the reader may not get these changes, even if they are still here.
    */
-  find(after: number): Block | undefined {
+  find(after: number, isCompacted: boolean): Block | undefined {
     if (this.#failure !== undefined) throw this.#failure
+    if (isCompacted) throw compacted(after, this.range.oldest)
     const block = this.#blocks.endingAfter(after)
     if (block === undefined || block.after <= after) return block
     if (block !== this.gap?.next) throw compacted(after, block.after)
@@ -366,9 +428,12 @@ export class NodeChangeLog implements ChangeLog {
     return this.#blocks.load(block)
   }
 
-  /** Counts a reader that begins (1) or ends (-1). */
-  count(readers: 1 | -1): void {
-    this.#readers += readers
+  opened(reader: ChangeReader): void {
+    this.#readers.add(reader)
+  }
+
+  closed(reader: ChangeReader): void {
+    this.#readers.delete(reader)
   }
 
   /** Calls `fn` once, when there may be more to read. */
@@ -396,7 +461,7 @@ export class NodeChangeLog implements ChangeLog {
   async stop(): Promise<void> {
     this.#failure ??= new ConcordError('STOPPED', 'the node has stopped')
     this.#wake()
-    await this.#writer.stop()
+    await Promise.all([this.#compaction.stop(), this.#writer.stop()])
   }
 }
 

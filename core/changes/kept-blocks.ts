@@ -4,6 +4,7 @@
  * it are missing until they have been fetched from other members.
  */
 import { ConcordError } from '../errors.ts'
+import { recordedAfter } from '../machine/index.ts'
 import type { ChangeBlock, ChangeStore } from '../ports.ts'
 import { Block, indexAfter } from './block.ts'
 import type { BlockWriter } from './block-writer.ts'
@@ -30,10 +31,12 @@ export interface ChangeGap {
 /** The entry after which a block begins. */
 export type BlockStart = Omit<ChangeBlock, 'after' | 'sizeBytes'>
 
+type KeptWriter = Pick<BlockWriter, 'add' | 'isWritten' | 'keep' | 'forget'>
+
 export class KeptBlocks {
   readonly #store: ChangeStore
   readonly #retention: ChangeRetention
-  readonly #writer: Pick<BlockWriter, 'isWritten' | 'keep' | 'forget'>
+  readonly #writer: KeptWriter
   readonly #failed: (error: Error) => void
   /** In order. Changes are recorded in the last one, the open block. */
   #blocks: Block[] = []
@@ -41,11 +44,13 @@ export class KeptBlocks {
   /** Undefined when no changes are missing that other members may have. */
   #gap: ChangeGap | undefined
   #isFreeing = false
+  /** Missing changes up to this revision are compacted, and must not be taken from other members. */
+  #unwantedThrough = 0
 
   constructor(
     store: ChangeStore,
     retention: ChangeRetention,
-    writer: Pick<BlockWriter, 'isWritten' | 'keep' | 'forget'>,
+    writer: KeptWriter,
     failed: (error: Error) => void,
   ) {
     this.#store = store
@@ -172,6 +177,37 @@ export class KeptBlocks {
     if (blocks.length > 0) this.#store.drop(blocks).catch((error: Error) => this.#failed(error))
   }
 
+  // ----------------------------------------------------------------------------------------- compaction
+
+  /** Stops fetching the missing changes up to a revision. */
+  refuseThrough(revision: number): void {
+    this.#unwantedThrough = revision
+    if (this.#gap !== undefined && this.#gap.through <= revision) this.giveUpGap()
+  }
+
+  /**
+   * Drops the changes up to a revision, whose blocks must have been written. A block that has later changes too is replaced
+   * by one with only these, which goes to the writer.
+   */
+  async dropThrough(through: number): Promise<void> {
+    while (this.oldest < through) {
+      const ended = this.#blocks.findIndex(({ after, revision }) => after >= through || revision > through)
+      if (ended > 0) {
+        this.#drop(this.#takeOldest(ended))
+        continue
+      }
+      const first = this.#blocks[0]!
+      const bytes = await this.load(first)
+      if (bytes === undefined || first !== this.#blocks[0]) continue
+      const rest = recordedAfter(bytes, through)
+      const block = Block.stored({ ...first, after: through, sizeBytes: rest.length })
+      block.hold(rest)
+      this.#blocks[0] = block
+      this.#bytes += block.sizeBytes - first.sizeBytes
+      this.#writer.add(block)
+    }
+  }
+
   // -------------------------------------------------------------------------------------- missing changes
 
   get gap(): ChangeGap | undefined {
@@ -179,9 +215,13 @@ export class KeptBlocks {
   }
 
   /** See `NodeChangeLog.fill`. */
-  async fill(gap: ChangeGap, block: ChangeBlock, bytes: Uint8Array): Promise<void> {
+  async fill(gap: ChangeGap, block: ChangeBlock, received: Uint8Array): Promise<void> {
+    if (this.#gap !== gap) return
     const isCut = block.index > gap.index
-    const known = this.#blocks[this.#blocks.indexOf(gap.next) - 1]?.revision ?? 0
+    const unwanted = this.#unwantedThrough
+    const known = Math.max(unwanted, this.#blocks[this.#blocks.indexOf(gap.next) - 1]?.revision ?? 0)
+    // A compaction finds bytes by the revisions that their block claims, so it must have no earlier ones.
+    const bytes = block.after < known ? recordedAfter(received, known) : received
     const filled: ChangeBlock = {
       after: Math.max(known, block.after),
       revision: gap.through,
@@ -191,7 +231,7 @@ export class KeptBlocks {
       sizeBytes: bytes.length,
     }
     await this.#store.append(storedBlock(filled, bytes), bytes)
-    if (this.#gap !== gap) return this.#store.drop([filled])
+    if (this.#gap !== gap || this.#unwantedThrough !== unwanted) return this.#store.drop([filled])
     const next = Block.stored(filled)
     this.#blocks.splice(this.#blocks.indexOf(gap.next), 0, next)
     this.#bytes += next.sizeBytes

@@ -12,7 +12,16 @@ import { prefixesOverlap } from './restores.ts'
 
 type Log = Pick<
   NodeChangeLog,
-  'find' | 'load' | 'listen' | 'unlisten' | 'batchLimit' | 'count' | 'range' | 'dispatcher'
+  | 'find'
+  | 'load'
+  | 'listen'
+  | 'unlisten'
+  | 'batchLimit'
+  | 'opened'
+  | 'closed'
+  | 'compaction'
+  | 'range'
+  | 'dispatcher'
 >
 type Result = IteratorResult<ChangeBatch, undefined>
 
@@ -25,6 +34,8 @@ export class ChangeReader implements ChangeReading, Follower {
   readonly #prefix: string
   readonly #needsPrefix: (restored: string) => boolean
   readonly #signal: AbortSignal | undefined
+  /** The history was compacted up to this revision when the reader was made. */
+  readonly #compactedBefore: number
   #after: number
   #block: Block | undefined
   /**
@@ -53,6 +64,7 @@ export class ChangeReader implements ChangeReading, Follower {
   constructor(log: Log, { after, prefix = '', needsPrefix, signal }: ChangeSelection) {
     this.#log = log
     this.#after = after
+    this.#compactedBefore = log.compaction.through
     this.#prefix = prefix
     this.#needsPrefix = needsPrefix ?? ((restored) => prefixesOverlap(prefix, restored))
     this.#signal = signal
@@ -70,7 +82,7 @@ export class ChangeReader implements ChangeReading, Follower {
 
   #begin(): void {
     this.#hasBegun = true
-    this.#log.count(1)
+    this.#log.opened(this)
     this.#isAborted = this.#signal?.aborted === true
     this.#signal?.addEventListener('abort', this.#abort)
   }
@@ -105,7 +117,7 @@ export class ChangeReader implements ChangeReading, Follower {
   #end(): void {
     if (this.#isOver) return
     this.#isOver = true
-    if (this.#hasBegun) this.#log.count(-1)
+    this.#log.closed(this)
     this.#signal?.removeEventListener('abort', this.#abort)
     this.#log.unlisten(this.wake)
     if (this.#notices !== undefined) this.#log.dispatcher.leave(this.#notices)
@@ -261,8 +273,10 @@ export class ChangeReader implements ChangeReading, Follower {
   /** The block that contains the next batch. */
   #enter(): Block | undefined {
     const held = this.#block
-    if (held !== undefined && held.after <= this.#after && this.#after < held.revision) return held
-    const block = this.#log.find(this.#after)
+    const after = this.#after
+    const isCompacted = after < this.#compactedBefore || after < this.#log.compaction.endedThrough
+    if (!isCompacted && held !== undefined && held.after <= after && after < held.revision) return held
+    const block = this.#log.find(after, isCompacted)
     if (block !== undefined && block !== held) {
       this.#leave()
       this.#block = block

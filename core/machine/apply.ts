@@ -10,12 +10,13 @@ import { assert, assertNever } from '../base/assert.ts'
 import type { Entry } from '../raft/types.ts'
 import type { Command, DecodedOp, RightsRevision, HashTable, Header } from './commands/command.ts'
 import { decodeCommands } from './commands/decode.ts'
+import { unlessCompacted } from './compacted.ts'
 import { activateSlice, makeSpace, retireSlice, setSettings } from './facts.ts'
 import { createRevisionAt } from './keyspace/columns.ts'
 import type { Keyspace } from './keyspace/keyspace.ts'
 import { dueAt, find, revisionAt } from './keyspace/keyspace.ts'
 import type { Machine } from './machine.ts'
-import { isTooLarge, spaceOf } from './machine.ts'
+import { USERS, isTooLarge, spaceOf } from './machine.ts'
 import { applyBatch, applyTxn, checkResultSize, increment, checkRules } from './ops.ts'
 import { removeExpired, isFull, findRequest, remember } from './requests.ts'
 import { GROUP, preloadWrites } from './keyspace/preload.ts'
@@ -166,9 +167,8 @@ function performOnce(run: Run, command: Command): CommandResult {
   const { header } = command
   const known = findRequest(machine, header)
   if (known !== undefined) {
-    return known.call === header.call
-      ? known.result
-      : refusal('REQUEST_ID_REUSED', { requestId: header.requestId })
+    if (known.call !== header.call) return refusal('REQUEST_ID_REUSED', { requestId: header.requestId })
+    return header.space === USERS ? unlessCompacted(machine, known.result) : known.result
   }
   const lost = checkGuard(machine, header)
   if (lost !== undefined) return lost

@@ -63,8 +63,10 @@ export {
   memoryUseOfSpace,
   noUse,
 } from './memory-use.ts'
+export { COMPACTED_KEY, HISTORY_SPACE, compactedRevision } from './compacted.ts'
 export { add } from './ops.ts'
 export { type RecordedBatch, RecordedReader, restoreMarkIn } from './recorded.ts'
+export { recordedAfter } from './recorded-after.ts'
 export { Recorder, writeRestoreMark } from './recorder.ts'
 export { findRequest } from './requests.ts'
 export {

@@ -75,6 +75,11 @@ export class Recorder {
     this.writer = writer
   }
 
+  /** Revision of the last recorded change. */
+  get revision(): number {
+    return this.#revision
+  }
+
   /** Starts an entry. Nothing is written unless it changes users' keys. */
   begin(entry: Entry, clusterTime: number): void {
     this.#entry = entry

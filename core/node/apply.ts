@@ -9,7 +9,7 @@
 import { assert } from '../base/assert.ts'
 import { TimeSlice } from '../base/time.ts'
 import { isPooled } from '../codec/slabs.ts'
-import { apply, kindsIn, restoringIn, tracesIn } from '../machine/index.ts'
+import { apply, compactedRevision, kindsIn, restoringIn, tracesIn } from '../machine/index.ts'
 import type { CommittedEntry, Recorder, Restored, SliceHistory } from '../machine/index.ts'
 import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
@@ -125,6 +125,7 @@ export class Applier {
     const { results, changes, table, conflicts } = applied
     const { index } = entry
     changeLog?.applied(entry, node.machine.revision)
+    changeLog?.compact(compactedRevision(node.machine))
     const replay = index <= this.#recoveredIndex
     node.divergence.applied(index, table, replay, applied.reportsFailure)
     if (hasListeners) this.#emitApply(entry, results.length, replay, startedMs)

@@ -38,6 +38,8 @@ export interface ReplicatedLog {
   readonly skipsSinceMs?: number | undefined
   /** Absent for a log that takes no calls before it has replayed its entries. */
   readonly replay?: ReplayProgress | undefined
+  /** Absent when no plugin reads it. No user's key has changed after the revision `lastChange`. */
+  readonly changeLog?: { readonly lastChange: number } | undefined
   nowMs(): number
   /**
    * Encodes one command at the end of the entry that is being collected, and resolves with its result,

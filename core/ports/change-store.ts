@@ -33,7 +33,10 @@ export interface ChangeStore {
   recover(): Promise<readonly ChangeBlock[]>
   /** Durably drops this block, and all that were appended after it. Only right after `recover`. */
   cut(from: ChangeBlock): Promise<void>
-  /** Resolves when the block can be read; it is durable after the next `sync`. The bytes must not change afterwards. */
+  /**
+   * Resolves when the block can be read; it is durable after the next `sync`. The bytes must not change afterwards. Replaces
+   * a block with the same index.
+   */
   append(block: ChangeBlock, bytes: Uint8Array): Promise<void>
   /** Resolves when all blocks appended before the call are on stable storage. */
   sync(): Promise<void>
@@ -41,5 +44,10 @@ export interface ChangeStore {
   read(block: ChangeBlock): Promise<Uint8Array>
   /** Drops blocks that will not be read again. Their space is freed immediately, or later together with that of others. */
   drop(blocks: readonly ChangeBlock[]): Promise<void>
+  /**
+   * Drops the blocks that begin before the revision, and durably removes their bytes, also of those that were dropped or
+   * replaced earlier. May have to copy other blocks, and then rejects like `read` and `append`.
+   */
+  erase(through: number): Promise<void>
   close(): Promise<void>
 }

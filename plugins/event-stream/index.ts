@@ -1,13 +1,14 @@
 /**
  * Watches for committed changes of keys, for applications and other processes: `db.watch` and `db.mirror`; and the
- * earlier changes of a key: `db.history` and `db.revert`. It reads the node's change log, so
+ * earlier changes of a key: `db.history`, `db.revert` and `db.compactHistory`. It reads the node's change log, so
  * a watch can be resumed after a restart and on another node.
  */
 import { definePlugin, type Context } from '../../core/plugin.ts'
+import { compactHistory, whenCaughtUp } from './history/compact.ts'
 import { history } from './history/history.ts'
 import { KeyHistory } from './history/key-history.ts'
 import { revert } from './history/revert.ts'
-import type { HistoryMethod, RevertMethod } from './history/types.ts'
+import type { CompactHistoryMethod, HistoryMethod, RevertMethod } from './history/types.ts'
 import { watchRoutes } from './http/routes.ts'
 import { Tickets } from './http/tickets.ts'
 import type { WatchMethod } from './methods.ts'
@@ -41,7 +42,12 @@ export const eventStream = definePlugin({
   options,
   packages: () => [{ name: 're2js', version: '^2', for: '`regex` as text in a watch', optional: true }],
   after: ['auth'],
-  operations: { watch, history, revert },
+  operations: {
+    watch: whenCaughtUp(watch, ({ after }) => after !== undefined),
+    history: whenCaughtUp(history),
+    revert,
+    compactHistory,
+  },
   methods,
   setup(ctx: Context, { retainBytes, retainMs, watchesPerCaller }: EventStreamConfig): EventStream {
     const { changes, clock, log } = ctx
@@ -59,7 +65,7 @@ export const eventStream = definePlugin({
     for (const route of watchRoutes({ clock, tickets, hasAuth })) ctx.routes.add(route)
     const limiter = new SnapshotLimiter()
     const keyHistory = new KeyHistory(changes)
-    return serviceOf(ctx.applicationStore, { changes, clock, contact, limiter, open, keyHistory })
+    return serviceOf(ctx.applicationStore, { changes, clock, contact, limiter, open, keyHistory, node: ctx })
   },
 })
 
@@ -72,5 +78,6 @@ declare module '../../core/plugin.ts' {
     mirror: MirrorMethod
     history: HistoryMethod
     revert: RevertMethod
+    compactHistory: CompactHistoryMethod
   }
 }

@@ -1,6 +1,7 @@
 /** The service behind `db.plugin('event-stream')`. */
 import {
   ConcordError,
+  type Context,
   type Key,
   type PutResult,
   type Revision,
@@ -46,12 +47,14 @@ export interface EventStreamStats extends WatchStats {
   readonly enabled: true
 }
 
-const all = new WeakMap<EventStream, Watching>()
+type ServiceState = Watching & { readonly node: Pick<Context, 'state' | 'contactMs'> }
+
+const all = new WeakMap<EventStream, ServiceState>()
 
 /** Internal state for the operations of the plugin; applications do not see it. */
-export const watchingOf = (service: EventStream): Watching => all.get(service)!
+export const watchingOf = (service: EventStream): ServiceState => all.get(service)!
 
-export function serviceOf(store: Store, watching: Watching): EventStream {
+export function serviceOf(store: Store, watching: ServiceState): EventStream {
   const service = Object.freeze<EventStream>({
     enabled: true,
     subscribe: ((first?: WatchOptions | ((batch: WatchBatch) => unknown), options?: WatchOptions) =>

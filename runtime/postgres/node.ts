@@ -388,6 +388,10 @@ export class PostgresNode implements ManagedLog, NodeState {
     return { ...beginning(null), index, term: TERM, clusterTime, wallTime }
   }
 
+  get changeLog(): NodeState['ports']['changeLog'] {
+    return this.ports.changeLog
+  }
+
   snapshotTaken(done: SnapshotDone): void {
     this.events.snapshot(done)
   }

@@ -76,6 +76,8 @@ export class Processes implements OtherMembers {
   #oftenUntilMs = -Infinity
   #upkeepAtMs = -Infinity
   #isInUpkeep = false
+  /** The revision up to which the history was compacted at the last tick. */
+  #compacted = 0
 
   constructor(node: NodeState, start: NodeStart, database: Database, store: StoreRow) {
     this.#node = node
@@ -120,6 +122,10 @@ export class Processes implements OtherMembers {
   tick(): void {
     if (this.#phase !== 'joined' || this.#isInUpkeep) return
     const nowMs = this.#node.nowMs()
+    // A caller of `compactHistory` waits for the report of every process.
+    const compacted = this.#node.ports.changeLog?.compaction.erasedThrough ?? 0
+    if (compacted > this.#compacted) this.#upkeepAtMs = -Infinity
+    this.#compacted = compacted
     const intervalMs = this.#upkeepAtMs < this.#oftenUntilMs ? SOON_MS : HEARTBEAT_MS
     if (nowMs < this.#upkeepAtMs + intervalMs) return
     this.#upkeepAtMs = nowMs

@@ -79,6 +79,8 @@ export class SharedSnapshots {
   #loadedMs = -Infinity
   #notBeforeMs = -Infinity
   #fillNotBeforeMs = -Infinity
+  /** This process has removed the changes up to this revision from the table. */
+  #erasedThrough = 0
 
   constructor(parts: SnapshotParts) {
     this.#parts = parts
@@ -157,6 +159,27 @@ export class SharedSnapshots {
     }
   }
 
+  get #mustErase(): boolean {
+    const { clock, changeLog } = this.#parts
+    const through = changeLog?.compaction.erasedThrough ?? 0
+    return through > this.#erasedThrough && clock.monotonicMs() >= this.#notBeforeMs
+  }
+
+  /** Removes compacted changes from the table. Every process does, because a snapshot of its own may just have added some. */
+  #eraseChanges(): Promise<void> {
+    const { clock, changeLog, logger } = this.#parts
+    const through = changeLog!.compaction.erasedThrough
+    const failed = (err: unknown): void => {
+      if (this.#node.commandRefusal === undefined)
+        logger.warn({ err }, 'cannot delete the compacted changes from their table; it is tried again')
+      this.#notBeforeMs = clock.monotonicMs() + RETRY_MS.snapshot
+    }
+    return (this.#working ??= this.#changes
+      .erase(through, this.#node.position)
+      .then(() => void (this.#erasedThrough = through), failed)
+      .finally(() => (this.#working = undefined)))
+  }
+
   // ------------------------------------------------------------------------------------------- taking
 
   start(node: SnapshottingNode): void {
@@ -171,6 +194,7 @@ export class SharedSnapshots {
     const nowMs = clock.monotonicMs()
     if (changeLog?.awaitedGap !== undefined && nowMs >= this.#fillNotBeforeMs) void this.#fillChanges()
     if (this.#working !== undefined) return
+    if (this.#mustErase) return void this.#eraseChanges()
     this.#countFromNewest()
     if (nowMs - this.#lookedMs >= (this.#isDue ? LOOK_MS.due : LOOK_MS.idle)) void this.#takeIfDue()
   }
@@ -195,10 +219,11 @@ export class SharedSnapshots {
     const { clock, database } = this.#parts
     const finish = async (): Promise<void> => {
       await this.#working?.catch(() => undefined)
+      if (database.isConnected && this.#mustErase) await this.#eraseChanges()
       if (database.isConnected && this.#isDue) await this.#takeIfDue()
     }
     // Without a writer, only a look at the table is under way, and the database may not answer it.
-    if (this.#writer !== undefined || this.#isDue)
+    if (this.#writer !== undefined || this.#isDue || this.#mustErase)
       await withDeadline(clock, timeoutMs, finish(), () => undefined)
   }
 

@@ -6,6 +6,7 @@
 import type { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { loadedBlock, storedBlock } from '../../core/changes/restores.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { recordedAfter } from '../../core/machine/index.ts'
 import type { ChangeBlock } from '../../core/ports.ts'
 import type { Database } from './database.ts'
 import type { Position } from './log-table.ts'
@@ -74,6 +75,32 @@ export class StoredChanges {
       [this.#store, retainBytes, `{${(await this.#beforeRestores()).join()}}`],
       SLOW,
     )
+  }
+
+  /**
+   * Deletes the changes up to a revision. Blocks that have later ones too keep only those.
+   *
+   * @param seen the entry of the compaction, or a later one. Nothing is deleted if the log lacks it.
+   */
+  async erase(through: number, seen: Position): Promise<void> {
+    const { schema: s } = this.#db
+    const values = [this.#store, through, seen.index, seen.origin]
+    const isCompacted = `store = $1 and after < $2 and ${WITHOUT_WAITING}
+      and exists (select from ${s}.log where store = $1 and idx = $3 and origin = $4)`
+    const divided = await this.#db.query<{ revision: number }>(
+      `select revision from ${s}.changes where store = $1 and after < $2 and revision > $2`,
+      [this.#store, through],
+    )
+    for (const { revision } of divided) {
+      const found = await this.#blockWith(revision).catch(unlessCorrupted)
+      if (found?.block.revision !== revision || found.block.after >= through) continue
+      const rest = recordedAfter(found.bytes, through)
+      await this.#db.query(
+        `update ${s}.changes set after = $2, size_bytes = $6, data = $7 where revision = $5 and ${isCompacted}`,
+        [...values, revision, rest.length, await compress(rest)],
+      )
+    }
+    await this.#db.query(`delete from ${s}.changes where ${isCompacted}`, values, SLOW)
   }
 
   /** The revisions of the blocks after which only the restore of a prefix seems to be missing. */

@@ -148,7 +148,7 @@ function readerOf({ meta, pieces }: Kept): SnapshotReader {
 
 class MemoryChanges implements ChangeStore {
   readonly isVolatile = true
-  readonly #blocks = new Map<Index, Uint8Array>()
+  readonly #blocks = new Map<Index, { readonly after: number; readonly bytes: Uint8Array }>()
 
   async recover(): Promise<readonly ChangeBlock[]> {
     return []
@@ -156,20 +156,24 @@ class MemoryChanges implements ChangeStore {
 
   async cut(): Promise<void> {}
 
-  async append({ index }: ChangeBlock, bytes: Uint8Array): Promise<void> {
-    this.#blocks.set(index, bytes)
+  async append({ index, after }: ChangeBlock, bytes: Uint8Array): Promise<void> {
+    this.#blocks.set(index, { after, bytes })
   }
 
   async sync(): Promise<void> {}
 
   async read({ index }: ChangeBlock): Promise<Uint8Array> {
-    const bytes = this.#blocks.get(index)
+    const bytes = this.#blocks.get(index)?.bytes
     assert(bytes !== undefined, 'a block is read before it is dropped')
     return bytes
   }
 
   async drop(blocks: readonly ChangeBlock[]): Promise<void> {
     for (const { index } of blocks) this.#blocks.delete(index)
+  }
+
+  async erase(through: number): Promise<void> {
+    for (const [index, { after }] of this.#blocks) if (after < through) this.#blocks.delete(index)
   }
 
   async close(): Promise<void> {}

@@ -31,6 +31,28 @@ export interface WholeState {
    *   `MEMORY_FULL` - the result exceeds the quota of a member, or a member cannot hold the old and the new data at once.
    */
   check(state: AsyncIterable<Uint8Array>, options: CheckOptions): Promise<Pick<RestoreResult, 'leftOut'>>
+  /**
+   * Deletes the changes up to a revision from the change log of every member, with the values that they replaced. Resolves
+   * when every member that answers has done so; the others do when they catch up. Safe to repeat.
+   *
+   * @throws `INVALID_ARGUMENT` - the store has not reached `revision`. `UNSUPPORTED` - the member that the error names runs a
+   *   version that cannot. `TIMEOUT` - no result within 30 s. `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile.
+   */
+  compactHistory(options?: CompactHistoryOptions): Promise<CompactedHistory>
+}
+
+/** The options of `ctx.state.compactHistory`. */
+export interface CompactHistoryOptions extends Pick<RestoreOptions, 'actor' | 'token' | 'signal'> {
+  /** The last revision whose changes are deleted. Default: the current one. */
+  readonly revision?: Revision | undefined
+}
+
+/** The result of `compactHistory`. */
+export interface CompactedHistory {
+  /** The changes up to this revision are gone. */
+  readonly revision: Revision
+  /** Names of the members that did not answer. They compact their history when they catch up. */
+  readonly unreached: readonly string[]
 }
 
 /** Data of a plugin that a backup has, and that a restore does not bring back into force. */

@@ -8,6 +8,7 @@ import { AbortError, ConcordError, refusedAs } from '../../errors.ts'
 import {
   CONTINUED_REVISIONS_VERSION,
   FACTS,
+  HISTORY_SPACE,
   type Machine,
   RESTORED_OBSERVERS_VERSION,
   RESTORE_VERSION,
@@ -24,6 +25,7 @@ import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Deadline, Clock } from '../../ports.ts'
 import type { Admitted } from '../../store/admission.ts'
 import { inSteps } from '../../store/write/dry-run.ts'
+import { compactHistory } from './compact-history.ts'
 import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
 import { RestoredSlices } from './restored-slices.ts'
@@ -31,6 +33,8 @@ import { PART_OVERHEAD_BYTES, Stager } from './stager.ts'
 import type { PluginSpace } from '../context-types.ts'
 import type {
   CheckOptions,
+  CompactedHistory,
+  CompactHistoryOptions,
   ReadStateOptions,
   RestoreOptions,
   RestoreResult,
@@ -76,7 +80,7 @@ export class StateOfCluster implements WholeState {
     const log = this.#ports.log()
     await log.readPoint('leader', 0, { deadlineMs: log.nowMs() + CONFIRM_MS, signal })
     const { machine } = log
-    const spaces = Object.fromEntries([...machine.spaceIds].filter(([name]) => !leaveOut.includes(name)))
+    const spaces = restorable([...machine.spaceIds].filter(([name]) => !leaveOut.includes(name)))
     const wanted = [USERS, FACTS, ...Object.values(spaces)]
     const source = snapshotSource(machine, limitBytes ?? DEFAULT_LIMIT_BYTES, wanted)
     const { revision, clusterTime, wallTime } = source
@@ -122,7 +126,8 @@ export class StateOfCluster implements WholeState {
   }
 
   async restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
-    const { prefix, spaces = {}, clusterTime, elapsedMs, signal, progress } = options
+    const { prefix, clusterTime, elapsedMs, signal, progress } = options
+    const spaces = restorable(Object.entries(options.spaces ?? {}))
     const { clock, space, nextId } = this.#ports
     const partTimeoutMs = options.timeoutMs ?? COMMIT_MS
     const log = this.#ports.log()
@@ -165,6 +170,14 @@ export class StateOfCluster implements WholeState {
       if (!(error instanceof UnknownOutcome)) await stager.discard().catch(() => undefined) // otherwise they expire
       throw error instanceof UnknownOutcome ? error.cause : error
     }
+  }
+
+  async compactHistory(options: CompactHistoryOptions = {}): Promise<CompactedHistory> {
+    const { clock, log, admit } = this.#ports
+    const { token } = options
+    const admitCaller = (): Promise<Admitted> | undefined =>
+      token === undefined ? undefined : admit('compactHistory', token)
+    return compactHistory({ clock, log: log(), admit: admitCaller }, options)
   }
 
   async #tryRestore(
@@ -226,6 +239,10 @@ export class StateOfCluster implements WholeState {
     return retry(clock, deadline, attempt, shouldRetry)
   }
 }
+
+/** A restore must not bring a compacted history back. Backups of earlier versions have its space like any other. */
+const restorable = (spaces: readonly (readonly [name: string, id: number])[]): Record<string, number> =>
+  Object.fromEntries(spaces.filter(([name]) => name !== HISTORY_SPACE))
 
 /** Wraps the error of a restore that may still be applied. */
 class UnknownOutcome extends Error {

@@ -16,6 +16,7 @@ export function memberStateOf(value: unknown): MemberState {
     typeof found.ready === 'boolean' &&
     typeof found.version === 'string' &&
     Number.isSafeInteger(found.maxApplyVersion ?? 0) &&
+    Number.isSafeInteger(found.compactedRevision ?? 0) &&
     typeof stateHash?.hash === 'string' &&
     Number.isSafeInteger(stateHash.index) &&
     Number.isFinite(found.wallMs) &&

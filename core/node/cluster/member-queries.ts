@@ -2,7 +2,7 @@
  * Asks the members for what the log alone does not show: whether all support a setting or a slice, and the status of
  * each.
  */
-import { stateHash } from '../../machine/index.ts'
+import { compactedRevision, stateHash } from '../../machine/index.ts'
 import { APPLY_VERSION, SETTING_BOUNDS } from '../../machine/settings.ts'
 import type { MemberState, MemberStatus } from '../../api/types.ts'
 import { retry } from '../../base/retry.ts'
@@ -69,6 +69,7 @@ export class MemberQueries {
       revision,
       version: VERSION,
       maxApplyVersion: APPLY_VERSION,
+      compactedRevision: this.#node.ports.changeLog?.compaction.erasedThrough ?? compactedRevision(machine),
       stateHash: hash,
       wallMs,
       urls,

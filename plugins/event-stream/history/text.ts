@@ -1,5 +1,5 @@
-/** What `concord history` and `concord revert` print in a terminal. */
-import { type ConditionalResult, escapeLine, toJson } from '../../../core/plugin.ts'
+/** What `concord history`, `concord revert` and `concord compact-history` print in a terminal. */
+import { type CompactedHistory, type ConditionalResult, escapeLine, toJson } from '../../../core/plugin.ts'
 import type { History } from './types.ts'
 
 /** Longer values are cut; `-o json` has them whole. */
@@ -28,6 +28,12 @@ export function revertText(result: ConditionalResult): string {
   if (result.ok) return `written at revision ${result.revision}`
   const { current } = result
   return `nothing was written: the key ${current === undefined ? 'does not exist' : `has revision ${current.revision}`}`
+}
+
+export function compactedText({ revision, unreached }: CompactedHistory): string {
+  const done = `the changes up to revision ${revision} are deleted`
+  if (unreached.length === 0) return done
+  return `${done}\nnot reached, and compacted when they catch up: ${escapeLine(unreached.join(', '))}`
 }
 
 function valueText(value: unknown): string {

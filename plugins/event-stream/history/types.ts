@@ -1,7 +1,8 @@
-/** The types of `db.history` and `db.revert`. */
+/** The types of `db.history`, `db.revert` and `db.compactHistory`. */
 import type {
   CallOptions,
   Change,
+  CompactedHistory,
   ConditionalResult,
   Consistency,
   Key,
@@ -103,4 +104,26 @@ export interface RevertMethod {
    *   Otherwise like `db.history` and `db.putIf`.
    */
   <T = unknown>(options: RevertOptions): Promise<ConditionalResult<T>>
+}
+
+/** The argument of `db.compactHistory`. */
+export interface CompactOptions extends CallOptions {
+  /**
+   * The last revision whose changes are deleted, with the values that they replaced. Default: the current one. A field that
+   * is `undefined` is refused.
+   */
+  readonly revision?: Revision
+}
+
+/** `db.compactHistory`. */
+export interface CompactHistoryMethod {
+  /**
+   * Deletes the history of all keys up to a revision, on every member. Resolves when every member that answers has done so.
+   * Current values stay, and watches that are up to date continue. Needs the permission `admin`. Safe to repeat.
+   *
+   * @throws `INVALID_ARGUMENT` - the store has not reached the revision; nothing is deleted. `UNSUPPORTED` - the member that
+   *   the error names runs a version that cannot. `TIMEOUT` - a member answers, but has not followed within 30 s; the outcome
+   *   is unknown. Otherwise like `db.put`.
+   */
+  (options?: CompactOptions): Promise<CompactedHistory>
 }

@@ -31,6 +31,7 @@ export const OWNERS: Readonly<Record<string, string>> = {
   audit: 'audit-log',
   backups: 'backup',
   'can-i': 'auth',
+  'compact-history': 'event-stream',
   count: 'query',
   'delete-where': 'query',
   explain: 'query',

@@ -49,6 +49,8 @@ interface ChangeFile {
   /** Offset of the next block. */
   end: number
   needed: number
+  /** The lowest `after` of all blocks in it, needed or not. */
+  leastAfter: number
   /** Blocks are still appended. */
   isGrowing?: boolean
 }
@@ -118,7 +120,7 @@ export class FileChanges implements ChangeStore {
         await disk.unlink(path)
         return
       }
-      const file: ChangeFile = { path, end: header.bytes, needed: 0 }
+      const file: ChangeFile = { path, end: header.bytes, needed: 0, leastAfter: Infinity }
       this.#files.push(file)
       for (;;) {
         const head = await readBlockHead(handle, file.end)
@@ -140,6 +142,7 @@ export class FileChanges implements ChangeStore {
     this.#places.delete(head.index)
     this.#places.set(head.index, { head, file, offset: file.end })
     file.needed++
+    file.leastAfter = Math.min(file.leastAfter, head.after)
     file.end += HEAD_BYTES + head.sizeBytes
   }
 
@@ -170,27 +173,29 @@ export class FileChanges implements ChangeStore {
   // -------------------------------------------------------------------------------------------- writing
 
   append(block: ChangeBlock, bytes: Uint8Array): Promise<void> {
-    return this.#queue('write', async () => {
-      const { space } = this.#options
-      const length = HEAD_BYTES + bytes.length
-      if (length > space.beyondLog) throw noSpace(this.#dir)
-      const { file, handle } = await this.#fileFor()
-      const head = encodeBlockHead(block, bytes)
-      if (this.#gatheredBytes + length > GATHERED_BYTES) await this.#write()
-      if (length > GATHERED_BYTES) {
-        await writeOrNothing(handle, head, file.end)
-        await writeOrNothing(handle, bytes, file.end + HEAD_BYTES)
-      } else {
-        this.#gathered ??= Buffer.allocUnsafeSlow(GATHERED_BYTES)
-        this.#gathered.set(head, this.#gatheredBytes)
-        this.#gathered.set(bytes, this.#gatheredBytes + HEAD_BYTES)
-        this.#gatheredBytes += length
-      }
-      const { after, revision, index, term, clusterTime } = block
-      const crc = head.readUInt32LE(4)
-      this.#add({ after, revision, index, term, clusterTime, sizeBytes: bytes.length, crc }, file)
-      space.wrote(length, true)
-    })
+    return this.#queue('write', () => this.#append(block, bytes))
+  }
+
+  async #append(block: ChangeBlock, bytes: Uint8Array): Promise<void> {
+    const { space } = this.#options
+    const length = HEAD_BYTES + bytes.length
+    if (length > space.beyondLog) throw noSpace(this.#dir)
+    const { file, handle } = await this.#fileFor()
+    const head = encodeBlockHead(block, bytes)
+    if (this.#gatheredBytes + length > GATHERED_BYTES) await this.#write()
+    if (length > GATHERED_BYTES) {
+      await writeOrNothing(handle, head, file.end)
+      await writeOrNothing(handle, bytes, file.end + HEAD_BYTES)
+    } else {
+      this.#gathered ??= Buffer.allocUnsafeSlow(GATHERED_BYTES)
+      this.#gathered.set(head, this.#gatheredBytes)
+      this.#gathered.set(bytes, this.#gatheredBytes + HEAD_BYTES)
+      this.#gatheredBytes += length
+    }
+    const { after, revision, index, term, clusterTime } = block
+    const crc = head.readUInt32LE(4)
+    this.#add({ after, revision, index, term, clusterTime, sizeBytes: bytes.length, crc }, file)
+    space.wrote(length, true)
   }
 
   /** Writes the gathered blocks to the file. Can be repeated after a failure. */
@@ -215,7 +220,7 @@ export class FileChanges implements ChangeStore {
     try {
       const header = encodeHeader(owner())
       await writeAll(handle, header, 0)
-      const file = { path, end: header.length, needed: 0, isGrowing: true }
+      const file = { path, end: header.length, needed: 0, leastAfter: Infinity, isGrowing: true }
       this.#files.push(file)
       this.#current = { file, handle }
       return this.#current
@@ -250,17 +255,36 @@ export class FileChanges implements ChangeStore {
 
   drop(blocks: readonly ChangeBlock[]): Promise<void> {
     return this.#queue('remove from', async () => {
-      for (const { index } of blocks) {
-        const place = this.#places.get(index)
-        if (place === undefined) continue
-        this.#places.delete(index)
-        place.file.needed--
-      }
+      for (const { index } of blocks) this.#forget(index)
       if (this.#current?.file.needed === 0) {
         this.#current.file.end -= this.#gatheredBytes
         this.#gatheredBytes = 0
       }
       if (await this.#removeEmpty()) await this.#options.space.freed()
+    })
+  }
+
+  #forget(index: number): void {
+    const place = this.#places.get(index)
+    if (place === undefined) return
+    this.#places.delete(index)
+    place.file.needed--
+  }
+
+  /** Moves the needed blocks out of the files that have earlier ones. After a crash in between, the later copies count. */
+  erase(through: number): Promise<void> {
+    return this.#queue('erase from', async () => {
+      const { disk, space } = this.#options
+      const old = new Set(this.#files.filter(({ leastAfter }) => leastAfter < through))
+      if (old.size === 0) return
+      for (const [index, { head }] of this.#places) if (head.after < through) this.#forget(index)
+      if (this.#current !== undefined && old.has(this.#current.file)) await this.#end()
+      const moved = [...this.#places.values()].filter(({ file }) => old.has(file))
+      for (const { head } of moved) await this.#append(head, await this.#read(head.index))
+      await this.#syncCurrent()
+      await this.#removeEmpty()
+      await disk.syncDir(this.#dir)
+      await space.freed()
     })
   }
 
@@ -277,17 +301,19 @@ export class FileChanges implements ChangeStore {
   // -------------------------------------------------------------------------------------------- reading
 
   read({ index }: ChangeBlock): Promise<Uint8Array> {
-    return this.#queue('read', async () => {
-      const place = this.#places.get(index)
-      assert(place !== undefined, 'a block is read before it is dropped')
-      const { head, file, offset } = place
-      const gathered = offset - (file.end - this.#gatheredBytes) + HEAD_BYTES
-      if (file === this.#current?.file && gathered >= HEAD_BYTES)
-        return Buffer.from(this.#gathered!.subarray(gathered, gathered + head.sizeBytes))
-      const bytes = await readBlockBytes(await this.#openForReading(file.path), offset, head)
-      if (bytes !== undefined) return bytes
-      throw corrupted({ file: file.path, offset, problem: 'the changes do not match their checksum' })
-    })
+    return this.#queue('read', () => this.#read(index))
+  }
+
+  async #read(index: number): Promise<Uint8Array> {
+    const place = this.#places.get(index)
+    assert(place !== undefined, 'a block is read before it is dropped')
+    const { head, file, offset } = place
+    const gathered = offset - (file.end - this.#gatheredBytes) + HEAD_BYTES
+    if (file === this.#current?.file && gathered >= HEAD_BYTES)
+      return Buffer.from(this.#gathered!.subarray(gathered, gathered + head.sizeBytes))
+    const bytes = await readBlockBytes(await this.#openForReading(file.path), offset, head)
+    if (bytes !== undefined) return bytes
+    throw corrupted({ file: file.path, offset, problem: 'the changes do not match their checksum' })
   }
 
   async #openForReading(path: string): Promise<DiskFile> {

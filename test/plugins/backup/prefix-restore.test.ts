@@ -120,7 +120,8 @@ test('watches resume across the restore after a replay, and after a start from a
 
   // Earlier versions know only the heads of blocks, and must find the restore missing there.
   const [name] = await readdir(join(dir, 'data', 'changes'))
-  await using handle = await openFile(join(dir, 'data', 'changes', name!))
+  const handle = await openFile(join(dir, 'data', 'changes', name!))
+  t.after(() => handle.close())
   const file = {
     read: async (into: Buffer, at: number) => (await handle.read(into, 0, into.length, at)).bytesRead,
   }
@@ -148,7 +149,8 @@ test('a restore that is larger than the change log, and from another cluster, le
 test('followers pass the restore, also one that fetches the changes after a snapshot', async (t) => {
   const place = memoryPlace()
   const plugins = { backup: { place: () => place }, 'event-stream': true }
-  await using cluster = await testCluster({ config: { plugins, snapshot: { keepBytes: 0 }, timeoutMs: 2e9 } })
+  const cluster = await testCluster({ config: { plugins, snapshot: { keepBytes: 0 }, timeoutMs: 2e9 } })
+  t.after(() => cluster.close())
   const leader = await cluster.leader()
   const [up, down] = cluster.nodes.filter(({ name }) => name !== leader.name)
   // The first restore of a cluster needs all members.

@@ -9,6 +9,9 @@ import { textOf, reportedChangeOf } from './history.ts'
 import type { Observer } from './observer.ts'
 import { fail, type Member, log, type SimulatedCluster } from './cluster.ts'
 
+/** The restores of the simulation change no key. */
+const needsPrefix = (): boolean => false
+
 export function readChanges(cluster: SimulatedCluster, member: Member, ctx: Context<never, never>): void {
   const { computer } = member
   const { process } = computer
@@ -16,7 +19,7 @@ export function readChanges(cluster: SimulatedCluster, member: Member, ctx: Cont
   const read = async (): Promise<void> => {
     while (isAlive()) {
       try {
-        for await (const batch of ctx.changes.read({ after: member.readTo })) {
+        for await (const batch of ctx.changes.read({ after: member.readTo, needsPrefix })) {
           if (!isAlive()) return
           checker(cluster, member, batch)
         }
@@ -34,12 +37,14 @@ export async function readAll(cluster: SimulatedCluster, member: Member): Promis
   const { oldest } = changes.range
   if (oldest > 0 && !mayBeGone(cluster))
     throw new Violation('changes are kept', `${member.name} has none up to ${oldest}`)
+  if ((cluster.history.nextAfter(oldest) ?? Infinity) <= cluster.compacted)
+    throw new Violation('compacted changes are gone', `${member.name} has those after ${oldest}`)
   const reader = { ...member, readTo: oldest }
   // `oldest` rises without a write while the node still requests changes that a snapshot has skipped from
   // other members.
   while (cluster.history.nextAfter(reader.readTo) !== undefined) {
     try {
-      for await (const batch of changes.read({ after: reader.readTo })) {
+      for await (const batch of changes.read({ after: reader.readTo, needsPrefix })) {
         checker(cluster, reader, batch)
         if (cluster.history.nextAfter(batch.revision) === undefined) return
       }
@@ -80,9 +85,11 @@ function skips(cluster: SimulatedCluster, member: Member, error: unknown): boole
   return true
 }
 
-/** Whether a fault may have deleted changes that a node had to keep. */
+/** Whether a fault or a compaction may have deleted changes that a node had to keep. */
 export function mayBeGone({ profile, counters }: SimulatedCluster): boolean {
-  const { snapshotsInstalled, rot, replace, join } = counters
+  const { snapshotsInstalled, rot, replace, join, compactions } = counters
   const isFull = counters['disk-full'] > 0
-  return profile.retainBytes < 1 << 20 || isFull || snapshotsInstalled + rot + replace + join > 0
+  return (
+    profile.retainBytes < 1 << 20 || isFull || snapshotsInstalled + rot + replace + join + compactions > 0
+  )
 }

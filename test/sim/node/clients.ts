@@ -6,6 +6,7 @@ import { ConcordError } from '../../../core/errors.ts'
 import { type Call, held, isOverdue, deadline, readOf, saw, valueOf, wrote } from './call.ts'
 import { type Held, textOf } from './history.ts'
 import { Violation } from '../raft/invariants.ts'
+import { historyChanges } from './history-changes.ts'
 import { indexedCalls } from './indexed.ts'
 import { type Action, otherWrites } from './other-writes.ts'
 import type { Operation } from './plan.ts'
@@ -132,6 +133,8 @@ const actions: Record<Operation['kind'], Action> = {
     }
   },
   slice: async (call, number) => {
+    const { historyChange } = call.cluster.profile
+    if (historyChange !== undefined && number % 2 === 1) return historyChanges[historyChange](call)
     await (call.db.plugin('observer' as never) as Observer).propose(number)
   },
   increment: async (call, number) => increment(call, number, 3),

@@ -60,6 +60,8 @@ export interface SimulatedCluster {
   readonly states: Map<number, string>
   /** The newest revision that any client knows. */
   floor: number
+  /** The newest revision up to which a client has compacted the history. */
+  compacted: number
   /** When each value with a TTL was sent, and its TTL. */
   readonly lives: Map<string, { readonly fromMs: number; readonly ttlMs: number }>
   /** The data of a member is lost, and the cluster has not replaced it yet. */
@@ -120,6 +122,7 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     states: new Map(),
     lives: new Map(),
     floor: 0,
+    compacted: 0,
     wounded: undefined,
     leader: '',
     voters: 0,

@@ -30,6 +30,8 @@ export function createCounters() {
     unknown: 0,
     unanswered: 0,
     retriedOnce: 0,
+    restores: 0,
+    compactions: 0,
     // States that must be reached.
     revisions: 0,
     expired: 0,

@@ -4,7 +4,7 @@
 import { MalformedError } from '../../../core/codec/bytes.ts'
 import type { AppliedBatch } from '../../../core/api/hook-events.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
-import { type ChangeLog, definePlugin } from '../../../core/plugin.ts'
+import { type ChangeLog, type WholeState, definePlugin } from '../../../core/plugin.ts'
 import { observeApplied } from '../../support/coordination/observations.ts'
 import { Violation } from '../raft/invariants.ts'
 import { isPastItsLife } from './call.ts'
@@ -17,6 +17,7 @@ import { attempt, type Member, log, type SimulatedCluster } from './cluster.ts'
 export interface Observer {
   propose(number: number): Promise<unknown>
   readonly changes: ChangeLog
+  readonly state: WholeState
 }
 
 export const observerOf = (cluster: SimulatedCluster, member: Member): AnyDefinition =>
@@ -40,7 +41,7 @@ export const observerOf = (cluster: SimulatedCluster, member: Member): AnyDefini
       ctx.keepChanges({ retainBytes: cluster.profile.retainBytes })
       ctx.onReady(() => readChanges(cluster, member, ctx as never))
       ctx.on('leader', (event) => hearOfLeader(cluster, member.name, event))
-      return { propose: (number) => ctx.slice.propose(number), changes: ctx.changes }
+      return { propose: (number) => ctx.slice.propose(number), changes: ctx.changes, state: ctx.state }
     },
   }) as unknown as AnyDefinition
 

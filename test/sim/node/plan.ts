@@ -32,10 +32,12 @@ export interface Profile {
   readonly hasCoordination: boolean
   /** The run ends with lock-failover.ts, which takes as many events again. */
   readonly hasLockFailover: boolean
+  /** The operation of history-changes.ts that replaces half of the commands of the slice. */
+  readonly historyChange: 'restore' | 'compactHistory' | undefined
 }
 
-/** With `--directed`, every seed has `hasCoordination`, or also `hasLockFailover`. */
-export const DIRECTIONS = ['coordination', 'lock-failover'] as const
+/** With `--directed`, every seed has `hasCoordination`, or also `hasLockFailover`, or this `historyChange`. */
+export const DIRECTIONS = ['coordination', 'lock-failover', 'restore', 'compactHistory'] as const
 
 export type OperationKind = (typeof OPERATIONS)[number]
 
@@ -109,6 +111,10 @@ function drawProfile(options: PlanOptions, swarm: Stream): Profile {
   const calm = swarm.chance(0.1)
   const history = new Stream(options.seed, 'history')
   const coordination = new Stream(options.seed, 'coordination').float()
+  const { directed } = options
+  const isOfHistory = directed === 'restore' || directed === 'compactHistory'
+  const changes = new Stream(options.seed, 'history changes')
+  const drawnChange = changes.chance(0.15) ? changes.pick(['restore', 'compactHistory'] as const) : undefined
   const noisy = (probability = 0.5) => swarm.chance(probability) && !calm
   const profile: Profile = {
     nodes: options.nodes || drawnNodes,
@@ -124,8 +130,9 @@ function drawProfile(options: PlanOptions, swarm: Stream): Profile {
     entryBytes: swarm.chance(0.5) ? 1 << 20 : Math.floor(swarm.scaled(1024, 8192)),
     valueBytes: swarm.chance(0.7) ? 8 : Math.floor(swarm.scaled(8, 2000)),
     retainBytes: history.chance(0.5) ? 1 << 26 : Math.floor(history.scaled(4096, 65_536)),
-    hasCoordination: options.directed !== undefined || coordination < 0.2,
-    hasLockFailover: options.directed === 'lock-failover' || coordination < 0.04,
+    hasCoordination: (directed !== undefined && !isOfHistory) || coordination < 0.2,
+    hasLockFailover: directed === 'lock-failover' || coordination < 0.04,
+    historyChange: isOfHistory ? directed : drawnChange,
   }
   // Less than a config allows: the size of slabs and the entries that Raft keeps in memory follow from it.
   const slabs = new Stream(options.seed, 'slabs')

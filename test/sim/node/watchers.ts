@@ -13,6 +13,7 @@ import { seenOf } from '../../support/watches/change-history.ts'
 import { mayBeGone } from './change-reader.ts'
 import { isPastItsLife } from './call.ts'
 import { textOf } from './history.ts'
+import { selectsRestored } from './history-changes.ts'
 import { attempt, fail, type Member, running, log, streamOf, type SimulatedCluster } from './cluster.ts'
 
 /** Errors with which a watch may end during faults. */
@@ -41,7 +42,7 @@ export function placeWatchers(cluster: SimulatedCluster): void {
   cluster.plan.watches.forEach((wish, at) => {
     const name = `watcher ${at + 1}`
     const checker = new WatchChecker(name, wish, cluster.history, {
-      isGone: () => mayBeGone(cluster),
+      isGone: () => mayBeGone(cluster) || (cluster.counters.restores > 0 && selectsRestored(wish)),
       isOverdue: ({ key, value }) => key.startsWith(TICKETS) || isPastItsLife(cluster, value),
     })
     cluster.watchers.push(checker)

@@ -1,4 +1,4 @@
-/** `history` and `revert` give the same results on every surface. */
+/** `history`, `revert` and `compactHistory` give the same results on every surface. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Subject } from './surfaces.ts'
@@ -26,5 +26,17 @@ export function historyTests(subject: Subject): void {
     const entry = (await direct.getEntry(key))!
     assert.deepEqual([done, entry.value, entry.version], [{ ok: true, revision: entry.revision }, value, 3])
     await assert.rejects(db.revert({ key, revision: 2 ** 40 }), { code: 'INVALID_ARGUMENT' })
+  })
+
+  test('compactHistory deletes the values that were replaced up to a revision', async () => {
+    const { db, direct } = subject
+    const key = 'history/secret'
+    const stored = await direct.put(key, 'hunter2')
+    const { revision } = await direct.put(key, 'see the vault')
+    assert.deepEqual(await db.compactHistory({ revision }), { revision, unreached: [] })
+    const { changes, oldest, earliest } = await db.history({ key })
+    assert.deepEqual([changes, oldest, earliest], [[], revision, { revision, value: 'see the vault' }])
+    await assert.rejects(db.revert({ key, revision: stored.revision }), { code: 'COMPACTED' })
+    await assert.rejects(db.compactHistory({ revision: 2 ** 50 }), { code: 'INVALID_ARGUMENT' })
   })
 }

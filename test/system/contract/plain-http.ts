@@ -89,6 +89,7 @@ export function plainHttpStore(url: string, defaults: Fields): Store {
     deleteWhere: (input?: Fields) => data('POST', 'delete-where', input),
     history: (input?: Fields) => data('GET', 'history', input),
     revert: (input?: Fields) => data('POST', 'revert', input),
+    compactHistory: (input?: Fields) => data('POST', 'compact-history', input),
     watch: (input?: Fields) => lines('watch', input),
   }
   return store as unknown as Store

@@ -102,6 +102,7 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   watch: example(on('read'), { prefix: 'app/', snapshot: true }),
   history: example(on('read'), { key: KEY }),
   revert: { needs: on('read', 'write'), args: ({ revision }) => [{ key: KEY, revision }] },
+  compactHistory: { ...admin({}), scope: 'log' },
 
   'limits.take': example(ON_LIMIT, { key: 'app/login', limit: 100, window: 600 }),
   'limits.reset': example(ON_LIMIT, { key: 'app/login' }),

@@ -136,6 +136,13 @@ export const changeMutants: readonly Mutant[] = [
     ],
   },
   {
+    id: 'W12',
+    name: 'drops the changes of all keys when one prefix is restored',
+    needs,
+    directed: 'restore',
+    edits: [inLog("if (prefix === '') return this.#startOver(", 'if (revision > 0) return this.#startOver(')],
+  },
+  {
     id: 'X01',
     name: 'finds a key by its previous value',
     needs,

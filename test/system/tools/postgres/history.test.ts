@@ -2,9 +2,11 @@
 import assert from 'node:assert/strict'
 import { type TestContext, after, test } from 'node:test'
 import { type Concord, open } from '../../../../runtime/index.ts'
+import { decompress } from '../../../../runtime/postgres/snapshot-table.ts'
 import { untilEnd } from '../../../plugins/event-stream/store.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres } from '../../../support/postgres.ts'
+import { until } from '../../../support/until.ts'
 
 const server = await startPostgres()
 after(() => server.close())
@@ -39,5 +41,36 @@ test('the restore of a prefix ends only its own watches, also on a process that 
   for (const db of [b, await join()]) {
     assert.deepEqual(await watched(db, ['order']), ['before', 'after', 'end'])
     await assert.rejects(watched(db, ['config/pool']), { code: 'COMPACTED', message: /a restore/ })
+  }
+})
+
+test('compactHistory reaches running and later processes, and the table of changes', async (t) => {
+  const join = await storeIn(t, 'compacted')
+  const isInTable = async (text: string): Promise<boolean> => {
+    const rows = await server.query<{ data: Buffer }>('select data from compacted.changes')
+    const blocks = await Promise.all(rows.map(({ data }) => decompress(data, 'a block')))
+    return blocks.some((bytes) => Buffer.from(bytes).includes(text))
+  }
+  const [a, b] = [await join(), await join()]
+  const live = watched(b, ['password'])
+  await a.put('password', 'hunter2')
+  const { revision } = await a.put('password', 'see the vault')
+  await a.put('kept', 'later')
+  await a.cluster.snapshot()
+  assert.equal(await isInTable('hunter2'), true)
+  const loaded = await join()
+  await b.get('kept')
+
+  assert.deepEqual(await a.compactHistory({ revision }), { revision, unreached: [] })
+  await a.put('end', 'end')
+  assert.deepEqual(await live, ['hunter2', 'see the vault', 'end'])
+  await until('the table has lost the value', async () => !(await isInTable('hunter2')))
+  const replayed = await join()
+  await a.cluster.snapshot()
+  for (const db of [a, b, loaded, replayed, await join()]) {
+    await assert.rejects(watched(db, ['password'], revision - 1), { code: 'COMPACTED' })
+    const { changes, earliest } = await db.history({ key: 'password' })
+    assert.deepEqual([changes, earliest?.value], [[], 'see the vault'])
+    assert.deepEqual(await watched(db, ['kept'], revision), ['later', 'end'])
   }
 })

@@ -1,0 +1,62 @@
+/** The operation `compactHistory`, and what it requires of the operations that read the history. */
+import { type Operation, operation, type OperationCall } from '../../../core/plugin.ts'
+import { type EventStream, watchingOf } from '../service.ts'
+import { compactedText } from './text.ts'
+
+export const compactHistory = operation({
+  summary: 'delete the history of all keys up to a revision, on every member',
+  input: {
+    revision: {
+      type: 'integer',
+      minimum: 0,
+      optional: true,
+      description: 'the last revision whose changes are deleted; default: the current one',
+    },
+  },
+  access: [{ permission: 'admin' }],
+  effect: 'cluster',
+  isAdminChange: true,
+  isFallback: true,
+  // A revision that is undefined by mistake would delete the whole history.
+  strict: true,
+  timeoutMs: 60_000,
+  target: ({ revision }) => (typeof revision === 'number' ? `revision ${revision}` : ''),
+  result: {
+    type: 'object',
+    required: ['revision', 'unreached'],
+    properties: {
+      revision: { type: 'integer', description: 'The changes up to this revision are gone.' },
+      unreached: {
+        type: 'array',
+        items: { type: 'string' },
+        description: 'Members that did not answer. They compact their history when they catch up.',
+      },
+    },
+  },
+  route: { method: 'POST' },
+  verb: {
+    confirm: 'Delete the history of all keys? Their earlier values cannot be reverted to afterwards.',
+    text: compactedText,
+  },
+  run: ({ service, actor, token, signal }: OperationCall<EventStream>, { revision }) =>
+    watchingOf(service).node.state.compactHistory({ revision, actor, token, signal }),
+})
+
+/**
+ * Makes calls wait until the node has been up to date once since its start: the history may have been compacted while it
+ * was down.
+ *
+ * @param readsHistory whether a call with this input has to wait. Default: all do.
+ */
+export function whenCaughtUp<O extends Operation<never, unknown, EventStream>>(
+  declared: O,
+  readsHistory: (input: Readonly<Record<string, unknown>>) => boolean = () => true,
+): O {
+  const run: O['run'] = (call, input) => {
+    const begin = (): unknown => declared.run(call, input)
+    if (!readsHistory(input) || watchingOf(call.service).node.contactMs() < Infinity) return begin()
+    const barrier = call.scan({ limit: 0, linearizable: true }, () => undefined)
+    return barrier.opened().then(begin)
+  }
+  return Object.freeze({ ...declared, run })
+}

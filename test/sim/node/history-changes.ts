@@ -1,0 +1,33 @@
+/** Restores of a prefix and compactions of the history, which cut the change log while its readers continue. */
+import { ConcordError } from '../../../core/errors.ts'
+import type { WatchPlan } from '../../support/watches/watch-plan.ts'
+import type { Observer } from './observer.ts'
+import type { Action } from './other-writes.ts'
+
+/** No key has this prefix, so the histories of all keys stay valid. */
+const RESTORED = 'restored/'
+
+export const historyChanges = {
+  restore: async ({ cluster, db }) => {
+    const { state } = db.plugin('observer' as never) as Observer
+    cluster.counters.restores++
+    await state.restore(nothing(), { prefix: RESTORED, clusterTime: 0, elapsedMs: 0, timeoutMs: 2000 })
+  },
+  compactHistory: async ({ cluster, db, operation, floor }) => {
+    cluster.counters.compactions++
+    const revision = Math.max(0, floor - ((operation.pick >>> 8) % 20))
+    try {
+      await db.compactHistory({ revision, timeoutMs: 3000 })
+      cluster.compacted = Math.max(cluster.compacted, revision)
+    } catch (error) {
+      if (ConcordError.is(error) && error.code === 'INVALID_ARGUMENT') throw new Error(error.message)
+      throw error
+    }
+  },
+} satisfies Record<string, Action>
+
+/** Whether a restore ends the watches of this application. */
+export const selectsRestored = ({ selections }: WatchPlan): boolean =>
+  selections.some(({ prefix = '', pattern = '*' }) => prefix === '' && pattern.startsWith('*'))
+
+async function* nothing(): AsyncGenerator<Uint8Array> {}
