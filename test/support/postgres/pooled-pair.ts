@@ -65,7 +65,9 @@ export class PooledPair implements AsyncDisposable {
         () => undefined,
       )
       const answered = client.connect().then(() => client.query('select 1'))
-      return answered.catch(() => undefined).finally(() => client.end())
+      const result = await answered.catch(() => undefined)
+      await client.end()
+      return result
     })
   }
 

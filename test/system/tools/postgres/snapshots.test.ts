@@ -276,6 +276,10 @@ test('a running process replaces a snapshot whose log an earlier version has del
   await a.cluster.snapshot()
   await a.put('k', 2)
   await sql('delete from S.log where idx < (select max(idx) from S.log)')
+  // An idle process looks at the table every ten seconds.
+  const { clock } = systemPorts
+  const monotonicMs = clock.monotonicMs.bind(clock)
+  t.mock.method(clock, 'monotonicMs', () => monotonicMs() + 10_000)
   const b = await until('the store opens again', () => join().catch(() => undefined))
   assert.equal(await b.get('k'), 2)
 })
