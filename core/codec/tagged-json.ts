@@ -11,6 +11,7 @@
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types'
 import { ConcordError } from '../errors.ts'
 import { openStored } from './decode-value.ts'
+import { bigintIn, bigintText } from './bigint-text.ts'
 import { dateIn } from './iso-date.ts'
 import { jsonHint } from './json-mistake.ts'
 import { duplicateIn, tooDeepIn } from './json-text.ts'
@@ -37,7 +38,7 @@ const NUMBERS: Readonly<Record<string, number>> = {
 export function toJson(value: unknown): unknown {
   switch (typeof value) {
     case 'bigint':
-      return { $bigint: String(value) }
+      return { $bigint: bigintText(value) }
     case 'number':
       return Number.isFinite(value) && !Object.is(value, -0) ? value : { $number: numberName(value) }
     case 'undefined':
@@ -173,7 +174,8 @@ function formFromJson(form: string, content: unknown): unknown {
     const date = content === null ? new Date(Number.NaN) : isText ? dateIn(content) : undefined
     if (date !== undefined) return date
   }
-  if (form === '$bigint' && isText && /^-?\d+$/.test(content)) return BigInt(content)
+  const bigint = form === '$bigint' && isText ? bigintIn(content) : undefined
+  if (bigint !== undefined) return bigint
   if (form === '$bytes' && isText && isBase64(content)) return new Uint8Array(Buffer.from(content, 'base64'))
   if (form === '$number' && isText && Object.hasOwn(NUMBERS, content)) return NUMBERS[content]
   if (form === '$undefined' && content === true) return undefined

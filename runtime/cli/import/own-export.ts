@@ -2,9 +2,11 @@
 import type { PutItem, Value } from '../../../core/api/types.ts'
 import { didYouMeanOption, numberHint } from '../../../core/base/hints.ts'
 import { decodeLines, UndecodableText } from '../../../core/base/text.ts'
+import { bigintText } from '../../../core/codec/bigint-text.ts'
 import { fromJson, readJson } from '../../../core/codec/tagged-json.ts'
 import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
 import { CliError, EXIT } from '../failure.ts'
+import { quote } from '../../../core/base/quote.ts'
 
 /** More than the largest value needs in any notation. */
 export const MAX_ITEM_BYTES = 128 * 1024 * 1024
@@ -44,18 +46,22 @@ async function* linesIn(bytes: AsyncIterable<Uint8Array>, source: string): Async
   }
 }
 
+/** Earlier versions export every bigint in decimal. Here, outside of any application, reading one may take its time. */
+const LONG_DECIMAL = /(?<=\{"\$bigint":")-?\d{1000}\d*(?="\})/g
+const asWrittenNow = (digits: string): string => bigintText(BigInt(digits))
+
 function itemOf(text: string, at: string): PutItem {
   const wrong = (message: string, code: ErrorCode | 'USAGE' = 'USAGE'): CliError =>
     new CliError(code, `${at}: ${message}`, undefined, EXIT.usage)
   try {
-    const found = readJson(text)
+    const found = readJson(text.replaceAll(LONG_DECIMAL, asWrittenNow))
     if (typeof found !== 'object' || found === null || Array.isArray(found)) {
       throw wrong('expected an object { key, value, ttl? }')
     }
     const unexpected = Object.keys(found).find((field) => !FIELDS.includes(field))
     if (unexpected !== undefined) {
       const meant = didYouMeanOption(unexpected, FIELDS)
-      throw wrong(`unknown field ${JSON.stringify(unexpected)}${meant === '' ? '' : `.${meant}`}`)
+      throw wrong(`unknown field ${quote(unexpected)}${meant === '' ? '' : `.${meant}`}`)
     }
     const { key, value, ttl = null } = found as Readonly<Record<string, unknown>>
     if (typeof key !== 'string' || !('value' in found)) {
