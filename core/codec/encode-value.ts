@@ -29,6 +29,7 @@ import { type Kind, kindOf, symbolWithData, unsupportedValueReason } from './kin
 import { writeNames } from './shapes.ts'
 import { writeBigint, writeNumber, writeString } from './scalars.ts'
 import { bodyBytes, Packed, writeScalar, writeStored } from './stored.ts'
+import { quote } from '../base/quote.ts'
 
 /**
  * Writes the envelope of a value. `maxBytes` limits its body, uncompressed. A `Packed` is written unchanged.
@@ -248,7 +249,6 @@ function checkSize(writer: Writer, limit: number): void {
 
 const TOO_DEEP = `more than ${MAX_DEPTH} nested containers cannot be stored`
 const CHANGED = 'a getter has changed this container while it was being stored'
-const MAX_SHOWN_UNITS = 64
 
 class TooLarge extends Error {}
 
@@ -289,11 +289,7 @@ function pathOf(steps: readonly string[]): string {
 }
 
 function stepTo(name: string): string {
-  return /^[A-Za-z_$][\w$]*$/.test(name) && name.length <= MAX_SHOWN_UNITS ? `.${name}` : `[${quote(name)}]`
-}
-
-function quote(name: string): string {
-  return JSON.stringify(name.length > MAX_SHOWN_UNITS ? `${name.slice(0, MAX_SHOWN_UNITS)}…` : name)
+  return /^[A-Za-z_$][\w$]{0,63}$/.test(name) ? `.${name}` : `[${quote(name)}]`
 }
 
 function invalid(path: string, problem: string, cause?: unknown): ConcordError {

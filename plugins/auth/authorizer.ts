@@ -6,6 +6,7 @@ import {
   type CallRequest,
   type Context,
   inShell,
+  quote,
 } from '../../core/plugin.ts'
 import type { KnownTokens } from './known-tokens.ts'
 import type { AuthConfig } from './options.ts'
@@ -140,9 +141,9 @@ export class Authorizer {
 }
 
 const whereOf = ({ key, prefix }: Access): string => {
-  if (key !== undefined) return `the key ${JSON.stringify(key.slice(0, 100))}`
+  if (key !== undefined) return `the key ${quote(key)}`
   if (prefix === undefined) return 'the cluster'
-  return prefix === '' ? 'all keys' : `keys below ${JSON.stringify(prefix.slice(0, 100))}`
+  return prefix === '' ? 'all keys' : `keys below ${quote(prefix)}`
 }
 
 const unauthorized = (why: string): ConcordError => new ConcordError('UNAUTHORIZED', why)

@@ -3,7 +3,7 @@
  * a cluster: it cannot require a token, so it is accepted only through the node's local socket. `concord role delete`
  * has an argument with another name than the field, which command lines of other versions must find.
  */
-import { ConcordError, type CommandCall, type PluginCommand } from '../../core/plugin.ts'
+import { ConcordError, type CommandCall, type PluginCommand, quote } from '../../core/plugin.ts'
 import type { AuthService } from './index.ts'
 import { grantsIn } from './policy.ts'
 
@@ -50,7 +50,7 @@ async function deleteRole({ store, options, signal, arguments: { name } }: Call)
   const role = name as string
   const result = await store.roles.delete({ role, force: options['force'] === true, signal })
   if (result.deleted) return result
-  throw new ConcordError('INVALID_ARGUMENT', `there is no role ${JSON.stringify(role.slice(0, 64))}`)
+  throw new ConcordError('INVALID_ARGUMENT', `there is no role ${quote(role)}`)
 }
 
 export const commands: readonly PluginCommand<AuthService>[] = [

@@ -2,7 +2,7 @@
  * Roles, grants, and the rule for permissions: a token has a permission on a key if any of its roles, or any of its
  * own grants, gives it on that key. There are no rules that deny.
  */
-import { ConcordError, type Access, numberHint, type Permission } from '../../core/plugin.ts'
+import { ConcordError, type Access, numberHint, type Permission, abridge, quote } from '../../core/plugin.ts'
 
 /** Permissions on every key that begins with `prefix`; `''` stands for all keys and the cluster. */
 export interface Grant {
@@ -95,7 +95,7 @@ export function checkGrants(grants: unknown, field: string): readonly Grant[] {
     if (typeof given !== 'object' || given === null) throw invalid(here, '{ prefix, permissions }')
     const { prefix, permissions, ...rest } = given as Record<string, unknown>
     const [unknown] = Object.keys(rest)
-    if (unknown !== undefined) throw invalid(`${here}.${unknown}`, 'only prefix and permissions')
+    if (unknown !== undefined) throw invalid(`${here}.${abridge(unknown)}`, 'only prefix and permissions')
     if (typeof prefix !== 'string' || Buffer.byteLength(prefix) > 1024) {
       throw invalid(`${here}.prefix`, 'a text of at most 1024 bytes; "" is all keys')
     }
@@ -109,8 +109,8 @@ function checkPrefix(prefix: string, field: string): void {
   const at = prefix.indexOf('*')
   if (at < 0) return
   const meant = prefix.slice(0, at)
-  const what = meant === '' ? 'all keys' : `all keys that begin with ${JSON.stringify(meant)}`
-  throw invalid(field, `a prefix, which has no *; write ${JSON.stringify(meant)} for ${what}`, prefix)
+  const what = meant === '' ? 'all keys' : `all keys that begin with ${quote(meant)}`
+  throw invalid(field, `a prefix, which has no *; write ${quote(meant)} for ${what}`, prefix)
 }
 
 export function checkPermissions(given: unknown, field: string): readonly Permission[] {
@@ -167,7 +167,7 @@ export function checkName(name: unknown, field: string): string {
 }
 
 function invalid(field: string, expected: string, found?: string): ConcordError {
-  const foundText = found === undefined ? '' : `found ${JSON.stringify(found.slice(0, 100))}, `
+  const foundText = found === undefined ? '' : `found ${quote(found)}, `
   return new ConcordError('INVALID_ARGUMENT', `${field}: ${foundText}expected ${expected}`, {
     details: { field, expected },
   })

@@ -1,5 +1,5 @@
 /** Roles, stored in the plugin's replicated space. */
-import { ConcordError, didYouMeanOption, type PluginSpace } from '../../core/plugin.ts'
+import { ConcordError, didYouMeanOption, type PluginSpace, quote } from '../../core/plugin.ts'
 import { absent, change, has, put, changeRefused, remove } from './changes.ts'
 import type { KnownTokens } from './known-tokens.ts'
 import { checkAdminRemains } from './last-admin.ts'
@@ -62,6 +62,6 @@ export async function checkRoleExists(space: PluginSpace, name: string): Promise
   const meant = didYouMeanOption(name, names)
   throw new ConcordError(
     'INVALID_ARGUMENT',
-    `there is no role ${JSON.stringify(name.slice(0, 64))}${meant === '' ? '' : `.${meant}`}`,
+    `there is no role ${quote(name)}${meant === '' ? '' : `.${meant}`}`,
   )
 }

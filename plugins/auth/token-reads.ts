@@ -1,5 +1,5 @@
 /** Linearizable reads of tokens, for the calls that list and change them. */
-import { ConcordError, type PluginSpace, type TxnRequest } from '../../core/plugin.ts'
+import { ConcordError, type PluginSpace, type TxnRequest, quote } from '../../core/plugin.ts'
 import { has } from './changes.ts'
 import type { TokenInfo } from './index.ts'
 import { ENDS, EPOCH, HAD, OLD, TOKENS, type TokenRecord } from './records.ts'
@@ -93,7 +93,7 @@ export function noToken(id: string, hint = ''): ConcordError {
   const token = parseToken(id)
   const text =
     token === undefined
-      ? `no token has the id ${JSON.stringify(id.slice(0, 64))}${hint}`
+      ? `no token has the id ${quote(id)}${hint}`
       : `the given token (id ${JSON.stringify(token.id)}) is unknown, has expired, or was revoked or rotated`
   return new ConcordError('INVALID_ARGUMENT', text)
 }

@@ -1,5 +1,5 @@
 /** Lists the backups in a storage place, from their first and last lines, and verifies them. */
-import { type Clock, ConcordError } from '../../core/plugin.ts'
+import { type Clock, ConcordError, abridge, quote } from '../../core/plugin.ts'
 import { usersKeys } from './format/contents.ts'
 import { LINE_BYTES_MAX, problemOf, trailerOf } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
@@ -113,8 +113,8 @@ export async function mustFind(place: BackupPlace, name: string): Promise<KeptFi
   const upload = isFile
     ? '. To restore a local file, upload it first: `npx concord-kv backup upload FILE`'
     : ''
-  const text = `name: found ${JSON.stringify(name)}, expected a backup in ${place.name}: ${hint}${upload}`
-  throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'name', found: name } })
+  const text = `name: found ${quote(name)}, expected a backup in ${place.name}: ${hint}${upload}`
+  throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'name', found: abridge(name) } })
 }
 
 async function infoOf(place: BackupPlace, file: KeptFile, keyring: Keyring): Promise<BackupInfo> {

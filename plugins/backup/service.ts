@@ -1,7 +1,7 @@
 /** The backups of one cluster in one storage place, and the service that offers them to the application. */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { ConcordError, type Context, type Store, VERSION } from '../../core/plugin.ts'
+import { ConcordError, type Context, type Store, VERSION, quote } from '../../core/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
 import { Catalogue, mustFind, nameOf } from './catalogue.ts'
 import { formatFor, type Header } from './format/header.ts'
@@ -280,7 +280,7 @@ export class Backups {
     const all = await this.#catalogue.list()
     const clusters = [...new Set(all.flatMap(({ info }) => info.cluster ?? []))]
     if (given.cluster !== undefined && !clusters.includes(given.cluster)) {
-      const text = `cluster: found ${JSON.stringify(given.cluster)}, expected the id of a cluster with backups in ${this.place.name}: ${clusters.join(', ') || 'there is none'}`
+      const text = `cluster: found ${quote(given.cluster)}, expected the id of a cluster with backups in ${this.place.name}: ${clusters.join(', ') || 'there is none'}`
       throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'cluster' } })
     }
     const cluster = given.cluster ?? (await store.status()).clusterId

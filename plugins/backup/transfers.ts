@@ -1,7 +1,7 @@
 /** Downloads and uploads of backup files. */
 import { createReadStream } from 'node:fs'
 import { statfs } from 'node:fs/promises'
-import { ConcordError } from '../../core/plugin.ts'
+import { ConcordError, quote } from '../../core/plugin.ts'
 import { SUFFIX } from './catalogue.ts'
 import { usersKeys } from './format/contents.ts'
 import type { Keyring } from './format/keyring.ts'
@@ -34,7 +34,7 @@ export const isName = (name: string): boolean => NAME.test(name)
 export function checkNewName(name: string): void {
   if (isName(name)) return
   const expected = `letters, digits, dots, dashes and underscores, and ${SUFFIX} at the end`
-  const text = `name: found ${JSON.stringify(name.slice(0, 100))}, expected ${expected}`
+  const text = `name: found ${quote(name)}, expected ${expected}`
   throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'name' } })
 }
 

@@ -2,7 +2,7 @@
  * Maps errors to HTTP: a status for every code, the envelope of the API, and the format of RFC 9457 on request. The
  * code is the same on every interface; clients should check it.
  */
-import { ConcordError, type ErrorCode, type Outcome } from '../../core/plugin.ts'
+import { ConcordError, type ErrorCode, type Outcome, boundMessage } from '../../core/plugin.ts'
 
 /** Codes that only the HTTP API uses. */
 export const HTTP_STATUS = {
@@ -94,7 +94,7 @@ export class HttpError extends Error {
     message: string,
     more: { details?: Record<string, unknown>; headers?: Record<string, string> } = {},
   ) {
-    super(message)
+    super(boundMessage(message))
     this.code = code
     this.details = more.details
     this.headers = more.headers ?? {}

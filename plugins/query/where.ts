@@ -2,7 +2,7 @@
  * Conditions on values as data, for callers that cannot pass a function. They are converted once to a function of the
  * value. Unknown names are refused, because ignoring a condition would select more keys.
  */
-import { invalidArgument } from '../../core/plugin.ts'
+import { invalidArgument, abridge } from '../../core/plugin.ts'
 import {
   compareValues,
   isEqual,
@@ -85,7 +85,7 @@ function read(filter: unknown, at: string, budget: Budget): Matcher {
   if ('path' in filter) return readComparison(filter, at)
   const [name, ...others] = Object.keys(filter)
   if (others.length > 0 || !(name === 'and' || name === 'or' || name === 'not')) {
-    const names = Object.keys(filter).join(', ').slice(0, 100)
+    const names = abridge(Object.keys(filter).join(', '))
     throw invalidArgument(at, names === '' ? 'an object' : `{ ${names} }`, FORMS, { described: true })
   }
   if (++budget.depth > MAX_DEPTH) throw invalidArgument(at, filter, `at most ${MAX_DEPTH} levels`)

@@ -18,6 +18,7 @@ import type { ClientLocks } from './client-locks.ts'
 import type { Iterators } from './iterators.ts'
 import { type Answer, type Page, type RequestHead, setAsideIfAny, valueAt } from '../protocol/messages.ts'
 import { decodeParams, record, encodeResult } from '../protocol/call-codec.ts'
+import { quote } from '../../core/base/quote.ts'
 
 /** The part of a node that the endpoint needs. */
 export type EndpointNode = Kv & Pick<PluginHost, 'runCommand' | 'describeVerbs'>
@@ -143,7 +144,7 @@ const METHODS: ReadonlyMap<string, Method> = new Map<string, Method>([
 export function methodOf({ method }: RequestHead): Method {
   const known = METHODS.get(method)
   if (known !== undefined) return known
-  throw new ConcordError('INVALID_ARGUMENT', `this node has no method ${JSON.stringify(method)}`)
+  throw new ConcordError('INVALID_ARGUMENT', `this node has no method ${quote(String(method))}`)
 }
 
 export const releasesSignal = ({ method }: RequestHead): boolean =>

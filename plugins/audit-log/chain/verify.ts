@@ -6,6 +6,7 @@ import { entryIn, invalidField } from '../reader/selection.ts'
 import { linkOf, START, type Head } from './chain.ts'
 import { Digest } from './digest.ts'
 import type { KeyUse } from './key-record.ts'
+import { quote } from '../../../core/plugin.ts'
 
 /** @param keys the keys that may have signed entries. */
 export async function verify(
@@ -264,5 +265,5 @@ export function headIn(text: string | undefined): Head | undefined {
   if (text === undefined) return undefined
   const [, seq, hash] = /^(\d+):([0-9a-f]{64})$/.exec(text) ?? []
   if (hash !== undefined) return { seq: Number(seq), hash }
-  throw invalidField('head', JSON.stringify(text), 'SEQ:HASH, from the head that an earlier verify printed')
+  throw invalidField('head', quote(text), 'SEQ:HASH, from the head that an earlier verify printed')
 }

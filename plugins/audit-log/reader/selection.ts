@@ -1,6 +1,6 @@
 /** Applies the filters of `query` and `export`. */
 import { isDate } from 'node:util/types'
-import { ConcordError, dateIn, describe, invalidArgument } from '../../../core/plugin.ts'
+import { ConcordError, dateIn, describe, invalidArgument, quote } from '../../../core/plugin.ts'
 import { type LogFile, dayOf } from '../files.ts'
 import type { AuditEntry, AuditFilter } from '../methods.ts'
 import { PSEUDONYM_KEY, type Pseudonyms } from '../pseudonyms.ts'
@@ -103,7 +103,7 @@ function timeOf(field: string, text: unknown, none: number): number {
   const [, day, time = '00:00', offset = 'Z'] = TIME.exec(text) ?? []
   const at = dateIn(`${day}T${time}${offset}`)
   if (at !== undefined) return at.getTime()
-  throw invalidField(field, JSON.stringify(text.slice(0, 64)), A_TIME)
+  throw invalidField(field, quote(text), A_TIME)
 }
 
 /**

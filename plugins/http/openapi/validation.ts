@@ -12,6 +12,8 @@ import {
   type JsonSchema,
   type OfferedRoute,
   type Route,
+  abridge,
+  quote,
 } from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
 
@@ -205,7 +207,7 @@ const stepsOf = (pointer: string): string[] =>
 /** `/operations/3/ttl` as `.operations[3].ttl`. */
 function pathOf(pointer: string): string {
   return stepsOf(pointer)
-    .map((step) => (/^\d+$/.test(step) ? `[${step}]` : `.${step}`))
+    .map((step) => (/^\d+$/.test(step) ? `[${abridge(step)}]` : `.${abridge(step)}`))
     .join('')
 }
 
@@ -217,15 +219,16 @@ function messageOf(error: ErrorObject, given: unknown): string {
     const takes = known.length === 0 ? 'it has no fields' : `it takes ${known.join(', ')}`
     const name = String(params['additionalProperty'])
     const meant = didYouMeanOption(name, known)
-    return `there is no "${name}"; ${takes}${meant === '' ? '' : `.${meant}`}`
+    return `there is no ${quote(name)}; ${takes}${meant === '' ? '' : `.${meant}`}`
   }
   const found = foundAt(given, instancePath)
   const unit = /ms$/i.test(instancePath) ? 'milliseconds' : 'seconds'
   const isNumeric = /number|integer/.test(String(params['type']))
   // No suggestion for short words: `get` and `set` differ by only one letter.
-  const isWord = keyword === 'enum' && String(found).length > 3
+  const word = typeof found === 'string' ? found : ''
+  const isWord = keyword === 'enum' && word.length > 3
   const words = isWord ? (params['allowedValues'] as readonly unknown[]).map(String) : []
-  const hint = isNumeric ? numberHint(found, unit) : didYouMeanOption(String(found), words)
+  const hint = isNumeric ? numberHint(found, unit) : didYouMeanOption(word, words)
   return `found ${shown(found)}, expected ${expected(keyword, params, message)}${hint === '' ? '' : `.${hint}`}`
 }
 

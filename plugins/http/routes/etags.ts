@@ -3,7 +3,7 @@
  * only if it is absent, and a GET with `If-None-Match` gets 304 while the key is unchanged. A value as text or as bytes
  * has an ETag of its own, by which caches tell it from the JSON; for a write, all of them stand for the revision.
  */
-import { type ConditionalResult, type Entry, type RouteCall, toJson } from '../../../core/plugin.ts'
+import { type ConditionalResult, type Entry, type RouteCall, toJson, abridge } from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
 
 /** The condition of a write; undefined if it has none. */
@@ -79,7 +79,7 @@ function weakTagHint({ headers }: RouteCall): string {
   const weak = /W\/("[^"]*")/.exec(headerText(headers['if-match']) ?? '')
   return weak === null
     ? ''
-    : `. The weak tag ${weak[0]} in If-Match matches no revision; send ${weak[1]}. Proxies that compress responses make tags weak`
+    : `. The weak tag ${abridge(weak[0])} in If-Match matches no revision; send ${abridge(weak[1]!)}. Proxies that compress responses make tags weak`
 }
 
 const headerText = (header: string | string[] | undefined): string | undefined =>

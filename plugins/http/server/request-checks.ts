@@ -1,7 +1,7 @@
 /** Checks of every request before its route runs: whether it can be served at all, and whether the node has room for it. */
 import { isIP } from 'node:net'
 import type { FastifyInstance, FastifyRequest, onRequestHookHandler } from 'fastify'
-import { ConcordError } from '../../../core/plugin.ts'
+import { ConcordError, quote } from '../../../core/plugin.ts'
 import type { AppOwner } from './app.ts'
 import { isLingering, lingerAfter } from './lingering-close.ts'
 import { HttpError } from '../problem.ts'
@@ -32,7 +32,7 @@ export function refuseOtherHosts(app: FastifyInstance, { config: { allowedHosts 
       .replace(/:\d*$/, '')
       .replace(/^\[(.*)\]$/, '$1')
     if (name === '' || allowed.has(name) || isIP(name) !== 0) return done()
-    const text = `Host: found ${JSON.stringify(host)}, expected an IP address, or a name in plugins.http.allowedHosts`
+    const text = `Host: found ${quote(host)}, expected an IP address, or a name in plugins.http.allowedHosts`
     done(new ConcordError('FORBIDDEN', text))
   })
 }
@@ -51,7 +51,7 @@ export function refuseCrossOriginPosts(app: FastifyInstance, { config, idOf }: A
     const { origin = 'null', 'sec-fetch-site': site, 'content-type': type = '' } = headers
     const isCrossOrigin = site === 'cross-site' || site === 'same-site'
     if (!isCrossOrigin || method !== 'POST' || allowed.has(origin) || !NO_PREFLIGHT.test(type)) return done()
-    const text = `Origin: found ${JSON.stringify(origin)}, expected that of the API, or one in plugins.http.corsOrigins`
+    const text = `Origin: found ${quote(origin)}, expected that of the API, or one in plugins.http.corsOrigins`
     done(new ConcordError('FORBIDDEN', text))
   })
 }
