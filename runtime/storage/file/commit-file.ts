@@ -39,7 +39,11 @@ export class CommitFile implements CommitStore {
     const bytes = Buffer.alloc(2 * SLOT_BYTES)
     try {
       const file = await this.#disk.open(commitPath(this.#dir), 'read')
-      await file.read(bytes, 0).finally(() => file.close())
+      try {
+        await file.read(bytes, 0)
+      } finally {
+        await file.close()
+      }
     } catch (error) {
       if (errorCode(error) !== 'ENOENT') throw error
     }

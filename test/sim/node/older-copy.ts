@@ -18,6 +18,8 @@ import { passes } from './passing.ts'
 const CALL = { timeoutMs: 60_000 }
 /** Long enough for a member to learn of a commit and to record it. */
 const RECORDED_MS = 2000
+const PUT_ATTEMPTS = 100
+const PAUSE_MS = 50
 const STOPS = 'a member with another history stops'
 
 /** With this direction every seed ends so, if three voters are left. */
@@ -41,12 +43,21 @@ export async function requireOlderCopyNoticed(cluster: SimulatedCluster): Promis
   for (const member of members) member.isGone = true
 
   const all = await startAll(cluster, members)
-  await within(cluster, 'life', all[0]!.put('before the copy', 1, CALL))
+  await put(cluster, all[0]!, 'before the copy', 'life')
   for (const node of all) await within(cluster, 'life', node.get('any', { consistency: 'strong', ...CALL }))
-  for (const { computer } of members) computer.kill()
+  const statuses = await within(cluster, 'life', Promise.all(all.map((node) => node.status())))
+  // A replacement may still be in progress: two of the three are a quorum only when it is complete.
+  const isSettled = statuses.every(
+    (status) => status.members.length === 3 && status.members.every(({ role }) => role === 'voter'),
+  )
+  if (!isSettled) return
+  // Without an election before the lost writes, no term is used twice, and only their commit reveals the loss.
+  const keepsRunning = random.chance(0.5)
+  for (const { computer } of keepsRunning ? [behind] : members) computer.kill()
   const copy = restored.computer.disk.copy()
 
-  await writeHistory(cluster, random, [holder, restored], 'order', random.pick([1, 2, 30]))
+  const running = keepsRunning ? [holder, restored].map((member) => all[members.indexOf(member)]!) : undefined
+  await writeHistory(cluster, random, [holder, restored], 'order', random.pick([1, 2, 30]), running)
   await passes(cluster, RECORDED_MS, () => false)
   for (const { computer } of [holder, restored]) computer.cutPower()
   const written = await endOfLog(cluster, holder)
@@ -68,18 +79,19 @@ export async function requireOlderCopyNoticed(cluster: SimulatedCluster): Promis
   holder.computer.kill()
   const kept = await endOfLog(cluster, holder)
   if (kept !== written) throw new Violation('it keeps its writes', `its log ends at ${kept}, not ${written}`)
-  for (const other of others) await within(cluster, 'the others continue', other.put('afterwards', 1, CALL))
+  for (const other of others) await put(cluster, other, 'afterwards', 'the others continue')
 }
 
-/** Starts two members, for one election or several, and writes through the first. May end with snapshots. */
+/** Runs two members, for one election or several, and writes through the first. May end with snapshots. */
 async function writeHistory(
   cluster: SimulatedCluster,
   random: Stream,
   members: readonly Member[],
   prefix: string,
   writes: number,
+  running?: OpenNode[],
 ): Promise<OpenNode[]> {
-  let nodes = await startAll(cluster, members)
+  let nodes = running ?? (await startAll(cluster, members))
   const restarts = async (): Promise<void> => {
     while (random.chance(0.25)) {
       for (const { computer } of members) computer.kill()
@@ -87,11 +99,22 @@ async function writeHistory(
     }
   }
   await restarts()
-  for (let at = 0; at < writes; at++)
-    await within(cluster, 'life', nodes[0]!.put(`${prefix} ${at}`, 'x'.repeat(3000), CALL))
+  for (let at = 0; at < writes; at++) await put(cluster, nodes[0]!, `${prefix} ${at}`, 'life')
   if (random.chance(0.5)) for (const node of nodes) await within(cluster, 'life', node.cluster.snapshot(CALL))
   await restarts()
   return nodes
+}
+
+/** The value fills segments quickly. A put may meet an election, or overload a node that has small limits. */
+async function put(cluster: SimulatedCluster, node: OpenNode, key: string, invariant: string): Promise<void> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return void (await within(cluster, invariant, node.put(key, 'x'.repeat(3000), CALL)))
+    } catch (error) {
+      if (!ConcordError.is(error) || attempt === PUT_ATTEMPTS) throw error
+    }
+    await passes(cluster, PAUSE_MS, () => false)
+  }
 }
 
 /** Resolves when all of them serve. */
