@@ -149,7 +149,8 @@ export class NodeChangeLog implements ChangeLog {
   restored({ index }: Entry, prefix: string, revision: number): void {
     if (index <= this.#recordedIndex) return
     this.#lastChange = revision
-    if (prefix === '') return this.#startOver({ ...this.#blocks.open, revision })
+    const { index: before, term, clusterTime } = this.#blocks.open
+    if (prefix === '') return this.#startOver({ index: before, term, clusterTime, revision })
     this.close()
     writeRestoreMark(this.#recorder.writer, { after: this.#blocks.open.after, revision, prefix })
   }

@@ -200,7 +200,15 @@ export class KeptBlocks {
       const bytes = await this.load(first)
       if (bytes === undefined || first !== this.#blocks[0]) continue
       const rest = recordedAfter(bytes, through)
-      const block = Block.stored({ ...first, after: through, sizeBytes: rest.length })
+      const { revision, index, term, clusterTime } = first
+      const block = Block.stored({
+        after: through,
+        revision,
+        index,
+        term,
+        clusterTime,
+        sizeBytes: rest.length,
+      })
       block.hold(rest)
       this.#blocks[0] = block
       this.#bytes += block.sizeBytes - first.sizeBytes

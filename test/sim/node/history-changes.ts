@@ -20,7 +20,8 @@ export const historyChanges = {
       await db.compactHistory({ revision, timeoutMs: 3000 })
       cluster.compacted = Math.max(cluster.compacted, revision)
     } catch (error) {
-      if (ConcordError.is(error) && error.code === 'INVALID_ARGUMENT') throw new Error(error.message)
+      if (ConcordError.is(error) && error.code === 'INVALID_ARGUMENT')
+        throw new Error('a known revision was refused', { cause: error })
       throw error
     }
   },

@@ -21,8 +21,8 @@ async function storeIn(t: TestContext, schema: string): Promise<() => Promise<Co
   }
 }
 
-const watched = async (db: Concord, keys: string[], after = 0): Promise<unknown[]> =>
-  (await untilEnd(db, { keys: [...keys, 'end'], after })).flatMap(({ changes }) =>
+const watched = async (db: Concord, keys: string[], from = 0): Promise<unknown[]> =>
+  (await untilEnd(db, { keys: [...keys, 'end'], after: from })).flatMap(({ changes }) =>
     changes.map(({ value }) => value),
   )
 
