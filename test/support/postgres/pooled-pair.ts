@@ -22,7 +22,7 @@ export async function startPooledPair(): Promise<PooledPair> {
   }
 }
 
-export class PooledPair implements AsyncDisposable {
+export class PooledPair {
   primary!: PostgresServer
   standby!: PostgresServer
   /** The address of the primary, which a failover moves. */
@@ -75,9 +75,5 @@ export class PooledPair implements AsyncDisposable {
     await Promise.all(
       [this.gate, this.#bouncer, this.address, this.#first].map(async (part) => part?.close()),
     )
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close()
   }
 }

@@ -38,7 +38,15 @@ const hasBeginning = (schema: string): string => `select exists (select from ${s
 
 /** Runs a trial for each boundary; the seed chooses how far the standby is behind. Resolves with their number. */
 export async function failOverAtEveryBoundary(seed: number, tell: (line: string) => void): Promise<number> {
-  await using pair = await startPooledPair()
+  const pair = await startPooledPair()
+  try {
+    return await runTrials(pair, seed, tell)
+  } finally {
+    await pair.close()
+  }
+}
+
+async function runTrials(pair: PooledPair, seed: number, tell: (line: string) => void): Promise<number> {
   const random = new Stream(seed, 'boundaries')
   const boundaries = await runLife(pair, () => undefined)
   const firstLagging = boundaries.findIndex(({ step }) => step === LAGGING_STEPS[0])
