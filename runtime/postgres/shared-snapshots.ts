@@ -79,8 +79,8 @@ export class SharedSnapshots {
   #loadedMs = -Infinity
   #notBeforeMs = -Infinity
   #fillNotBeforeMs = -Infinity
-  /** This process has removed the changes up to this revision from the table. */
-  #erasedThrough = 0
+  /** This process has removed the changes up to this revision from the table. A failover can undo that, and begins an epoch. */
+  #erased = { through: 0, epoch: 0 }
 
   constructor(parts: SnapshotParts) {
     this.#parts = parts
@@ -149,7 +149,7 @@ export class SharedSnapshots {
     const { clock, changeLog, logger } = this.#parts
     this.#fillNotBeforeMs = Infinity
     try {
-      await this.#changes.fill(changeLog!)
+      await this.#changes.fill(changeLog!, this.#node.position)
       this.#fillNotBeforeMs = -Infinity
     } catch (err) {
       this.#fillNotBeforeMs = clock.monotonicMs() + RETRY_MS.changes
@@ -162,21 +162,23 @@ export class SharedSnapshots {
   get #mustErase(): boolean {
     const { clock, changeLog } = this.#parts
     const through = changeLog?.compaction.erasedThrough ?? 0
-    return through > this.#erasedThrough && clock.monotonicMs() >= this.#notBeforeMs
+    const erasedThrough = this.#erased.epoch === this.#node.position.epoch ? this.#erased.through : 0
+    return through > erasedThrough && clock.monotonicMs() >= this.#notBeforeMs
   }
 
   /** Removes compacted changes from the table. Every process does, because a snapshot of its own may just have added some. */
   #eraseChanges(): Promise<void> {
     const { clock, changeLog, logger } = this.#parts
     const through = changeLog!.compaction.erasedThrough
+    const { position } = this.#node
     const failed = (err: unknown): void => {
       if (this.#node.commandRefusal === undefined)
         logger.warn({ err }, 'cannot delete the compacted changes from their table; it is tried again')
       this.#notBeforeMs = clock.monotonicMs() + RETRY_MS.snapshot
     }
     return (this.#working ??= this.#changes
-      .erase(through, this.#node.position)
-      .then(() => void (this.#erasedThrough = through), failed)
+      .erase(through, position)
+      .then(() => void (this.#erased = { through, epoch: position.epoch }), failed)
       .finally(() => (this.#working = undefined)))
   }
 

@@ -9,8 +9,15 @@ import { ConcordError } from '../../core/errors.ts'
 import { recordedAfter } from '../../core/machine/index.ts'
 import type { ChangeBlock } from '../../core/ports.ts'
 import type { Database } from './database.ts'
-import type { Position } from './log-table.ts'
-import { ROW_OVERHEAD_BYTES, SLOW, WITHOUT_WAITING, compress, decompress } from './snapshot-table.ts'
+import { type Position, START } from './log-table.ts'
+import {
+  ROW_OVERHEAD_BYTES,
+  SLOW,
+  WITHOUT_WAITING,
+  compress,
+  decompress,
+  isInHistory,
+} from './snapshot-table.ts'
 
 interface LoadedBlock {
   readonly block: ChangeBlock
@@ -71,8 +78,8 @@ export class StoredChanges {
         select max(revision) from (
           select revision, sum(size_bytes + ${ROW_OVERHEAD_BYTES}) over newer as bytes, lag(after) over newer as next
           from ${s}.changes where store = $1 window newer as (order by revision desc)
-        ) blocks where bytes > $2 or (next > revision and revision <> all($3::bigint[])))`,
-      [this.#store, retainBytes, `{${(await this.#beforeRestores()).join()}}`],
+        ) blocks where bytes > $2 or (next > revision and revision = any($3::int8[])))`,
+      [this.#store, retainBytes, await this.#beforeGaps()],
       SLOW,
     )
   }
@@ -91,8 +98,10 @@ export class StoredChanges {
       `select revision from ${s}.changes where store = $1 and after < $2 and revision > $2`,
       [this.#store, through],
     )
+    const unreadable: number[] = []
     for (const { revision } of divided) {
       const found = await this.#blockWith(revision).catch(unlessCorrupted)
+      if (found === undefined) unreadable.push(revision)
       if (found?.block.revision !== revision || found.block.after >= through) continue
       const rest = recordedAfter(found.bytes, through)
       await this.#db.query(
@@ -100,11 +109,16 @@ export class StoredChanges {
         [...values, revision, rest.length, await compress(rest)],
       )
     }
-    await this.#db.query(`delete from ${s}.changes where ${isCompacted}`, values, SLOW)
+    // Not every block that is still divided: a failover may have undone its update.
+    await this.#db.query(
+      `delete from ${s}.changes where ${isCompacted} and (revision <= $2 or revision = any($5::int8[]))`,
+      [...values, unreadable],
+      SLOW,
+    )
   }
 
-  /** The revisions of the blocks after which only the restore of a prefix seems to be missing. */
-  async #beforeRestores(): Promise<number[]> {
+  /** The revisions of the blocks after which changes are missing. After the restore of a prefix they only seem to be. */
+  async #beforeGaps(): Promise<number[]> {
     const ends = await this.#db.query<{ revision: number }>(
       `select revision from (
         select revision, lead(after) over (order by revision) as next from ${this.#db.schema}.changes where store = $1
@@ -114,7 +128,7 @@ export class StoredChanges {
     const found: number[] = []
     for (const { revision } of ends) {
       const next = await this.#blockWith(revision + 1).catch(unlessCorrupted)
-      if (next !== undefined) found.push(revision)
+      if (next === undefined) found.push(revision)
     }
     return found
   }
@@ -122,11 +136,12 @@ export class StoredChanges {
   /**
    * Fetches the blocks that readers of `changeLog` wait for, latest first. If the table lacks one, they get `COMPACTED`.
    *
+   * @param seen an entry after those changes. The blocks of a history without it are not used.
    * @throws `CORRUPTED`, and the errors of the database.
    */
-  async fill(changeLog: NodeChangeLog): Promise<void> {
+  async fill(changeLog: NodeChangeLog, seen: Position): Promise<void> {
     for (let gap = changeLog.awaitedGap; gap !== undefined; gap = changeLog.awaitedGap) {
-      const found = await this.#blockWith(gap.through)
+      const found = await this.#blockWith(gap.through, seen)
       // A reload has made another gap meanwhile.
       if (changeLog.gap !== gap) continue
       if (found === undefined) changeLog.giveUpGap()
@@ -134,11 +149,13 @@ export class StoredChanges {
     }
   }
 
-  async #blockWith(revision: number): Promise<LoadedBlock | undefined> {
+  async #blockWith(revision: number, seen: Position = START): Promise<LoadedBlock | undefined> {
+    const { schema: s } = this.#db
     const [row] = await this.#db.query<Omit<ChangeBlock, 'term'> & { data: Uint8Array }>(
       `select after, revision, idx as index, cluster_ms as "clusterTime", size_bytes as "sizeBytes", data
-      from ${this.#db.schema}.changes where store = $1 and revision >= $2 order by revision limit 1`,
-      [this.#store, revision],
+      from ${s}.changes where store = $1 and revision >= $2 and ${isInHistory(s, '$3::int8', '$4::int8')}
+      order by revision limit 1`,
+      [this.#store, revision, seen.index, seen.epoch],
     )
     if (row === undefined) return undefined
     const { data, ...block } = row

@@ -1,7 +1,8 @@
 // Two statements of a process that reach two servers. `npm run chaos -- postgres` tries every boundary between statements.
 import assert from 'node:assert/strict'
 import { type TestContext, after, test } from 'node:test'
-import { type Concord, open } from '../../../../runtime/index.ts'
+import { type Concord, type Config, open } from '../../../../runtime/index.ts'
+import { decompress } from '../../../../runtime/postgres/snapshot-table.ts'
 import { atEnd } from '../../../support/node.ts'
 import { startPooledPair } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
@@ -13,9 +14,15 @@ after(() => pair.close())
 const inSnapshot = (statement: RegExp): Boundary => ({ step: 'snapshot', statement })
 const LEASE = inSnapshot(/insert into S\.snapshots/)
 
-async function node(t: TestContext, name: string, url: string): Promise<Concord> {
+async function node(t: TestContext, name: string, url: string, config: Config = {}): Promise<Concord> {
   const storage = { postgres: { url, name, pollMs: 10_000, timeoutMs: 60_000 } }
-  const db = await open({ log: { level: 'silent' }, timeoutMs: 60_000, snapshot: { keepBytes: 0 }, storage })
+  const db = await open({
+    log: { level: 'silent' },
+    timeoutMs: 60_000,
+    snapshot: { keepBytes: 0 },
+    storage,
+    ...config,
+  })
   atEnd(t, () => db.close())
   return db
 }
@@ -59,6 +66,36 @@ test('a process that fell behind does not load a snapshot of another history', a
   atEnd(t, async () => (pair.gate.beforeStatement = undefined))
   await assert.rejects(behind.get('lost'))
   assert.equal(((await behind.closed).error as { code?: string }).code, 'DIVERGED')
+})
+
+test('compacted history is erased again on the next server, and later changes stay', async (t) => {
+  await pair.addStandby()
+  const join = (): Promise<Concord> => node(t, 'erased', pair.gate.url, { plugins: { 'event-stream': true } })
+  const db = await join()
+  await db.put('password', 'hunter2')
+  const { revision } = await db.put('password', 'see the vault')
+  await db.put('kept', 'later')
+  await db.cluster.snapshot()
+  let lag: Promise<void> | undefined
+  let failover: Promise<void> | undefined
+  pair.gate.beforeStatement = (text) => {
+    if (text.startsWith('update "concord".changes')) return (lag ??= pair.freezeStandby())
+    return lag && text.startsWith('delete from "concord".changes') ? (failover ??= pair.failOver()) : failover
+  }
+  atEnd(t, async () => (pair.gate.beforeStatement = undefined))
+  await db.compactHistory({ revision })
+  await until('the failover has begun', () => failover !== undefined)
+  await db.get('kept')
+  await until('the table has lost the value', async () => {
+    const rows = await pair.primary.query<{ data: Buffer }>('select data from concord.changes')
+    const blocks = await Promise.all(rows.map(({ data }) => decompress(data, 'a block')))
+    return !blocks.some((bytes) => bytes.includes('hunter2'))
+  })
+  const { changes } = await (await join()).history({ key: 'kept' })
+  assert.deepEqual(
+    changes.map(({ value }) => value),
+    ['later'],
+  )
 })
 
 test('a process is not removed from the list after it has sent another heartbeat', async (t) => {
