@@ -9,7 +9,8 @@ import type { ResolvedConfig } from '../config/index.ts'
 const MiB = 1024 * 1024
 /** What a node takes without any data: Node.js, the code, the newest part of the log. */
 const BASE_BYTES = 200 * MiB
-const BASE_HEAP_BYTES = 12 * MiB
+/** Of the heap: 23 MiB for a node with `http`, `query` and `event-stream`, and the value that a read decodes. */
+const BASE_HEAP_BYTES = 32 * MiB
 /** Free cells, and freed memory that the allocator keeps. */
 const OVERHEAD = 1.25
 /** With `storage: 'memory'`, the newest snapshot is a second copy of the data. */

@@ -21,7 +21,8 @@ async function first(stream: AsyncIterable<unknown>, records: number): Promise<v
   for await (const _ of stream) if (--left === 0) return
 }
 
-for (const mode of ['plain', 'hook']) {
+// `keys` fills the default quota of the heap; the others fill `limits.memoryBytes`.
+for (const mode of ['keys', 'hook']) {
   test(`bursts of reads are all answered within a heap of 64 MiB (${mode})`, async (t) => {
     const dir = await temporary(t)
     const child = fork(FIXTURE, [dir, mode], { execArgv: ['--max-old-space-size=64'], silent: true })
@@ -37,7 +38,13 @@ for (const mode of ['plain', 'hook']) {
     atEnd(t, () => db.close())
     await db.putMany(KEYS.map((key, n) => ({ key, value: { n, text: TEXT } })))
     const fill = async (): Promise<never> => {
-      for (let at = 0; ; at++) await db.put(`filler/${at}`, randomBytes(256 * 1024))
+      for (let at = 0; ; at++) {
+        if (mode === 'hook') await db.put(`filler/${at}`, randomBytes(256 * 1024))
+        else
+          await db.putMany(
+            Array.from({ length: 200 }, (_, n) => ({ key: `filler/${at}/${n}`.padEnd(1000), value: 0 })),
+          )
+      }
     }
     await assert.rejects(fill, { code: 'MEMORY_FULL' })
 
