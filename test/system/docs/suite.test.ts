@@ -47,7 +47,7 @@ test('no test has syntax that the oldest supported Node.js lacks', () => {
 test('nested files are run in every folder, and slow files only in their own run', (t) => {
   const cwd = mkdtempSync(join(tmpdir(), 'concord-files-'))
   t.after(() => rmSync(cwd, { recursive: true, force: true }))
-  const files = [...TOGETHER, 'system/cluster'].flatMap((folder) => [
+  const files = [...TOGETHER, 'system/chaos'].flatMap((folder) => [
     `test/${folder}/a.test.ts`,
     `test/${folder}/deep/deeper/b.test.ts`,
   ])
