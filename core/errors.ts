@@ -235,7 +235,9 @@ export class ConcordError extends Error {
 
   constructor(code: ErrorCode, message: string, options: ErrorOptions = {}) {
     const usual = deeperStack()
-    super(boundMessage(String(message)), options.cause === undefined ? undefined : { cause: options.cause })
+    // A plugin in JavaScript may pass anything.
+    const text = typeof message === 'string' ? boundMessage(message) : message
+    super(text, options.cause === undefined ? undefined : { cause: options.cause })
     limitStack(usual)
     const kind: ErrorKind = ERROR_CODES[code]
     this.code = code

@@ -65,7 +65,9 @@ const writeBatch = (
   call: Call,
 ): Promise<OpResult[]> => {
   if (writes.length === 0) return Promise.resolve([])
-  const checkLimit = (): undefined => void checkCount(writes, what, batchLimit(backend))
+  const checkLimit = (): undefined => {
+    checkCount(writes, what, batchLimit(backend))
+  }
   return write(backend, name, writes, call, encodeBatch, toMany, undefined, checkLimit)
 }
 

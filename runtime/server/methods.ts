@@ -144,7 +144,7 @@ const METHODS: ReadonlyMap<string, Method> = new Map<string, Method>([
 export function methodOf({ method }: RequestHead): Method {
   const known = METHODS.get(method)
   if (known !== undefined) return known
-  throw new ConcordError('INVALID_ARGUMENT', `this node has no method ${quote(String(method))}`)
+  throw new ConcordError('INVALID_ARGUMENT', `this node has no method ${quote(method)}`)
 }
 
 export const releasesSignal = ({ method }: RequestHead): boolean =>

@@ -2,7 +2,7 @@
  * Responds to requests without a route: 405 with the allowed methods, or 404. For the most common mistake, a key with
  * an unencoded slash, the message shows the correct form.
  */
-import { API_BASE, ConcordError, type OfferedRoute, type Route } from '../../../core/plugin.ts'
+import { API_BASE, ConcordError, type OfferedRoute, type Route, abridge } from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
 
 /** @returns a function that creates the error for a method and a URL, as in the request line, that match no route. */
@@ -54,7 +54,7 @@ function ownerOf(path: string): string | undefined {
 const pluginNotEnabled = (path: string, plugin: string): ConcordError =>
   new ConcordError(
     'PLUGIN_NOT_ENABLED',
-    `${path} belongs to the plugin "${plugin}", which is not on at this node. Turn it on: plugins: { ${JSON.stringify(plugin)}: true }`,
+    `${abridge(path)} belongs to the plugin "${plugin}", which is not on at this node. Turn it on: plugins: { ${JSON.stringify(plugin)}: true }`,
     { details: { plugin } },
   )
 
@@ -64,7 +64,7 @@ function pathHint(path: string, patterns: readonly RoutePattern[]): string {
   const meant = `${API_BASE}/${first.toLowerCase()}${rest}`
   if (/^\/*(?:api\/*)?(?:v1\/*)?$/i.test(path))
     return `; the API is below ${API_BASE}, and described by ${API_BASE}/openapi.json`
-  return patterns.some(({ pattern }) => pattern.test(meant)) ? `; did you mean ${meant}?` : ''
+  return patterns.some(({ pattern }) => pattern.test(meant)) ? `; did you mean ${abridge(meant)}?` : ''
 }
 
 interface RoutePattern {

@@ -59,7 +59,7 @@ async function start(t: TestContext): Promise<Subject> {
       auth: { bootstrapToken: token },
       http: { port: 0, docs: false },
     },
-  } as Config)
+  })
   atEnd(t, () => node.close())
   const db = node.with({ token })
   await until('the token exists', () => db.status().catch(() => undefined))

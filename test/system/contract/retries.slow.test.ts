@@ -361,7 +361,7 @@ for (const [event, { before, happen }] of Object.entries(EVENTS)) {
 }
 
 test('a retry gets the first result on another node, after the first one has crashed', async (t) => {
-  const cluster = await testCluster({ config: { use: [orders], plugins: PLUGINS } as Config })
+  const cluster = await testCluster({ config: { use: [orders], plugins: PLUGINS } })
   t.after(() => cluster.close())
   let node = await cluster.leader()
   const attempts = new Map<string, () => Promise<unknown>>()
