@@ -24,6 +24,8 @@ const SLICE_MS = 4
 const DIRECT_REPLAY_BYTES = 16 * 1024
 /** With a larger backlog, new writes are refused. Replayed entries do not count. */
 const MAX_BACKLOG_BYTES = 64 * 1024 * 1024
+/** How much faster than this node's clock a leader's may run. */
+const CLOCK_RATE_MAX = 1.01
 
 interface Committed {
   readonly entry: Entry
@@ -38,6 +40,7 @@ interface Restore extends Committed {
 export class Applier {
   readonly replay: Replay
   readonly #node: NodeState
+  readonly #startedMs: number
   readonly #history: SliceHistory | undefined
   readonly #applyEvent: TelemetryEvent<TelemetryEvents['operation.apply']>
   #restore: Restore | undefined
@@ -55,6 +58,7 @@ export class Applier {
       { index: start.recoveredIndex, term: start.recoveredTerm ?? Infinity },
       start.machine,
     )
+    this.#startedMs = node.nowMs()
     this.#history = start.sliceHistory
     this.#applyEvent = node.ports.telemetry.event('operation.apply')
   }
@@ -180,13 +184,19 @@ export class Applier {
     const node = this.#node
     this.clearBacklog()
     assert(installed !== undefined, `the snapshot at ${meta.index} was loaded before it counted as received`)
-    this.replay.installed(meta, node.machine.revision)
+    this.replay.installed(meta, (this.#predatesStart(meta) ? installed : node).machine.revision)
     node.machine = installed.machine
     node.ports.changeLog?.installed(installed.machine, meta)
     node.snapshots.installed(meta.index)
     node.sliceFailures.installed(meta.index)
     node.proposals.skipTo(meta.index)
     node.events.installed(installed)
+  }
+
+  /** Whether the last entry of a snapshot was appended before this node started. */
+  #predatesStart({ clusterTime }: SnapshotMeta): boolean {
+    const node = this.#node
+    return node.clusterTimeNow() - clusterTime > (node.nowMs() - this.#startedMs) * CLOCK_RATE_MAX
   }
 
   // ---------------------------------------------------------------------- a restore, and the backlog

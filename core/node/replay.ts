@@ -52,12 +52,14 @@ export class Replay implements ReplayProgress {
   }
 
   /**
-   * Called when a snapshot from the leader replaces the machine. It may contain writes that were called after the start, so
-   * streams begin before it.
+   * Called when a snapshot from the leader replaces the machine.
+   *
+   * @param revision where streams begin: that of the snapshot, or that of the replaced machine if the snapshot may contain
+   *   writes that were called after the start.
    */
-  installed({ index, term }: EntryId, replacedRevision: Revision): void {
+  installed({ index, term }: EntryId, revision: Revision): void {
     if (term > this.#lastTerm) this.#lastIndex = Math.min(this.#lastIndex, index)
-    if (index >= this.#lastIndex) this.#end(replacedRevision)
+    if (index >= this.#lastIndex) this.#end(revision)
   }
 
   /** Called after each entry that is applied. */

@@ -61,6 +61,53 @@ test('a watch from now on a restarted member gets no change from before the rest
   assert.deepEqual([await waiting, await firstKey(unread)], ['new', 'new'])
 })
 
+/** Returns a watch from now on a member that has restarted, is cut off, and will get the leader's snapshot. */
+async function watchBeforeSnapshot(t: TestContext) {
+  const cluster = await testCluster({
+    config: { snapshot: { keepBytes: 0 }, plugins: { 'event-stream': true } },
+  })
+  t.after(() => cluster.close())
+  const { name: leaderName, db: leader } = await cluster.leader()
+  const { name, db: before } = cluster.nodes.find((node) => node.name !== leaderName)!
+  await before.put('seen', 1)
+  await cluster.stop(name)
+  await leader.put('missed', 1)
+  await cluster.advance(10_000)
+  await leader.cluster.snapshot()
+  await cluster.advance(3000)
+  cluster.partition([name])
+  const { db } = await cluster.start(name)
+  const keys: string[] = []
+  const read = async (): Promise<string[]> => {
+    for await (const { changes } of db.watch()) {
+      keys.push(...changes.map(({ key }) => key))
+      if (keys.includes('last')) break
+    }
+    return keys
+  }
+  const outcome = read().catch((error: { code: string }) => [error.code])
+  await cluster.advance(100)
+  const finish = async (): Promise<string[]> => {
+    cluster.heal()
+    await db.put('last', 1)
+    return cluster.settle(outcome)
+  }
+  return { leader, finish }
+}
+
+test("a watch from now on a restarted member begins after a leader's snapshot from before the start", async (t) => {
+  const { leader, finish } = await watchBeforeSnapshot(t)
+  await leader.put('new', 1)
+  assert.deepEqual(await finish(), ['new', 'last'])
+})
+
+test("a watch from now on a restarted member does not skip a later write in the leader's snapshot", async (t) => {
+  const { leader, finish } = await watchBeforeSnapshot(t)
+  await leader.put('new', 1)
+  await leader.cluster.snapshot()
+  assert.match((await finish()).join(), /^COMPACTED$|new,last$/)
+})
+
 test('a restarted member whose last entries were never committed becomes ready in an idle cluster', async (t) => {
   const cluster = await clusterWith(t, { auth: { embedded: 'trusted' } })
   const { name, db: before } = await cluster.leader()
