@@ -196,6 +196,7 @@ test('errors over HTTP are short', async (t) => {
     [`GET /kv/a?${inHead}=1`],
     [`GET /kv?cursor=${inHead}`],
     [`GET /${inHead}`],
+    [`GET /KV/${inHead}`],
     [`GET /backups/${inHead}/verify`],
   ]
   for (const [route, body, headers] of requests) {
