@@ -52,11 +52,13 @@ export class Applier {
   /** Raised when the backlog is cleared, so that a slice which was scheduled before does not run. */
   #generation = 0
 
-  constructor(node: NodeState, start: NodeStart) {
+  /** @param lacksLostEntries see `Replay`. */
+  constructor(node: NodeState, start: NodeStart, lacksLostEntries?: () => boolean) {
     this.#node = node
     this.replay = new Replay(
       { index: start.recoveredIndex, term: start.recoveredTerm ?? Infinity },
       start.machine,
+      lacksLostEntries,
     )
     this.#startedMs = node.nowMs()
     this.#history = start.sliceHistory

@@ -118,7 +118,8 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     this.turns = new Turns(clock, () => loop.turn(this))
     this.proposals = new Proposals(limits)
     this.forwarding = new Forwarding(this, this.proposals, ports)
-    this.applier = new Applier(this, start)
+    const hasNoContactYet = (): boolean => this.contactMs() === Infinity
+    this.applier = new Applier(this, start, this.isTailInDoubt ? hasNoContactYet : undefined)
     this.reader = new Reader(this)
     this.expiry = new Expiry(
       this,

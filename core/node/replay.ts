@@ -10,6 +10,8 @@ import type { EntryId } from '../raft/index.ts'
 /** What the store knows of the replay. */
 export interface ReplayProgress {
   readonly isOver: boolean
+  /** The machine may be older than before the stop. After a power failure, that can outlast the replay of what is left. */
+  readonly mayBeOlder: boolean
   /**
    * The revision at which the replay has ended. Every write that is called after the start has a later one. It has no
    * deadline: on a member of a cluster, the replay needs a leader.
@@ -22,11 +24,16 @@ export interface ReplayProgress {
 export class Replay implements ReplayProgress {
   readonly #lastTerm: number
   #lastIndex: number
+  #lacksLostEntries: (() => boolean) | undefined
   #finalRevision: Revision | undefined
   readonly #waiting = new Set<(revision: Revision) => void>()
 
-  /** @param last the last entry that was found. */
-  constructor(last: EntryId, machine: Machine) {
+  /**
+   * @param last the last entry that was found.
+   * @param lacksLostEntries whether entries that a power failure has taken may still be missing. Not called again once false.
+   */
+  constructor(last: EntryId, machine: Machine, lacksLostEntries?: () => boolean) {
+    this.#lacksLostEntries = lacksLostEntries
     this.#lastIndex = last.index
     this.#lastTerm = last.term
     this.advance(machine)
@@ -34,6 +41,11 @@ export class Replay implements ReplayProgress {
 
   get isOver(): boolean {
     return this.#finalRevision !== undefined
+  }
+
+  get mayBeOlder(): boolean {
+    if (this.#lacksLostEntries?.() === false) this.#lacksLostEntries = undefined
+    return !this.isOver || this.#lacksLostEntries !== undefined
   }
 
   /** Committed entries up to this index are replayed. */

@@ -211,7 +211,7 @@ export class Admission {
 
   /** The state may still have a token whose revocation this node had applied before it stopped, or lack a new one. */
   #isDecidedByOlderState({ decidedBy, operation }: CallRequest): boolean {
-    return decidedBy !== undefined && this.replay?.isOver === false && !NODE_STATUS_CALLS.has(operation)
+    return decidedBy !== undefined && this.replay?.mayBeOlder === true && !NODE_STATUS_CALLS.has(operation)
   }
 
   #authorize(request: CallRequest): Admitted {

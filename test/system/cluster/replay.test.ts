@@ -38,6 +38,33 @@ test('with staleReads, a restarted member without a leader does not accept a tok
   await assert.rejects(read(revoked), { code: 'UNAUTHORIZED' })
 })
 
+test('with staleReads, a member that has lost a revocation in a power failure does not accept the token', async (t) => {
+  const plugins = { auth: { embedded: 'trusted', staleReads: true } } as const
+  for (let seed = 1; seed <= 4; seed++) {
+    const cluster = await testCluster({ seed, config: { storage: { fsync: 'never' }, plugins } })
+    t.after(() => cluster.close())
+    const before = cluster.node('n1').db
+    const revoked = await before.tokens.create({ name: 'revoked', roles: ['viewer'] })
+    const valid = await before.tokens.create({ name: 'valid', roles: ['viewer'] })
+    await before.put('k', 'secret')
+    await before.cluster.snapshot()
+    await before.tokens.revoke({ id: revoked.id })
+    cluster.crash('n1', { power: true })
+    cluster.partition(['n1'])
+
+    const { db } = await cluster.start('n1')
+    const read = ({ token }: typeof valid) => db.get('k', { token, consistency: 'eventual' })
+    await assert.rejects(read(revoked), { code: /^(?:NOT_READY|UNAUTHORIZED)$/ }, `seed ${seed}`)
+
+    cluster.heal()
+    assert.equal(await db.get('k', { token: valid.token, timeoutMs: 30_000 }), 'secret')
+    await assert.rejects(read(revoked), { code: 'UNAUTHORIZED' })
+    cluster.partition(['n1'])
+    await cluster.advance(3000)
+    assert.equal(await read(valid), 'secret')
+  }
+})
+
 test('a watch from now on a restarted member gets no change from before the restart', async (t) => {
   const cluster = await clusterWith(t, { 'event-stream': true })
   await cluster.node('n1').db.put('old', 1)
