@@ -124,6 +124,8 @@ export interface NodePorts {
   readonly dataDir?: string | undefined
   /** Absent when no plugin reads it. */
   readonly changeLog?: NodeChangeLog | undefined
+  /** Stores the commit index and the starts of the terms now. Never rejects. Absent on a node without peers or disk. */
+  readonly recordCommit?: (() => Promise<void>) | undefined
   /** Records that a leader has restored what the log may have lost. Absent if the log was complete. */
   readonly settle?: (() => Promise<void>) | undefined
 }

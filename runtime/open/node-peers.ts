@@ -71,6 +71,8 @@ export interface Peers {
   readonly voters: number
   /** Starts to search for other nodes. */
   startDiscovery(): Promise<void>
+  /** See `NodePorts.recordCommit`. */
+  readonly recordCommit: (() => Promise<void>) | undefined
   close(): Promise<void>
   /** Stores what is known about the peers. Called after `close`, on a node that has not failed. */
   remember(): Promise<void>
@@ -146,6 +148,7 @@ export function peersOf(
   return {
     peering,
     bootstrap,
+    recordCommit: recorder && (() => recorder.flush()),
     voters: votersOf(cluster),
     startDiscovery: async () => {
       await discovery.start()

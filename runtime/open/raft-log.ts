@@ -106,6 +106,7 @@ function createNode(
       dataDir,
       changeLog,
       network,
+      recordCommit: peers?.recordCommit,
       settle: storage.tailInDoubt ? settle : undefined,
     },
     nodeLimits(parts),

@@ -30,9 +30,15 @@ export class CommitRecorder {
 
   start(): void {
     if (this.#isStopped) return
-    this.#writing = this.#write().then(() => {
+    void this.flush().then(() => {
       if (!this.#isStopped) this.#timer = this.#parts.clock.after(EVERY_MS, () => this.start())
     })
+  }
+
+  /** Stores the current record, after the write in progress. Never rejects. */
+  flush(): Promise<void> {
+    if (this.#isStopped) return Promise.resolve()
+    return (this.#writing = this.#writing?.then(() => this.#write()) ?? this.#write())
   }
 
   /** Stores the last record, if the recorder was started. Never rejects. */

@@ -46,7 +46,7 @@ type SnapshottingNode = Pick<
   'machine' | 'lacksSpace' | 'snapshotIndex' | 'snapshotMeta' | 'snapshotTaken' | 'fail'
 >
 
-interface SnapshotPorts extends Pick<NodePorts, 'clock' | 'changeLog'> {
+interface SnapshotPorts extends Pick<NodePorts, 'clock' | 'changeLog' | 'recordCommit'> {
   readonly snapshots: Pick<SnapshotStore, 'create' | 'prune'>
 }
 
@@ -54,6 +54,7 @@ export class Snapshots {
   readonly #store: SnapshotPorts['snapshots']
   readonly #clock: Clock
   readonly #changeLog: NodePorts['changeLog']
+  readonly #recordCommit: NodePorts['recordCommit']
   readonly #node: SnapshottingNode
   readonly #logBytes: number
   #sinceLast = 0
@@ -81,6 +82,7 @@ export class Snapshots {
     this.#store = ports.snapshots
     this.#clock = ports.clock
     this.#changeLog = ports.changeLog
+    this.#recordCommit = ports.recordCommit
     this.#node = node
     this.#logBytes = logBytes
   }
@@ -232,6 +234,8 @@ export class Snapshots {
         // Entries up to the snapshot are not replayed after a restart, so their changes must be on disk by
         // now.
         await this.#changeLog?.flush()
+        // Nor are they read again to find where their terms began.
+        await this.#recordCommit?.()
         await writer.commit()
       } catch (error) {
         // The first error is the one to report; a store that has failed repeats it here.

@@ -53,7 +53,6 @@ export async function requireOlderCopyNoticed(cluster: SimulatedCluster): Promis
   if (!isSettled) return
   // Without an election before the lost writes, no term is used twice, and only their commit reveals the loss.
   const keepsRunning = random.chance(0.5)
-  await passes(cluster, RECORDED_MS, () => false)
   for (const { computer } of keepsRunning ? [behind] : members) computer.kill()
   const copy = restored.computer.disk.copy()
 
@@ -95,8 +94,6 @@ async function writeHistory(
   let nodes = running ?? (await startAll(cluster, members))
   const restarts = async (): Promise<void> => {
     while (random.chance(0.25)) {
-      // A term that is compacted before it is recorded cannot be compared any more.
-      await passes(cluster, RECORDED_MS, () => false)
       for (const { computer } of members) computer.kill()
       nodes = await startAll(cluster, members)
     }
