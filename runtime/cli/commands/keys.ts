@@ -179,10 +179,8 @@ export async function del(cli: Cli, keys: readonly string[], flags: DelFlags): P
     throw new CliError('USAGE', `--prefix and --if-revision take one key, found ${keys.length}`)
   }
   if (prefix === true && requestId !== undefined) {
-    const why = 'a retry would delete the keys that were created since'
-    throw new CliError(
-      'USAGE',
-      `--prefix deletes in several writes, so it cannot have a --request-id: ${why}`,
+    cli.hint(
+      'warning: --request-id is ignored with --prefix, which deletes in several writes: a retry also deletes the keys that were created since',
     )
   }
   const guard = parseGuard(flags.guard)

@@ -248,7 +248,9 @@ cliTest('del: keys, and a prefix only with --prefix', async () => {
     0,
   )
   assert.match(await failure(['del', 'a', 'b', '--prefix'], 2), /^USAGE/)
-  assert.match(await failure(['del', 'a', '--prefix', '--request-id', 'r'], 2), /cannot have a --request-id/)
+  const withId = await run(['del', 'l/', '--prefix', '--yes', '--request-id', 'r'])
+  assert.equal(withId.code, 0)
+  assert.match(withId.stderr, /^warning: --request-id is ignored with --prefix/)
   // In steps of what the node takes in one call, which is 3 here.
   for (let at = 0; at < 7; at++) await json(['put', `p/${at}`, '1'])
   assert.equal(((await json(['del', 'p/', '--prefix', '--yes'])) as { deleted: number }).deleted, 7)
