@@ -146,7 +146,7 @@ test('the first Buffer waits for a leader, and is refused while the support of a
   await cluster.advance(3000)
   await cluster.start('n2')
   const error = await early
-  assert.partialDeepStrictEqual({ ...error }, { code: 'NOT_READY', outcome: 'not-applied', retryable: true })
+  await assert.rejects(Promise.reject(error), { code: 'NOT_READY', outcome: 'not-applied', retryable: true })
   assert.match(error.message, /^Buffers cannot be used in this cluster yet: n3 has not confirmed/)
   await cluster.start('n3')
   await cluster.advance(2000)

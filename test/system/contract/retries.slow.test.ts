@@ -263,6 +263,8 @@ async function fill(
 }
 
 interface Event {
+  /** The calls whose results have values that the event must make unreadable. */
+  readonly deletes?: RegExp
   readonly before?: Changes
   readonly happen: (subject: Subject, backup: string) => Promise<unknown>
 }
@@ -278,6 +280,10 @@ const EVENTS: Readonly<Record<string, Event>> = {
       await eachKey(db, (key) => db.touch(key, 0.001))
       await until('all have expired', async () => (await db.entries({ prefix: 'k/' }).toArray()).length === 0)
     },
+  },
+  'the history was compacted': {
+    happen: ({ db }) => db.compactHistory(),
+    deletes: /^txn (?:that fails )?\d$/,
   },
   'the history was trimmed': {
     async happen(subject) {
@@ -333,7 +339,7 @@ function assertApplied(first: Record<string, unknown>): void {
   assert.deepEqual(failed, [])
 }
 
-for (const [event, { before, happen }] of Object.entries(EVENTS)) {
+for (const [event, { before, happen, deletes }] of Object.entries(EVENTS)) {
   test(`a retry gets the first result after ${event}`, async (t) => {
     const subject = await Subject.start(t, before)
     const guard = { key: 'lock', createRevision: (await subject.db.put('lock', 1)).revision }
@@ -355,7 +361,12 @@ for (const [event, { before, happen }] of Object.entries(EVENTS)) {
     assertApplied(first)
     await happen(subject, backup)
     const { revision } = await subject.db.status()
-    assert.deepEqual(await results(attempts), first)
+    const retried = await results(attempts)
+    for (const name of Object.keys(first).filter((one) => deletes?.test(one))) {
+      assert.match(String(retried[name]), /took effect at revision \d+, and is not repeated/)
+      retried[name] = first[name]
+    }
+    assert.deepEqual(retried, first)
     assert.equal((await subject.db.status()).revision, revision)
   })
 }
