@@ -36,6 +36,7 @@ export {
   keyAt,
   openAt,
   openedBytesAt,
+  rawAt,
   recordAt,
   revisionAt,
   scan,

@@ -3,9 +3,10 @@
  * sorted matches, batches of watches. Each call that reads has a `ReadMemory`, which asks for room before it reads and then
  * counts what it has read. So the budget is exceeded by one answer at most, and no answer is too large for it.
  *
- * While it is used up, calls wait: those of one client in their order, and the clients in turn. Three rules keep them moving.
- * No holder counts for more than half of the budget. If holders wait for more room, the largest continues alone. Holders
- * whose readers do not read are evicted.
+ * While it is used up, calls wait: those of one client in their order, and the clients in turn. Four rules keep them moving.
+ * No holder counts for more than half of the budget. Streams and single answers wait apart, and each kind counts for a third
+ * at most against the other: the reader of a stream often needs an answer before it reads on. If holders wait for more room,
+ * the largest continues alone. Holders whose readers do not read are evicted.
  */
 import type { Clock, Deadline, Timer } from '../base/time.ts'
 import { AbortError, ConcordError } from '../errors.ts'
@@ -14,6 +15,8 @@ import { AbortError, ConcordError } from '../errors.ts'
 export const SMALL_BYTES = 4096
 /** Calls for this much are woken in one pass of the event loop. They have counted their bytes before the next. */
 const PASS_BYTES = 1024 * 1024
+/** Less than half, so that room is left beside readers that pause, which may keep half of the budget. */
+const OTHER_KIND_SHARE = 1 / 3
 /** Time is counted in ticks: after the node's own event loop was blocked, its readers have had no chance to read. */
 const TICK_MS = 250
 /** While others wait, a reader that reads nothing for 3 s is evicted. */
@@ -25,6 +28,8 @@ const STALLED_TICKS = 120
 export interface Holder {
   /** Holders with the same client share one place in the order. */
   readonly client: unknown
+  /** It holds memory from one page to the next. Must not change while it is counted, or waits. */
+  readonly isStream: boolean
   /** Its part of `heldBytes`. Written by the budget. */
   countedBytes: number
   /** The tick since which it waits for its reader; undefined while the node works on it. */
@@ -40,20 +45,27 @@ interface Waiter {
   readonly end: (error?: Error) => void
 }
 
+/** The holders of one kind: streams, or single answers. */
+class Share {
+  heldBytes = 0
+  readonly holders = new Set<Holder>()
+  /** By client, in the order of their turns. None is empty. */
+  readonly queues = new Map<unknown, Set<Waiter>>()
+  /** The holder that continues beyond the budget, and the tick at which it last asked for room. */
+  lead: { readonly holder: Holder; tick: number } | undefined
+  grantedAtTick = 0
+}
+
 export class ReadBudget {
   readonly #clock: Clock
   readonly #limitBytes: () => number
-  #heldBytes = 0
-  readonly #holders = new Set<Holder>()
-  /** By client, in the order of their turns. None is empty. */
-  readonly #queues = new Map<unknown, Set<Waiter>>()
-  /** The holder that continues beyond the budget, and the tick at which it last asked for room. */
-  #lead: { readonly holder: Holder; tick: number } | undefined
+  readonly #answers = new Share()
+  readonly #streams = new Share()
+  readonly #shares = [this.#answers, this.#streams]
   #isWaking = false
   #timer: Timer | undefined
   /** Advances only while memory is wanted. */
   #tick = 0
-  #grantedAtTick = 0
 
   /** @param limitBytes may change with the memory that the data leaves. */
   constructor(clock: Clock, limitBytes: () => number) {
@@ -66,15 +78,16 @@ export class ReadBudget {
   }
 
   get heldBytes(): number {
-    return this.#heldBytes
+    return this.#answers.heldBytes + this.#streams.heldBytes
   }
 
   get tick(): number {
     return this.#tick
   }
 
+  /** Whether there is no room for a single answer. */
   get isFull(): boolean {
-    return this.#heldBytes > 0 && this.#heldBytes >= this.limitBytes
+    return this.#isFull(this.#answers)
   }
 
   /** Sets what a holder holds. */
@@ -83,23 +96,26 @@ export class ReadBudget {
     const growth = counted - holder.countedBytes
     if (growth === 0) return
     holder.countedBytes = counted
-    this.#heldBytes += growth
-    if (counted === 0) this.#holders.delete(holder)
-    else this.#holders.add(holder)
+    const share = this.#shareOf(holder)
+    share.heldBytes += growth
+    if (counted === 0) share.holders.delete(holder)
+    else share.holders.add(holder)
     if (growth < 0) this.yieldLead(holder)
-    else if (this.#isOverdrawn) this.#watch()
+    else if (this.#isOverdrawn(share)) this.#watch()
   }
 
   /** The holder has stopped growing. */
   yieldLead(holder: Holder): void {
-    if (this.#lead?.holder === holder) this.#lead = undefined
+    const share = this.#shareOf(holder)
+    if (share.lead?.holder === holder) share.lead = undefined
     this.#wakeSoon()
   }
 
   /** Whether the holder may read now. */
   hasRoomFor(holder: Holder): boolean {
-    if (this.#lead?.holder !== holder) return this.#queues.size === 0 && !this.isFull
-    this.#lead.tick = this.#tick
+    const share = this.#shareOf(holder)
+    if (share.lead?.holder !== holder) return share.queues.size === 0 && !this.#isFull(share)
+    share.lead.tick = this.#tick
     return true
   }
 
@@ -113,11 +129,12 @@ export class ReadBudget {
     if (signal?.aborted === true) return Promise.reject(new AbortError(signal.reason, 'not-applied'))
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const { client } = holder
-    const queue = this.#queues.get(client) ?? new Set()
+    const { queues } = this.#shareOf(holder)
+    const queue = queues.get(client) ?? new Set()
     const abort = (): void => end(new AbortError(signal?.reason, 'not-applied'))
     const end = (error?: Error): void => {
       if (!queue.delete(waiter)) return
-      if (queue.size === 0) this.#queues.delete(client)
+      if (queue.size === 0) queues.delete(client)
       this.#clock.cancel(timer)
       signal?.removeEventListener('abort', abort)
       if (error === undefined) resolve()
@@ -128,57 +145,78 @@ export class ReadBudget {
     const late = (): void => end(this.#overloaded('this call has found no room in time'))
     const timer = leftMs === Infinity ? undefined : this.#clock.after(leftMs, late)
     signal?.addEventListener('abort', abort)
-    this.#queues.set(client, queue.add(waiter))
+    queues.set(client, queue.add(waiter))
     this.#wakeSoon()
     this.#watch()
     return promise
   }
 
   throwIfOverdrawn(): void {
-    if (this.#isOverdrawn) throw this.#overloaded('this write would return more')
+    if (this.#isOverdrawn(this.#answers)) throw this.#overloaded('this write would return more')
   }
 
   /** Ends all waits of a client with this error. */
   refuse(client: unknown, error: Error): void {
-    for (const { end } of this.#queues.get(client) ?? []) end(error)
+    for (const { queues } of this.#shares) for (const { end } of queues.get(client) ?? []) end(error)
   }
 
   /** Aborts the waits of a holder whose call is over. */
   forget(over: Holder, reason: Error): void {
-    if (this.#queues.size === 0) return
-    for (const { holder, end } of this.#queues.get(over.client) ?? [])
+    const { queues } = this.#shareOf(over)
+    if (queues.size === 0) return
+    for (const { holder, end } of queues.get(over.client) ?? [])
       if (holder === over) end(new AbortError(reason, 'not-applied'))
   }
 
+  #shareOf({ isStream }: Holder): Share {
+    return isStream ? this.#streams : this.#answers
+  }
+
+  /** Negative beyond the budget. */
+  #roomBytes({ heldBytes }: Share): number {
+    const { limitBytes } = this
+    return limitBytes - heldBytes - Math.min(this.heldBytes - heldBytes, limitBytes * OTHER_KIND_SHARE)
+  }
+
+  #isFull(share: Share): boolean {
+    return share.heldBytes > 0 && this.#roomBytes(share) <= 0
+  }
+
+  /** Small answers and those of writes never wait, but add up for clients that do not read them. */
+  #isOverdrawn(share: Share): boolean {
+    return this.#roomBytes(share) < -this.limitBytes
+  }
+
   #wakeSoon(): void {
-    if (this.#isWaking || this.#queues.size === 0) return
+    if (this.#isWaking || this.#answers.queues.size + this.#streams.queues.size === 0) return
     this.#isWaking = true
     this.#clock.soon(() => {
       this.#isWaking = false
-      this.#wake()
+      for (const share of this.#shares) if (share.queues.size > 0) this.#wake(share)
     })
   }
 
-  #wake(): void {
-    const roomBytes = Math.min(PASS_BYTES, this.limitBytes - this.#heldBytes)
-    if (roomBytes <= 0) return this.#chooseLead()
-    for (let bytes = 0; bytes < roomBytes && this.#queues.size > 0;) {
-      const [client, queue] = this.#queues.entries().next().value!
+  #wake(share: Share): void {
+    const { queues } = share
+    const roomBytes = Math.min(PASS_BYTES, this.#roomBytes(share))
+    if (roomBytes <= 0) return this.#chooseLead(share)
+    for (let bytes = 0; bytes < roomBytes && queues.size > 0;) {
+      const [client, queue] = queues.entries().next().value!
       const waiter = queue.values().next().value!
       waiter.end()
-      if (this.#queues.delete(client)) this.#queues.set(client, queue)
+      if (queues.delete(client)) queues.set(client, queue)
       bytes += Math.max(waiter.bytes, SMALL_BYTES)
     }
-    this.#grantedAtTick = this.#tick
+    share.grantedAtTick = this.#tick
     this.#wakeSoon()
   }
 
   /** Holders that wait for more release nothing until one of them has finished. */
-  #chooseLead(): void {
-    if (this.#lead !== undefined) return
+  #chooseLead(share: Share): void {
+    if (share.lead !== undefined) return
     let largest: Waiter | undefined
     let waitingBytes = 0
-    for (const queue of this.#queues.values()) {
+    for (const queue of share.queues.values()) {
       for (const waiter of queue) {
         const { countedBytes, parkedAtTick } = waiter.holder
         if (parkedAtTick !== undefined) continue
@@ -186,26 +224,24 @@ export class ReadBudget {
         if (countedBytes > (largest?.holder.countedBytes ?? 0)) largest = waiter
       }
     }
-    if (largest === undefined || this.#heldBytes - waitingBytes >= this.limitBytes) return
-    this.#lead = { holder: largest.holder, tick: this.#tick }
+    if (largest === undefined || this.#roomBytes(share) + waitingBytes <= 0) return
+    share.lead = { holder: largest.holder, tick: this.#tick }
     largest.end()
-  }
-
-  /** Small answers and those of writes never wait, but add up for clients that do not read them. */
-  get #isOverdrawn(): boolean {
-    return this.#heldBytes > 2 * this.limitBytes
   }
 
   #watch(): void {
     if (this.#timer !== undefined) return
     const tick = (): void => {
       this.#timer = undefined
-      if (this.#queues.size === 0) this.#grantedAtTick = this.#tick
-      if (this.#queues.size === 0 && !this.#isOverdrawn) return
+      for (const share of this.#shares) if (share.queues.size === 0) share.grantedAtTick = this.#tick
+      const wanted = this.#shares.filter((share) => share.queues.size > 0 || this.#isOverdrawn(share))
+      if (wanted.length === 0) return
       this.#tick++
-      // A watch asks again only when a key changes.
-      if (this.#lead !== undefined && this.#tick - this.#lead.tick > 1) this.#lead = undefined
-      this.#evict()
+      for (const share of wanted) {
+        // A watch asks again only when a key changes.
+        if (share.lead !== undefined && this.#tick - share.lead.tick > 1) share.lead = undefined
+        this.#evict(share)
+      }
       this.#wakeSoon()
       this.#watch()
     }
@@ -213,13 +249,13 @@ export class ReadBudget {
   }
 
   /** The largest first, until readers that pause hold half of the budget at most. */
-  #evict(): void {
-    const isStalled = this.#tick - this.#grantedAtTick >= STALLED_TICKS
-    const parked = [...this.#holders].filter(({ parkedAtTick }) => parkedAtTick !== undefined)
+  #evict(share: Share): void {
+    const isStalled = this.#tick - share.grantedAtTick >= STALLED_TICKS
+    const parked = [...share.holders].filter(({ parkedAtTick }) => parkedAtTick !== undefined)
     const parkedBytes = parked.reduce((sum, { countedBytes }) => sum + countedBytes, 0)
-    const targetBytes = this.#heldBytes - parkedBytes + Math.ceil(this.limitBytes / 2)
+    const targetBytes = share.heldBytes - parkedBytes + Math.ceil(this.limitBytes / 2)
     for (const holder of parked.sort((a, b) => b.countedBytes - a.countedBytes)) {
-      if (this.#heldBytes <= targetBytes) return
+      if (share.heldBytes <= targetBytes) return
       const isIdle = this.#tick - (holder.parkedAtTick ?? this.#tick) >= IDLE_TICKS
       if (holder.countedBytes > 0 && (isIdle || isStalled))
         holder.evict(this.#overloaded('this result was not read while other calls waited'))

@@ -34,6 +34,7 @@ export class ReadMemory implements ResponseMemory, Holder {
   /** False: the caller needs decoded values. */
   readonly isEncoded: boolean
   #state: 'open' | 'closed' | 'detached' = 'open'
+  isStream = false
   bytes = 0
   countedBytes = 0
   parkedAtTick: number | undefined
@@ -50,6 +51,15 @@ export class ReadMemory implements ResponseMemory, Holder {
 
   get options(): object {
     return { [MEMORY]: this }
+  }
+
+  /** The call returns a stream. */
+  beginStream(): void {
+    if (this.isStream) return
+    const { bytes } = this
+    this.hold(-bytes)
+    this.isStream = true
+    this.hold(bytes)
   }
 
   /** Whether this many bytes may be read now. */

@@ -63,6 +63,7 @@ export class Iterators {
       throw new ConcordError('OVERLOADED', `${most} ${kind} are open on this connection; close one`)
     }
     const id = this.#nextId++
+    memory.beginStream()
     const iterator = iterable[Symbol.asyncIterator]()
     const opened: Open = {
       iterator,

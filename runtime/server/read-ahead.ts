@@ -10,6 +10,7 @@ import { RecordCache } from './record-cache.ts'
 
 export const PAGE_RECORDS = 256
 export const PAGE_BYTES = 256 * 1024
+const PAGE_SHARE = 1 / 4
 
 export class ReadAhead {
   readonly #source: AsyncIterator<unknown>
@@ -72,10 +73,15 @@ export class ReadAhead {
     void this.#fill()
   }
 
-  /** Without room in the read budget, a page has one record. */
+  /**
+   * Without room in the read budget, a page is a small part of what the stream holds anyway. Pages of one record would slow
+   * down the readers whose end the others wait for.
+   */
   get #wantsMore(): boolean {
     const { length } = this.#records
-    return length === 0 || (length < PAGE_RECORDS && this.#bytes < PAGE_BYTES && this.#memory.hasRoom(0))
+    if (length === 0) return true
+    if (length >= PAGE_RECORDS || this.#bytes >= PAGE_BYTES) return false
+    return this.#bytes < this.#memory.bytes * PAGE_SHARE || this.#memory.hasRoom(0)
   }
 
   /** Never rejects. */

@@ -336,6 +336,7 @@ export class OperationCalls implements PluginCalls {
     const scanParts = { plugin, clock: this.#clock, onAdmitted: rights.onScan }
     const ofRequest = memoryIn(given)
     const memory = ofRequest ?? new ReadMemory(this.#reads, store.caller, false)
+    if (operation.stream === true) memory.beginStream()
     memory.deadline = { deadlineMs: operation.stream === true ? Infinity : call.deadlineMs, signal }
     const operationCall: OperationCall = {
       service: service(),

@@ -108,6 +108,7 @@ export function dueAt(space: Keyspace, slot: number, clusterTime: number): boole
 }
 
 export const recordAt = (space: Keyspace, slot: number): RecordView => values.recordAt(space.columns, slot)
+export const rawAt = (space: Keyspace, slot: number): values.RawRecord => values.rawAt(space.columns, slot)
 
 /** The record without its value, which is not copied. */
 export const aboutAt = (space: Keyspace, slot: number): Omit<RecordView, 'value'> =>

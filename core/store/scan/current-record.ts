@@ -14,6 +14,7 @@ import {
   keyAt,
   openAt,
   openedBytesAt,
+  rawAt,
   recordAt,
 } from '../../machine/index.ts'
 import type { Entry, Key, Revision } from '../../api/types.ts'
@@ -50,8 +51,11 @@ export class CurrentRecord implements ScannedRecord {
     this.#pageBytes = 0
   }
 
+  /** Drops the decoded value, which no budget counts: each of many scans would keep one between its steps. */
   end(): void {
     this.#space = undefined
+    this.#kept = undefined
+    this.#value = undefined
   }
 
   atSlot(slot: number): void {
@@ -89,6 +93,16 @@ export class CurrentRecord implements ScannedRecord {
     const ttl = secondsLeft(expiresAt, this.#clusterTime)
     this.#memory?.hold(ENTRY_BYTES + key.length)
     return { key, value: withValue ? this.#keep() : undefined, revision, createRevision, version, ttl }
+  }
+
+  /** Whether the read budget has room for its entry. */
+  fits(): boolean {
+    return this.#memory?.hasRoom(ENTRY_BYTES + this.key.length + this.#uncompressedBytes) !== false
+  }
+
+  /** For `asKept` in a later step. */
+  save(): RawRecord {
+    return this.#kept ?? rawAt(this.#space!, this.#slot)
   }
 
   /** The value for a result. */

@@ -22,6 +22,7 @@ import {
 import { KeyRuns } from './key-runs.ts'
 import type { Backend } from '../operation.ts'
 import { admitRange } from '../read.ts'
+import type { ReadMemory } from '../read-memory.ts'
 import { PAGE_BYTES, ScanStep, type SortedKeys } from './scan-step.ts'
 import type { Key, Revision } from '../../api/types.ts'
 
@@ -96,11 +97,14 @@ export class KeyScan<T> implements Scan<T> {
     const { view, step } = begun
     try {
       for (;;) {
-        const room = memory?.wait(PAGE_BYTES)
+        // A small result never waits: the loop over another stream may need it to go on.
+        const { needsBudget } = step
+        const room = needsBudget ? memory?.wait(PAGE_BYTES) : undefined
         if (room !== undefined) await room
+        const hasBudget = needsBudget || (memory as ReadMemory | undefined)?.hasRoom(PAGE_BYTES) !== false
         this.#admitted = admission.recheck(this.#admitted!)
         const before = memory?.bytes ?? 0
-        const page = step.take(view, this.#admitted)
+        const page = step.take(view, this.#admitted, hasBudget)
         if (page.length > 0) this.#pageBytes = (memory?.bytes ?? 0) - before
         // Once everything has been found, a slow or abandoned reader holds no resources.
         if (step.isLast) view.close()

@@ -41,6 +41,9 @@ export class ScanStep<T> implements RecordSink {
   #sinceClock = 0
   /** The last processed key that the caller may see. */
   #last: Key | undefined
+  #hasBudget = true
+  /** The record for which the read budget had no room. The next step begins with it. */
+  #deferred: RawRecord | undefined
   hasRoom = true
   /** Nothing follows. */
   isLast = false
@@ -62,19 +65,30 @@ export class ScanStep<T> implements RecordSink {
     this.#record = new CurrentRecord(admission, clusterTime, memory as ReadMemory | undefined)
   }
 
-  take(view: View, admitted: Admitted): readonly T[] {
+  /** Whether the next step needs room in the read budget. */
+  get needsBudget(): boolean {
+    return this.#deferred !== undefined
+  }
+
+  /** @param hasBudget the read budget has room for a page. Without it, the step reads only as much as never has to wait. */
+  take(view: View, admitted: Admitted, hasBudget: boolean): readonly T[] {
+    const deferred = this.#deferred
+    const cursor = this.#last
+    this.#deferred = undefined
+    this.#hasBudget = hasBudget
     this.#page = []
     this.#admitted = admitted
     this.#record.begin(admitted, view.space)
     this.#slice.restart()
     this.hasRoom = true
     try {
+      if (deferred !== undefined) this.kept(deferred)
       while (this.hasRoom && !this.isLast) {
         if (this.#keys !== undefined) this.#readFound(view, this.#keys)
         else if (view.read(Math.min(READ_KEYS, this.#left), this) === undefined) this.isLast = true
       }
     } catch (error) {
-      throw withCursor(error, this.#last)
+      throw withCursor(error, cursor)
     } finally {
       this.#record.end()
     }
@@ -109,6 +123,11 @@ export class ScanStep<T> implements RecordSink {
       return
     }
     const isVisible = this.#admitted?.request.visible?.(key) !== false
+    if (isVisible && !this.#hasBudget && !record.fits()) {
+      this.#deferred = record.save()
+      this.hasRoom = false
+      return
+    }
     if (isVisible) this.#last = key
     if (isVisible && !record.isDueAt(this.#clusterTime)) {
       const picked = this.#pick(record)

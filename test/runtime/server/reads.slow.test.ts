@@ -126,11 +126,14 @@ test('a client that does not know Buffers gets plain bytes, uncompressed', async
   assert.deepEqual(Object((await old.message(({ id }) => id === 2)).values[0]).entries[0].value, value)
 })
 
+const largeGet = (db: Store): Promise<unknown> => db.get(KEYS[0]!, PATIENT)
+const largeQuery = (db: Store): Promise<unknown> => db.query({ prefix: KEYS[2]!, ...PATIENT }).toArray()
+
 /** Waits until the budget is used up, which only a large read shows. Time must be stopped. */
-async function blockedRead(db: Store, options = PATIENT): Promise<{ readonly read: Promise<unknown> }> {
+async function blockedRead(db: Store, start = largeGet): Promise<{ readonly read: Promise<unknown> }> {
   return until('a large read waits', async () => {
     let isDone = false
-    const read = db.get(KEYS[0]!, options)
+    const read = start(db)
     void read.catch(() => undefined).then(() => (isDone = true))
     for (let round = 0; round < 20; round++) await db.status().then(settled)
     return !isDone && { read }
@@ -176,7 +179,7 @@ test('HTTP clients that do not read are disconnected when others need the room',
   const responses = await Promise.all(
     [request, other].map(async (one) => (await once(one, 'response'))[0] as IncomingMessage),
   )
-  const { read } = await blockedRead(db)
+  const { read } = await blockedRead(db, largeQuery)
   let found: unknown
   void read.then((value) => (found = value))
   await clock.advanceUntil('the read is answered', () => found, 250)
@@ -190,9 +193,8 @@ test('a sorted query that is not read ends with OVERLOADED when others need the 
   const db = await client()
   const queries = [1, 2].map(() => db.query({ order: { by: 'n' }, ...PATIENT }))
   await queries[0]!.next()
-  assert.deepEqual(await db.get(KEYS[0]!), LARGE, 'a loop over one query can read')
   await queries[1]!.next()
-  const { read } = await blockedRead(db)
+  const { read } = await blockedRead(db, largeQuery)
   let found: unknown
   void read.then((value) => (found = value))
   await clock.advanceUntil('the read is answered', () => found, 250)
@@ -205,6 +207,42 @@ test('a sorted query that is not read ends with OVERLOADED when others need the 
     ),
   )
   assert.deepEqual(new Set(ends), new Set([KEYS.length - 1, 'OVERLOADED']))
+})
+
+test('loops over streams that use up the budget can get large values and run small queries', async (t) => {
+  // Time stands still, so nothing is evicted.
+  stopSystemClock(t)
+  const { client, fill } = await setUp(t)
+  await fill()
+  const db = await client()
+  await db.putMany([1, 2, 3].map((n) => ({ key: `small/${n}`, value: { n } })))
+  const queries = [1, 2].map(() => db.query({ prefix: 'large/', order: { by: 'n' } }))
+  for (const query of queries) await query.next()
+  await blockedRead(db, largeQuery)
+  assert.deepEqual(await db.get(KEYS[0]!), LARGE)
+  assert.equal((await db.query({ prefix: 'small/' }).toArray()).length, 3)
+  assert.equal((await db.query({ prefix: 'small/', order: { by: 'n' } }).toArray()).length, 3)
+  for (const query of queries) assert.equal((await query.toArray()).length, KEYS.length - 1)
+})
+
+test('a query that has waited for room returns every key as it was at its start', async (t) => {
+  stopSystemClock(t)
+  const { client, fill } = await setUp(t)
+  await fill()
+  const db = await client()
+  const items = [1, LARGE, 2].map((value, at) => ({ key: `mixed/${at}`, value }))
+  await db.putMany(items)
+  const others = [1, 2].map(() => db.query({ prefix: 'large/', order: { by: 'n' } }))
+  for (const other of others) await other.next()
+  const query = db.query({ prefix: 'mixed/' })
+  assert.equal((await query.next()).value?.key, 'mixed/0')
+  await db.deleteMany(items.map(({ key }) => key))
+  for (const other of others) await other.return?.()
+  const rest = await query.toArray()
+  assert.deepEqual(
+    rest.map(({ key, value }) => ({ key, value })),
+    items.slice(1),
+  )
 })
 
 test('a burst of writes that return large values is refused in part, before it writes', async (t) => {
@@ -310,5 +348,6 @@ test('reads release their memory however they end', async (t) => {
   for (const read of reads) {
     await Promise.all([read(), read(), read()])
     assert.deepEqual(await db.get(KEYS[0]!), LARGE)
+    await largeQuery(db)
   }
 })

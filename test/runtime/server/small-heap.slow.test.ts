@@ -66,6 +66,7 @@ for (const mode of ['keys', 'hook']) {
       increment: [80, () => db.increment(KEYS[0]!)],
       entries: [10, () => first(db.entries({ prefix }), 1)],
       sorted: [10, () => first(db.query({ prefix, order: { by: 'n' } }), 1)],
+      count: [120, () => db.count({ prefix, where: { path: 'n', gte: 0 } })],
       history: [80, () => db.history({ key: KEYS[0]!, limit: 1 })],
       watch: [10, () => first(db.watch({ prefix, after: 0 }), 2)],
       'HTTP get': [10, () => http(`/kv?key=${KEYS[0]}&consistency=strong`)],
