@@ -6,7 +6,7 @@ import { describe } from '../base/arguments.ts'
 import { discardPromise, isThenable } from '../base/guards.ts'
 import { type Compression, type Packed, isCompression, packCompressed } from '../codec/index.ts'
 import type { CallOptions } from '../api/types.ts'
-import { type Tap, type ObserverGuard, refusal } from './taps.ts'
+import { type Tap, type ObserverGuard, refusal, returnedPromise } from './taps.ts'
 
 /** A compressed value. */
 export interface CompressedBytes {
@@ -56,7 +56,7 @@ export function wrapCompress(
     try {
       const found = fn(options)
       if (found === undefined) return undefined
-      if (discardPromise(found)) throw new Error('it returned a promise, and this hook is synchronous')
+      if (discardPromise(found)) throw returnedPromise()
       if (found !== last) {
         checked = packing(found, tap, guard)
         last = found

@@ -257,4 +257,5 @@ export function guarded<E>(
   }
 }
 
-const returnedPromise = (): Error => new Error('it returned a promise, and this hook is synchronous')
+/** The error for a tap of a synchronous hook that has returned a promise. */
+export const returnedPromise = (): Error => new Error('it returned a promise, and this hook is synchronous')
