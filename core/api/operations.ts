@@ -18,12 +18,17 @@ export interface StatusReader {
 export interface ResultMemory {
   /** What is held now, in bytes. */
   readonly bytes: number
-  /** Add these to the options of a read of the store: it then waits like `wait`, and returns its values like `keep`. */
+  /**
+   * Spread these into the options of a read of the store. The read then waits for room, and returns each value as `keep`
+   * does: possibly as an opaque object.
+   */
   readonly options: object
   /**
-   * To be awaited right before about this many bytes are read. Returns undefined if there is room.
+   * Waits until the budget has room; await it right before a read. Returns undefined if there is room now. It counts nothing:
+   * `keep` and `hold` do.
    *
-   * @throws `OVERLOADED` - there was none until the deadline of the call. `AbortError`.
+   * @param bytes an estimate of the encoded size of the values that will be read.
+   * @throws `OVERLOADED` - there was no room until the deadline of the call. `AbortError` - the call was aborted, or is over.
    */
   wait(bytes: number): Promise<void> | undefined
   /** Counts this many bytes more; a negative number releases some. */
@@ -33,24 +38,25 @@ export interface ResultMemory {
    * object, which only the node's protocol, `toJson` and `open` can read.
    *
    * @param bytes the size of the value when it is encoded, and not compressed.
-   * @throws `BATCH_TOO_LARGE` - the call holds more than 128 MiB, and more than the budget.
+   * @throws `BATCH_TOO_LARGE` - a call from another process holds more than 128 MiB, and more than the budget.
    */
   keep(value: unknown, bytes: number): unknown
-  /** Like `keep` for a field of a change in `ctx.changes`, which is not decoded if the caller does not need that. */
+  /** Like `keep` for a field of a change from `ctx.changes`. For a caller in another process, the field is not decoded. */
   keepChanged(change: object, field: 'value' | 'previous'): unknown
-  /** The value for which `keep` has returned this. */
+  /** Reverses `keep`: decodes an opaque object, and returns any other value as it is. */
   open(kept: unknown): unknown
 }
 
 /** The memory of a result, for the server that sends it. */
 export interface ResponseMemory extends ResultMemory {
   /**
-   * What is held waits for its reader from now on. Call it again whenever the reader has read some.
+   * Marks the response as waiting for the client to read it. Call it again whenever the client has read a part.
    *
-   * @param onEvicted called if the reader takes too long while other calls wait for room; has to end the response.
+   * @param onEvicted called with `OVERLOADED` if other calls wait for room, and the client has read nothing for 3 s or no call
+   *   has got room for 30 s. It has to end the response.
    */
   park(onEvicted: (error: Error) => void): void
-  /** The reader waits for the node again. */
+  /** Reverses `park`: the client waits for the node, so the response is not evicted. */
   resume(): void
   /** Releases everything. A call that still runs gets no more room. */
   close(): void

@@ -317,7 +317,7 @@ export interface MemberState {
   readonly version: string
   /** The newest rules for the log that it supports; absent for members that support at most version 4. */
   readonly maxApplyVersion?: number | undefined
-  /** It has deleted its history up to this revision for `compactHistory`. Absent for a version that cannot. */
+  /** `compactHistory` has deleted the member's history up to this revision; 0: never. Absent if its version lacks that call. */
   readonly compactedRevision?: Revision | undefined
   /** Equal on every node at the same index. `hash` is empty for a caller that may not read all keys. */
   readonly stateHash: { readonly hash: string; readonly index: number }

@@ -300,8 +300,9 @@ export interface EndpointPort {
    */
   accept(socket: Socket): { finish(): Promise<void> }
   /**
-   * For a server with another protocol: the memory of one response, which it has to close. While the read budget is used up,
-   * clients take turns.
+   * For a server with another protocol: counts one response against the node's read budget. Close it when the response ends.
+   *
+   * @param client identifies the client. While the budget is used up, different clients get room in turn.
    */
   memoryFor(client: string): ResponseMemory
 }

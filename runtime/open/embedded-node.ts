@@ -57,8 +57,8 @@ export interface Concord extends Store, AsyncDisposable {
   /** What the plugin's `setup` returned. Throws `PLUGIN_NOT_ENABLED`, or `PLUGIN_UNKNOWN` with a suggestion. */
   plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R>
   /**
-   * `fn` is called synchronously; its errors are logged, also those of an async function. If the node is already ready, a new listener for `ready` is called
-   * at once. Returns a function that removes the listener.
+   * `fn` is called synchronously; its errors are logged, also those of an async function. If the node is already ready, a new
+   * listener for `ready` is called in a microtask. Returns a function that removes the listener.
    */
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void
   /** Resolves when this node has stopped, whatever the reason; never rejects. */

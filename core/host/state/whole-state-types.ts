@@ -36,7 +36,7 @@ export interface WholeState {
    * when every member that answers has done so; the others do when they catch up. Safe to repeat.
    *
    * @throws `INVALID_ARGUMENT` - the store has not reached `revision`. `UNSUPPORTED` - the member that the error names runs a
-   *   version that cannot. `TIMEOUT` - no result within 30 s. `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile.
+   *   version without this call. `TIMEOUT` - no result within 30 s. `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile.
    */
   compactHistory(options?: CompactHistoryOptions): Promise<CompactedHistory>
 }

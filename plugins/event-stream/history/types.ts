@@ -122,8 +122,8 @@ export interface CompactHistoryMethod {
    * Current values stay, and watches that are up to date continue. Needs the permission `admin`. Safe to repeat.
    *
    * @throws `INVALID_ARGUMENT` - the store has not reached the revision; nothing is deleted. `UNSUPPORTED` - the member that
-   *   the error names runs a version that cannot. `TIMEOUT` - a member answers, but has not followed within 30 s; the outcome
-   *   is unknown. Otherwise like `db.put`.
+   *   the error names runs a version without this call. `TIMEOUT` - a member answers, but has not deleted its history within
+   *   30 s; the outcome is unknown. Otherwise like `db.put`.
    */
   (options?: CompactOptions): Promise<CompactedHistory>
 }
