@@ -1,6 +1,6 @@
 /** Advice in error messages: the word that was meant, how to write a number, a command to run. */
 
-/** A longer text is no misspelt name and no number, and comparing it would take long. */
+/** A longer text gets no hint: it is neither a misspelt name nor a number, and comparing it would be slow. */
 const MAX_HINTED_LENGTH = 256
 
 /** ` Did you mean "port"?` with its leading space, or nothing when no candidate is close. */

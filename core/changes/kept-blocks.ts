@@ -228,7 +228,7 @@ export class KeptBlocks {
     const isCut = block.index > gap.index
     const unwanted = this.#unwantedThrough
     const known = Math.max(unwanted, this.#blocks[this.#blocks.indexOf(gap.next) - 1]?.revision ?? 0)
-    // A compaction finds bytes by the revisions that their block claims, so it must have no earlier ones.
+    // A compaction selects blocks by their range of revisions, so a block must contain no change before its range.
     const bytes = block.after < known ? recordedAfter(received, known) : received
     const filled: ChangeBlock = {
       after: Math.max(known, block.after),

@@ -26,6 +26,9 @@ import { type Scalar, readScalar } from './scalars.ts'
 import { define, readNames } from './shapes.ts'
 import { Packed, formOf, readHead, readTopScalar, type Stored, textAt, TEXT_LIMIT_BYTES } from './stored.ts'
 
+/** The first byte of an envelope, and the 8 bytes that a `Writer` reserves for a length. */
+const HEAD_BYTES = 9
+
 /** The value in one complete envelope. Throws `MalformedError` for anything else. */
 export function decodeValue(bytes: Uint8Array): unknown {
   return openEnvelope(new Reader(bytes))
@@ -76,9 +79,6 @@ export function uncompressed(envelope: Packed): Uint8Array {
   writer.bytes(body)
   return writer.take()
 }
-
-/** The form, and the space that a `Writer` wants for a length. */
-const HEAD_BYTES = 9
 
 /**
  * Like `openStored`, for the envelope at `buffer[from .. to)`, which `readEncoded` has checked before. The value

@@ -152,7 +152,10 @@ function writeContainer(writer: Writer, value: object, depth: number, limit: num
   }
 }
 
-/** A stored value inside a result. Its bytes are copied where the deepest value fits, and a `Buffer` may stay one. */
+/**
+ * A stored value inside a result. Its bytes are copied as they are, unless it could exceed the maximum depth here, or the
+ * receiver cannot read a `Buffer`: then it is decoded and encoded again.
+ */
 function writePacked(writer: Writer, value: Packed, depth: number, limit: number): void {
   if (depth <= 1 && writer.keepsBuffers) writer.bytes(bodyOf(value))
   else writeAny(writer, openStored(value), depth - 1, limit)

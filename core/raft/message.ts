@@ -8,8 +8,8 @@
  *
  * All are plain data. Terms, indexes, rounds and offsets are integers from 0 to 2^53 - 1, times are finite
  * numbers of milliseconds. All have a fixed size, except two, which also have up to 64 term starts.
- * AppendEntries: `maxMessageBytes` of entries, or
- * a single larger entry. InstallSnapshot: 64 KiB of data, and in the first message a membership of at most 64
+ * AppendEntries: `maxMessageBytes` of entries, or a single larger entry.
+ * InstallSnapshot: 64 KiB of data, and in the first message a membership of at most 64
  * members (128 while it is joint) and 256 tombstones. A sender has at most `inflightBytes` of entries (and
  * one message more) or 1 MiB of a snapshot in flight to one peer. Of all other messages there is one per
  * heartbeat, read round or response.

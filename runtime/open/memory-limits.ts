@@ -23,7 +23,7 @@ const MIN_SHARE = 0.25
 /** The part of `BASE_BYTES` that is not left for reads. */
 const RUNTIME_BYTES = 100 * MiB
 const MIN_READ_ROOM_BYTES = 16 * MiB
-/** Reads may exceed their budget by its size, and the heap quota leaves them and the application a fifth of the heap. */
+/** Reads may hold twice their budget, and the heap quota leaves them and the application a fifth of the heap. */
 const READ_HEAP_SHARE = 1 / 16
 /** The share of the room for reads that a change log in memory may take. At the default quota, its default size fits. */
 const CHANGE_LOG_SHARE = 2 / 3

@@ -10,7 +10,7 @@ import { randomBytes } from 'node:crypto'
 /** Runs a statement on a connection that works. */
 type Send = <Row>(text: string, values: readonly unknown[]) => Promise<Row[]>
 
-/** Of older connections, nothing is left to be found unless the server refuses to end sessions. */
+/** Older connections are forgotten: their sessions have ended, unless the server refuses to end sessions. */
 const MAX_REMEMBERED = 64
 
 /** A pooler gives an idle session to other clients, so only a direct connection (`$2`) can have left an idle one. */

@@ -109,7 +109,7 @@ export class StoredChanges {
         [...values, revision, rest.length, await compress(rest)],
       )
     }
-    // Not every block that is still divided: a failover may have undone its update.
+    // Readable blocks with later changes stay, even if a failover has undone their update: the next epoch repeats it.
     await this.#db.query(
       `delete from ${s}.changes where ${isCompacted} and (revision <= $2 or revision = any($5::int8[]))`,
       [...values, unreadable],

@@ -61,7 +61,7 @@ const SIGN_OF_LIFE_MS = 1000
 const SILENCE_MS = 10_000
 /** An answer without a request. */
 const SIGN_OF_LIFE: Message = { kind: KIND.answer, id: 0, head: null, values: [] }
-/** The methods that return values of the store as they are. A command of a plugin computes with those that it reads. */
+/** The methods that return values of the store as they are. Not `command`: a plugin's command needs decoded values. */
 const WITH_VALUES: ReadonlySet<string> = new Set([
   'get',
   'getEntry',
@@ -440,7 +440,7 @@ export class ClientSession {
     }
   }
 
-  /** Other values are encoded straight into the frame. */
+  /** Takes the bytes of a stored value without decoding it. Other values are encoded when the frame is written. */
   readonly #passOn = (value: unknown): unknown =>
     value instanceof Packed ? this.#encoder.value(value) : value
 

@@ -53,8 +53,8 @@ export class PeerQueries implements OtherMembers {
   }
 
   /**
-   * A member that is down keeps no feature of its version from being used. Other questions depend on its config, which may
-   * be what it is down for.
+   * Whether the last report of a member that does not answer shows that it supports an apply version. No other question is
+   * settled by a report: its answer depends on the member's config, which may be changing while the member is down.
    */
   #hasReportedSupport(id: NodeId, question: Question): boolean {
     if (question.kind !== 'settings') return false

@@ -1,6 +1,6 @@
 /**
  * Gives a retry the result of its first attempt when `apply` cannot. `apply` looks up the request id of every command, but
- * a retry may be refused before it is one: by a quota, by limits that were lowered, or by a plugin. Its fingerprint may
+ * a retry may be refused before it is proposed: by a quota, by limits that were lowered, or by a plugin. Its fingerprint may
  * differ, too, if a plugin that rewrites values was turned on or off. So a refused call with a request id reads the table of
  * requests before its error is reported.
  */
@@ -10,7 +10,7 @@ import { type CommandResult, USERS, findRequest } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Call } from '../call-options.ts'
 
-/** A caller without rights gets no result, and a node that is overloaded or cannot be read gets no further work. */
+/** After these errors the table is not read: the caller has no right to the result, or the node could not serve the read. */
 const FINAL: ReadonlySet<ErrorCode> = new Set([
   'UNAUTHORIZED',
   'FORBIDDEN',

@@ -1,4 +1,4 @@
-/** A write of users' keys with a request id: if it is refused, it may be a retry (first-result.ts). */
+/** Looks for the result of an earlier attempt when a write of users' keys with a request id is refused (first-result.ts). */
 import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
 import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { openStored, storedOf } from '../../codec/index.ts'

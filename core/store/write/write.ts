@@ -90,7 +90,8 @@ function proposePut(
  * Authorizes the writes of a call, and proposes them as one command. Throws if the call is refused.
  *
  * @param reads permissions to read that the call needs in addition to those of its writes.
- * @param checkLimits throws or rejects if the call exceeds a limit, which its first attempt may have met.
+ * @param checkLimits throws or rejects if the call exceeds a limit. It runs here so that a retry still gets its first result
+ *   after the limit was lowered.
  */
 export function write<R>(
   backend: Backend,
