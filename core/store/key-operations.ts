@@ -52,7 +52,7 @@ const checkKeys = (_: unknown, keys: readonly Key[]): void =>
 /** The cluster's setting, which the machine checks again when it applies the command. */
 const batchLimit = ({ log }: Backend): number => log.machine.settings.batch
 
-/** A call with a request id may be the retry of one that met a higher limit: `writeBatch` checks it. */
+/** No limit for a call with a request id, whose first attempt may have had a higher one. `writeBatch` checks it later. */
 const writeLimit = (backend: Backend, call: Call): number =>
   call.requestId === undefined ? batchLimit(backend) : Infinity
 
