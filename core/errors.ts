@@ -81,7 +81,7 @@ export const ERROR_CODES = {
   CHANGE_REFUSED: later,
   /** The node is starting, has not joined a cluster or caught up, or needs a member that does not respond. */
   NOT_READY: later,
-  /** A queue of the node is full. Slow down. */
+  /** A queue of the node, or its budget for reads, is full. Slow down. */
   OVERLOADED: later,
   /** Other callers kept changing the key until the deadline, or another backup is in progress. */
   CONFLICT: later,
@@ -103,7 +103,7 @@ export const ERROR_CODES = {
   // Iterators and watches
   /** The snapshot of an iterator was released: it was idle, or too much changed. Continue after the last key. */
   SNAPSHOT_TOO_OLD: later,
-  /** The changes after the revision were deleted. Read the current state, and continue from its revision. */
+  /** The changes after the revision were deleted, or a restore has replaced the keys. Read the current state, and continue from its revision. */
   COMPACTED: never,
   /** The store has never reached the revision: it is another store, or its data was replaced. */
   REVISION_UNKNOWN: never,
@@ -111,7 +111,7 @@ export const ERROR_CODES = {
   // Files and identity
   /** A data file or a backup is damaged. `concord fsck` checks a data directory. */
   CORRUPTED: never,
-  /** The node's state differs from the majority's: keep its data, and start it on an empty directory. On PostgreSQL, also: the database has lost writes; restart the process. */
+  /** The node's state differs from the majority's, or the leader lacks writes that it has committed: keep its data, and start it on an empty directory. On PostgreSQL, also: the database has lost writes; restart the process. */
   DIVERGED: never,
   /** A disk, or the storage for backups, failed. A node whose own files fail stops. */
   STORAGE_FAILED: unknown,
