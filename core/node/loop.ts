@@ -265,7 +265,8 @@ export function tick(node: RaftNode): void {
 
 function noLeaderError(node: RaftNode, what: string): ConcordError {
   const { role, term, membership } = status(node.raft)
-  return noLeader(what, { role, term, voters: membership.voters, waitsFor: node.ports.network.waitsFor })
+  const { waitsFor, dataRefusal } = node.ports.network
+  return noLeader(what, { role, term, voters: membership.voters, waitsFor, dataRefusal })
 }
 
 // ---------------------------------------------------------------------------------------- stopping

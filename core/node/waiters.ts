@@ -186,17 +186,20 @@ export interface LeaderSearch {
   readonly voters: readonly NodeId[]
   /** See `Network`. */
   readonly waitsFor: string | undefined
+  readonly dataRefusal: string | undefined
 }
 
 /** `what` completes "no leader …". */
-export function noLeader(what: string, { role, term, voters, waitsFor }: LeaderSearch): ConcordError {
+export function noLeader(what: string, search: LeaderSearch): ConcordError {
+  const { role, term, voters, waitsFor, dataRefusal } = search
   if (waitsFor !== undefined) {
     const text = `no leader ${what}; this node belongs to no cluster yet, and waits for ${waitsFor}`
     return new ConcordError('NO_LEADER', text, { details: { role, term, voters } })
   }
   const needed = voters.length > 1 ? ', of which a majority must be running' : ''
   const among = voters.length === 0 ? 'no voters are known' : `voters are ${voters.join(', ')}${needed}`
-  const text = `no leader ${what}; this node is a ${role} in term ${term}, ${among}`
+  const refused = dataRefusal === undefined ? '' : `. A member has refused this node with ${dataRefusal}`
+  const text = `no leader ${what}; this node is a ${role} in term ${term}, ${among}${refused}`
   return new ConcordError('NO_LEADER', text, { details: { role, term, voters } })
 }
 

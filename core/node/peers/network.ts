@@ -11,6 +11,8 @@ export interface Network extends Pick<Transport, 'send' | 'call'> {
   readonly peerStats: readonly PeerStats[]
   /** While this node belongs to no cluster: what it waits for, in words, or why it was refused. */
   readonly waitsFor: string | undefined
+  /** Why a peer has refused this node's data since its last new connection, in words. */
+  readonly dataRefusal?: string | undefined
 }
 
 const ALONE = 'this node is configured without peers'

@@ -91,6 +91,7 @@ export class Peering implements Network, TransportHandlers {
    * would be lost.
    */
   #begun: boolean
+  #dataRefusal: string | undefined
 
   constructor(parts: PeeringParts) {
     this.#parts = parts
@@ -169,6 +170,10 @@ export class Peering implements Network, TransportHandlers {
 
   get peerStats(): readonly PeerStats[] {
     return this.#parts.transport.stats().peers
+  }
+
+  get dataRefusal(): string | undefined {
+    return this.#dataRefusal
   }
 
   get waitsFor(): string | undefined {
@@ -314,7 +319,12 @@ export class Peering implements Network, TransportHandlers {
   }
 
   report(notice: TransportNotice): void {
-    if (notice.kind === 'refusedBy' && notice.reason === 'REMOVED') this.#node.wasRemoved()
+    const { kind, reason, message } = notice
+    if (kind === 'refusedBy' && reason === 'REMOVED') this.#node.wasRemoved()
+    if (kind === 'refusedBy' && (reason === 'REGRESSED' || reason === 'SECOND_RUN')) {
+      this.#dataRefusal = `${reason}: ${message}`
+    }
+    if (kind === 'connected') this.#dataRefusal = undefined
     this.#parts.report(notice)
   }
 

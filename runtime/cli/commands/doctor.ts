@@ -218,7 +218,7 @@ function checkMembers({ members, tookMs }: Running): Check[] {
       quorum,
       found,
       'all members',
-      'check the logs of the silent members, and the network to them',
+      'check the logs of this node and of the silent members, and the network between them',
     ),
     checkResult(
       'clocks',

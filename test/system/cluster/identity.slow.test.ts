@@ -192,7 +192,11 @@ test(
       /REGRESSED.*n3\S* has acknowledged entry \d+ of the log, and has it only up to entry \d+: its data is an older copy/
     await until('the refusal is logged', () => why.test(logOf('n1')))
     await until('the refusal is logged', () => why.test(logOf('n3')))
-    await assert.rejects(older.get('a', { timeoutMs: 300 }), { outcome: 'not-applied' })
+    await assert.rejects(older.get('a', { timeoutMs: 300 }), {
+      code: 'NO_LEADER',
+      outcome: 'not-applied',
+      message: /A member has refused this node with REGRESSED: .*its data is an older copy/,
+    })
     assert.equal(await nodes[1]!.get('a', LONG_TIMEOUT), 4)
     await older.close()
     wipe('n3')
