@@ -55,7 +55,7 @@ export function turn(node: RaftNode): void {
     for (const input of node.inputs.splice(0)) step(raft, time, input)
     appendProposals(node, time)
     if (hasReady(raft)) {
-      // Raft counts an entry as applied once it has handed it out.
+      // Before `takeReady`: afterwards Raft counts the entries as applied, although they may wait in the applier's backlog.
       const currentAtMs = time.monotonicMs - contactMs(raft, time)
       handleReady(node, takeReady(raft), currentAtMs)
     }
