@@ -302,7 +302,7 @@ describe('values in a space', () => {
     log.commit(c.put('small', 'a'.repeat(100)), c.put('large', 'a'.repeat(40_000)))
     const before = stateHash(log.machine)
     for (const { data } of log.entries) data.fill(0)
-    const values = [...scan(log.machine.users)].map(({ value }) => value)
+    const values = [...scan(log.machine.users)].map(({ value }) => openStored(value))
     assert.deepEqual(values, ['a'.repeat(40_000), 'a'.repeat(100)])
     assert.equal(stateHash(log.machine), before)
   })

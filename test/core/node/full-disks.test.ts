@@ -156,6 +156,7 @@ test('old changes are deleted when the volume is full, not when the process has 
     start() {},
     recorderFor() {},
     applied() {},
+    compact() {},
     freeSpace: () => deletions++,
     async stop() {},
   } as unknown as NodePorts['changeLog']
