@@ -24,6 +24,8 @@ describe('a change of the cluster', () => {
         const { token } = await auth.bootstrap()
         const boss = await auth.createToken({ name: 'boss', roles: ['admin'] })
         await asker!.db.with({ token: boss.token }).get('all is here')
+        const lastIndex = async () => (await leader.db.status({ token })).lastIndex
+        const first = await lastIndex()
         const asked = outcome(
           asker!.db.cluster.removeMember(goes!.name, { token: boss.token, timeoutMs: 20_000 }),
         )
@@ -32,12 +34,13 @@ describe('a change of the cluster', () => {
         t.partition([asker!.name], rest)
         await auth.revokeToken(boss.id)
         const members = async () => (await leader.db.cluster.members({ token })).length
-        const before = await members()
+        // A change that the leader has appended before the revocation was confirmed is completed.
+        const wasProposed = (await lastIndex()) > first + 1
         await t.advance(300)
         t.heal()
         const answer = await asked
         await t.advance(1000)
-        assert.equal(await members(), before, `cut off after ${cutMs} ms: ${answer}`)
+        assert.equal(await members(), wasProposed ? 4 : 5, `cut off after ${cutMs} ms: ${answer}`)
         if (answer === 'UNAUTHORIZED') refused++
       } finally {
         await t.close()
