@@ -49,6 +49,7 @@ export class Applier {
   #backlog: Committed[] = []
   #backlogBytes = 0
   #replayedBytes = 0
+  #compactedRevision: number
   /** Raised when the backlog is cleared, so that a slice which was scheduled before does not run. */
   #generation = 0
 
@@ -62,6 +63,7 @@ export class Applier {
     )
     this.#startedMs = node.nowMs()
     this.#history = start.sliceHistory
+    this.#compactedRevision = compactedRevision(start.machine)
     this.#applyEvent = node.ports.telemetry.event('operation.apply')
   }
 
@@ -131,7 +133,7 @@ export class Applier {
     const { results, changes, table, conflicts } = applied
     const { index } = entry
     changeLog?.applied(entry, node.machine.revision)
-    changeLog?.compact(compactedRevision(node.machine))
+    this.#noteCompaction(index)
     const replay = index <= this.#recoveredIndex
     node.divergence.applied(index, table, replay, applied.reportsFailure)
     if (hasListeners) this.#emitApply(entry, results.length, replay, startedMs)
@@ -147,6 +149,15 @@ export class Applier {
     if (wantsChanges && changes.length > 0) events.applied(entry, node.machine.revision, changes, replay)
     if (restored !== undefined && 'restored' in restored.result)
       events.restored?.({ ...restored.result, index, replay })
+  }
+
+  /** A restart would bring the deleted values back from the last snapshot, so a compaction of the history makes one due. */
+  #noteCompaction(index: number): void {
+    const { machine, ports, snapshots } = this.#node
+    const revision = compactedRevision(machine)
+    ports.changeLog?.compact(revision)
+    if (revision > this.#compactedRevision) snapshots.cover(index)
+    this.#compactedRevision = revision
   }
 
   #applyToMachine(
@@ -188,6 +199,7 @@ export class Applier {
     assert(installed !== undefined, `the snapshot at ${meta.index} was loaded before it counted as received`)
     this.replay.installed(meta, (this.#predatesStart(meta) ? installed : node).machine.revision)
     node.machine = installed.machine
+    this.#compactedRevision = compactedRevision(installed.machine)
     node.ports.changeLog?.installed(installed.machine, meta)
     node.snapshots.installed(meta.index)
     node.sliceFailures.installed(meta.index)

@@ -71,8 +71,8 @@ export class Snapshots {
   #begunIndex = 0
   /** The last entry in which a slice has failed, and when a snapshot is due for it. */
   #failure = { index: 0, dueMs: -Infinity }
-  /** An entry that cannot be read from the log, and that a snapshot must replace. */
-  #unreadableIndex = 0
+  /** An entry that a snapshot must cover: it cannot be read from the log, or has compacted the history. */
+  #wantedIndex = 0
   /** The state is in doubt: no snapshot is taken. */
   inDoubt = false
   /** Size of all entries that were applied since the start. */
@@ -111,7 +111,7 @@ export class Snapshots {
 
   /** Makes a snapshot due that covers this applied entry. */
   cover(index: number): void {
-    this.#unreadableIndex = Math.max(this.#unreadableIndex, index)
+    this.#wantedIndex = Math.max(this.#wantedIndex, index)
   }
 
   sliceFailed(index: number): void {
@@ -141,7 +141,7 @@ export class Snapshots {
 
   get isDue(): boolean {
     if (this.#sinceLast >= this.#dueBytes || this.#node.machine.retiredIndex > this.#lastIndex) return true
-    if (this.#unreadableIndex > this.#lastIndex || this.#hasShrunk()) return true
+    if (this.#wantedIndex > this.#lastIndex || this.#hasShrunk()) return true
     return this.#failure.index > this.#lastIndex && this.#clock.monotonicMs() >= this.#failure.dueMs
   }
 

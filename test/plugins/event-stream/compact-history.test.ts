@@ -226,3 +226,15 @@ test('an operation of another plugin keeps the name compactHistory', async (t) =
   const db = await memoryNode(t, { use, plugins: { ...plugins, other: true } as never })
   assert.equal(await db.compactHistory(), 'own')
 })
+
+test('a member that restarts without a leader does not serve the deleted value from its snapshot', async (t) => {
+  const { cluster, db, follower } = await threeNodes(t)
+  await db.put(key, SECRET)
+  await follower.db.get(key)
+  await follower.db.cluster.snapshot()
+  await db.put(key, 'see the vault')
+  await db.compactHistory()
+  await cluster.advance(1000)
+  for (const { name } of cluster.nodes) cluster.crash(name)
+  assert.equal((await cluster.start(follower.name)).db.local.get(key), 'see the vault')
+})
