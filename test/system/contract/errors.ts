@@ -101,12 +101,6 @@ const JSON_FAILURES: readonly Failure[] = [
     { field: 'regex', expected: 'at most 500 characters' },
   ],
   [
-    'a future revision',
-    (db) => db.watch({ after: 2 ** 40 }).next(),
-    'REVISION_UNKNOWN',
-    ({ large }) => ({ field: 'after', newest: large }),
-  ],
-  [
     'a batch above maxBatchBytes',
     (db, { large }) => changesOf(db, { after: large - 1, maxBatchBytes: 1024 }, 1),
     'COMPACTED',
@@ -282,5 +276,23 @@ export function errorTests(subject: Subject, { api }: Surface): void {
           assert.equal(error.message, (await errorOf(call(subject.direct, prepared))).message)
       })
     }
+
+    // The revision rises without a call, too: the plugin `auth` records the use of tokens.
+    test('a future revision: REVISION_UNKNOWN', async () => {
+      const watchOn = (db: Store): Promise<ConcordError> => errorOf(db.watch({ after: 2 ** 40 }).next())
+      const [error, direct] = [await watchOn(subject.db), await watchOn(subject.direct)]
+      const { revision } = await subject.direct.put('errors/later', 1)
+      const { newest } = error.details as { newest: number }
+      assert.deepEqual(
+        [error.code, error.outcome, error.retryable, error.details],
+        ['REVISION_UNKNOWN', 'not-applied', false, { field: 'after', newest }],
+      )
+      assert.ok(newest >= prepared.large && newest < revision, `found ${newest}`)
+      if (api === 'full')
+        assert.equal(
+          error.message,
+          direct.message.replace(new RegExp(`\\b${direct.details!['newest'] as number}\\b`), `${newest}`),
+        )
+    })
   })
 }

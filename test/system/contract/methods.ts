@@ -7,34 +7,46 @@ import type { Subject } from './surfaces.ts'
 export function methodTests(subject: Subject, expected = { role: 'leader', members: 1 }): void {
   test('every method has its documented result', async () => {
     const { db } = subject
-    const { revision: base } = await db.put('methods', 0)
-    assert.deepEqual(await db.put('a', 1, { ttl: 60 }), { revision: base + 1 })
+    let { revision } = await db.put('methods', 0)
+    // Not always the next revision: the plugin `auth` records the use of tokens in between.
+    const changed = async (): Promise<number> => {
+      const before = revision
+      revision = (await db.getEntry('a'))!.revision
+      assert.ok(revision > before)
+      return revision
+    }
+    assert.deepEqual(await db.put('a', 1, { ttl: 3600 }), { revision: await changed() })
     assert.equal(await db.get('a'), 1)
     assert.equal(await db.get('none'), undefined)
     assert.equal(await db.getEntry('none'), undefined)
     assert.equal(typeof (await db.ttl('a')), 'number')
     assert.equal(await db.ttl('none'), undefined)
-    assert.deepEqual(await db.touch('a', 120), { touched: true, revision: base + 2 })
-    assert.deepEqual(await db.increment('a', { by: 2 }), { ok: true, value: 3, revision: base + 3 })
+    assert.deepEqual(await db.touch('a', 7200), { touched: true, revision: await changed() })
+    assert.deepEqual(await db.increment('a', { by: 2 }), { ok: true, value: 3, revision: await changed() })
     await db.put('text', 'no number')
     assert.deepEqual(await db.increment('text'), { ok: false, reason: 'not-a-number', current: 'no number' })
-    assert.deepEqual(await db.putIf('a', 4, { ifRevision: base + 3 }), { ok: true, revision: base + 5 })
+    assert.deepEqual(await db.putIf('a', 4, { ifRevision: revision }), {
+      ok: true,
+      revision: await changed(),
+    })
     const refused = await db.putIf('a', 5, { ifAbsent: true })
     assert.equal(!refused.ok && refused.current?.value, 4)
-    assert.deepEqual(await db.deleteIf('a', { ifRevision: base + 5 }), { ok: true, revision: base + 6 })
-    assert.deepEqual(await db.delete('a'), { deleted: false, revision: base + 6 })
+    const [removed, absent] = [await db.deleteIf('a', { ifRevision: revision }), await db.delete('a')]
+    assert.ok(removed.ok && removed.revision > revision && absent.revision >= removed.revision)
+    assert.deepEqual(removed, { ok: true, revision: removed.revision })
+    assert.deepEqual(absent, { deleted: false, revision: absent.revision })
     assert.equal(
       (
         await db.putMany([
           { key: 'm1', value: 1 },
-          { key: 'm2', value: 2, ttl: 5 },
+          { key: 'm2', value: 2, ttl: 3600 },
         ])
       ).length,
       2,
     )
     assert.deepEqual(await db.getMany(['m1', 'none', 'm2']), [1, undefined, 2])
     assert.deepEqual(
-      (await db.touchMany([{ key: 'm1', ttl: 9 }])).map(({ touched }) => touched),
+      (await db.touchMany([{ key: 'm1', ttl: 3600 }])).map(({ touched }) => touched),
       [true],
     )
     assert.deepEqual(

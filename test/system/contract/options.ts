@@ -84,7 +84,11 @@ export function optionTests(subject: Subject, { api }: Surface): void {
     })
 
     test('timeoutMs', async () => {
-      const waiting = withDefaults({ timeoutMs: 20 }).get(key, { minRevision: 2 ** 40 })
+      // A default read would first wait for the leader, and end with NO_LEADER if that takes 20 ms.
+      const waiting = withDefaults({ timeoutMs: 20 }).get(key, {
+        consistency: 'eventual',
+        minRevision: 2 ** 40,
+      })
       await assert.rejects(waiting, { code: 'TIMEOUT', outcome: 'not-applied' })
       await each(calls, async (call, name) => {
         await call(withDefaults({ timeoutMs: 600_000 }))
