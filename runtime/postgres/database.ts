@@ -21,6 +21,8 @@ export interface QueryOptions {
   readonly background?: boolean | undefined
   /** Default: that of the database. */
   readonly timeoutMs?: number | undefined
+  /** The statement and all later ones use a connection that was opened after this call. */
+  readonly reconnect?: boolean | undefined
 }
 
 /** What the connections to one database have in common. */
@@ -53,6 +55,8 @@ interface Statement {
   readonly text: string | undefined
   readonly values: readonly unknown[]
   readonly options: QueryOptions
+  /** The connection that it must not use. */
+  readonly outdated: Connection | undefined
   resolve(rows: never[]): void
   reject(error: Error): void
 }
@@ -201,13 +205,15 @@ export class Database {
           'OVERLOADED',
           `${MAX_QUEUED} statements wait for PostgreSQL at ${this.address}`,
         )
-      if (this.#queue.push({ text, values, options, resolve, reject }) === 1) void this.#runQueue()
+      const outdated = options.reconnect === true ? this.#connection : undefined
+      if (this.#queue.push({ text, values, options, outdated, resolve, reject }) === 1) void this.#runQueue()
       else this.#updateRef()
     })
   }
 
   async #runQueue(): Promise<void> {
     for (let statement; (statement = this.#queue[0]) !== undefined;) {
+      if (statement.outdated !== undefined) this.#drop(statement.outdated, new Error('replaced'), true)
       const connection = this.#connection ?? (await this.#open())
       if (connection === undefined) continue
       if (this.#endpoint.abandoned.isDue(this.#endpoint.clock.monotonicMs())) {
@@ -354,10 +360,10 @@ export class Database {
     else socket.unref()
   }
 
-  #drop(connection: Connection, why: unknown): void {
+  #drop(connection: Connection, why: unknown, isIntended = this.#isClosed): void {
     if (this.#connection !== connection) return
     this.#connection = undefined
-    const isClosedInOrder = this.#isClosed && connection.interrupt === undefined
+    const isClosedInOrder = isIntended && connection.interrupt === undefined
     if (connection.isUsed && !isClosedInOrder)
       this.#endpoint.abandoned.add(connection.tag, connection.isDirect)
     connection.interrupt?.(why as Error)

@@ -58,15 +58,20 @@ export const hasOwnFunctions = (s: string): string =>
  * The first argument of every call of these functions. It checks on the server that runs the call what the functions of
  * existing schemas do not check, and a role may lack the right to replace them.
  *
- * - A read-only server may be the old primary after a switchover, whose log is stale. `nextval` raises the error for it.
  * - The argument is null if the functions would use another schema's tables. No store has that id or name.
  * - A wait for a lock ends on the server, also behind a pooler, where the session has none of our settings.
  */
 export const checkedArgument = ({ schema: s, lockTimeoutMs }: Database, argument: string): string => `case
-  when pg_catalog.current_setting('transaction_read_only') = 'on'
-    then case when pg_catalog.nextval(${body(`${s}.inbox_order`)}) is null then ${argument} end
   when ${hasOwnFunctions(s)} and pg_catalog.set_config('lock_timeout', '${lockTimeoutMs}', true) is not null
     then ${argument} end`
+
+/** A condition. Such a server may be the old primary after a switchover, whose log is stale. */
+export const IS_READ_ONLY = `pg_catalog.current_setting('transaction_read_only') = 'on'`
+
+/** For procedures, which a read-only server must refuse even if they find nothing to write. `nextval` raises the error. */
+export const writableArgument = (db: Database, argument: string): string => `case
+  when ${IS_READ_ONLY} then case when pg_catalog.nextval(${body(`${db.schema}.inbox_order`)}) is null then ${argument} end
+  else ${checkedArgument(db, argument)} end`
 
 const tables = (s: string): string => `
   create function ${s}.now_ms() returns int8 language sql

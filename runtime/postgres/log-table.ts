@@ -1,7 +1,7 @@
 /** The log of one store, as calls of the functions in log-functions.ts. */
 import { ConcordError } from '../../core/errors.ts'
 import type { Database, QueryOptions } from './database.ts'
-import { checkedArgument } from './log-functions.ts'
+import { IS_READ_ONLY, checkedArgument, writableArgument } from './log-functions.ts'
 import type { StoreRow } from './schema.ts'
 
 /** An entry that a process has received. Index and origin identify it, as index and term do in Raft. */
@@ -30,7 +30,10 @@ export interface NewEntry {
   readonly isResent: boolean
 }
 
-/** `placedAt` is the index of the appended entry, which is durable. Undefined: this call has appended nothing. */
+/**
+ * `placedAt` is the index of the appended entry, which is durable. Undefined: this call has appended nothing.
+ * `isReadOnly`: the server accepts no writes, so another one may have later entries.
+ */
 export type Round =
   | {
       readonly status: 'ok'
@@ -40,8 +43,13 @@ export type Round =
       /** The entries after the caller's position. If there are many, they end before `headIndex`. */
       readonly rows: readonly LogRow[]
       readonly placedAt: number | undefined
+      readonly isReadOnly: boolean
     }
-  | { readonly status: 'compacted' | 'forked'; readonly placedAt: number | undefined }
+  | {
+      readonly status: 'compacted' | 'forked'
+      readonly placedAt: number | undefined
+      readonly isReadOnly: boolean
+    }
 
 type Cells = [
   index: number,
@@ -55,6 +63,7 @@ type Cells = [
 interface Reply {
   readonly status: Round['status'] | 'interrupted' | 'busy'
   readonly placed?: number | null
+  readonly is_read_only?: boolean
   readonly head_idx: number
   readonly cluster_now: number
   readonly entries: readonly Cells[] | null
@@ -65,6 +74,7 @@ export class LogTable {
   readonly #store: number
   readonly #channel: string
   readonly #read: string
+  readonly #readAtEnd: string
   readonly #append: string
   readonly #beginEpoch: string
 
@@ -73,13 +83,18 @@ export class LogTable {
     this.#store = store.id
     this.#channel = `concord_${store.id}`
     const id = checkedArgument(db, '$1::int8')
-    this.#beginEpoch = `call ${db.schema}.begin_epoch(${id}, null)`
-    this.#read = `select * from ${db.schema}.read_log(${id}, $2, $3, $4, null)`
-    this.#append = `call ${db.schema}.append(${id}, $2, $3, $4, $5, $6, $7, null, null, null, null, null)`
+    const writableId = writableArgument(db, '$1::int8')
+    this.#beginEpoch = `call ${db.schema}.begin_epoch(${writableId}, null)`
+    this.#read = `select *, ${IS_READ_ONLY} as is_read_only from ${db.schema}.read_log(${id}, $2, $3, $4, null)`
+    this.#readAtEnd = `select 'ok' as status, true as is_read_only, idx as head_idx, null as entries,
+        cluster_ms + greatest(0, ${db.schema}.now_ms() - wall_ms) as cluster_now
+      from (select * from ${db.schema}.log where store = $1::int8 order by idx desc limit 1) head
+      where store = ${id} and idx = $2 and origin = $3 and not pg_catalog.pg_is_in_recovery()`
+    this.#append = `call ${db.schema}.append(${writableId}, $2, $3, $4, $5, $6, $7, null, null, null, null, null)`
   }
 
   /**
-   * A read barrier: `headIndex` covers every append that had ended when it was called.
+   * A read barrier: `headIndex` covers every append that had ended on its server when it was called.
    *
    * @throws like `Database.query`. `CORRUPTED` - rows are missing from the log.
    */
@@ -109,12 +124,17 @@ export class LogTable {
     text: string,
     after: Position,
     entry: NewEntry | undefined,
-    options: QueryOptions | undefined,
+    { reconnect, ...options }: QueryOptions = {},
   ): Promise<Round> {
     const values: unknown[] = [this.#store, after.index, after.origin, after.epoch]
     if (entry !== undefined) values.push(entry.origin, asBuffer(entry.data), entry.isResent)
-    const first = (await this.#db.query<Reply>(text, values, options))[0]!
-    const reply = first.status === 'interrupted' ? await this.#repeatInNewEpoch(text, values, options) : first
+    const first = (await this.#db.query<Reply>(text, values, { ...options, reconnect }))[0]!
+    const reply =
+      first.status === 'interrupted'
+        ? ((await this.#withoutEpoch(first, after, options)) ??
+          (await this.#repeatInNewEpoch(text, values, options)))
+        : first
+    const isReadOnly = reply.is_read_only === true
     const { status } = reply
     if (status === 'busy' || status === 'interrupted') throw this.#busy()
     const placedAt = reply.placed ?? first.placed ?? undefined
@@ -122,9 +142,24 @@ export class LogTable {
       // The session may have found the epoch interrupted, and another one have begun the next before the read.
       if (entry !== undefined && placedAt === undefined) return this.#round(text, after, entry, options)
       const rows = (reply.entries ?? []).map((cells, at) => this.#rowOf(cells, after.index + 1 + at, entry))
-      return { status, headIndex: reply.head_idx, clusterTime: reply.cluster_now, rows, placedAt }
+      return { status, headIndex: reply.head_idx, clusterTime: reply.cluster_now, rows, placedAt, isReadOnly }
     }
-    return { status, placedAt }
+    return { status, placedAt, isReadOnly }
+  }
+
+  /**
+   * A read-only server cannot begin an epoch after its restart. It can still confirm that the caller has all entries;
+   * further ones stay unread, because they may not be on the standbys.
+   */
+  async #withoutEpoch(
+    first: Reply,
+    after: Position,
+    options: QueryOptions | undefined,
+  ): Promise<Reply | undefined> {
+    if (first.is_read_only !== true) return undefined
+    return (
+      await this.#db.query<Reply>(this.#readAtEnd, [this.#store, after.index, after.origin], options)
+    )[0]
   }
 
   async #repeatInNewEpoch(

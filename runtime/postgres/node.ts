@@ -264,7 +264,9 @@ export class PostgresNode implements ManagedLog, NodeState {
 
   /** The periodic work that needs the database. */
   #runPeriodicWork(nowMs: number): void {
-    if (nextDue(this.machine) <= this.clusterTimeNow() - this.#expiryLagMs) this.rounds.request()
+    const isKeyDue = nextDue(this.machine) <= this.clusterTimeNow() - this.#expiryLagMs
+    // On a read-only server the key stays due, and each round costs a connection.
+    if (isKeyDue && !this.rounds.isReadOnly) this.rounds.request()
     this.processes.tick()
     this.sharedSnapshots.maybeSnapshot()
     // The last result stays if the check fails.

@@ -4,6 +4,9 @@
  *
  * An entry has a unique origin, and the database appends an origin once. So after a lost answer the entry is sent again
  * until its row arrives, and only then the next one: outcomes are exact, and the writes of a process keep their order.
+ *
+ * A read-only server may have a full disk, or be the old primary after a switchover. Only a new connection shows whether the
+ * URL still leads to it, so its answer counts only if the round has begun by connecting.
  */
 import { Backoff } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -19,8 +22,11 @@ import type { PostgresNode } from './node.ts'
 const RETRY = { firstMs: 50, maxMs: 1000 } as const
 /** Least time between two hints from this process, and more for each process that has to receive them. */
 const HINT = { leastMs: 20, perProcessMs: 2 } as const
+/** Least time between two rounds that reconnect, and more for each process that does the same. */
+const RECONNECT = { leastMs: 50, perProcessMs: 10 } as const
 /** The ticker keeps the process alive while a caller waits. */
 const IN_BACKGROUND = { background: true } as const
+const RECONNECTING = { ...IN_BACKGROUND, reconnect: true } as const
 const NO_COMMANDS = new Uint8Array(0)
 
 /** Times between the rounds of an idle process, which are most of what an idle fleet costs the server. */
@@ -46,6 +52,8 @@ export class Rounds {
   position: Position
   /** The last entry that the database is known to have. */
   headIndex: number
+  /** The last answer came from a read-only server. */
+  isReadOnly = false
   readonly #node: PostgresNode
   readonly #table: LogTable
   readonly #polling: Polling
@@ -66,6 +74,7 @@ export class Rounds {
   /** The last entry of this process that the others have had no hint of; 0 if there is none. */
   #unannouncedIndex = 0
   #announceAtMs = -Infinity
+  #reconnectAtMs = -Infinity
 
   constructor(node: PostgresNode, table: LogTable, position: Position, polling: Polling) {
     this.#node = node
@@ -105,6 +114,12 @@ export class Rounds {
     return this.position.index < this.headIndex
   }
 
+  /** Never so long that an idle process loses contact. */
+  get #reconnectGapMs(): number {
+    const sharedMs = RECONNECT.perProcessMs * this.#node.processes.members.length
+    return Math.max(RECONNECT.leastMs, Math.min(sharedMs, this.#polling.listeningMs))
+  }
+
   /** Makes the next round due now. */
   request(): void {
     this.#isRequested = true
@@ -115,6 +130,7 @@ export class Rounds {
   advance(nowMs: number): void {
     if (nowMs >= this.#announceAtMs) this.announce()
     if (this.#isRunning || nowMs < this.#reads.notBeforeMs) return
+    if (this.isReadOnly && nowMs < this.#reconnectAtMs) return
     const { applier } = this.#node
     // Entries that cannot be applied yet stay in the database.
     if (applier.isBacklogFull || (this.#isBehind && applier.isBusy)) return
@@ -157,7 +173,7 @@ export class Rounds {
     if (this.#hintedIndex > this.position.index) return true
     if (!database.isConnected && (proposals.hasUnplaced || this.#pending !== undefined)) return true
     const { pollMs, listeningMs } = this.#polling
-    return nowMs - this.#sentAtMs >= (database.isListening ? listeningMs : pollMs)
+    return nowMs - this.#sentAtMs >= (database.isListening || this.isReadOnly ? listeningMs : pollMs)
   }
 
   /** Rejects with an error that must stop the node. */
@@ -168,16 +184,23 @@ export class Rounds {
     this.#isRequested = false
     this.#hintedIndex = 0
     node.availability.asked(sentAtMs)
+    const reconnects = this.isReadOnly && entry === undefined
+    if (reconnects) this.#reconnectAtMs = sentAtMs + this.#reconnectGapMs
     let round: Round
     try {
       round = await (entry === undefined
-        ? this.#table.read(this.position, IN_BACKGROUND)
+        ? this.#table.read(this.position, reconnects ? RECONNECTING : IN_BACKGROUND)
         : this.#append(entry))
     } catch (error) {
       node.reader.putBack(reads)
       return this.#failed(error, entry)
     }
     if (node.isStopped) return
+    this.isReadOnly = round.isReadOnly
+    if (round.isReadOnly && (!reconnects || round.status === 'forked')) {
+      node.reader.putBack(reads)
+      return reconnects ? this.#failed(outdatedError(this.position)) : this.request()
+    }
     node.availability.answered(entry !== undefined)
     if (round.status === 'forked') throw forkedError(this.position)
     if (entry !== undefined && round.placedAt !== undefined) entry.isInDoubt = entry.isDurable = true
@@ -278,6 +301,10 @@ export class Rounds {
     node.reader.advance()
   }
 }
+
+/** Not a fork: the primary may still have the entry. */
+const outdatedError = ({ index }: Position): ConcordError =>
+  new ConcordError('STORAGE_FAILED', `the server is read-only and lacks entry ${index}, expected the primary`)
 
 export function forkedError({ index }: Position): ConcordError {
   const why = `the database no longer has entry ${index}, which this process has read: a standby that was behind was promoted, a backup of the database was restored, or the store was dropped or its schema replaced. Acknowledged writes may be lost. Restart the process to continue with what the database has`

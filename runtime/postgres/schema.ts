@@ -1,7 +1,7 @@
 /** Creates the schema and its stores, and checks their format. docs/internals/postgres-format.md describes the tables. */
 import { ConcordError } from '../../core/errors.ts'
 import type { Database } from './database.ts'
-import { DURABLE, checkedArgument, hasOwnFunctions, logFunctions, logTables } from './log-functions.ts'
+import { DURABLE, hasOwnFunctions, logFunctions, logTables, writableArgument } from './log-functions.ts'
 import { processTables } from './process-table.ts'
 import { body } from './quoting.ts'
 import { snapshotTables } from './snapshot-table.ts'
@@ -33,7 +33,7 @@ export async function openStore(db: Database, name: string): Promise<StoreRow> {
   if (!(await hasTables(db))) await createTables(db)
   const format = await checkFormat(db)
   if (await isRenamed(db)) await replaceFunctions(db, format)
-  await db.query(`call ${db.schema}.open_store(${checkedArgument(db, '$1::text')})`, [name])
+  await db.query(`call ${db.schema}.open_store(${writableArgument(db, '$1::text')})`, [name])
   const store = await readStore(db, name)
   if (store !== undefined) return store
   throw new ConcordError(

@@ -28,6 +28,8 @@ export async function startProxy(target: Target): Promise<PostgresProxy> {
 export class PostgresProxy implements AsyncDisposable {
   /** Gets the first 2,000 characters of each statement of Concord, and can hold it back until a promise settles. */
   beforeStatement: ((text: string) => Promise<void> | undefined) | undefined
+  /** The number of connections that clients have opened so far. */
+  accepted = 0
   readonly #server = createServer({ noDelay: true }, (client) => this.#accept(client))
   readonly listening: Promise<unknown> = once(this.#server.listen(0, '127.0.0.1'), 'listening')
   readonly #connections = new Set<Connection>()
@@ -95,6 +97,7 @@ export class PostgresProxy implements AsyncDisposable {
   }
 
   #accept(client: Socket): void {
+    this.accepted++
     client.on('error', () => undefined)
     if (this.#fault === 'refuse') return reset(client)
     const server = connect({ host: '127.0.0.1', port: this.#target.port, noDelay: true })

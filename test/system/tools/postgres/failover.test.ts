@@ -4,9 +4,10 @@ import { type TestContext, after, test } from 'node:test'
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import { decompress } from '../../../../runtime/postgres/snapshot-table.ts'
 import { atEnd } from '../../../support/node.ts'
-import { startPooledPair } from '../../../support/postgres.ts'
+import { startPooledPair, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
 import { type Boundary, runTrial } from '../../chaos/postgres/boundaries.ts'
+import { BEFORE_RELEASE } from '../../packaging/shell.ts'
 
 const pair = await startPooledPair()
 after(() => pair.close())
@@ -31,19 +32,29 @@ test('the log is not deleted on a server that lacks the snapshot', async () => {
   assert.ok(await runTrial(pair, { lagFrom: LEASE, failAt: inSnapshot(/delete from S\.log/) }))
 })
 
-test('a snapshot is not completed on a server that lacks its changes', async () => {
+test('a snapshot is not completed on a server that lacks its changes', BEFORE_RELEASE, async () => {
   const lagFrom = inSnapshot(/insert into S\.changes/)
   assert.ok(await runTrial(pair, { lagFrom, failAt: inSnapshot(/set state = 'complete'/) }))
 })
 
-test('a start begins again on a server that has only the beginning of the snapshot', async () => {
-  const lagFrom = inSnapshot(/insert into S\.snapshot_parts/)
-  assert.ok(await runTrial(pair, { lagFrom, failAt: { step: 'load', statement: /join S\.snapshot_parts/ } }))
-})
+test(
+  'a start begins again on a server that has only the beginning of the snapshot',
+  BEFORE_RELEASE,
+  async () => {
+    const lagFrom = inSnapshot(/insert into S\.snapshot_parts/)
+    assert.ok(
+      await runTrial(pair, { lagFrom, failAt: { step: 'load', statement: /join S\.snapshot_parts/ } }),
+    )
+  },
+)
 
-test('a process that fell behind continues on a server that has not compacted the log', async () => {
-  assert.ok(await runTrial(pair, { lagFrom: LEASE, failAt: { step: 'reload', statement: /as newest/ } }))
-})
+test(
+  'a process that fell behind continues on a server that has not compacted the log',
+  BEFORE_RELEASE,
+  async () => {
+    assert.ok(await runTrial(pair, { lagFrom: LEASE, failAt: { step: 'reload', statement: /as newest/ } }))
+  },
+)
 
 test('a process that fell behind does not load a snapshot of another history', async (t) => {
   await pair.addStandby()
@@ -112,27 +123,115 @@ test('a process is not removed from the list after it has sent another heartbeat
   assert.deepEqual(listed, [{ id: 'back' }])
 })
 
-// The last test: it leaves two servers that do not replicate.
-test('after a switchover, the old read-only primary answers no default read', async (t) => {
+test('a read-only server serves default reads, also behind a pooler and after a restart', async (t) => {
+  const { primary, address, gate } = pair
+  const nodes = [await node(t, 'full', address.url), await node(t, 'full', gate.url)]
+  const writer = await node(t, 'full', primary.url)
+  await writer.put('k', 1)
+  await primary.configure({ default_transaction_read_only: 'on' })
+  atEnd(t, () => primary.configure({ default_transaction_read_only: null }))
+  for (const db of nodes) assert.equal(await db.get('k'), 1)
+  await assert.rejects(writer.put('refused', 1, { timeoutMs: 200 }), { code: /^(?:TIMEOUT|NO_LEADER)$/ })
+
+  await primary.stop()
+  await primary.start()
+  for (const db of nodes) assert.equal(await db.get('k'), 1)
+
+  await primary.configure({ default_transaction_read_only: null })
+  await writer.put('k', 2)
+  for (const db of nodes) assert.equal(await db.get('k'), 2)
+})
+
+test('reads on a read-only server share their connections, at a limited rate', async (t) => {
+  const { primary } = pair
+  const address = await startProxy(primary)
+  atEnd(t, () => address.close())
+  const db = await node(t, 'rate', address.url)
+  await db.put('k', 1)
+  // With 20 processes, each may connect every 200 ms: much less often than it could.
+  await primary.query(`insert into concord.processes
+    select id, 'other' || generate_series(1, 19), 0, 0, concord.now_ms(), '' from concord.stores where name = 'rate'`)
+  await until('all are listed', async () => (await db.cluster.members()).length === 20)
+  await primary.configure({ default_transaction_read_only: 'on' })
+  atEnd(t, () => primary.configure({ default_transaction_read_only: null }))
+  const [before, startedMs] = [address.accepted, performance.now()]
+  for (let round = 0; round < 10; round++)
+    assert.deepEqual(new Set(await Promise.all(Array.from({ length: 50 }, () => db.get('k')))), new Set([1]))
+  const [opened, elapsedMs] = [address.accepted - before, performance.now() - startedMs]
+  // A refused heartbeat, at most one a second, also ends its connection.
+  assert.ok(opened <= 2 + elapsedMs / 200 + elapsedMs / 1000, `${opened} connections in ${elapsedMs} ms`)
+  await until('the old connections are closed', () => address.connections <= 1)
+  await db.close()
+})
+
+test('a token stays usable on a read-only server, and is refused once the new connections fail', async (t) => {
   await pair.addStandby()
-  const { primary: old, standby: next, address } = pair
-  const nodes = [await node(t, 'switch', address.url), await node(t, 'switch', pair.gate.url)]
-  await nodes[0]!.put('k', 'old')
-  await nodes[1]!.get('k')
+  const { primary } = pair
+  const address = await startProxy(primary)
+  atEnd(t, () => address.close())
+  const token = `sk_concord_${'r'.repeat(32)}`
+  const storage = { postgres: { url: address.url, name: 'contact' } }
+  const db = await node(t, 'contact', address.url, { storage, plugins: { auth: { bootstrapToken: token } } })
+  const outcome = (): Promise<unknown> =>
+    db.get('k', { token, consistency: 'eventual' }).catch((error: { code: string }) => error.code)
+  await until('the token is accepted', () => db.put('k', 1, { token }).catch(() => undefined))
+  await primary.configure({ default_transaction_read_only: 'on' })
+  atEnd(t, () => primary.configure({ default_transaction_read_only: null }))
+  // These take longer than the contact from before lasts.
+  const before = address.accepted
+  await until('idle polls have reconnected', () => address.accepted >= before + 6)
+  await until('the token is still accepted', async () => (await outcome()) === 1)
+  address.retarget(pair.standby)
+  await until('the token is refused', async () => (await outcome()) === 'NOT_READY')
+  await db.close()
+})
+
+// The last test: it leaves two servers that do not replicate.
+test('no default read is stale after a switchover that leaves the old connections open', async (t) => {
+  await pair.addStandby()
+  const { primary: old, standby: next } = pair
+  const address = await startProxy(old)
+  atEnd(t, () => address.close())
+  const join = (): Promise<Concord> => node(t, 'switch', address.url)
+  // `waiting` has seen the server read-only when the address moves, and `idle` has not.
+  const [busy, waiting, idle] = [await join(), await join(), await join()]
+  let acknowledged = 0
+  await busy.put('k', acknowledged)
+  const assertCurrent = async (db: Concord): Promise<void> => {
+    const least = acknowledged
+    const found = (await db.get<number>('k'))!
+    assert.ok(found >= least, `found ${found} after ${least} was acknowledged`)
+  }
+  const ended = new AbortController()
+  const reading = (async () => {
+    while (!ended.signal.aborted) await assertCurrent(busy)
+  })()
+  reading.catch(() => undefined)
+  atEnd(t, async () => ended.abort())
+
   await old.configure({ default_transaction_read_only: 'on' })
   await next.promote()
-  await (await node(t, 'switch', next.url)).put('k', 'new')
-  for (const db of nodes) {
-    await until('the read is refused for its reason', async () => {
-      const outcome = await db.get('k', { timeoutMs: 100 }).catch((error: Error) => error)
-      assert.equal((outcome as { code?: string }).code, 'NO_LEADER', `found ${String(outcome)}`)
-      return /read-only/.test((outcome as Error).message)
-    })
-    assert.equal(await db.get('k', { consistency: 'eventual' }), 'old')
-  }
-  // The old server keeps its connections. A process leaves it by itself; PgBouncer has to be told.
+  const writer = await node(t, 'switch', next.url)
+  await assertCurrent(waiting)
   address.retarget(next)
-  assert.equal(await nodes[0]!.get('k'), 'new')
+  for (const value of [1, 2, 3]) {
+    await writer.put('k', value)
+    acknowledged = value
+    await Promise.all([busy, waiting, idle].map(assertCurrent))
+  }
+  ended.abort()
+  await reading
+  await idle.put('k', ++acknowledged)
+  await assertCurrent(busy)
+
+  // An outdated address, as from a cache of DNS, does not stop a process that knows the new primary.
+  address.retarget(old)
   address.reset()
-  assert.equal(await nodes[1]!.get('k'), 'new')
+  await until('the read is refused for its reason', async () => {
+    const outcome = await busy.get('k', { timeoutMs: 100 }).catch((error: Error) => error)
+    assert.equal((outcome as { code?: string }).code, 'NO_LEADER', `found ${String(outcome)}`)
+    return /read-only and lacks entry/.test((outcome as Error).message)
+  })
+  address.retarget(next)
+  await assertCurrent(busy)
 })

@@ -303,11 +303,20 @@ describe('log', () => {
     for (const origin of 'abcde') await log.append(START, entry(origin))
     const [a, b] = rowsOf(await log.read(START))
     await db.query('delete from concord.log where store = $1 and (idx < 2 or idx = 4)', [store.id])
-    assert.deepEqual(await log.append(a!, entry('f')), { status: 'compacted', placedAt: undefined })
-    assert.deepEqual(await log.append(a!, entry('c', true)), { status: 'compacted', placedAt: 3 })
+    assert.deepEqual(await log.append(a!, entry('f')), {
+      status: 'compacted',
+      placedAt: undefined,
+      isReadOnly: false,
+    })
+    assert.deepEqual(await log.append(a!, entry('c', true)), {
+      status: 'compacted',
+      placedAt: 3,
+      isReadOnly: false,
+    })
     assert.deepEqual(await log.append({ ...b!, origin: 'x' }, entry('f')), {
       status: 'forked',
       placedAt: undefined,
+      isReadOnly: false,
     })
     assert.equal((await log.read({ ...b!, index: 6 })).status, 'forked')
     await assert.rejects(log.read(b!), { code: 'CORRUPTED', message: /entry 4 is missing/ })
@@ -378,7 +387,11 @@ describe('log', () => {
     await assert.rejects(moved.connect(), { code: 'CANNOT_CONNECT', message: /is a standby/ })
     await standby.promote()
     const promoted = new LogTable(moved, store)
-    assert.deepEqual(await promoted.append(lost, entry('a')), { status: 'forked', placedAt: undefined })
+    assert.deepEqual(await promoted.append(lost, entry('a')), {
+      status: 'forked',
+      placedAt: undefined,
+      isReadOnly: false,
+    })
     assert.ok(lastOf(await promoted.append(START, entry('b'))).epoch > lost.epoch)
     await moved.query('delete from concord.log where store = $1 and idx < 2', [store.id])
     assert.equal((await promoted.read(lost)).status, 'forked')
