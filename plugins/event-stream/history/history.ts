@@ -14,7 +14,7 @@ import { historyText } from './text.ts'
 import type { History, HistoryChange } from './types.ts'
 
 /** A page takes no further change when its values have this size. */
-const PAGE_BYTES = 4 * 1024 * 1024
+export const PAGE_BYTES = 4 * 1024 * 1024
 /** One call searches this much of the change log, twice the default retention, so that it ends before its deadline. */
 const SEARCHED_BYTES = 128 * 1024 * 1024
 
@@ -92,10 +92,8 @@ async function pageOf(
   let bytes = 0
   const visit = (batch: ChangeBatch): boolean => {
     if (changes.length === limit || bytes >= PAGE_BYTES) return false
-    const { uncompressedValueBytes: valueBytes } = batch.changes.at(-1)!
-    const change = historyChangeOf(call, batch)
-    bytes += valueBytes
-    changes.push('value' in change ? { ...change, value: memory.keep(change.value, valueBytes) } : change)
+    bytes += batch.changes.at(-1)!.uncompressedValueBytes
+    changes.push(keptChangeOf(call, batch))
     return true
   }
   const { signal } = call
@@ -137,9 +135,13 @@ export async function revisionOf(
   return entry?.revision
 }
 
-/** @param batch the changes of one key. */
-export function historyChangeOf(
-  call: Pick<OperationCall, 'afterReadHooks'>,
+/**
+ * Its value is counted, and in the form that `call.memory` keeps.
+ *
+ * @param batch the changes of one key.
+ */
+export function keptChangeOf(
+  call: Pick<OperationCall, 'afterReadHooks' | 'memory'>,
   { changes, revision, clusterTime, wallTime }: ChangeBatch,
 ): HistoryChange {
   const last = changes.at(-1)!
@@ -150,7 +152,10 @@ export function historyChangeOf(
     revision,
     time: wallTime,
     version,
-    ...(hasValue && { value: call.afterReadHooks(last), ttl: ttlAt(clusterTime, expiresAt) }),
+    ...(hasValue && {
+      value: call.memory.keep(call.afterReadHooks(last), last.uncompressedValueBytes),
+      ttl: ttlAt(clusterTime, expiresAt),
+    }),
     ...(actor !== undefined && { actor }),
     ...(requestId !== undefined && { requestId }),
     ...(trace !== undefined && { trace }),

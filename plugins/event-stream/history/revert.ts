@@ -10,11 +10,12 @@ import {
   type Value,
 } from '../../../core/plugin.ts'
 import { type EventStream, watchingOf } from '../service.ts'
-import { historyChangeOf, revisionOf } from './history.ts'
+import { PAGE_BYTES, keptChangeOf, revisionOf } from './history.ts'
 import { revertText } from './text.ts'
 import type { HistoryChange } from './types.ts'
 
 type Call = OperationCall<EventStream>
+/** Its value is in the form that `call.memory` keeps. */
 type Earlier = Pick<HistoryChange, 'value' | 'ttl'>
 
 /** The exit code of `concord put --if-revision` when its condition does not hold. */
@@ -58,7 +59,7 @@ export const revert = operation({
     exitCode: (result) => ((result as ConditionalResult).ok ? 0 : EXIT_CONFLICT),
   },
   async run(call: Call, { key, revision, ifRevision, ttl }): Promise<ConditionalResult> {
-    const { store, requestId } = call
+    const { store, memory, requestId } = call
     // The history may no longer have the value that the first attempt wrote.
     const first = await call.firstResult()
     if (first !== undefined) return { ok: true, revision: first.revision }
@@ -66,7 +67,8 @@ export const revert = operation({
     const current = await revisionOf(call, key, 'strong')
     const earlier = await valueAt(call, key, revision)
     const write = (expected: Revision): Promise<ConditionalResult> =>
-      store.putIf(key, earlier.value as Value, {
+      store.putIf(key, memory.open(earlier.value) as Value, {
+        ...memory.options,
         ifRevision: expected,
         ttl: ttl ?? earlier.ttl ?? undefined,
         requestId,
@@ -87,7 +89,8 @@ export const revert = operation({
 /** @throws `INVALID_ARGUMENT`, `COMPACTED`, `NOT_READY` */
 async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlier> {
   const { changes, keyHistory } = watchingOf(call.service)
-  const { signal } = call
+  const { signal, memory } = call
+  const room = (): Promise<void> | undefined => memory.wait(PAGE_BYTES)
   const name = JSON.stringify(key)
   const invalid = (expected: string): ConcordError =>
     invalidArgument('revision', revision, expected, { prefix: 'revert' })
@@ -98,8 +101,9 @@ async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlie
     through: revision,
     signal,
     maxBytes: 1,
+    room,
     visit(batch) {
-      if (batch.revision === revision) change = historyChangeOf(call, batch)
+      if (batch.revision === revision) change = keptChangeOf(call, batch)
       return false
     },
   })
@@ -113,9 +117,11 @@ async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlie
   const found = await entryOrRevision(call, key, revision)
   if (typeof found === 'object') return found
   const through = found ?? changes.range.newest
-  const { cutOff } = await keyHistory.walk({ key, through, signal, visit: () => true })
-  if (cutOff?.previousRevision === revision)
-    return { value: call.afterReadHooks({ key, revision, value: cutOff.previous }) }
+  const { cutOff } = await keyHistory.walk({ key, through, signal, room, visit: () => true })
+  if (cutOff?.previousRevision === revision) {
+    const value = call.afterReadHooks({ key, revision, value: cutOff.previous })
+    return { value: memory.keep(value, cutOff.uncompressedPreviousBytes) }
+  }
   if (missingThrough !== undefined) {
     const text = `revert: this node has not fetched the changes up to revision ${missingThrough} yet: retry, or use another node`
     throw new ConcordError('NOT_READY', text)
@@ -131,8 +137,12 @@ async function entryOrRevision(
   key: Key,
   revision: Revision,
 ): Promise<Earlier | Revision | undefined> {
-  const entry = await call.store.getEntry(key, { consistency: 'eventual' })
-  return entry?.revision === revision ? entry : entry?.revision
+  const { store, memory } = call
+  const before = memory.bytes
+  const entry = await store.getEntry(key, { consistency: 'eventual', ...memory.options })
+  if (entry?.revision === revision) return entry
+  memory.hold(before - memory.bytes)
+  return entry?.revision
 }
 
 /** The revision that the key had before the write with the caller's request id; undefined if that is not kept. */

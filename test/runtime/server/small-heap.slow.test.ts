@@ -36,7 +36,7 @@ for (const mode of ['keys', 'hook']) {
     const [{ url, socketPath }] = await Promise.race([once(child, 'message'), died])
     const db = await connect(dir)
     atEnd(t, () => db.close())
-    await db.putMany(KEYS.map((key, n) => ({ key, value: { n, text: TEXT } })))
+    const [written] = await db.putMany(KEYS.map((key, n) => ({ key, value: { n, text: TEXT } })))
     const fill = async (): Promise<never> => {
       for (let at = 0; ; at++) {
         if (mode === 'hook') await db.put(`filler/${at}`, randomBytes(256 * 1024))
@@ -68,6 +68,7 @@ for (const mode of ['keys', 'hook']) {
       sorted: [10, () => first(db.query({ prefix, order: { by: 'n' } }), 1)],
       count: [120, () => db.count({ prefix, where: { path: 'n', gte: 0 } })],
       history: [80, () => db.history({ key: KEYS[0]!, limit: 1 })],
+      revert: [120, () => db.revert({ key: KEYS[0]!, revision: written!.revision, ifRevision: 0 })],
       watch: [10, () => first(db.watch({ prefix, after: 0 }), 2)],
       'HTTP get': [10, () => http(`/kv?key=${KEYS[0]}&consistency=strong`)],
       'HTTP bulk': [10, () => http('/kv/bulk/get', { keys: KEYS })],
