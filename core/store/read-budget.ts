@@ -34,6 +34,8 @@ export interface Holder {
   countedBytes: number
   /** The tick since which it waits for its reader; undefined while the node works on it. */
   parkedAtTick: number | undefined
+  /** Its client reads nothing else before it, so evicting it helps only other clients. */
+  readonly blocksClient: boolean
   /** Ends what it holds memory for. */
   evict(error: ConcordError): void
 }
@@ -251,13 +253,16 @@ export class ReadBudget {
   /** The largest first, until readers that pause hold half of the budget at most. */
   #evict(share: Share): void {
     const isStalled = this.#tick - share.grantedAtTick >= STALLED_TICKS
+    const isAlone = share.queues.size === 1 && !this.#isOverdrawn(share)
+    const onlyClient = isAlone ? share.queues.keys().next().value : undefined
     const parked = [...share.holders].filter(({ parkedAtTick }) => parkedAtTick !== undefined)
     const parkedBytes = parked.reduce((sum, { countedBytes }) => sum + countedBytes, 0)
     const targetBytes = share.heldBytes - parkedBytes + Math.ceil(this.limitBytes / 2)
     for (const holder of parked.sort((a, b) => b.countedBytes - a.countedBytes)) {
       if (share.heldBytes <= targetBytes) return
       const isIdle = this.#tick - (holder.parkedAtTick ?? this.#tick) >= IDLE_TICKS
-      if (holder.countedBytes > 0 && (isIdle || isStalled))
+      const isInVain = holder.blocksClient && holder.client === onlyClient
+      if (holder.countedBytes > 0 && ((isIdle && !isInVain) || isStalled))
         holder.evict(this.#overloaded('this result was not read while other calls waited'))
     }
   }

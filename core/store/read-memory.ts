@@ -35,6 +35,7 @@ export class ReadMemory implements ResponseMemory, Holder {
   readonly isEncoded: boolean
   #state: 'open' | 'closed' | 'detached' = 'open'
   isStream = false
+  blocksClient = false
   bytes = 0
   countedBytes = 0
   parkedAtTick: number | undefined

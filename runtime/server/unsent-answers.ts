@@ -40,6 +40,7 @@ export class UnsentAnswers {
     this.#budget = budget
     this.#disconnect = disconnect
     this.#written = new ReadMemory(budget, client, true)
+    this.#written.blocksClient = true
     // A socket that was ended keeps its bytes until they are read.
     socket.once('close', () => this.#written.close())
   }
@@ -51,6 +52,7 @@ export class UnsentAnswers {
 
   add(answer: LargeAnswer): void {
     this.#waiting.add(answer)
+    answer.memory.blocksClient = true
     answer.memory.park(this.#evict)
     this.#send()
   }

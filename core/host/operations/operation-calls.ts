@@ -350,8 +350,8 @@ export class OperationCalls implements PluginCalls {
       mayRead: (keys) => store.admission.mayRead(call, keys),
       afterReadHooks: (stored) => {
         const { admission } = store
-        const { request } = admitted ?? admission.admit(name, [{ permission: 'read', key: stored.key }], call)
-        return admission.afterReadHooks(stored.value, stored, request)
+        const reading = admitted ?? admission.admit(name, [{ permission: 'read', key: stored.key }], call)
+        return admission.afterReadHooks(stored.value, stored, reading.request)
       },
       token: call.options.token,
       actor: admitted?.request.actor,
@@ -376,8 +376,8 @@ export class OperationCalls implements PluginCalls {
       hasChanged: (error) => isChanged || (hasProposed && !mayBeAnswerOfSlice(error)),
       input,
       work: (at) => {
-        const given = at === undefined ? operationCall : { ...operationCall, calledAt: at }
-        return operation.run(given as never, input as never)
+        const begun = at === undefined ? operationCall : { ...operationCall, calledAt: at }
+        return operation.run(begun as never, input as never)
       },
     }
   }

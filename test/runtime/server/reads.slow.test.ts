@@ -168,6 +168,23 @@ test('a client that does not read delays only large reads, and then loses its ow
   assert.deepEqual(new Set(codes), new Set(['OVERLOADED', 'ok']))
 })
 
+test('a client that pauses loses no answer while no other client waits', async (t) => {
+  const clock = stopSystemClock(t)
+  const { client, raw, fill } = await setUp(t)
+  await fill()
+  const [db, paused] = [await client(), await raw()]
+  stopReading(paused, 40)
+  const abort = new AbortController()
+  const { read } = await blockedRead(db, () => db.get(KEYS[0]!, { ...PATIENT, signal: abort.signal }))
+  abort.abort()
+  await assert.rejects(read, { name: 'AbortError' })
+  await db.status()
+  for (let ticks = 0; ticks < 20; ticks++) await clock.advance(250)
+  paused.socket.resume()
+  await until('all of its requests have ended', () => paused.messages.length === 41)
+  assert.deepEqual(new Set(paused.messages.slice(1).map(({ kind }) => kind)), new Set([KIND.answer]))
+})
+
 test('HTTP clients that do not read are disconnected when others need the room', async (t) => {
   const clock = stopSystemClock(t)
   const { client, fill, url } = await setUp(t)
