@@ -2,8 +2,10 @@
 import type { Access, CallRequest, Write } from '../../api/hook-events.ts'
 import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { openStored, storedOf } from '../../codec/index.ts'
+import { refusedAs } from '../../errors.ts'
 import { type Command, callOf, decodeCommand, encodeInto } from '../../machine/index.ts'
 import type { DecodedOp } from '../../machine/commands/command.ts'
+import { unlessCompacted } from '../../machine/compacted.ts'
 import { afterwards } from '../../node/waiters.ts'
 import type { Call } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
@@ -58,8 +60,10 @@ async function firstResult<R>(
     request = admission.reauthorize({ ...call, operation, access }).request
     return request.actor
   }
-  const result = await recordedResult(log, call, authorize, fingerprints).catch(() => undefined)
-  if (result === undefined) throw refusal
+  const recorded = await recordedResult(log, call, authorize, fingerprints).catch(() => undefined)
+  if (recorded === undefined) throw refusal
+  const result = unlessCompacted(log.machine, recorded)
+  if ('refused' in result) throw refusedAs(result.refused, result.details)
   try {
     return map === undefined ? (result as R) : map(result, request!)
   } catch (error) {

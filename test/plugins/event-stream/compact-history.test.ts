@@ -201,6 +201,28 @@ test('a retry is not applied again, and does not get a value that was replaced',
   assert.deepEqual([await calls[2]!(), await calls[3]!(), await db.get('count')], [...first.slice(2), 4])
 })
 
+test('a retry that a hook refuses does not get a value that was replaced', async (t) => {
+  let isFrozen = false
+  const freezing = definePlugin({
+    name: 'freezing',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: ({ hooks }) =>
+      hooks.write.tap(() => {
+        if (isFrozen) throw new Error('frozen')
+      }),
+  })
+  const db = await memoryNode(t, { use: [freezing], plugins: { ...plugins, freezing: true } as never })
+  await db.put(key, SECRET)
+  const count = { op: 'increment', key: 'count' } as const
+  const call = () => db.txn({ success: [{ op: 'get', key }, count] }, { requestId: 'read' })
+  await call()
+  await db.put(key, 'see the vault')
+  await db.compactHistory()
+  isFrozen = true
+  await assert.rejects(call(), { code: 'COMPACTED', outcome: 'unknown' })
+})
+
 test('beside a member of a version that cannot compact, the call is refused with its name', async (t) => {
   const { db, other } = await threeNodes(t)
   await storeByMistake(db)
