@@ -12,6 +12,11 @@ import { type FromThread, type ThreadStart, type ToThread, decodeClosed } from '
 /** Longest wait for the exit of a thread whose node has closed. It cannot exit while the disk does not respond. */
 const EXIT_MS = 1000
 const NAME = 'concord node'
+/**
+ * Node.js grants a thread with a full heap 16 MiB more in which to end. If one collection promotes more than that, V8 aborts
+ * the process. A third of the young generation is the most that it can promote.
+ */
+const YOUNG_GENERATION_MB = 24
 
 export class NodeThread {
   /** The node, while this thread runs it. */
@@ -117,6 +122,7 @@ function startWorker(start: ThreadStart): Worker {
       workerData: { ...start, name: NAME },
       argv: process.argv.slice(2),
       name: NAME,
+      resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB },
     })
   } catch (cause) {
     const isDenied = (cause as NodeJS.ErrnoException).code === 'ERR_ACCESS_DENIED'

@@ -125,8 +125,8 @@ test('a thread that runs out of memory ends its node, and not the process; the q
     const keep = setInterval(() => undefined, 1000)
     const { reason, error } = await db.closed
     clearInterval(keep)
-    console.log(heapQuotaBytes < 48 * 2 ** 20, outcome, reason, error.message)`,
-    '--max-old-space-size=48',
+    console.log(heapQuotaBytes < 128 * 2 ** 20, outcome, reason, error.message)`,
+    '--max-old-space-size=128',
   )
   assert.match(stdout, /^true unknown failed .*heap is full/)
 })
