@@ -71,8 +71,7 @@ async function paste(line: string, { address, cwd }: At): Promise<string> {
 
 describe('the lines with curl', () => {
   for (const [page, least, env] of [
-    ['README.md', 4, {}],
-    ['docs/http.md', 7, {}],
+    ['docs/http.md', 8, {}],
     ['docs/auth.md', 1, { CONCORD_PLUGINS_AUTH: 'true', CONCORD_BOOTSTRAP_TOKEN: TOKEN }],
   ] as const) {
     test(`in ${page} have the output on the page`, async (t) => {
