@@ -8,7 +8,8 @@ import { stat } from 'node:fs/promises'
 import * as nodeModule from 'node:module'
 import { basename, extname, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
-// Not its index, whose import throws for a user without a home directory.
+// Not its index, whose import throws for a user without a home directory. This path is internal, so package.json pins
+// the version.
 import { loadJson, loadYaml } from 'cosmiconfig/dist/loaders.js'
 import { jsonHint } from '../../../core/codec/json-mistake.ts'
 import { duplicateIn } from '../../../core/codec/json-text.ts'
