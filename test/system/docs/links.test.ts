@@ -10,7 +10,7 @@ const read = (file: string) => readFileSync(root + file, 'utf8')
 const find = (pattern: string) => globSync(pattern, { cwd: root }).map((path) => path.replaceAll('\\', '/'))
 const prose = (page: string) => read(page).replaceAll(/^```[^]*?^```$/gm, '')
 
-const pages = ['README.md', 'CHANGELOG.md', 'CONTRIBUTING.md', 'SECURITY.md', ...find('docs/**/*.md')]
+const pages = [...find('*.md'), ...find('docs/**/*.md')]
 
 const links = pages.flatMap((page) =>
   [...prose(page).matchAll(/\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)/g)].map(([text, path, anchor]) => ({
