@@ -1,4 +1,4 @@
-// Generates files from the schemas: the option types, the editor's schema, and the reference of options and errors.
+// Generates the option types, the editor's schema, and the references of options, errors and methods.
 // `npm run schema`; with --check it writes nothing, and fails when a file is outdated.
 
 import { spawnSync } from 'node:child_process'
@@ -20,6 +20,7 @@ import { configSchema } from '../runtime/config/schema.ts'
 import type { AnyDefinition } from '../core/host/definition.ts'
 import { builtins } from '../plugins/index.ts'
 import { errorsPage } from './errors-page.ts'
+import { methodsPage } from './methods-page.ts'
 
 type Json = Record<string, unknown>
 
@@ -34,6 +35,13 @@ export async function generate(): Promise<ReadonlyMap<string, string>> {
     ['config.schema.json', `${JSON.stringify(editorSchema(plugins), null, 2)}\n`],
     ['docs/config.md', referencePage(readFileSync(`${root}docs/config.md`, 'utf8'), plugins)],
     ['docs/errors.md', errorsPage(readFileSync(`${root}core/errors.ts`, 'utf8'))],
+    [
+      'docs/methods.md',
+      methodsPage(
+        readFileSync(`${root}core/api/store.ts`, 'utf8'),
+        readFileSync(`${root}core/api/types.ts`, 'utf8'),
+      ),
+    ],
   ])
 }
 
