@@ -5,7 +5,7 @@
  * to its sender). The `admit` of the node decides the rest.
  *
  * Each side returns the nonce of the other from this very connection, so a recorded handshake is useless
- * (P02). Each is admitted by what it reports of its log on request: a hello comes unasked, and may be
+ * (H93). Each is admitted by what it reports of its log on request: a hello comes unasked, and may be
  * older than what its sender has acknowledged since on another connection. The owner limits the duration of
  * the handshake.
  */

@@ -1,7 +1,7 @@
 /**
  * Accepts connections whose peer has not identified itself yet: a limited number at a time, each for a
  * limited time, and 4 KiB of each. When there are too many, the oldest one from the address with the most of
- * them is closed: two thousand idle sockets do not lock out a peer (P03).
+ * them is closed: two thousand idle sockets do not lock out a peer (H94).
  */
 import cluster from 'node:cluster'
 import { createServer, type Server, type Socket } from 'node:net'

@@ -3,7 +3,7 @@
  * Entries are those of the log (core/codec/entry.ts). Page: docs/internals/wire-format.md.
  *
  * What is read has been checked as far as bytes can be: lengths, ranges, finite times, entries that follow one
- * another. The core may then assert what only a wrong program could break (P05).
+ * another. The core may then assert what only a wrong program could break (H96).
  */
 import { assert, assertNever } from '../../core/base/assert.ts'
 import { MalformedError, type Reader, type Writer } from '../../core/codec/bytes.ts'

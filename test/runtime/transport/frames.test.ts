@@ -76,7 +76,7 @@ test('without TLS, a change of any single bit is detected', () => {
   }
 })
 
-test('P03: a length above the limit is refused when the header arrives, before the payload', () => {
+test('H94: a length above the limit is refused when the header arrives, before the payload', () => {
   for (const length of [HANDSHAKE_BYTES + 1, 0x7fffffff, 0xffffffff]) {
     const header = Buffer.alloc(9)
     header.writeUInt32LE(length, 0)

@@ -7,7 +7,7 @@ import { seeded } from '../../core/codec/fuzz.ts'
 import { omitStacks } from '../../support/stacks.ts'
 import { fuzzOnce } from './fuzz.ts'
 
-test('P05: thousands of malformed inputs are refused, or read and written again', (t) => {
+test('H96: thousands of malformed inputs are refused, or read and written again', (t) => {
   omitStacks(t)
   const random = seeded(20_261_125)
   let refused = 0

@@ -170,7 +170,7 @@ test('H30: a node does not connect to itself, by id or by address', async (t) =>
   assert.deepEqual(a.handshakes, [])
 })
 
-test('P04: messages from a guest never reach Raft, but a guest may make calls', async (t) => {
+test('H95: messages from a guest never reach Raft, but a guest may make calls', async (t) => {
   const [a, b] = [await startNode(t, 'a'), await startNode(t, 'b')]
   b.admit = () => ({ accept: 'guest' })
   introduce(a, b)
@@ -313,7 +313,7 @@ test('a hello round-trips, with extra or missing trailing fields', () => {
   )
 })
 
-test('P05: damaged hellos and refusals are decoded or refused, without any other error', () => {
+test('H96: damaged hellos and refusals are decoded or refused, without any other error', () => {
   fc.assert(
     fc.property(
       helloMessages,
@@ -368,7 +368,7 @@ test('H82: a node that speaks only later versions is refused with VERSION', asyn
   )
 })
 
-test('P02: a replayed session is closed before any of its calls reaches the node', async (t) => {
+test('H93: a replayed session is closed before any of its calls reaches the node', async (t) => {
   const [a, b] = [await startNode(t, 'a', plain), await startNode(t, 'b', plain)]
   const proxy = await proxyTo(t, b.address)
   const recorded: Buffer[] = []

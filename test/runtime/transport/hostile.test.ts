@@ -32,7 +32,7 @@ for (const [name, security, count] of [
   ['plain', plain, 2000],
   ['TLS', {}, 300],
 ] as const) {
-  test(`P03: ${count} idle connections do not keep a peer from connecting (${name})`, async (t) => {
+  test(`H94: ${count} idle connections do not keep a peer from connecting (${name})`, async (t) => {
     const [a, b] = [await startNode(t, 'a', security), await startNode(t, 'b', security)]
     for (let round = 0; round < count / 100; round++) {
       await Promise.all(Array.from({ length: 100 }, () => rawSocket(t, b.address)))
@@ -50,7 +50,7 @@ for (const [name, security] of [
   ['plain', plain],
   ['TLS', {}],
 ] as const) {
-  test(`P03: a connection that sends nothing, or one byte at a time, is closed in time (${name})`, async (t) => {
+  test(`H94: a connection that sends nothing, or one byte at a time, is closed in time (${name})`, async (t) => {
     const b = await startNode(t, 'b', { ...security, handshakeMs: 200 })
     const [silent, slow] = [await rawSocket(t, b.address), await rawSocket(t, b.address)]
     let said = 0
@@ -61,7 +61,7 @@ for (const [name, security] of [
     assert.deepEqual(b.handshakes, [])
   })
 
-  test(`P05: random bytes close only the connection on which they arrive (${name})`, async (t) => {
+  test(`H96: random bytes close only the connection on which they arrive (${name})`, async (t) => {
     const clock = new ManualClock()
     const a = await startNode(t, 'a', security)
     const b = await startNode(t, 'b', { ...security, clock, handshakeMs: 200 })
@@ -106,7 +106,7 @@ async function insider(t: TestContext, b: TestNode, name = 'evil') {
   return { socket, sendFrame }
 }
 
-test('P05: a peer that sends a malformed message is disconnected, and the message does not reach Raft', async (t) => {
+test('H96: a peer that sends a malformed message is disconnected, and the message does not reach Raft', async (t) => {
   const b = await startNode(t, 'b', plain)
   for (const [kind, payload] of [
     [KIND.message, Buffer.from('0163', 'hex')],
@@ -126,7 +126,7 @@ test('P05: a peer that sends a malformed message is disconnected, and the messag
   assert.deepEqual(b.messages, [])
 })
 
-test('P05: damaged frames from a member with valid checksums do not stop the node', async (t) => {
+test('H96: damaged frames from a member with valid checksums do not stop the node', async (t) => {
   const b = await startNode(t, 'b', plain)
   const random = seeded(7)
   const below = (n: number) => Math.floor(random() * n)
@@ -153,7 +153,7 @@ test('P05: damaged frames from a member with valid checksums do not stop the nod
   }
 })
 
-test('P03: a length of four gigabytes is refused without allocating memory', async (t) => {
+test('H94: a length of four gigabytes is refused without allocating memory', async (t) => {
   const b = await startNode(t, 'b', plain)
   const before = process.memoryUsage().arrayBuffers
   const { socket } = await insider(t, b)

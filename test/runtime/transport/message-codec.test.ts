@@ -34,7 +34,7 @@ for (const [type, values] of Object.entries(messages)) {
     )
   })
 
-  test(`P05: ${type}: damaged bytes are decoded or refused, and a decoded message can be encoded`, (t) => {
+  test(`H96: ${type}: damaged bytes are decoded or refused, and a decoded message can be encoded`, (t) => {
     omitStacks(t)
     fc.assert(
       fc.property(

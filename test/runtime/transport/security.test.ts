@@ -72,7 +72,7 @@ test('the pre-shared key depends on the secret and on the cluster name', () => {
   assert.notDeepEqual(presharedKey('s', 'n'), presharedKey('r', 'n'))
 })
 
-test('P01: a node with a secret sends nothing to a server that shows a certificate instead', async (t) => {
+test('H92: a node with a secret sends nothing to a server that shows a certificate instead', async (t) => {
   const { cert, key } = createAuthority('a public authority')
   const impostor = tls.createServer({ cert, key, minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' })
   const heard: Buffer[] = []
@@ -90,7 +90,7 @@ test('P01: a node with a secret sends nothing to a server that shows a certifica
   assert.deepEqual(heard, [])
 })
 
-test('P01: a certificate that this machine trusts does not replace the secret', async (t) => {
+test('H92: a certificate that this machine trusts does not replace the secret', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'concord-'))
   t.after(() => rm(directory, { recursive: true }))
   const authorityOfTheWorld = createAuthority('an authority of the world')
@@ -152,7 +152,7 @@ test('mutual TLS: nodes of one authority connect and learn their names', async (
   for (const { certificateNames } of b.handshakes) assert.deepEqual(certificateNames, ['a', 'a.example'])
 })
 
-test('P01: mutual TLS: a certificate of another authority is refused, and both sides report it', (t) =>
+test('H92: mutual TLS: a certificate of another authority is refused, and both sides report it', (t) =>
   refusedOnBothSides(
     t,
     [withCertificate(createAuthority('ca').issue('a')), withCertificate()],
@@ -162,7 +162,7 @@ test('P01: mutual TLS: a certificate of another authority is refused, and both s
     ],
   ))
 
-test('P01: mutual TLS: a certificate for clients only is refused at the port for peers', async (t) => {
+test('H92: mutual TLS: a certificate for clients only is refused at the port for peers', async (t) => {
   const a = await startNode(t, 'a', { security: withCertificate(authority.issue('a', ['client'])) })
   const b = await startNode(t, 'b', { security: withCertificate() })
   const call = a.transport.call({ address: b.address }, bytes('x'), inTime())
@@ -172,7 +172,7 @@ test('P01: mutual TLS: a certificate for clients only is refused at the port for
   assert.deepEqual(b.handshakes, [])
 })
 
-test('P01: mutual TLS: a node with the certificate of another node is refused, whichever side dials', async (t) => {
+test('H92: mutual TLS: a node with the certificate of another node is refused, whichever side dials', async (t) => {
   const a = await startNode(t, 'a', { security: withCertificate(authority.issue('a')) })
   const b = await startNode(t, 'b', { security: withCertificate() })
   const asC = { name: 'c', incarnation: 'x' }

@@ -47,7 +47,7 @@ function certificates(
 }
 
 test(
-  'P01: with certificates three nodes form a cluster; one of another authority is refused, and both sides log it',
+  'H92: with certificates three nodes form a cluster; one of another authority is refused, and both sides log it',
   { timeout: 60_000 },
   async (t) => {
     const place = await localCluster(t, NAMES, { storage: 'memory' })
@@ -76,7 +76,7 @@ test(
   },
 )
 
-test('P01: a node does not start with the certificate of another', { timeout: 60_000 }, async (t) => {
+test('H92: a node does not start with the certificate of another', { timeout: 60_000 }, async (t) => {
   const place = await localCluster(t, NAMES, { storage: 'memory' })
   const authority = createAuthority('ours')
   const { code, message } = await rejection(

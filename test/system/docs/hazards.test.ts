@@ -1,101 +1,75 @@
-/** Checks docs/internals/hazards.md: every listed test exists, and names its hazard. */
+/** Checks docs/internals/hazards.md: every hazard has a test, and the tests cite no other numbers. */
 import assert from 'node:assert/strict'
-import { existsSync, readFileSync } from 'node:fs'
+import { globSync, readFileSync } from 'node:fs'
+import { basename } from 'node:path'
 import { test } from 'node:test'
 
 const root = new URL('../../../', import.meta.url)
 const read = (path: string): string => readFileSync(new URL(path, root), 'utf8')
-const PAGE = 'docs/internals/hazards.md'
-const COUNT = 91
+const COUNT = 96
+const TITLE = /(?<![\w.])(?:t\.)?(?:test|it|describe)\(\s*(?:'[^'\n]+'|`[^`\n]+`|"[^"\n]+")/g
 
-interface Row {
-  readonly id: string
-  readonly hazard: string
-  readonly rule: string
-  readonly tests: readonly { readonly path: string; readonly name: string }[]
-  /** Capabilities that do not exist yet, and will have a test. */
-  readonly later: readonly string[]
-  /** Items that are neither a test nor a capability. */
-  readonly other: readonly string[]
+interface TestFile {
+  readonly path: string
+  readonly text: string
 }
 
-/** Whether the capability exists. */
-const CAPABILITIES: Readonly<Record<string, () => boolean>> = {
-  auth: () => existsSync(new URL('plugins/auth', root)),
-  backup: () => existsSync(new URL('plugins/backup', root)),
-  'event stream': () => existsSync(new URL('plugins/event-stream', root)),
-  http: () => existsSync(new URL('plugins/http', root)),
-  'a second release': () => (read('CHANGELOG.md').match(/^## \[\d.*\] - \d{4}/gm) ?? []).length > 1,
+const numbersIn = (text: string): string[] => text.match(/\bH\d{2,}\b/g) ?? []
+
+/** The test of a Raft script takes the numbers in its title from the script's first paragraph. */
+function titlesOf({ path, text }: TestFile): string[] {
+  return path.endsWith('.txt') ? text.split('\n\n', 1) : (text.match(TITLE) ?? [])
 }
 
-function rowsOf(page: string): Row[] {
-  const lines = [...page.matchAll(/^\| (H\d\d) \| (.*) \| (.*) \| (.*) \|$/gm)]
-  return lines.map(([, id = '', hazard = '', rule = '', cell = '']) => {
-    const items = cell.split('<br>')
-    const tests = items.flatMap((item) => {
-      const [, path = '', name = ''] = /^`(test\/[^`]+)`(?: (.+))?$/.exec(item) ?? []
-      return path === '' ? [] : [{ path, name }]
-    })
-    const later = items.filter((item) => item.startsWith('later: ')).map((item) => item.slice(7).split(', '))
-    const other = items.filter((item) => !/^(?:`test\/|later: )/.test(item))
-    return { id, hazard, rule, tests, later: later.flat(), other }
-  })
+/** The hazards that no title names. */
+function untested(ids: readonly string[], files: readonly TestFile[]): string[] {
+  const tested = new Set(files.flatMap(titlesOf).flatMap(numbersIn))
+  return ids.filter((id) => !tested.has(id))
 }
 
-/** The differences between a row and the tests. */
-function problemsOf({ id, hazard, rule, tests, later, other }: Row): string[] {
-  const problems = other.map((item) => `${id}: neither a test nor a later capability: ${item}`)
-  if (hazard === '' || rule === '') problems.push(`${id}: no hazard or no rule`)
-  if (tests.length + later.length === 0) problems.push(`${id}: no test and no later capability`)
-  for (const { path, name } of tests) {
-    const says = problemWith(id, path, name)
-    if (says !== undefined) problems.push(`${id}: ${path}: ${says}`)
-  }
-  for (const capability of later) {
-    const isBuilt = CAPABILITIES[capability]
-    if (isBuilt === undefined) problems.push(`${id}: no capability is called ${capability}`)
-    else if (isBuilt())
-      problems.push(`${id}: ${capability} is built by now: write the test, and name it here`)
-  }
-  return problems
+/** The numbers that are not in `ids`. Whole files are searched, because some titles come from tables. */
+function unlisted(ids: readonly string[], files: readonly TestFile[]): string[] {
+  return files.flatMap(({ path, text }) =>
+    numbersIn(text)
+      .filter((id) => !ids.includes(id))
+      .map((id) => `${path}: ${id}`),
+  )
 }
 
-function problemWith(id: string, path: string, name: string): string | undefined {
-  if (!existsSync(new URL(path, root))) return 'no such file'
-  const text = read(path)
-  const names = new RegExp(`\\b${id}\\b`)
-  // The test of a script has the hazards in the first comment as its name.
-  if (path.endsWith('.txt')) return names.test(text) ? undefined : 'names the hazard nowhere'
-  if (!names.test(name)) return `the name does not say ${id}: "${name}"`
-  const titles = text.match(/(?:test|it|describe)\(\s*(?:'[^'\n]+'|`[^`\n]+`|"[^"\n]+")/g) ?? []
-  return titles.some((title) => title.includes(name)) ? undefined : `no test is called "${name}"`
-}
+const page = read('docs/internals/hazards.md')
+const listed = [...page.matchAll(/^\| (H\d+) \| [^|]+ \| [^|]+ \|$/gm)].map(([, id = '']) => id)
+const testFiles = globSync(['test/**/*.test.ts', 'test/core/raft/scripts/*.txt'], { cwd: root })
+  // The examples in this file must not count as tests of a hazard.
+  .filter((path) => basename(path) !== basename(import.meta.filename))
+  .map((path) => ({ path, text: read(path) }))
 
-const rows = rowsOf(read(PAGE))
-
-test('every hazard has one row, in order', () => {
+test('every hazard has one row with a rule, in order', () => {
   const expected = Array.from({ length: COUNT }, (_, at) => `H${String(at + 1).padStart(2, '0')}`)
-  assert.deepEqual(
-    rows.map(({ id }) => id),
-    expected,
+  assert.deepEqual(listed, expected)
+})
+
+test('every hazard has a test with its number in the title', () => {
+  assert.deepEqual(untested(listed, testFiles), [])
+})
+
+test('every number of a hazard in the tests is on the page', () => {
+  assert.deepEqual(unlisted(listed, testFiles), [])
+})
+
+test('a test may wait for a second release only until that release exists', () => {
+  const releases = read('CHANGELOG.md').match(/^## \[\d.*\] - \d{4}/gm) ?? []
+  assert.ok(
+    releases.length < 2 || !page.includes('*needs a second release*'),
+    'a second release exists: write the test that hazards.md announces, and remove the remark',
   )
 })
 
-test('every listed test exists and names its hazard, and existing capabilities have one', () => {
-  assert.deepEqual(rows.flatMap(problemsOf), [])
-})
-
-test('the check detects wrong rows', () => {
-  const file = 'test/system/docs/hazards.test.ts'
-  const cells = {
-    '`test/nowhere.test.ts` H01: x': /no such file/,
-    [`\`${file}\` every hazard has one row`]: /does not say H01/,
-    [`\`${file}\` H01: that nobody wrote`]: /no test is called/,
-    '`test/core/raft/scripts/lease.txt`': /names the hazard nowhere/,
-    'later: wings': /no capability is called wings/,
-    'some day': /neither a test nor a later capability/,
-  }
-  for (const [cell, expected] of Object.entries(cells)) {
-    assert.match(rowsOf(`| H01 | a | b | ${cell} |`).flatMap(problemsOf).join(), expected)
-  }
+test('the check counts only titles as tests, and finds unlisted numbers anywhere', () => {
+  const files = [
+    { path: 'a.test.ts', text: "// H01\ntest(\n  'H02, H03: a claim', () => pattern.test('H04'))" },
+    { path: 'b.txt', text: '# H05\n\n# H06, H100' },
+  ]
+  const ids = ['H01', 'H02', 'H03', 'H04', 'H05', 'H06']
+  assert.deepEqual(untested(ids, files), ['H01', 'H04', 'H06'])
+  assert.deepEqual(unlisted(ids, files), ['b.txt: H100'])
 })
