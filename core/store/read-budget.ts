@@ -87,7 +87,7 @@ export class ReadBudget {
     return this.#tick
   }
 
-  /** Whether there is no room for a single answer. */
+  /** Whether the budget is used up for calls that return one answer, as opposed to streams. */
   get isFull(): boolean {
     return this.#isFull(this.#answers)
   }

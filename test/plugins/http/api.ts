@@ -96,7 +96,7 @@ function validatorOf({ paths, components }: Document): Ajv2020 {
   const text = JSON.stringify([paths, components])
   const known = validators.get(text)
   if (known !== undefined) return known
-  // The root of a document is no schema: the meta-schema, which is costly to compile, has no rule for its members.
+  // The meta-schema is costly to compile, and has no rule for the fields at the root of an OpenAPI document.
   const ajv = new Ajv2020({ strict: false, validateFormats: false, validateSchema: false })
   ajv.addSchema({ $id: 'document', paths, components }, 'document')
   validators.set(text, ajv)
