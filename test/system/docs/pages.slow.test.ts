@@ -35,6 +35,7 @@ const pages = [
   'docs/audit.md',
   'docs/auth.md',
   'docs/backup.md',
+  'docs/clients.md',
   'docs/compression.md',
   'docs/console.md',
   'docs/from-elixir.md',
