@@ -58,7 +58,7 @@ export { VERSION } from './base/version.ts'
 export type * from './host/contract.ts'
 export type * from './host/context-types.ts'
 export type { OptionsOfSchema } from './host/schema-types.ts'
-export type { MemberFigures, NodeFigures } from './node/status/figures.ts'
+export type { MemberFigures, NodeFigures } from './node/figures.ts'
 export type { Clock, Entropy, Timer } from './ports.ts'
 
 // Contract: the store and its errors
@@ -97,10 +97,10 @@ export type {
 export type DoorRequest = CallRequest
 
 // Contract: operations, commands and HTTP routes
-export type * from './host/operations/plugin-command.ts'
-export type { CheckResult, ChecksCall } from './host/operations/plugin-checks.ts'
+export type * from './host/verbs/plugin-command.ts'
+export type { CheckResult, ChecksCall } from './host/verbs/plugin-checks.ts'
 export { operation } from './host/operations/operation.ts'
-export { operationRoute } from './host/operations/operation-route.ts'
+export { operationRoute } from './host/routes/operation-route.ts'
 export type * from './host/operations/operation.ts'
 export {
   API_BASE,
@@ -109,7 +109,7 @@ export {
   accessFor,
   answer,
   isAnswer,
-} from './host/operations/routes.ts'
+} from './host/routes/routes.ts'
 export type {
   AnswerParts,
   OfferedRoute,
@@ -120,7 +120,7 @@ export type {
   RouteHeader,
   RoutePermission,
   RouteResponse,
-} from './host/operations/routes.ts'
+} from './host/routes/routes.ts'
 export type {
   IndexRange,
   KeyRange,
@@ -132,7 +132,7 @@ export type {
 } from './api/operations.ts'
 
 // Contract: replicated state (slices, indexes, the change log, backups)
-export type * from './host/state/whole-state-types.ts'
+export type * from './host/restore/whole-state-types.ts'
 export type * from './changes/types.ts'
 export type * from './host/state/slice.ts'
 export type { MemberRange, RestoreDone, StateRecord } from './machine/index.ts'

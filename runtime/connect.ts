@@ -12,7 +12,7 @@ import { inShell } from '../core/base/hints.ts'
 import { type Dialer, EndpointClient } from './client/client.ts'
 import { type Endpoint, dialerOf } from './client/dialer.ts'
 import { ReadSpread } from './client/read-spread.ts'
-import { dialPath } from './local-socket.ts'
+import { dialPath } from './system/local-socket.ts'
 import {
   describeStore,
   filesIn,
@@ -29,7 +29,7 @@ import { isForbidden, describeOwner } from '../core/base/permission.ts'
 import type { BuiltinPlugins, ClientPlugin, Log } from '../core/plugin.ts'
 import { checkUse, remoteMethods } from './client/remote-methods.ts'
 import { RemoteStore } from './client/remote-store.ts'
-import { outside, systemPorts } from './open/system-ports.ts'
+import { outside, systemPorts } from './system/system-ports.ts'
 
 /** What `connect` takes. */
 export interface ConnectOptions {

@@ -6,8 +6,10 @@ import { testProcesses } from './test-files.ts'
 const CONTRACT = 'test/system/contract/'
 const DOCS = 'test/system/docs/'
 
-/** The tests of what has no folder of the same name below `test/`. The first prefix that matches applies. */
+/** The tests of what the folder of the same name below `test/` does not cover. The first prefix that matches applies. */
 export const TESTED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
+  'core/node/': ['test/core/node/', 'test/core/raft-node/'],
+  'core/raft-node/': ['test/core/node/', 'test/core/raft-node/'],
   'core/hooks/': ['test/core/host/'],
   'core/plugin.ts': ['test/core/host/'],
   'core/': ['test/core/store/', CONTRACT],
@@ -72,8 +74,8 @@ export function testsFor(root: string, changed: readonly string[]): string[] {
 
   function ofFile(file: string): readonly string[] {
     if (isTestCode(file)) return ofTestCode(file)
-    const mirror = `test/${file.split('/').slice(0, 2).join('/')}/`
-    if (hasTests(mirror)) return [mirror]
+    const folder = `${file.split('/').slice(0, 2).join('/')}/`
+    if (hasTests(`test/${folder}`)) return TESTED_ELSEWHERE[folder] ?? [`test/${folder}`]
     const listed = Object.entries(TESTED_ELSEWHERE).find(([prefix]) => file.startsWith(prefix))
     return listed?.[1] ?? (file.endsWith('.md') ? [DOCS] : [])
   }

@@ -82,7 +82,9 @@ const coreOrder =
   'errors base raft codec ports machine api telemetry changes hooks node store host plugin'.split(' ')
 /** The types of core/tracing.ts and core/telemetry.ts refer to each other, so the two are one part. */
 const rankOf = (path: string) =>
-  coreOrder.indexOf(path.split('/')[1]!.replace(/\.ts$/, '').replace('tracing', 'telemetry'))
+  coreOrder.indexOf(
+    path.split('/')[1]!.replace(/\.ts$/, '').replace('tracing', 'telemetry').replace('raft-node', 'node'),
+  )
 
 const pluginNames = new Set(found('plugins/*/index.ts').map((path) => path.split('/')[1]!))
 
@@ -153,11 +155,11 @@ const rules: readonly Rule[] = [
     allows: ({ target, typeOnly }) => typeOnly || !isWorld(target),
   },
   {
-    name: 'runtime/storage/, runtime/transport/ and runtime/discovery/ import neither each other nor core/node/ nor core/machine/',
+    name: 'runtime/storage/, runtime/transport/ and runtime/discovery/ import neither each other nor the node nor core/machine/',
     holds: adapters,
     allows: ({ target, typeOnly }, file) =>
       !(adapters(target) && folderOf(target) !== folderOf(file)) &&
-      !under('core/node', 'core/machine')(target) &&
+      !under('core/node', 'core/raft-node', 'core/machine')(target) &&
       (typeOnly || !raft(target)),
   },
   {
@@ -179,7 +181,7 @@ const rules: readonly Rule[] = [
   {
     name:
       'only runtime/transport/, runtime/discovery/, runtime/postgres/database.ts and runtime/client/dial-http.ts reach other machines; runtime/client/, ' +
-      'runtime/server/, runtime/local-socket.ts, runtime/connect.ts, runtime/dev/ and the lock of runtime/storage/ use sockets of this one',
+      'runtime/server/, runtime/system/local-socket.ts, runtime/connect.ts, runtime/dev/ and the lock of runtime/storage/ use sockets of this one',
     holds: (file) => inRuntime(file) && !peers(file),
     allows: ({ target, typeOnly }, file) =>
       typeOnly ||
@@ -190,7 +192,7 @@ const rules: readonly Rule[] = [
         (under('runtime/client', 'runtime/server', 'runtime/dev')(file) ||
           oneOf(
             'runtime/connect.ts',
-            'runtime/local-socket.ts',
+            'runtime/system/local-socket.ts',
             'runtime/storage/file/lock/socket-lock.ts',
           )(file))),
   },
@@ -256,10 +258,10 @@ const bans: readonly Ban[] = [
     words: [...microtasks, /\bprocess\.nextTick\b/],
   },
   {
-    name: 'only runtime/open/system-ports.ts reads the clock and the randomness of the system; the rest of runtime/ is given them',
+    name: 'only runtime/system/system-ports.ts reads the clock and the randomness of the system; the rest of runtime/ is given them',
     holds: (file) =>
       inRuntime(file) &&
-      file !== 'runtime/open/system-ports.ts' &&
+      file !== 'runtime/system/system-ports.ts' &&
       !under('runtime/config', 'runtime/cli')(file),
     words: [
       /\bDate\.now\b/,
@@ -496,8 +498,8 @@ describe('architecture', () => {
       ['core/node/a.ts', `import { nanoid } from 'nanoid'`, /only through core\/ports\.ts/],
       ['core/api/store.ts', `const t = performance.now()`, /says `performance\.now`/],
       ['core/hooks/hooks.ts', `setImmediate(() => {})`, /says `setImmediate`/],
-      ['runtime/client/a.ts', `setTimeout(f, 1)`, /only runtime\/open\/system-ports\.ts reads/],
-      ['runtime/open/open.ts', `const t = performance.now()`, /only runtime\/open\/system-ports\.ts reads/],
+      ['runtime/client/a.ts', `setTimeout(f, 1)`, /only runtime\/system\/system-ports\.ts reads/],
+      ['runtime/open/open.ts', `const t = performance.now()`, /only runtime\/system\/system-ports\.ts reads/],
       ['runtime/storage/a.ts', `import { x } from '../transport/tcp.ts'`, /import neither each other/],
       [
         'runtime/storage/a.ts',
@@ -509,11 +511,11 @@ describe('architecture', () => {
       ['runtime/cli/a.ts', `import { x } from '../../plugins/http/index.ts'`, /only the entries/],
       ['runtime/open/open.ts', `import { t } from '../testing/index.ts'`, /nothing else in runtime/],
       ['runtime/open/open.ts', `import { t } from '../dev/links.ts'`, /nothing else in runtime/],
-      ['runtime/dev/a.ts', `setTimeout(f, 1)`, /only runtime\/open\/system-ports\.ts reads/],
+      ['runtime/dev/a.ts', `setTimeout(f, 1)`, /only runtime\/system\/system-ports\.ts reads/],
       ['runtime/storage/file/a.ts', `import { connect } from 'node:net'`, /reach other machines/],
       ['runtime/open/open.ts', `import { lookup } from 'node:dns'`, /reach other machines/],
       ['runtime/client/a.ts', `import tls from 'node:tls'`, /reach other machines/],
-      ['runtime/transport/a.ts', `setTimeout(f, 1)`, /only runtime\/open\/system-ports\.ts reads/],
+      ['runtime/transport/a.ts', `setTimeout(f, 1)`, /only runtime\/system\/system-ports\.ts reads/],
       ['runtime/transport/a.ts', `process.nextTick(f)`, /only core\/base\/deferred\.ts takes/],
       ['runtime/config/a.ts', `new TextDecoder().decode(bytes)`, /import it from node:util/],
       ['plugins/http/a.ts', `if (body instanceof Uint8Array) f()`, /no instances of the global Uint8Array/],

@@ -3,7 +3,7 @@
  * application's tests (vitest, jest, sinon) replace the global functions, and run deferred work only when the test
  * advances its clock.
  *
- * runtime/open/system-ports.ts saves the clock and the timers.
+ * runtime/system/system-ports.ts saves the clock and the timers.
  */
 
 /** Runs a function as soon as the current code has returned. */

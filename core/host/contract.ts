@@ -7,8 +7,8 @@ import type { Clock, Entropy } from '../ports.ts'
 import type { Context, Log } from './context-types.ts'
 import type { NeededPackage } from './needed-package.ts'
 import type { DeclareOperation, MethodOf, Operation } from './operations/operation.ts'
-import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
-import type { PluginCommand } from './operations/plugin-command.ts'
+import type { CheckResult, ChecksCall } from './verbs/plugin-checks.ts'
+import type { PluginCommand } from './verbs/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
 
 /**

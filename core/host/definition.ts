@@ -6,13 +6,13 @@ import { APPLY_VERSION, checkSettings } from '../machine/settings.ts'
 import type { Context } from './context-types.ts'
 import type { ClientMethods, JsonSchema, Plugin } from './contract.ts'
 import type { NeededPackage } from './needed-package.ts'
-import type { CheckResult, ChecksCall } from './operations/plugin-checks.ts'
-import type { CommandOption, PluginCommand } from './operations/plugin-command.ts'
+import type { CheckResult, ChecksCall } from './verbs/plugin-checks.ts'
+import type { CommandOption, PluginCommand } from './verbs/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
 import { checkFields, isPlainObject, invalid, CORE_VERBS } from './definition-checks.ts'
 import { type Operation, operation } from './operations/operation.ts'
 import { checkMethods, checkOperations } from './operations/operation-definition.ts'
-import { PERMISSIONS } from './operations/routes.ts'
+import { PERMISSIONS } from './routes/routes.ts'
 
 /** A definition without its type arguments. */
 export interface AnyDefinition {

@@ -17,23 +17,23 @@ import type { ChangeRetention } from '../changes/types.ts'
 import type { Authorization, KnownOperation, Log } from './context-types.ts'
 import type { StatusReader } from '../api/operations.ts'
 import type { Plugin } from './contract.ts'
-import type { CommandCall, PluginCommand } from './operations/plugin-command.ts'
+import type { CommandCall, PluginCommand } from './verbs/plugin-command.ts'
 import type { Slice } from './state/slice.ts'
 import { wantedSettingsOf } from './state/wanted-settings.ts'
 import type { AnyDefinition } from './definition.ts'
 import type { Registered } from './operations/operation-calls.ts'
 import { knownOperations, operationsOf, routesOf } from './operations/operation-registry.ts'
 import { withoutReplaced } from './operations/fallbacks.ts'
-import { commandsOf } from './operations/operation-verb.ts'
+import { commandsOf } from './verbs/operation-verb.ts'
 import {
   type ResultFormat,
   type VerbDescription,
   describeVerbs,
   formatResult,
-} from './operations/verb-description.ts'
+} from './verbs/verb-description.ts'
 import { sortPlugins, unknownPlugin } from './order.ts'
-import { checksCommands } from './operations/plugin-checks.ts'
-import { Routes, accessFor } from './operations/routes.ts'
+import { checksCommands } from './verbs/plugin-checks.ts'
+import { Routes, accessFor } from './routes/routes.ts'
 import { Steps, throwAll } from './steps.ts'
 import type { ObserverGuard } from '../hooks/taps.ts'
 import { observerGuard } from '../hooks/taps.ts'

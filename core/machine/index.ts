@@ -77,8 +77,8 @@ export {
   type Restored,
   restoring,
   restoringIn,
-} from './snapshot/restore.ts'
-export { MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './snapshot/restore-plan.ts'
+} from './restore/restore.ts'
+export { MAX_REVISION, type RestorePlan, STAGED_PREFIX } from './restore/restore-plan.ts'
 export type * from './commands/result.ts'
 export {
   BUFFER_VERSION,

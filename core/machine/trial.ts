@@ -6,8 +6,8 @@ import type { Keyspace } from './keyspace/keyspace.ts'
 import { type Machine, USERS } from './machine.ts'
 import { applyBatch } from './ops.ts'
 import { encode } from './slices/slice-space.ts'
-import { RESTORED_OBSERVERS_VERSION, copied, restorePlanned } from './snapshot/restore.ts'
-import { type RestorePlan, STAGED_PREFIX } from './snapshot/restore-plan.ts'
+import { RESTORED_OBSERVERS_VERSION, copied, restorePlanned } from './restore/restore.ts'
+import { type RestorePlan, STAGED_PREFIX } from './restore/restore-plan.ts'
 import { type Run, nextRevision, putKey } from './write.ts'
 
 const STAGED = `${STAGED_PREFIX}trial/`

@@ -3,7 +3,7 @@
  *
  * - its batch, until the batch has a position in the log or has failed (proposals.ts);
  * - Raft and the applier, until both have passed its index (this file);
- * - a write to the log store, until it has ended (loop.ts), and a socket, until it has sent the bytes.
+ * - a write to the log store, until it has ended (core/raft-node/loop.ts), and a socket, until it has sent the bytes.
  *
  * Everything else gets a copy: the keyspace, the change log, the leader of a follower, and the changes that plugins see.
  */

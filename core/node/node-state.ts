@@ -1,7 +1,7 @@
 /**
  * The record of a running node as its parts see it, and what a node is made from: initial state, ports, limits and
  * listener. `NodeState` does not expose Raft's state, so the parts that depend on it alone (proposals, apply, expiry,
- * snapshots, figures) work with any replicated log. node.ts implements it with Raft.
+ * snapshots, figures) work with any replicated log. core/raft-node/node.ts implements it with Raft.
  */
 import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
 import type { NodeChangeLog } from '../changes/change-log.ts'
@@ -12,16 +12,16 @@ import type { Clock, LogStore, SnapshotStore } from '../ports.ts'
 import type { Entry, Index, Leadership, Membership, NodeId, SnapshotMeta, Term } from '../raft/index.ts'
 import type { Telemetry } from '../telemetry.ts'
 import type { Applier } from './apply.ts'
-import type { Comparison, Divergence } from './cluster/divergence.ts'
-import type { SettingValues } from './cluster/member-data.ts'
-import type { SliceFailures } from './cluster/slice-failures.ts'
+import type { Comparison, Divergence } from '../raft-node/divergence.ts'
+import type { SettingValues } from './agreement/member-data.ts'
+import type { SliceFailures } from './agreement/slice-failures.ts'
 import type { MemoryLevel, MemoryQuota } from './memory-quota.ts'
-import type { Network } from './peers/network.ts'
+import type { Network } from '../raft-node/peers/network.ts'
 import type { Proposals } from './proposals.ts'
 import type { ReplicatedLog } from './replicated-log.ts'
-import type { Installed } from './snapshots/installs.ts'
-import type { SnapshotDone, Snapshots } from './snapshots/snapshots.ts'
-import type { NodeFigures } from './status/figures.ts'
+import type { Installed } from '../raft-node/installs.ts'
+import type { SnapshotDone, Snapshots } from './snapshots.ts'
+import type { NodeFigures } from './figures.ts'
 import type { TurnCause } from './turns.ts'
 
 export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow' | 'readPoint' | 'status'> {

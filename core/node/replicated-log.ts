@@ -7,10 +7,10 @@ import type { CommandResult, RightsRevision, Machine } from '../machine/index.ts
 import type { Deadline } from '../ports.ts'
 import type { Consistency, Member, MemberStatus, Status } from '../api/types.ts'
 import type { DueKey } from './expiry.ts'
-import type { AdminResult, AdminRequest } from './cluster/admin.ts'
+import type { AdminResult, AdminRequest } from './admin.ts'
 import type { ReadPoint } from './read-waiters.ts'
 import type { ReplayProgress } from './replay.ts'
-import type { NodeFigures } from './status/figures.ts'
+import type { NodeFigures } from './figures.ts'
 import type { Observer } from './waiters.ts'
 
 /** How long a caller waits, and what makes it stop waiting. */

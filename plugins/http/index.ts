@@ -1,5 +1,5 @@
 /**
- * The HTTP API, for all clients outside this process. Routes are data (core/host/operations/routes.ts): those of the store are
+ * The HTTP API, for all clients outside this process. Routes are data (core/host/routes/routes.ts): those of the store are
  * in this folder, other plugins offer their own, and all are served, validated and documented in the same way.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'

@@ -1,7 +1,7 @@
 /** `concord-kv/adapters/express-rate-limit`: a store for express-rate-limit that counts with `db.limit`. */
 import '../../core/base/supported-node.cts'
 import { invalidArgument } from '../../core/base/arguments.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
 import { keyPart } from './collection.ts'
 

@@ -2,7 +2,7 @@
 import '../../core/base/supported-node.cts'
 import { EventEmitter } from 'node:events'
 import { ConcordError } from '../../core/errors.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
 import { Collection, keyPart, mapInWindows } from './collection.ts'
 

@@ -4,7 +4,7 @@ import type { Store } from '../../core/api/store.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkStore } from './arguments.ts'
 
 /** Options of `flagProvider`. */

@@ -1,7 +1,7 @@
 /** Sessions with a TTL that follows their cookie: what the adapters for express-session and @fastify/session share. */
 import type { TxnOperation } from '../../core/api/types.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
 import { Collection } from './collection.ts'
 

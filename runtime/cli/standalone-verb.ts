@@ -2,7 +2,7 @@
 import { ConcordError } from '../../core/errors.ts'
 import type { ConnectedNode, StandaloneCommandCall } from '../../core/plugin.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import { VerbCommand } from './child/verb-command.ts'
 import type { Cli } from './cli.ts'
 import { connectNode, localNode } from './connection.ts'

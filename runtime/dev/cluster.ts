@@ -4,7 +4,7 @@
  * that.
  */
 import { join } from 'node:path'
-import type { SystemPorts } from '../open/system-ports.ts'
+import type { SystemPorts } from '../system/system-ports.ts'
 import { Child } from './child.ts'
 import { Mesh } from './mesh.ts'
 import type { DevConsole, DevNode, Facts, FromNode } from './messages.ts'

@@ -8,7 +8,7 @@ import { createServer, connect, type Server, type Socket } from 'node:net'
 import { sleep } from '../../core/base/time.ts'
 import type { Clock } from '../../core/ports.ts'
 import { addressOf, formatAddress } from '../../core/base/address.ts'
-import type { SystemPorts } from '../open/system-ports.ts'
+import type { SystemPorts } from '../system/system-ports.ts'
 import { Lane, Pipe } from './pipe.ts'
 
 const HOST = '127.0.0.1'

@@ -3,7 +3,7 @@
  * other by addresses at which nothing listens, the same from run to run; each dials them through links of its
  * own.
  */
-import type { SystemPorts } from '../open/system-ports.ts'
+import type { SystemPorts } from '../system/system-ports.ts'
 import { type Link, openLink } from './links.ts'
 
 /** A name for this machine at which nothing listens, so that no link can be bypassed. */

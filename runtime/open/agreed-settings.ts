@@ -1,6 +1,6 @@
 /**
  * Limits that the state machine enforces are replicated, and so the same on every node; the config of a node only
- * proposes them. A single node does that here; a cluster when all members agree (core/node/cluster/agreement.ts).
+ * proposes them. A single node does that here; a cluster when all members agree (core/node/agreement/agreement.ts).
  */
 import type { ResolvedConfig } from '../config/index.ts'
 import { ConcordError } from '../../core/errors.ts'

@@ -1,6 +1,6 @@
 /**
  * Detects fake timers in tests of applications. Concord keeps the functions of the system that exist when it is loaded
- * (system-ports.ts, core/base/deferred.ts). Two cases remain in which a node would wait for ever: timers that were replaced
+ * (runtime/system/system-ports.ts, core/base/deferred.ts). Two cases remain in which a node would wait for ever: timers that were replaced
  * before that, and a fake `process.nextTick`, which the sockets of Node.js need.
  */
 import { stat } from 'node:fs'

@@ -11,7 +11,7 @@ import {
   type StorageHost,
 } from '../storage/file/storage.ts'
 import { MemoryIdentity, openMemoryStorage } from '../storage/memory.ts'
-import type { SystemPorts } from './system-ports.ts'
+import type { SystemPorts } from '../system/system-ports.ts'
 
 /** The storage of a node: durable files, or memory. */
 export interface NodeStorage extends Partial<Pick<FileStorage, 'dir' | 'commits' | 'verify' | 'watch'>> {

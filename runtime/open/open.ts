@@ -47,7 +47,7 @@ import { addMethodsOfOffPlugins } from '../../core/store/store-methods.ts'
 import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
 import type { LogParts, OpenedLog } from './log-parts.ts'
 import { openRaftLog } from './raft-log.ts'
-import { type SystemPorts, outside, systemPorts } from './system-ports.ts'
+import { type SystemPorts, outside, systemPorts } from '../system/system-ports.ts'
 
 export interface OpenContext {
   readonly builtins: BuiltinPlugins
@@ -123,7 +123,7 @@ function openError(error: unknown): unknown {
 async function openLog(parts: LogParts): Promise<OpenedLog> {
   const postgres = postgresIn(parts.config)
   if (postgres === undefined) return openRaftLog(parts)
-  const { openPostgresLog } = await import('../postgres/open-log.ts')
+  const { openPostgresLog } = await import('./postgres-log.ts')
   return openPostgresLog(parts, postgres)
 }
 

@@ -6,7 +6,7 @@
 import { Writer } from '../../core/codec/bytes.ts'
 import { type CommandResult, type Machine, encodeInto } from '../../core/machine/index.ts'
 import type { DueKey } from '../../core/node/expiry.ts'
-import type { AdminResult, AdminRequest } from '../../core/node/cluster/admin.ts'
+import type { AdminResult, AdminRequest } from '../../core/node/admin.ts'
 import type { ReadPoint } from '../../core/node/read-waiters.ts'
 import {
   type AuthorizedCall,

@@ -13,19 +13,19 @@ import { retry } from '../../core/base/retry.ts'
 import { type Clock, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import { type Settings, activeSlice, checkSettings, stateHash } from '../../core/machine/index.ts'
-import type { AdminRequest } from '../../core/node/cluster/admin.ts'
-import { MemberQueries } from '../../core/node/cluster/member-queries.ts'
-import { objectionTo } from '../../core/node/cluster/support-check.ts'
+import type { AdminRequest } from '../../core/node/admin.ts'
+import { MemberQueries } from '../../core/node/agreement/member-queries.ts'
+import { objectionTo } from '../../core/node/agreement/support-check.ts'
 import type {
   Objection,
   OtherMembers,
   Question,
   SupportQuestion,
-} from '../../core/node/cluster/support-check.ts'
+} from '../../core/node/agreement/support-check.ts'
 import type { NodeStart, NodeState } from '../../core/node/node-state.ts'
 import type { CallDeadline } from '../../core/node/replicated-log.ts'
-import { bootId, isSameBoot } from '../boot.ts'
-import { isRunning, pidNamespace } from '../pids.ts'
+import { bootId, isSameBoot } from '../system/boot.ts'
+import { isRunning, pidNamespace } from '../system/pids.ts'
 import type { Database } from './database.ts'
 import { HEARTBEAT_MS, ProcessTable, REMOVE_MS, SILENT_MS } from './process-table.ts'
 import type { Place, ProcessRow, Report } from './process-table.ts'

@@ -7,7 +7,7 @@ import { AbortError } from '../../core/errors.ts'
 import { type DueKey, retryExpiry } from '../../core/node/expiry.ts'
 import { type ReadPoint, ReadWaiters } from '../../core/node/read-waiters.ts'
 import type { CallDeadline } from '../../core/node/replicated-log.ts'
-import type { NodeFigures } from '../../core/node/status/figures.ts'
+import type { NodeFigures } from '../../core/node/figures.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import type { PostgresNode } from './node.ts'
 

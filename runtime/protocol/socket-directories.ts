@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto'
 import { lstat, mkdtemp, readdir, rm, rmdir } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { isListening } from '../local-socket.ts'
+import { isListening } from '../system/local-socket.ts'
 import {
   type EndpointFile,
   endpointFilePath,

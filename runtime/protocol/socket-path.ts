@@ -14,8 +14,8 @@ import { tmpdir } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { VERSION } from '../../core/base/version.ts'
-import { isListening } from '../local-socket.ts'
-import { replaceFile } from '../replace-file.ts'
+import { isListening } from '../system/local-socket.ts'
+import { replaceFile } from '../system/replace-file.ts'
 
 /** The kernel's limit is 103 to 107 bytes; some systems truncate a longer path silently. */
 const MAX_PATH_BYTES = 100

@@ -7,7 +7,7 @@ import { chmod, lstat } from 'node:fs/promises'
 import { type Server, type Socket, createServer } from 'node:net'
 import { basename, dirname } from 'node:path'
 import { promisify } from 'node:util'
-import { closeKeepingFile } from '../local-socket.ts'
+import { closeKeepingFile } from '../system/local-socket.ts'
 
 const openFd = promisify(fs.open)
 const closeFd = promisify(fs.close)

@@ -2,7 +2,7 @@
 import type { ResolvedConfig } from '../config/index.ts'
 import type { StartAct } from '../open/accept-loss.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import { Participant } from './participant.ts'
 
 /**

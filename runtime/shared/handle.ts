@@ -35,7 +35,7 @@ import { rulesOf } from '../client/remote-calls.ts'
 import { RemoteStore } from '../client/remote-store.ts'
 import { type StreamInput, beginsAtCall } from '../client/stream-position.ts'
 import { type Concord, type OpenNode, nodeListeners } from '../open/embedded-node.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 
 /**

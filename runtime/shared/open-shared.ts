@@ -7,7 +7,7 @@ import type { BuiltinPlugins } from '../../core/plugin.ts'
 import { remoteMethods } from '../client/remote-methods.ts'
 import type { Config, ResolvedConfig } from '../config/index.ts'
 import { type StartAct, checkAct } from '../open/accept-loss.ts'
-import { outside, systemPorts } from '../open/system-ports.ts'
+import { outside, systemPorts } from '../system/system-ports.ts'
 import { type NodeAccess, type Shared, SharedHandle } from './handle.ts'
 import { Participant, directoryOf } from './participant.ts'
 

@@ -14,7 +14,7 @@ import { CrashDisk, type DiskScheduler, type Work } from './disk.ts'
 import { SimulatedProcess } from './process.ts'
 import type { Stream } from './prng.ts'
 import type { Simulation } from './simulation.ts'
-import { type SystemPorts, systemPorts } from '../open/system-ports.ts'
+import { type SystemPorts, systemPorts } from '../system/system-ports.ts'
 
 /** Where a node's files are on the disk of its computer. */
 export const DIRECTORY = '/data'

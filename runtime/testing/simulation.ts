@@ -5,7 +5,7 @@
  * their ports, so the same seed always gives the same run.
  */
 import type { Clock } from '../../core/ports.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import { EventQueue, type QueuedEvent } from './event-queue.ts'
 import { Stream } from './prng.ts'
 

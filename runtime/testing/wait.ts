@@ -3,7 +3,7 @@
  * test finds everything unchanged.
  */
 import { sleep } from '../../core/base/time.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import type { Simulation } from './simulation.ts'
 
 /** Real milliseconds between checks for work outside of the simulation, such as that of a thread. */

@@ -5,7 +5,7 @@ import type { Closed } from '../../core/api/types.ts'
 import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import { ForwardedNode } from './forwarded-node.ts'
 import { type FromThread, type ThreadStart, type ToThread, decodeClosed } from './messages.ts'
 

@@ -2,7 +2,7 @@
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { Config, ResolvedConfig } from '../config/index.ts'
 import { type StartAct, checkAct } from '../open/accept-loss.ts'
-import { outside } from '../open/system-ports.ts'
+import { outside } from '../system/system-ports.ts'
 import type { Shared } from '../shared/handle.ts'
 import { Handles, openRegistered } from '../shared/open-shared.ts'
 import { ThreadAccess } from './thread-access.ts'

@@ -5,7 +5,7 @@ import { builtins } from '../../plugins/index.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { OpenNode } from '../open/embedded-node.ts'
 import { openResolved } from '../open/open.ts'
-import { systemPorts } from '../open/system-ports.ts'
+import { systemPorts } from '../system/system-ports.ts'
 import { Participant } from '../shared/participant.ts'
 import { configFrom } from './config-source.ts'
 import {

@@ -1,7 +1,7 @@
 /** Detects a reboot since the last run, on machines that report a boot id, an uptime, or nothing. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bootId as idOf, isSameBoot, type Machine } from '../../runtime/boot.ts'
+import { bootId as idOf, isSameBoot, type Machine } from '../../runtime/system/boot.ts'
 import { mayHaveLost } from '../../runtime/storage/file/identity.ts'
 
 const hidden = (): never => {

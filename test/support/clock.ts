@@ -1,7 +1,7 @@
 /** Simulated time for tests with real sockets and files. Whole clusters on simulated time: `testCluster`. */
 import type { TestContext } from 'node:test'
 import type { Clock } from '../../core/ports.ts'
-import { systemPorts } from '../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../runtime/system/system-ports.ts'
 import { atEnd } from './node.ts'
 import { until } from './until.ts'
 

@@ -7,8 +7,8 @@ import type { Authorization } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { invalid } from '../definition-checks.ts'
 import { targetIn } from './operation.ts'
-import type { CommandCall, PluginCommand } from './plugin-command.ts'
-import type { Route } from './routes.ts'
+import type { CommandCall, PluginCommand } from '../verbs/plugin-command.ts'
+import type { Route } from '../routes/routes.ts'
 
 /**
  * The verb `backup restore` is reported as the operation `backup.restore`. A verb without an operation may change

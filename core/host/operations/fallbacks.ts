@@ -1,7 +1,7 @@
 /** Lets a plugin gain an operation without breaking the plugins that already use its name: see `Operation.isFallback`. */
 import type { AnyDefinition } from '../definition.ts'
 import type { Operation } from './operation.ts'
-import { commandsOf, verbName } from './operation-verb.ts'
+import { commandsOf, verbName } from '../verbs/operation-verb.ts'
 
 /** The definition without the fallback operations, and the verbs of such operations, whose names the others use. */
 export function withoutReplaced(definition: AnyDefinition, all: readonly AnyDefinition[]): AnyDefinition {

@@ -4,7 +4,7 @@ import type { OperationNames } from '../contract.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { checkInput } from './operation-input.ts'
 import { type Field, type Fields, isRequired, kebab } from './operation.ts'
-import { PERMISSIONS } from './routes.ts'
+import { PERMISSIONS } from '../routes/routes.ts'
 
 const FIELDS = [
   'summary',

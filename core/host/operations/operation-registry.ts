@@ -3,10 +3,10 @@ import { ConcordError } from '../../errors.ts'
 import type { KnownOperation } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { BESIDE_INPUT, type Registered } from './operation-calls.ts'
-import { routeOf } from './operation-route.ts'
-import { verbName } from './operation-verb.ts'
+import { routeOf } from '../routes/operation-route.ts'
+import { verbName } from '../verbs/operation-verb.ts'
 import type { CallerState, WriteAuthority } from '../state/space.ts'
-import type { Route } from './routes.ts'
+import type { Route } from '../routes/routes.ts'
 import { addPluginMethod, ownNames, storeOperations } from '../../store/store-methods.ts'
 
 /**

@@ -1,13 +1,13 @@
 /**
  * Operations: what a plugin adds to the store, declared once. From a declaration the host derives the method of the store
- * (`operation-calls.ts`), the HTTP route (`operation-route.ts`) and the verb of the command line (`operation-verb.ts`).
+ * (`operation-calls.ts`), the HTTP route (`../routes/operation-route.ts`) and the verb of the command line (`../verbs/operation-verb.ts`).
  */
 import type { FirstResult } from '../../store/write/first-result.ts'
 import type { Access } from '../../api/hook-events.ts'
 import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { JsonSchema } from '../contract.ts'
-import type { CommandArgument, CommandCall, PluginCommand } from './plugin-command.ts'
-import type { RouteExample, RouteResponse } from './routes.ts'
+import type { CommandArgument, CommandCall, PluginCommand } from '../verbs/plugin-command.ts'
+import type { RouteExample, RouteResponse } from '../routes/routes.ts'
 import type { Effect, KeyRange, ResultMemory, Scan, ScannedRecord } from '../../api/operations.ts'
 import type { Store } from '../../api/store.ts'
 import type { CallOptions, Consistency, Guard, Key, Revision } from '../../api/types.ts'

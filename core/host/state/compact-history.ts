@@ -17,7 +17,7 @@ import {
 import type { Clock, Deadline } from '../../ports.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Admitted } from '../../store/admission.ts'
-import type { CompactHistoryOptions, CompactedHistory } from './whole-state-types.ts'
+import type { CompactHistoryOptions, CompactedHistory } from '../restore/whole-state-types.ts'
 
 /** Longer than a process on PostgreSQL that has died takes to count as silent. */
 const TIMEOUT_MS = 30_000

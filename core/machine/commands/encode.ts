@@ -16,7 +16,7 @@ import {
   OP,
   type Op,
 } from './command.ts'
-import type { RestorePlan } from '../snapshot/restore-plan.ts'
+import type { RestorePlan } from '../restore/restore-plan.ts'
 
 /** Numbers, and bigints of up to about 8,000 bits. */
 const MAX_BY_BYTES = 1024

@@ -1,7 +1,7 @@
 /** A command with its descendants, which do not outlive it, nor this process. */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { sleep } from '../../../core/base/time.ts'
-import { systemPorts } from '../../open/system-ports.ts'
+import { systemPorts } from '../../system/system-ports.ts'
 import { CommandRun } from './command-run.ts'
 
 const HAS_GROUPS = process.platform !== 'win32'

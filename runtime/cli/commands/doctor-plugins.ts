@@ -2,9 +2,9 @@
 import { within } from '../../../core/base/deadline.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
-import { type CheckResult, checksVerb } from '../../../core/host/operations/plugin-checks.ts'
+import { type CheckResult, checksVerb } from '../../../core/host/verbs/plugin-checks.ts'
 import { type ResolvedConfig, filesIn } from '../../config/index.ts'
-import { systemPorts } from '../../open/system-ports.ts'
+import { systemPorts } from '../../system/system-ports.ts'
 import type { Cli } from '../cli.ts'
 import { withNode } from '../connection.ts'
 

@@ -25,7 +25,7 @@ import { missingPackages, textOf } from '../missing-packages.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
 import { facts } from '../text.ts'
 import { openDedicated } from '../../shared/dedicated.ts'
-import { systemPorts } from '../../open/system-ports.ts'
+import { systemPorts } from '../../system/system-ports.ts'
 
 type Closable = Pick<OpenNode, 'close'>
 type Place = Pick<Where, 'dir' | 'isOnPostgres'>

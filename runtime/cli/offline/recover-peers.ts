@@ -2,11 +2,11 @@
  * Checks before a recovery whether the other members of the cluster are alive: requests the identity of each, as a node
  * with an empty directory does. A member that responds may continue the old cluster, and there would be two clusters.
  */
-import { decodeNodeInfo, encodeJoinRequest } from '../../../core/node/peers/join-messages.ts'
+import { decodeNodeInfo, encodeJoinRequest } from '../../../core/raft-node/peers/join-messages.ts'
 import { type ClusterConfig, openTransport } from '../../open/node-peers.ts'
 import type { Hello, Transport, TransportHandlers } from '../../../core/ports.ts'
 import { takesConnections } from '../../transport/probe.ts'
-import { systemPorts } from '../../open/system-ports.ts'
+import { systemPorts } from '../../system/system-ports.ts'
 import type { Cli } from '../cli.ts'
 import { CliError } from '../failure.ts'
 import { loadConfig } from '../connection.ts'

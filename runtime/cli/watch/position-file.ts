@@ -1,6 +1,6 @@
 /** Stores the position of a watch with `--state` between two runs. */
 import { readFile } from 'node:fs/promises'
-import { replaceFile } from '../../replace-file.ts'
+import { replaceFile } from '../../system/replace-file.ts'
 import { CliError } from '../failure.ts'
 
 const FORMAT = 'concord-watch/1'

@@ -7,7 +7,7 @@
 import { crc32 } from '../../../core/codec/crc32.ts'
 import type { ConcordError } from '../../../core/errors.ts'
 import type { Failure, Founding, NodeDescriptor, MemberRecord } from '../../../core/ports.ts'
-import { isSameBoot } from '../../boot.ts'
+import { isSameBoot } from '../../system/boot.ts'
 import { corrupted, newerFormat } from './errors.ts'
 import type { FsyncMode } from './log/log-store.ts'
 
@@ -43,7 +43,7 @@ export interface Identity {
 /** One start of a node on this directory. */
 export interface Run {
   readonly id: string
-  /** See runtime/boot.ts. */
+  /** See runtime/system/boot.ts. */
   readonly bootId: string
   readonly fsync: FsyncMode
   /** The log ends with this run's closing mark. */

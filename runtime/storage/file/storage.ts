@@ -14,7 +14,7 @@ import type {
   LogStore,
   SnapshotStore,
 } from '../../../core/ports.ts'
-import { bootId } from '../../boot.ts'
+import { bootId } from '../../system/boot.ts'
 import { groupWarning, identify, prepareDirectory, checkNotForeign, sweepDirectory } from './directory.ts'
 import { checkChangeFormat } from './change-file.ts'
 import { FileChanges } from './change-store.ts'
@@ -48,7 +48,7 @@ export interface StorageHost {
   prepare(dir: string): Promise<void>
   /** Resolves symbolic links. Absent on a disk that has none. */
   realPath?(dir: string): Promise<string>
-  /** See runtime/boot.ts. */
+  /** See runtime/system/boot.ts. */
   bootId(clock: Clock): string
 }
 

@@ -9,7 +9,7 @@
 import { createHook } from 'node:async_hooks'
 import { pino } from 'pino'
 import { sleep } from '../../../core/base/time.ts'
-import { systemPorts } from '../../open/system-ports.ts'
+import { systemPorts } from '../../system/system-ports.ts'
 
 /** Sockets take a moment to close. */
 const GRACE_MS = 1000
@@ -19,7 +19,7 @@ const STDERR = 2
 const NOT_HANDLES: ReadonlySet<string> = new Set(['Timeout', 'Immediate', 'TickObject'])
 /** Frames between the code that starts a timer and the hook. */
 const OF_TIMERS = /\(?node:(?:internal\/(?:async_hooks|timers|util|promise_hooks)|timers)\b/
-const OF_CLOCK = new URL('../../open/system-ports', import.meta.url).href
+const OF_CLOCK = new URL('../../system/system-ports', import.meta.url).href
 
 export class Inventory {
   readonly #timers = new Map<number, string>()

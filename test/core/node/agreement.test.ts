@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeObjection } from '../../../core/node/peers/peer-answers.ts'
-import { encodeCall } from '../../../core/node/peers/peer-calls.ts'
+import { decodeObjection } from '../../../core/raft-node/peers/peer-answers.ts'
+import { encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { TestCluster } from './nodes.ts'
 
 const batches = (cluster: TestCluster): number[] =>

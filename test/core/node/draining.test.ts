@@ -1,7 +1,7 @@
 /** A node that closes waits for pending calls, and for nothing else. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { encodeCall } from '../../../core/node/peers/peer-calls.ts'
+import { encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { TestCluster } from './nodes.ts'
 import { outcome } from './outcome.ts'
 

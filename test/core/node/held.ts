@@ -10,9 +10,9 @@ import { ReadBudget } from '../../../core/store/read-budget.ts'
 import { Kv } from '../../../core/store/kv.ts'
 import { createBudget, createMachine } from '../../../core/machine/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { RaftNode } from '../../../core/node/node.ts'
+import { RaftNode } from '../../../core/raft-node/node.ts'
 import type { NodeLimits, NodePorts } from '../../../core/node/node-state.ts'
-import { noPeers } from '../../../core/node/peers/network.ts'
+import { noPeers } from '../../../core/raft-node/peers/network.ts'
 import type {
   Clock,
   LogBatch,

@@ -6,7 +6,7 @@ import { stat } from 'node:fs'
 import { type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
 import { checkTimers } from '../../../runtime/open/fake-timers.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 const run = promisify(execFile)

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { GUARD_VERSION } from '../../../core/machine/index.ts'
-import { encodeObjection } from '../../../core/node/peers/peer-answers.ts'
-import { decodeCall } from '../../../core/node/peers/peer-calls.ts'
+import { encodeObjection } from '../../../core/raft-node/peers/peer-answers.ts'
+import { decodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { atEnd } from '../../support/node.ts'
 import { TestCluster } from '../node/nodes.ts'
 

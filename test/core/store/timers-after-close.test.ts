@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { Clock } from '../../../core/ports.ts'
 import { type Config, resolveConfig } from '../../../runtime/config/index.ts'
 import { openResolved } from '../../../runtime/open/open.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { temporary } from '../../support/node.ts'
 

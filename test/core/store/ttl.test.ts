@@ -6,7 +6,7 @@ import { openResolved } from '../../../runtime/open/open.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import type { AppliedBatch } from '../../../core/api/hook-events.ts'
 import { definePlugin } from '../../../core/plugin.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { until } from '../../support/until.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 

@@ -10,7 +10,7 @@ import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import { type Concord, type Config, open } from '../../../runtime/index.ts'
 import { openResolved } from '../../../runtime/open/open.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 

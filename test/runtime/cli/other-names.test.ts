@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { temporary } from '../../support/node.ts'
 import { commands } from './command.ts'
 

@@ -19,7 +19,7 @@ import { Sessions } from '../../../runtime/server/sessions.ts'
 import { writeEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 
 export interface Listening {

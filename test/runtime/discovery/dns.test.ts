@@ -5,7 +5,7 @@ import { test, type TestContext } from 'node:test'
 
 import type { Discovery } from '../../../core/ports.ts'
 import { dnsDiscovery, type DnsOptions, type DnsResolver } from '../../../runtime/discovery/dns.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { TestClock } from '../../core/node/held.ts'
 import { until } from '../../support/until.ts'
 import { startDnsServer } from './dns-server.ts'

@@ -14,7 +14,7 @@ import {
 } from '../../../runtime/discovery/announcement.ts'
 import { multicastDiscovery, type MulticastOptions } from '../../../runtime/discovery/multicast.ts'
 import type { Discovery } from '../../../core/ports.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { whyNoMulticast } from '../../support/multicast.ts'
 import { until } from '../../support/until.ts'
 

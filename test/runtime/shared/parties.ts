@@ -2,7 +2,7 @@
 import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import type { Config, Shared } from '../../../runtime/index.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { Handles } from '../../../runtime/shared/open-shared.ts'
 import { Participant } from '../../../runtime/shared/participant.ts'
 

@@ -20,7 +20,7 @@ import type { Message } from '../../../core/raft/message.ts'
 import type { NodeId } from '../../../core/raft/types.ts'
 import { tcpTransport } from '../../../runtime/transport/tcp.ts'
 import type { TcpOptions } from '../../../runtime/transport/options.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { until } from '../../support/until.ts'
 
 export const SECRET = 'a secret that is long enough for a test'

@@ -3,7 +3,7 @@
  * directions, so stopping the data from one node to another affects two links.
  */
 import { type Link, openLink } from '../../../runtime/dev/links.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import type { Routes } from './rerouted.ts'
 
 export interface NetCounts {

@@ -4,7 +4,7 @@ import { Readable } from 'node:stream'
 import { suite, test } from 'node:test'
 
 import { ConcordError } from '../../../core/errors.ts'
-import { RestoredSlices } from '../../../core/host/state/restored-slices.ts'
+import { RestoredSlices } from '../../../core/host/restore/restored-slices.ts'
 import { type Slice, decodeCommand } from '../../../core/machine/index.ts'
 import type { ReplicatedLog } from '../../../core/node/replicated-log.ts'
 import { Log, c, encode, snapshotBytes } from '../../core/machine/harness.ts'

@@ -5,7 +5,7 @@ import { type TestContext, suite, test } from 'node:test'
 import type { PluginSpace, RestoreDone, RestoreOptions } from '../../../core/plugin.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { PluginState } from '../../../core/host/state/space.ts'
-import { type StatePorts, StateOfCluster } from '../../../core/host/state/whole-state.ts'
+import { type StatePorts, StateOfCluster } from '../../../core/host/restore/whole-state.ts'
 import { pluginSpace, scan } from '../../../core/machine/index.ts'
 import { TestCluster, type TestNode } from '../../core/node/nodes.ts'
 

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { open, type Config } from '../../../runtime/index.ts'
 import { multicastDiscovery } from '../../../runtime/discovery/multicast.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { until } from '../../support/until.ts'
 
 const ip = (command: string): unknown => execFileSync('ip', command.split(' '), { stdio: 'inherit' })

@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { dnsDiscovery } from '../../../runtime/discovery/dns.ts'
-import { systemPorts } from '../../../runtime/open/system-ports.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { until } from '../../support/until.ts'
 
 const asked = new Set<string>()

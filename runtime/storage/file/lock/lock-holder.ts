@@ -2,7 +2,7 @@
 import fs from 'node:fs'
 import os from 'node:os'
 
-import { pidNamespace } from '../../../pids.ts'
+import { pidNamespace } from '../../../system/pids.ts'
 import { errorCode, isDiskFull } from '../disk.ts'
 
 export interface Holder {

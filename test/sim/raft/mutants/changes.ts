@@ -106,7 +106,7 @@ export const changeMutants: readonly Mutant[] = [
     needs,
     edits: [
       {
-        file: 'core/node/snapshots/snapshots.ts',
+        file: 'core/node/snapshots.ts',
         find: 'await this.#changeLog?.flush()',
         put: 'await undefined',
       },

@@ -323,7 +323,7 @@ export const otherMutants: readonly Mutant[] = [
     needs: 'node',
     edits: [
       {
-        file: 'core/node/loop.ts',
+        file: 'core/raft-node/loop.ts',
         find: 'Math.min(releasedIndex(raft), node.machine.appliedIndex)',
         put: 'node.machine.appliedIndex',
       },

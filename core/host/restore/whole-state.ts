@@ -1,0 +1,289 @@
+/**
+ * Reads the whole replicated state as bytes, and restores it, for backups. The bytes are the frames of a snapshot. A restore
+ * writes them in parts to the plugin's own space, through the log like any write; then one command replaces the keys by them
+ * (core/machine/restore/restore.ts).
+ */
+import { retry, isTransient } from '../../base/retry.ts'
+import { AbortError, ConcordError, refusedAs } from '../../errors.ts'
+import {
+  CONTINUED_REVISIONS_VERSION,
+  FACTS,
+  HISTORY_SPACE,
+  type Machine,
+  RESTORED_OBSERVERS_VERSION,
+  RESTORE_VERSION,
+  type RestoreDone,
+  type RestorePlan,
+  STAGED_PREFIX,
+  Trial,
+  USERS,
+  encodeRestore,
+  snapshotSource,
+  MAX_REVISION,
+} from '../../machine/index.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Deadline, Clock } from '../../ports.ts'
+import type { Admitted } from '../../store/admission.ts'
+import { inSteps } from '../../store/write/dry-run.ts'
+import { compactHistory } from '../state/compact-history.ts'
+import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
+import { withinQuota } from './restore-size.ts'
+import { RestoredSlices } from './restored-slices.ts'
+import { PART_OVERHEAD_BYTES, Stager } from './stager.ts'
+import type { PluginSpace } from '../context-types.ts'
+import type {
+  CheckOptions,
+  CompactedHistory,
+  CompactHistoryOptions,
+  ReadStateOptions,
+  RestoreOptions,
+  RestoreResult,
+  StateReading,
+  WholeState,
+} from './whole-state-types.ts'
+
+const CHUNK_BYTES = 64 * 1024
+const PART_BYTES = 256 * 1024
+const CONFIRM_MS = 10_000
+/** Time for all members to report what they support: one may just be starting. */
+const MEMBERS_MS = 10_000
+const COMMIT_MS = 600_000
+const DEFAULT_LIMIT_BYTES = 256 * 1024 * 1024
+
+/** What the node provides. All but `clock` is usable once it runs. */
+export interface StatePorts {
+  readonly clock: Clock
+  /** The plugin's own. */
+  readonly space: PluginSpace
+  /** Throws `NOT_READY` until the node runs. */
+  readonly log: () => ReplicatedLog
+  readonly nextId: () => string
+  readonly clusterId: () => string | undefined
+  /**
+   * Checks by a linearizable read whether the token has the permission `admin`.
+   *
+   * @throws `UNAUTHORIZED`, `FORBIDDEN`
+   */
+  readonly admit: (operation: string, token: string) => Promise<Admitted>
+}
+
+export class StateOfCluster implements WholeState {
+  readonly #plugin: string
+  readonly #ports: StatePorts
+
+  constructor(plugin: string, ports: StatePorts) {
+    this.#plugin = plugin
+    this.#ports = ports
+  }
+
+  async read({ leaveOut = [], limitBytes, signal }: ReadStateOptions = {}): Promise<StateReading> {
+    const log = this.#ports.log()
+    await log.readPoint('leader', 0, { deadlineMs: log.nowMs() + CONFIRM_MS, signal })
+    const { machine } = log
+    const spaces = restorable([...machine.spaceIds].filter(([name]) => !leaveOut.includes(name)))
+    const wanted = [USERS, FACTS, ...Object.values(spaces)]
+    const source = snapshotSource(machine, limitBytes ?? DEFAULT_LIMIT_BYTES, wanted)
+    const { revision, clusterTime, wallTime } = source
+    return {
+      cluster: this.#ports.clusterId(),
+      applyVersion: machine.settings.applyVersion,
+      revision,
+      skipsSinceMs: log.skipsSinceMs,
+      clusterTime,
+      wallTime,
+      spaces,
+      keys: machine.users.count,
+      get share() {
+        return source.share
+      },
+      async *[Symbol.asyncIterator]() {
+        try {
+          for (let chunk = source.next(CHUNK_BYTES); chunk !== undefined; chunk = source.next(CHUNK_BYTES)) {
+            if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+            if (chunk.length > 0) yield chunk
+            await log.pause()
+          }
+        } finally {
+          source.close()
+        }
+      },
+      close: () => source.close(),
+    }
+  }
+
+  async check(
+    state: AsyncIterable<Uint8Array>,
+    options: CheckOptions,
+  ): Promise<Pick<RestoreResult, 'leftOut'>> {
+    const log = this.#ports.log()
+    const { machine } = log
+    const { spaces = {}, prefix = '' } = options
+    revisionToContinue(options, machine, this.#ports)
+    const saved = new SavedSlices()
+    for await (const chunk of withinQuota(state, log, { prefix, spaces })) saved.see(chunk)
+    checkSliceVersions(saved, machine, spaces)
+    return { leftOut: leftOutOf(saved, machine, { spaces, prefix }) }
+  }
+
+  async restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
+    const { prefix, clusterTime, elapsedMs, signal, progress } = options
+    const spaces = restorable(Object.entries(options.spaces ?? {}))
+    const { clock, space, nextId } = this.#ports
+    const partTimeoutMs = options.timeoutMs ?? COMMIT_MS
+    const log = this.#ports.log()
+    const revision = revisionToContinue(options, log.machine, this.#ports)
+    const applyVersion = Math.max(
+      revision === undefined ? RESTORE_VERSION : CONTINUED_REVISIONS_VERSION,
+      options.applyVersion ?? 0,
+    )
+    await this.#askAllMembers(signal, (deadline) => log.confirmApplyVersion(applyVersion, deadline))
+    if (options.isDryRun === true) return this.#tryRestore(state, options, revision)
+    const staged = `${STAGED_PREFIX}${nextId()}/`
+    const partBytes = partBytesOf(log.machine)
+    const stager = new Stager(space, staged, { clock, partBytes, timeoutMs: partTimeoutMs, signal })
+    const slices = new RestoredSlices(log, spaces, (ask) => this.#askAllMembers(signal, ask), prefix)
+    try {
+      for await (const chunk of slices.checked(withinQuota(state, log, { prefix, spaces }))) {
+        await stager.add(chunk)
+        progress?.(stager.bytes)
+      }
+      const parts = await stager.end()
+      await slices.activate()
+      const { observers, leftOut } = slices
+      const needed =
+        observers.length === 0 ? applyVersion : Math.max(applyVersion, RESTORED_OBSERVERS_VERSION)
+      // From here on older versions cannot take part in the cluster, so this comes last.
+      await this.#askAllMembers(signal, (deadline) => log.raiseApplyVersion(needed, deadline))
+      const plan = {
+        staged,
+        parts,
+        prefix,
+        spaces,
+        clusterTime,
+        elapsedMs,
+        ...(observers.length > 0 && { observers }),
+      }
+      const done = await this.#commit(revision === undefined ? plan : { ...plan, revision }, options)
+      return { ...done, leftOut }
+    } catch (error) {
+      // A restore whose outcome is unknown may still be applied, and then takes the parts itself.
+      if (!(error instanceof UnknownOutcome)) await stager.discard().catch(() => undefined) // otherwise they expire
+      throw error instanceof UnknownOutcome ? error.cause : error
+    }
+  }
+
+  async compactHistory(options: CompactHistoryOptions = {}): Promise<CompactedHistory> {
+    const { clock, log, admit } = this.#ports
+    const { token } = options
+    const admitCaller = (): Promise<Admitted> | undefined =>
+      token === undefined ? undefined : admit('compactHistory', token)
+    return compactHistory({ clock, log: log(), admit: admitCaller }, options)
+  }
+
+  async #tryRestore(
+    state: AsyncIterable<Uint8Array>,
+    { prefix, spaces = {}, clusterTime, elapsedMs, actor, signal }: RestoreOptions,
+    revision: number | undefined,
+  ): Promise<RestoreResult> {
+    const log = this.#ports.log()
+    const slices = new RestoredSlices(log, spaces, (ask) => this.#askAllMembers(signal, ask), prefix)
+    const trial = await inSteps(log, Trial.of(log.machine))
+    for await (const chunk of slices.checked(withinQuota(state, log, { prefix, spaces }))) {
+      if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
+      trial.stage(this.#plugin, chunk)
+    }
+    const { observers, leftOut } = slices
+    const plan = {
+      prefix,
+      spaces,
+      clusterTime,
+      elapsedMs,
+      observers,
+      ...(revision !== undefined && { revision }),
+    }
+    const result = await inSteps(log, trial.restore(this.#plugin, actor, plan))
+    if ('refused' in result) throw refusedAs(result.refused, result.details)
+    return { ...result, leftOut }
+  }
+
+  /**
+   * Sends a request that all members have to accept. Retries, because a member that does not respond may just be
+   * starting.
+   */
+  #askAllMembers(signal: AbortSignal | undefined, ask: (deadline: Deadline) => Promise<void>): Promise<void> {
+    const { clock } = this.#ports
+    const deadline = { deadlineMs: clock.monotonicMs() + MEMBERS_MS, signal }
+    return retry(clock, deadline, () => ask(deadline))
+  }
+
+  /** Proposes the restore, with the rights of its caller as they are now: they may have been revoked since the call began. */
+  #commit(
+    plan: RestorePlan,
+    { token, actor, signal, timeoutMs = COMMIT_MS }: RestoreOptions,
+  ): Promise<RestoreDone> {
+    const { clock, admit } = this.#ports
+    const log = this.#ports.log()
+    const deadline = { deadlineMs: clock.monotonicMs() + timeoutMs, signal }
+    const attempt = async (): Promise<RestoreDone> => {
+      const admitted = token === undefined ? undefined : await admit(`${this.#plugin}.restore`, token)
+      const space = log.machine.spaceIds.get(this.#plugin)!
+      const header = { space, actor: actor ?? admitted?.request.actor, rights: admitted?.rights }
+      try {
+        return await log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
+      } catch (error) {
+        throw isUnknown(error) ? new UnknownOutcome(error) : error
+      }
+    }
+    const shouldRetry = (error: unknown): boolean =>
+      isTransient(error) || (ConcordError.is(error) && error.code === 'RIGHTS_CHANGED')
+    return retry(clock, deadline, attempt, shouldRetry)
+  }
+}
+
+/** A restore must not bring a compacted history back. Backups of earlier versions have its space like any other. */
+const restorable = (spaces: readonly (readonly [name: string, id: number])[]): Record<string, number> =>
+  Object.fromEntries(spaces.filter(([name]) => name !== HISTORY_SPACE))
+
+/** Wraps the error of a restore that may still be applied. */
+class UnknownOutcome extends Error {
+  constructor(cause: unknown) {
+    super('the outcome of the restore is unknown', { cause })
+  }
+}
+
+const isUnknown = (error: unknown): boolean =>
+  (ConcordError.is(error) || error instanceof AbortError) && error.outcome === 'unknown'
+
+const partBytesOf = ({ settings }: Machine): number =>
+  Math.min(PART_BYTES, settings.valueBytes - PART_OVERHEAD_BYTES)
+
+/** More revisions than the source cluster can have added since the state was read. */
+const LATER_REVISIONS = 1_000_000_000
+/** See `ReplicatedLog.skipsSinceMs`. */
+const SKIPPED_PER_MS = 1000
+const MAX_SAVED_REVISION = MAX_REVISION - LATER_REVISIONS
+
+/**
+ * The revision at which to continue after a restore, so that fencing tokens of the source cluster stay lower than new
+ * ones. Undefined: the revisions of this cluster are higher already.
+ *
+ * @throws `INVALID_ARGUMENT` - no cluster can have reached this revision: too few would remain.
+ */
+function revisionToContinue(
+  { cluster, revision, skipsSinceMs }: CheckOptions,
+  machine: Pick<Machine, 'revision'>,
+  { clusterId, clock }: Pick<StatePorts, 'clusterId' | 'clock'>,
+): number | undefined {
+  if (revision === undefined || (cluster !== undefined && cluster === clusterId())) return undefined
+  // A state that does not name its cluster is most likely from this one, unless its revision is higher.
+  if (cluster === undefined && revision <= machine.revision) return undefined
+  if (revision > MAX_SAVED_REVISION) {
+    const text = `revision: found ${revision}, expected at most ${MAX_SAVED_REVISION}: no cluster can have reached this revision`
+    throw new ConcordError('INVALID_ARGUMENT', text, {
+      details: { field: 'revision', most: MAX_SAVED_REVISION },
+    })
+  }
+  const skippedMs = skipsSinceMs === undefined ? 0 : Math.max(0, Math.ceil(clock.wallMs() - skipsSinceMs))
+  const after = revision + LATER_REVISIONS + skippedMs * SKIPPED_PER_MS
+  return after > machine.revision ? after : undefined
+}

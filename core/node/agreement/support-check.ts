@@ -1,0 +1,78 @@
+/**
+ * A value or a slice enters the log only when every member supports it: the questions for that, and how a member
+ * answers them.
+ */
+import type { MemberState, MemberStatus } from '../../api/types.ts'
+import { ConcordError } from '../../errors.ts'
+import { type SettingBounds, checkSettings } from '../../machine/settings.ts'
+import type { PeerCall } from '../../raft-node/peers/peer-calls.ts'
+import type { CallDeadline } from '../replicated-log.ts'
+import type { SettingValues } from './member-data.ts'
+
+export type SupportQuestion = Extract<PeerCall, { kind: 'settings' | 'slice' | 'sliceSettings' }>
+export type Question = SupportQuestion | Extract<PeerCall, { kind: 'retired' }>
+
+/** How a node learns about the other members. Under Raft it calls them (core/raft-node/cluster/peer-queries.ts). */
+export interface OtherMembers {
+  /** The objections of all other members, learners included. */
+  objections(question: Question, deadline: CallDeadline): Promise<Objection[]>
+  /** The status of all members, including this node, whose state is `own`. */
+  statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]>
+}
+
+/** What the code of a member supports, and what its config requests. */
+export interface Support {
+  readonly bounds: SettingBounds
+  readonly settings: SettingValues
+  readonly slices: readonly {
+    readonly name: string
+    readonly version: number
+    /** Absent for a slice without settings. */
+    readonly settings?: string | undefined
+    /** It was retired while the member ran. */
+    readonly isRetired: boolean
+  }[]
+}
+
+export interface Objection {
+  /** The name of the member. */
+  readonly member: string
+  readonly reason: string
+  /** False: the member did not answer, and `reason` is the error of the call. */
+  readonly isAnswer: boolean
+}
+
+/** Why a member with this support does not agree; empty when it does. */
+export function objectionTo(support: Support, question: SupportQuestion): string {
+  if (question.kind === 'settings') return objectionToSettings(support, question.values)
+  const slice = support.slices.find(({ name }) => name === question.name)
+  if (question.kind === 'slice') {
+    if (slice === undefined) return 'it does not have the plugin, or has it off'
+    return slice.version >= question.version ? '' : `it has version ${slice.version} of its commands`
+  }
+  if (slice?.settings !== question.settings) return 'its config has other options for the plugin'
+  return slice.isRetired && !question.isForCommand
+    ? 'the slice was retired; restart that member to bring it back'
+    : ''
+}
+
+function objectionToSettings({ bounds, settings }: Support, values: SettingValues): string {
+  const lack = checkSettings(values, bounds)
+  if (lack !== undefined) return lack.message
+  const other = Object.keys(values).find((name) => name !== 'applyVersion' && settings[name] !== values[name])
+  return other === undefined ? '' : `its config has ${other} ${String(settings[other] ?? 'not set')}`
+}
+
+/** @throws `SLICE_MISSING`, `NOT_READY` - a member has objected, or could not be asked. Nothing was done. */
+export function throwIfSliceMissing(name: string, version: number, found: readonly Objection[]): void {
+  const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
+  if (objection === undefined) return
+  const { member, reason, isAnswer } = objection
+  const details = { plugin: name, version, member }
+  if (!isAnswer) {
+    const text = `plugin "${name}": every member has to confirm version ${version} of the plugin first; ${member}: ${reason}`
+    throw new ConcordError('NOT_READY', text, { details })
+  }
+  const text = `plugin "${name}": ${member} cannot apply its commands (version ${version}): ${reason}. Turn it on at every node of the store, and call again`
+  throw new ConcordError('SLICE_MISSING', text, { details })
+}

@@ -1,0 +1,118 @@
+/**
+ * Loads the data on disk: the newest snapshot becomes the machine, and the entries after it are returned, to
+ * be committed and applied again. In steps, so that a large state does not block the event loop.
+ */
+import { TimeSlice } from '../base/time.ts'
+import type { NodeChangeLog } from '../changes/change-log.ts'
+import { ConcordError } from '../errors.ts'
+import { checkSupported, createMachine, snapshotLoader } from '../machine/index.ts'
+import type { Machine, Slice } from '../machine/index.ts'
+import type { Clock, LogStore, RecoveredLog, SnapshotReader, SnapshotStore } from '../ports.ts'
+import type { Entry, SnapshotMeta } from '../raft/index.ts'
+import { unusableStateError } from './state-errors.ts'
+
+/** Maximum time before yielding to the event loop. */
+const SLICE_MS = 5
+/** Bytes loaded between two checks of the clock: about a millisecond for small records. */
+const PIECE_BYTES = 64 * 1024
+
+export interface RecoveryPorts {
+  readonly clock: Clock
+  readonly log: LogStore
+  readonly snapshots: SnapshotStore
+  /** See `NodePorts.dataDir`. */
+  readonly dataDir?: string | undefined
+  /** Absent when no plugin reads it. */
+  readonly changeLog?: Pick<NodeChangeLog, 'recover'> | undefined
+}
+
+export interface Recovery extends RecoveredLog {
+  readonly machine: Machine
+  /** The state of `machine`, which `entries` follow. */
+  readonly snapshot: SnapshotMeta
+  /** The snapshot that the machine began with. */
+  readonly loaded:
+    | { readonly index: number; readonly sizeBytes: number; readonly durationMs: number }
+    | undefined
+}
+
+/**
+ * @param founding the state at index 0, when there is no snapshot yet.
+ * @throws `CORRUPTED` naming file and offset; `STORAGE_FAILED`; `SLICE_MISSING` when the state was made
+ *   with a plugin that this node does not have; `UNSUPPORTED` when a newer version has written it.
+ */
+export async function recover(
+  founding: SnapshotMeta,
+  slices: readonly Slice[],
+  ports: RecoveryPorts,
+): Promise<Recovery> {
+  const startedMs = ports.clock.monotonicMs()
+  const reader = await ports.snapshots.latest()
+  const machine = reader === undefined ? createMachine(slices) : await load(reader, slices, ports)
+  const snapshot = reader?.meta ?? founding
+  const durationMs = ports.clock.monotonicMs() - startedMs
+  const loaded = reader && { index: snapshot.index, sizeBytes: reader.sizeBytes, durationMs }
+  const log = await ports.log.recover(snapshot.index, snapshot.term, (found) =>
+    inSteps(checkEntries(found, snapshot.index), ports.clock),
+  )
+  await ports.changeLog?.recover({ machine, snapshot, entries: log.entries })
+  return { ...log, machine, snapshot, loaded }
+}
+
+/** Refuses the log of a newer version before this node adds to it. Damage is reported when its entry is applied. */
+function* checkEntries(entries: readonly Entry[], snapshotIndex: number): Generator<void, void> {
+  for (const { index, kind, data } of entries) {
+    if (index <= snapshotIndex || kind !== 'commands') continue
+    try {
+      checkSupported(data)
+    } catch (cause) {
+      const error = unusableStateError(cause, `entry ${index}`)
+      if (ConcordError.is(error) && error.code === 'UNSUPPORTED') throw error
+    }
+    yield
+  }
+}
+
+/** Runs the steps, and yields to the event loop between them when it is time to. */
+export async function inSteps<R>(steps: Iterator<void, R>, clock: Clock): Promise<R> {
+  const slice = new TimeSlice(clock, SLICE_MS)
+  for (;;) {
+    const step = steps.next()
+    if (step.done === true) return step.value
+    if (slice.isOver) await slice.next()
+  }
+}
+
+async function load(
+  reader: SnapshotReader,
+  slices: readonly Slice[],
+  ports: RecoveryPorts,
+): Promise<Machine> {
+  try {
+    return await loadMachine(reader.chunks(), reader.meta.index, slices, ports)
+  } finally {
+    await reader.close()
+  }
+}
+
+/** Builds the machine from the bytes of the snapshot at `index`. Throws like `recover`. */
+export async function loadMachine(
+  chunks: AsyncIterable<Uint8Array>,
+  index: number,
+  slices: readonly Slice[],
+  { clock, dataDir }: Pick<RecoveryPorts, 'clock' | 'dataDir'>,
+): Promise<Machine> {
+  const loader = snapshotLoader(slices)
+  try {
+    const slice = new TimeSlice(clock, SLICE_MS)
+    for await (const chunk of chunks) {
+      for (let at = 0; at < chunk.length; at += PIECE_BYTES) {
+        loader.push(chunk.subarray(at, at + PIECE_BYTES))
+        if (slice.isOver) await slice.next()
+      }
+    }
+    return loader.finish()
+  } catch (error) {
+    throw unusableStateError(error, `snapshot at index ${index}`, dataDir)
+  }
+}

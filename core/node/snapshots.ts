@@ -1,0 +1,262 @@
+/**
+ * Decides when to take a snapshot of the machine, and writes it: from a consistent view, in small steps,
+ * while writes continue. The log is compacted only up to a snapshot that is durable (H41).
+ *
+ * A snapshot is also taken to remove entries that only the present code of a plugin applies correctly: the commands of
+ * a slice that was retired, and those in which a slice has failed and which its next release may accept.
+ */
+import { ConcordError } from '../errors.ts'
+import { memoryUse, snapshotSource } from '../machine/index.ts'
+import type { Clock, SnapshotStore } from '../ports.ts'
+import type { SnapshotMeta } from '../raft/index.ts'
+import type { NodePorts, NodeState } from './node-state.ts'
+
+/** One step's worth of encoding: about half a millisecond for small records. */
+const CHUNK_BYTES = 64 * 1024
+/** What an entry costs beside its data: framing on disk, its record in memory. */
+const ENTRY_OVERHEAD_BYTES = 100
+/**
+ * A restart loads the log since the last snapshot into memory. With this many times its usual size, new writes have to
+ * wait for the next snapshot: the more the process can spare, the later.
+ */
+const FAR_BEHIND = { least: 2, most: 8 }
+/** With less log than this to drop, a snapshot frees no space on a full volume. */
+const WORTHWHILE_BYTES = 1024 * 1024
+/** A snapshot is due when the data has shrunk by this factor, and by at least `SHRUNK_BYTES`. */
+const SHRUNK_FACTOR = 4
+const SHRUNK_BYTES = 16 * 1024 * 1024
+/** Pause after a snapshot that found no space. */
+const RETRY_MS = 5000
+/** Time from the failure of a slice to its snapshot: the voters compare their states first. */
+const AFTER_FAILURE_MS = 5000
+/** Least time between two snapshots for failures of slices, which any client may cause. */
+const BETWEEN_FAILURES_MS = 60_000
+
+export interface SnapshotDone {
+  readonly meta: SnapshotMeta
+  readonly revision: number
+  readonly sizeBytes: number
+  readonly durationMs: number
+  /** Entries up to this index must not be sent to other members any more. */
+  readonly dropThrough: number
+}
+
+type SnapshottingNode = Pick<
+  NodeState,
+  'machine' | 'lacksSpace' | 'snapshotIndex' | 'snapshotMeta' | 'snapshotTaken' | 'fail'
+>
+
+interface SnapshotPorts extends Pick<NodePorts, 'clock' | 'changeLog' | 'recordCommit'> {
+  readonly snapshots: Pick<SnapshotStore, 'create' | 'prune'>
+}
+
+export class Snapshots {
+  readonly #store: SnapshotPorts['snapshots']
+  readonly #clock: Clock
+  readonly #changeLog: NodePorts['changeLog']
+  readonly #recordCommit: NodePorts['recordCommit']
+  readonly #node: SnapshottingNode
+  readonly #logBytes: number
+  #sinceLast = 0
+  /** Size of the last snapshot that this run has taken. */
+  #lastBytes = 0
+  /** The largest size of the data since the last snapshot began. */
+  #peakBytes = 0
+  #notBeforeMs = -Infinity
+  #running: Promise<SnapshotDone> | undefined
+  #stopping = false
+  /** Index of the last snapshot that this run has taken or installed. */
+  #lastIndex = 0
+  /** Index of the snapshot that was begun last. */
+  #begunIndex = 0
+  /** The last entry in which a slice has failed, and when a snapshot is due for it. */
+  #failure = { index: 0, dueMs: -Infinity }
+  /** An entry that a snapshot must cover: it cannot be read from the log, or has compacted the history. */
+  #wantedIndex = 0
+  /** The state is in doubt: no snapshot is taken. */
+  inDoubt = false
+  /** Size of all entries that were applied since the start. */
+  countedBytes = 0
+
+  constructor(ports: SnapshotPorts, logBytes: number, node: SnapshottingNode) {
+    this.#store = ports.snapshots
+    this.#clock = ports.clock
+    this.#changeLog = ports.changeLog
+    this.#recordCommit = ports.recordCommit
+    this.#node = node
+    this.#logBytes = logBytes
+  }
+
+  /** An entry with this much data was applied. */
+  count(dataBytes: number): void {
+    this.#sinceLast += dataBytes + ENTRY_OVERHEAD_BYTES
+    this.countedBytes += dataBytes + ENTRY_OVERHEAD_BYTES
+  }
+
+  /** Size of the applied log after the last snapshot. */
+  get bytesSinceLast(): number {
+    return this.#sinceLast
+  }
+
+  /**
+   * A snapshot of another node has replaced what was counted.
+   *
+   * @param bytesAfter of the entries that this node has applied after it.
+   */
+  installed(index: number, bytesAfter = 0): void {
+    this.#sinceLast = bytesAfter
+    this.#peakBytes = 0
+    this.#lastIndex = index
+  }
+
+  /** Makes a snapshot due that covers this applied entry. */
+  cover(index: number): void {
+    this.#wantedIndex = Math.max(this.#wantedIndex, index)
+  }
+
+  sliceFailed(index: number): void {
+    const { dueMs } = this.#failure
+    const nextMs = Math.max(this.#clock.monotonicMs() + AFTER_FAILURE_MS, dueMs + BETWEEN_FAILURES_MS)
+    // A snapshot that is being written does not contain this entry, so its time does not apply.
+    const isScheduled = this.#failure.index > Math.max(this.#lastIndex, this.#begunIndex)
+    this.#failure = { index, dueMs: isScheduled ? dueMs : nextMs }
+  }
+
+  /** @param spareBytes the memory that the data leaves free. */
+  isFarBehind(spareBytes: number): boolean {
+    if (this.#sinceLast <= this.#logBytes * FAR_BEHIND.least) return false
+    // Half of it, because dropped entries are freed late.
+    return this.#sinceLast > Math.min(this.#logBytes * FAR_BEHIND.most, spareBytes / 2)
+  }
+
+  /** Takes a snapshot if it is due. Called in every turn: it may be time to retry. */
+  maybeSnapshot(): void {
+    if (this.isDue && this.mayBegin) this.#start().catch(() => undefined)
+  }
+
+  get mayBegin(): boolean {
+    if (this.#running !== undefined || this.#stopping || this.inDoubt || this.#isBehind) return false
+    return this.#clock.monotonicMs() >= this.#notBeforeMs
+  }
+
+  get isDue(): boolean {
+    if (this.#sinceLast >= this.#dueBytes || this.#node.machine.retiredIndex > this.#lastIndex) return true
+    if (this.#wantedIndex > this.#lastIndex || this.#hasShrunk()) return true
+    return this.#failure.index > this.#lastIndex && this.#clock.monotonicMs() >= this.#failure.dueMs
+  }
+
+  /** Deletions add little to the log, so the snapshot and the log with the deleted data could stay on disk for ever. */
+  #hasShrunk(): boolean {
+    const { bytes } = memoryUse(this.#node.machine)
+    this.#peakBytes = Math.max(this.#peakBytes, bytes)
+    return this.#peakBytes >= Math.max(bytes * SHRUNK_FACTOR, bytes + SHRUNK_BYTES)
+  }
+
+  /**
+   * The bytes of log since the last snapshot that make the next one due. On a full volume the old log takes
+   * the space: a snapshot is then due as soon as it frees more than it needs itself (H37).
+   */
+  get #dueBytes(): number {
+    if (!this.#node.lacksSpace) return this.#logBytes
+    return Math.min(this.#logBytes, Math.max(WORTHWHILE_BYTES, this.#lastBytes))
+  }
+
+  /**
+   * A snapshot from the leader is the newest in the store, but the log has overtaken it, and this node has
+   * not applied the entries up to its index yet, because a restore takes time.
+   */
+  get #isBehind(): boolean {
+    return this.#node.machine.appliedIndex < this.#node.snapshotIndex
+  }
+
+  /** Takes one now; joins the one that is being taken. */
+  async take(): Promise<{ readonly index: number; readonly revision: number }> {
+    if (this.inDoubt) throw new ConcordError('NOT_READY', 'no snapshot: the voters have different states')
+    if (this.#running === undefined && this.#isBehind) {
+      const why =
+        'no snapshot yet: this node is still applying a restore, and has a newer snapshot from the leader'
+      throw new ConcordError('NOT_READY', why, { retryable: true })
+    }
+    const { meta, revision } = await (this.#running ?? this.#start())
+    return { index: meta.index, revision }
+  }
+
+  async stop(): Promise<void> {
+    this.#stopping = true
+    await this.#running?.catch(() => undefined)
+  }
+
+  #start(): Promise<SnapshotDone> {
+    const covered = this.#sinceLast
+    const peakBytes = this.#peakBytes
+    this.#begunIndex = this.#node.machine.appliedIndex
+    this.#peakBytes = memoryUse(this.#node.machine).bytes
+    this.#running = this.#write().then(
+      (done) => {
+        this.#running = undefined
+        this.#sinceLast = Math.max(0, this.#sinceLast - covered)
+        this.#lastBytes = done.sizeBytes
+        this.#lastIndex = Math.max(this.#lastIndex, done.meta.index)
+        this.#node.snapshotTaken(done)
+        return done
+      },
+      (error: Error) => {
+        this.#running = undefined
+        this.#notBeforeMs = this.#clock.monotonicMs() + RETRY_MS
+        this.#peakBytes = Math.max(this.#peakBytes, peakBytes)
+        if (!isTransient(error)) this.#node.fail(error)
+        throw error
+      },
+    )
+    return this.#running
+  }
+
+  async #write(): Promise<SnapshotDone> {
+    const startedMs = this.#clock.monotonicMs()
+    const machine = this.#node.machine
+    const { revision } = machine
+    const dropThrough = Math.max(machine.retiredIndex, this.#failure.index)
+    const meta = this.#node.snapshotMeta(machine.appliedIndex)
+    const source = snapshotSource(machine)
+    this.#changeLog?.close()
+    let sizeBytes = 0
+    try {
+      const writer = await this.#store.create(meta)
+      try {
+        for (let chunk = source.next(CHUNK_BYTES); chunk !== undefined; chunk = source.next(CHUNK_BYTES)) {
+          if (this.#stopping)
+            throw new ConcordError('STOPPED', 'the node stopped while the snapshot was taken')
+          sizeBytes += chunk.length
+          await writer.write(chunk)
+          // Without this pause, the steps would follow each other directly if the store only buffers.
+          await new Promise<void>((resolve) => this.#clock.soon(resolve))
+        }
+        // Entries up to the snapshot are not replayed after a restart, so their changes must be on disk by
+        // now.
+        await this.#changeLog?.flush()
+        // Nor are they read again to find where their terms began.
+        await this.#recordCommit?.()
+        await writer.commit()
+      } catch (error) {
+        // The first error is the one to report; a store that has failed repeats it here.
+        await writer.abort().catch(() => undefined)
+        throw error
+      }
+    } finally {
+      source.close()
+    }
+    await this.#store.prune()
+    return { meta, revision, sizeBytes, dropThrough, durationMs: this.#clock.monotonicMs() - startedMs }
+  }
+}
+
+/**
+ * No space, a store that cannot be reached, too many changes in the meantime, or the node stops: nothing is lost, a later
+ * snapshot will do.
+ */
+function isTransient(error: Error): boolean {
+  return (
+    ConcordError.is(error) &&
+    ['STORAGE_FULL', 'NOT_READY', 'STOPPED', 'SNAPSHOT_TOO_OLD'].includes(error.code)
+  )
+}

@@ -1,0 +1,298 @@
+/**
+ * Changes of the cluster itself: of its membership, requested or due by policy, and transfers of leadership.
+ * The leader carries them out; other nodes send it theirs. A change is proposed until the membership is as
+ * requested, and the caller is answered when that is committed.
+ */
+import { ConcordError, type Outcome } from '../../errors.ts'
+import {
+  successorWithFasterDisk,
+  successorWithRoom,
+  isMembershipSettled,
+  membershipDue,
+  membershipNow,
+  proposeMembership,
+  status,
+} from '../../raft/index.ts'
+import type {
+  Membership,
+  MembershipChange,
+  NodeId,
+  CurrentMembership,
+  TransferEnd,
+} from '../../raft/index.ts'
+import { type Leader, type AdminResult, type AdminRequest, execute } from '../../node/admin.ts'
+import { decodeAdminResult } from '../peers/peer-answers.ts'
+import { encodeCall } from '../peers/peer-calls.ts'
+import { type RightsRevision, rightsHold } from '../../machine/index.ts'
+import type { AuthorizedCall } from '../../node/replicated-log.ts'
+import type { RaftNode } from '../node.ts'
+
+/**
+ * Computes the requested change from the current membership; undefined when nothing is left to do. Throws the
+ * reason when it is not possible.
+ */
+export type ChangeRequest = (current: CurrentMembership) => MembershipChange | undefined
+
+interface Pending {
+  readonly request: ChangeRequest
+  readonly deadlineMs: number
+  readonly rights: RightsRevision | undefined
+  readonly resolve: () => void
+  readonly reject: (error: Error) => void
+  proposed: boolean
+}
+
+interface Handover {
+  readonly to: NodeId | undefined
+  readonly resolve: (leader: NodeId | null) => void
+  readonly reject: (error: Error) => void
+}
+
+/** Most changes that may wait at once. */
+const MAX_PENDING = 256
+/**
+ * Free space that a node needs to take over from a leader whose volume is full, or whose disk is slow: plenty, or
+ * leadership returns.
+ */
+const SUCCESSOR_BYTES = 4 * 1024 * 1024
+/** Pause after a transfer that this node has started by itself: it may have failed. */
+const YIELD_AGAIN_MS = 5000
+/** Temporary reasons: the change is proposed again. */
+const TRANSIENT: ReadonlySet<string> = new Set(['notEstablished', 'inProgress', 'changedMeanwhile'])
+
+/** Permanent reasons. */
+const FINAL: ReadonlySet<string> = new Set(['lastVoter', 'tombstoned', 'invalid'])
+
+export class ClusterChanges implements Leader {
+  readonly #node: RaftNode
+  #pending: Pending[] = []
+  #handovers: Handover[] = []
+  #yieldsFromMs = -Infinity
+
+  constructor(node: RaftNode) {
+    this.#node = node
+  }
+
+  get isIdle(): boolean {
+    return this.#pending.length === 0 && this.#handovers.length === 0
+  }
+
+  // --------------------------------------------------------------------------------------- by the leader
+
+  /**
+   * Runs the operation on the leader. While leadership changes hands, it waits for the next leader, as long
+   * as the caller does.
+   */
+  async operate(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
+    for (;;) {
+      await this.#node.readPoint('strong', 0, call)
+      try {
+        return await this.#operateAtLeader(operation, call)
+      } catch (error) {
+        const isMoved =
+          ConcordError.is(error) && error.code === 'NOT_LEADER' && error.outcome === 'not-applied'
+        if (!isMoved) throw error
+      }
+    }
+  }
+
+  async #operateAtLeader(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
+    const leader = this.leader()
+    if (this.#node.leads || leader === null) return this.operateHere(operation, call)
+    const request = encodeCall({ kind: 'operate', operation, rights: call.rights })
+    return decodeAdminResult(await this.#node.ports.network.call(leader, request, call))
+  }
+
+  /** Runs the operation on this node, if it leads. */
+  async operateHere(operation: AdminRequest, call: AuthorizedCall): Promise<AdminResult> {
+    await this.#authorized(call)
+    return execute(this, operation, call)
+  }
+
+  /**
+   * Leadership transfers and questions to nodes outside the cluster are not proposed: they are authorized
+   * here. Proposed changes are authorized again by `#advanceOne`.
+   */
+  async #authorized(call: AuthorizedCall): Promise<void> {
+    while (call.rights !== undefined) {
+      if (!this.#node.leads) throw new ConcordError('NOT_LEADER', 'this node does not lead')
+      await this.#node.readPoint('strong', 0, call)
+      if (this.#isAuthorized(call.rights, 'not-applied')) return
+    }
+  }
+
+  /**
+   * False: not known yet. Checked against the committed state, which has every revocation that was ever
+   * confirmed.
+   */
+  #isAuthorized(rights: RightsRevision, outcome: Outcome): boolean {
+    const { machine, raft } = this.#node
+    if (machine.appliedIndex < status(raft).commitIndex) return false
+    if (rightsHold(machine, rights)) return true
+    const why = 'permissions have changed since the call was authorized'
+    throw new ConcordError('RIGHTS_CHANGED', why, { outcome, retryable: true })
+  }
+
+  // ------------------------------------------------------------------------------------ at the leader
+
+  get membership(): Membership {
+    return this.#node.membership
+  }
+
+  leader(): NodeId | null {
+    return this.#node.leader.id
+  }
+
+  invite(address: string, call: AuthorizedCall): Promise<NodeId> {
+    return this.#node.ports.network.invite(address, call)
+  }
+
+  /** Resolves when the membership is as requested, and committed. */
+  change(request: ChangeRequest, { deadlineMs, rights }: AuthorizedCall): Promise<void> {
+    if (!this.#node.leads) {
+      return Promise.reject(new ConcordError('NOT_LEADER', 'this node does not lead'))
+    }
+    if (this.#pending.length >= MAX_PENDING) {
+      return Promise.reject(new ConcordError('OVERLOADED', 'too many membership changes are waiting'))
+    }
+    const done = new Promise<void>((resolve, reject) => {
+      this.#pending.push({ request, deadlineMs, rights, resolve, reject, proposed: false })
+    })
+    this.advance()
+    return done
+  }
+
+  /** Proposes or completes the requested changes. Called in every turn. */
+  advance(): void {
+    if (this.#pending.length === 0) return
+    const settled = isMembershipSettled(this.#node.raft)
+    this.#pending = this.#pending.filter((pending) => !this.#advanceOne(pending, settled))
+  }
+
+  /** Proposes the change that the policy requires, if this node leads. */
+  maybeChangeMembership(): void {
+    if (!this.#node.leads) return
+    const due = membershipDue(this.#node.raft, this.#node.limits.voters)
+    if (due !== undefined && proposeMembership(this.#node.raft, this.#node.time(), due).ok)
+      this.#node.schedule()
+  }
+
+  /** True when the caller has been answered. */
+  #advanceOne(pending: Pending, settled: boolean): boolean {
+    const outcome = pending.proposed ? 'unknown' : 'not-applied'
+    if (!this.#node.leads) {
+      const why = 'this node does not lead any more'
+      pending.reject(new ConcordError('NOT_LEADER', why, { outcome, retryable: true }))
+      return true
+    }
+    if (this.#node.time().monotonicMs >= pending.deadlineMs) {
+      const why = 'the membership did not change in time'
+      pending.reject(new ConcordError('TIMEOUT', why, { outcome, retryable: true }))
+      return true
+    }
+    if (!settled) return false
+    try {
+      const change = pending.request(membershipNow(this.#node.raft))
+      if (change !== undefined) {
+        const { rights } = pending
+        return (rights === undefined || this.#isAuthorized(rights, outcome)) && this.#propose(pending, change)
+      }
+      pending.resolve()
+    } catch (error) {
+      pending.reject(error as Error)
+    }
+    return true
+  }
+
+  #propose(pending: Pending, change: MembershipChange): boolean {
+    const proposal = proposeMembership(this.#node.raft, this.#node.time(), change)
+    if (proposal.ok) {
+      pending.proposed = true
+      this.#node.schedule()
+      return false
+    }
+    if (TRANSIENT.has(proposal.reason)) return false
+    const { reason, message } = proposal
+    const retryable = !FINAL.has(reason)
+    pending.reject(new ConcordError('CHANGE_REFUSED', message, { details: { reason }, retryable }))
+    return true
+  }
+
+  /**
+   * Hands leadership to this voter, or to the one with the most complete log. Resolves with the new leader,
+   * as far as this node knows.
+   */
+  handOver(to?: NodeId): Promise<NodeId | null> {
+    const refusal = this.#node.refusal
+    if (refusal !== undefined) return Promise.reject(refusal)
+    const done = new Promise<NodeId | null>((resolve, reject) => {
+      this.#handovers.push({ to, resolve, reject })
+    })
+    this.#node.input({ type: 'transfer', to })
+    return done
+  }
+
+  /**
+   * Before a clean stop: hands leadership to the voter with the most complete log. If no voter can take over,
+   * the stop continues.
+   */
+  async yieldLeadership(timeoutMs: number): Promise<void> {
+    if (!this.#node.leads || this.membership.voters.length < 2) return
+    const deadline = { deadlineMs: this.#node.time().monotonicMs + timeoutMs }
+    await this.#node.within(this.handOver(), deadline).catch(() => undefined)
+  }
+
+  /** The volume here is full: leadership goes to a voter that has room, if there is one. At every tick. */
+  maybeYieldForSpace(): void {
+    this.#yieldTo(successorWithRoom)
+  }
+
+  /** The disk here is much slower than those of a quorum: leadership goes to a voter with a faster one. At every tick. */
+  maybeYieldForSlowDisk(): void {
+    const to = this.#yieldTo(successorWithFasterDisk)
+    if (to !== undefined) this.#node.events.slowDisk?.(to)
+  }
+
+  #yieldTo(find: typeof successorWithRoom): NodeId | undefined {
+    const { monotonicMs } = this.#node.time()
+    if (!this.#node.leads || monotonicMs < this.#yieldsFromMs) return undefined
+    const to = find(this.#node.raft, SUCCESSOR_BYTES)
+    if (to === undefined) return undefined
+    this.#yieldsFromMs = monotonicMs + YIELD_AGAIN_MS
+    this.#node.input({ type: 'transfer', to })
+    return to
+  }
+
+  /** Handles the results of transfers. */
+  handedOver(ends: readonly TransferEnd[]): void {
+    for (const { to, outcome } of ends) {
+      const all = this.#handovers
+      // A caller that has named no successor waits for the next one, and not for the refusal of a named one.
+      const isOfNamed = outcome === 'replaced' || outcome === 'notAVoter'
+      const isMeant = (handover: Handover): boolean =>
+        handover.to === to || (handover.to === undefined && !isOfNamed)
+      this.#handovers = all.filter((handover) => !isMeant(handover))
+      for (const { resolve, reject } of all.filter(isMeant)) {
+        if (outcome === 'done' || outcome === 'elsewhere') resolve(this.leader())
+        else
+          reject(
+            new ConcordError('CHANGE_REFUSED', HANDOVER_PROBLEMS[outcome], { details: { reason: outcome } }),
+          )
+      }
+    }
+  }
+
+  failAll(error: () => Error): void {
+    for (const { reject } of [...this.#pending, ...this.#handovers]) reject(error())
+    this.#pending = []
+    this.#handovers = []
+  }
+}
+
+const HANDOVER_PROBLEMS = {
+  timedOut: 'the other node did not take over within an election timeout',
+  notLeader: 'this node does not lead',
+  replaced: 'a later request hands leadership to another node',
+  notAVoter: 'only a voter can lead',
+  noTarget: 'no other voter answers',
+} as const

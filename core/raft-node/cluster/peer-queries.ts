@@ -1,0 +1,128 @@
+/** Asks the other members over the network: for their objections, their status and their memory quotas. */
+import type { MemberState, MemberStatus, MemoryLimits } from '../../api/types.ts'
+import type { Membership, NodeId } from '../../raft/index.ts'
+import type { LeaderView, NodePorts, NodeState } from '../../node/node-state.ts'
+import { decodeObjection, decodeState } from '../peers/peer-answers.ts'
+import { type PeerCall, encodeCall } from '../peers/peer-calls.ts'
+import type { CallDeadline } from '../../node/replicated-log.ts'
+import type { Objection, OtherMembers, Question } from '../../node/agreement/support-check.ts'
+
+/** A member that has not answered within this time counts as an objection, or is listed as unreachable. */
+const ANSWER_MS = 1000
+/** Interval between two requests for a member's report, once it has answered. */
+const POLL_MS = 5000
+
+export interface NodeWithPeers extends NodeState {
+  readonly leader: LeaderView
+  readonly ports: NodePorts
+  readonly membership: Membership
+}
+
+/** What a member has reported last. It also holds while the member is down. */
+interface Report {
+  readonly name: string
+  nextPollMs: number
+  /** The member has to load the state within these when it returns. */
+  limits: MemoryLimits | undefined
+  /** 0: unknown. */
+  maxApplyVersion: number
+}
+
+export class PeerQueries implements OtherMembers {
+  readonly #node: NodeWithPeers
+  readonly #reports = new Map<NodeId, Report>()
+
+  constructor(node: NodeWithPeers) {
+    this.#node = node
+  }
+
+  async objections(question: Question, deadline: CallDeadline): Promise<Objection[]> {
+    const others = Object.entries(this.#node.membership.members).filter(([id]) => id !== this.#node.id)
+    const all = await Promise.all(
+      others.map(([id, { name: member }]) =>
+        this.#call(id, question, deadline).then(
+          (answer): Objection => ({ member, reason: decodeObjection(answer), isAnswer: true }),
+          (error: Error): Objection => {
+            const reason = this.#hasReportedSupport(id, question) ? '' : error.message
+            return { member, reason, isAnswer: false }
+          },
+        ),
+      ),
+    )
+    return all.filter(({ reason }) => reason !== '')
+  }
+
+  /**
+   * Whether the last report of a member that does not answer shows that it supports an apply version. No other question is
+   * settled by a report: its answer depends on the member's config, which may be changing while the member is down.
+   */
+  #hasReportedSupport(id: NodeId, question: Question): boolean {
+    if (question.kind !== 'settings') return false
+    const { applyVersion = Infinity, ...others } = question.values
+    return Object.keys(others).length === 0 && applyVersion <= (this.#reports.get(id)?.maxApplyVersion ?? 0)
+  }
+
+  async statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
+    const { members } = this.#node.status()
+    const states = await Promise.all(
+      members.map(async ({ id }) =>
+        id === this.#node.id
+          ? own
+          : this.#call(id, { kind: 'state' }, deadline).then(decodeState, () => null),
+      ),
+    )
+    const commitIndex = Math.max(...states.map((state) => state?.commitIndex ?? 0))
+    return members.map((member, at) => {
+      const state = states[at] ?? null
+      const lag = state === null ? null : Math.max(0, commitIndex - state.appliedIndex)
+      return { ...member, reachable: state !== null, lag, state }
+    })
+  }
+
+  /** Called at every tick: asks for the members' reports, and passes their quotas on to the node's own. */
+  pollReports(): void {
+    const { members } = this.#node.membership
+    const nowMs = this.#node.nowMs()
+    for (const id of this.#reports.keys()) {
+      if (!Object.hasOwn(members, id) && this.#reports.delete(id)) this.#passQuotasOn()
+    }
+    for (const [id, { name }] of Object.entries(members)) {
+      if (id === this.#node.id) continue
+      const report = this.#reports.get(id) ?? {
+        name,
+        nextPollMs: nowMs,
+        limits: undefined,
+        maxApplyVersion: 0,
+      }
+      this.#reports.set(id, report)
+      if (nowMs >= report.nextPollMs) void this.#poll(id, report, nowMs)
+    }
+  }
+
+  async #poll(id: NodeId, report: Report, nowMs: number): Promise<void> {
+    report.nextPollMs = nowMs + ANSWER_MS
+    try {
+      const answer = await this.#call(id, { kind: 'state' }, { deadlineMs: report.nextPollMs })
+      const { memory, maxApplyVersion = 0 } = decodeState(answer)
+      report.limits = memory
+      report.maxApplyVersion = maxApplyVersion
+      report.nextPollMs = nowMs + POLL_MS
+      this.#passQuotasOn()
+    } catch {
+      // The next poll asks again.
+    }
+  }
+
+  #passQuotasOn(): void {
+    this.#node.memory.setOthers(
+      [...this.#reports.values()].flatMap(({ name, limits }) =>
+        limits === undefined ? [] : { name, limits },
+      ),
+    )
+  }
+
+  #call(id: NodeId, call: PeerCall, deadline: CallDeadline): Promise<Uint8Array> {
+    const deadlineMs = Math.min(deadline.deadlineMs, this.#node.nowMs() + ANSWER_MS)
+    return this.#node.ports.network.call(id, encodeCall(call), { ...deadline, deadlineMs })
+  }
+}

@@ -1,0 +1,135 @@
+/**
+ * Detects divergence (H46). At fixed indexes every voter computes the hash of its state and reports it to the
+ * leader; the leader writes the table of them to the log, and each node that applies it compares it with its
+ * own hash. A node stops if a strict majority of all voters agree on another hash. Without such a majority no
+ * node can tell which state is right: that is reported, and no snapshot is taken of a state in doubt.
+ *
+ * The voters also compare at each entry that reports the failure of a slice, which may have failed on one node alone.
+ *
+ * A lost report costs one comparison: the next index follows.
+ */
+import { ConcordError } from '../errors.ts'
+import { encodeHashes, stateHash } from '../machine/index.ts'
+import type { HashTable } from '../machine/index.ts'
+import { CommittedConflict } from '../raft/index.ts'
+import type { Index, NodeId } from '../raft/index.ts'
+import { encodeCall } from './peers/peer-calls.ts'
+import type { NodeWithPeers } from './cluster/peer-queries.ts'
+
+/** Entries between two comparisons. */
+export const COMPARE_EVERY = 128
+/** How long the leader waits for the last voters to report. */
+const REPORTS_MS = 2000
+const TIMEOUT_MS = 5000
+/** The number of indexes for which this node keeps its hash. */
+const REMEMBERED = 32
+
+/** The hashes of the voters at one index, and that of the node that has applied the table. */
+export interface Comparison {
+  readonly index: Index
+  readonly hashes: HashTable['hashes']
+  /** This node's hash at that index. */
+  readonly own: string
+}
+
+export class Divergence {
+  readonly #node: NodeWithPeers
+  /** This node's hashes, by index. */
+  readonly #own = new Map<Index, string>()
+  /** The hashes that the voters have reported for one index: only the newest one is collected. */
+  #reports:
+    | { readonly index: Index; readonly sinceMs: number; readonly hashes: Map<NodeId, string> }
+    | undefined
+
+  constructor(node: NodeWithPeers) {
+    this.#node = node
+  }
+
+  /**
+   * Called for each applied entry. Entries replayed at startup are compared, but not reported: their table is
+   * in the log.
+   *
+   * @param isRequested the entry requests a comparison.
+   * @throws `DIVERGED` - this node has another state than a majority of the voters.
+   */
+  applied(index: Index, table: HashTable | undefined, replay: boolean, isRequested = false): void {
+    if (isRequested || index % COMPARE_EVERY === 0) this.#note(index, replay)
+    if (table !== undefined) this.#compare(table)
+  }
+
+  #note(index: Index, replay: boolean): void {
+    const hash = stateHash(this.#node.machine)
+    this.#own.set(index, hash)
+    for (const old of this.#own.keys()) if (this.#own.size > REMEMBERED) this.#own.delete(old)
+    const voters = this.#voters()
+    const self = this.#node.id
+    if (replay || voters.length < 2 || !voters.includes(self)) return
+    if (this.#node.leads) return this.reported(self, index, hash)
+    const leader = this.#node.leader.otherId
+    if (leader === null) return
+    const request = encodeCall({ kind: 'hash', member: self, index, hash })
+    const deadline = { deadlineMs: this.#node.nowMs() + TIMEOUT_MS }
+    void this.#node.ports.network.call(leader, request, deadline).catch(() => undefined)
+  }
+
+  /** On the leader: a voter's hash at an index. */
+  reported(member: NodeId, index: Index, hash: string): void {
+    const voters = this.#voters()
+    if (!voters.includes(member) || index < (this.#reports?.index ?? 0)) return
+    if (this.#reports?.index !== index) {
+      this.#log()
+      this.#reports = { index, sinceMs: this.#node.nowMs(), hashes: new Map() }
+    }
+    this.#reports.hashes.set(member, hash)
+    if (voters.every((id) => this.#reports!.hashes.has(id))) this.#log()
+  }
+
+  /** Called at every tick: stops waiting for voters that have not reported in time. */
+  maybeCompare(): void {
+    if (this.#reports !== undefined && this.#node.nowMs() - this.#reports.sinceMs >= REPORTS_MS) this.#log()
+  }
+
+  /** A single voter has no other to be compared with. */
+  #log(): void {
+    const reports = this.#reports
+    this.#reports = undefined
+    if (reports === undefined || reports.hashes.size < 2 || !this.#node.leads) return
+    const table = { index: reports.index, voters: this.#voters().length, hashes: [...reports.hashes] }
+    void this.#node.proposeInternal((writer) => encodeHashes(writer, table)).catch(() => undefined)
+  }
+
+  #compare({ index, voters, hashes }: HashTable): void {
+    const own = this.#own.get(index)
+    if (own === undefined) return
+    const counts = new Map<string, number>()
+    for (const [, hash] of hashes) counts.set(hash, (counts.get(hash) ?? 0) + 1)
+    const agreed = [...counts].find(([, count]) => 2 * count > voters)
+    if (agreed !== undefined && agreed[0] !== own) throw diverged(index, own, agreed[0], agreed[1], voters)
+    this.#node.snapshots.inDoubt = agreed === undefined && [...counts.keys()].some((hash) => hash !== own)
+    if ([...counts.keys()].some((hash) => hash !== own)) this.#node.events.differing({ index, hashes, own })
+  }
+
+  #voters(): NodeId[] {
+    const { voters, outgoing } = this.#node.membership
+    return [...new Set([...voters, ...outgoing])]
+  }
+}
+
+/** Converts the error that stops a node to one for its users, if its log conflicts with the leader's. */
+export function causeOfEnd(error: unknown): Error {
+  if (!(error instanceof CommittedConflict)) return error as Error
+  const { index, leader } = error
+  const why = `the leader ${leader} has another history than this node: their logs differ at entry ${index}, and acknowledged writes may exist only here. Usually a member was started on an older copy of its data directory. This directory keeps those writes, and no node starts on it again. To continue with the leader's history, move it aside and start the node on an empty directory. To continue with this one, stop all members and run "npx concord-kv recover" on it`
+  return new ConcordError('DIVERGED', why, { cause: error, details: { index, leader } })
+}
+
+/** Whether a node has stopped because of a leader with another history. Its own data is intact then. */
+export const isOtherHistory = (error: Error): boolean => error.cause instanceof CommittedConflict
+
+const SET_ASIDE =
+  'The data directory is marked as unusable: keep a copy of it, and start the node on an empty directory'
+
+function diverged(index: Index, own: string, theirs: string, count: number, voters: number): ConcordError {
+  const why = `at index ${index} this node has a state (hash ${own}) other than ${count} of ${voters} voters (hash ${theirs}). ${SET_ASIDE}`
+  return new ConcordError('DIVERGED', why, { details: { index, own, agreed: theirs, count, voters } })
+}

@@ -1,0 +1,322 @@
+/**
+ * The loop of a node. One turn steps Raft with the inputs and the new commands, and handles its `Ready`: starts the
+ * write, sends the messages, and applies the committed entries. A turn never waits, neither for the disk nor for a
+ * plugin: one write is in flight, and what accumulates meanwhile forms the next one (group commit). core/node/turns.ts decides
+ * when a turn runs.
+ */
+import { holdSlab } from '../codec/slabs.ts'
+import { ConcordError } from '../errors.ts'
+import { tracesInAll } from '../machine/index.ts'
+import {
+  contactMs,
+  hasReady,
+  propose,
+  releasedIndex,
+  setRoom,
+  status,
+  step,
+  takeReady,
+  uncommittedBytes,
+} from '../raft/index.ts'
+import type { Entry, EntryId, Input, Persist, Ready, Time } from '../raft/index.ts'
+import { causeOfEnd } from './divergence.ts'
+import type { RaftNode } from './node.ts'
+import { failProposals, isFarBehind, noSpaceError, overloadedError } from '../node/proposals.ts'
+import { stoppedError } from '../node/state-errors.ts'
+import { noLeader, notInTime } from '../node/waiters.ts'
+
+/** With less free space than this the volume counts as full, though a few small commands may still fit. */
+const MIN_FREE_BYTES = 64 * 1024
+/** What a turn under load may write. With less free space, a node that has more is the better leader. */
+const TURN_BYTES = 1024 * 1024
+/** From this part of the change log's limit on, turns pause; for this long at the limit. */
+const CHANGE_BACKLOG = { from: 0.25, pauseMs: 40 } as const
+
+export function start(node: RaftNode): void {
+  const { changeLog, log } = node.ports
+  changeLog?.start(
+    (error) => fail(node, error),
+    () => node.clusterTimeNow(),
+  )
+  void log.failed.then((error) => fail(node, error))
+  node.ticker.start()
+  node.input({ type: 'tick' })
+}
+
+// ------------------------------------------------------------------------------------------ a turn
+
+/** An error thrown in a turn stops this node, and nothing else in its process. */
+export function turn(node: RaftNode): void {
+  if (node.isStopped) return
+  try {
+    const { raft } = node
+    const time = node.time()
+    setRoom(raft, node.ports.log.room())
+    for (const input of node.inputs.splice(0)) step(raft, time, input)
+    appendProposals(node, time)
+    if (hasReady(raft)) {
+      // Before `takeReady`: afterwards Raft counts the entries as applied, although they may wait in the applier's backlog.
+      const currentAtMs = time.monotonicMs - contactMs(raft, time)
+      handleReady(node, takeReady(raft), currentAtMs)
+    }
+    if (hasReady(raft)) node.turns.continueLater()
+    node.proposals.slabs.recycle(Math.min(releasedIndex(raft), node.machine.appliedIndex))
+    node.changes.advance()
+    reportMembership(node)
+    checkSpace(node)
+    node.snapshots.maybeSnapshot()
+    node.ticker.reschedule()
+    if (node.onDrained !== undefined && isIdle(node)) node.onDrained()
+  } catch (error) {
+    fail(node, causeOfEnd(error))
+  }
+}
+
+/** Passes the collected commands to Raft, or to the leader if that is another node. */
+function appendProposals(node: RaftNode, time: Time): void {
+  const { proposals, forwarding, leader } = node
+  if (!proposals.hasUnplaced) return
+  if (!leader.isHere) return forwarding.forward()
+  if (!leader.isReady || forwarding.isInFlight) return
+  const taken = proposals.take()
+  if (taken === undefined) return
+  const ids = propose(node.raft, time, taken.datas)
+  if (ids === undefined) return proposals.requeue(taken)
+  proposals.slabs.appended(taken.datas, ids)
+  proposals.place(taken, ids)
+  startTimers(node, ids)
+}
+
+/**
+ * Appends entries that a follower has collected, if this node leads.
+ *
+ * @throws the reason when they cannot be appended; then none of them is.
+ */
+export function appendForwarded(node: RaftNode, datas: readonly Uint8Array[]): EntryId {
+  const { raft, commandRefusal } = node
+  if (commandRefusal !== undefined) throw commandRefusal
+  const bytes = datas.reduce((sum, data) => sum + data.length, 0)
+  if (isFarBehind(node) || uncommittedBytes(raft) + bytes > node.limits.queueBytes) throw overloadedError()
+  node.schedule('event')
+  if (!node.hasSpaceFor(node.proposals.queuedBytes + bytes)) throw noSpaceError(node)
+  const ids = propose(raft, node.time(), datas)
+  if (ids !== undefined) {
+    startTimers(node, ids)
+    return ids[0]!
+  }
+  const { role, transferTo } = status(raft)
+  if (role === 'leader' && transferTo === null) throw overloadedError()
+  throw new ConcordError('NOT_LEADER', 'this node is handing over its leadership')
+}
+
+/** Begins to measure the commit and the replication of entries that this node has appended as leader. */
+function startTimers(node: RaftNode, ids: readonly EntryId[]): void {
+  node.commitTimes.appended(ids)
+  node.replicationTimes.appended(ids)
+}
+
+/** @param currentAtMs see `Applier.add`. */
+function handleReady(node: RaftNode, ready: Ready, currentAtMs: number): void {
+  const { reader, installs, applier, leader } = node
+  if (ready.persist !== undefined) persist(node, ready.persist)
+  for (const { to, message } of ready.send) node.ports.network.send(to, message)
+  if (ready.leadership !== undefined) {
+    if (leader.update(ready.leadership)) node.events.leadership(ready.leadership)
+    retryWithLeader(node)
+  }
+  reader.handleReady(ready)
+  installs.write(ready.snapshotWrites)
+  installs.read(ready.snapshotReads)
+  for (const read of ready.entryReads) void node.entryReads.read(read)
+  if (ready.installed !== undefined) applier.install(ready.installed, installs.take(ready.installed))
+  for (const entry of ready.committed) {
+    node.commitTimes.committed(entry)
+    applier.add(entry, currentAtMs)
+  }
+  if (ready.committed.length > 0) waitForChangeLog(node)
+  reader.advance()
+  if (ready.compact !== undefined) compact(node, ready.compact)
+  if (ready.transfersEnded.length > 0) node.changes.handedOver(ready.transfersEnded)
+  if (ready.removed !== undefined) fail(node, removedError(`at index ${ready.removed.index} of the log`))
+}
+
+/**
+ * Each file operation of the change log needs a pass of the event loop, so turns without a pause can record changes faster
+ * than they are written, until the history is lost. The pause is bounded: writes matter more than history.
+ */
+function waitForChangeLog({ ports, turns }: RaftNode): void {
+  const backlog = ports.changeLog?.backlog ?? 0
+  if (backlog > CHANGE_BACKLOG.from) turns.pause(backlog * CHANGE_BACKLOG.pauseMs)
+}
+
+/** Calls that wait for a leader are tried again. */
+function retryWithLeader(node: RaftNode): void {
+  node.forwarding.retry()
+  if (node.leader.id === null) return
+  node.reader.retry()
+  if (node.proposals.hasUnplaced) node.schedule('event')
+}
+
+function reportMembership(node: RaftNode): void {
+  const { membership } = node
+  if (membership === node.reportedMembership) return
+  node.reportedMembership = membership
+  node.events.membership(membership)
+}
+
+// ---------------------------------------------------------------------------------------- the disk
+
+/**
+ * Writes to the log store; Raft requests one write at a time. Any failure stops the node, because an fsync that failed
+ * cannot be repeated (H33). Only a write that a full volume has refused goes back to Raft (H37).
+ */
+function persist(node: RaftNode, { sequence, reset, batch }: Persist): void {
+  const { log } = node.ports
+  const startedMs = node.appendEvent.isWanted ? node.nowMs() : 0
+  // A snapshot from the leader may make Raft drop these entries during the write.
+  const releases = batch.entries.map(({ data }) => holdSlab(data))
+  const written =
+    reset === undefined
+      ? log.append(batch)
+      : log.reset(reset.meta, reset.hardState).then(() => log.append(batch))
+  void written.then(
+    () => {
+      if (node.appendEvent.isWanted) emitAppend(node, batch.entries, startedMs)
+      for (const release of releases) release()
+      endWrite(node, { type: 'persisted', sequence })
+    },
+    (error: Error) => {
+      const isFull = ConcordError.is(error) && error.code === 'STORAGE_FULL'
+      if (isFull) endWrite(node, { type: 'persistRefused', sequence })
+      else fail(node, error)
+    },
+  )
+}
+
+function endWrite(node: RaftNode, outcome: Input): void {
+  node.inputs.push(outcome)
+  node.turns.runOrRequest()
+}
+
+function emitAppend(node: RaftNode, entries: readonly Entry[], startedMs: number): void {
+  node.appendEvent.emit({
+    entries: entries.length,
+    lastIndex: entries.at(-1)?.index ?? 0,
+    bytes: entries.reduce((sum, { data }) => sum + data.length, 0),
+    durationMs: node.nowMs() - startedMs,
+    traces: tracesInAll(entries.map(({ data }) => data)),
+  })
+}
+
+/** Runs beside the writes: deleting whole files does not touch the one that is written to. */
+function compact(node: RaftNode, index: number): void {
+  node.compaction = node.compaction
+    .then(() => node.ports.log.compact(index))
+    .catch((error: Error) => fail(node, error))
+}
+
+/** Reports when space runs out, and when there is some again. In every turn, so that an idle follower notices too. */
+function checkSpace(node: RaftNode): void {
+  const { log } = node.ports
+  const isFull = !log.hasRoom(MIN_FREE_BYTES)
+  if (isFull === node.isFull) return
+  node.isFull = isFull
+  node.events.space(isFull, log.isOutOfFiles === true)
+}
+
+/** Once a leader has sent again what a power failure may have lost, later starts need not check for it. */
+function maybeSettleTail(node: RaftNode): void {
+  if (node.settleTail === undefined || node.isTailInDoubt) return
+  node.settleTail().catch((error: Error) => fail(node, error))
+  node.settleTail = undefined
+}
+
+// ------------------------------------------------------------------------------------------ a tick
+
+/** Rejects the calls whose deadline has passed, runs the periodic work of each part, and then a turn. */
+export function tick(node: RaftNode): void {
+  if (node.isStopped) return
+  try {
+    const { changes, ports } = node
+    const unsent = node.leader.id === null ? () => noLeaderError(node, 'is known') : notInTime
+    node.proposals.expire(node.nowMs(), unsent)
+    node.reader.expire(() => noLeaderError(node, 'responded in time'))
+    node.expiry.maybeExpire()
+    changes.maybeChangeMembership()
+    if (!ports.log.hasRoom(TURN_BYTES)) changes.maybeYieldForSpace()
+    changes.maybeYieldForSlowDisk()
+    if (node.lacksSpace) ports.changeLog?.freeSpace()
+    node.divergence.maybeCompare()
+    node.memberQueries.agreement.maybeAgree()
+    node.memberQueries.sliceAgreement.maybeAgree()
+    node.peerQueries.pollReports()
+    node.memory.check()
+    node.sliceFailures.maybeRecord()
+    node.installs.closeIdleReader()
+    node.missingChanges?.maybeFetch()
+    maybeSettleTail(node)
+    retryWithLeader(node)
+    node.inputs.push({ type: 'tick' })
+    node.turns.run()
+  } catch (error) {
+    fail(node, causeOfEnd(error))
+  }
+}
+
+function noLeaderError(node: RaftNode, what: string): ConcordError {
+  const { role, term, membership } = status(node.raft)
+  const { waitsFor, dataRefusal } = node.ports.network
+  return noLeader(what, { role, term, voters: membership.voters, waitsFor, dataRefusal })
+}
+
+// ---------------------------------------------------------------------------------------- stopping
+
+/** No call waits for this node. */
+export function isIdle({ proposals, reader, changes }: RaftNode): boolean {
+  return proposals.isIdle && reader.isIdle && changes.isIdle
+}
+
+export async function drain(node: RaftNode, timeoutMs: number): Promise<void> {
+  if (node.isStopped || node.onDrained !== undefined) return
+  const { clock } = node.ports
+  const { promise, resolve } = Promise.withResolvers<void>()
+  node.onDrained = resolve
+  const timer = clock.after(timeoutMs, () => resolve(), { keepAlive: true })
+  // Also records how far the clocks have advanced since the last tick.
+  node.input({ type: 'tick' })
+  await promise
+  clock.cancel(timer)
+}
+
+export async function stop(node: RaftNode, error: Error | undefined): Promise<void> {
+  if (!node.isStopped) halt(node, error ?? new ConcordError('STOPPED', 'the node has been closed'))
+  await node.installs.stop()
+  await node.snapshots.stop()
+  await node.ports.changeLog?.stop()
+  // A write in flight is not awaited: it may wait for space for ever, and ends when the log store is closed.
+  await node.compaction
+}
+
+export function fail(node: RaftNode, error: Error): void {
+  if (node.isStopped) return
+  step(node.raft, node.time(), { type: 'storageFailed' })
+  halt(node, error)
+  node.events.failed(error)
+}
+
+/** Stops the loop, and rejects all waiting calls. */
+function halt(node: RaftNode, cause: Error): void {
+  const stopped = (): ConcordError => stoppedError(cause)
+  node.stopCause = cause
+  node.ticker.stop()
+  node.applier.clearBacklog()
+  failProposals(node.proposals, cause)
+  node.reader.failAll(stopped)
+  node.changes.failAll(stopped)
+  node.onDrained?.()
+}
+
+export function removedError(where: string): ConcordError {
+  const why = `this node was removed from its cluster, ${where}, and its data has no further use: to take part again, start it on an empty directory`
+  return new ConcordError('NODE_REMOVED', why)
+}

@@ -1,0 +1,26 @@
+/** The calls and messages that a node exchanges with its peers. */
+import { ConcordError } from '../../errors.ts'
+import type { PeerStats, Transport } from '../../ports.ts'
+import type { NodeId } from '../../raft/index.ts'
+import type { AuthorizedCall } from '../../node/replicated-log.ts'
+
+export interface Network extends Pick<Transport, 'send' | 'call'> {
+  /** On the leader: admits the empty node at an address, and resolves with its id. */
+  invite(address: string, call: AuthorizedCall): Promise<NodeId>
+  /** Statistics of the connections to the members; for metrics. */
+  readonly peerStats: readonly PeerStats[]
+  /** While this node belongs to no cluster: what it waits for, in words, or why it was refused. */
+  readonly waitsFor: string | undefined
+  /** Why a peer has refused this node's data since its last new connection, in words. */
+  readonly dataRefusal?: string | undefined
+}
+
+const ALONE = 'this node is configured without peers'
+
+export const noPeers: Network = {
+  peerStats: [],
+  waitsFor: undefined,
+  send: () => {},
+  call: () => Promise.reject(new ConcordError('NO_LEADER', ALONE)),
+  invite: () => Promise.reject(new ConcordError('CHANGE_REFUSED', ALONE, { retryable: false })),
+}

@@ -1,0 +1,117 @@
+/** Answers to the calls between members (peer-calls.ts), as bytes: a result, or a refusal. */
+import { Reader, Writer } from '../../codec/bytes.ts'
+import { decodeValue, encodeValue } from '../../codec/index.ts'
+import type { ConcordError } from '../../errors.ts'
+import type { ChangeBlock } from '../../ports.ts'
+import type { EntryId } from '../../raft/index.ts'
+import type { MemberState } from '../../api/types.ts'
+import { memberStateOf } from '../../node/agreement/member-data.ts'
+import type { AdminResult } from '../../node/admin.ts'
+import { CALL_BYTES, MAX_OPERATION_BYTES } from './peer-calls.ts'
+import type { ReadPoint } from '../../node/read-waiters.ts'
+import { errorOf, refusalOf } from './refusal.ts'
+
+/** A piece of a block of the change log, with the description of the whole block. */
+export interface ChangesPiece extends ChangeBlock {
+  readonly piece: Uint8Array
+}
+
+const DONE = 0
+const REFUSED = 1
+
+export const encodePlaced = ({ index, term }: EntryId): Uint8Array =>
+  answer((writer) => {
+    writer.varint(index)
+    writer.varint(term)
+  })
+
+export const decodePlaced = (bytes: Uint8Array): EntryId =>
+  opened(bytes, (reader) => ({ index: reader.varint(), term: reader.varint() }))
+
+export const encodePoint = ({ index, clusterTime }: ReadPoint): Uint8Array =>
+  answer((writer) => {
+    writer.varint(index)
+    writer.f64le(clusterTime)
+  })
+
+export const decodePoint = (bytes: Uint8Array): ReadPoint =>
+  opened(bytes, (reader) => ({ index: reader.varint(), clusterTime: reader.f64le() }))
+
+export const encodeAdminResult = (operated: AdminResult): Uint8Array =>
+  answer((writer) => encodeValue(writer, operated, MAX_OPERATION_BYTES))
+
+export const decodeAdminResult = (bytes: Uint8Array): AdminResult =>
+  opened(bytes, (reader) => {
+    const { leader, member } = decodeValue(reader.bytes(reader.remaining)) as Readonly<
+      Record<string, unknown>
+    >
+    return {
+      leader: typeof leader === 'string' ? leader : null,
+      member: typeof member === 'string' ? member : undefined,
+    }
+  })
+
+export const encodeState = (state: MemberState): Uint8Array =>
+  answer((writer) => encodeValue(writer, state, MAX_OPERATION_BYTES))
+
+export const decodeState = (bytes: Uint8Array): MemberState =>
+  opened(bytes, (reader) => memberStateOf(decodeValue(reader.bytes(reader.remaining))))
+
+/** Empty: no objection. */
+export const encodeObjection = (why: string): Uint8Array =>
+  answer((writer) => writer.utf8(why.toWellFormed()))
+
+export const decodeObjection = (bytes: Uint8Array): string => opened(bytes, (reader) => reader.utf8())
+
+export const encodeChanges = ({ piece, ...block }: ChangesPiece): Uint8Array =>
+  answer((writer) => {
+    const { after, revision, index, term, clusterTime, sizeBytes } = block
+    for (const number of [after, revision, index, term, sizeBytes]) writer.varint(number)
+    writer.f64le(clusterTime)
+    writer.bytes(piece)
+  })
+
+export const decodeChanges = (bytes: Uint8Array): ChangesPiece =>
+  opened(bytes, (reader) => ({
+    after: reader.varint(),
+    revision: reader.varint(),
+    index: reader.varint(),
+    term: reader.varint(),
+    sizeBytes: reader.varint(),
+    clusterTime: reader.f64le(),
+    piece: reader.bytes(reader.remaining),
+  }))
+
+export function encodeRefusal(error: unknown): Uint8Array {
+  const { code, message, outcome, retryable } = refusalOf(error)
+  const writer = new Writer(CALL_BYTES)
+  writer.u8(REFUSED)
+  writer.utf8(code)
+  writer.utf8(message)
+  writer.u8(outcome === 'unknown' ? 1 : 0)
+  writer.u8(retryable ? 1 : 0)
+  return writer.take()
+}
+
+function answer(write: (writer: Writer) => void): Uint8Array {
+  const writer = new Writer(CALL_BYTES)
+  writer.u8(DONE)
+  write(writer)
+  return writer.take()
+}
+
+/** Throws the error in the answer, or `MalformedError`. */
+function opened<T>(bytes: Uint8Array, read: (reader: Reader) => T): T {
+  const reader = new Reader(bytes)
+  if (reader.u8() === REFUSED) throw readRefusal(reader)
+  const value = read(reader)
+  reader.finish()
+  return value
+}
+
+function readRefusal(reader: Reader): ConcordError {
+  const code = reader.utf8()
+  const message = reader.utf8()
+  const outcome = reader.u8() === 0 ? 'not-applied' : 'unknown'
+  return errorOf({ code, message, outcome, retryable: reader.u8() === 1 })
+}

@@ -1,0 +1,386 @@
+/**
+ * Manages the node's connections: which nodes may connect and in which role, what they may ask, and which
+ * members this node keeps connected to. How it gets into a cluster is in cluster/bootstrap.ts; calls between members
+ * are in rpc-handlers.ts.
+ */
+import { ConcordError } from '../../errors.ts'
+import type {
+  Acknowledged,
+  Caller,
+  Hello,
+  IdentityStore,
+  NodeDescriptor,
+  HandshakeInfo,
+  PeerStats,
+  Transport,
+  TransportHandlers,
+  TransportNotice,
+  AdmissionResult,
+} from '../../ports.ts'
+import { readdress } from '../../raft/index.ts'
+import type { EntryId, Index, Membership, Message, NodeId } from '../../raft/index.ts'
+import { idOf } from '../../base/address.ts'
+import type { ClusterBootstrap } from '../cluster/bootstrap.ts'
+import { decodeHistory } from './history-message.ts'
+import {
+  decodeJoinRequest,
+  encodeAnswer,
+  encodeError,
+  type JoinAnswer,
+  type JoinRequest,
+  type NodeInfo,
+} from './join-messages.ts'
+import { encodeObjection, encodeRefusal } from './peer-answers.ts'
+import { lacks, MemberHistory } from '../cluster/member-history.ts'
+import type { ConsensusView } from '../log-status.ts'
+import type { Network } from './network.ts'
+import type { ClusterChanges, ChangeRequest } from '../cluster/cluster-changes.ts'
+import { MemberAdmission } from '../cluster/member-admission.ts'
+import type { CallDeadline } from '../../node/replicated-log.ts'
+import { PeerAddresses } from './peer-addresses.ts'
+import { isOfKind } from './value-message.ts'
+
+/** Another run of the same incarnation counts as alive if it was heard within this time. */
+const ALIVE_MS = 3000
+/** How long a change of a member's address may wait for the log. */
+const READDRESS_MS = 5000
+
+/** The interface of the node for its peers. */
+export interface PeeringNode {
+  readonly leads: boolean
+  readonly consensus: ConsensusView
+  readonly changes: Pick<ClusterChanges, 'change'>
+  receive(from: NodeId, message: Message): void
+  peerLost(id: NodeId): void
+  peerRegressed(id: NodeId): void
+  answer(request: Uint8Array): Promise<Uint8Array>
+  status(): { readonly leader: NodeId | null }
+  nowMs(): number
+  /** A member reports that this node was removed permanently, so the node stops. */
+  wasRemoved(): void
+}
+
+export interface PeeringParts {
+  readonly transport: Transport
+  readonly identity: IdentityStore
+  readonly clusterName: string
+  readonly runId: string
+  readonly previousRunId: string | null
+  /** Where other members reach this node. */
+  readonly address: string
+  /**
+   * Acknowledged writes may be lost in a power failure of one machine: a peer of an earlier version, which does not say
+   * whether that has happened, is not refused as an old copy when it returns with a shorter log.
+   */
+  readonly mayLoseTail: boolean
+  /** A member is replaced by a node of its name at another address when it has been silent for so long. */
+  readonly replaceAfterMs: number
+  report(notice: TransportNotice): void
+}
+
+export class Peering implements Network, TransportHandlers {
+  readonly #parts: PeeringParts
+  readonly #self: NodeId
+  #node!: PeeringNode
+  #bootstrap!: ClusterBootstrap
+  #admission!: MemberAdmission
+  readonly addresses: PeerAddresses
+  readonly history = new MemberHistory()
+  /**
+   * The node takes part in consensus. Before that, no Raft message may reach it, because what it acknowledged
+   * would be lost.
+   */
+  #begun: boolean
+  #dataRefusal: string | undefined
+
+  constructor(parts: PeeringParts) {
+    this.#parts = parts
+    this.addresses = new PeerAddresses(parts.transport, parts.address)
+    this.#self = idOf(parts.identity)
+    this.#begun = parts.identity.clusterId !== ''
+    this.history.learn(parts.identity.history ?? [])
+  }
+
+  get hasLeader(): boolean {
+    return this.#node.status().leader !== null
+  }
+
+  get self(): NodeDescriptor {
+    const { identity, address } = this.#parts
+    return { name: identity.name, incarnation: identity.incarnation, address }
+  }
+
+  /** Opens the port for peers. Resolves with the address that was bound. */
+  listen(node: PeeringNode, bootstrap: ClusterBootstrap): Promise<string> {
+    this.#node = node
+    this.#bootstrap = bootstrap
+    this.#admission = new MemberAdmission(this.#parts, node, this)
+    return this.#parts.transport.listen(this)
+  }
+
+  close(): Promise<void> {
+    return this.#parts.transport.close()
+  }
+
+  /** Keeps what is known of the other members' data for the next start: all of them may be stopped. */
+  async remember(): Promise<void> {
+    const { records } = this.history
+    if (records.length > 0) await this.#parts.identity.update({ history: records })
+  }
+
+  /**
+   * Keeps connections to the current members, and checks new members again. A removed member keeps the
+   * connections that it has dialled: over them it learns of its removal (H58).
+   */
+  membership({ members }: Membership): void {
+    this.history.keep((id) => Object.hasOwn(members, id))
+    const come = this.addresses.record(members).filter((id) => id !== this.#self)
+    for (const id of come) this.#parts.transport.reconnect(id)
+  }
+
+  /** This node has become leader: it records the current addresses of all members in the log. */
+  leads(): void {
+    this.#readdress(this.#self, this.#parts.address)
+    for (const [id, address] of this.addresses.announced) this.#readdress(id, address)
+  }
+
+  /** This node has become a member of a cluster. */
+  joined(): void {
+    this.#begun = true
+    this.#parts.transport.reconnect()
+  }
+
+  // ------------------------------------------------------------------------------------ to the peers
+
+  send(to: NodeId, message: Message): void {
+    this.#parts.transport.send(to, message)
+  }
+
+  call(
+    to: NodeId | { readonly address: string },
+    request: Uint8Array,
+    deadline: CallDeadline,
+  ): Promise<Uint8Array> {
+    return this.#parts.transport.call(to, request, deadline)
+  }
+
+  invite(address: string, deadline: CallDeadline): Promise<NodeId> {
+    return this.#admission.invite(address, deadline)
+  }
+
+  get peerStats(): readonly PeerStats[] {
+    return this.#parts.transport.stats().peers
+  }
+
+  get dataRefusal(): string | undefined {
+    return this.#dataRefusal
+  }
+
+  get waitsFor(): string | undefined {
+    return this.#parts.identity.clusterId === '' ? this.#bootstrap.waitsFor : undefined
+  }
+
+  // ---------------------------------------------------------------------------------- from the peers
+
+  hello(): Hello {
+    const { identity, clusterName, runId, previousRunId } = this.#parts
+    const { clusterId } = identity
+    const { durable: last, isInDoubt } = this.#node.consensus
+    const mayHaveLost = isInDoubt || last.term <= (identity.lossTerm ?? -1)
+    const lossRun = isInDoubt ? '' : (identity.lossRun ?? '')
+    const runs = { runId, previousRunId: previousRunId ?? '' }
+    return {
+      ...this.self,
+      clusterName,
+      clusterId,
+      ...runs,
+      last,
+      mayHaveLost,
+      lossRun,
+      readsTermStarts: true,
+    }
+  }
+
+  acknowledged(): Acknowledged {
+    return { ...this.#node.consensus.acknowledged(), committed: this.history.entries() }
+  }
+
+  /** See `ConsensusView.committedOn`. */
+  committedOn(): ReturnType<ConsensusView['committedOn']> {
+    return this.#node.consensus.committedOn()
+  }
+
+  /** See `ConsensusView.commitRecord`; undefined while this node belongs to no cluster. */
+  commitRecord(): ReturnType<ConsensusView['commitRecord']> {
+    return this.#begun ? this.#node.consensus.commitRecord() : undefined
+  }
+
+  admit({
+    id,
+    hello,
+    dialled,
+    expected,
+    byAddress,
+    otherRuns,
+    acknowledged,
+  }: HandshakeInfo): AdmissionResult {
+    const { identity, clusterName } = this.#parts
+    const { clusterId } = identity
+    if (hello.clusterName !== clusterName) {
+      return denial('WRONG_CLUSTER', `expected cluster ${clusterName}, found ${hello.clusterName}`)
+    }
+    if (clusterId !== '' && hello.clusterId !== '' && hello.clusterId !== clusterId) {
+      const why = `another cluster of the same name: expected id ${clusterId}, found ${hello.clusterId}`
+      return denial('WRONG_CLUSTER', why)
+    }
+    if (expected !== undefined && expected !== id)
+      return denial('WRONG_NODE', `expected ${expected}, found ${id}`)
+    const living = otherRuns.find(({ heardAgoMs }) => heardAgoMs < ALIVE_MS)
+    if (living !== undefined) {
+      return denial('SECOND_RUN', `another process runs as ${id}: its data directory is a copy of yours`)
+    }
+    // A node that belongs to a cluster dials its members again, and is then checked again.
+    const isBehind = dialled ? hello.clusterId === '' : !this.#begun
+    const isAhead = dialled ? this.#begun : hello.clusterId !== ''
+    if (isBehind && isAhead && byAddress !== true)
+      return denial('NOT_FOUNDED', 'one of the two belongs to no cluster yet')
+    if (!this.#begun || hello.clusterId === '') return { accept: 'guest' }
+    const { membership, isSettled } = this.#node.consensus
+    const { members, removed } = membership
+    if (!Object.hasOwn(members, id)) {
+      // The cluster admitted every node that has its id. This node may be behind, and the peer may lead (4.1:
+      // "a server accepts AppendEntries requests from a leader that is not part of the server's latest
+      // configuration").
+      return removed.includes(id) && isSettled
+        ? denial('REMOVED', `${id} was removed from the cluster`)
+        : { accept: 'member' }
+    }
+    const refusal = this.#checkData(id, hello, acknowledged)
+    if (refusal !== undefined) return refusal
+    if (acknowledged !== undefined) this.history.admitted(id, hello)
+    this.addresses.announced.set(id, hello.address)
+    this.#readdress(id, hello.address)
+    return { accept: 'member' }
+  }
+
+  /** Addresses are data: a member's current address goes through the log, to all members (H61). */
+  #readdress(id: NodeId, address: string): void {
+    const { leads, consensus, changes } = this.#node
+    if (!leads || consensus.membership.members[id]?.address === address) return
+    const request: ChangeRequest = (current) => {
+      const info = current.membership.members[id]
+      return info === undefined || info.address === address ? undefined : readdress(current, id, address)
+    }
+    const deadline = { deadlineMs: this.#node.nowMs() + READDRESS_MS }
+    // If it fails, it is requested again when the member reconnects, or this node leads again.
+    void changes.change(request, deadline).catch(() => undefined)
+  }
+
+  /** Whether the data of a member is an older copy of what it was (H44). */
+  #checkData(id: NodeId, hello: Hello, before: Acknowledged | undefined): AdmissionResult | undefined {
+    const { last, mayHaveLost = this.#parts.mayLoseTail } = hello
+    const missing = before && this.#missing(id, last, before)
+    if (missing !== undefined && this.history.mayLack(id, { ...hello, mayHaveLost }, missing.run)) {
+      this.#node.peerRegressed(id)
+    } else if (missing !== undefined) {
+      return older(
+        `${id} has acknowledged entry ${missing.index} of the log, and has it only up to entry ${last.index}`,
+      )
+    }
+    if (!this.history.isFork(id, hello)) return undefined
+    return older(`${id} has been started from the same data before, and has written since`)
+  }
+
+  /**
+   * An entry that the member had acknowledged when it was asked for its log, and lacks: one that was committed, under any
+   * leader; or any one of this leader's term. In another term it may have lost what was not committed. `run`: the run that
+   * acknowledged it, if known.
+   */
+  #missing(
+    id: NodeId,
+    last: EntryId,
+    before: Acknowledged,
+  ): { readonly index: Index; readonly run: string | undefined } | undefined {
+    const committed = before.committed?.get(id)
+    if (committed !== undefined && lacks(last, committed)) {
+      return { index: committed.index, run: this.history.ranWith(id) }
+    }
+    const { term, upTo } = this.#node.consensus.acknowledged()
+    const matchIndex = before.term === term && upTo.has(id) ? (before.upTo.get(id) ?? 0) : 0
+    return last.index < matchIndex ? { index: matchIndex, run: this.history.runOf(id) } : undefined
+  }
+
+  message(from: NodeId, message: Message): void {
+    if (this.#begun) this.#node.receive(from, message)
+  }
+
+  peerLost(id: NodeId): void {
+    this.#node.peerLost(id)
+  }
+
+  report(notice: TransportNotice): void {
+    const { kind, reason, message } = notice
+    if (kind === 'refusedBy' && reason === 'REMOVED') this.#node.wasRemoved()
+    if (kind === 'refusedBy' && (reason === 'REGRESSED' || reason === 'SECOND_RUN')) {
+      this.#dataRefusal = `${reason}: ${message}`
+    }
+    if (kind === 'connected') this.#dataRefusal = undefined
+    this.#parts.report(notice)
+  }
+
+  async answer(from: Caller, request: Uint8Array): Promise<Uint8Array> {
+    if (isOfKind('join', request)) return this.#answerJoinRequest(request)
+    if (!from.isMember)
+      return encodeRefusal(new ConcordError('NOT_READY', `${from.id} is no member of this cluster`))
+    return isOfKind('history', request) ? this.#learn(request) : this.#node.answer(request)
+  }
+
+  /** Members that turn out to be older copies were admitted before this node knew: they are checked again. */
+  #learn(bytes: Uint8Array): Uint8Array {
+    try {
+      const { members } = this.#node.consensus.membership
+      const records = decodeHistory(bytes).filter(({ id }) => Object.hasOwn(members, id))
+      for (const id of this.history.learn(records)) this.#parts.transport.reconnect(id)
+      return encodeObjection('')
+    } catch (error) {
+      return encodeRefusal(error)
+    }
+  }
+
+  async #answerJoinRequest(bytes: Uint8Array): Promise<Uint8Array> {
+    try {
+      return encodeAnswer(await this.#handleJoinRequest(decodeJoinRequest(bytes)))
+    } catch (error) {
+      return encodeError(error)
+    }
+  }
+
+  async #handleJoinRequest(request: JoinRequest): Promise<NodeInfo | JoinAnswer | undefined> {
+    switch (request.kind) {
+      case 'who':
+        return this.#bootstrap.describe()
+      case 'accept':
+        await this.#bootstrap.accept(request.founding)
+        return undefined
+      case 'founded':
+        await this.#bootstrap.founded(request.founding)
+        return undefined
+      case 'welcome':
+        await this.#bootstrap.admitted(request.founding)
+        return undefined
+      case 'join':
+        return { founding: await this.#admission.admit(request.node, request.passedOn) }
+    }
+  }
+}
+
+const older = (why: string): AdmissionResult =>
+  denial('REGRESSED', `${why}: its data is an older copy. Start it on an empty directory`)
+
+const denial = (
+  reason: Exclude<AdmissionResult, { readonly accept: unknown }>['refuse'],
+  message: string,
+): AdmissionResult => ({
+  refuse: reason,
+  message,
+})

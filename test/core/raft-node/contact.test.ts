@@ -1,0 +1,78 @@
+/** The age that a node reports for its state while it applies a long restore. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import {
+  USERS,
+  encodePut,
+  encodeRestore,
+  encodeSettings,
+  encodeSpace,
+  snapshotSource,
+} from '../../../core/machine/index.ts'
+import type { RaftNode } from '../../../core/raft-node/node.ts'
+import { TestClock, heldNode } from '../node/held.ts'
+
+const KEYS = 2000
+
+/** A clock that advances with each reading. */
+class SlowClock extends TestClock {
+  stepMs = 0
+  /** Called whenever the node yields to the event loop. */
+  look = (): void => {}
+
+  override monotonicMs(): number {
+    return (this.nowMs += this.stepMs)
+  }
+
+  override soon(run: () => void): void {
+    super.soon(() => {
+      this.look()
+      run()
+    })
+  }
+}
+
+test('a node that is still replacing its keys does not count as up to date, whatever messages it receives', async () => {
+  const clock = new SlowClock()
+  const { driver, failures } = await heldNode({}, 1, clock)
+  const propose = async <R>(encode: Parameters<RaftNode['propose']>[0]): Promise<R> => {
+    const done = driver.propose<R>(encode, { deadlineMs: Infinity })
+    await clock.settle()
+    return done
+  }
+  for (let i = 0; i < KEYS; i++)
+    void driver.propose((w) => encodePut(w, { space: USERS }, `k${i}`, i, undefined, 100), {
+      deadlineMs: Infinity,
+    })
+  await propose((w) => encodeSettings(w, { space: USERS }, { applyVersion: 2 }))
+  const { space } = await propose<{ space: number }>((w) => encodeSpace(w, { space: USERS }, 'backup'))
+  const source = snapshotSource(driver.machine)
+  const state: Uint8Array[] = []
+  for (let chunk = source.next(1 << 20); chunk !== undefined; chunk = source.next(1 << 20))
+    state.push(Buffer.from(chunk))
+  source.close()
+  const bytes = new Uint8Array(Buffer.concat(state))
+  await propose((w) => encodePut(w, { space }, 'r/0', bytes, undefined, 1 << 20))
+  const { appliedIndex } = driver.machine
+
+  const ages: number[] = []
+  clock.look = () => {
+    clock.nowMs += 100
+    if (driver.machine.appliedIndex === appliedIndex) ages.push(driver.contactMs())
+  }
+  clock.stepMs = 3
+  const plan = { staged: 'r/', parts: 1, prefix: '', spaces: {}, clusterTime: 0, elapsedMs: 0 }
+  const { restored } = await propose<{ restored: number }>((w) => encodeRestore(w, { space }, plan))
+  clock.stepMs = 0
+  clock.look = () => {}
+  assert.equal(restored, KEYS)
+  assert.ok(Math.max(...ages) > 1000, `${Math.max(...ages)} ms at most`)
+  assert.deepEqual(
+    ages.slice(-10),
+    ages.slice(-10).toSorted((a, b) => a - b),
+    'it grows until the restore is complete',
+  )
+  assert.ok(driver.contactMs() < 100, `${driver.contactMs()} ms afterwards`)
+  assert.deepEqual(failures, [])
+  await driver.stop()
+})
