@@ -8,7 +8,7 @@ import { compareWithBaseline, readRun, storeBaseline } from './baseline.ts'
 import { reportOf } from './child.ts'
 import { combine } from './combine.ts'
 import { environment } from './environment.ts'
-import { publish } from './publish/publish.ts'
+import { publish, quote } from './publish/publish.ts'
 import { describeEnvironment, describeSuite, describeTargets, type Run, save, table } from './report.ts'
 import type { Settings, SuiteResult } from './suite.ts'
 import { SUITES, withImplied } from './suites/index.ts'
@@ -21,12 +21,16 @@ const USAGE = `npm run bench                      all suites
 npm run bench -- SUITE ...         only these
 npm run bench -- compare [FILE]    compares the newest run, or the one in a file, with bench/baseline.json
 npm run bench -- baseline [FILE]   stores a run as the baseline
-npm run bench -- publish [FILE]    writes a run into docs/internals/performance.md, and draws its chart
+npm run bench -- publish [FILE]    writes a run into docs/internals/performance.md, its chart, bench/README.md,
+                                   and the pages that repeat its figures
+npm run bench -- quote             only copies the figures of performance.md to the pages that repeat them
 
 --quick          only checks that the suites work: the figures are meaningless
 --full           ops: every operation at 1, 16, 256 and 2048 callers, with 100 B, 1 KiB and 10 KiB
 --rounds N       default ${ROUNDS}
---processes N    runs each suite in N processes, one after another, and prints the medians`
+--processes N    runs each suite in N processes, one after another, and prints the medians
+
+TMPDIR chooses the disk that is measured.`
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -44,6 +48,7 @@ if (values.help) console.log(help())
 else if (verb === 'compare') await compare(file)
 else if (verb === 'baseline') console.log(`baseline: ${await storeBaseline(await readRun(file))}`)
 else if (verb === 'publish') console.log((await publish(await readRun(file))).join('\n'))
+else if (verb === 'quote') console.log((await quote()).join('\n'))
 else await run(positionals.length === 0 ? Object.keys(SUITES) : withImplied(positionals))
 
 function help(): string {
@@ -55,7 +60,7 @@ async function run(names: readonly string[]): Promise<void> {
   const unknown = names.find((name) => !(name in SUITES))
   if (unknown !== undefined) {
     throw new Error(
-      `unknown suite ${unknown}: expected ${Object.keys(SUITES).join(', ')}, compare, baseline or publish`,
+      `unknown suite ${unknown}: expected ${Object.keys(SUITES).join(', ')}, compare, baseline, publish or quote`,
     )
   }
   const { quick, full } = values

@@ -14,7 +14,7 @@ export interface Comparison {
   readonly figures: readonly Figure[]
 }
 
-export const PEERS = ['lmdb', 'classic-level', 'node:sqlite', 'Redis', 'etcd'] as const
+export const PEERS = ['lmdb', 'classic-level', 'node:sqlite', 'Redis', 'etcd', 'pg'] as const
 
 /** Titles, and the ids of Concord's cases. That of a peer has the peer's name before it. */
 export const THROUGHPUT: readonly (readonly [title: string, id: string])[] = [
@@ -31,6 +31,14 @@ export const THROUGHPUT: readonly (readonly [title: string, id: string])[] = [
   ['by socket: put, 256 callers', 'by socket: put 100 B, 256 callers, fsync'],
   ['by socket: get, 1 caller', 'by socket: get 100 B, 1 callers, fsync'],
   ['by socket: get, 256 callers', 'by socket: get 100 B, 256 callers, fsync'],
+]
+
+/** Like `THROUGHPUT`, for the suite `postgres`. */
+export const ON_POSTGRES: readonly (readonly [title: string, id: string])[] = [
+  ['on PostgreSQL: put, 1 caller', 'on PostgreSQL: put 100 B, 1 callers, fsync'],
+  ['on PostgreSQL: put, 64 callers', 'on PostgreSQL: put 100 B, 64 callers, fsync'],
+  ['on PostgreSQL: get, 1 caller', 'on PostgreSQL: get 100 B, 1 callers, fsync'],
+  ['on PostgreSQL: get, 64 callers', 'on PostgreSQL: get 100 B, 64 callers, fsync'],
 ]
 
 /** @throws if the run lacks Concord's case. */

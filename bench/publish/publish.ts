@@ -1,20 +1,50 @@
-/** Writes the results of one run into the manual: the tables of performance.md, and the chart of the README. */
-import { readFile, writeFile } from 'node:fs/promises'
-import { fileURLToPath } from 'node:url'
+/**
+ * Writes the results of one run into the manual: the tables of performance.md, the chart of the README, the targets in
+ * bench/README.md, and the figures that other pages repeat.
+ */
+import { writeFile } from 'node:fs/promises'
 import { plain, ratiosOf, type Run, wantedBy } from '../report.ts'
 import type { SuiteResult } from '../suite.ts'
 import { isMet, TARGETS } from '../targets.ts'
 import { chartOf } from './chart.ts'
-import { busyHostOf, type Comparison, PEERS, rounded, THROUGHPUT, throughputOf } from './comparisons.ts'
+import {
+  busyHostOf,
+  type Comparison,
+  ON_POSTGRES,
+  PEERS,
+  rounded,
+  THROUGHPUT,
+  throughputOf,
+} from './comparisons.ts'
+import { type Pages, PERFORMANCE, readPages, ROOT, withQuotes } from './quotes.ts'
 
-const PAGE = fileURLToPath(new URL('../../docs/internals/performance.md', import.meta.url))
-const CHART = fileURLToPath(new URL('../../docs/internals/performance.svg', import.meta.url))
-const NEEDED_SUITES = ['peers', 'busy', 'client', 'scenarios', 'growth']
+const METHOD = 'bench/README.md'
+const CHART = 'docs/internals/performance.svg'
+const NEEDED_SUITES = ['peers', 'busy', 'client', 'scenarios', 'growth', 'recovery', 'http', 'postgres']
 /** Indexes of `THROUGHPUT`. */
 const IN_CHART = [0, 1, 3, 5, 6, 7, 10, 12]
+/** The targets whose results performance.md shows, because none of its other tables has them. */
+const SHOWN_TARGETS = new Set(['P13', 'P14', 'P15', 'P16'])
 
-/** @returns the files that it has written. */
-export async function publish(run: Run): Promise<readonly string[]> {
+/** @returns the files that it has changed. */
+export function publish(run: Run): Promise<readonly string[]> {
+  return rewrite((pages) => withRun(pages, run))
+}
+
+/** Copies the figures of performance.md to the pages that repeat them. @returns the files that it has changed. */
+export function quote(): Promise<readonly string[]> {
+  return rewrite(withQuotes)
+}
+
+async function rewrite(change: (pages: Pages) => Pages): Promise<readonly string[]> {
+  const before = readPages()
+  const changed = [...change(before)].filter(([path, text]) => text !== before.get(path))
+  for (const [path, text] of changed) await writeFile(ROOT + path, text)
+  return changed.map(([path]) => path)
+}
+
+/** The pages with the results of this run, and the chart. */
+export function withRun(pages: Pages, run: Run): Pages {
   if (run.settings.quick) throw new Error('a quick run has no meaningful figures, and cannot be published')
   const missing = NEEDED_SUITES.filter((name) => run.suites[name] === undefined)
   if (missing.length > 0)
@@ -23,34 +53,33 @@ export async function publish(run: Run): Promise<readonly string[]> {
   const scenarios = run.suites['scenarios']!.measured.filter(({ id }) => !id.startsWith('Redis: ')).map(
     ({ id }) => throughputOf(run, id.replace(/, \d+ callers, fsync$/, ''), id, 'scenarios'),
   )
-  const sections = {
-    run: describeRun(run),
-    peers: comparisonTable(throughput),
-    scenarios: comparisonTable(scenarios),
-    targets: targetTable(run),
-    growth: growthTable(run.suites['growth']!),
-  }
-  let page = await readFile(PAGE, 'utf8')
-  for (const [name, text] of Object.entries(sections)) page = withSection(page, name, text)
-  await writeFile(PAGE, page)
+  const sections = [
+    [PERFORMANCE, 'run', describeRun(run)],
+    [PERFORMANCE, 'peers', comparisonTable(throughput)],
+    [PERFORMANCE, 'scenarios', comparisonTable(scenarios)],
+    [PERFORMANCE, 'growth', growthTable(run.suites['growth']!)],
+    [PERFORMANCE, 'results', resultTable(run)],
+    [
+      PERFORMANCE,
+      'postgres',
+      comparisonTable(ON_POSTGRES.map(([title, id]) => throughputOf(run, title, id, 'postgres'))),
+    ],
+    [METHOD, 'targets', targetTable(run)],
+  ] as const
+  const files = new Map(pages)
+  for (const [path, name, text] of sections) files.set(path, withSection(path, files.get(path)!, name, text))
   const locks = scenarios.filter(({ title }) => title.startsWith('lock'))
   const panels = [...IN_CHART.map((at) => throughput[at]!), busyHostOf(run), ...locks]
   const caption = `Values of 100 B unless noted; every write is fsynced before its response. One run on ${run.environment.cores} cores, which callers and servers share.`
-  await writeFile(
-    CHART,
-    chartOf(
-      panels.filter(({ figures }) => figures.length > 1),
-      caption,
-    ),
-  )
-  return [PAGE, CHART]
+  const compared = panels.filter(({ figures }) => figures.length > 1)
+  return withQuotes(files.set(CHART, chartOf(compared, caption)))
 }
 
-function withSection(page: string, name: string, text: string): string {
+function withSection(path: string, page: string, name: string, text: string): string {
   const [start, end] = [`<!-- bench: ${name} -->`, '<!-- /bench -->']
   const from = page.indexOf(start)
   const to = page.indexOf(end, from)
-  if (from < 0 || to < 0) throw new Error(`${PAGE} has no section from ${start} to ${end}`)
+  if (from < 0 || to < 0) throw new Error(`${path} has no section from ${start} to ${end}`)
   return `${page.slice(0, from)}${start}\n\n${text}\n\n${page.slice(to)}`
 }
 
@@ -88,6 +117,20 @@ function targetTable(run: Run): string {
     return [[`${target.number}: ${target.what} / ${target.against}`, wantedBy(target), result]]
   })
   return markdown(['', 'target', 'result (lowest to highest round)'], rows)
+}
+
+function resultTable(run: Run): string {
+  const ratios = ratiosOf(run)
+  const rows = TARGETS.filter(({ number }) => SHOWN_TARGETS.has(number)).flatMap(
+    ({ what, against, ratio }) => {
+      const found = ratios.find(({ id }) => id === ratio)
+      if (found === undefined) return []
+      return [
+        [`${what}, ${found.absolute === true ? against : `relative to ${against}`}`, plain(found.ratio)],
+      ]
+    },
+  )
+  return markdown(['', 'result'], rows)
 }
 
 /** A row for each size, whose name is the part of the ids before the colon. */

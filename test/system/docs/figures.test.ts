@@ -1,0 +1,111 @@
+/** The measured figures that pages repeat are those of performance.md, and publishing a run renews all of them. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ON_POSTGRES, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
+import { withRun } from '../../../bench/publish/publish.ts'
+import { PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
+import type { Run } from '../../../bench/report.ts'
+import type { SuiteResult } from '../../../bench/suite.ts'
+
+const pages = readPages()
+
+const quotesIn = (page: string): Record<string, string> =>
+  Object.fromEntries(
+    [...page.matchAll(/<!--figure:([\w-]+)-->([^<]*)/g)].map(([, name, text]) => [name!, text!]),
+  )
+
+/** Its cases have the rates `first`, `first + 1`, and so on. */
+const suiteOf = (ids: readonly string[], first: number): SuiteResult => ({
+  measured: ids.map((id, at) => ({
+    id,
+    callers: 1,
+    conditions: { durable: 'fsync', valueBytes: 100 },
+    operationsPerSecond: { median: first + at, low: 0, high: 1000 },
+    rounds: [],
+    cpuMicros: [],
+  })),
+  ratios: [],
+})
+
+const empty = suiteOf([], 0)
+const restart = { id: 'restart, s', of: '', against: '', ratio: 1.5, low: 1, high: 2, absolute: true }
+const sizes = {
+  '1,000,000 keys: process, MiB': 301,
+  '10,000,000 keys: process, MiB': 3020,
+  '1 mirrors: single writes, per second': 401,
+  '200 mirrors: single writes, per second': 402,
+}
+const run: Run = {
+  format: 1,
+  startedAt: '2030-01-02T03:04:05Z',
+  environment: {
+    concord: '0.1.0',
+    node: 'v24',
+    v8: '13',
+    platform: 'linux',
+    cpu: 'a CPU',
+    cores: 2,
+    memoryGiB: 1,
+    directory: '/tmp',
+    filesystem: 'ext4',
+    loadAverage: [0],
+    versions: {},
+  },
+  settings: { quick: false, full: false, plan: { rounds: 5, roundMs: 500 }, processes: 1 },
+  suites: {
+    peers: suiteOf(
+      THROUGHPUT.map(([, id]) => id),
+      100,
+    ),
+    postgres: suiteOf(
+      ON_POSTGRES.map(([, id]) => id),
+      200,
+    ),
+    growth: { ...empty, facts: sizes },
+    recovery: { ...empty, ratios: [restart] },
+    busy: empty,
+    client: empty,
+    scenarios: empty,
+    http: empty,
+  },
+}
+
+test('every page repeats the figures of performance.md', () => {
+  const stale = [...withQuotes(pages)].filter(([path, text]) => text !== pages.get(path))
+  assert.deepEqual(
+    stale.map(([path]) => path),
+    [],
+    'run "npm run bench -- quote"',
+  )
+})
+
+test('publishing a run renews the repeated figures and the targets', () => {
+  const published = withRun(pages, run)
+  assert.deepEqual(quotesIn(published.get('docs/choosing.md')!), {
+    'put-1': '100',
+    'put-256': '101',
+    'socket-1': '109',
+    'socket-256': '110',
+    'voters-1': '106',
+    'voters-256': '107',
+    'postgres-1': '200',
+    'postgres-64': '201',
+    'memory-1m': '301',
+    'memory-10m': '3,020',
+    'restart-1m': '1.5',
+    'mirrors-1': '401',
+    'mirrors-200': '402',
+  })
+  assert.deepEqual(quotesIn(published.get('README.md')!), { 'memory-1m': '301' })
+  assert.match(published.get('bench/README.md')!, /^\| P13: .* \| 1\.5 \(1 to 2\) \|$/m)
+})
+
+test('a figure that cannot be filled is refused', () => {
+  const quoting = (path: string, text: string) => () => withQuotes(new Map(pages).set(path, text))
+  assert.throws(
+    quoting('a.md', 'x <!--figure:puts-->1<!--/-->'),
+    /a\.md: found the figure puts, expected put-1/,
+  )
+  assert.throws(quoting('a.md', 'x <!--figure:put-1-->1'), /a\.md: the figure put-1 does not end/)
+  assert.throws(quoting(PERFORMANCE, ''), /expected one figure in row ".*" and column ".*", found \[\]/)
+})
