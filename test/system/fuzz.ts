@@ -1,7 +1,6 @@
 /**
- * `npm run fuzz -- [--seconds 60] [--seed S] [--only codec,storage]`: invalid bytes for every decoder, a
- * second for each in turn. Input that is neither refused correctly nor read and written back unchanged ends
- * the run, with exit code 1 and the seed.
+ * `npm run fuzz`: invalid bytes for every decoder, a second for each in turn. Input that is neither refused
+ * correctly nor read and written back unchanged ends the run, with exit code 1 and the seed.
  */
 import { parseArgs } from 'node:util'
 import { fuzzOnce as fuzzChanges } from '../core/changes/fuzz.ts'
@@ -39,13 +38,23 @@ function inTurns(start: () => (random: () => number) => unknown): Fuzzer {
   }
 }
 
+const USAGE = `npm run fuzz --
+  --seconds N    default 60
+  --seed S       default: from the clock
+  --only A,B     some of ${Object.keys(FUZZERS).join(', ')}`
+
 const { values } = parseArgs({
   options: {
     seconds: { type: 'string', default: '60' },
     seed: { type: 'string', default: String(Date.now() % 1_000_000_000) },
     only: { type: 'string' },
+    help: { type: 'boolean', default: false },
   },
 })
+if (values.help) {
+  console.log(USAGE)
+  process.exit(0)
+}
 const names = values.only?.split(',') ?? Object.keys(FUZZERS)
 const endMs = performance.now() + 1000 * Number(values.seconds)
 const counts = new Map(names.map((name) => [name, 0]))

@@ -2,8 +2,6 @@
  * Tests the simulator: inserts known bugs into the source, one by one, and runs the simulator until an
  * invariant is violated. A mutant that survives shows what the simulator does not detect, and results in exit
  * code 1.
- *
- *     npm run mutants [-- --only M01,M05] [--seeds 20000] [--seed 1]
  */
 import { parseArgs } from 'node:util'
 import { changeMutants } from './mutants/changes.ts'
@@ -14,13 +12,23 @@ import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { olderCopyMutants } from './mutants/older-copy.ts'
 import { otherMutants } from './mutants/others.ts'
 
+const USAGE = `npm run mutants --
+  --only M01,M05    only these mutants
+  --seeds N         the most seeds for each mutant; default 20000
+  --seed S          the first seed; default 1`
+
 const { values } = parseArgs({
   options: {
     seeds: { type: 'string', default: '20000' },
     seed: { type: 'string', default: '1' },
     only: { type: 'string' },
+    help: { type: 'boolean', default: false },
   },
 })
+if (values.help) {
+  console.log(USAGE)
+  process.exit(0)
+}
 const only = values.only?.split(',')
 const isWanted = ({ id }: { readonly id: string }) => !only || only.includes(id)
 const wanted = [

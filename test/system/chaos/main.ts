@@ -1,21 +1,4 @@
-/**
- * `npm run chaos -- --minutes 10 [--seed S] [--nodes 3|5] [--fault NAME...]`
- *
- * A cluster of real processes behind controlled links, with a dozen clients, a reader, and one fault after
- * another. A long run has several episodes of a few minutes, each with its own cluster and seed. Exit code 1:
- * a rule was violated; the seed and the directory with the records are printed. Exit code 2: the faults had
- * too little effect, so the run proves nothing. With `--weak` all reads are eventual, and the run succeeds if
- * stale ones are detected.
- *
- * `npm run chaos -- combined --minutes 10 [--seed S] [--burst N] [--from DIR | --postgres]` runs all plugins at once
- * (combined/run.ts).
- *
- * `npm run chaos -- postgres --minutes 10 [--seed S] [--fault NAME...] [--weak]` has the log in PostgreSQL
- * (postgres/episode.ts). The fault `boundaries` runs once, before the episodes and their minutes (postgres/boundaries.ts).
- *
- * `npm run chaos -- failover | partition | transfer | pause | slow | busy | idle | readers | locks [--tries N]`
- * runs one measurement.
- */
+/** `npm run chaos`: real processes under faults, with their clients' histories checked. `USAGE` describes the options. */
 import { rmSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { runCombined } from './combined/run.ts'
@@ -27,6 +10,35 @@ import { runPostgresEpisode } from './postgres/episode.ts'
 import { POSTGRES_FAULTS, postgresFaultsNamed } from './postgres/faults.ts'
 
 const EPISODE_SECONDS = 240
+
+const namesOf = (faults: readonly { readonly name: string }[]): string =>
+  faults.map(({ name }) => name).join(', ')
+
+const USAGE = `npm run chaos                   a cluster under faults, in episodes of ${EPISODE_SECONDS} s with a new cluster and the next seed
+npm run chaos -- combined       all plugins at once
+npm run chaos -- postgres       the log in PostgreSQL; each episode has every fault once
+npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREMENTS).join(', ')}
+
+--minutes N     default 1
+--seed S        determines the operations and the order of the faults, but not the timing: repeat a failed seed
+                several times, and analyse the recorded histories
+--nodes 3|5     of the cluster; default 3
+--fault NAME    only this fault; can be repeated
+--weak          all reads are eventual, and the run succeeds if stale ones are detected
+--burst N       combined: puts in a burst; default 2000. Version 1d2f6fa6 needs 500: larger bursts hang it
+--from DIR      combined: begins in the version that is built in DIR, and upgrades member by member
+--postgres      combined: with the log in PostgreSQL, and faults of processes only
+--tries N       of a measurement
+--quiet         does not print each fault
+
+Faults of the cluster: ${namesOf(FAULTS)}.
+disk-full needs root, fsync-error and fsync-slow need gcc; without them these faults are skipped and reported.
+
+Faults with postgres: ${namesOf(POSTGRES_FAULTS)}, boundaries.
+boundaries fails over before each distinct statement. It runs once, before the episodes and their minutes.
+
+Exit code 1: a rule was violated or a limit exceeded; the seed and the directory with the records are printed.
+Exit code 2: the faults had too little effect, so the run proves nothing.`
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -41,11 +53,13 @@ const { values, positionals } = parseArgs({
     tries: { type: 'string' },
     weak: { type: 'boolean', default: false },
     quiet: { type: 'boolean', default: false },
+    help: { type: 'boolean', default: false },
   },
 })
 
 const [what] = positionals
-if (what === undefined) process.exitCode = await chaos()
+if (values.help) console.log(USAGE)
+else if (what === undefined) process.exitCode = await chaos()
 else if (what === 'combined') process.exitCode = await combined()
 else if (what === 'postgres') process.exitCode = await postgres()
 else process.exitCode = await measure(what)

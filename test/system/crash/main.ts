@@ -2,8 +2,6 @@
  * The crash loop: a real process is killed with SIGKILL at any moment and started again on the same
  * directory. It must have kept every acknowledged write, and nothing that was refused.
  *
- *     npm run crash -- --rounds 50 --seed 1 --fsync always
- *
  * Prints a line for every ten rounds, and `ok` at the end. Exits with 1 at the first violation, and keeps the
  * directory for inspection.
  */
@@ -15,13 +13,23 @@ import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
 import { PAIRS, WRITERS } from './workload.ts'
 
+const USAGE = `npm run crash --
+  --rounds N      default 50
+  --seed S        default: from the clock
+  --fsync MODE    always (the default), interval or never`
+
 const { values: options } = parseArgs({
   options: {
     rounds: { type: 'string', default: '50' },
     seed: { type: 'string', default: String(Date.now() % 100_000) },
     fsync: { type: 'string', default: 'always' },
+    help: { type: 'boolean', default: false },
   },
 })
+if (options.help) {
+  console.log(USAGE)
+  process.exit(0)
+}
 const rounds = Number(options.rounds)
 const random = seeded(Number(options.seed))
 
