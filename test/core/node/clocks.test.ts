@@ -1,16 +1,16 @@
 /** Timers and deadlines use the monotonic clock; and when a node reports that it is ready. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { TestCluster } from './nodes.ts'
+import { HeldCluster } from './nodes.ts'
 import { outcome } from './outcome.ts'
 
 const HOUR_MS = 3_600_000
 
 test('H85: setting the wall clock triggers no election, and ends no TTL and no deadline early', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const { clock } = cluster
   const leader = await cluster.elect()
-  const { term } = leader.driver.status()
+  const { term } = leader.raftNode.status()
   const put = outcome(leader.db.put('k', 1, { ttl: 60 }))
   await clock.settle()
   assert.ok(put.value)
@@ -25,7 +25,7 @@ test('H85: setting the wall clock triggers no election, and ends no TTL and no d
     cluster.network.groups = []
     await clock.advance(5000)
     assert.ok(waits.value)
-    assert.deepEqual([leader.driver.leads, leader.driver.status().term], [true, term])
+    assert.deepEqual([leader.raftNode.leads, leader.raftNode.status().term], [true, term])
     for (const { db } of cluster.nodes) assert.equal(db.local.get('k'), 1)
   }
   await clock.advance(60_000)
@@ -34,7 +34,7 @@ test('H85: setting the wall clock triggers no election, and ends no TTL and no d
 })
 
 test('H83: a node is ready when it has applied everything that was committed before the call', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const { clock } = cluster
   const leader = await cluster.elect()
   const [late] = cluster.followers(leader)
@@ -43,7 +43,7 @@ test('H83: a node is ready when it has applied everything that was committed bef
   await clock.settle()
   assert.ok(put.value)
   const deadline = { deadlineMs: clock.monotonicMs() + 30_000 }
-  const ready = outcome(late!.driver.readPoint('strong', 0, deadline))
+  const ready = outcome(late!.raftNode.readPoint('strong', 0, deadline))
   await clock.advance(2000)
   assert.deepEqual(ready, {}, 'it does not know the commit index yet')
   // It receives messages from the leader, but its disk is slow.

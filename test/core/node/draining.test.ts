@@ -2,16 +2,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
-import { TestCluster } from './nodes.ts'
+import { HeldCluster } from './nodes.ts'
 import { outcome } from './outcome.ts'
 
 test('H79: a leader that is cut off drains no longer than until the deadline of the last pending call', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   cluster.network.groups = [[leader.id], cluster.followers(leader).map(({ id }) => id)]
   const put = outcome(leader.db.put('a', 1, { timeoutMs: 300 }))
   await cluster.clock.settle()
-  const drained = outcome(leader.driver.drain(10_000).then(() => 'drained'))
+  const drained = outcome(leader.raftNode.drain(10_000).then(() => 'drained'))
   await cluster.clock.advance(200)
   assert.equal(drained.value, undefined, 'a caller is waiting')
   await cluster.clock.advance(200)
@@ -21,7 +21,7 @@ test('H79: a leader that is cut off drains no longer than until the deadline of 
 })
 
 test('H79: a follower drains no longer than until the deadline of a write that it has forwarded', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower] = cluster.followers(leader)
   // The write has reached the leader, but is never confirmed, because the other nodes do not acknowledge it.
@@ -30,7 +30,7 @@ test('H79: a follower drains no longer than until the deadline of a write that i
   for (const { log } of [follower!, ...others]) log.held = true
   const put = outcome(follower!.db.put('a', 1, { timeoutMs: 300 }))
   await cluster.clock.settle()
-  const drained = outcome(follower!.driver.drain(10_000).then(() => 'drained'))
+  const drained = outcome(follower!.raftNode.drain(10_000).then(() => 'drained'))
   await cluster.clock.advance(400)
   assert.equal(put.error?.outcome, 'unknown')
   assert.equal(drained.value, 'drained')
@@ -38,12 +38,12 @@ test('H79: a follower drains no longer than until the deadline of a write that i
 })
 
 test('H79: a leader that is cut off drains until it has refused the pending read of a peer', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   cluster.network.groups = [[leader.id], cluster.followers(leader).map(({ id }) => id)]
-  const asked = outcome(leader.driver.answer(encodeCall({ kind: 'read', level: 'strong' })))
+  const asked = outcome(leader.raftNode.answer(encodeCall({ kind: 'read', level: 'strong' })))
   await cluster.clock.settle()
-  const drained = outcome(leader.driver.drain(10_000).then(() => 'drained'))
+  const drained = outcome(leader.raftNode.drain(10_000).then(() => 'drained'))
   await cluster.clock.advance(900)
   assert.equal(drained.value, undefined)
   await cluster.clock.advance(300)

@@ -76,11 +76,11 @@ test('a read that waits for an expiry has its own deadline and signal', async ()
 })
 
 test('a node that stops refuses reads that wait for an expiry', async () => {
-  const { clock, log, db, driver } = await withDue(['k'])
+  const { clock, log, db, raftNode } = await withDue(['k'])
   log.held = true
   const read = outcome(db.get('k'))
   await clock.settle()
-  const stopped = driver.stop()
+  const stopped = raftNode.stop()
   log.letGo()
   await stopped
   await clock.settle()
@@ -89,16 +89,16 @@ test('a node that stops refuses reads that wait for an expiry', async () => {
 
 test('a read of a range ends when a restore replaces the keys that it has found expired', async () => {
   const node = await heldNode()
-  const { clock, driver, db } = node
+  const { clock, raftNode, db } = node
   const deadline = { deadlineMs: clock.nowMs + 5000 }
   const put = outcome(db.put('a', 1, { ttl: 0.01 }))
-  const space = outcome(driver.propose<{ space: number }>(c.space('backup'), deadline))
-  const rules = outcome(driver.propose(c.settings({ applyVersion: 2 }), deadline))
+  const space = outcome(raftNode.propose<{ space: number }>(c.space('backup'), deadline))
+  const rules = outcome(raftNode.propose(c.settings({ applyVersion: 2 }), deadline))
   await clock.settle()
   assert.ok(put.value !== undefined && rules.value !== undefined)
   clock.nowMs += 20
   const plan = { staged: '', parts: 0, prefix: '', spaces: {}, clusterTime: 0, elapsedMs: 0 }
-  const restored = outcome(driver.propose(c.restore(space.value!.space, plan), deadline))
+  const restored = outcome(raftNode.propose(c.restore(space.value!.space, plan), deadline))
   const next = outcome(db.entries()[Symbol.asyncIterator]().next())
   const settled = clock.settle()
   for (let tries = 0; tries < 200 && next.value === undefined; tries++)
@@ -106,5 +106,5 @@ test('a read of a range ends when a restore replaces the keys that it has found 
   assert.ok(restored.value !== undefined)
   assert.deepEqual(next, { value: { done: true, value: undefined } })
   await settled
-  await driver.stop()
+  await raftNode.stop()
 })

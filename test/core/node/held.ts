@@ -1,4 +1,4 @@
-/** A driver with a test clock, and with a log whose writes a test can hold back, fail or release. */
+/** A node with a test clock, and with a log whose writes a test can hold back, fail or release. */
 import { OperationCalls } from '../../../core/host/operations/operation-calls.ts'
 import { CallEvents } from '../../../core/store/call-events.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
@@ -241,7 +241,7 @@ export interface Held {
   readonly clock: TestClock
   readonly log: HeldLog
   readonly snapshots: HeldSnapshots
-  readonly driver: RaftNode
+  readonly raftNode: RaftNode
   readonly db: Kv
   readonly failures: Error[]
   readonly stalls: number[]
@@ -279,7 +279,7 @@ export async function heldNode(
   const failures: Error[] = []
   const stalls: number[] = []
   const spaces: boolean[] = []
-  const driver = new RaftNode(
+  const raftNode = new RaftNode(
     raft,
     { machine: createMachine(), slices: [], recoveredIndex: entries.length },
     { clock, telemetry: createTelemetry('n1'), log, snapshots, changeLog, network: noPeers },
@@ -298,10 +298,10 @@ export async function heldNode(
       failed: (error) => failures.push(error),
     },
   )
-  const db = storeOn(driver, clock)
-  driver.start()
+  const db = storeOn(raftNode, clock)
+  raftNode.start()
   await clock.settle()
-  return { clock, log, snapshots, driver, db, failures, stalls, spaces }
+  return { clock, log, snapshots, raftNode, db, failures, stalls, spaces }
 }
 
 export function raftConfig(id: NodeId, seed: number): RaftConfig {
@@ -320,14 +320,14 @@ export function raftConfig(id: NodeId, seed: number): RaftConfig {
   }
 }
 
-/** The store on a driver, without plugins. */
-export function storeOn(driver: RaftNode, clock: TestClock): Kv {
+/** The store on a node, without plugins. */
+export function storeOn(raftNode: RaftNode, clock: TestClock): Kv {
   const hooks = createHooks({ nowMs: () => 0, failed: () => {}, slow: () => {} })
   hooks.seal()
   const events = new CallEvents(createTelemetry('n1'), () => clock.nowMs)
-  const admission = new Admission(hooks.hooks, () => driver.machine)
+  const admission = new Admission(hooks.hooks, () => raftNode.machine)
   return new Kv({
-    log: driver,
+    log: raftNode,
     clock,
     admission,
     monitor: new AccessMonitor(clock, admission),

@@ -1,4 +1,4 @@
-/** The driver with a slow, full or broken disk: when calls get a response, and with which outcome. */
+/** The node with a slow, full or broken disk: when calls get a response, and with which outcome. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ConcordError } from '../../../core/errors.ts'
@@ -48,7 +48,7 @@ test('H71: a write in the log has an unknown outcome at its deadline, and may st
 })
 
 test('H71: without a leader a write fails at its deadline as not applied, and is never applied', async () => {
-  const { clock, log, db, driver } = await heldNode({}, 3)
+  const { clock, log, db, raftNode } = await heldNode({}, 3)
   const early = outcome(db.put('early', 1, { timeoutMs: 100 }))
   const late = outcome(db.put('late', 1, { timeoutMs: 60_000 }))
   const read = outcome(db.get('a', { timeoutMs: 100 }))
@@ -65,7 +65,7 @@ test('H71: without a leader a write fails at its deadline as not applied, and is
   assert.deepEqual(late, {}, 'the other calls still wait')
   assert.equal(outcome(db.get('a', { consistency: 'eventual' })).error, undefined)
   assert.ok(log.batches.every(({ entries }) => entries.length === 0))
-  await driver.stop()
+  await raftNode.stop()
   await clock.settle()
   assert.equal(late.error?.code, 'STOPPED')
 })
@@ -102,20 +102,20 @@ test('H76: entries in the log that are not applied count towards the limit', asy
 })
 
 test('H29: the leader serves no read by its lease while committed entries are not applied', async () => {
-  const { clock, log, db, driver } = await heldNode()
+  const { clock, log, db, raftNode } = await heldNode()
   log.held = true
   // Each is one entry, and they are not applied in the same turn.
   const first = db.put('a', 'x'.repeat(700_000))
   const second = outcome(db.put('b', 'x'.repeat(700_000)))
   let mayRead: boolean | undefined
-  void first.then(() => (mayRead = driver.canReadNow('leader')))
+  void first.then(() => (mayRead = raftNode.canReadNow('leader')))
   await clock.settle()
-  assert.equal(driver.canReadNow('leader'), true)
+  assert.equal(raftNode.canReadNow('leader'), true)
   log.letGo()
   await clock.settle()
   assert.equal(mayRead, false)
   assert.ok(second.value)
-  assert.equal(driver.canReadNow('leader'), true)
+  assert.equal(raftNode.canReadNow('leader'), true)
 })
 
 test('commands are divided into entries of at most entryBytes, or of one command', async () => {
@@ -133,7 +133,7 @@ test('commands are divided into entries of at most entryBytes, or of one command
 })
 
 test('H34: a failed fsync stops the node: no write is reported as successful, and none is tried again', async () => {
-  const { clock, log, db, driver, failures } = await heldNode()
+  const { clock, log, db, raftNode, failures } = await heldNode()
   log.held = true
   const inLog = outcome(db.put('a', 1))
   await clock.settle()
@@ -154,11 +154,11 @@ test('H34: a failed fsync stops the node: no write is reported as successful, an
   await clock.advance(5000)
   for (const { error } of later) assert.equal(error?.code, 'STOPPED')
   assert.equal(log.batches.length, written, 'no write after the failure')
-  assert.equal(driver.status().role, 'stopped')
+  assert.equal(raftNode.status().role, 'stopped')
 })
 
 test('H11, H34: a failure of the log in the background stops the node, and is not reported as a full disk', async () => {
-  const { clock, log, db, driver, failures } = await heldNode()
+  const { clock, log, db, raftNode, failures } = await heldNode()
   const before = outcome(db.put('a', 1))
   await clock.settle()
   assert.ok(before.value)
@@ -168,11 +168,11 @@ test('H11, H34: a failure of the log in the background stops the node, and is no
   const later = [outcome(db.put('b', 1)), outcome(db.get('a'))]
   await clock.settle()
   for (const { error } of later) assert.equal(error?.code, 'STOPPED')
-  assert.equal(driver.status().role, 'stopped')
+  assert.equal(raftNode.status().role, 'stopped')
 })
 
 test('H37: on a full disk new writes are refused before they are appended, while reads and expiry continue', async () => {
-  const { clock, log, db, driver } = await heldNode()
+  const { clock, log, db, raftNode } = await heldNode()
   const kept = outcome(db.put('kept', 1))
   const brief = outcome(db.put('brief', 1, { ttl: 1 }))
   await clock.settle()
@@ -186,7 +186,7 @@ test('H37: on a full disk new writes are refused before they are appended, while
   await clock.advance(1200)
   assert.equal(db.local.get('brief'), undefined)
   assert.equal(
-    driver.machine.users.count,
+    raftNode.machine.users.count,
     1,
     'the expiry uses the reserve: the key is deleted, not only hidden',
   )
@@ -209,23 +209,23 @@ test('H37: a command that is larger than the free space is refused, and leaves n
 })
 
 test('a node stops during a write to the disk, and the write has an unknown outcome', async () => {
-  const { clock, log, db, driver } = await heldNode()
+  const { clock, log, db, raftNode } = await heldNode()
   log.held = true
   const put = outcome(db.put('a', 1))
   await clock.settle()
-  const stopping = outcome(driver.stop())
+  const stopping = outcome(raftNode.stop())
   await clock.settle()
   assert.ok('value' in stopping)
   assert.deepEqual([put.error?.code, put.error?.outcome], ['STOPPED', 'unknown'])
 })
 
 test('H08: a stall of the event loop is detected and counted, and the leader of a cluster of one remains leader', async () => {
-  const { clock, db, driver, stalls } = await heldNode()
+  const { clock, db, raftNode, stalls } = await heldNode()
   clock.nowMs += 3000
   await clock.advance(100)
   assert.equal(stalls.length, 1)
   assert.ok((stalls[0] as number) > 2900)
-  assert.equal(driver.status().stalls.count, 1)
+  assert.equal(raftNode.status().stalls.count, 1)
   const put = outcome(db.put('a', 1))
   await clock.settle()
   assert.ok(put.value)

@@ -1,4 +1,4 @@
-/** Several drivers in one process, with one test clock and a network that the test can partition. */
+/** Several nodes in one process, with one test clock and a network that the test can partition. */
 import type { Kv } from '../../../core/store/kv.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { createMachine } from '../../../core/machine/index.ts'
@@ -16,9 +16,9 @@ import { HeldLog, TestClock, copyOfEntry, raftConfig, storeOn } from './held.ts'
 
 const MIB = 1024 * 1024
 
-export interface TestNode {
+export interface HeldMember {
   readonly id: NodeId
-  readonly driver: RaftNode
+  readonly raftNode: RaftNode
   readonly db: Kv
   readonly log: HeldLog
   readonly failures: Error[]
@@ -41,7 +41,7 @@ export interface Options {
 
 /** Delivers messages and calls between the nodes, or loses them. */
 export class TestNetwork {
-  readonly nodes = new Map<NodeId, TestNode>()
+  readonly nodes = new Map<NodeId, HeldMember>()
   /** Nothing passes between nodes of different groups. Without groups, all nodes are connected. */
   groups: readonly (readonly NodeId[])[] = []
   /** Responses to calls are dropped after the request has arrived. */
@@ -70,14 +70,14 @@ export class TestNetwork {
   #send(from: NodeId, to: NodeId, sent: Message): void {
     const message = sent.type === 'appendEntries' ? { ...sent, entries: sent.entries.map(copyOfEntry) } : sent
     this.#clock.soon(() => {
-      if (this.passes(from, to)) this.nodes.get(to)?.driver.receive(from, message)
+      if (this.passes(from, to)) this.nodes.get(to)?.raftNode.receive(from, message)
     })
   }
 
   async #call(from: NodeId, to: NodeId, request: Uint8Array): Promise<Uint8Array> {
     await new Promise<void>((resolve) => this.#clock.soon(resolve))
     if (!this.passes(from, to)) throw new ConcordError('NO_LEADER', `${to} cannot be reached`)
-    const answer = await this.nodes.get(to)!.driver.answer(request)
+    const answer = await this.nodes.get(to)!.raftNode.answer(request)
     await new Promise<void>((resolve) => this.#clock.soon(resolve))
     if (this.losesAnswers || !this.passes(to, from)) {
       throw new ConcordError('CONNECTION_LOST', 'the answer was lost')
@@ -86,7 +86,7 @@ export class TestNetwork {
   }
 }
 
-export class TestCluster {
+export class HeldCluster {
   readonly clock = new TestClock()
   readonly network = new TestNetwork(this.clock)
   readonly #membership: Membership
@@ -102,16 +102,16 @@ export class TestCluster {
     for (const id of voters) this.start(id)
   }
 
-  get nodes(): TestNode[] {
+  get nodes(): HeldMember[] {
     return [...this.network.nodes.values()]
   }
 
-  node(name: string): TestNode {
+  node(name: string): HeldMember {
     return this.network.nodes.get(`${name}/x`)!
   }
 
   /** Starts a node without data, as a founder does. */
-  start(id: NodeId): TestNode {
+  start(id: NodeId): HeldMember {
     const { clock, network } = this
     const log = new HeldLog()
     const failures: Error[] = []
@@ -133,7 +133,7 @@ export class TestCluster {
       { monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() },
     )
     const telemetry = createTelemetry(id)
-    const driver = new RaftNode(
+    const raftNode = new RaftNode(
       raft,
       {
         machine: createMachine(),
@@ -171,29 +171,30 @@ export class TestCluster {
         failed: (error) => failures.push(error),
       },
     )
-    const db = storeOn(driver, clock)
-    const node = { id, driver, db, log, failures, unreadable, installed, differing, disagreed, tail }
+    const db = storeOn(raftNode, clock)
+    const node = { id, raftNode, db, log, failures, unreadable, installed, differing, disagreed, tail }
     network.nodes.set(id, node)
-    driver.start()
+    raftNode.start()
     return node
   }
 
   /** Advances time until a node is leader and reports it; returns the node. */
-  async elect(): Promise<TestNode> {
+  async elect(): Promise<HeldMember> {
     for (let tries = 0; tries < 100; tries++) {
       await this.clock.advance(100)
-      const leader = this.nodes.find(({ driver }) => driver.leads && driver.isReady)
-      if (leader !== undefined && this.nodes.filter(({ driver }) => driver.leads).length === 1) return leader
+      const leader = this.nodes.find(({ raftNode }) => raftNode.leads && raftNode.isReady)
+      if (leader !== undefined && this.nodes.filter(({ raftNode }) => raftNode.leads).length === 1)
+        return leader
     }
     throw new Error('no node leads')
   }
 
-  followers(leader: TestNode): TestNode[] {
+  followers(leader: HeldMember): HeldMember[] {
     return this.nodes.filter((node) => node !== leader)
   }
 
   async stop(): Promise<void> {
-    await Promise.all(this.nodes.map(({ driver }) => driver.stop()))
+    await Promise.all(this.nodes.map(({ raftNode }) => raftNode.stop()))
     await this.clock.settle()
   }
 }

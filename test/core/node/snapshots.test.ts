@@ -1,4 +1,4 @@
-/** When the driver takes snapshots, what they contain, and what happens when one fails. */
+/** When the node takes snapshots, what they contain, and what happens when one fails. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
@@ -27,11 +27,11 @@ async function putUntilRefused(held: Held): Promise<string> {
 
 test('H41: a snapshot contains the state at its index, whatever is written while it begins', async () => {
   const held = await heldNode()
-  const { clock, driver, snapshots } = held
+  const { clock, raftNode, snapshots } = held
   await put(held, 'before')
-  const { appliedIndex } = driver.machine
+  const { appliedIndex } = raftNode.machine
   snapshots.held = 'create'
-  const taking = driver.snapshot()
+  const taking = raftNode.snapshot()
   await put(held, 'after')
   snapshots.letGo()
   await clock.settle()
@@ -60,7 +60,7 @@ test('with little spare memory, writes wait earlier for a snapshot', async () =>
     const held = await heldNode({ snapshotLogBytes: 4096, memory })
     held.snapshots.held = 'write'
     assert.equal(await putUntilRefused(held), 'OVERLOADED')
-    return held.driver.machine.revision
+    return held.raftNode.machine.revision
   }
   const [withMuch, withLittle] = [await accepted(2 ** 30), await accepted(1024)]
   assert.ok(withMuch > 3 * withLittle && withMuch <= 4 * withLittle, `${withMuch} and ${withLittle} writes`)
@@ -98,10 +98,10 @@ test('H37: on a full volume a snapshot is taken once when it can free log space,
 })
 
 test('a failed snapshot reports its cause, even if its files cannot be removed', async () => {
-  const { driver, snapshots, failures } = await heldNode()
+  const { raftNode, snapshots, failures } = await heldNode()
   snapshots.held = 'write'
   snapshots.abortFailure = new Error('cannot remove it')
-  const taking = assert.rejects(driver.snapshot(), /the disk is on fire/)
+  const taking = assert.rejects(raftNode.snapshot(), /the disk is on fire/)
   await new Promise((resolve) => setImmediate(resolve))
   snapshots.failure = new Error('the disk is on fire')
   snapshots.letGo()

@@ -19,8 +19,8 @@ async function withTtl(seconds: number): Promise<Held> {
 }
 
 /** Restarts the node after it was down for `downMs`: monotonic time begins anew, the wall clock continues. */
-async function restarted({ clock, log, driver }: Held, downMs: number): Promise<Held> {
-  await driver.stop()
+async function restarted({ clock, log, raftNode }: Held, downMs: number): Promise<Held> {
+  await raftNode.stop()
   const next = new TestClock()
   next.wallOffsetMs = clock.wallMs() + downMs - next.nowMs
   const node = await heldNode({}, 1, next, log)
@@ -58,7 +58,7 @@ test('H63: suspending the machine while a node runs ends no TTL early after a re
 test('H63: a clean stop right after the machine woke does not count the sleep', async () => {
   const node = await withTtl(HOUR)
   node.clock.wallOffsetMs += 8 * HOUR * 1000
-  const drained = node.driver.drain(1000)
+  const drained = node.raftNode.drain(1000)
   await node.clock.settle()
   await drained
   isNear(await ttlOf(await restarted(node, 0)), HOUR)

@@ -24,10 +24,10 @@ const NO_ENDPOINT = {
 
 const SHUTDOWN_MS = 1000
 
-/** A node on a driver of the test, with a storage that closes as the test says. */
+/** An embedded node on a held Raft node, with a storage that closes as the test says. */
 async function nodeThat(close: NodeStorage['close']) {
   const held = await heldNode()
-  const { clock, log, driver } = held
+  const { clock, log, raftNode } = held
   const config = await resolveConfig(
     { storage: 'memory', shutdownMs: SHUTDOWN_MS, log: { level: 'silent' } },
     { builtins },
@@ -69,7 +69,7 @@ async function nodeThat(close: NodeStorage['close']) {
   const reads = new ReadBudget(clock, () => Infinity)
   const node = new OpenNode(
     { config, clock, host, methods, rules, nodeLog, telemetry, peers: undefined, reads },
-    driver,
+    raftNode,
     storage,
     'n1/x',
   )

@@ -5,9 +5,9 @@ import { setImmediate as nextPass } from 'node:timers/promises'
 import { Turns } from '../../../core/node/turns.ts'
 import { memoryNode } from '../../support/node.ts'
 import { TestClock, heldNode } from './held.ts'
-import { TestCluster } from './nodes.ts'
+import { HeldCluster } from './nodes.ts'
 
-/** In a `TestCluster`, a hop of the network takes one pass, and a write to the log none. */
+/** In a `HeldCluster`, a hop of the network takes one pass, and a write to the log none. */
 async function passesOf(clock: TestClock, call: () => Promise<unknown>): Promise<number> {
   await clock.settle()
   const state = { isDone: false }
@@ -20,7 +20,7 @@ async function passesOf(clock: TestClock, call: () => Promise<unknown>): Promise
 }
 
 test('a call takes one pass for each hop of the network, and no other', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const passes = []
   for (const { db } of [leader, cluster.followers(leader)[0]!]) {
@@ -38,7 +38,7 @@ test('a call takes one pass for each hop of the network, and no other', async ()
 })
 
 test('puts from many sockets in one pass share an entry and a write; a single caller gets its early turn back', async () => {
-  const { clock, db, log, driver } = await heldNode()
+  const { clock, db, log, raftNode } = await heldNode()
   const entriesPerWrite = async (sockets: number): Promise<number[]> => {
     log.batches.length = 0
     const puts = []
@@ -54,7 +54,7 @@ test('puts from many sockets in one pass share an entry and a write; a single ca
   assert.deepEqual(await entriesPerWrite(64), [1])
   assert.equal(await passesOf(clock, () => db.put('a', 1)), 1)
   assert.equal(await passesOf(clock, () => db.put('a', 2)), 0)
-  await driver.stop()
+  await raftNode.stop()
 })
 
 test('the puts of one callback and its promise callbacks make one entry, within the same pass', async (t) => {

@@ -1,5 +1,5 @@
 /**
- * Three drivers on a simulated network: writes, reads, and what callers learn when messages or nodes are
+ * Three nodes on a simulated network: writes, reads, and what callers learn when messages or nodes are
  * lost.
  */
 import assert from 'node:assert/strict'
@@ -7,11 +7,11 @@ import { test } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
 import { decodePoint } from '../../../core/raft-node/peers/peer-answers.ts'
 import { decodeCall, encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
-import { TestCluster } from '../node/nodes.ts'
+import { HeldCluster } from '../node/nodes.ts'
 import { outcome } from '../node/outcome.ts'
 
 test('a write at any node is applied on all nodes, and each node reads its own writes', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   for (const [n, { db }] of cluster.nodes.entries()) {
     const put = outcome(db.put(`key${n}`, n))
@@ -25,12 +25,12 @@ test('a write at any node is applied on all nodes, and each node reads its own w
       [0, 1, 2].map((n) => db.local.get(`key${n}`)),
       [0, 1, 2],
     )
-  assert.ok(leader.driver.isReady)
+  assert.ok(leader.raftNode.isReady)
   await cluster.stop()
 })
 
 test('H29: a read at a follower waits until the follower has applied the index that the leader returned', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower] = cluster.followers(leader)
   const put = outcome(leader.db.put('a', 'new'))
@@ -45,7 +45,7 @@ test('H29: a read at a follower waits until the follower has applied the index t
 })
 
 test('H78: a slow disk of the leader does not delay reads at a follower', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower] = cluster.followers(leader)
   leader.log.held = true
@@ -64,11 +64,13 @@ test('H78: a slow disk of the leader does not delay reads at a follower', async 
 })
 
 test('a leader that steps down refuses the pending read of a peer as not applied', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   cluster.network.groups = [[leader.id], cluster.followers(leader).map(({ id }) => id)]
   const failed = outcome(
-    leader.driver.answer(encodeCall({ kind: 'read', level: 'strong' })).then((answer) => decodePoint(answer)),
+    leader.raftNode
+      .answer(encodeCall({ kind: 'read', level: 'strong' }))
+      .then((answer) => decodePoint(answer)),
   )
   await cluster.clock.advance(1100)
   assert.deepEqual([failed.error?.code, failed.error?.outcome], ['NOT_LEADER', 'not-applied'])
@@ -76,7 +78,7 @@ test('a leader that steps down refuses the pending read of a peer as not applied
 })
 
 test('a follower that is cut off serves no linearizable read, and its calls end at their deadlines', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower, other] = cluster.followers(leader)
   cluster.network.groups = [[follower!.id], [leader.id, other!.id]]
@@ -95,7 +97,7 @@ test('a follower that is cut off serves no linearizable read, and its calls end 
 })
 
 test('H31: a write whose response is lost has an unknown outcome, and is never sent again', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower] = cluster.followers(leader)
   cluster.network.losesAnswers = true
@@ -120,7 +122,7 @@ test('H31: a write whose response is lost has an unknown outcome, and is never s
 })
 
 test('a write that is aborted before it was sent does not keep the node from draining', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const [follower] = cluster.followers(await cluster.elect())
   const giveUp = new AbortController()
   const put = outcome(follower!.db.put('k', 1, { signal: giveUp.signal }))
@@ -128,14 +130,14 @@ test('a write that is aborted before it was sent does not keep the node from dra
   await cluster.clock.settle()
   assert.equal(put.error?.outcome, 'not-applied')
   let isDrained = false
-  void follower!.driver.drain(60_000).then(() => (isDrained = true))
+  void follower!.raftNode.drain(60_000).then(() => (isDrained = true))
   await cluster.clock.settle()
   assert.ok(isDrained)
   await cluster.stop()
 })
 
 test('a write that waits for a leader is sent to the next one', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [a, b] = cluster.followers(leader)
   cluster.network.groups = [[leader.id], [a!.id, b!.id]]
@@ -152,7 +154,7 @@ test('a write that waits for a leader is sent to the next one', async () => {
 })
 
 test('a follower that is far behind is caught up by a snapshot, and then by the log', async () => {
-  const cluster = new TestCluster(3, {
+  const cluster = new HeldCluster(3, {
     limits: { snapshotLogBytes: 100_000 },
     raft: { retainBytes: 10_000 },
   })
@@ -167,14 +169,14 @@ test('a follower that is far behind is caught up by a snapshot, and then by the 
     assert.ok(puts.every(({ value }) => value !== undefined))
   }
   await cluster.clock.advance(2000)
-  assert.ok(leader.driver.status().snapshotIndex > 0)
+  assert.ok(leader.raftNode.status().snapshotIndex > 0)
   cluster.network.groups = []
   await cluster.clock.advance(5000)
   const [installed, ...others] = follower!.installed
   assert.deepEqual(others, [])
   assert.ok(installed!.sizeBytes > 0)
   assert.equal(follower!.db.local.get('k39-99')?.toString().length, 100)
-  assert.equal(follower!.driver.machine.users.count, 4000)
+  assert.equal(follower!.raftNode.machine.users.count, 4000)
   assert.deepEqual(follower!.failures, [])
   const put = outcome(follower!.db.put('after', 1))
   await cluster.clock.settle()
@@ -183,7 +185,7 @@ test('a follower that is far behind is caught up by a snapshot, and then by the 
 })
 
 test('a key whose TTL has ended is expired by the leader, once, when a follower reads it', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower] = cluster.followers(leader)
   const put = outcome(leader.db.put('lock', 'me', { ttl: 0.02 }))
@@ -196,22 +198,22 @@ test('a key whose TTL has ended is expired by the leader, once, when a follower 
     gets.map(({ value, error }) => [value, error]),
     [1, 2, 3].map(() => [undefined, undefined]),
   )
-  assert.equal(follower!.driver.machine.revision, 2, 'one put, one expiry')
+  assert.equal(follower!.raftNode.machine.revision, 2, 'one put, one expiry')
   await cluster.stop()
 })
 
 test('a follower repeats a lost request for an expiry, within the deadline of the reader', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower] = cluster.followers(leader)
   const put = outcome(leader.db.put('lock', 'me', { ttl: 0.02 }))
   await cluster.clock.settle()
   assert.ok(put.value)
   cluster.clock.nowMs += 30
-  const { driver } = leader
-  const answer = driver.answer.bind(driver)
+  const { raftNode } = leader
+  const answer = raftNode.answer.bind(raftNode)
   let lost = 0
-  driver.answer = (question) => {
+  raftNode.answer = (question) => {
     if (decodeCall(question).kind !== 'expire' || lost === 1) return answer(question)
     lost++
     return Promise.reject(new ConcordError('CONNECTION_LOST', 'on the way'))
@@ -225,16 +227,16 @@ test('a follower repeats a lost request for an expiry, within the deadline of th
 })
 
 test('H76: a leader with too many uncommitted bytes refuses more with OVERLOADED', async () => {
-  const cluster = new TestCluster(3, { raft: { maxUncommittedBytes: 1000 } })
+  const cluster = new HeldCluster(3, { raft: { maxUncommittedBytes: 1000 } })
   const leader = await cluster.elect()
   cluster.network.groups = [[leader.id]]
-  leader.driver.append([new Uint8Array(2000)])
-  assert.throws(() => leader.driver.append([new Uint8Array(2000)]), { code: 'OVERLOADED' })
+  leader.raftNode.append([new Uint8Array(2000)])
+  assert.throws(() => leader.raftNode.append([new Uint8Array(2000)]), { code: 'OVERLOADED' })
   await cluster.stop()
 })
 
 test('a member whose last entries were in doubt records once that it has caught up, and not before', async () => {
-  const cluster = new TestCluster(3, { inDoubt: 'n3' })
+  const cluster = new HeldCluster(3, { inDoubt: 'n3' })
   const { tail } = cluster.node('n3')
   cluster.network.groups = [['n1/x', 'n2/x']]
   await cluster.elect()
@@ -247,19 +249,19 @@ test('a member whose last entries were in doubt records once that it has caught 
 })
 
 test('H71: a membership change that is not confirmed in time has an unknown outcome', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower, other] = cluster.followers(leader)
   const { cluster: operations } = leader.db
   // The other nodes still consider it the leader, and it processes the request without a response.
-  leader.driver.operate = () => new Promise(() => {})
+  leader.raftNode.operate = () => new Promise(() => {})
   const begun = outcome(operations.removeMember(follower!.id, { timeoutMs: 300 }))
   await cluster.clock.advance(500)
   assert.deepEqual(
     [begun.error?.code, begun.error?.outcome, begun.error?.retryable],
     ['TIMEOUT', 'unknown', true],
   )
-  Reflect.deleteProperty(leader.driver, 'operate')
+  Reflect.deleteProperty(leader.raftNode, 'operate')
   // A node that learns in time that it is not the leader has begun nothing.
   cluster.network.groups = [[leader.id], [follower!.id, other!.id]]
   const refused = outcome(operations.removeMember(follower!.id, { timeoutMs: 300 }))
@@ -269,11 +271,11 @@ test('H71: a membership change that is not confirmed in time has an unknown outc
 })
 
 test('a demoted voter stays a learner until it is promoted; the last voter cannot be demoted or removed', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [first, second] = cluster.followers(leader)
   const { cluster: operations } = leader.db
-  const votes = (id: string) => leader.driver.changes.membership.voters.includes(id)
+  const votes = (id: string) => leader.raftNode.changes.membership.voters.includes(id)
   const done = async (work: Promise<unknown>) => {
     const result = outcome(work)
     await cluster.clock.advance(1000)
@@ -297,10 +299,10 @@ test('a demoted voter stays a learner until it is promoted; the last voter canno
 })
 
 test('a transfer to any voter continues when one to a node that is no voter is refused', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
-  const any = outcome(leader.driver.changes.handOver())
-  const named = outcome(leader.driver.changes.handOver('n9/x'))
+  const any = outcome(leader.raftNode.changes.handOver())
+  const named = outcome(leader.raftNode.changes.handOver('n9/x'))
   await cluster.clock.advance(500)
   assert.deepEqual(named.error?.details, { reason: 'notAVoter' })
   assert.ok(cluster.followers(leader).some(({ id }) => id === any.value))

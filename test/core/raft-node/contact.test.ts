@@ -34,31 +34,31 @@ class SlowClock extends TestClock {
 
 test('a node that is still replacing its keys does not count as up to date, whatever messages it receives', async () => {
   const clock = new SlowClock()
-  const { driver, failures } = await heldNode({}, 1, clock)
+  const { raftNode, failures } = await heldNode({}, 1, clock)
   const propose = async <R>(encode: Parameters<RaftNode['propose']>[0]): Promise<R> => {
-    const done = driver.propose<R>(encode, { deadlineMs: Infinity })
+    const done = raftNode.propose<R>(encode, { deadlineMs: Infinity })
     await clock.settle()
     return done
   }
   for (let i = 0; i < KEYS; i++)
-    void driver.propose((w) => encodePut(w, { space: USERS }, `k${i}`, i, undefined, 100), {
+    void raftNode.propose((w) => encodePut(w, { space: USERS }, `k${i}`, i, undefined, 100), {
       deadlineMs: Infinity,
     })
   await propose((w) => encodeSettings(w, { space: USERS }, { applyVersion: 2 }))
   const { space } = await propose<{ space: number }>((w) => encodeSpace(w, { space: USERS }, 'backup'))
-  const source = snapshotSource(driver.machine)
+  const source = snapshotSource(raftNode.machine)
   const state: Uint8Array[] = []
   for (let chunk = source.next(1 << 20); chunk !== undefined; chunk = source.next(1 << 20))
     state.push(Buffer.from(chunk))
   source.close()
   const bytes = new Uint8Array(Buffer.concat(state))
   await propose((w) => encodePut(w, { space }, 'r/0', bytes, undefined, 1 << 20))
-  const { appliedIndex } = driver.machine
+  const { appliedIndex } = raftNode.machine
 
   const ages: number[] = []
   clock.look = () => {
     clock.nowMs += 100
-    if (driver.machine.appliedIndex === appliedIndex) ages.push(driver.contactMs())
+    if (raftNode.machine.appliedIndex === appliedIndex) ages.push(raftNode.contactMs())
   }
   clock.stepMs = 3
   const plan = { staged: 'r/', parts: 1, prefix: '', spaces: {}, clusterTime: 0, elapsedMs: 0 }
@@ -72,7 +72,7 @@ test('a node that is still replacing its keys does not count as up to date, what
     ages.slice(-10).toSorted((a, b) => a - b),
     'it grows until the restore is complete',
   )
-  assert.ok(driver.contactMs() < 100, `${driver.contactMs()} ms afterwards`)
+  assert.ok(raftNode.contactMs() < 100, `${raftNode.contactMs()} ms afterwards`)
   assert.deepEqual(failures, [])
-  await driver.stop()
+  await raftNode.stop()
 })

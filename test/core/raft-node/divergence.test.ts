@@ -5,14 +5,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { COMPARE_EVERY } from '../../../core/raft-node/divergence.ts'
-import { TestCluster, type TestNode } from '../node/nodes.ts'
+import { HeldCluster, type HeldMember } from '../node/nodes.ts'
 import { outcome } from '../node/outcome.ts'
 
 /** Writes until an index has been compared, and all running nodes have applied the result. */
-async function compared(cluster: TestCluster, leader: TestNode): Promise<number> {
-  const index = (Math.floor(leader.driver.machine.appliedIndex / COMPARE_EVERY) + 1) * COMPARE_EVERY
-  while (leader.driver.machine.appliedIndex < index) {
-    const put = outcome(leader.db.put('k', leader.driver.machine.appliedIndex))
+async function compared(cluster: HeldCluster, leader: HeldMember): Promise<number> {
+  const index = (Math.floor(leader.raftNode.machine.appliedIndex / COMPARE_EVERY) + 1) * COMPARE_EVERY
+  while (leader.raftNode.machine.appliedIndex < index) {
+    const put = outcome(leader.db.put('k', leader.raftNode.machine.appliedIndex))
     await cluster.clock.settle()
     assert.ok(put.value)
   }
@@ -21,13 +21,13 @@ async function compared(cluster: TestCluster, leader: TestNode): Promise<number>
 }
 
 /** The effect of a bug, or of a flipped bit. */
-const spoil = ({ driver }: TestNode): void => void (driver.machine.revision += 1)
+const spoil = ({ raftNode }: HeldMember): void => void (raftNode.machine.revision += 1)
 
-const codes = (node: TestNode): unknown[] =>
+const codes = (node: HeldMember): unknown[] =>
   node.failures.map((error) => (error as Error & { code?: string }).code)
 
 test('H46: nodes with the same state compare it, and report nothing', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   await compared(cluster, leader)
   await compared(cluster, leader)
@@ -36,7 +36,7 @@ test('H46: nodes with the same state compare it, and report nothing', async () =
 })
 
 test('H46: a follower with another state stops with the index of the comparison, and the others continue', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [wrong, right] = cluster.followers(leader)
   spoil(wrong!)
@@ -57,7 +57,7 @@ test('H46: a follower with another state stops with the index of the comparison,
 })
 
 test('H46: a leader with another state stops, and another node becomes leader', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   spoil(leader)
   await compared(cluster, leader)
@@ -69,7 +69,7 @@ test('H46: a leader with another state stops, and another node becomes leader', 
 })
 
 test('H46: two voters that agree are sufficient, and an unreachable one is checked later', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [cut, other] = cluster.followers(leader)
   spoil(cut!)
@@ -83,7 +83,7 @@ test('H46: two voters that agree are sufficient, and an unreachable one is check
 })
 
 test('H46: when two of two voters differ, both report it, take no snapshot and continue', async () => {
-  const cluster = new TestCluster(2)
+  const cluster = new HeldCluster(2)
   const leader = await cluster.elect()
   const [other] = cluster.followers(leader)
   await compared(cluster, leader)
@@ -92,27 +92,27 @@ test('H46: when two of two voters differ, both report it, take no snapshot and c
   for (const node of [leader, other!]) {
     assert.deepEqual(codes(node), [])
     assert.equal(node.differing.length, 1)
-    const snapshot = outcome(node.driver.snapshot())
+    const snapshot = outcome(node.raftNode.snapshot())
     await cluster.clock.settle()
     assert.equal(snapshot.error?.code, 'NOT_READY')
   }
   // When they agree again, snapshots are possible.
-  other!.driver.machine.revision = leader.driver.machine.revision
+  other!.raftNode.machine.revision = leader.raftNode.machine.revision
   await compared(cluster, leader)
-  const snapshot = outcome(leader.driver.snapshot())
+  const snapshot = outcome(leader.raftNode.snapshot())
   await cluster.clock.advance(100)
   assert.ok(snapshot.value)
   await cluster.stop()
 })
 
 test('H46: a node whose committed entries contradict the leader’s stops with DIVERGED', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   await compared(cluster, leader)
   const [wrong, right] = cluster.followers(leader)
-  const { term, commitIndex } = leader.driver.status()
+  const { term, commitIndex } = leader.raftNode.status()
   const rest = { entries: [], commitIndex, round: 1, clusterTime: 0 }
-  wrong!.driver.receive(leader.id, {
+  wrong!.raftNode.receive(leader.id, {
     type: 'appendEntries',
     term,
     prevIndex: commitIndex,

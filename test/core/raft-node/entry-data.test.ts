@@ -2,21 +2,21 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Change } from '../../../core/machine/index.ts'
-import { type Options, TestCluster, type TestNode } from '../node/nodes.ts'
+import { type Options, HeldCluster, type HeldMember } from '../node/nodes.ts'
 import { outcome } from '../node/outcome.ts'
 
 /** A slab holds three values, and Raft keeps about five. */
 const SMALL: Options = { limits: { entryBytes: 1024 }, raft: { cacheBytes: 2000, maxMessageBytes: 1024 } }
 const valueOf = (n: number): string => `${n}`.padEnd(300, String.fromCharCode(97 + (n % 26)))
 
-async function write(cluster: TestCluster, { db }: TestNode, from: number, to: number): Promise<void> {
+async function write(cluster: HeldCluster, { db }: HeldMember, from: number, to: number): Promise<void> {
   for (let n = from; n < to; n++) {
     outcome(db.put(`k${n}`, valueOf(n)))
     await cluster.clock.advance(1)
   }
 }
 
-function assertAllHave(cluster: TestCluster, count: number): void {
+function assertAllHave(cluster: HeldCluster, count: number): void {
   for (const { db, failures } of cluster.nodes) {
     assert.deepEqual(failures, [])
     for (let n = 0; n < count; n++) assert.equal(db.local.get(`k${n}`), valueOf(n))
@@ -25,20 +25,20 @@ function assertAllHave(cluster: TestCluster, count: number): void {
 
 /** A cluster in which one follower has missed 30 writes, and is still cut off. */
 async function withSlowFollower() {
-  const cluster = new TestCluster(3, SMALL)
+  const cluster = new HeldCluster(3, SMALL)
   const leader = await cluster.elect()
-  const [other, slow] = cluster.followers(leader) as [TestNode, TestNode]
+  const [other, slow] = cluster.followers(leader) as [HeldMember, HeldMember]
   cluster.network.groups = [[leader.id, other.id]]
   await write(cluster, leader, 0, 30)
   return { cluster, leader, other, slow }
 }
 
 test('followers that keep up cause no reads, and a few slabs take all writes', async () => {
-  const cluster = new TestCluster(3, SMALL)
+  const cluster = new HeldCluster(3, SMALL)
   const leader = await cluster.elect()
   for (const [at, node] of cluster.nodes.entries()) {
     const slabs = new Set<ArrayBufferLike>()
-    const { pool } = node.driver.proposals.slabs
+    const { pool } = node.raftNode.proposals.slabs
     const next = pool.next.bind(pool)
     pool.next = () => {
       const slab = next()
@@ -50,7 +50,7 @@ test('followers that keep up cause no reads, and a few slabs take all writes', a
   }
   assertAllHave(cluster, 120)
   assert.equal(leader.log.reads, 0)
-  assert.ok(leader.driver.figures().log.memoryBytes < 120 * 150, 'without the values')
+  assert.ok(leader.raftNode.figures().log.memoryBytes < 120 * 150, 'without the values')
   await cluster.stop()
 })
 
@@ -58,7 +58,7 @@ test('a slow follower gets released entries from the log, also from a new leader
   const { cluster, leader, other, slow } = await withSlowFollower()
   cluster.network.groups = [[other.id, slow.id]]
   await cluster.clock.advance(5000)
-  assert.ok(other.driver.leads && other.log.reads > 5)
+  assert.ok(other.raftNode.leads && other.log.reads > 5)
   cluster.network.groups = []
   await cluster.clock.advance(500)
   assertAllHave(cluster, 30)
@@ -74,17 +74,17 @@ test('entries that cannot be read are reported once, and replaced by a snapshot'
   assertAllHave(cluster, 30)
   assert.equal(slow.installed.length, 1)
   assert.deepEqual(leader.unreadable, [leader.log.readFailure])
-  assert.ok(leader.log.reads <= 2 && leader.driver.leads)
+  assert.ok(leader.log.reads <= 2 && leader.raftNode.leads)
   await cluster.stop()
 })
 
 test('commands stay intact while they wait for a disk or for a leader', async () => {
-  const cluster = new TestCluster(3, SMALL)
+  const cluster = new HeldCluster(3, SMALL)
   const leader = await cluster.elect()
   leader.log.held = true
   await write(cluster, leader, 0, 20)
   leader.log.letGo()
-  const [follower, third] = cluster.followers(leader) as [TestNode, TestNode]
+  const [follower, third] = cluster.followers(leader) as [HeldMember, HeldMember]
   cluster.network.groups = [[leader.id, third.id]]
   await write(cluster, follower, 20, 40)
   cluster.network.groups = []
@@ -94,13 +94,13 @@ test('commands stay intact while they wait for a disk or for a leader', async ()
 })
 
 test('large values, and changes that a listener keeps, outlive the slabs of their entries', async () => {
-  const cluster = new TestCluster(1, { raft: { cacheBytes: 0 } })
-  const { db, driver } = await cluster.elect()
+  const cluster = new HeldCluster(1, { raft: { cacheBytes: 0 } })
+  const { db, raftNode } = await cluster.elect()
   const kept: Change[] = []
-  driver.events.applied = (_entry, _revision, changes) => kept.push(...changes)
+  raftNode.events.applied = (_entry, _revision, changes) => kept.push(...changes)
   const values = ['a', 'b', 'c', 'd', 'e', 'f'].map((letter) => letter.repeat(1_000_000))
   for (const [at, value] of values.entries()) {
-    driver.events.wantsChanges = () => at >= 3
+    raftNode.events.wantsChanges = () => at >= 3
     outcome(db.put(`k${at}`, value))
     await cluster.clock.advance(1)
   }

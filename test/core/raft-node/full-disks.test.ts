@@ -3,13 +3,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { NodePorts } from '../../../core/node/node-state.ts'
 import { HeldLog, TestClock, heldNode } from '../node/held.ts'
-import { TestCluster, type TestNode } from '../node/nodes.ts'
+import { HeldCluster, type HeldMember } from '../node/nodes.ts'
 import { outcome } from '../node/outcome.ts'
 
 const KIB = 1024
 
 test('H37: term, vote and expiry do not wait for an entry that fits on no disk', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const brief = outcome(leader.db.put('brief', 1, { ttl: 5 }))
   await cluster.clock.settle()
@@ -26,7 +26,7 @@ test('H37: term, vote and expiry do not wait for an entry that fits on no disk',
   await cluster.clock.settle()
   assert.ok(small.value, 'entries that fit are written')
   await cluster.clock.advance(6000)
-  assert.equal(next.driver.machine.users.count, 1, 'due keys expire')
+  assert.equal(next.raftNode.machine.users.count, 1, 'due keys expire')
 
   cluster.network.groups = []
   for (const { log } of cluster.nodes) log.hasSpace(Infinity)
@@ -42,7 +42,7 @@ test('H37: term, vote and expiry do not wait for an entry that fits on no disk',
 })
 
 test('H37: a follower with a full disk still follows and votes, and catches up when there is space again', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower] = cluster.followers(leader)
   follower!.log.hasSpace(50 * KIB)
@@ -52,8 +52,8 @@ test('H37: a follower with a full disk still follows and votes, and catches up w
     assert.ok(put.value, 'the others are a quorum')
   }
   assert.equal(follower!.db.local.get('large0'), undefined)
-  assert.equal(follower!.driver.status().leader, leader.id)
-  assert.equal(leader.driver.status().term, follower!.driver.status().term, 'no node has campaigned')
+  assert.equal(follower!.raftNode.status().leader, leader.id)
+  assert.equal(leader.raftNode.status().term, follower!.raftNode.status().term, 'no node has campaigned')
   follower!.log.hasSpace(Infinity)
   await cluster.clock.advance(1000)
   for (let at = 0; at < 3; at++)
@@ -62,7 +62,7 @@ test('H37: a follower with a full disk still follows and votes, and catches up w
 })
 
 test('H37: a batch that a volume has refused is written in smaller pieces', async () => {
-  const cluster = new TestCluster(1)
+  const cluster = new HeldCluster(1)
   const node = await cluster.elect()
   node.log.held = true
   const puts = []
@@ -78,7 +78,7 @@ test('H37: a batch that a volume has refused is written in smaller pieces', asyn
 })
 
 test('H37: a leader whose followers have no space refuses commands before they are appended, and expiry continues', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [one, other] = cluster.followers(leader)
   const brief = outcome(leader.db.put('brief', 1, { ttl: 1 }))
@@ -92,20 +92,20 @@ test('H37: a leader whose followers have no space refuses commands before they a
 
   other!.log.roomBytes = 10 * KIB
   await cluster.clock.advance(100)
-  const { lastIndex } = leader.driver.status()
+  const { lastIndex } = leader.raftNode.status()
   const refused = outcome(leader.db.put('large', 'x'.repeat(20 * KIB)))
   const forwarded = outcome(other!.db.put('large', 'x'.repeat(9 * KIB) + 'y'.repeat(2 * KIB)))
   await cluster.clock.settle()
   for (const { error } of [refused, forwarded])
     assert.deepEqual([error?.code, error?.outcome], ['STORAGE_FULL', 'not-applied'])
-  assert.equal(leader.driver.status().lastIndex, lastIndex)
+  assert.equal(leader.raftNode.status().lastIndex, lastIndex)
   const small = outcome(leader.db.put('small', 'x'.repeat(5 * KIB)))
   await cluster.clock.settle()
   assert.ok(small.value, 'entries that fit are written')
 
   other!.log.roomBytes = 0
   await cluster.clock.advance(1500)
-  assert.equal(leader.driver.machine.users.count, 2, 'the reserve is for expiries')
+  assert.equal(leader.raftNode.machine.users.count, 2, 'the reserve is for expiries')
   one!.log.roomBytes = Infinity
   await cluster.clock.advance(100)
   const again = outcome(leader.db.put('large', 'x'.repeat(20 * KIB)))
@@ -115,18 +115,18 @@ test('H37: a leader whose followers have no space refuses commands before they a
 })
 
 test('H37: a leader with a full disk transfers leadership to a voter with free space, and remains leader while there is none', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [one, other] = cluster.followers(leader)
   for (const { log } of [one!, other!]) log.roomBytes = 0
   await cluster.clock.advance(100)
   leader.log.roomBytes = 0
   await cluster.clock.advance(3000)
-  assert.ok(leader.driver.leads, 'no other voter has more space')
+  assert.ok(leader.raftNode.leads, 'no other voter has more space')
 
   one!.log.roomBytes = Infinity
   await cluster.clock.advance(3000)
-  assert.ok(one!.driver.leads)
+  assert.ok(one!.raftNode.leads)
   const early = outcome(one!.db.put('a', 1))
   await cluster.clock.settle()
   assert.equal(early.error?.code, 'STORAGE_FULL', 'it has space, but a quorum has none')
@@ -136,14 +136,14 @@ test('H37: a leader with a full disk transfers leadership to a voter with free s
   await cluster.clock.settle()
   assert.ok(put.value)
   await cluster.clock.advance(10_000)
-  assert.ok(one!.driver.leads, 'it remains leader')
+  assert.ok(one!.raftNode.leads, 'it remains leader')
   await cluster.stop()
 })
 
-async function electedOf(cluster: TestCluster, nodes: readonly TestNode[]): Promise<TestNode> {
+async function electedOf(cluster: HeldCluster, nodes: readonly HeldMember[]): Promise<HeldMember> {
   for (let tries = 0; tries < 100; tries++) {
     await cluster.clock.advance(100)
-    const next = nodes.find(({ driver }) => driver.leads)
+    const next = nodes.find(({ raftNode }) => raftNode.leads)
     if (next !== undefined) return next
   }
   throw new Error('no node leads')
@@ -160,7 +160,7 @@ test('old changes are deleted when the volume is full, not when the process has 
     freeSpace: () => deletions++,
     async stop() {},
   } as unknown as NodePorts['changeLog']
-  const { clock, driver, spaces } = await heldNode({}, 1, new TestClock(), log, changeLog)
+  const { clock, raftNode, spaces } = await heldNode({}, 1, new TestClock(), log, changeLog)
   log.roomBytes = 0
   log.isOutOfFiles = true
   await clock.advance(1000)
@@ -168,5 +168,5 @@ test('old changes are deleted when the volume is full, not when the process has 
   log.isOutOfFiles = false
   await clock.advance(1000)
   assert.ok(deletions > 0)
-  await driver.stop()
+  await raftNode.stop()
 })

@@ -35,13 +35,13 @@ test('a node whose log overtakes a snapshot takes none of its own before it has 
   const { index, term, clusterTime, wallTime } = log.entries.at(-1)!
 
   const node = await heldNode({}, 3, new BusyClock())
-  const { clock, driver, snapshots, failures } = node
-  const { voters } = driver.changes.membership
+  const { clock, raftNode, snapshots, failures } = node
+  const { voters } = raftNode.changes.membership
   const members = Object.fromEntries(
     voters.map((id) => [id, { name: id.slice(0, 2), incarnation: 'x', address: '' }]),
   )
   const membership = { voters, outgoing: [], learners: [], members, removed: [] }
-  const receive = (message: Message): void => driver.receive(LEADER, message)
+  const receive = (message: Message): void => raftNode.receive(LEADER, message)
 
   snapshots.held = 'write'
   const meta = { index, term, clusterTime, wallTime, membership }
@@ -52,18 +52,18 @@ test('a node whose log overtakes a snapshot takes none of its own before it has 
     ...{ entries: log.entries, commitIndex: index, round: 1, clusterTime },
   })
   const settled = clock.settle()
-  await until('the entries are applied', () => driver.machine.appliedIndex === index - 1)
+  await until('the entries are applied', () => raftNode.machine.appliedIndex === index - 1)
   snapshots.letGo()
-  await until('the snapshot is installed', () => driver.status().snapshotIndex === index)
-  assert.equal(driver.machine.appliedIndex, index - 1, 'the restore is in progress')
-  const early = outcome(driver.snapshot())
+  await until('the snapshot is installed', () => raftNode.status().snapshotIndex === index)
+  assert.equal(raftNode.machine.appliedIndex, index - 1, 'the restore is in progress')
+  const early = outcome(raftNode.snapshot())
   await settled
   await clock.settle()
   assert.deepEqual(failures, [])
   assert.deepEqual([early.error?.code, early.error?.outcome], ['NOT_READY', 'not-applied'])
-  assert.equal(driver.machine.appliedIndex, index)
-  const later = outcome(driver.snapshot())
+  assert.equal(raftNode.machine.appliedIndex, index)
+  const later = outcome(raftNode.snapshot())
   await clock.settle()
   assert.equal(later.value?.index, index)
-  await driver.stop()
+  await raftNode.stop()
 })

@@ -1,11 +1,16 @@
 /** Disks that are slow, or that hang: which node becomes leader, and which calls wait. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { TestCluster, type TestNode } from '../node/nodes.ts'
+import { HeldCluster, type HeldMember } from '../node/nodes.ts'
 import { outcome } from '../node/outcome.ts'
 
 /** Writes at `node` every 100 ms, while each write to the disk of `slow` takes two seconds. */
-async function writeFor(ms: number, cluster: TestCluster, node: TestNode, slow: TestNode): Promise<number> {
+async function writeFor(
+  ms: number,
+  cluster: HeldCluster,
+  node: HeldMember,
+  slow: HeldMember,
+): Promise<number> {
   let answered = 0
   for (let passed = 0; passed < ms; passed += 100) {
     if (passed % 2000 === 0) {
@@ -22,7 +27,7 @@ async function writeFor(ms: number, cluster: TestCluster, node: TestNode, slow: 
 }
 
 test('H78: an expired key is gone at a follower as soon as a quorum has its expiry', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const [follower] = cluster.followers(leader)
   const put = outcome(follower!.db.put('lock', 'me', { ttl: 0.02 }))
@@ -38,7 +43,7 @@ test('H78: an expired key is gone at a follower as soon as a quorum has its expi
 })
 
 test('a key that was written again and has expired again is not reported as absent before its expiry', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const leader = await cluster.elect()
   const followers = cluster.followers(leader)
   const [follower] = followers
@@ -64,16 +69,16 @@ test('a key that was written again and has expired again is not reported as abse
 })
 
 test('H78: a leader with a slow disk transfers leadership, once, and writes continue', async () => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   const slow = await cluster.elect()
   const [other] = cluster.followers(slow)
-  const changes = () => other!.driver.figures().raft.leaderChanges
+  const changes = () => other!.raftNode.figures().raft.leaderChanges
   const before = changes()
   const answered = await writeFor(2000, cluster, other!, slow)
   assert.equal(answered, 20, 'a quorum does not need the slow disk')
-  assert.ok(slow.driver.leads, 'a single slow write is not enough')
+  assert.ok(slow.raftNode.leads, 'a single slow write is not enough')
   assert.equal(await writeFor(20_000, cluster, other!, slow), 200)
-  assert.equal(slow.driver.leads, false)
+  assert.equal(slow.raftNode.leads, false)
   assert.equal(changes(), before + 1, 'leadership does not return')
   await cluster.clock.advance(3000)
   for (const { db, failures } of cluster.nodes) {

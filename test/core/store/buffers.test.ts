@@ -13,7 +13,7 @@ import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { helloOf, RawClient } from '../../runtime/client/endpoint.ts'
-import { TestCluster } from '../node/nodes.ts'
+import { HeldCluster } from '../node/nodes.ts'
 import { atEnd, fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
 
 const PLAIN = new Uint8Array([104, 105])
@@ -100,12 +100,12 @@ test('a client of an earlier version gets plain bytes', async (t) => {
 })
 
 test('Buffers are plain bytes until all members support them', async (t) => {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   atEnd(t, () => cluster.stop())
   let areEarlier = true
-  for (const { driver } of cluster.nodes) {
-    const answer = driver.answer.bind(driver)
-    driver.answer = async (question) =>
+  for (const { raftNode } of cluster.nodes) {
+    const answer = raftNode.answer.bind(raftNode)
+    raftNode.answer = async (question) =>
       areEarlier && decodeCall(question).kind === 'settings'
         ? encodeObjection('no such setting')
         : answer(question)
@@ -117,12 +117,13 @@ test('Buffers are plain bytes until all members support them', async (t) => {
     return done
   }
   assert.deepStrictEqual(await putAndGet('a'), PLAIN)
-  assert.equal(leader.driver.machine.settings.applyVersion, 1)
+  assert.equal(leader.raftNode.machine.settings.applyVersion, 1)
   areEarlier = false
   await cluster.clock.advance(60_000)
   assert.deepStrictEqual(await putAndGet('b'), Buffer.from('hi'))
   assert.deepStrictEqual(await leader.db.get('a'), PLAIN, 'stored values are unchanged')
-  for (const { driver } of cluster.nodes) assert.equal(driver.machine.settings.applyVersion, BUFFER_VERSION)
+  for (const { raftNode } of cluster.nodes)
+    assert.equal(raftNode.machine.settings.applyVersion, BUFFER_VERSION)
 })
 
 test('the first Buffer keeps its type while a member is down', async (t) => {

@@ -6,10 +6,10 @@ import { GUARD_VERSION } from '../../../core/machine/index.ts'
 import { encodeObjection } from '../../../core/raft-node/peers/peer-answers.ts'
 import { decodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { atEnd } from '../../support/node.ts'
-import { TestCluster } from '../node/nodes.ts'
+import { HeldCluster } from '../node/nodes.ts'
 
 async function withLock(t: TestContext) {
-  const cluster = new TestCluster(3)
+  const cluster = new HeldCluster(3)
   atEnd(t, () => cluster.stop())
   const leader = await cluster.elect()
   const settled = async <T>(work: Promise<T>, ms = 200): Promise<T> => {
@@ -18,7 +18,7 @@ async function withLock(t: TestContext) {
     return work
   }
   const { revision } = await settled(leader.db.put('lock', 1, { ttl: 60 }))
-  const versions = (): number[] => cluster.nodes.map(({ driver }) => driver.machine.settings.applyVersion)
+  const versions = (): number[] => cluster.nodes.map(({ raftNode }) => raftNode.machine.settings.applyVersion)
   return { cluster, leader, settled, versions, guard: { key: 'lock', createRevision: revision } }
 }
 
@@ -36,9 +36,9 @@ test('the first guarded write raises the apply version, and keeps its order and 
 
 test('a guarded write is refused while a member does not support guards', async (t) => {
   const { cluster, leader, settled, versions, guard } = await withLock(t)
-  const { driver } = cluster.followers(leader)[0]!
-  const answer = driver.answer.bind(driver)
-  driver.answer = async (question) =>
+  const { raftNode } = cluster.followers(leader)[0]!
+  const answer = raftNode.answer.bind(raftNode)
+  raftNode.answer = async (question) =>
     decodeCall(question).kind === 'settings' ? encodeObjection('no such setting') : answer(question)
   await assert.rejects(settled(leader.db.put('a', 1, { guard })), {
     code: 'UNSUPPORTED',
@@ -46,6 +46,6 @@ test('a guarded write is refused while a member does not support guards', async 
     message: /^guards cannot be used in this cluster yet: the version of \S+ does not support this/,
   })
   assert.deepEqual([await settled(leader.db.get('a')), ...versions()], [undefined, 1, 1, 1])
-  driver.answer = answer
+  raftNode.answer = answer
   await settled(leader.db.put('a', 1, { guard }))
 })

@@ -29,7 +29,7 @@ import {
 const MiB = 1024 * 1024
 const indexes = ({ entries }: RecoveredLog) => entries.map(({ index }) => index)
 
-/** Appends as a driver does: only while there is room. Returns how many were acknowledged. */
+/** Appends as a node does: only while there is room. Returns how many were acknowledged. */
 async function fill(storage: FileStorage, from: number, bytes: number, most = 2000): Promise<number> {
   let index = from
   while (index - from < most && storage.log.hasRoom(bytes)) {

@@ -1,4 +1,4 @@
-// Restores that wait, fail or are refused, and what they leave behind, on drivers with a test clock.
+// Restores that wait, fail or are refused, and what they leave behind, on nodes with a test clock.
 import assert from 'node:assert/strict'
 import { type TestContext, suite, test } from 'node:test'
 
@@ -7,13 +7,13 @@ import { ConcordError } from '../../../core/errors.ts'
 import { PluginState } from '../../../core/host/state/space.ts'
 import { type StatePorts, StateOfCluster } from '../../../core/host/restore/whole-state.ts'
 import { pluginSpace, scan } from '../../../core/machine/index.ts'
-import { TestCluster, type TestNode } from '../../core/node/nodes.ts'
+import { HeldCluster, type HeldMember } from '../../core/node/nodes.ts'
 
 const PART_BYTES = 256 * 1024
 
 interface World {
-  readonly cluster: TestCluster
-  readonly leader: TestNode
+  readonly cluster: HeldCluster
+  readonly leader: HeldMember
   readonly state: StateOfCluster
   /** The names of the parts that are there. */
   parts(): string[]
@@ -36,19 +36,19 @@ async function world(
     readonly space?: (space: PluginSpace) => Partial<PluginSpace>
   } = {},
 ): Promise<World> {
-  const cluster = new TestCluster(nodes)
+  const cluster = new HeldCluster(nodes)
   t.after(() => cluster.stop())
   if (lastIsSilent) cluster.network.groups = [cluster.nodes.slice(0, -1).map(({ id }) => id)]
   const leader = await cluster.elect()
   const { clock } = cluster
-  const { driver } = leader
+  const { raftNode } = leader
   const rules = {
     nowMs: () => clock.nowMs,
     timeoutMs: 5000,
     consistency: 'leader',
     pluginOptions: new Map(),
   } as const
-  const own = new PluginState('backup', () => driver, rules, undefined)
+  const own = new PluginState('backup', () => raftNode, rules, undefined)
   const space: PluginSpace = {
     get: (key, options) => own.get(key, options),
     getEntry: (key, options) => own.getEntry(key, options),
@@ -62,7 +62,7 @@ async function world(
   const state = new StateOfCluster('backup', {
     clock,
     space,
-    log: () => driver,
+    log: () => raftNode,
     nextId: () => 'id',
     clusterId: () => 'this',
     admit: () => Promise.reject(new Error('no token was given')),
@@ -80,7 +80,7 @@ async function world(
     leader,
     state,
     settle,
-    parts: () => [...scan(pluginSpace(driver.machine, 'backup')!)].map(({ key }) => key),
+    parts: () => [...scan(pluginSpace(raftNode.machine, 'backup')!)].map(({ key }) => key),
     restore: (chunks, options) =>
       settle(state.restore(chunks, { prefix: '', clusterTime: 0, elapsedMs: 0, ...options })),
   }
@@ -127,7 +127,7 @@ suite('a restore', () => {
     await assert.rejects(one.restore(cutShort()), /lost|cannot be read/)
     assert.ok(Math.max(...most) >= 4, `${Math.max(...most)} at most`)
     assert.deepEqual(one.parts(), [])
-    const { settings } = one.leader.driver.machine
+    const { settings } = one.leader.raftNode.machine
     assert.equal(settings.applyVersion, 1)
     assert.deepEqual(await one.settle(one.leader.db.get('a')), 1)
   })
@@ -178,7 +178,7 @@ suite('a restore', () => {
     assert.ok(cluster.clock.nowMs - before > 5000)
     cluster.clock.after(5000, () => void (cluster.network.groups = []))
     assert.equal((await one.restore(pieces(chunks))).restored, 1)
-    assert.equal(leader.driver.machine.settings.applyVersion, 2)
+    assert.equal(leader.raftNode.machine.settings.applyVersion, 2)
   })
 
   test('is authorized again when it takes effect', async (t) => {
@@ -188,7 +188,7 @@ suite('a restore', () => {
       admit: async (operation, token) => {
         asked.push(`${operation} ${token}`)
         if (isRevoked) throw new ConcordError('UNAUTHORIZED', 'the token is unknown')
-        const { machine } = one.leader.driver
+        const { machine } = one.leader.raftNode
         // The rights change after the first check.
         const revision = asked.length === 1 ? 1 : one.leader.db.local.getEntry('rights')!.revision
         assert.ok(machine.revision > 1)
