@@ -3,7 +3,8 @@
  * for as long as their process runs, and more rounds do not change that.
  */
 import type { Latency } from './latencies.ts'
-import { type Measured, spread } from './measure.ts'
+import type { Measured } from './measure.ts'
+import { spread } from './spread.ts'
 import type { Ratio } from './ratios.ts'
 import type { SuiteResult } from './suite.ts'
 

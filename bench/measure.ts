@@ -8,6 +8,7 @@
  */
 import { Bench } from 'tinybench'
 import { clearProgress, progress } from './progress.ts'
+import { type Spread, spread } from './spread.ts'
 
 /** Provides the next call of a caller. */
 export interface Work {
@@ -39,12 +40,6 @@ export interface Plan {
   readonly rounds: number
   /** Measuring time of one case in one round. */
   readonly roundMs: number
-}
-
-export interface Spread {
-  readonly median: number
-  readonly low: number
-  readonly high: number
 }
 
 export interface Measured {
@@ -140,18 +135,6 @@ export async function together(each: Case, workOf: () => Work): Promise<void> {
     if (done !== undefined) running.push(done)
   }
   await Promise.all(running)
-}
-
-// ---------------------------------------------------------------------------------------------- arithmetic
-
-export function spread(figures: readonly number[]): Spread {
-  const sorted = figures.toSorted((a, b) => a - b)
-  return { median: median(sorted), low: sorted[0]!, high: sorted.at(-1)! }
-}
-
-function median(sorted: readonly number[]): number {
-  const middle = sorted.length >> 1
-  return sorted.length % 2 === 1 ? sorted[middle]! : (sorted[middle - 1]! + sorted[middle]!) / 2
 }
 
 const rotated = <T>(items: readonly T[], by: number): T[] => {

@@ -3,7 +3,8 @@
  * cases that took turns: it is the median of the ratios within a round, with the lowest and the highest of them as its
  * range. The ratio of the medians would depend on the moments at which the machine was fast.
  */
-import { type Case, type Measured, spread } from './measure.ts'
+import type { Case, Measured } from './measure.ts'
+import { spread } from './spread.ts'
 
 export interface Ratio {
   readonly id: string

@@ -3,7 +3,8 @@
  * success. Without a disk, in order to measure only the cost of contention.
  */
 import type { Store } from '../../runtime/index.ts'
-import { type Case, expect, interleave, spread } from '../measure.ts'
+import { type Case, expect, interleave } from '../measure.ts'
+import { spread } from '../spread.ts'
 import { type Ratio, compare } from '../ratios.ts'
 import { openStore } from '../stores.ts'
 import type { Suite } from '../suite.ts'

@@ -4,7 +4,8 @@
  * page through an index reads.
  */
 import type { Query } from '../../plugins/query/index.ts'
-import { type Case, expect, interleave, spread } from '../measure.ts'
+import { type Case, expect, interleave } from '../measure.ts'
+import { spread } from '../spread.ts'
 import { lmdbRange } from '../peers/lmdb.ts'
 import { compare, type Ratio } from '../ratios.ts'
 import { openSubject, type Records, type Subject } from '../subject.ts'

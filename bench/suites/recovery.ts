@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path'
 import { reportOf } from '../child.ts'
-import { spread } from '../measure.ts'
+import { spread } from '../spread.ts'
 import { absolute, type Ratio } from '../ratios.ts'
 import type { FillReport, LoadReport, RestartReport } from '../recovery/child.ts'
 import type { LoopReport } from '../recovery/probe.ts'
