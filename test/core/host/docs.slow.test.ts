@@ -18,7 +18,8 @@ interface Block {
   readonly prints: string | undefined
 }
 
-const page = readFileSync(new URL('../../../docs/plugin-reference.md', import.meta.url), 'utf8')
+const read = (page: string) => readFileSync(new URL(`../../../docs/${page}.md`, import.meta.url), 'utf8')
+const pages = ['plugin-reference', 'plugin-operations', 'plugin-slices', 'plugin-extras'].map(read)
 
 function blocksOf(markdown: string): Block[] {
   const found = [...markdown.matchAll(/^```(\w*) ?(.*)\n([^]*?)^```$/gm)]
@@ -31,7 +32,8 @@ function blocksOf(markdown: string): Block[] {
   return blocks
 }
 
-const blocks = blocksOf(page)
+// The rest of the tutorial is a package, with tests of its own.
+const blocks = [...pages.flatMap(blocksOf), blocksOf(read('plugins'))[0]!]
 const modules = blocks.filter(({ language }) => language === 'ts')
 
 let at: Project
@@ -62,7 +64,7 @@ describe('the plugin reference', () => {
       const candidate = await usedPlugin(`./${name}.ts`, name, at.path('concord.config.ts'))
       return candidate.load()
     }
-    const names = ['rot13', 'heartbeat', 'meter', 'box-office']
+    const names = ['rot13', 'heartbeat', 'meter', 'box-office', 'mortal', 'journal']
     const plugins = Object.fromEntries(names.map((name) => [name, true]))
     const config = { storage: 'memory', use: await Promise.all(names.map(load)), plugins } as never
     const db = await openResolved(await resolveConfig(config, { builtins }))
@@ -74,6 +76,8 @@ describe('the plugin reference', () => {
     await db.put('plain', 'Hello', { plain: true } as never)
     assert.deepEqual(await db.getMany(['secret', 'plain']), ['Hello', 'Uryyb'])
     assert.equal(typeof (await db.get('heartbeat')), 'number')
+    await db.put('session/1', 1, { ttl: 60 })
+    await assert.rejects(db.put('session/2', 1), { code: 'INVALID_ARGUMENT' })
     assert.equal(typeof service('meter')['slowestMs']?.(), 'number')
     await service('box-office')['sell']?.('Grace', 900)
     assert.deepEqual(service('box-office')['sold']?.(), [{ key: 'sold/Grace', value: 900 }])
