@@ -20,7 +20,7 @@ import { configSchema } from '../runtime/config/schema.ts'
 import type { AnyDefinition } from '../core/host/definition.ts'
 import { builtins } from '../plugins/index.ts'
 import { errorsPage } from './errors-page.ts'
-import { methodsPage } from './methods-page.ts'
+import { METHOD_SOURCES, methodsPage } from './methods-page.ts'
 
 type Json = Record<string, unknown>
 
@@ -35,13 +35,7 @@ export async function generate(): Promise<ReadonlyMap<string, string>> {
     ['config.schema.json', `${JSON.stringify(editorSchema(plugins), null, 2)}\n`],
     ['docs/config.md', referencePage(readFileSync(`${root}docs/config.md`, 'utf8'), plugins)],
     ['docs/errors.md', errorsPage(readFileSync(`${root}core/errors.ts`, 'utf8'))],
-    [
-      'docs/methods.md',
-      methodsPage(
-        readFileSync(`${root}core/api/store.ts`, 'utf8'),
-        readFileSync(`${root}core/api/types.ts`, 'utf8'),
-      ),
-    ],
+    ['docs/methods.md', methodsPage(METHOD_SOURCES.map((file) => readFileSync(root + file, 'utf8')))],
   ])
 }
 

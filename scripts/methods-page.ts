@@ -1,4 +1,4 @@
-// The text of docs/methods.md, from the declarations and docstrings in core/api/. `npm run schema` writes it.
+// The text of docs/methods.md, from the declarations and docstrings in core/api/ and of `Concord`. `npm run schema` writes it.
 
 import {
   type Comment,
@@ -12,11 +12,11 @@ import {
 
 const INTRODUCTION = `# The store's methods
 
-<!-- Generated from core/api/ by \`npm run schema\`. -->
+<!-- Generated from docstrings by \`npm run schema\`. -->
 
-\`db\` is what \`open()\`, \`connect()\` or \`db.with()\` returns. [The store's API](api.md) has examples, also of opening and closing.
-TTLs are in seconds; every other duration is in milliseconds. Most methods take a [Key](#key), and writes return a
-[Revision](#revision).
+\`db\` is what \`open()\`, \`connect()\` or \`db.with()\` returns. [The store's API](api.md) has examples.
+TTLs are in seconds; every other duration is in milliseconds. Most methods take a [Key](#key), and [ReadOptions](#readoptions),
+[WriteOptions](#writeoptions) or [CallOptions](#calloptions).
 `
 
 const PLUGINS = `Plugins add their methods: [\`watch\`](watch.md), [\`mirror\`](guides/feature-flags.md), [\`history\`, \`revert\`](history.md),
@@ -28,6 +28,12 @@ const PLUGINS = `Plugins add their methods: [\`watch\`](watch.md), [\`mirror\`](
 /** The interfaces whose methods the page lists, and the expression on which a user calls them. */
 const SECTIONS = [
   { name: 'Store', title: 'The store', receiver: 'db' },
+  {
+    name: 'Concord',
+    title: 'The node',
+    receiver: 'db',
+    note: 'A [client](clients.md) has only `close`; [`shared`](shared.md) and [`thread`](thread.md) say what their handles have.',
+  },
   { name: 'Transaction', title: 'In a transaction', receiver: 'tx' },
   {
     name: 'LocalReads',
@@ -38,8 +44,16 @@ const SECTIONS = [
   { name: 'Cluster', title: 'The cluster', receiver: 'db.cluster' },
 ]
 
-/** Nearly every signature has these, so only the introduction links to them. */
-const COMMON_TYPES = ['Key', 'Revision']
+/** The files that declare the interfaces and their types; the first also has the errors of every call. */
+export const METHOD_SOURCES = [
+  'core/api/store.ts',
+  'core/api/types.ts',
+  'core/api/hook-events.ts',
+  'runtime/open/embedded-node.ts',
+]
+
+/** So many signatures have these that the methods do not link to them. */
+const COMMON_TYPES = ['Key', 'Value', 'Revision', 'CallOptions', 'ReadOptions', 'WriteOptions']
 
 /** Where the docstring of core/api/store.ts begins to address users. */
 const COMMON_ERRORS = 'Methods that return promises'
@@ -64,63 +78,52 @@ interface Member {
   readonly nodes: TSSignature[]
 }
 
-/** Returns a paragraph that links to the types in these pieces of code, or '' if there are none. */
-type LinkTypes = (code: readonly string[], except?: string) => string
-
-/**
- * @param store The text of core/api/store.ts.
- * @param types The text of core/api/types.ts.
- */
-export function methodsPage(store: string, types: string): string {
-  const declarations: Declarations = new Map([...declarationsOf(store), ...declarationsOf(types)])
-  const used = new Set(COMMON_TYPES)
-  const linkTypes: LinkTypes = (code, except) => {
-    const links = [...new Set(code.join(' ').match(/\b[A-Z]\w+/g))]
-      .filter((name) => declarations.get(name)?.isExported && name !== except && !COMMON_TYPES.includes(name))
-      .map((name) => {
-        const section = SECTIONS.find((one) => one.name === name)
-        if (section === undefined) used.add(name)
-        return link(name, section?.title ?? name)
-      })
-    return links.length === 0 ? '' : `Types: ${links.join(', ')}.`
-  }
-
+/** @param sources The texts of `METHOD_SOURCES`. */
+export function methodsPage(sources: readonly string[]): string {
+  const declarations: Declarations = new Map(sources.flatMap(declarationsOf))
   const sections = SECTIONS.map((section) => {
     const declaration = declarations.get(section.name)
     if (declaration?.node.type !== 'TSInterfaceDeclaration')
-      throw new Error(`core/api/ has no interface ${section.name}`)
+      throw new Error(`found no interface ${section.name}`)
     const methods = membersOf(declaration.source, declaration.node.body.body).filter(
-      ({ nodes }) => nodes[0]!.type === 'TSMethodSignature',
+      ({ name, nodes }) => nodes[0]!.type === 'TSMethodSignature' || name === 'closed',
     )
     return { ...section, declaration, methods }
   })
   const contents = sections.map(({ title, receiver, methods }) => {
     const links = methods.map(({ name }) => link(`\`${name}\``, `${receiver}.${name}`))
-    return `| ${link(`\`${receiver}\``, title)} | ${links.join(', ')} |`
+    return `| ${link(title, title)} | ${links.join(', ')} |`
   })
-  const methodParts = sections.flatMap(({ title, receiver, note = '', declaration, methods }) => [
+  const methodParts = sections.flatMap(({ name, title, receiver, note = '', declaration, methods }) => [
     `## ${title}`,
     // The store's own docstring names an interface that only authors of plugins need.
-    receiver === 'db'
+    name === 'Store'
       ? 'Every value that the store returns is a copy.'
       : `${declaration.docstring} ${note}`.trim(),
-    ...methods.flatMap((method) => methodSection(declaration.source, receiver, method, linkTypes)),
+    ...methods.flatMap((method) => methodSection(declarations, declaration.source, receiver, method)),
   ])
-  // The loop also visits the types that `linkTypes` adds meanwhile.
-  const typeParts = new Map<string, string[]>()
-  for (const name of used) typeParts.set(name, typeSection(declarations, name, linkTypes))
+
+  const codeOfMethods = sections.flatMap(({ declaration, methods }) =>
+    methods.flatMap(({ nodes }) => nodes.map((node) => codeOf(declaration.source, node))),
+  )
+  const used = new Set(typesIn(declarations, codeOfMethods.join(' ')))
+  // The loop also visits the types that it adds.
+  for (const name of used) {
+    const { source, node } = declarations.get(name)!
+    for (const type of typesIn(declarations, codeOf(source, node))) used.add(type)
+  }
 
   const parts = [
     INTRODUCTION,
-    `| on | methods |\n|---|---|\n${contents.join('\n')}`,
+    `| section | methods |\n|---|---|\n${contents.join('\n')}`,
     PLUGINS,
     '## Errors of every call',
-    commonErrors(store),
+    commonErrors(sources[0]!),
     '[Errors](errors.md) describes every code.',
     ...methodParts,
     '## Types',
     'A field with `?` may be absent or `undefined`.',
-    ...[...declarations.keys()].flatMap((name) => typeParts.get(name) ?? []),
+    ...[...declarations].flatMap(([name]) => (used.has(name) ? typeSection(declarations, name) : [])),
   ]
   return `${parts
     .filter((part) => part !== '')
@@ -135,64 +138,59 @@ function commonErrors(store: string): string {
   return header.slice(header.indexOf(COMMON_ERRORS))
 }
 
+/** The types in this code that get a section under "Types". */
+function typesIn(declarations: Declarations, code: string): string[] {
+  return [...new Set(code.match(/\b[A-Z]\w+/g))].filter(
+    (name) => declarations.get(name)?.isExported && !SECTIONS.some((one) => one.name === name),
+  )
+}
+
 function methodSection(
+  declarations: Declarations,
   source: Source,
   receiver: string,
   { name, nodes }: Member,
-  linkTypes: LinkTypes,
 ): string[] {
   const docstring = docstringOf(source, nodes[0]!)
-  if (docstring === '') throw new Error(`core/api/: ${receiver}.${name} has no docstring`)
+  if (docstring === '') throw new Error(`${receiver}.${name} has no docstring`)
   const signatures = nodes.map((node) => codeOf(source, node))
-  return [
-    `### ${receiver}.${name}`,
-    signatures.map((signature) => `\`${signature}\``).join('\\\n'),
-    docstring,
-    linkTypes(signatures),
-  ]
+  const links = typesIn(declarations, signatures.join(' '))
+    .filter((type) => !COMMON_TYPES.includes(type))
+    .map((type) => link(type, type))
+  const code = signatures.map((signature) => `\`${signature}\``).join('\\\n')
+  return [`### ${receiver}.${name}`, links.length === 0 ? code : `${code} (${links.join(', ')})`, docstring]
 }
 
-function typeSection(declarations: Declarations, name: string, linkTypes: LinkTypes): string[] {
+function typeSection(declarations: Declarations, name: string): string[] {
   const declaration = declarations.get(name)!
   const { source, node } = declaration
   const heading = `### ${name}`
-  const parameters = node.typeParameters
-    ? ` Type parameter: \`${codeOf(source, node.typeParameters).slice(1, -1)}\`.`
-    : ''
-  const docstring = declaration.docstring + parameters
+  // "Options of `entries`." or "The result of a put." only repeats the name of the type.
+  const summary = declaration.docstring.replace(/^(?:Options|The result|One item) of (?:an? )?`?\w+`?\.$/, '')
+  const parameters = node.typeParameters?.params.map((one) => codeOf(source, one)) ?? []
+  // Signatures already show the type of a value, `T`.
+  const docstring = [
+    summary,
+    ...parameters.filter((one) => !one.startsWith('T ')).map((one) => `\`${one}\`.`),
+  ]
+    .join(' ')
+    .trim()
   if (node.type === 'TSInterfaceDeclaration') {
-    const bases = node.extends.map((base) => codeOf(source, base))
-    const inherited = bases.flatMap((base) => fieldNames(declarations, base))
-    const extension =
-      inherited.length === 0
-        ? `Extends ${listOf(bases)}.`
-        : `Also has the fields of ${listOf(bases)}: ${listOf(inherited)}.`
-    const links = linkTypes([...bases, codeOf(source, node.body)], name)
-    return [heading, docstring, fieldList(source, node.body.body), bases.length === 0 ? '' : extension, links]
+    const bases = node.extends
+      .map((base) => codeOf(source, base))
+      .map((base) => (declarations.has(base) ? link(base, base) : `\`${base}\``))
+    const extension = bases.length === 0 ? '' : `Extends ${bases.join(', ')}.`
+    return [heading, `${docstring} ${extension}`.trim(), fieldList(source, node.body.body)]
   }
   const type = node.typeAnnotation
   const code = codeOf(source, type)
   const fields = type.type === 'TSTypeReference' ? type.typeArguments?.params[0] : undefined
-  if (fields?.type === 'TSTypeLiteral')
-    return [heading, docstring, fieldList(source, fields.members), linkTypes([code], name)]
+  if (fields?.type === 'TSTypeLiteral') return [heading, docstring, fieldList(source, fields.members)]
   // A definition in terms of private types tells a reader less than its docstring does.
   if (code.match(/\w+/g)!.some((word) => declarations.get(word)?.isExported === false))
     return [heading, docstring]
-  return [heading, docstring, alternatives(source, type), linkTypes([code], name)]
+  return [heading, docstring, alternatives(source, type)]
 }
-
-/** The fields of an interface, including those that it inherits; none if core/api/ does not declare it. */
-function fieldNames(declarations: Declarations, name: string): string[] {
-  const declaration = declarations.get(name)
-  if (declaration?.node.type !== 'TSInterfaceDeclaration') return []
-  const { source, node } = declaration
-  return [
-    ...membersOf(source, node.body.body).map((member) => member.name),
-    ...node.extends.flatMap((base) => fieldNames(declarations, codeOf(source, base))),
-  ]
-}
-
-const listOf = (codes: readonly string[]): string => codes.map((code) => `\`${code}\``).join(', ')
 
 function alternatives(source: Source, type: TSType): string {
   const code = codeOf(source, type)

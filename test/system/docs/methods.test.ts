@@ -1,28 +1,29 @@
-/** Checks docs/methods.md against core/api/. */
+/** Checks docs/methods.md against the declarations. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { methodsPage } from '../../../scripts/methods-page.ts'
+import { METHOD_SOURCES, methodsPage } from '../../../scripts/methods-page.ts'
 
 const read = (file: string) => readFileSync(new URL(`../../../${file}`, import.meta.url), 'utf8')
-const store = read('core/api/store.ts')
-const types = read('core/api/types.ts')
+const sources = METHOD_SOURCES.map(read)
+const [store, types] = sources as [string, string]
 const page = read('docs/methods.md')
 const headings = [...page.matchAll(/^#+ (.+)$/gm)].map(([, heading]) => heading!)
 
 test('the reference of methods is current: npm run schema', () => {
-  assert.equal(page, methodsPage(store, types))
+  assert.equal(page, methodsPage(sources))
 })
 
 for (const [name, receiver] of [
   ['Store', 'db'],
+  ['Concord', 'db'],
   ['Transaction', 'tx'],
   ['LocalReads', 'db.local'],
   ['Cluster', 'db.cluster'],
 ]) {
   test(`every method of ${name} has a section`, () => {
     // Reads the text, so that a method which the generator overlooks is still expected.
-    const [body] = new RegExp(`^export interface ${name} [^]*?^}`, 'm').exec(store + types)!
+    const [body] = new RegExp(`^export interface ${name} [^]*?^}`, 'm').exec(sources.join(''))!
     const members = [...body.matchAll(/^ {2}(?:readonly )?(\w+)\??[<(:]/gm)].map(
       ([, member]) => `${receiver}.${member}`,
     )
@@ -46,5 +47,5 @@ test('every type that the page names is described once', () => {
 
 test('a method without a docstring is refused', () => {
   const undocumented = store.replace(/^ {2}\/\*\*.*\n(?= {2}touch\()/m, '')
-  assert.throws(() => methodsPage(undocumented, types), /db\.touch has no docstring/)
+  assert.throws(() => methodsPage(sources.with(0, undocumented)), /db\.touch has no docstring/)
 })
