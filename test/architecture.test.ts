@@ -79,12 +79,26 @@ const isWorld = (target: string) =>
 
 /** The parts of core/, lowest first. A part imports only itself and those before it, types included. */
 const coreOrder =
-  'errors base raft codec ports machine api telemetry changes hooks node store host plugin'.split(' ')
-/** The types of core/tracing.ts and core/telemetry.ts refer to each other, so the two are one part. */
-const rankOf = (path: string) =>
-  coreOrder.indexOf(
-    path.split('/')[1]!.replace(/\.ts$/, '').replace('tracing', 'telemetry').replace('raft-node', 'node'),
+  'errors base raft codec ports machine api telemetry changes hooks node raft-node store host plugin'.split(
+    ' ',
   )
+/** The types of core/tracing.ts and core/telemetry.ts refer to each other, so the two are one part. */
+const partOf = (path: string) => path.split('/')[1]!.replace(/\.ts$/, '').replace('tracing', 'telemetry')
+/** The same for runtime/. */
+const runtimeOrder =
+  `system config storage transport discovery protocol postgres server client open shared thread
+  connect adapters testing dev cli index`.split(/\s+/)
+
+/** A part that is not listed can neither import others nor be imported. */
+const ordered = (layer: string, order: readonly string[]): Rule => ({
+  name: `the order in ${layer}/ is ${order.join(' < ')}`,
+  holds: under(layer),
+  allows({ target }, file) {
+    if (!under(layer)(target)) return true
+    const rank = order.indexOf(partOf(target))
+    return rank >= 0 && rank <= order.indexOf(partOf(file))
+  },
+})
 
 const pluginNames = new Set(found('plugins/*/index.ts').map((path) => path.split('/')[1]!))
 
@@ -100,10 +114,12 @@ const rules: readonly Rule[] = [
     holds: (file) => !inBrowser(file),
     allows: ({ target }) => !inBrowser(target),
   },
+  ordered('core', coreOrder),
+  ordered('runtime', runtimeOrder),
   {
-    name: `the order in core/ is ${coreOrder.join(' < ')}`,
-    holds: inCore,
-    allows: ({ target }, file) => !inCore(target) || (rankOf(target) >= 0 && rankOf(target) <= rankOf(file)),
+    name: 'only runtime/open/ and runtime/cli/ use core/raft-node/: all other code works with either log',
+    holds: (file) => !under('core/raft-node', 'runtime/open', 'runtime/cli')(file),
+    allows: ({ target }) => !under('core/raft-node')(target),
   },
   {
     name: 'core/ imports neither runtime/ nor plugins/',
@@ -159,7 +175,7 @@ const rules: readonly Rule[] = [
     holds: adapters,
     allows: ({ target, typeOnly }, file) =>
       !(adapters(target) && folderOf(target) !== folderOf(file)) &&
-      !under('core/node', 'core/raft-node', 'core/machine')(target) &&
+      !under('core/node', 'core/machine')(target) &&
       (typeOnly || !raft(target)),
   },
   {
@@ -168,15 +184,14 @@ const rules: readonly Rule[] = [
     allows: ({ target }) => !adapters(target),
   },
   {
-    name: 'runtime/client/ and runtime/server/ do not import each other, and runtime/protocol/ imports neither',
-    holds: under('runtime/client', 'runtime/server', 'runtime/protocol'),
-    allows: ({ target }, file) =>
-      !under('runtime/client', 'runtime/server')(target) || folderOf(target) === folderOf(file),
+    name: 'runtime/client/ does not import runtime/server/',
+    holds: under('runtime/client'),
+    allows: ({ target }) => !under('runtime/server')(target),
   },
   {
-    name: 'nothing else in runtime/ imports runtime/testing/, runtime/dev/, runtime/cli/ or the entry runtime/index.ts',
-    holds: (file) => inRuntime(file) && !tools(file),
-    allows: ({ target }) => !tools(target) && target !== 'runtime/index.ts',
+    name: 'the entry runtime/index.ts imports none of runtime/testing/, runtime/dev/ and runtime/cli/',
+    holds: oneOf('runtime/index.ts'),
+    allows: ({ target }) => !tools(target),
   },
   {
     name:
@@ -509,8 +524,20 @@ describe('architecture', () => {
       ['runtime/config/a.ts', `import { file } from '../storage/memory.ts'`, /put storage/],
       ['runtime/config/a.ts', `import '../../plugins/http/index.ts'`, /only the entries/],
       ['runtime/cli/a.ts', `import { x } from '../../plugins/http/index.ts'`, /only the entries/],
-      ['runtime/open/open.ts', `import { t } from '../testing/index.ts'`, /nothing else in runtime/],
-      ['runtime/open/open.ts', `import { t } from '../dev/links.ts'`, /nothing else in runtime/],
+      ['runtime/open/open.ts', `import { t } from '../testing/index.ts'`, /the order in runtime/],
+      ['runtime/open/open.ts', `import { t } from '../dev/links.ts'`, /the order in runtime/],
+      ['runtime/postgres/a.ts', `import type { A } from '../open/log-parts.ts'`, /the order in runtime/],
+      ['runtime/protocol/a.ts', `import { x } from '../server/session.ts'`, /the order in runtime/],
+      ['runtime/server/a.ts', `import { x } from '../client/client.ts'`, /the order in runtime/],
+      ['runtime/shared/a.ts', `const m = await import('../index.ts')`, /the order in runtime/],
+      ['runtime/open/a.ts', `import { x } from '../unlisted/a.ts'`, /the order in runtime/],
+      ['runtime/unlisted/a.ts', `import { x } from '../system/pids.ts'`, /the order in runtime/],
+      ['runtime/client/a.ts', `import { x } from '../server/session.ts'`, /does not import runtime\/server/],
+      ['runtime/index.ts', `export { x } from './testing/index.ts'`, /imports none of/],
+      ['runtime/postgres/a.ts', `import type { A } from '../../core/raft-node/node.ts'`, /with either log/],
+      ['core/store/a.ts', `import type { A } from '../raft-node/node.ts'`, /with either log/],
+      ['core/host/a.ts', `import { x } from '../raft-node/read.ts'`, /with either log/],
+      ['core/node/a.ts', `import type { A } from '../raft-node/installs.ts'`, /the order in core/],
       ['runtime/dev/a.ts', `setTimeout(f, 1)`, /only runtime\/system\/system-ports\.ts reads/],
       ['runtime/storage/file/a.ts', `import { connect } from 'node:net'`, /reach other machines/],
       ['runtime/open/open.ts', `import { lookup } from 'node:dns'`, /reach other machines/],
@@ -584,6 +611,7 @@ describe('architecture', () => {
       ['runtime/transport/a.ts', `import { connect } from 'node:net'\natEndOfTick(() => flush())`],
       ['runtime/open/open.ts', `import { FileStorage } from '../storage/file/storage.ts'`],
       ['runtime/config/a.ts', `import { TextDecoder } from 'node:util'\nnew TextDecoder().decode(bytes)`],
+      ['runtime/open/raft-log.ts', `import { RaftNode } from '../../core/raft-node/node.ts'`],
       ['runtime/index.ts', `export { builtins } from '../plugins/index.ts'`],
       [
         'plugins/http/a.ts',

@@ -4,8 +4,7 @@
  */
 import { ConcordError } from '../errors.ts'
 import { demote, promote, remove } from '../raft/index.ts'
-import type { Membership, NodeId } from '../raft/index.ts'
-import type { ChangeRequest } from '../raft-node/cluster/cluster-changes.ts'
+import type { CurrentMembership, Membership, MembershipChange, NodeId } from '../raft/index.ts'
 import type { AuthorizedCall } from './replicated-log.ts'
 import { abridge } from '../base/quote.ts'
 
@@ -25,6 +24,12 @@ export interface AdminResult {
   /** ID of the member that was added. */
   readonly member?: NodeId | undefined
 }
+
+/**
+ * Computes the requested change from the current membership; undefined when nothing is left to do. Throws the
+ * reason when it is not possible.
+ */
+export type ChangeRequest = (current: CurrentMembership) => MembershipChange | undefined
 
 export interface Leader {
   readonly membership: Membership

@@ -15,7 +15,7 @@ import type { Entry, SnapshotMeta } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import type { NodeStart, NodeState } from './node-state.ts'
 import { Replay } from './replay.ts'
-import type { Installed } from '../raft-node/installs.ts'
+import type { Installed } from './snapshots.ts'
 import { unusableStateError } from './state-errors.ts'
 
 /** Maximum time on a restore or the backlog before yielding to the event loop. */

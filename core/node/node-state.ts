@@ -12,15 +12,14 @@ import type { Clock, LogStore, SnapshotStore } from '../ports.ts'
 import type { Entry, Index, Leadership, Membership, NodeId, SnapshotMeta, Term } from '../raft/index.ts'
 import type { Telemetry } from '../telemetry.ts'
 import type { Applier } from './apply.ts'
-import type { Comparison, Divergence } from '../raft-node/divergence.ts'
+import type { Comparison, DivergenceCheck } from './comparison.ts'
 import type { SettingValues } from './agreement/member-data.ts'
 import type { SliceFailures } from './agreement/slice-failures.ts'
 import type { MemoryLevel, MemoryQuota } from './memory-quota.ts'
-import type { Network } from '../raft-node/peers/network.ts'
+import type { Network } from './network.ts'
 import type { Proposals } from './proposals.ts'
 import type { ReplicatedLog } from './replicated-log.ts'
-import type { Installed } from '../raft-node/installs.ts'
-import type { SnapshotDone, Snapshots } from './snapshots.ts'
+import type { Installed, SnapshotDone, Snapshots } from './snapshots.ts'
 import type { NodeFigures } from './figures.ts'
 import type { TurnCause } from './turns.ts'
 
@@ -39,7 +38,7 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   readonly reader: { advance(): void; readonly figures: NodeFigures['reads'] }
   readonly snapshots: Snapshots
   readonly memory: MemoryQuota
-  readonly divergence: Pick<Divergence, 'applied'>
+  readonly divergence: DivergenceCheck
   readonly sliceFailures: SliceFailures
 
   readonly leader: Pick<LeaderView, 'changes'>

@@ -6,7 +6,7 @@
  * a slice that was retired, and those in which a slice has failed and which its next release may accept.
  */
 import { ConcordError } from '../errors.ts'
-import { memoryUse, snapshotSource } from '../machine/index.ts'
+import { type Machine, memoryUse, snapshotSource } from '../machine/index.ts'
 import type { Clock, SnapshotStore } from '../ports.ts'
 import type { SnapshotMeta } from '../raft/index.ts'
 import type { NodePorts, NodeState } from './node-state.ts'
@@ -39,6 +39,15 @@ export interface SnapshotDone {
   readonly durationMs: number
   /** Entries up to this index must not be sent to other members any more. */
   readonly dropThrough: number
+}
+
+/** A snapshot of another node that has become this node's state. */
+export interface Installed {
+  readonly meta: SnapshotMeta
+  readonly machine: Machine
+  readonly sizeBytes: number
+  /** From its first bytes until it was complete on disk. */
+  readonly durationMs: number
 }
 
 type SnapshottingNode = Pick<

@@ -13,26 +13,17 @@ import { encodeHashes, stateHash } from '../machine/index.ts'
 import type { HashTable } from '../machine/index.ts'
 import { CommittedConflict } from '../raft/index.ts'
 import type { Index, NodeId } from '../raft/index.ts'
+import { COMPARE_EVERY, type DivergenceCheck } from '../node/comparison.ts'
 import { encodeCall } from './peers/peer-calls.ts'
 import type { NodeWithPeers } from './cluster/peer-queries.ts'
 
-/** Entries between two comparisons. */
-export const COMPARE_EVERY = 128
 /** How long the leader waits for the last voters to report. */
 const REPORTS_MS = 2000
 const TIMEOUT_MS = 5000
 /** The number of indexes for which this node keeps its hash. */
 const REMEMBERED = 32
 
-/** The hashes of the voters at one index, and that of the node that has applied the table. */
-export interface Comparison {
-  readonly index: Index
-  readonly hashes: HashTable['hashes']
-  /** This node's hash at that index. */
-  readonly own: string
-}
-
-export class Divergence {
+export class Divergence implements DivergenceCheck {
   readonly #node: NodeWithPeers
   /** This node's hashes, by index. */
   readonly #own = new Map<Index, string>()

@@ -9,6 +9,7 @@ import { snapshotLoader } from '../machine/index.ts'
 import type { Machine, Slice } from '../machine/index.ts'
 import type { Clock, SnapshotReader, SnapshotStore, SnapshotWriter } from '../ports.ts'
 import type { SnapshotMeta, SnapshotRead, SnapshotWrite } from '../raft/index.ts'
+import type { Installed } from '../node/snapshots.ts'
 import { unusableStateError } from '../node/state-errors.ts'
 import type { RaftNode } from './node.ts'
 
@@ -24,15 +25,6 @@ export interface InstallPorts {
   readonly snapshots: SnapshotStore
   /** See `NodePorts.dataDir`. */
   readonly dataDir?: string | undefined
-}
-
-/** A leader's snapshot that has become this node's state. */
-export interface Installed {
-  readonly meta: SnapshotMeta
-  readonly machine: Machine
-  readonly sizeBytes: number
-  /** From its first bytes until it was complete on disk. */
-  readonly durationMs: number
 }
 
 interface Incoming {

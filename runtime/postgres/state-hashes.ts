@@ -4,7 +4,7 @@
  * stops if a majority agrees on another hash; without a majority it takes no snapshot.
  */
 import { ConcordError } from '../../core/errors.ts'
-import { COMPARE_EVERY, type Comparison } from '../../core/raft-node/divergence.ts'
+import { COMPARE_EVERY, type Comparison } from '../../core/node/comparison.ts'
 import type { IndexedHash } from './process-table.ts'
 
 /** Heartbeats come at different times: the faster the log grows, the longer the step at which they report the same index. */

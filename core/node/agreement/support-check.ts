@@ -5,12 +5,30 @@
 import type { MemberState, MemberStatus } from '../../api/types.ts'
 import { ConcordError } from '../../errors.ts'
 import { type SettingBounds, checkSettings } from '../../machine/settings.ts'
-import type { PeerCall } from '../../raft-node/peers/peer-calls.ts'
+import type { Index } from '../../raft/index.ts'
 import type { CallDeadline } from '../replicated-log.ts'
 import type { SettingValues } from './member-data.ts'
 
-export type SupportQuestion = Extract<PeerCall, { kind: 'settings' | 'slice' | 'sliceSettings' }>
-export type Question = SupportQuestion | Extract<PeerCall, { kind: 'retired' }>
+export type SupportQuestion =
+  /** Whether the member supports these settings, and has them in its config. */
+  | { readonly kind: 'settings'; readonly values: SettingValues }
+  /** Whether the member has this slice, at this version or above. */
+  | { readonly kind: 'slice'; readonly name: string; readonly version: number }
+  /**
+   * Whether the config of the member requests these settings for a slice. `isForCommand`: a command waits for them, which
+   * also brings a retired slice back.
+   */
+  | {
+      readonly kind: 'sliceSettings'
+      readonly name: string
+      readonly settings: string
+      readonly isForCommand: boolean
+    }
+
+export type Question =
+  | SupportQuestion
+  /** Whether the member can start without the slices that were retired up to `index`. */
+  | { readonly kind: 'retired'; readonly index: Index }
 
 /** How a node learns about the other members. Under Raft it calls them (core/raft-node/cluster/peer-queries.ts). */
 export interface OtherMembers {

@@ -13,25 +13,19 @@ import {
   proposeMembership,
   status,
 } from '../../raft/index.ts'
-import type {
-  Membership,
-  MembershipChange,
-  NodeId,
-  CurrentMembership,
-  TransferEnd,
-} from '../../raft/index.ts'
-import { type Leader, type AdminResult, type AdminRequest, execute } from '../../node/admin.ts'
+import type { Membership, MembershipChange, NodeId, TransferEnd } from '../../raft/index.ts'
+import {
+  type ChangeRequest,
+  type Leader,
+  type AdminResult,
+  type AdminRequest,
+  execute,
+} from '../../node/admin.ts'
 import { decodeAdminResult } from '../peers/peer-answers.ts'
 import { encodeCall } from '../peers/peer-calls.ts'
 import { type RightsRevision, rightsHold } from '../../machine/index.ts'
 import type { AuthorizedCall } from '../../node/replicated-log.ts'
 import type { RaftNode } from '../node.ts'
-
-/**
- * Computes the requested change from the current membership; undefined when nothing is left to do. Throws the
- * reason when it is not possible.
- */
-export type ChangeRequest = (current: CurrentMembership) => MembershipChange | undefined
 
 interface Pending {
   readonly request: ChangeRequest

@@ -14,8 +14,8 @@ import {
   encodeJoinRequest,
   type JoinRequest,
 } from '../peers/join-messages.ts'
-import type { ChangeRequest } from './cluster-changes.ts'
-import type { Network } from '../peers/network.ts'
+import type { ChangeRequest } from '../../node/admin.ts'
+import type { Network } from '../../node/network.ts'
 import type { PeeringNode, PeeringParts } from '../peers/peering.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
 

@@ -10,7 +10,8 @@ import { decodeValue, encodeValue } from '../../codec/index.ts'
 import type { RightsRevision } from '../../machine/index.ts'
 import type { Index, NodeId } from '../../raft/index.ts'
 import { type AdminRequest, adminRequestOf } from '../../node/admin.ts'
-import { type SettingValues, settingValuesOf } from '../../node/agreement/member-data.ts'
+import { settingValuesOf } from '../../node/agreement/member-data.ts'
+import type { Question } from '../../node/agreement/support-check.ts'
 
 export type PeerCall =
   /** Append these entries of commands. Answer: `EntryId` of the first; the others follow it, in its term. */
@@ -29,24 +30,8 @@ export type PeerCall =
   | { readonly kind: 'hash'; readonly member: NodeId; readonly index: Index; readonly hash: string }
   /** The state of the called node, whether or not it leads. Answer: `MemberState`. */
   | { readonly kind: 'state' }
-  /**
-   * Whether the called node supports these settings, and has them in its config. Answer: why not, or nothing.
-   */
-  | { readonly kind: 'settings'; readonly values: SettingValues }
-  /** Whether the called node has this slice, at this version or above. Answer: why not, or nothing. */
-  | { readonly kind: 'slice'; readonly name: string; readonly version: number }
-  /**
-   * Whether the config of the called node requests these settings for a slice. `isForCommand`: a command waits for them,
-   * which also brings a retired slice back. Answer: why not, or nothing.
-   */
-  | {
-      readonly kind: 'sliceSettings'
-      readonly name: string
-      readonly settings: string
-      readonly isForCommand: boolean
-    }
-  /** Whether the called node can start without the slices that were retired up to `index`. Answer: why not, or nothing. */
-  | { readonly kind: 'retired'; readonly index: Index }
+  /** Answer: why the called node does not agree, or nothing. */
+  | Question
   /**
    * The block of the change log with the last change up to the revision `through`, from the byte `offset` on. Answer:
    * `ChangesPiece`.

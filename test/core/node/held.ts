@@ -12,7 +12,7 @@ import { createBudget, createMachine } from '../../../core/machine/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { RaftNode } from '../../../core/raft-node/node.ts'
 import type { NodeLimits, NodePorts } from '../../../core/node/node-state.ts'
-import { noPeers } from '../../../core/raft-node/peers/network.ts'
+import { noPeers } from '../../../core/node/network.ts'
 import type {
   Clock,
   LogBatch,

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { COMPARE_EVERY } from '../../../core/raft-node/divergence.ts'
+import { COMPARE_EVERY } from '../../../core/node/comparison.ts'
 import { HeldCluster, type HeldMember } from '../node/nodes.ts'
 import { outcome } from '../node/outcome.ts'
 

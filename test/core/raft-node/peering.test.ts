@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ConcordError } from '../../../core/errors.ts'
-import type { ChangeRequest } from '../../../core/raft-node/cluster/cluster-changes.ts'
+import type { ChangeRequest } from '../../../core/node/admin.ts'
 import { decodeJoin, encodeJoinRequest } from '../../../core/raft-node/peers/join-messages.ts'
 import { Peering, type PeeringNode } from '../../../core/raft-node/peers/peering.ts'
 import type { Founding, Hello, HandshakeInfo, TransportNotice, AdmissionResult } from '../../../core/ports.ts'

@@ -1,8 +1,8 @@
 /** The calls and messages that a node exchanges with its peers. */
-import { ConcordError } from '../../errors.ts'
-import type { PeerStats, Transport } from '../../ports.ts'
-import type { NodeId } from '../../raft/index.ts'
-import type { AuthorizedCall } from '../../node/replicated-log.ts'
+import { ConcordError } from '../errors.ts'
+import type { PeerStats, Transport } from '../ports.ts'
+import type { NodeId } from '../raft/index.ts'
+import type { AuthorizedCall } from './replicated-log.ts'
 
 export interface Network extends Pick<Transport, 'send' | 'call'> {
   /** On the leader: admits the empty node at an address, and resolves with its id. */
