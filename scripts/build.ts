@@ -2,26 +2,20 @@
 // process that reads dist/ during a build (a test, another build) finds either the old or the new one, and a failed
 // build leaves the old one unchanged.
 
-import { spawnSync } from 'node:child_process'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { appendFileSync, chmodSync, globSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { basename, dirname, join, posix, relative } from 'node:path'
+import { basename, dirname, join, relative } from 'node:path'
 import { bundle } from '../plugins/console/bundle.ts'
+import { VERSION_CHECK, bundlePackage, specifier as specifierOf } from './bundle-package.ts'
+import { INNER_ENTRIES } from './chunks.ts'
 import { compiledValidators } from './compile-validators.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const dist = join(root, 'dist')
 const fresh = join(root, `dist.${process.pid}.new`)
 const stale = join(root, `dist.${process.pid}.old`)
-
-const HELPER = '__rewriteRelativeImportExtension'
-
-/**
- * tsc wraps an import whose URL is only known at run time in a helper, which hides the comment for Turbopack inside.
- * None of these URLs is relative, so there is nothing to rewrite.
- */
-const withoutHelper = (script: string): string =>
-  script.replace(new RegExp(`\\bimport\\(${HELPER}\\((.*)\\)\\)`, 'g'), 'import($1)')
 
 /** Replaces each relative specifier of a declaration. */
 function rewriteSpecifiers(declaration: string, rewrite: (specifier: string) => string): string {
@@ -32,47 +26,12 @@ function rewriteSpecifiers(declaration: string, rewrite: (specifier: string) => 
 }
 
 try {
-  const tsc = spawnSync(
-    process.execPath,
-    [
-      join(root, 'node_modules/typescript/bin/tsc'),
-      '-p',
-      join(root, 'tsconfig.build.json'),
-      '--outDir',
-      fresh,
-    ],
-    { cwd: root, stdio: 'inherit' },
-  )
-  if (tsc.error) throw tsc.error
-  if (tsc.status !== 0) {
-    process.exitCode = 1
-  } else {
-    for (const name of globSync('**/*.d.ts', { cwd: fresh })) {
-      const file = join(fresh, name)
-      // tsc rewrites the `.ts` of relative specifiers in scripts, but not in declarations (TypeScript#61037).
-      const toScripts = (specifier: string) => specifier.replace(/ts$/, 'js')
-      writeFileSync(file, rewriteSpecifiers(readFileSync(file, 'utf8'), toScripts))
-    }
-    for (const name of globSync('**/*.js', { cwd: fresh })) {
-      const file = join(fresh, name)
-      const text = readFileSync(file, 'utf8')
-      if (text.includes(HELPER)) writeFileSync(file, withoutHelper(text))
-    }
-    // Replaces the module that would load ajv and compile core's schemas in every process.
-    writeFileSync(join(fresh, 'runtime/config/validate/core-validators.js'), compiledValidators())
-    rmSync(join(fresh, 'runtime/config/validate/core-validators.js.map'))
-    // Replaces the module that would bundle the console's page with esbuild.
-    const page = JSON.stringify(await bundle())
-    writeFileSync(join(fresh, 'plugins/console/bundle.js'), `export const bundle = async () => (${page})\n`)
-    rmSync(join(fresh, 'plugins/console/bundle.js.map'))
-    // A plugin that imports only `concord-kv/plugin` sees the events of the built-in ones, which core may not import.
-    appendFileSync(join(fresh, 'core/plugin.d.ts'), "import '../plugins/index.js';\n")
-    const seen = declarationsSeen()
-    for (const name of globSync('**/*.d.ts', { cwd: fresh })) if (!seen.has(name)) rmSync(join(fresh, name))
-    writeCommonJs(seen)
-    chmodSync(join(fresh, 'runtime/cli/concord.js'), 0o755)
-    swap()
-  }
+  // Both have to end before the directory is removed.
+  const [declared, bundled] = await Promise.allSettled([writeDeclarations(), writeScripts()])
+  if (declared.status === 'rejected') throw declared.reason
+  if (bundled.status === 'rejected') throw bundled.reason
+  chmodSync(join(fresh, 'runtime/cli/concord.js'), 0o755)
+  swap()
 } finally {
   rmSync(fresh, { recursive: true, force: true })
   rmSync(stale, { recursive: true, force: true })
@@ -87,6 +46,37 @@ function entries(): readonly Exclude<Entry, string>[] {
   return Object.values(exports).filter((entry) => typeof entry !== 'string')
 }
 
+async function writeDeclarations(): Promise<void> {
+  const compiler = join(root, 'node_modules/typescript/bin/tsc')
+  const args = ['-p', join(root, 'tsconfig.build.json'), '--emitDeclarationOnly', '--outDir', fresh]
+  const tsc = spawn(process.execPath, [compiler, ...args], { cwd: root, stdio: 'inherit' })
+  const [status] = (await once(tsc, 'exit')) as [number | null]
+  if (status !== 0) throw new Error('tsc has failed')
+  // A plugin that imports only `concord-kv/plugin` sees the events of the built-in ones, which core may not import.
+  appendFileSync(join(fresh, 'core/plugin.d.ts'), "import '../plugins/index.ts';\n")
+  const seen = declarationsSeen()
+  for (const name of globSync('**/*.d.ts', { cwd: fresh })) {
+    const file = join(fresh, name)
+    // tsc does not rewrite the `.ts` of relative specifiers in declarations (TypeScript#61037).
+    const toScripts = (specifier: string) => specifier.replace(/ts$/, 'js')
+    if (seen.has(name)) writeFileSync(file, rewriteSpecifiers(readFileSync(file, 'utf8'), toScripts))
+    else rmSync(file)
+  }
+  writeCommonJs(seen)
+}
+
+async function writeScripts(): Promise<void> {
+  const generated = new Map([
+    // In place of the module that would load ajv and compile core's schemas in every process.
+    ['runtime/config/validate/core-validators.ts', compiledValidators()],
+    // In place of the module that would bundle the console's page with esbuild.
+    ['plugins/console/bundle.ts', `export const bundle = async () => (${JSON.stringify(await bundle())})\n`],
+  ])
+  const exported = entries().map(({ types }) => types.replace(/^\.\/dist\/(.*)\.d\.ts$/, '$1.ts'))
+  const all = [...exported, 'runtime/cli/concord.ts', ...INNER_ENTRIES]
+  await bundlePackage({ root, entries: all, generated }, fresh)
+}
+
 /**
  * The declarations that the package's entry points lead to. Users cannot import the others, which may refer to
  * optional peers.
@@ -95,7 +85,7 @@ function declarationsSeen(): Set<string> {
   const seen = new Set(entries().map(({ types }) => relative('dist', types)))
   for (const name of seen) {
     const text = readFileSync(join(fresh, name), 'utf8')
-    for (const [, specifier] of text.matchAll(/['"](\.{1,2}\/[^'"\n]*)\.js['"]/g)) {
+    for (const [, specifier] of text.matchAll(/['"](\.{1,2}\/[^'"\n]*)\.ts['"]/g)) {
       seen.add(join(dirname(name), `${specifier}.d.ts`))
     }
   }
@@ -110,7 +100,7 @@ function declarationsSeen(): Set<string> {
 function writeCommonJs(declarations: ReadonlySet<string>): void {
   for (const { require } of entries()) {
     const file = relative('dist', require.default)
-    const check = posix.relative(posix.dirname(file), 'core/base/supported-node.cjs').replace(/^(?!\.)/, './')
+    const check = specifierOf(file, VERSION_CHECK)
     const module = `./${basename(file, '.cjs')}.js`
     const text = `'use strict'\nrequire('${check}')\nmodule.exports = require('${module}')\n`
     writeFileSync(join(fresh, file), text)

@@ -184,8 +184,8 @@ describe('storage.postgres', () => {
     const loaded = execFileSync(process.execPath, ['--input-type=module', '--eval', script], {
       encoding: 'utf8',
     })
-    assert.match(loaded, /runtime\/open\/raft-log/)
-    assert.doesNotMatch(loaded, /runtime\/postgres\/|node_modules\/pg/)
+    assert.match(loaded, /chunks\/raft/)
+    assert.doesNotMatch(loaded, /dist\/.*postgres|node_modules\/pg/)
   })
 
   test('pg is among the packages that a config needs', async (t) => {

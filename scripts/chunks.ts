@@ -1,0 +1,46 @@
+// The files into which the build combines the sources (bundle-package.ts). A process loads a chunk as a whole or not at
+// all, so each is a part of Concord that some processes do without.
+
+export interface Chunk {
+  /** Path below dist/, without the extension. It is what a stack trace shows. */
+  readonly file: string
+  /** Sources, or folders with a final slash. The chunk has these and all that they import, unless an earlier chunk has it. */
+  readonly roots: readonly string[]
+}
+
+const named = (name: string, ...roots: string[]): Chunk => ({ file: `chunks/${name}`, roots })
+
+/** For a module that finds other files, or recognizes its own stack frames, by `import.meta.url`. */
+const inPlace = (source: string): Chunk => ({ file: source.replace(/\.ts$/, ''), roots: [source] })
+
+/** Lowest first. What is in none of them, such as plugins and commands, esbuild splits by the entries that need it. */
+export const CHUNKS: readonly Chunk[] = [
+  named('base', 'core/base/', 'core/errors.ts', 'core/codec/tagged-json.ts'),
+  inPlace('runtime/system/system-ports.ts'),
+  named('definitions', 'core/host/definition.ts'),
+  named('config-schema', 'runtime/config/validate/core-validators.ts'),
+  named('config', 'runtime/config/index.ts', 'plugins/index.ts'),
+  inPlace('runtime/config/packages/unmet.ts'),
+  named('machine', 'core/machine/index.ts'),
+  named('store', 'core/plugin.ts', 'core/store/store-methods.ts', 'core/host/client-methods.ts'),
+  named('protocol', 'runtime/protocol/'),
+  named('client', 'runtime/connect.ts'),
+  named('log', 'runtime/open/node-log.ts'),
+  named('raft', 'core/raft/index.ts'),
+  named('file-storage', 'runtime/storage/file/storage.ts'),
+  named('node', 'runtime/open/open.ts'),
+  named('shared', 'runtime/shared/open-shared.ts'),
+  inPlace('runtime/thread/node-thread.ts'),
+  named('thread', 'runtime/thread/open-on-thread.ts'),
+  inPlace('runtime/testing/conformance/left-behind.ts'),
+  named('audit-files', 'plugins/audit-log/writer/writer-handler.ts'),
+  inPlace('plugins/audit-log/writer/writer-port.ts'),
+]
+
+/** The entries that package.json does not name: threads and processes that Concord starts, and what the tests load. */
+export const INNER_ENTRIES: readonly string[] = [
+  'runtime/thread/worker.ts',
+  'plugins/audit-log/writer/writer-thread.ts',
+  'runtime/cli/commands/dev-node.ts',
+  'runtime/config/validate/core-validators.ts',
+]
