@@ -1,5 +1,5 @@
 /** Values as applications store them, from files of this repository: JSON, text, and data that is already compressed. */
-import { readFileSync, readdirSync } from 'node:fs'
+import { globSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { brotliCompressSync } from 'node:zlib'
 import { encodeBody } from '../../core/plugin.ts'
@@ -9,8 +9,10 @@ const KIB = 1024
 
 /** Encoded like stored values, each of about the size in its name. */
 export function samples(): Readonly<Record<string, readonly Uint8Array[]>> {
-  const { packages } = JSON.parse(read('package-lock.json')) as { readonly packages: object }
-  const records = Object.entries(packages).map(([name, about]) => ({ name, ...(about as object) }))
+  const lockfiles = globSync('{.,scripts/packages/*}/package-lock.json', { cwd: root }).sort()
+  const records = lockfiles
+    .flatMap((file) => Object.entries((JSON.parse(read(file)) as { readonly packages: object }).packages))
+    .map(([name, about]) => ({ name, ...(about as object) }))
   const pages = readdirSync(join(root, 'docs')).filter((name) => name.endsWith('.md'))
   const text = pages.map((name) => read(join('docs', name))).join('\n')
   const texts = piecesOf(text.length, 16 * KIB).map(([from, to]) => text.slice(from, to))

@@ -1,0 +1,48 @@
+import { globSync, readFileSync } from 'node:fs'
+import type { KnipConfig } from 'knip'
+
+/** Commands, types, and packages that are loaded by a computed name. */
+const NEVER_IMPORTED =
+  /^(?:@arethetypeswrong\/cli|publint|knip|oxfmt|oxlint.*|@types\/.*|@opentelemetry\/exporter-.*)$/
+
+/**
+ * Knip reads only the repository's manifest, so it is told to ignore the packages of the other ones. If it then asks to
+ * remove one from `ignoreDependencies`, no file imports that package any more: remove it from its set.
+ */
+const ofSets = globSync('scripts/packages/*/package.json')
+  .flatMap((file) => Object.keys(JSON.parse(readFileSync(file, 'utf8')).devDependencies))
+  .filter((name) => !NEVER_IMPORTED.test(name))
+
+export default {
+  entry: [
+    'runtime/cli/commands/dev-node.ts',
+    'plugins/audit-log/writer/writer-thread.ts',
+    'plugins/console/app/main.tsx',
+    'runtime/thread/worker.ts',
+    'scripts/*.ts',
+    'test/{sim/raft,system/crash,system/chaos}/main.ts',
+    'test/**/*.test.ts',
+    'concord.config.ts',
+  ],
+  project: ['{core,plugins,runtime,bench,test,scripts}/**/*.{ts,tsx}'],
+  ignore: ['test/**/fixtures/**'],
+  ignoreBinaries: [
+    'chromium',
+    'gcc',
+    'ip',
+    'knip',
+    'mkfifo',
+    'mount',
+    'nginx',
+    'oxfmt',
+    'oxlint',
+    'prometheus',
+    'promtool',
+    'script',
+    'umount',
+    'unshare',
+  ],
+  ignoreDependencies: ['swagger-ui-dist', ...ofSets],
+  ignoreExportsUsedInFile: true,
+  treatConfigHintsAsErrors: true,
+} satisfies KnipConfig
