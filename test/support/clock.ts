@@ -8,16 +8,20 @@ import { until } from './until.ts'
 class PendingTimer {
   readonly atMs: number
   readonly run: () => void
+  readonly keepAlive: boolean
 
-  constructor(atMs: number, run: () => void) {
+  constructor(atMs: number, run: () => void, keepAlive: boolean) {
     this.atMs = atMs
     this.run = run
+    this.keepAlive = keepAlive
   }
 }
 
 /** Time advances only when the test says so. I/O and `soon` are real. */
 export class ManualClock implements Clock {
   nowMs = 0
+  /** A test may set the wall clock, or simulate a suspended machine: monotonic time then stands still. */
+  wallOffsetMs = 1_700_000_000_000
   readonly #timers = new Set<PendingTimer>()
 
   monotonicMs(): number {
@@ -25,11 +29,11 @@ export class ManualClock implements Clock {
   }
 
   wallMs(): number {
-    return 1_700_000_000_000 + this.nowMs
+    return this.wallOffsetMs + this.nowMs
   }
 
-  after(delayMs: number, run: () => void): unknown {
-    const timer = new PendingTimer(this.nowMs + delayMs, run)
+  after(delayMs: number, run: () => void, { keepAlive = false } = {}): unknown {
+    const timer = new PendingTimer(this.nowMs + delayMs, run, keepAlive)
     this.#timers.add(timer)
     return timer
   }
@@ -42,12 +46,39 @@ export class ManualClock implements Clock {
     setImmediate(run)
   }
 
+  /** The number of pending timers. */
+  get pending(): number {
+    return this.#timers.size
+  }
+
+  /** Whether a pending timer would keep the process alive. */
+  get keepsAlive(): boolean {
+    return [...this.#timers].some(({ keepAlive }) => keepAlive)
+  }
+
   /** The time left for each pending timer, shortest first. */
   get delaysMs(): number[] {
     return [...this.#timers].map(({ atMs }) => atMs - this.nowMs).sort((a, b) => a - b)
   }
 
-  /** Advances time and runs due timers; then lets their continuations run. */
+  /** Advances time synchronously, and runs each timer at its own time. */
+  tick(ms: number): void {
+    const endMs = this.nowMs + ms
+    while (this.runNextTimer(endMs));
+    this.nowMs = endMs
+  }
+
+  /** Advances time to the earliest timer and runs it. Returns false if none is due by `endMs`. */
+  protected runNextTimer(endMs: number): boolean {
+    const [next] = [...this.#timers].filter(({ atMs }) => atMs <= endMs).sort((a, b) => a.atMs - b.atMs)
+    if (next === undefined) return false
+    this.#timers.delete(next)
+    this.nowMs = Math.max(this.nowMs, next.atMs)
+    next.run()
+    return true
+  }
+
+  /** Advances time in one jump and runs due timers; then lets their continuations run. */
   async advance(ms: number): Promise<void> {
     this.nowMs += ms
     for (const timer of this.#timers) {
@@ -61,6 +92,59 @@ export class ManualClock implements Clock {
   /** Like `until`, and advances time by `stepMs` after each check that fails. */
   async advanceUntil(what: string, condition: () => unknown, stepMs: number): Promise<void> {
     await until(what, async () => (await condition()) || this.advance(stepMs))
+  }
+}
+
+/** A `ManualClock` that also holds back what is passed to `soon` and `endOfTick`, until the test runs it. */
+export class HeldClock extends ManualClock {
+  override nowMs = 1000
+  readonly #queue: (() => void)[] = []
+  readonly #ticks: (() => void)[] = []
+
+  override soon(run: () => void): void {
+    this.#queue.push(run)
+  }
+
+  endOfTick(run: () => void): void {
+    this.#ticks.push(run)
+  }
+
+  /** One pass of the event loop: what its callbacks pass to `soon` runs in the next one. */
+  async pass(): Promise<void> {
+    await this.endTick()
+    for (const run of this.#queue.splice(0)) {
+      run()
+      await this.endTick()
+    }
+  }
+
+  /** Ends the current callback: runs the reactions of promises, and what was passed to `endOfTick`. */
+  async endTick(): Promise<void> {
+    for (;;) {
+      await new Promise((resolve) => setImmediate(resolve))
+      const next = this.#ticks.shift()
+      if (next === undefined) return
+      next()
+    }
+  }
+
+  /** Runs everything that is queued, including the reactions of promises, until nothing is left. */
+  async settle(): Promise<void> {
+    for (let quiet = 0; quiet < 3;) {
+      const next = this.#ticks.shift() ?? this.#queue.shift()
+      next?.()
+      quiet = next === undefined ? quiet + 1 : 0
+      await new Promise((resolve) => setImmediate(resolve))
+    }
+  }
+
+  /** Advances time from timer to timer, and settles after each. */
+  override async advance(ms: number): Promise<void> {
+    await this.settle()
+    const endMs = this.nowMs + ms
+    while (this.runNextTimer(endMs)) await this.settle()
+    this.nowMs = endMs
+    await this.settle()
   }
 }
 

@@ -63,13 +63,3 @@ export async function fileNode(t: TestContext, dir: string, config: Config = {})
   atEnd(t, () => db.close())
   return db
 }
-
-/** What a promise rejects with; fails when it resolves. */
-export async function rejection(promise: Promise<unknown>): Promise<Error & { readonly code?: string }> {
-  try {
-    await promise
-  } catch (error) {
-    return error as Error
-  }
-  throw new Error('expected a rejection')
-}

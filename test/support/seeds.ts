@@ -1,3 +1,5 @@
+import { Stream } from '../../runtime/testing/prng.ts'
+
 const IS_SLOW = process.argv[1]?.endsWith('.slow.test.ts') === true
 
 /**
@@ -18,3 +20,21 @@ export const offsets = (length: number): number[] =>
   Array.from({ length }, (_, at) => at).filter(
     (at) => IS_SLOW || at < 64 || at >= length - 64 || at % 7 === 0,
   )
+
+/** Returns a number from 0 up to, but not including, 1. */
+export type Random = () => number
+/** Returns an integer from 0 up to, but not including, `below`. */
+export type RandomInteger = (below: number) => number
+
+/** The simulators' generator as a function, in place of `Math.random`. */
+export function seeded(seed: number): Random {
+  const stream = new Stream(seed, 'test')
+  return () => stream.float()
+}
+
+export function seededIntegers(seed: number): RandomInteger {
+  const stream = new Stream(seed, 'test')
+  return (below) => stream.below(below)
+}
+
+export const pick = <T>(chance: RandomInteger, from: readonly T[]): T => from[chance(from.length)]!

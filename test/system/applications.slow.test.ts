@@ -7,7 +7,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
-import { cleanEnvironment } from '../runtime/cli/command.ts'
+import { cleanEnvironment } from '../support/cli/command.ts'
 import { temporary } from '../support/node.ts'
 
 const ENTRY = new URL('../../dist/runtime/index.js', import.meta.url).href

@@ -4,12 +4,13 @@
  */
 import { parseArgs } from 'node:util'
 import { fuzzOnce as fuzzChanges } from '../core/changes/fuzz.ts'
-import { fuzzOnce as fuzzCodec, seeded } from '../core/codec/fuzz.ts'
+import { fuzzOnce as fuzzCodec } from '../core/codec/fuzz.ts'
 import { fuzzOnce as fuzzMachine } from '../core/machine/fuzz.ts'
-import { Log } from '../core/machine/harness.ts'
+import { Log } from '../support/machine.ts'
 import { notes } from '../core/machine/workload.ts'
 import { fuzz as fuzzStorage } from '../runtime/storage/fuzz.ts'
 import { fuzzOnce as fuzzTransport } from '../runtime/transport/fuzz.ts'
+import { seeded } from '../support/seeds.ts'
 
 const TURN_MS = 1000
 

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { seeded } from '../codec/fuzz.ts'
 import { omitStacks } from '../../support/stacks.ts'
+import { seeded } from '../../support/seeds.ts'
 import { fuzzOnce } from './fuzz.ts'
 
 test('damaged blocks of changes are refused, or always read the same', (t) => {

@@ -8,8 +8,9 @@ import assert from 'node:assert/strict'
 import { MalformedError, Writer } from '../../../core/codec/bytes.ts'
 import { apply, createMachine, Recorder } from '../../../core/machine/index.ts'
 import { RecordedReader } from '../../../core/machine/recorded.ts'
-import { type Random, damage } from '../codec/fuzz.ts'
-import { c, type Encode, entryData } from '../machine/harness.ts'
+import { damage } from '../codec/fuzz.ts'
+import { c, type Encode, entryData } from '../../support/machine.ts'
+import type { Random } from '../../support/seeds.ts'
 import { plainOf } from './node.ts'
 
 const caller = { actor: 'ann', requestId: 'r1', trace: '00-00' }

@@ -2,7 +2,8 @@
 // gap.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { memoryNode, rejection, temporary } from '../../support/node.ts'
+import { memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { keeper } from './node.ts'
 
 test('a reader in the middle of a block is notified of a restore', async (t) => {

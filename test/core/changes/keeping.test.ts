@@ -4,8 +4,10 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
-import { openOn, random } from '../../runtime/storage/fixtures.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
+import { openOn } from '../../runtime/storage/fixtures.ts'
+import { seeded } from '../../support/seeds.ts'
+import { rejection } from '../../support/outcome.ts'
 import { entriesOf, Kept, keptOn, START, upTo } from './kept.ts'
 import { keeper, plainOf, readTo } from './node.ts'
 
@@ -141,7 +143,7 @@ describe('the change log on a disk', () => {
   for (const ofPower of [false, true]) {
     test(`after a crash of ${ofPower ? 'the machine' : 'the process'}, a replay completes the change log`, async () => {
       for (let seed = 1; seed <= 8; seed++) {
-        const chance = random(seed)
+        const chance = seeded(seed)
         const entries = entriesOf(400, 1500)
         let disk = new CrashDisk()
         const first = await keptOn(disk, entries)

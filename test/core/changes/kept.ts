@@ -6,7 +6,8 @@ import type { ChangeRetention } from '../../../core/plugin.ts'
 import type { Entry } from '../../../core/raft/types.ts'
 import type { FileStorage } from '../../../runtime/storage/file/storage.ts'
 import type { CrashDisk } from '../../../runtime/testing/disk.ts'
-import { ManualClock, openOn } from '../../runtime/storage/fixtures.ts'
+import { openOn } from '../../runtime/storage/fixtures.ts'
+import { ManualClock } from '../../support/clock.ts'
 import { readTo } from './node.ts'
 
 const MiB = 1024 * 1024

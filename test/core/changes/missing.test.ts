@@ -7,8 +7,9 @@ import { ConcordError } from '../../../core/errors.ts'
 import { MissingChanges } from '../../../core/raft-node/missing-changes.ts'
 import { serve, type ServingNode } from '../../../core/raft-node/peers/rpc-handlers.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
-import { rejection } from '../../support/node.ts'
-import { ManualClock, openOn, settled } from '../../runtime/storage/fixtures.ts'
+import { openOn } from '../../runtime/storage/fixtures.ts'
+import { ManualClock, settled } from '../../support/clock.ts'
+import { rejection } from '../../support/outcome.ts'
 import { entriesOf, Kept, keptOn, upTo } from './kept.ts'
 
 const entries = entriesOf(900, 1000)

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { AbortError, ConcordError } from '../../../core/errors.ts'
 import type { ChangeReading } from '../../../core/plugin.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
-import { random } from '../../runtime/storage/fixtures.ts'
+import { seeded } from '../../support/seeds.ts'
 import { entriesOf, keptOn } from './kept.ts'
 
 /** `entriesOf` writes the keys k0 to k49 in turn. */
@@ -16,7 +16,7 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 
 test('fast and slow readers get their batches once, in order', async () => {
   for (let seed = 1; seed <= 3; seed++) {
-    const chance = random(seed)
+    const chance = seeded(seed)
     const entries = entriesOf(6000, 20)
     const kept = await keptOn(new CrashDisk(), entries)
     const readers = PREFIXES.map((prefix) => {

@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { keeper, readTo } from './node.ts'
 
 test('every kind of write is read once, in order', async (t) => {

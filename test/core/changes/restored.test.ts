@@ -6,7 +6,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { examine } from '../../../runtime/cli/offline/examine.ts'
 import { recoverDirectory } from '../../../runtime/cli/offline/recover-directory.ts'
-import { fileNode, rejection, temporary } from '../../support/node.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { keeper, plainOf, readTo } from './node.ts'
 
 test('positions from before a restore are COMPACTED', async (t) => {

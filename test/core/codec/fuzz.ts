@@ -16,6 +16,7 @@ import {
   readStored,
   valueBody,
 } from '../../../core/codec/index.ts'
+import type { Random } from '../../support/seeds.ts'
 import { values } from './corpus.ts'
 import { encode } from './help.ts'
 
@@ -32,19 +33,6 @@ const corpus: readonly Buffer[] = [...plain, ...compressed]
 /** Numbers that decoders often handle wrongly. */
 const edges = [0, 1, 0x0d, 0x10, 0x12, 0x3f, 0x40, 0x7f, 0x80, 0xfe, 0xff]
 const COMPRESSED = 0x12
-
-export type Random = () => number
-
-/** mulberry32: the same seed produces the same damage. */
-export function seeded(seed: number): Random {
-  let state = seed
-  return () => {
-    state = (state + 0x6d2b79f5) | 0
-    let t = Math.imul(state ^ (state >>> 15), 1 | state)
-    t = (t + Math.imul(t ^ (t >>> 7), 61 | t)) ^ t
-    return ((t ^ (t >>> 14)) >>> 0) / 2 ** 32
-  }
-}
 
 /** Damages one envelope and decodes it. Returns true if it was refused. */
 export function fuzzOnce(random: Random): boolean {

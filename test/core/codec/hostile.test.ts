@@ -8,8 +8,9 @@ import { brotliCompressSync, deflateSync, gzipSync, zstdCompressSync } from 'nod
 import { MalformedError, Reader, Writer } from '../../../core/codec/bytes.ts'
 import { decodeValue, openStored, packCompressed, readStored } from '../../../core/codec/index.ts'
 import { omitStacks } from '../../support/stacks.ts'
+import { seeded } from '../../support/seeds.ts'
 import { values } from './corpus.ts'
-import { fuzzOnce, seeded } from './fuzz.ts'
+import { fuzzOnce } from './fuzz.ts'
 import { encode, hex } from './help.ts'
 
 const refuse = (bytes: Uint8Array, message?: RegExp) => {

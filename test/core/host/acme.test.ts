@@ -11,8 +11,9 @@ import type { Concord } from '../../../runtime/open/embedded-node.ts'
 import { type AnyDefinition, checkDefinition } from '../../../core/host/definition.ts'
 import { pluginCommands } from '../../../core/host/host.ts'
 import { builtins } from '../../../plugins/index.ts'
+import { fails } from '../../support/outcome.ts'
 import { acmePackage, project, type Project } from './project.ts'
-import { fails, hostOf, plugin, hostFixture } from './host-fixture.ts'
+import { hostFixture, hostOf, plugin } from './host-fixture.ts'
 
 interface Acme {
   changes(): number
@@ -213,7 +214,7 @@ describe('acme outside', () => {
     const host = hostOf([], fixture, { plugins: [{ definition: acme, options }] })
     await host.setup()
     await host.ready()
-    fixture.clock.advance(250)
+    fixture.clock.tick(250)
     assert.deepEqual(
       fixture.lines.map((line) => line['msg']),
       ['changes so far', 'changes so far', 'changes so far'],

@@ -12,8 +12,8 @@ import { resolveConfig } from '../../../runtime/config/index.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { openResolved } from '../../../runtime/open/open.ts'
 import { atEnd, fileNode, memoryNode } from '../../support/node.ts'
+import { fails } from '../../support/outcome.ts'
 import { acmePackage, project } from './project.ts'
-import { fails } from './host-fixture.ts'
 
 const isDefinition = (found: unknown): found is AnyDefinition =>
   typeof found === 'object' && found !== null && 'apiVersion' in found

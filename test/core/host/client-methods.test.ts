@@ -13,9 +13,9 @@ import {
 } from '../../../core/plugin.ts'
 import { type Config, type Store, connect, open } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { fakeNode } from '../../runtime/client/endpoint.ts'
+import { fakeNode } from '../../support/endpoint.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
-import { fails } from './host-fixture.ts'
+import { fails } from '../../support/outcome.ts'
 
 const methods = {
   async 'desk.visit'({ store }: MethodContext, key: string, fn: (found: unknown) => string): Promise<string> {

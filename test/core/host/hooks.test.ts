@@ -9,7 +9,8 @@ import { callWrite, createHooks, type HookSet } from '../../../core/hooks/hooks.
 import { OBSERVER_BUDGET_MS, type ObserverGuard } from '../../../core/hooks/taps.ts'
 import { appliedBatch } from '../../../core/hooks/applied.ts'
 import type { AppliedBatch, Write } from '../../../core/api/hook-events.ts'
-import { callRequest, ManualClock, putRequest, readRequest, unlookable } from './host-fixture.ts'
+import { ManualClock } from '../../support/clock.ts'
+import { callRequest, putRequest, readRequest, unlookable } from './host-fixture.ts'
 
 interface Seen {
   readonly failed: { readonly plugin: string; readonly hook: string; readonly error: unknown }[]
@@ -339,7 +340,7 @@ describe('after a change', () => {
     const clock = new ManualClock()
     const { forPlugin, hooks, seal, slow } = hookSet(clock)
     let takesMs = OBSERVER_BUDGET_MS
-    forPlugin('slow').hooks.applied.tap(() => clock.advance(takesMs))
+    forPlugin('slow').hooks.applied.tap(() => clock.tick(takesMs))
     seal()
     hooks.applied.call(batch)
     assert.deepEqual(slow, [])

@@ -9,9 +9,9 @@ import type { HostPorts } from '../../../core/host/context.ts'
 import { type HostOptions, PluginHost } from '../../../core/host/host.ts'
 import { type AnyDefinition, checkDefinition } from '../../../core/host/definition.ts'
 import type { Context, Log, PluginIndexes, PluginSpace, Store, WholeState } from '../../../core/plugin.ts'
-import type { Clock } from '../../../core/ports.ts'
 import type { CallRequest, ReadRequest, WriteRequest } from '../../../core/api/hook-events.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 const NO_ENDPOINT = {
   refusal: undefined,
@@ -19,56 +19,6 @@ const NO_ENDPOINT = {
   accept: (): never => {
     throw new Error('no connections here')
   },
-}
-
-interface Pending {
-  readonly atMs: number
-  readonly run: () => void
-}
-
-/** A clock that advances only when the test says so. */
-export class ManualClock implements Clock {
-  nowMs = 0
-  readonly #pending = new Set<Pending>()
-
-  monotonicMs(): number {
-    return this.nowMs
-  }
-
-  wallMs(): number {
-    return 1_764_000_000_000 + this.nowMs
-  }
-
-  after(delayMs: number, run: () => void): Pending {
-    const timer = { atMs: this.nowMs + delayMs, run }
-    this.#pending.add(timer)
-    return timer
-  }
-
-  cancel(timer: unknown): void {
-    this.#pending.delete(timer as Pending)
-  }
-
-  soon(run: () => void): void {
-    this.after(0, run)
-  }
-
-  get pending(): number {
-    return this.#pending.size
-  }
-
-  /** Runs due timers, in order. */
-  advance(byMs: number): void {
-    const endMs = this.nowMs + byMs
-    for (;;) {
-      const [next] = [...this.#pending].filter(({ atMs }) => atMs <= endMs).sort((a, b) => a.atMs - b.atMs)
-      if (next === undefined) break
-      this.#pending.delete(next)
-      this.nowMs = next.atMs
-      next.run()
-    }
-    this.nowMs = endMs
-  }
 }
 
 export interface HostFixture {
@@ -177,20 +127,4 @@ export function unlookable(): Error {
     throw new Error('do not look')
   }
   return new Proxy(new Error(), { get: refuse, getPrototypeOf: refuse, ownKeys: refuse, has: refuse })
-}
-
-/** Returns the error of a rejection, after checking its code and message. */
-export async function fails(
-  promise: Promise<unknown>,
-  code: ErrorCode,
-  message: RegExp,
-): Promise<ConcordError> {
-  const error = await promise.then(
-    () => assert.fail('expected a rejection'),
-    (reason: unknown) => reason,
-  )
-  assert.ok(ConcordError.is(error), String(error))
-  assert.equal(error.code, code, error.message)
-  assert.match(error.message, message)
-  return error
 }

@@ -9,21 +9,13 @@ import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { pluginCommands } from '../../../core/host/host.ts'
 import { operation } from '../../../core/plugin.ts'
 import type { Context, PluginCommand, Store } from '../../../core/plugin.ts'
+import { settled } from '../../support/clock.ts'
+import { fails } from '../../support/outcome.ts'
 import { callRequest, hostOf, plugin, putRequest, hostFixture } from './host-fixture.ts'
 
 type Ctx = Context<unknown, unknown>
 
 const batch = appliedBatch({ index: 1, term: 1, clusterTime: 0, wallTime: 0 }, [], 1, false)
-
-async function failure(promise: Promise<unknown>): Promise<ConcordError> {
-  try {
-    await promise
-  } catch (error) {
-    assert.ok(ConcordError.is(error), String(error))
-    return error
-  }
-  assert.fail('expected a rejection')
-}
 
 function thrown(call: () => unknown): ConcordError {
   try {
@@ -86,7 +78,7 @@ describe('the life cycle of plugins', () => {
       throw new Error('boom')
     })
     const host = hostOf([recordingPlugin(events, 'a'), broken, recordingPlugin(events, 'never')])
-    const error = await failure(host.setup())
+    const error = await fails(host.setup())
     assertCode(error, 'PLUGIN_FAILED', /^plugin "broken": setup failed: boom$/)
     assert.deepEqual(error.details, { plugin: 'broken', step: 'setup' })
     assert.deepEqual(events, ['setup a', 'close broken', 'close a 2', 'close a 1'])
@@ -102,7 +94,7 @@ describe('the life cycle of plugins', () => {
     const host = hostOf([stubborn('a'), recordingPlugin(events, 'b'), stubborn('c')])
     await host.setup()
     events.length = 0
-    const error = await failure(host.close())
+    const error = await fails(host.close())
     assertCode(error, 'PLUGIN_FAILED', /^2 functions of plugins failed to close: .*"c".*"a"/)
     assert.ok(error.cause instanceof AggregateError)
     assert.deepEqual(
@@ -180,11 +172,11 @@ describe('time limits', () => {
         if (step === 'drain') await host.drain()
         if (step === 'close') await host.close()
       }
-      const error = failure(reach())
+      const error = fails(reach())
       await turnsUntil(() => reached)
-      fixture.clock.advance(699)
+      fixture.clock.tick(699)
       assert.equal(fixture.clock.pending, 1)
-      fixture.clock.advance(1)
+      fixture.clock.tick(1)
       assertCode(
         await error,
         'PLUGIN_TIMEOUT',
@@ -213,9 +205,9 @@ describe('time limits', () => {
       fixture,
     )
     await host.setup()
-    const error = failure(host.close())
+    const error = fails(host.close())
     await turnsUntil(() => hanging)
-    fixture.clock.advance(10_000)
+    fixture.clock.tick(10_000)
     assertCode(await error, 'PLUGIN_TIMEOUT', /"b": close/)
     assert.equal(closed, 2)
   })
@@ -229,9 +221,9 @@ describe('time limits', () => {
       late = thrown(() => ctx.hooks.applied.tap(() => {}))
     })
     const host = hostOf([slow], fixture, { stepTimeoutMs: 5 })
-    const error = failure(host.setup())
+    const error = fails(host.setup())
     await turnsUntil(() => fixture.clock.pending > 0)
-    fixture.clock.advance(5)
+    fixture.clock.tick(5)
     assertCode(await error, 'PLUGIN_TIMEOUT', /"slow": setup/)
     goOn?.()
     await turnsUntil(() => late !== undefined)
@@ -261,7 +253,7 @@ describe('services', () => {
   test('the service of a plugin that it has not declared is refused, even if it exists', async () => {
     const shop = plugin('shop', (ctx) => void ctx.plugin('auth' as never))
     assertCode(
-      await failure(hostOf([auth, shop]).setup()),
+      await fails(hostOf([auth, shop]).setup()),
       'PLUGIN_INVALID',
       /"shop" uses "auth".*requires or after/,
     )
@@ -275,7 +267,7 @@ describe('services', () => {
       })
     await hostOf([ask(true)], undefined, { known: ['auth'] }).setup()
     assert.equal(seen, undefined)
-    const error = await failure(hostOf([ask(false)], undefined, { known: ['auth'] }).setup())
+    const error = await fails(hostOf([ask(false)], undefined, { known: ['auth'] }).setup())
     assertCode(error, 'PLUGIN_NOT_ENABLED', /"shop".*"auth" is not on here.*"auth": true/)
   })
 
@@ -314,7 +306,7 @@ describe('the context of a plugin', () => {
   test('without a slice, it cannot propose commands', async () => {
     let context: Ctx | undefined
     await hostOf([plugin('bare', (ctx) => void (context = ctx))]).setup()
-    assertCode(await failure((context as Ctx).slice.propose({})), 'PLUGIN_INVALID', /"bare" has no slice/)
+    assertCode(await fails((context as Ctx).slice.propose({})), 'PLUGIN_INVALID', /"bare" has no slice/)
   })
 
   test('its log lines have its name, and that of its node', async () => {
@@ -372,7 +364,7 @@ describe('the context of a plugin', () => {
     }
     emit(3)
     assert.deepEqual(heard, [])
-    fixture.clock.advance(0)
+    await settled()
     assert.deepEqual(heard, [1, 2, 3])
     assert.equal(host.failures.get('ears'), 1)
     emit(1)
@@ -383,7 +375,7 @@ describe('the context of a plugin', () => {
     emit(2)
     await host.close()
     emit(1)
-    fixture.clock.advance(0)
+    await settled()
     assert.deepEqual(
       heard,
       Array.from({ length: 1030 }, (_, at) => at + 1),
@@ -471,7 +463,7 @@ describe('commands', () => {
     const host = hostOf([plugin('acme', () => ({}), { commands })])
     await host.setup()
     for (const command of ['acme boom', 'acme drip']) {
-      const error = await failure(
+      const error = await fails(
         host.runCommand(command, call).then(async (stream) => {
           for await (const one of stream as AsyncIterable<unknown>) assert.equal(one, 1)
         }),
@@ -480,13 +472,13 @@ describe('commands', () => {
       assert.deepEqual(error.details, { plugin: 'acme', command })
       assert.equal(error.outcome, 'unknown')
     }
-    assertCode(await failure(host.runCommand('acme refuse', call)), 'NO_LEADER', /none/)
+    assertCode(await fails(host.runCommand('acme refuse', call)), 'NO_LEADER', /none/)
   })
 
   test('of a plugin that is off are PLUGIN_NOT_ENABLED', async () => {
     const host = hostOf([])
     await host.setup()
-    assertCode(await failure(host.runCommand('acme greet', call)), 'PLUGIN_NOT_ENABLED', /"acme greet"/)
+    assertCode(await fails(host.runCommand('acme greet', call)), 'PLUGIN_NOT_ENABLED', /"acme greet"/)
   })
 })
 

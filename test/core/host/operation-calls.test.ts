@@ -9,8 +9,9 @@ import { CallEvents } from '../../../core/store/call-events.ts'
 import { cuttableProxy } from '../../plugins/http/proxies.ts'
 import { AbortError, type Concord, ConcordError, connect } from '../../../runtime/index.ts'
 import { definePlugin, type OperationCall, type TelemetryEvents } from '../../../core/plugin.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { stopSystemClock } from '../../support/clock.ts'
+import { rejection } from '../../support/outcome.ts'
 import { all, call, declared, nodeWith, pluginOf } from './surfaces.ts'
 
 /** A `run` that ends when its signal aborts, or never, and the reason of that signal. */

@@ -7,8 +7,9 @@ import { get, type IncomingMessage } from 'node:http'
 import { describe, test, type TestContext } from 'node:test'
 import { AbortError, type Concord, ConcordError, connect, type Remote } from '../../../runtime/index.ts'
 import type { OperationCall } from '../../../core/plugin.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { all, call, declared, pluginOf } from './surfaces.ts'
 
 interface Row {

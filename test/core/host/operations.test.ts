@@ -7,7 +7,7 @@ import type { Concord, ConcordError } from '../../../runtime/index.ts'
 import { GUARD_IN_BODY } from '../../../core/host/operations/operation-guard.ts'
 import { orders } from '../../support/fixtures/operations/orders.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
-import { rejection } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { type Surfaces, all, call, surfaces } from './surfaces.ts'
 
 const module = new URL('../../support/fixtures/operations/orders.ts', import.meta.url)

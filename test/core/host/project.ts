@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
-import { cleanEnvironment } from '../../runtime/cli/command.ts'
+import { cleanEnvironment } from '../../support/cli/command.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
 const runBlocks = join(root, 'test/system/docs/run-blocks.ts')

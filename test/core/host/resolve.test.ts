@@ -5,7 +5,8 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import { builtinPlugin, usedPlugin } from '../../../runtime/config/load/plugin-source.ts'
 import { builtins } from '../../../plugins/index.ts'
-import { fails, plugin } from './host-fixture.ts'
+import { fails } from '../../support/outcome.ts'
+import { plugin } from './host-fixture.ts'
 import { acmePackage, project, type Project } from './project.ts'
 
 let at: Project

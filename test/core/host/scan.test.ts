@@ -6,7 +6,7 @@ import { type KeyRange, type ScannedRecord, definePlugin, operation } from '../.
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { fails } from './host-fixture.ts'
+import { fails } from '../../support/outcome.ts'
 
 type Pick = (record: ScannedRecord) => unknown
 

@@ -6,7 +6,7 @@ import { describe, test } from 'node:test'
 import { definePlugin, operation } from '../../../core/plugin.ts'
 import { type Concord, type Config, connect } from '../../../runtime/index.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
-import { fails } from './host-fixture.ts'
+import { fails } from '../../support/outcome.ts'
 
 const chooser = definePlugin({
   name: 'chooser',

@@ -6,8 +6,8 @@ import { type Concord, type Config, connect } from '../../../runtime/index.ts'
 import { type AnyDefinition, checkDefinition } from '../../../core/host/definition.ts'
 import { operation } from '../../../core/plugin.ts'
 import type { Operation } from '../../../core/host/operations/operation.ts'
-import { commands, type Run } from '../../runtime/cli/command.ts'
-import { type Api, apiOf } from '../../plugins/http/api.ts'
+import { commands, type Run } from '../../support/cli/command.ts'
+import { type Api, apiOf } from '../../support/http-api.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 type Method = (input?: unknown) => Promise<unknown>

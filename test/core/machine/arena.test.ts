@@ -34,15 +34,16 @@ import {
   remove,
   replace,
 } from '../../../core/machine/keyspace/keyspace.ts'
-import { Log, type Random, c, contents, load, pick, random, snapshotBytes } from './harness.ts'
+import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts'
+import { c, contents, load, Log, snapshotBytes } from '../../support/machine.ts'
 
 /** The unused space that a few sizes in use may have: one slab each. */
 const SLACK_BYTES = 512 * 1024
 
 /** Any size that a cell may have, small ones as often as large ones. */
-const anySize = (chance: Random): number => Math.min(MAX_CELL_BYTES, 2 + chance(2 ** (1 + chance(12))))
+const anySize = (chance: RandomInteger): number => Math.min(MAX_CELL_BYTES, 2 + chance(2 ** (1 + chance(12))))
 
-const anyBytes = (chance: Random, bytes: number): Buffer => Buffer.alloc(bytes, 1 + chance(255))
+const anyBytes = (chance: RandomInteger, bytes: number): Buffer => Buffer.alloc(bytes, 1 + chance(255))
 
 class Model {
   readonly arena: Arena = createArena((slot, place) => {
@@ -87,7 +88,7 @@ class Model {
 describe('the arena', () => {
   for (const seed of [1, 2, 3]) {
     test(`returns the stored values after any sequence of changes (seed ${seed})`, () => {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const model = new Model()
       for (let step = 0; step < 30_000; step++) {
         // The arena grows and shrinks in turn.
@@ -106,7 +107,7 @@ describe('the arena', () => {
   }
 
   test('releases the memory of old sizes when the sizes of values change', () => {
-    const chance = random(4)
+    const chance = seededIntegers(4)
     const model = new Model()
     const slots = 6000
     for (let slot = 0; slot < slots; slot++) model.put(slot, anyBytes(chance, 100))
@@ -124,7 +125,7 @@ describe('the arena', () => {
   })
 
   test('shrinks after most values of one size are deleted', () => {
-    const chance = random(5)
+    const chance = seededIntegers(5)
     const model = new Model()
     for (let slot = 0; slot < 20_000; slot++) model.put(slot, anyBytes(chance, 200))
     const full = model.arena.heldBytes
@@ -134,7 +135,7 @@ describe('the arena', () => {
   })
 
   test('stores values of any length up to its limit', () => {
-    const chance = random(6)
+    const chance = seededIntegers(6)
     const model = new Model()
     for (let bytes = 1; bytes < MAX_CELL_BYTES; bytes += 1 + (bytes >> 8))
       model.put(bytes, anyBytes(chance, bytes))
@@ -146,14 +147,14 @@ describe('the arena', () => {
 })
 
 describe('values in a space', () => {
-  const anyValue = (chance: Random): unknown => {
+  const anyValue = (chance: RandomInteger): unknown => {
     const units = anySize(chance) * (chance(20) === 0 ? 24 : 1)
     const text = String.fromCharCode(97 + chance(26)).repeat(units)
     return chance(3) === 0 ? { text, n: chance(1000) } : text
   }
 
   test('are the latest ones, small and large, while others are moved', () => {
-    const chance = random(7)
+    const chance = seededIntegers(7)
     const space = createKeyspace(0)
     const model = new Map<string, unknown>()
     for (let step = 1; step < 20_000; step++) {
@@ -242,7 +243,7 @@ describe('values in a space', () => {
 
   for (const seed of [1, 2, 3]) {
     test(`are overwritten in place without changing what earlier readers hold (seed ${seed})`, () => {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const log = new Log()
       const { users } = log.machine
       const model: Record<string, unknown> = {}

@@ -13,7 +13,7 @@ import {
   stateHash,
 } from '../../../core/machine/index.ts'
 import { UnknownCommand, UnsupportedByThisNode } from '../../../core/machine/index.ts'
-import { Log, c, contents, dump, encode, load, plain, snapshotBytes } from './harness.ts'
+import { Log, c, contents, dump, encode, load, plain, snapshotBytes } from '../../support/machine.ts'
 
 describe('put', () => {
   test('creates a key, then changes it: revisions and version increase', () => {

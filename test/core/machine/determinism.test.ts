@@ -11,11 +11,12 @@ import {
 } from '../../../core/machine/index.ts'
 import type { CommandResult, Machine } from '../../../core/machine/index.ts'
 import type { Entry } from '../../../core/raft/types.ts'
-import { Log, dump, load, random, replay, snapshotBytes } from './harness.ts'
+import { seededIntegers } from '../../support/seeds.ts'
+import { dump, load, Log, replay, snapshotBytes } from '../../support/machine.ts'
 import { commitAny, notes } from './workload.ts'
 
 function anyEntries(seed: number, count: number): readonly Entry[] {
-  const chance = random(seed)
+  const chance = seededIntegers(seed)
   const log = new Log([notes])
   for (let i = 0; i < count; i++) commitAny(log, chance, 150)
   return log.entries
@@ -75,7 +76,7 @@ describe('the same log gives the same bytes', () => {
     })
 
     test(`H40: with restarts from snapshots at any point (seed ${seed})`, () => {
-      const chance = random(seed * 1009)
+      const chance = seededIntegers(seed * 1009)
       for (let node = 0; node < 4; node++) {
         let machine = createMachine([notes])
         const answers: CommandResult[] = []
@@ -90,7 +91,7 @@ describe('the same log gives the same bytes', () => {
     })
 
     test(`with snapshots, views and scans in between, and changes requested or not (seed ${seed})`, () => {
-      const chance = random(seed * 2003)
+      const chance = seededIntegers(seed * 2003)
       const machine = createMachine([notes])
       let source = snapshotSource(machine)
       let view = openView(machine, { budget: createBudget(20_000) })

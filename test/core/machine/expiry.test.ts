@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { collectDue, dueAt, find, findRecord, nextDue } from '../../../core/machine/index.ts'
-import { Log, c, contents, pick, random } from './harness.ts'
+import { pick, seededIntegers } from '../../support/seeds.ts'
+import { c, contents, Log } from '../../support/machine.ts'
 
 describe('expiry', () => {
   test('H62: a key expires by the time of entries alone, and remains until a command meets it', () => {
@@ -116,7 +117,7 @@ describe('expiry', () => {
 
   test('finding ten expired keys reads few of many deadlines', () => {
     const log = new Log()
-    const chance = random(7)
+    const chance = seededIntegers(7)
     for (let i = 0; i < 4000; i++) log.commit(c.put(`k${i}`, i, { ttlMs: 10_000 + chance(1e6) }))
     for (let i = 0; i < 10; i++) log.commit(c.touch(`k${chance(4000)}`, 5))
     const { times } = log.machine.users.deadlines
@@ -138,7 +139,7 @@ describe('expiry', () => {
 
   test('the deadline index follows every kind of change', () => {
     const log = new Log()
-    const chance = random(11)
+    const chance = seededIntegers(11)
     const due = new Map<string, number>()
     for (let i = 0; i < 3000; i++) {
       log.clusterTime += chance(3)

@@ -6,8 +6,9 @@
 import assert from 'node:assert/strict'
 import { MalformedError, Writer } from '../../../core/codec/bytes.ts'
 import { UnsupportedByThisNode, appendCommand } from '../../../core/machine/index.ts'
-import { type Random, damage } from '../codec/fuzz.ts'
-import { type Encode, type Log, c, encode } from './harness.ts'
+import { damage } from '../codec/fuzz.ts'
+import type { Random } from '../../support/seeds.ts'
+import { type Encode, type Log, c, encode } from '../../support/machine.ts'
 
 const header = { actor: 'ann', requestId: 'r1', trace: '00-00', fingerprint: 'call' }
 

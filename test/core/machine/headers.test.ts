@@ -14,9 +14,9 @@ import {
   sharedHeader,
 } from '../../../core/machine/index.ts'
 import type { Command } from '../../../core/machine/commands/command.ts'
-import { pick, random, type Random } from './harness.ts'
+import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts'
 
-const anyHeader = (chance: Random): Header => ({
+const anyHeader = (chance: RandomInteger): Header => ({
   space: pick(chance, [0, 0, 7, 300]),
   actor: pick(chance, [undefined, 'token:a', 'token:b', 'token:é']),
   rights: pick(chance, [undefined, ...[1, 2, 300].map((revision) => ({ space: 9, key: 'epoch', revision }))]),
@@ -25,7 +25,7 @@ const anyHeader = (chance: Random): Header => ({
   trace: chance(8) === 0 ? '00-aa-bb-01' : undefined,
 })
 
-function encoded(header: Header, chance: Random): Uint8Array {
+function encoded(header: Header, chance: RandomInteger): Uint8Array {
   const writer = new Writer()
   if (chance(4) === 0) encodeDelete(writer, header, 'k')
   else encodePut(writer, header, pick(chance, ['k', 'token:a']), 1, chance(2) === 0 ? undefined : 5, 100)
@@ -38,7 +38,7 @@ const about = (command: Command): object => ({ ...command, value: undefined })
 test('a command is decoded the same alone and in an entry, whatever precedes it', () => {
   let repeated = 0
   for (let seed = 1; seed <= 200; seed++) {
-    const chance = random(seed)
+    const chance = seededIntegers(seed)
     const headers = Array.from({ length: 3 }, () => anyHeader(chance))
     const commands = Array.from({ length: 20 }, () => encoded(pick(chance, headers), chance))
     const entry = new Writer()
@@ -52,7 +52,10 @@ test('a command is decoded the same alone and in an entry, whatever precedes it'
 
 test('a shared header is written like any other', () => {
   for (let seed = 1; seed <= 200; seed++) {
-    const header = anyHeader(random(seed))
-    assert.deepEqual(encoded(sharedHeader(header), random(seed)), encoded(header, random(seed)))
+    const header = anyHeader(seededIntegers(seed))
+    assert.deepEqual(
+      encoded(sharedHeader(header), seededIntegers(seed)),
+      encoded(header, seededIntegers(seed)),
+    )
   }
 })

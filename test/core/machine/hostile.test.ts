@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { MalformedError } from '../../../core/codec/bytes.ts'
-import { seeded } from '../codec/fuzz.ts'
 import {
   UnknownCommand,
   createMachine,
@@ -12,7 +11,8 @@ import {
   stateHash,
 } from '../../../core/machine/index.ts'
 import { omitStacks } from '../../support/stacks.ts'
-import { Log, c, encode, entryData, load, random, snapshotBytes } from './harness.ts'
+import { seeded, seededIntegers } from '../../support/seeds.ts'
+import { c, encode, entryData, load, Log, snapshotBytes } from '../../support/machine.ts'
 import { fuzzOnce, isTyped, samples } from './fuzz.ts'
 import { commitAny, notes } from './workload.ts'
 
@@ -61,7 +61,7 @@ describe('commands', () => {
 
   test('of random bytes are refused, without allocating more memory than they have', (t) => {
     omitStacks(t)
-    const chance = random(3)
+    const chance = seededIntegers(3)
     for (let i = 0; i < 20_000; i++) {
       const bytes = Buffer.from(Array.from({ length: chance(40) }, () => chance(256)))
       if (chance(2) === 0 && bytes.length > 3) bytes.set([1, chance(14), 1 << chance(6)])
@@ -106,7 +106,7 @@ describe('commands', () => {
 describe('H66: apply is total', () => {
   test('every decoded command has the same result on every node', (t) => {
     omitStacks(t)
-    const chance = random(12)
+    const chance = seededIntegers(12)
     const log = new Log([notes])
     for (let i = 0; i < 150; i++) commitAny(log, chance, 40)
     const fuzzer = seeded(12)

@@ -8,7 +8,8 @@ import type { IndexDefinition, Machine } from '../../../core/machine/index.ts'
 import { beginningWith } from '../../../core/machine/keyspace/order.ts'
 import { between, keyStart, indexKeyOf } from '../../../core/machine/indexes/index-keys.ts'
 import { compareValues, fieldAt } from '../../../plugins/query/values.ts'
-import { Log, c, contents, dump, load, pick, random, replay, snapshotBytes } from './harness.ts'
+import { pick, seededIntegers } from '../../support/seeds.ts'
+import { c, contents, dump, load, Log, replay, snapshotBytes } from '../../support/machine.ts'
 import { anyIndex, anyValue, commitAny, notes } from './workload.ts'
 
 /**
@@ -48,7 +49,7 @@ function checkIndexes(machine: Machine, label: string): void {
 describe('an index finds the same keys as a scan', () => {
   for (const seed of [71, 72, 73, 74]) {
     test(`after any log, with regular updates of the index, and after snapshots (seed ${seed})`, () => {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const log = new Log([notes])
       for (let i = 0; i < 1500; i++) {
         if (log.machine.indexes.size === 0) {
@@ -73,7 +74,7 @@ describe('an index finds the same keys as a scan', () => {
     log.one(c.slice(16, 1, { index: { prefix: '', paths: [[]], unique: false, multi: false } }))
     const { list } = log.machine.indexes.get('notes/')!
     while (!list.catchUp(log.machine.users));
-    const chance = random(5)
+    const chance = seededIntegers(5)
     for (let i = 0; i < 90; i++) {
       log.commit(
         c.batch(
@@ -86,7 +87,7 @@ describe('an index finds the same keys as a scan', () => {
 })
 
 test('index keys sort like their values, whatever key follows', () => {
-  const chance = random(9)
+  const chance = seededIntegers(9)
   const texts = ['', '\0', '\0\0', 'a', 'a\0', 'a\0b', 'a\u0001', 'ab', '\uffee', '\u{1f600}', '\ud800', 'é']
   const numbers = [0, -0, 1, -1, 0.5, -0.5, 1e300, -1e300, 5e-324, Infinity, -Infinity, NaN, 255, 256]
   const bigints = [0n, 1n, -1n, 15n, 16n, -16n, 255n, 2n ** 64n, -(2n ** 64n), 2n ** 200n, -(2n ** 200n)]
@@ -216,7 +217,7 @@ describe('a unique index', () => {
 
   test('is never violated by any log while it is in force', () => {
     for (const seed of [81, 82, 83]) {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const { change: _, ...plainNotes } = notes
       const log = new Log([plainNotes])
       log.one(c.sliceRegister('notes', 1))

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { appliedBatch } from '../../../core/hooks/applied.ts'
-import { Log, c, type encode } from './harness.ts'
+import { Log, c, type encode } from '../../support/machine.ts'
 
 test('a change that is read late has the values of its own revision', () => {
   const log = new Log()

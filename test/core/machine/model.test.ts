@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { scan } from '../../../core/machine/index.ts'
-import { Log, plain, random } from './harness.ts'
+import { seededIntegers } from '../../support/seeds.ts'
+import { Log, plain } from '../../support/machine.ts'
 import { type Call, Model } from './model.ts'
 import { anyCall, toCommand } from './workload.ts'
 
@@ -12,7 +13,7 @@ const STEPS = 1500
 describe('the machine does what the model does', () => {
   for (const seed of [11, 12, 13, 14, 15, 16, 17, 18]) {
     test(`${STEPS} calls, seed ${seed}`, () => {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const keys = 3 + chance(60)
       const log = new Log()
       const model = new Model()

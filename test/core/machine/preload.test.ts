@@ -3,17 +3,18 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { c, type Encode, Log, pick, plain, random, type Random } from './harness.ts'
+import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts'
+import { c, type Encode, Log, plain } from '../../support/machine.ts'
 
 const KEYS = 9000
 const nameOf = (number: number): string => (number % 3 === 0 ? `ключ:${number}` : `key:${number}`)
 
-function anyValue(chance: Random): unknown {
+function anyValue(chance: RandomInteger): unknown {
   const length = pick(chance, [0, 10, 100, 300, 3000, 5000])
   return pick(chance, [length, 'x'.repeat(length), { text: 'é'.repeat(length) }])
 }
 
-function anyCommand(chance: Random): Encode {
+function anyCommand(chance: RandomInteger): Encode {
   // A part of them does not exist.
   const key = nameOf(chance(KEYS + 500))
   const value = anyValue(chance)
@@ -31,7 +32,7 @@ function anyCommand(chance: Random): Encode {
 }
 
 test('commands have the same results in a large entry as one by one', () => {
-  const chance = random(1)
+  const chance = seededIntegers(1)
   const together = new Log()
   const alone = new Log()
   const first = Array.from({ length: KEYS }, (_, at) => c.put(nameOf(at), at))

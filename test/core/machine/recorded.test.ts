@@ -12,7 +12,8 @@ import {
   createMachine,
 } from '../../../core/machine/index.ts'
 import type { Entry } from '../../../core/raft/types.ts'
-import { Log, c, random } from './harness.ts'
+import { seededIntegers } from '../../support/seeds.ts'
+import { c, Log } from '../../support/machine.ts'
 import { commitAny, notes } from './workload.ts'
 
 const FIELDS = [
@@ -76,7 +77,7 @@ const one = (log: Log): RecordedBatch => {
 describe('the recorded changes of an entry', () => {
   for (const seed of [1, 2, 3, 4, 5, 6]) {
     test(`are those that observing hooks get, for any command (seed ${seed})`, () => {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const log = new Log([notes])
       for (let i = 0; i < 1500; i++) commitAny(log, chance, 120)
       const { writer, commits } = recordAll(log.entries)
@@ -153,7 +154,7 @@ describe('the recorded changes of an entry', () => {
 
 test('damaged records are refused, or read without an endless loop', () => {
   const log = new Log([notes])
-  const chance = random(9)
+  const chance = seededIntegers(9)
   for (let i = 0; i < 60; i++) commitAny(log, chance, 20)
   const { writer } = recordAll(log.entries)
   const whole = Buffer.from(writer.buffer.subarray(0, writer.length))

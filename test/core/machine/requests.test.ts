@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { createMachine, stateHash } from '../../../core/machine/index.ts'
-import { Log, c, contents, dump, load, plain, replay, snapshotBytes } from './harness.ts'
+import { Log, c, contents, dump, load, plain, replay, snapshotBytes } from '../../support/machine.ts'
 
 describe('requestId', () => {
   test('H70: a repeated increment is applied once, and gets the first result', () => {

@@ -11,7 +11,7 @@ import {
   stateHash,
 } from '../../../core/machine/index.ts'
 import type { Slice } from '../../../core/machine/index.ts'
-import { Log, c, contents, dump, load, plain, snapshotBytes } from './harness.ts'
+import { Log, c, contents, dump, load, plain, snapshotBytes } from '../../support/machine.ts'
 
 const PART_BYTES = 1000
 

@@ -6,7 +6,8 @@ import { describe, test } from 'node:test'
 import type { Refused } from '../../../core/machine/commands/result.ts'
 import { createMachine } from '../../../core/machine/index.ts'
 import type { IndexDefinition, Slice } from '../../../core/machine/index.ts'
-import { Log, c, contents, dump, load, random, replay, snapshotBytes } from './harness.ts'
+import { seededIntegers } from '../../support/seeds.ts'
+import { c, contents, dump, load, Log, replay, snapshotBytes } from '../../support/machine.ts'
 
 const byMember: IndexDefinition = {
   prefix: '',
@@ -52,7 +53,7 @@ describe('a restarted node decides like one that was not restarted', () => {
   test('which two keys it names when a unique index is refused', () => {
     let refused = 0
     for (let seed = 1; seed <= 30; seed++) {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const log = begun(keeper)
       for (let i = 0; i < 200; i++) log.one(c.put(`k${i + 100}`, { m: i }))
       log.one(c.slice(16, 1, { create: 'm' }))

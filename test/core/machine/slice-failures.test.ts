@@ -18,7 +18,8 @@ import {
   snapshotSource,
   stateHash,
 } from '../../../core/machine/index.ts'
-import { Log, c, contents, dump, ended, load, pick, random, snapshotBytes } from './harness.ts'
+import { pick, seededIntegers } from '../../support/seeds.ts'
+import { c, contents, dump, ended, load, Log, snapshotBytes } from '../../support/machine.ts'
 
 const SPACE = 16
 const UNIQUE: IndexDefinition = { prefix: '', paths: [[]], unique: true, multi: false }
@@ -66,7 +67,7 @@ const counter = (name: string, isBroken: boolean): Slice => ({
 suite('a slice that fails', () => {
   test('leaves the state of a machine that never got the command, also in open snapshots', () => {
     for (let seed = 1; seed <= 12; seed++) {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const [log, model] = [begun(scripted), begun(scripted)]
       const kinds = ['put', 'put', 'delete', 'create', 'drop', 'build', 'build', 'build', 'rebuild'] as const
       const steps = () =>
@@ -182,7 +183,7 @@ suite('a replay', () => {
 
   test('knows which entries the records cover, in whatever order they overlap', () => {
     for (let seed = 1; seed <= 50; seed++) {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const log = new Log()
       const covered = Array.from({ length: 60 }, () => false)
       for (let n = 0; n < 12; n++) {

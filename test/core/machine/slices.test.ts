@@ -14,7 +14,7 @@ import {
   stateHash,
 } from '../../../core/machine/index.ts'
 import type { Slice, SliceMeta, SliceSpace } from '../../../core/machine/index.ts'
-import { Log, c, contents, dump, load, plain, replay, snapshotBytes } from './harness.ts'
+import { Log, c, contents, dump, load, plain, replay, snapshotBytes } from '../../support/machine.ts'
 
 type Vote = { readonly for?: string; readonly undo?: string; readonly throw?: string; readonly list?: string }
 

@@ -7,14 +7,14 @@ import { ConcordError } from '../../../core/errors.ts'
 import { apply, snapshotLoader, snapshotSource, stateHash } from '../../../core/machine/index.ts'
 import { UnsupportedByThisNode } from '../../../core/machine/index.ts'
 import type { Machine } from '../../../core/machine/index.ts'
-import { offsets } from '../../support/seeds.ts'
+import { offsets, seededIntegers } from '../../support/seeds.ts'
 import { omitStacks } from '../../support/stacks.ts'
-import { Log, c, dump, load, random, snapshotBytes } from './harness.ts'
+import { c, dump, load, Log, snapshotBytes } from '../../support/machine.ts'
 import { commitAny, notes } from './workload.ts'
 
 /** A log with every kind of content. */
 function anyLog(seed: number, entries: number, keys = 120): Log {
-  const chance = random(seed)
+  const chance = seededIntegers(seed)
   const log = new Log([notes])
   for (let i = 0; i < entries; i++) commitAny(log, chance, keys)
   return log
@@ -23,7 +23,7 @@ function anyLog(seed: number, entries: number, keys = 120): Log {
 describe('snapshots', () => {
   for (const seed of [21, 22, 23, 24]) {
     test(`H40: a restored state is deeply equal, and behaves the same for 1000 further commands (seed ${seed})`, () => {
-      const chance = random(seed * 31)
+      const chance = seededIntegers(seed * 31)
       const log = anyLog(seed, 700)
       const bytes = snapshotBytes(log.machine, 1 + chance(20_000))
       const restored = load(bytes, [notes], 1 + chance(5000))
@@ -78,7 +78,7 @@ describe('snapshots', () => {
   })
 
   test('contain the state of one moment, while writes continue between the steps', () => {
-    const chance = random(9)
+    const chance = seededIntegers(9)
     const log = anyLog(27, 600)
     for (let round = 0; round < 8; round++) {
       const expected = dump(log.machine)
@@ -209,7 +209,7 @@ describe('a malformed snapshot', () => {
 
   test('of random bytes is refused, and declared sizes allocate no memory', (t) => {
     omitStacks(t)
-    const chance = random(77)
+    const chance = seededIntegers(77)
     for (let i = 0; i < 2000; i++) {
       const junk = Buffer.from(Array.from({ length: chance(200) }, () => chance(256)))
       // Half of them begin like a snapshot.

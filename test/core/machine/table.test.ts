@@ -5,14 +5,14 @@ import { describe, test } from 'node:test'
 import { encodedOf } from '../../../core/codec/index.ts'
 import { createKeyspace, find, insert, remove } from '../../../core/machine/keyspace/keyspace.ts'
 import { addSlot, createTable } from '../../../core/machine/keyspace/table.ts'
-import { random } from './harness.ts'
+import { seededIntegers } from '../../support/seeds.ts'
 
 const KEYS = 300_000
 const WINDOW = 5000
 
 describe('the table', () => {
   test(`doubles only a few of its shards within ${WINDOW} new keys`, () => {
-    const chance = random(5)
+    const chance = seededIntegers(5)
     const table = createTable()
     let last: number[] = []
     let most = 0
@@ -30,7 +30,7 @@ describe('the table', () => {
   })
 
   test('finds its keys, and no others, while keys are added and removed', () => {
-    const chance = random(6)
+    const chance = seededIntegers(6)
     const space = createKeyspace(0)
     const there = new Set<string>()
     for (let step = 0; step < 30_000; step++) {

@@ -15,7 +15,8 @@ import {
 import { collectDue, createMachine, duplicateKeys, scan } from '../../../core/machine/index.ts'
 import type { CommandResult, IndexDefinition, Machine, Op, Slice } from '../../../core/machine/index.ts'
 import { compareValues, fieldAt } from '../../../plugins/query/values.ts'
-import { Log, type Random, c, dump, load, pick, plain, random, replay, snapshotBytes } from './harness.ts'
+import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts'
+import { c, dump, load, Log, plain, replay, snapshotBytes } from '../../support/machine.ts'
 
 const INDEXES: Readonly<Record<string, IndexDefinition>> = {
   mail: { prefix: '', paths: [['mail']], unique: true, multi: false },
@@ -40,19 +41,19 @@ const indexer: Slice = {
   },
 }
 
-const anyScalar = (chance: Random): unknown =>
+const anyScalar = (chance: RandomInteger): unknown =>
   pick(chance, [
     ...[0, -0, NaN, 1, 1n, '1', '', '\0', '\ud800', '\ud801', LONG, `${LONG}.`, true, null, undefined],
     ...[new Date(5), new Date(NaN), new Uint8Array([1]), [1], 2n ** 70n, -(2n ** 70n)],
     ...Array.from({ length: 12 }, () => chance(60)),
   ])
 
-const anyValue = (chance: Random): unknown =>
+const anyValue = (chance: RandomInteger): unknown =>
   chance(4) === 0
     ? (anyScalar(chance) ?? 5)
     : { mail: anyScalar(chance), list: [anyScalar(chance), anyScalar(chance)], text: LONG }
 
-function anyOp(chance: Random): Op<unknown> {
+function anyOp(chance: RandomInteger): Op<unknown> {
   const key = pick(chance, KEYS) + chance(6)
   const ttlMs = chance(3) === 0 ? 1 + chance(40) : undefined
   const op = pick(chance, ['put', 'put', 'put', 'put', 'delete', 'touch', 'increment'] as const)
@@ -115,7 +116,7 @@ function compressed(op: Op<unknown>): Op<unknown> {
 
 for (const seed of [91, 92, 93, 94]) {
   test(`any command is refused exactly if two values would be equal (seed ${seed})`, () => {
-    const chance = random(seed)
+    const chance = seededIntegers(seed)
     const log = new Log([indexer])
     const results: unknown[] = []
     const one = (command: Parameters<Log['one']>[0]): unknown => {

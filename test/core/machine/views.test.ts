@@ -5,7 +5,8 @@ import { describe, test } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
 import { createBudget, openView, scan } from '../../../core/machine/index.ts'
 import type { Machine, RecordView, View, ViewOptions } from '../../../core/machine/index.ts'
-import { Log, type Encode, type Random, c, pick, plain, random } from './harness.ts'
+import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts'
+import { c, type Encode, Log, plain } from '../../support/machine.ts'
 
 const LIMIT = 1e9
 
@@ -21,7 +22,7 @@ function readAll(view: View, max = 7): RecordView[] {
 }
 
 /** A random change of one of `keys` keys, which have several lengths and alphabets. */
-function anyChange(chance: Random, keys: number): Encode {
+function anyChange(chance: RandomInteger, keys: number): Encode {
   const key = keyOf(chance(keys))
   const kind = chance(10)
   if (kind < 4) return c.put(key, chance(1000))
@@ -42,7 +43,7 @@ const keyOf = (n: number): string => `${PREFIXES[n % PREFIXES.length]}k${n * 791
 describe('views', () => {
   for (const seed of [1, 2, 3, 4, 5, 6]) {
     test(`show the state of one moment while it changes (seed ${seed})`, () => {
-      const chance = random(seed)
+      const chance = seededIntegers(seed)
       const log = new Log()
       const keys = 30 + chance(400)
       for (let i = 0; i < keys * 2; i++) log.commit(anyChange(chance, keys))

@@ -1,13 +1,14 @@
-// Random commands of every kind, on few enough keys that they interact.
+// RandomInteger commands of every kind, on few enough keys that they interact.
 
 import { collectDue, stateHash } from '../../../core/machine/index.ts'
 import type { Applied, IndexDefinition, Op, Slice } from '../../../core/machine/index.ts'
-import { type Encode, type Log, type Random, c, pick } from './harness.ts'
+import { pick, type RandomInteger } from '../../support/seeds.ts'
+import { c, type Encode, type Log } from '../../support/machine.ts'
 import type { Call } from './model.ts'
 
 export const keyOf = (n: number): string => `${['a/', 'b/', 'é/', '\u{1f600}', '\uffee'][n % 5]}${n}`
 
-export function anyValue(chance: Random): unknown {
+export function anyValue(chance: RandomInteger): unknown {
   const kind = chance(9)
   if (kind < 3) return chance(100)
   if (kind < 4) return BigInt(chance(1000)) - 500n
@@ -16,7 +17,7 @@ export function anyValue(chance: Random): unknown {
   return pick(chance, [null, true, 0.5, -0, new Map([['m', 1]]), new Uint8Array([1, 2, 3]), '\ud800'])
 }
 
-function anyOp(chance: Random, keys: number): Op<unknown> {
+function anyOp(chance: RandomInteger, keys: number): Op<unknown> {
   const key = keyOf(chance(keys))
   const ttlMs = chance(3) === 0 ? 1 + chance(60) : undefined
   const op = pick(chance, ['put', 'put', 'delete', 'touch', 'increment', 'get'] as const)
@@ -26,10 +27,11 @@ function anyOp(chance: Random, keys: number): Op<unknown> {
   return { op, key }
 }
 
-const anyOps = (chance: Random, keys: number) => Array.from({ length: chance(6) }, () => anyOp(chance, keys))
+const anyOps = (chance: RandomInteger, keys: number) =>
+  Array.from({ length: chance(6) }, () => anyOp(chance, keys))
 
 /** A call on users' keys. `revisionOf` makes half of the conditions hold. */
-export function anyCall(chance: Random, keys: number, revisionOf: (key: string) => number): Call {
+export function anyCall(chance: RandomInteger, keys: number, revisionOf: (key: string) => number): Call {
   const kind = chance(12)
   const op = anyOp(chance, keys)
   if (kind < 8 && op.op !== 'get') return { ...op, kind: op.op } as Call
@@ -101,7 +103,7 @@ export const notes: Slice = {
 const PATHS = [[['list', '0']], [['text']], [[]], [['list', '1'], ['text']], [['list']]] as const
 
 /** An index of members that `anyValue` has. */
-export const anyIndex = (chance: Random): IndexDefinition => {
+export const anyIndex = (chance: RandomInteger): IndexDefinition => {
   const paths = pick(chance, PATHS)
   return {
     prefix: pick(chance, ['', '', 'a/', '\u{1f600}']),
@@ -112,7 +114,7 @@ export const anyIndex = (chance: Random): IndexDefinition => {
 }
 
 /** Commits one random entry: any kind of command, space and setting. */
-export function commitAny(log: Log, chance: Random, keys: number): Applied {
+export function commitAny(log: Log, chance: RandomInteger, keys: number): Applied {
   log.clusterTime += chance(8)
   if (chance(50) === 0) log.term++
   const commands: Encode[] = []
@@ -120,7 +122,7 @@ export function commitAny(log: Log, chance: Random, keys: number): Applied {
   return chance(20) === 0 ? log.commitData(new Uint8Array(), 'noop') : log.commit(...commands)
 }
 
-function anyCommand(log: Log, chance: Random, keys: number): Encode {
+function anyCommand(log: Log, chance: RandomInteger, keys: number): Encode {
   const { machine } = log
   const kind = chance(20)
   const requestId = chance(3) === 0 ? `r${chance(400)}` : undefined

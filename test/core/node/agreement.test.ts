@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeObjection } from '../../../core/raft-node/peers/peer-answers.ts'
 import { encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
-import { HeldCluster } from './nodes.ts'
+import { HeldCluster } from '../../support/held/cluster.ts'
 
 const batches = (cluster: HeldCluster): number[] =>
   cluster.nodes.map(({ raftNode }) => raftNode.machine.settings.batch)

@@ -1,8 +1,8 @@
 /** Timers and deadlines use the monotonic clock; and when a node reports that it is ready. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HeldCluster } from './nodes.ts'
-import { outcome } from './outcome.ts'
+import { HeldCluster } from '../../support/held/cluster.ts'
+import { outcome } from '../../support/outcome.ts'
 
 const HOUR_MS = 3_600_000
 

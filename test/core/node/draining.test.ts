@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
-import { HeldCluster } from './nodes.ts'
-import { outcome } from './outcome.ts'
+import { HeldCluster } from '../../support/held/cluster.ts'
+import { outcome } from '../../support/outcome.ts'
 
 test('H79: a leader that is cut off drains no longer than until the deadline of the last pending call', async () => {
   const cluster = new HeldCluster(3)

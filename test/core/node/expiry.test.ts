@@ -3,9 +3,9 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { c } from '../machine/harness.ts'
-import { type Held, heldNode } from './held.ts'
-import { outcome } from './outcome.ts'
+import { c } from '../../support/machine.ts'
+import { type Held, heldNode } from '../../support/held/node.ts'
+import { outcome } from '../../support/outcome.ts'
 
 /** A node with expired keys that no tick has removed yet. */
 async function withDue(keys: readonly string[]): Promise<Held & { readonly committed: () => number[] }> {

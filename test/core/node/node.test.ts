@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ConcordError } from '../../../core/errors.ts'
-import { heldNode } from './held.ts'
-import { outcome } from './outcome.ts'
+import { heldNode } from '../../support/held/node.ts'
+import { outcome } from '../../support/outcome.ts'
 
 test('H12: a cluster of one responds to a put only when its own disk has the entry', async () => {
   const { clock, log, db } = await heldNode()

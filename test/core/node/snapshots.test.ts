@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
 import { snapshotLoader } from '../../../core/machine/index.ts'
-import { type Held, heldNode } from './held.ts'
+import { type Held, heldNode } from '../../support/held/node.ts'
 
 const VALUE = 'x'.repeat(400)
 

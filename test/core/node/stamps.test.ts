@@ -4,8 +4,9 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Held, TestClock, heldNode } from './held.ts'
-import { outcome } from './outcome.ts'
+import { HeldClock } from '../../support/clock.ts'
+import { type Held, heldNode } from '../../support/held/node.ts'
+import { outcome } from '../../support/outcome.ts'
 
 const HOUR = 3600
 const YEARS_MS = 55 * 365 * 24 * HOUR * 1000
@@ -21,7 +22,7 @@ async function withTtl(seconds: number): Promise<Held> {
 /** Restarts the node after it was down for `downMs`: monotonic time begins anew, the wall clock continues. */
 async function restarted({ clock, log, raftNode }: Held, downMs: number): Promise<Held> {
   await raftNode.stop()
-  const next = new TestClock()
+  const next = new HeldClock()
   next.wallOffsetMs = clock.wallMs() + downMs - next.nowMs
   const node = await heldNode({}, 1, next, log)
   await next.settle()

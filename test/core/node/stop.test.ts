@@ -10,7 +10,7 @@ import { MethodRunner } from '../../../core/host/client-methods.ts'
 import { PluginHost } from '../../../core/host/host.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
 import { builtins } from '../../../plugins/index.ts'
-import { heldNode } from './held.ts'
+import { heldNode } from '../../support/held/node.ts'
 import { ReadBudget } from '../../../core/store/read-budget.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
 

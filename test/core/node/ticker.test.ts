@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Ticker } from '../../../core/node/ticker.ts'
-import { TestClock, heldNode } from './held.ts'
-import { outcome } from './outcome.ts'
+import { HeldClock } from '../../support/clock.ts'
+import { heldNode } from '../../support/held/node.ts'
+import { outcome } from '../../support/outcome.ts'
 
 /** A tick that was scheduled before the last call ended may still follow. */
 const TICK_MS = 60
@@ -65,7 +66,7 @@ test('consecutive calls do not delay the ticks', async () => {
 })
 
 test('a call that begins during a tick does not start a second series of ticks', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   let isAwaited = false
   const ticker = new Ticker(clock, {
     deadlineMs: () => Infinity,
@@ -78,7 +79,7 @@ test('a call that begins during a tick does not start a second series of ticks',
   })
   ticker.start()
   await clock.advance(TICK_MS)
-  assert.equal(clock.timers, 1)
+  assert.equal(clock.pending, 1)
   ticker.stop()
-  assert.equal(clock.timers, 0)
+  assert.equal(clock.pending, 0)
 })

@@ -4,11 +4,12 @@ import { test } from 'node:test'
 import { setImmediate as nextPass } from 'node:timers/promises'
 import { Turns } from '../../../core/node/turns.ts'
 import { memoryNode } from '../../support/node.ts'
-import { TestClock, heldNode } from './held.ts'
-import { HeldCluster } from './nodes.ts'
+import { HeldClock } from '../../support/clock.ts'
+import { heldNode } from '../../support/held/node.ts'
+import { HeldCluster } from '../../support/held/cluster.ts'
 
 /** In a `HeldCluster`, a hop of the network takes one pass, and a write to the log none. */
-async function passesOf(clock: TestClock, call: () => Promise<unknown>): Promise<number> {
+async function passesOf(clock: HeldClock, call: () => Promise<unknown>): Promise<number> {
   await clock.settle()
   const state = { isDone: false }
   const done = call().finally(() => (state.isDone = true))
@@ -93,7 +94,7 @@ test('callers that never wait for a disk let the event loop run', async (t) => {
 
 test('events that cause further events get a limited number of turns in each pass', async () => {
   for (const next of [(turns: Turns) => turns.request('event'), (turns: Turns) => turns.runOrRequest()]) {
-    const clock = new TestClock()
+    const clock = new HeldClock()
     let count = 0
     const turns: Turns = new Turns(clock, () => {
       if (++count < 100) queueMicrotask(() => next(turns))
@@ -107,7 +108,7 @@ test('events that cause further events get a limited number of turns in each pas
 })
 
 test('after a turn that has left work undone, no turn runs before the end of the pass', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   let count = 0
   const turns = new Turns(clock, () => count++)
   turns.continueLater()
@@ -121,7 +122,7 @@ test('after a turn that has left work undone, no turn runs before the end of the
 })
 
 test('with a fake process.nextTick, turns run at the end of the pass, and its queue does not grow', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const faked: unknown[] = []
   let count = 0
   const turns = new Turns(
@@ -136,7 +137,7 @@ test('with a fake process.nextTick, turns run at the end of the pass, and its qu
 })
 
 test('requests during a pause share one turn at its end', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   let count = 0
   const turns = new Turns(clock, () => count++)
   turns.pause(20)

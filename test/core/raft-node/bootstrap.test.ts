@@ -12,8 +12,8 @@ import {
   encodeJoinRequest,
 } from '../../../core/raft-node/peers/join-messages.ts'
 import type { Founding, IdentityStore } from '../../../core/ports.ts'
-import { seeds } from '../../support/seeds.ts'
-import { TestClock } from '../node/held.ts'
+import { seeded, seeds } from '../../support/seeds.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 /** The contents of a data directory; a new one is a new incarnation. */
 class Directory implements IdentityStore {
@@ -45,7 +45,7 @@ interface Node {
 
 /** Nodes by address; `passes` decides which messages arrive. */
 class World {
-  readonly clock = new TestClock()
+  readonly clock = new HeldClock()
   readonly nodes = new Map<string, Node>()
   passes: (from: string, to: string) => boolean = () => true
   losesAnswer: (from: string, to: string) => boolean = () => false
@@ -256,20 +256,12 @@ test('H44: with late and lost messages, crashes and wiped nodes, no founder of a
   assert.ok(founded > all.length / 2, `only ${founded} clusters were founded at all`)
 })
 
-function randomOf(seed: number): () => number {
-  let state = seed * 2654435761
-  return () => {
-    state = (Math.imul(state ^ (state >>> 15), 0x2c1b3c6d) + 0x9e3779b9) | 0
-    return ((state ^ (state >>> 13)) >>> 0) / 2 ** 32
-  }
-}
-
 /**
  * Overlapping plans, late or lost requests and responses, crashes in the middle of a change, and wiped nodes.
  */
 async function chaos(seed: number): Promise<number> {
   const world = new World()
-  const random = randomOf(seed)
+  const random = seeded(seed)
   const pick = <T>(from: readonly T[]): T => from[Math.floor(random() * from.length)]!
   world.random = random
   world.passes = () => random() > 0.05
@@ -352,7 +344,7 @@ test('H44: with more candidates than expected, all found one cluster, whatever m
  */
 async function unsteady(seed: number): Promise<number> {
   const world = new World()
-  const random = randomOf(seed)
+  const random = seeded(seed)
   world.random = random
   world.passes = () => random() > 0.2
   world.losesAnswer = () => random() < 0.2

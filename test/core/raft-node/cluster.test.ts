@@ -7,8 +7,8 @@ import { test } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
 import { decodePoint } from '../../../core/raft-node/peers/peer-answers.ts'
 import { decodeCall, encodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
-import { HeldCluster } from '../node/nodes.ts'
-import { outcome } from '../node/outcome.ts'
+import { HeldCluster } from '../../support/held/cluster.ts'
+import { outcome } from '../../support/outcome.ts'
 
 test('a write at any node is applied on all nodes, and each node reads its own writes', async () => {
   const cluster = new HeldCluster(3)

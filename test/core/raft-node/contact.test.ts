@@ -10,12 +10,13 @@ import {
   snapshotSource,
 } from '../../../core/machine/index.ts'
 import type { RaftNode } from '../../../core/raft-node/node.ts'
-import { TestClock, heldNode } from '../node/held.ts'
+import { heldNode } from '../../support/held/node.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 const KEYS = 2000
 
 /** A clock that advances with each reading. */
-class SlowClock extends TestClock {
+class SlowClock extends HeldClock {
   stepMs = 0
   /** Called whenever the node yields to the event loop. */
   look = (): void => {}

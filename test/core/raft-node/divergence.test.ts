@@ -5,8 +5,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { COMPARE_EVERY } from '../../../core/node/comparison.ts'
-import { HeldCluster, type HeldMember } from '../node/nodes.ts'
-import { outcome } from '../node/outcome.ts'
+import { HeldCluster, type HeldMember } from '../../support/held/cluster.ts'
+import { outcome } from '../../support/outcome.ts'
 
 /** Writes until an index has been compared, and all running nodes have applied the result. */
 async function compared(cluster: HeldCluster, leader: HeldMember): Promise<number> {

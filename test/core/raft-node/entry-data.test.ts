@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Change } from '../../../core/machine/index.ts'
-import { type Options, HeldCluster, type HeldMember } from '../node/nodes.ts'
-import { outcome } from '../node/outcome.ts'
+import { type Options, HeldCluster, type HeldMember } from '../../support/held/cluster.ts'
+import { outcome } from '../../support/outcome.ts'
 
 /** A slab holds three values, and Raft keeps about five. */
 const SMALL: Options = { limits: { entryBytes: 1024 }, raft: { cacheBytes: 2000, maxMessageBytes: 1024 } }

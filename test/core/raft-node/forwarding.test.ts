@@ -9,7 +9,7 @@ import { decodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { Proposals } from '../../../core/node/proposals.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
 import type { CallDeadline } from '../../../core/node/replicated-log.ts'
-import { outcome } from '../node/outcome.ts'
+import { outcome } from '../../support/outcome.ts'
 
 interface Asked {
   readonly to: string

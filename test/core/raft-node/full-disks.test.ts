@@ -2,9 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { NodePorts } from '../../../core/node/node-state.ts'
-import { HeldLog, TestClock, heldNode } from '../node/held.ts'
-import { HeldCluster, type HeldMember } from '../node/nodes.ts'
-import { outcome } from '../node/outcome.ts'
+import { HeldLog, heldNode } from '../../support/held/node.ts'
+import { HeldCluster, type HeldMember } from '../../support/held/cluster.ts'
+import { outcome } from '../../support/outcome.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 const KIB = 1024
 
@@ -160,7 +161,7 @@ test('old changes are deleted when the volume is full, not when the process has 
     freeSpace: () => deletions++,
     async stop() {},
   } as unknown as NodePorts['changeLog']
-  const { clock, raftNode, spaces } = await heldNode({}, 1, new TestClock(), log, changeLog)
+  const { clock, raftNode, spaces } = await heldNode({}, 1, new HeldClock(), log, changeLog)
   log.roomBytes = 0
   log.isOutOfFiles = true
   await clock.advance(1000)

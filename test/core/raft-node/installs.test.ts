@@ -5,13 +5,14 @@ import { ConcordError } from '../../../core/errors.ts'
 import { Installs } from '../../../core/raft-node/installs.ts'
 import { createMachine, snapshotSource } from '../../../core/machine/index.ts'
 import type { Input, SnapshotMeta } from '../../../core/raft/index.ts'
-import { HeldSnapshots, TestClock } from '../node/held.ts'
+import { HeldSnapshots } from '../../support/held/node.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 const membership = { voters: [], outgoing: [], learners: [], members: {}, removed: [] }
 const meta: SnapshotMeta = { index: 7, term: 1, clusterTime: 0, wallTime: 0, membership }
 
 function receiver() {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const snapshots = new HeldSnapshots()
   const inputs: Input[] = []
   const failures: Error[] = []

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { forgetPromise, rememberPromise } from '../../../core/raft-node/cluster/lease-promise.ts'
 import { MemoryIdentity } from '../../../runtime/storage/memory.ts'
-import { ManualClock } from '../host/host-fixture.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 test('H28: a node that starts with a shorter lease than before first waits for the longer one', async () => {
   const identity = new MemoryIdentity('n1', 'a')
@@ -16,9 +16,9 @@ test('H28: a node that starts with a shorter lease than before first waits for t
   const fail = (error: Error): void => assert.fail(error)
   const waits = { promisedMs: 3000, leaseMs: 150, driftMs: 10 }
   forgetPromise({ clock, identity }, waits, () => false, fail)
-  clock.advance(3009)
+  clock.tick(3009)
   assert.equal(identity.promisedMs, 3000, 'a crash until then changes nothing')
-  clock.advance(1)
+  clock.tick(1)
   assert.equal(await rememberPromise(identity, 150), 150)
 })
 
@@ -33,6 +33,6 @@ test('a node that has stopped does not change the directory, which the next run 
     () => true,
     (error) => assert.fail(error),
   )
-  clock.advance(3010)
+  clock.tick(3010)
   assert.equal(identity.promisedMs, 3000)
 })

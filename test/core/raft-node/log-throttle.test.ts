@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LogThrottle } from '../../../core/base/log-throttle.ts'
 import { Losses } from '../../../plugins/audit-log/writer/losses.ts'
-import { TestClock } from '../node/held.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 test('the first occurrence is logged at once, and the next line follows after a minute, with the number since then', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const throttle = new LogThrottle(clock)
   assert.equal(throttle.add(0), 0)
   assert.equal(throttle.add(), 1)
@@ -20,7 +20,7 @@ test('the first occurrence is logged at once, and the next line follows after a 
 })
 
 test('a problem that is over and begins again is logged at once', () => {
-  const throttle = new LogThrottle(new TestClock())
+  const throttle = new LogThrottle(new HeldClock())
   throttle.add()
   throttle.add(3)
   assert.equal(throttle.reset(), 3)
@@ -29,7 +29,7 @@ test('a problem that is over and begins again is logged at once', () => {
 })
 
 test('several lines may be written in the same minute', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const throttle = new LogThrottle(clock, 2)
   assert.deepEqual([throttle.add(), throttle.add(), throttle.add()], [1, 1, 0])
   await clock.advance(60_000)
@@ -37,7 +37,7 @@ test('several lines may be written in the same minute', async () => {
 })
 
 test('lines about lost audit entries count all of them, and the last ones are logged after a minute or at the end', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const lines: unknown[] = []
   const log = { error: (facts: unknown) => void lines.push(facts) }
   const telemetry = { event: () => ({ isWanted: false }) }
@@ -57,5 +57,5 @@ test('lines about lost audit entries count all of them, and the last ones are lo
     { lost: 3, inAll: 15 },
     { lost: 4, inAll: 19 },
   ])
-  assert.equal(clock.timers, 0)
+  assert.equal(clock.pending, 0)
 })

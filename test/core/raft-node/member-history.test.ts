@@ -9,7 +9,7 @@ import { HistorySync } from '../../../core/raft-node/cluster/history-sync.ts'
 import { lacks, MAX_RUNS, MemberHistory } from '../../../core/raft-node/cluster/member-history.ts'
 import type { Hello, MemberRecord } from '../../../core/ports.ts'
 import type { EntryId } from '../../../core/raft/index.ts'
-import { TestClock } from '../node/held.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 const ID = 'n3/c'
 
@@ -112,7 +112,7 @@ test('a malformed history is refused', () => {
 })
 
 test('history is sent once, and again after a loss or restart', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const history = new MemberHistory()
   const sent: string[] = []
   let leads = true

@@ -3,13 +3,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { snapshotSource } from '../../../core/machine/index.ts'
 import type { Message } from '../../../core/raft/index.ts'
-import { Log, c } from '../machine/harness.ts'
+import { Log, c } from '../../support/machine.ts'
 import { until } from '../../support/until.ts'
-import { heldNode, TestClock } from '../node/held.ts'
-import { outcome } from '../node/outcome.ts'
+import { heldNode } from '../../support/held/node.ts'
+import { outcome } from '../../support/outcome.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 /** Time advances with each reading, so that a long operation is cut into slices. */
-class BusyClock extends TestClock {
+class BusyClock extends HeldClock {
   override monotonicMs(): number {
     return (this.nowMs += 1)
   }

@@ -5,11 +5,11 @@ import { encodeAnswer } from '../../../core/raft-node/peers/join-messages.ts'
 import { PeerFinder } from '../../../core/raft-node/peers/peer-finder.ts'
 import { PeerAddresses } from '../../../core/raft-node/peers/peer-addresses.ts'
 import type { PeerAddress } from '../../../core/ports.ts'
-import { TestClock } from '../node/held.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 /** Node n1 at `here`; the log has n2 and n3 at `old2` and `old3`. `listening` is where they really are. */
 function looking(t: TestContext, clusterId = 'c1') {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const listening = new Map<string, string>()
   const asked: string[] = []
   let peers: readonly PeerAddress[] = []

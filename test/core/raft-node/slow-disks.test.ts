@@ -1,8 +1,8 @@
 /** Disks that are slow, or that hang: which node becomes leader, and which calls wait. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HeldCluster, type HeldMember } from '../node/nodes.ts'
-import { outcome } from '../node/outcome.ts'
+import { HeldCluster, type HeldMember } from '../../support/held/cluster.ts'
+import { outcome } from '../../support/outcome.ts'
 
 /** Writes at `node` every 100 ms, while each write to the disk of `slow` takes two seconds. */
 async function writeFor(

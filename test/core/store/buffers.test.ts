@@ -12,9 +12,10 @@ import { decodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { helloOf, RawClient } from '../../runtime/client/endpoint.ts'
-import { HeldCluster } from '../node/nodes.ts'
-import { atEnd, fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { helloOf, RawClient } from '../../support/endpoint.ts'
+import { HeldCluster } from '../../support/held/cluster.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const PLAIN = new Uint8Array([104, 105])
 const given = (): Buffer => Buffer.from('-hi-').subarray(1, 3)

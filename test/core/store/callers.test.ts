@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { type Concord, type Store, connect } from '../../../runtime/index.ts'
-import { atEnd, fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const bad = (() => 1) as never
 const KEY = 'profile/ada'

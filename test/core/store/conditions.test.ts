@@ -4,7 +4,8 @@ import { test } from 'node:test'
 import { ConcordError, type ConditionalResult } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { until } from '../../support/until.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const okay = (result: ConditionalResult): number => {
   assert.ok(result.ok, JSON.stringify(result))

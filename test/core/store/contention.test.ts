@@ -13,7 +13,9 @@ import {
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { stopSystemClock } from '../../support/clock.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
+import { seededIntegers } from '../../support/seeds.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const add = async (tx: Transaction, key: string): Promise<void> =>
   tx.put(key, ((await tx.get<number>(key)) ?? 0) + 1)
@@ -210,24 +212,13 @@ test('a call that waits for its turn while there is no leader rejects with NO_LE
   }
 })
 
-/** mulberry32 */
-function chance(seed: number): (below: number) => number {
-  let state = seed
-  return (below) => {
-    state = (state + 0x6d2b79f5) | 0
-    let mixed = Math.imul(state ^ (state >>> 15), 1 | state)
-    mixed = (mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed)) ^ mixed
-    return ((mixed ^ (mixed >>> 14)) >>> 0) % below
-  }
-}
-
 const KEYS = ['a', 'b', 'c', 'd', 'e']
 
 /** Many callers that move amounts between a few keys, in any order; some throw, abort, or never end. */
 async function muddle(t: TestContext, seed: number): Promise<void> {
   const db = await memoryNode(t, { timeoutMs: 60_000 })
   await db.putMany(KEYS.map((key) => ({ key, value: 100 })))
-  const below = chance(seed)
+  const below = seededIntegers(seed)
   const moved = new Map(KEYS.map((key) => [key, 100]))
   let runs = 0
   const call = async (): Promise<void> => {

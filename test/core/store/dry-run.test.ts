@@ -4,7 +4,8 @@ import { test } from 'node:test'
 import { Trial } from '../../../core/machine/index.ts'
 import { ConcordError, DryRun, type SliceChange, definePlugin } from '../../../core/plugin.ts'
 import type { Value } from '../../../runtime/index.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const putOf = (key: string, value: Value) => ({ success: [{ op: 'put', key, value } as const] })
 

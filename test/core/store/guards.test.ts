@@ -6,7 +6,7 @@ import { GUARD_VERSION } from '../../../core/machine/index.ts'
 import { encodeObjection } from '../../../core/raft-node/peers/peer-answers.ts'
 import { decodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { atEnd } from '../../support/node.ts'
-import { HeldCluster } from '../node/nodes.ts'
+import { HeldCluster } from '../../support/held/cluster.ts'
 
 async function withLock(t: TestContext) {
   const cluster = new HeldCluster(3)

@@ -10,11 +10,11 @@ import {
   ReadOnlyTxns,
   type TxnFunction,
 } from '../../../core/store/txn/key-locks.ts'
-import { TestClock } from '../node/held.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 /** Acquires locks by name, and records the order in which they are granted. */
 class Callers {
-  readonly clock = new TestClock()
+  readonly clock = new HeldClock()
   readonly locks = new KeyLocks(this.clock)
   readonly order: string[] = []
 
@@ -130,7 +130,7 @@ test('a transaction that ends while it waits is rejected, and the next one gets 
 })
 
 test('the number of waiting transactions is bounded', () => {
-  const locks = new KeyLocks(new TestClock(), 2)
+  const locks = new KeyLocks(new HeldClock(), 2)
   assert.equal(locks.newOwner().acquire(['x']), undefined)
   const waiting = [locks.newOwner(), locks.newOwner()]
   for (const owner of waiting) owner.acquire(['x'])!.catch(() => undefined)

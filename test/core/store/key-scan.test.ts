@@ -6,7 +6,7 @@ import { createBudget } from '../../../core/machine/index.ts'
 import type { Slice } from '../../../core/machine/index.ts'
 import type { IndexRange } from '../../../core/plugin.ts'
 import { KeyScan, type ScanParts } from '../../../core/store/scan/key-scan.ts'
-import { Log, c } from '../machine/harness.ts'
+import { Log, c } from '../../support/machine.ts'
 
 const indexer: Slice = {
   name: 'indexer',

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type ConcordError, connect } from '../../../runtime/index.ts'
-import { atEnd, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const MB = 1_000_000
 const keysTo = (count: number): string[] => Array.from({ length: count }, (_, at) => `k${at}`)

@@ -9,7 +9,8 @@ import { pino } from 'pino'
 import { ConcordError, type Config, open } from '../../../runtime/index.ts'
 import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
 import { identityPath } from '../../../runtime/storage/file/layout.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 test('data, revisions and identity are the same after a restart', async (t) => {
   const dir = await temporary(t)

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Entry } from '../../../runtime/index.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 test('putMany is one change, with results in the order of its items, duplicates included', async (t) => {
   const db = await memoryNode(t)

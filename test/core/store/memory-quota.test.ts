@@ -10,7 +10,8 @@ import { type Config, type ConcordError, type Store, connect } from '../../../ru
 import { memoryLimits, oldSpaceMiB } from '../../../runtime/open/memory-limits.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { until } from '../../support/until.ts'
-import { atEnd, fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const MiB = 1024 * 1024
 const QUOTA = { limits: { memoryBytes: MiB } } satisfies Config

@@ -14,8 +14,9 @@ import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { FIXED_HEADER_BYTES } from '../../../runtime/storage/file/file-header.ts'
 import { SEGMENT_HEADER_BYTES } from '../../../runtime/storage/file/log/segment.ts'
 import { type FileStorage, openFileStorage } from '../../../runtime/storage/file/storage.ts'
-import { Log, c, entryData, load, snapshotBytes } from '../machine/harness.ts'
-import { rejection, temporary } from '../../support/node.ts'
+import { Log, c, entryData, load, snapshotBytes } from '../../support/machine.ts'
+import { temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const configOf = (dir: string) =>
   ({

@@ -7,7 +7,8 @@ import { definePlugin } from '../../../core/plugin.ts'
 import { unlookable } from '../host/host-fixture.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 /** Counts in its slice, and keeps a note in its space. */
 const counter = (version = 1) =>

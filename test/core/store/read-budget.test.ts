@@ -6,8 +6,7 @@ import { ReadBudget } from '../../../core/store/read-budget.ts'
 import { ReadMemory } from '../../../core/store/read-memory.ts'
 import { ReadRoom } from '../../../runtime/open/memory-limits.ts'
 import { ManualClock, settled } from '../../support/clock.ts'
-import { seeds } from '../../support/seeds.ts'
-import { random } from '../machine/harness.ts'
+import { seededIntegers, seeds } from '../../support/seeds.ts'
 
 const MiB = 1024 * 1024
 const LIMIT = 8 * MiB
@@ -100,7 +99,7 @@ test('a reader that pauses is evicted only while others wait, and one that reads
 for (const seed of seeds(3, 3)) {
   test(`holders that grow all finish, within a bound (seed ${seed})`, async () => {
     const { budget, holding } = setUp()
-    const chance = random(seed)
+    const chance = seededIntegers(seed)
     let peakBytes = 0
     const grow = async (memory: ReadMemory): Promise<void> => {
       for (let steps = 1 + chance(12); steps > 0; steps--) {

@@ -6,8 +6,8 @@ import { type Config, resolveConfig } from '../../../runtime/config/index.ts'
 import { openStorage } from '../../../runtime/open/node-storage.ts'
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
 import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
-import { TestClock } from '../node/held.ts'
 import { atEnd } from '../../support/node.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 /** Ids and random numbers that are the same in every run. */
 function numbered(prefix: string): { random: () => number; id: () => string } {
@@ -16,7 +16,7 @@ function numbered(prefix: string): { random: () => number; id: () => string } {
 }
 
 /** The result of `work` while the clock's queue runs and its time stands still. */
-async function settled<R>(clock: TestClock, work: Promise<R>): Promise<R> {
+async function settled<R>(clock: HeldClock, work: Promise<R>): Promise<R> {
   const done = { is: false }
   const end = (): void => void (done.is = true)
   work.then(end, end)
@@ -27,7 +27,7 @@ async function settled<R>(clock: TestClock, work: Promise<R>): Promise<R> {
   return work
 }
 
-async function openOn(t: TestContext, clock: TestClock, id: string, config: Config = {}): Promise<OpenNode> {
+async function openOn(t: TestContext, clock: HeldClock, id: string, config: Config = {}): Promise<OpenNode> {
   const resolved = await resolveConfig(
     { node: { id }, storage: 'memory', log: { level: 'silent' }, ...config },
     { builtins: {} },
@@ -38,7 +38,7 @@ async function openOn(t: TestContext, clock: TestClock, id: string, config: Conf
 }
 
 test('TTLs on two nodes follow a shared test clock', async (t) => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   t.mock.method(globalThis, 'setTimeout', () => assert.fail('a timer of the system was set'))
   const nodes = [await openOn(t, clock, 'n1'), await openOn(t, clock, 'n2')]
   for (const db of nodes) {
@@ -57,7 +57,7 @@ test('TTLs on two nodes follow a shared test clock', async (t) => {
 })
 
 test('deadlines use the same clock: a call on a hanging disk ends when that clock says so', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const resolved = await resolveConfig(
     { storage: 'memory', log: { level: 'silent' }, shutdownMs: 1 },
     { builtins: {} },
@@ -89,8 +89,8 @@ test('deadlines use the same clock: a call on a hanging disk ends when that cloc
 })
 
 test('the same random numbers give the same incarnations and the same cluster id', async (t) => {
-  const one = await openOn(t, new TestClock(), 'n1')
-  const other = await openOn(t, new TestClock(), 'n1')
+  const one = await openOn(t, new HeldClock(), 'n1')
+  const other = await openOn(t, new HeldClock(), 'n1')
   const [a, b] = [await one.status(), await other.status()]
   assert.equal(a.node.incarnation, 'n11'.padEnd(21, '-'))
   assert.deepEqual([a.node, a.clusterId, a.stateHash], [b.node, b.clusterId, b.stateHash])
@@ -99,7 +99,7 @@ test('the same random numbers give the same incarnations and the same cluster id
 /** A node whose snapshots wait until `go` is called. */
 async function withHeldSnapshots(
   t: TestContext,
-  clock: TestClock,
+  clock: HeldClock,
 ): Promise<{ db: OpenNode; go: () => void }> {
   const resolved = await resolveConfig({ storage: 'memory', log: { level: 'silent' } }, { builtins: {} })
   const gate = Promise.withResolvers<void>()
@@ -123,7 +123,7 @@ async function withHeldSnapshots(
 }
 
 test('a call for a snapshot ends at its deadline or on abort; the snapshot itself goes on', async (t) => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const { db, go } = await withHeldSnapshots(t, clock)
   await settled(clock, db.put('k', 1))
   const patient = db.cluster.snapshot({ timeoutMs: 60_000 })

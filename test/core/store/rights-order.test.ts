@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { RightsOrder } from '../../../core/store/write/rights-order.ts'
-import { rejection } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const old = { space: 1, key: 'epoch', revision: 5 }
 const newer = { ...old, revision: 6 }

@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { configSchema } from '../../../runtime/config/schema.ts'
 import { DEFAULT_SETTINGS, SETTING_BOUNDS } from '../../../core/machine/index.ts'
-import { fileNode, rejection, temporary } from '../../support/node.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 test('bounds and defaults of replicated limits are the same in the schema and in the machine', () => {
   const { limits, requests } = configSchema.properties

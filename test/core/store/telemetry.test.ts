@@ -6,7 +6,8 @@ import { createMachine } from '../../../core/machine/index.ts'
 import { nodeListener } from '../../../runtime/open/node-events.ts'
 import { definePlugin } from '../../../core/plugin.ts'
 import { createTelemetry, type TelemetryEvents, type TelemetryName } from '../../../core/telemetry.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const NAMES: readonly TelemetryName[] = [
   'api.put',

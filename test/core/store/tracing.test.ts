@@ -14,7 +14,8 @@ import {
   operation,
 } from '../../../core/plugin.ts'
 import { type Concord, open } from '../../../runtime/index.ts'
-import { atEnd, memoryNode, rejection } from '../../support/node.ts'
+import { atEnd, memoryNode } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const storage = new AsyncLocalStorage<string>()
 

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { WriteOrder } from '../../../core/store/write/write-order.ts'
-import { rejection } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const ever = <T>(work: Promise<T>): Promise<T> => work
 

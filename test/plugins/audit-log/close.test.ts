@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { setImmediate as turn } from 'node:timers/promises'
 import { test } from 'node:test'
-import { rejection } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { audited } from './log.ts'
 
 test('a call that is refused while the log closes gets its answer', async (t) => {

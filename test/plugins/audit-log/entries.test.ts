@@ -6,8 +6,9 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
-import { atEnd, rejection } from '../../support/node.ts'
+import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { audited, all, entriesOf, filesOf, inWords, reopened } from './log.ts'
 
 interface Report {

@@ -5,9 +5,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Kind } from '../../../plugins/audit-log/writer/batch.ts'
 import { RefusedRequests } from '../../../plugins/audit-log/refused-requests.ts'
-import { apiOf } from '../http/api.ts'
-import { ManualClock } from '../../core/host/host-fixture.ts'
+import { apiOf } from '../../support/http-api.ts'
 import { read, valueOf } from '../prometheus/page.ts'
+import { ManualClock } from '../../support/clock.ts'
 import { audited, entriesOf, filesOf, inWords } from './log.ts'
 
 const CANARY = 'canary-93d1'
@@ -75,13 +75,13 @@ test('refusals above the rate limit share one entry', () => {
   const first = Array<string>(20).fill('r')
   send(1000)
   assert.deepEqual(entries.splice(0), first)
-  clock.advance(1000)
+  clock.tick(1000)
   assert.deepEqual(entries.splice(0), ['audit.refused{"count":980}'])
-  clock.advance(5000)
+  clock.tick(5000)
   send(21)
   assert.deepEqual(entries.splice(0), first)
   requests.flush()
   assert.deepEqual(entries.splice(0), ['audit.refused{"count":1}'])
-  clock.advance(5000)
+  clock.tick(5000)
   assert.deepEqual(entries, [])
 })

@@ -9,9 +9,10 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
 import { type AuditEntry, type Store, connect } from '../../../runtime/index.ts'
-import { commands } from '../../runtime/cli/command.ts'
-import { api, apiOf } from '../http/api.ts'
-import { atEnd, rejection } from '../../support/node.ts'
+import { commands } from '../../support/cli/command.ts'
+import { api, apiOf } from '../../support/http-api.ts'
+import { atEnd } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { all, audited, entriesOf, inWords } from './log.ts'
 
 test('over HTTP, entries can be written, found, exported and verified', async (t) => {

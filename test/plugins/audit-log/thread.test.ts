@@ -13,9 +13,9 @@ import { RestartingWriter } from '../../../plugins/audit-log/writer/restarting-w
 import { unwritten } from '../../../plugins/audit-log/writer/log-writer.ts'
 import type { FromWriter, ToWriter, WriterStart } from '../../../plugins/audit-log/writer/writer-messages.ts'
 import type { openWriter } from '../../../plugins/audit-log/writer/writer-port.ts'
-import { TestClock } from '../../core/node/held.ts'
-import { rejection } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { HeldClock } from '../../support/clock.ts'
+import { rejection } from '../../support/outcome.ts'
 import { audited, entriesOf } from './log.ts'
 import { NOON, batchOf, puts } from './written.ts'
 
@@ -105,7 +105,7 @@ describe('a thread that ends', () => {
 
 /** A writer whose threads and responses the test controls. */
 function lasting() {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const threads: { readonly start: WriterStart; readonly ids: number[]; end(): void }[] = []
   const heard: string[] = []
   const given = { answers: true, seq: 0 }

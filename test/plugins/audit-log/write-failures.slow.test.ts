@@ -11,8 +11,9 @@ import { fileURLToPath } from 'node:url'
 import type { AuditEntry, Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { dayOf } from '../../../plugins/audit-log/files.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { all, entriesOf, reopened } from './log.ts'
 
 interface Report {

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { Context } from '../../../core/plugin.ts'
 import { Retries } from '../../../plugins/auth/retries.ts'
 import { TokenUse } from '../../../plugins/auth/token-use.ts'
-import { ManualClock } from '../../core/host/host-fixture.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 test('a node that closes while it records the use of tokens has no timer afterwards', async () => {
   const clock = new ManualClock()
@@ -25,7 +25,7 @@ test('a node that closes while it records the use of tokens has no timer afterwa
   const use = new TokenUse(ctx, new Retries(ctx))
   use.note('t1')
   use.begin()
-  clock.advance(60_000)
+  clock.tick(60_000)
   assert.equal(reads.length, 1, 'one write at a time')
   closing.abort()
   for (const run of onClose) run()

@@ -7,8 +7,7 @@ import { definePlugin, type Permission } from '../../../core/plugin.ts'
 import type { AuthService } from '../../../plugins/auth/index.ts'
 import { type Concord, ConcordError } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
-import { pick, random, type Random } from '../../core/machine/harness.ts'
-import { seeds } from '../../support/seeds.ts'
+import { pick, type RandomInteger, seededIntegers, seeds } from '../../support/seeds.ts'
 
 const PREFIXES = ['a/', 'b/']
 const ROLES = ['r1', 'r2', 'viewer']
@@ -48,12 +47,12 @@ class Expected {
   }
 }
 
-const anyGrants = (chance: Random): Grants => [
+const anyGrants = (chance: RandomInteger): Grants => [
   { prefix: pick(chance, PREFIXES), permissions: WANTED.filter(() => chance(2) === 0) },
 ]
 
 async function change(
-  chance: Random,
+  chance: RandomInteger,
   auth: AuthService,
   expected: Expected,
   now: () => number,
@@ -86,7 +85,7 @@ async function change(
 }
 
 async function changeOne(
-  chance: Random,
+  chance: RandomInteger,
   auth: AuthService,
   expected: Expected,
   one: Granted,
@@ -192,7 +191,7 @@ test('the latest grants survive restarts and snapshots', async () => {
   let letIn = 0
   const all = seeds(3)
   for (const seed of all) {
-    const chance = random(seed)
+    const chance = seededIntegers(seed)
     const t = await testCluster({
       seed,
       config: {

@@ -7,7 +7,7 @@ import type { PluginSpace } from '../../../core/plugin.ts'
 import { type KnownToken, KnownTokens } from '../../../plugins/auth/known-tokens.ts'
 import { ENDS, OLD, ROLES, TOKENS } from '../../../plugins/auth/records.ts'
 import { hashOf, makeToken, textOf } from '../../../plugins/auth/token.ts'
-import { pick, random, type Random } from '../../core/machine/harness.ts'
+import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts'
 
 /** A space as in a node: every change has its own revision, and an expired key is missing. */
 function space() {
@@ -57,7 +57,7 @@ const decision = (known: KnownToken | undefined) => known && { id: known.id, rul
 
 /** One random change of the tokens, the roles or the clock. */
 function change(
-  chance: Random,
+  chance: RandomInteger,
   world: ReturnType<typeof space>,
   ids: readonly string[],
   texts: string[][],
@@ -101,7 +101,7 @@ function change(
 test('the cached permissions of tokens equal those in the state, after any order of changes', () => {
   let known = 0
   for (let seed = 1; seed <= 150; seed++) {
-    const chance = random(seed)
+    const chance = seededIntegers(seed)
     const world = space()
     const kept = new KnownTokens(world.local)
     const ids = [makeToken().id, makeToken().id]

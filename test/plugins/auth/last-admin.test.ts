@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { memoryNode } from '../../support/node.ts'
-import { type Answer, apiOf } from '../http/api.ts'
+import { type Answer, apiOf } from '../../support/http-api.ts'
 
 const BOSS = [{ prefix: '', permissions: ['admin'] }] as const
 

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import { type Concord, type Config, ConcordError, connect } from '../../../runtime/index.ts'
 import { type Store, definePlugin } from '../../../core/plugin.ts'
-import { type Run, type CliTest, runAll } from '../../runtime/cli/command.ts'
+import { type Run, type CliTest, runAll } from '../../support/cli/command.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 const cliTests: CliTest[] = []

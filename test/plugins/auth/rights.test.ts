@@ -7,7 +7,7 @@ import { pino } from 'pino'
 import type { Concord } from '../../../runtime/index.ts'
 import { ConcordError, connect } from '../../../runtime/index.ts'
 import type { Permission, Store } from '../../../core/plugin.ts'
-import { apiOf, type Api } from '../http/api.ts'
+import { apiOf, type Api } from '../../support/http-api.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 

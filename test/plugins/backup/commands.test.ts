@@ -8,7 +8,7 @@ import { suite, test, type TestContext } from 'node:test'
 
 import { progress, withProgress } from '../../../plugins/backup/cli/progress.ts'
 import { type Concord, open } from '../../../runtime/index.ts'
-import { commands, launch, type Ran } from '../../runtime/cli/command.ts'
+import { commands, launch, type Ran } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 

@@ -11,9 +11,9 @@ import type { BackupPlace } from '../../../plugins/backup/targets/place.ts'
 import { pino } from 'pino'
 import { type Concord, open } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { ManualClock } from '../../core/host/host-fixture.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { ManualClock } from '../../support/clock.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
 
@@ -147,7 +147,7 @@ suite('an own storage for backups', () => {
       assert.rejects(call, { code: 'STORAGE_FAILED', message: /^stuck: .* within 900000 ms$/ }),
     )
     await until('all calls have begun', () => clock.pending === calls.length)
-    clock.advance(900_000)
+    clock.tick(900_000)
     await Promise.all(failed)
   })
 

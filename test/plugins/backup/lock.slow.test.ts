@@ -7,7 +7,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 
 import { withBackupLock } from '../../../plugins/backup/lock.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { ManualClock } from '../../core/host/host-fixture.ts'
+import { ManualClock } from '../../support/clock.ts'
 import { memoryPlace } from './memory-place.ts'
 import { ownTemporary } from './own-temporary.ts'
 
@@ -94,12 +94,12 @@ suite('the backup lock', () => {
       return result
     }
     const context = { space: { txn }, node: { id: 'n1' }, clock } as never
-    const ended = withBackupLock(context, new AbortController().signal, async () => clock.advance(10_000))
+    const ended = withBackupLock(context, new AbortController().signal, async () => clock.tick(10_000))
     await turn()
     renewed.resolve()
     await ended
     assert.equal(revision, 0)
-    clock.advance(60_000)
+    clock.tick(60_000)
     assert.deepEqual(operations, ['put', 'touch', 'delete'])
   })
 })

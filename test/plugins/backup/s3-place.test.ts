@@ -13,10 +13,10 @@ import type { S3Options } from '../../../plugins/backup/options.ts'
 import { s3Place } from '../../../plugins/backup/targets/s3-place.ts'
 import { type Concord, open } from '../../../runtime/index.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
-import { ManualClock } from '../../core/host/host-fixture.ts'
 import { until } from '../../support/until.ts'
 import { type S3Server, s3Server } from './s3-server.ts'
 import { atEnd, temporary } from '../../support/node.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 const AWS = /^AWS_/
 const { signal } = new AbortController()
@@ -328,7 +328,7 @@ suite('backups in a bucket', () => {
       const message = new RegExp(`a request did not finish within ${limitMs} ms; plugins.backup.s3.timeoutMs`)
       const failed = assert.rejects(call(), { code: 'STORAGE_FAILED', message })
       await until('only the stalled request is open', () => hasArrived && clock.pending === 1)
-      clock.advance(limitMs)
+      clock.tick(limitMs)
       await failed
       await until('the connection is closed', () => isClosed)
       await until('the parts are removed', () => server.unfinished.size === 0 && clock.pending === 0)
@@ -344,10 +344,10 @@ suite('backups in a bucket', () => {
     server.intercept = (_request, response) => (body = response).write('a')
     const chunks = place.read('a.backup')[Symbol.asyncIterator]()
     await chunks.next()
-    clock.advance(3_600_000)
+    clock.tick(3_600_000)
     const second = chunks.next()
     await until('the reader waits', () => clock.pending === 1)
-    clock.advance(20_000)
+    clock.tick(20_000)
     body.write('b')
     assert.equal(String((await second).value), 'b')
     const failed = assert.rejects(chunks.next(), {
@@ -355,7 +355,7 @@ suite('backups in a bucket', () => {
       message: /reading a\.backup stalled/,
     })
     await until('the reader waits', () => clock.pending === 1)
-    clock.advance(10_000)
+    clock.tick(10_000)
     await failed
     await until('the connection is closed', () => body.closed)
   })

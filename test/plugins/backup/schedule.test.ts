@@ -7,25 +7,15 @@ import type { Context, TxnRequest } from '../../../core/plugin.ts'
 import type { BackupConfig } from '../../../plugins/backup/options.ts'
 import { Schedule } from '../../../plugins/backup/schedule.ts'
 import type { Backups } from '../../../plugins/backup/service.ts'
-import { ManualClock } from '../../core/host/host-fixture.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 const MINUTE = 60_000
 const HOUR = 60 * MINUTE
 
-/** A wall clock that a test sets. */
-class WallClock extends ManualClock {
-  #startMs: number
-  constructor(at: string) {
-    super()
-    this.#startMs = Date.parse(at)
-  }
-  override wallMs(): number {
-    return this.#startMs + this.nowMs
-  }
-  /** Changes the wall clock only; timers are not affected. */
-  jump(byMs: number): void {
-    this.#startMs += byMs
-  }
+function clockAt(date: string): ManualClock {
+  const clock = new ManualClock()
+  clock.wallOffsetMs = Date.parse(date)
+  return clock
 }
 
 interface Planned {
@@ -66,7 +56,7 @@ function nodesAt(
   start: string,
   { schedule, timeZone = 'UTC', runMs = 0, failures = 0, nodes = 1, space = sharedSpace() }: Planned,
 ) {
-  const clock = new WallClock(start)
+  const clock = clockAt(start)
   const made: string[] = []
   const failed: string[] = []
   const signal = new AbortController().signal
@@ -97,7 +87,7 @@ function nodesAt(
     async pass(ms: number, stepMs = MINUTE) {
       await new Promise((resolve) => void setImmediate(resolve))
       for (let left = ms; left > 0; left -= stepMs) {
-        clock.advance(stepMs)
+        clock.tick(stepMs)
         await new Promise((resolve) => void setImmediate(resolve))
       }
     },
@@ -128,10 +118,10 @@ suite('scheduled backups', () => {
     const year = 365 * 24 * HOUR
     for (const byMs of [year, -year, 5 * HOUR, -5 * HOUR, HOUR / 2]) {
       const { made, clock, pass } = nodesAt('2026-06-01T12:30Z', { schedule: '0 3 * * *', nodes: 2 })
-      clock.jump(byMs)
+      clock.wallOffsetMs += byMs
       await pass(26 * HOUR)
       assert.ok(made.length > 0, `${byMs}: ${made.join()}`)
-      clock.jump(-byMs)
+      clock.wallOffsetMs += -byMs
       made.length = 0
       await pass(48 * HOUR)
       const right = made.filter((time) => time.endsWith('03:00')).length

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { type TestContext, suite, test } from 'node:test'
 
 import { type Concord, open } from '../../../runtime/index.ts'
-import { commands } from '../../runtime/cli/command.ts'
+import { commands } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 
 interface Home {

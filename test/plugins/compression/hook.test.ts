@@ -5,7 +5,8 @@ import { test, type TestContext } from 'node:test'
 import { deflateSync } from 'node:zlib'
 import { type CompressTap, type ValueCompressor, definePlugin } from '../../../core/plugin.ts'
 import type { Concord } from '../../../runtime/index.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { MEDIUM } from './values.ts'
 
 interface Heard {

@@ -2,7 +2,7 @@
 // and without it.
 
 import assert from 'node:assert/strict'
-import { runAll } from '../../runtime/cli/command.ts'
+import { runAll } from '../../support/cli/command.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { LARGE, MEDIUM, measured } from './values.ts'
 

@@ -6,7 +6,7 @@ import { describe, test } from 'node:test'
 import { ConcordError } from '../../../runtime/index.ts'
 import type { Filter } from '../../../plugins/query/where.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { localCluster } from '../../system/cluster/local-cluster.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { LARGE, MEDIUM, measured, rows } from './values.ts'
 

@@ -6,7 +6,8 @@ import { describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import { ThreadLimiter, threadsFor } from '../../../plugins/compression/threads.ts'
 import { open } from '../../../runtime/index.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { LARGE, MEDIUM, noise } from './values.ts'
 
 const service = async (t: Parameters<typeof memoryNode>[0], compression: object | true = true) =>

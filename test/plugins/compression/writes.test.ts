@@ -4,8 +4,9 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { type Store, type Value, connect } from '../../../runtime/index.ts'
-import { api } from '../http/api.ts'
-import { atEnd, fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { api } from '../../support/http-api.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { LARGE, MEDIUM, measured, noise, rows } from './values.ts'
 
 /** Each operation writes the value to `key`. */

@@ -7,7 +7,7 @@ import { seriesOf } from '../../../plugins/console/app/cluster/series.ts'
 import { CallHistory } from '../../../plugins/console/call-history.ts'
 import { type ConsoleReport, INTERVAL_MS, INTERVALS } from '../../../plugins/console/report.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { api } from '../http/api.ts'
+import { api } from '../../support/http-api.ts'
 
 test('the page is public, small, and under a strict policy', async (t) => {
   const { db, url, call } = await api(t, {}, { plugins: { console: true, auth: true } })

@@ -5,7 +5,8 @@ import { test } from 'node:test'
 import { collectDue } from '../../../core/machine/index.ts'
 import { slice } from '../../../plugins/coordination/limit-slice.ts'
 import type { LimitAlgorithm, LimitResult } from '../../../plugins/coordination/limit-types.ts'
-import { Log, c, pick, random } from '../../core/machine/harness.ts'
+import { c, Log } from '../../support/machine.ts'
+import { pick, seededIntegers } from '../../support/seeds.ts'
 
 const ALGORITHMS = ['fixed-window', 'sliding-window', 'token-bucket'] as const
 const DAY_MS = 86_400_000
@@ -129,7 +130,7 @@ for (const algorithm of ALGORITHMS) {
 
   test(`${algorithm}: random calls never exceed the limit, and a refused one passes exactly after resetMs`, () => {
     for (const limit of [3, 200]) {
-      const chance = random(limit)
+      const chance = seededIntegers(limit)
       const windowMs = 1000
       const { take } = limiter(algorithm, { limit, windowMs })
       const admitted: { at: number; cost: number }[] = []

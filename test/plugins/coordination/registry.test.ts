@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { pino } from 'pino'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { fails } from '../../core/host/host-fixture.ts'
 import { memoryNode } from '../../support/node.ts'
+import { fails } from '../../support/outcome.ts'
 
 const plugins = { coordination: true }
 

@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { open } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const plugins = { 'event-stream': true } as const
 

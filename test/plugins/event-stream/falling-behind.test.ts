@@ -5,7 +5,8 @@ import { recoverDirectory } from '../../../runtime/cli/offline/recover-directory
 import { examine } from '../../../runtime/cli/offline/examine.ts'
 import { type Concord, connect, open, type Store, type WatchBatch } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { atEnd, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, memoryNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 import { config } from './store.ts'
 
 /** Keeps so little that a few large values replace everything. */

@@ -1,7 +1,8 @@
 /** What a watch sends while no selected key changes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const plugins = { 'event-stream': true } as const
 

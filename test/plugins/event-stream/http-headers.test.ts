@@ -7,7 +7,7 @@ import { createServer, get, type IncomingMessage, type ServerResponse } from 'no
 import { connect, createServer as createServer2 } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import { api } from '../http/api.ts'
+import { api } from '../../support/http-api.ts'
 import { memoryNode } from '../../support/node.ts'
 
 const ORIGIN = 'https://app.example'

@@ -9,10 +9,10 @@ import { pino } from 'pino'
 import type { PluginSpace } from '../../../core/plugin.ts'
 import { Tickets } from '../../../plugins/event-stream/http/tickets.ts'
 import { type Concord, open } from '../../../runtime/index.ts'
-import { api, apiOf } from '../http/api.ts'
-import { ManualClock } from '../../runtime/storage/fixtures.ts'
+import { api, apiOf } from '../../support/http-api.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { ManualClock } from '../../support/clock.ts'
 import { EventSourceClient } from './event-source.ts'
 
 async function start(t: TestContext, dir: string): Promise<Concord> {

@@ -8,10 +8,10 @@ import { Readable } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { poll } from '../../../plugins/event-stream/http/long-poll.ts'
 import type { WatchBatch } from '../../../plugins/event-stream/index.ts'
-import { type Api, api } from '../http/api.ts'
-import { ManualClock } from '../../runtime/storage/fixtures.ts'
+import { type Api, api } from '../../support/http-api.ts'
 import { until } from '../../support/until.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 interface Batch {
   readonly revision: number

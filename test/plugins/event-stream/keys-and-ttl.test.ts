@@ -3,8 +3,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect, type Store, type WatchBatch, type WatchOptions } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { atEnd, memoryNode, rejection } from '../../support/node.ts'
-import { apiOf } from '../http/api.ts'
+import { atEnd, memoryNode } from '../../support/node.ts'
+import { apiOf } from '../../support/http-api.ts'
+import { rejection } from '../../support/outcome.ts'
 import { short, untilEnd } from './store.ts'
 
 const plugins = { 'event-stream': true } as const

@@ -1,7 +1,7 @@
 /** Bounds on the memory that legal changes can make a watch take. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { api } from '../http/api.ts'
+import { api } from '../../support/http-api.ts'
 import { memoryNode } from '../../support/node.ts'
 
 const MiB = 2 ** 20

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { WatchBatch } from '../../../runtime/index.ts'
-import { api } from '../http/api.ts'
+import { api } from '../../support/http-api.ts'
 
 interface Answer {
   readonly data: { readonly batches: readonly WatchBatch[]; readonly revision: number }

@@ -6,10 +6,10 @@ import { z } from 'zod'
 import type { Mirror } from '../../../plugins/index.ts'
 import { type Config, connect, open } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { fails } from '../../core/host/host-fixture.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { fails } from '../../support/outcome.ts'
 import { config } from './store.ts'
 
 const on: Config = { plugins: { 'event-stream': true } }

@@ -6,8 +6,8 @@ import { OpenWatches } from '../../../plugins/event-stream/open-watches.ts'
 import { selectionOf } from '../../../plugins/event-stream/selection.ts'
 import { SnapshotLimiter } from '../../../plugins/event-stream/snapshot.ts'
 import { type Beginning, WatchStream } from '../../../plugins/event-stream/watch-stream.ts'
-import { ManualClock } from '../../runtime/storage/fixtures.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 const STEP_MS = 10
 

@@ -4,8 +4,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect, type WatchSelection } from '../../../runtime/index.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { untilEnd } from './store.ts'
 
 const plugins = { 'event-stream': true } as const

@@ -5,8 +5,9 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
 import { connect, type WatchBatch } from '../../../runtime/index.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { short } from './store.ts'
 
 const plugins = { 'event-stream': true } as const

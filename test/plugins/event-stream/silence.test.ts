@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const plugins = { 'event-stream': true } as const
 

@@ -14,8 +14,8 @@ import type { TLSSocket } from 'node:tls'
 import { open } from '../../../runtime/index.ts'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { type Certificate, createAuthority } from '../../runtime/transport/certificates.ts'
-import { api, routeOf } from './api.ts'
+import { type Certificate, createAuthority } from '../../support/certificates.ts'
+import { api, routeOf } from '../../support/http-api.ts'
 import { responsesTo, serveBelowPath } from './connections.ts'
 
 const json = (body: unknown, headers = {}) => ({ body, headers })

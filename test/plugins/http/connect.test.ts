@@ -7,13 +7,14 @@ import { describe, test, type TestContext } from 'node:test'
 import { type Concord, ConcordError, connect, type Remote } from '../../../runtime/index.ts'
 import type { RemoteStore } from '../../../runtime/client/remote-store.ts'
 import { Upgrades } from '../../../plugins/http/server/upgrade.ts'
-import { TestClock } from '../../core/node/held.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { api, apiOf } from './api.ts'
+import { api, apiOf } from '../../support/http-api.ts'
 import { responsesTo } from './connections.ts'
 import { cuttableProxy } from './proxies.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
+import { HeldClock } from '../../support/clock.ts'
+import { rejection } from '../../support/outcome.ts'
 
 type Options = Parameters<typeof connect>[1]
 
@@ -275,7 +276,7 @@ describe('refused clients', () => {
   })
 
   test('the reason for a wait arrives within timeout_ms', async (t) => {
-    const clock = new TestClock()
+    const clock = new HeldClock()
     const authorizing = Promise.withResolvers<void>()
     const upgrades = new Upgrades({
       clock,
@@ -296,7 +297,7 @@ describe('refused clients', () => {
   })
 
   test('revocation disconnects an idle client; a failed check does not', async (t) => {
-    const clock = new TestClock()
+    const clock = new HeldClock()
     const verdicts: (ConcordError | undefined)[] = [
       undefined,
       undefined,

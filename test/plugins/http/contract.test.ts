@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
-import { type Api, api, apiOf } from './api.ts'
+import { type Api, api, apiOf } from '../../support/http-api.ts'
 
 const KEY = '/api/v1/kv/k'
 const TEXT = { 'content-type': 'text/plain' }

@@ -12,7 +12,7 @@ import { pathOf } from '../../../plugins/http/openapi/openapi.ts'
 import { probeRoutes } from '../../../plugins/http/routes/probe-routes.ts'
 import { txnRoute } from '../../../plugins/http/routes/txn-route.ts'
 import { connectRoute } from '../../../plugins/http/server/upgrade.ts'
-import { type Api, api, type Sent } from './api.ts'
+import { type Api, api, type Sent } from '../../support/http-api.ts'
 
 const vitals = { status: () => Promise.resolve(undefined), isDraining: false }
 const routes: readonly Route[] = [

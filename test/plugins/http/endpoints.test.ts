@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { OWNERS } from '../../../plugins/http/server/not-found.ts'
 import { temporary } from '../../support/node.ts'
-import { api } from './api.ts'
+import { api } from '../../support/http-api.ts'
 
 const json = (body: unknown) => ({ body })
 

@@ -6,7 +6,7 @@ import { type Socket, connect } from 'node:net'
 import { describe, test, type TestContext } from 'node:test'
 import { answer as answerOf } from '../../../core/plugin.ts'
 import { until } from '../../support/until.ts'
-import { type Api, api, routeOf } from './api.ts'
+import { type Api, api, routeOf } from '../../support/http-api.ts'
 
 const portOf = ({ url }: Api): number => Number(new URL(url).port)
 

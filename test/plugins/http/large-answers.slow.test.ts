@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { api } from './api.ts'
+import { api } from '../../support/http-api.ts'
 
 test('500 values of 10 KB are written and read in one call each', async (t) => {
   const { call } = await api(t)

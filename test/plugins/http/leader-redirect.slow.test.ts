@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
 import type { Concord, Store } from '../../../runtime/index.ts'
 import { reachableAt } from '../../../plugins/http/routes/leader-redirect.ts'
-import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
-import { type Api, apiOf } from './api.ts'
+import { type Api, apiOf } from '../../support/http-api.ts'
 
 interface Pair {
   readonly leader: Concord

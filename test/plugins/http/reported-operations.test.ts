@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
-import { api } from './api.ts'
+import { api } from '../../support/http-api.ts'
 
 const REQUESTS: readonly [reported: string, method: string, path: string, body?: object][] = [
   ['put', 'PUT', '/kv/a', { value: 1 }],

@@ -19,9 +19,9 @@ import { answer } from '../../../core/plugin.ts'
 import { open } from '../../../runtime/index.ts'
 import { memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { type Certificate, createAuthority } from '../../runtime/transport/certificates.ts'
+import { type Certificate, createAuthority } from '../../support/certificates.ts'
 import { networkOf } from '../../../plugins/http/server/client-key.ts'
-import { api, apiOf, routeOf } from './api.ts'
+import { api, apiOf, routeOf } from '../../support/http-api.ts'
 
 describe('the handler', () => {
   test('serves in a server of node:http', async (t) => {

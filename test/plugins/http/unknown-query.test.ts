@@ -1,7 +1,7 @@
 /** Query parameters that a route does not declare: ignored where it has none of its own, and never input. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { api } from './api.ts'
+import { api } from '../../support/http-api.ts'
 
 test('routes without query fields ignore unknown parameters', async (t) => {
   const { db, call } = await api(t, {}, { plugins: { auth: true, query: true } })

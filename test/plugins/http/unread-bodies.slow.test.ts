@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test, type TestContext } from 'node:test'
-import { api, routeOf } from './api.ts'
+import { api, routeOf } from '../../support/http-api.ts'
 
 /** More than all buffers on the way. */
 const MANY = 32 * 1024 * 1024

@@ -5,7 +5,7 @@ import type { AddressInfo, Socket } from 'node:net'
 import { type TestContext, suite, test } from 'node:test'
 
 import { isTimeoutOfUpload, uploadOf } from '../../../plugins/http/server/uploads.ts'
-import { ManualClock } from '../../core/host/host-fixture.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 const reply = { removeHeader() {} }
 
@@ -58,8 +58,8 @@ suite('an upload', () => {
     const clock = new ManualClock()
     const { late, found } = await uploading(t, clock)
     await late
-    clock.advance(29_000)
-    clock.advance(2000)
+    clock.tick(29_000)
+    clock.tick(2000)
     await assert.rejects(found, { code: 'REQUEST_TIMEOUT', message: /nothing has arrived for 30 s/ })
   })
 })

@@ -13,8 +13,8 @@ import {
 import { type RequestStart, definePlugin } from '../../../core/plugin.ts'
 import { conventionsFor } from '../../../plugins/otel/conventions.ts'
 import { RequestSpans } from '../../../plugins/otel/requests.ts'
-import { rejection } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { tracedNode } from './node.ts'
 
 const { SpanStatusCode, context, trace } = api

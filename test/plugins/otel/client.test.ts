@@ -15,9 +15,10 @@ import {
 import { type CommandCall, type Context, definePlugin } from '../../../core/plugin.ts'
 import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { type Config, type Remote, connect } from '../../../runtime/index.ts'
-import { RawClient, clientOf } from '../../runtime/client/endpoint.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { RawClient, clientOf } from '../../support/endpoint.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 
 /** The service of a plugin that makes calls of the store. */
 interface Trade {

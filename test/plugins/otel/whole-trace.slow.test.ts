@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 import { until } from '../../support/until.ts'
 import { type ReceivedSpan, type Receiver, receiver } from './receiver.ts'
 

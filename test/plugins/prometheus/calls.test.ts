@@ -5,8 +5,9 @@ import { test } from 'node:test'
 import { definePlugin, operation } from '../../../core/plugin.ts'
 import { Calls } from '../../../plugins/prometheus/calls.ts'
 import { Exporter } from '../../../plugins/prometheus/exporter.ts'
-import { apiOf } from '../http/api.ts'
-import { failure, scraped } from './node.ts'
+import { apiOf } from '../../support/http-api.ts'
+import { rejection } from '../../support/outcome.ts'
+import { scraped } from './node.ts'
 import { read, valueOf } from './page.ts'
 
 const COUNT = 'concord_request_duration_seconds_count'
@@ -19,9 +20,9 @@ test('calls are counted by operation, outcome and consistency, and failures by c
   await db.get('a', { consistency: 'eventual' })
   for await (const _ of db.entries()) break
   await db.cluster.status()
-  await failure(db.put('', 1))
-  await failure(db.get('a', { minRevision: 99, timeoutMs: 1 }))
-  await failure(db.txn(() => Promise.reject(new Error('x'))))
+  await rejection(db.put('', 1))
+  await rejection(db.get('a', { minRevision: 99, timeoutMs: 1 }))
+  await rejection(db.txn(() => Promise.reject(new Error('x'))))
 
   const metrics = await scrape()
   const counts = [
@@ -126,7 +127,7 @@ test('an operation of a plugin counts as one call, also if the plugin is off', a
     { key: 'b', value: 2 },
   ])
   await (db as unknown as { greet(): Promise<unknown> }).greet()
-  await failure(db.watch().next())
+  await rejection(db.watch().next())
   const metrics = await scrape()
   assert.equal(valueOf(metrics, COUNT, { operation: 'greet', outcome: 'ok' }), 1)
   assert.equal(valueOf(metrics, COUNT, { operation: 'put', outcome: 'ok' }), 0)

@@ -3,10 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
-import { api } from '../http/api.ts'
+import { api } from '../../support/http-api.ts'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { failure, scraped } from './node.ts'
+import { rejection } from '../../support/outcome.ts'
+import { scraped } from './node.ts'
 import { read, valueOf } from './page.ts'
 
 const prometheus = { listen: false, names: 'current' } as const
@@ -81,7 +82,7 @@ test('clients that a limit refuses are counted by limit', async (t) => {
   const client = await connect(dir)
   t.after(() => client.close())
   await client.get('a')
-  await failure(connect(dir))
+  await rejection(connect(dir))
   assert.ok((await limited('connections')) >= 1)
   assert.equal(await limited('requests'), 0)
 })
@@ -108,9 +109,9 @@ test('watch metrics show events, lag and close reasons', async (t) => {
 
   for (let at = 0; at < 40; at++) await db.put('a', 'x'.repeat(5000))
   assert.ok(valueOf(await scrape(), 'concord_history_oldest_revision') > 1)
-  await failure(slow.next())
+  await rejection(slow.next())
   assert.equal(await closed('compacted'), 1)
-  await failure(db.watch({ prefix: 1 as never }).next())
+  await rejection(db.watch({ prefix: 1 as never }).next())
   assert.equal(await closed('error'), 1)
   assert.equal(valueOf(await scrape(), 'concord_watch_lag_revisions'), 0)
 })

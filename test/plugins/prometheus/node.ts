@@ -26,13 +26,3 @@ export async function scraped(
   t.after(() => db.close())
   return { db, scrape: async (names) => read(await db.plugin('prometheus').text({ names })) }
 }
-
-/** The error of a call that fails. */
-export async function failure(call: Promise<unknown>): Promise<Error> {
-  return call.then(
-    () => {
-      throw new Error('expected a rejection')
-    },
-    (error: Error) => error,
-  )
-}

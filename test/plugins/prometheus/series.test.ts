@@ -4,8 +4,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { families } from '../../../plugins/prometheus/families.ts'
+import { rejection } from '../../support/outcome.ts'
 
-import { failure, scraped } from './node.ts'
+import { scraped } from './node.ts'
 import { keyOf, read, seriesIn, valueOf } from './page.ts'
 
 /** These need a backup plugin, or certificates. */
@@ -77,7 +78,7 @@ test('traffic adds no series and leaks no data', async (t) => {
     db.cluster.removeMember(canary),
     db.query({ where: { path: canary, is: canary } } as never).next(),
   ]
-  await Promise.all(refused.map(failure))
+  await Promise.all(refused.map(rejection))
   const watch = db.watch({ prefix: canary, after: 0 })
   await watch.next()
   await watch.return?.()
@@ -127,6 +128,6 @@ test('options select name sets and exclude process metrics', async (t) => {
   assert.deepEqual(new Set((await scrape()).keys()), names('current'))
   assert.deepEqual(new Set((await scrape('seed')).keys()), names('seed'))
   assert.equal((await scrape('both')).size, families.current.length + families.seed.length)
-  const error = await failure(db.plugin('prometheus').text({ names: 'old' as never }))
+  const error = await rejection(db.plugin('prometheus').text({ names: 'old' as never }))
   assert.match(error.message, /names: found "old", expected one of both, current, seed/)
 })

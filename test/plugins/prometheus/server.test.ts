@@ -5,8 +5,9 @@ import { Server } from 'node:net'
 import { test } from 'node:test'
 import { open } from '../../../runtime/index.ts'
 import { formatFor } from '../../../plugins/prometheus/page.ts'
-import { api } from '../http/api.ts'
-import { failure, scraped } from './node.ts'
+import { api } from '../../support/http-api.ts'
+import { rejection } from '../../support/outcome.ts'
+import { scraped } from './node.ts'
 import { read, seriesIn, valueOf } from './page.ts'
 
 /** The header that Prometheus sends. */
@@ -54,7 +55,7 @@ test('the HTTP API has the same page, without a token, like its probes', async (
 test('a port that is in use prevents the start, and the error names it', async (t) => {
   const { db } = await scraped(t, { listen: true, port: 0 })
   const port = Number(new URL(db.plugin('prometheus').url!).port)
-  const error = await failure(
+  const error = await rejection(
     open({ storage: 'memory', log: { level: 'silent' }, plugins: { prometheus: { port } } }),
   )
   assert.match(

@@ -9,9 +9,9 @@ import { inspect } from 'node:util'
 import { deepEqualValues } from '../../../core/plugin.ts'
 import type { Query } from '../../../plugins/query/index.ts'
 import type { Concord } from '../../../runtime/index.ts'
-import { pick, type Random, random } from '../../core/machine/harness.ts'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { pick, type RandomInteger, seededIntegers } from '../../support/seeds.ts'
 import { type Known, anyEntry, anyKey, anyQuery, anySelection } from './naive.ts'
 
 /** Opens the node in `dir`, which is empty the first time, and again after each restart. */
@@ -29,7 +29,7 @@ export interface Agreement {
 }
 
 export async function agrees(t: TestContext, seed: number, prepare: Prepare): Promise<Agreement> {
-  const chance = random(seed)
+  const chance = seededIntegers(seed)
   const dir = await temporary(t)
   const known = new Map<string, Known>()
   const indexes = new Set<string | null>()
@@ -63,7 +63,7 @@ export async function agrees(t: TestContext, seed: number, prepare: Prepare): Pr
 }
 
 /** The keys of all pages. Each continues after the one before, in any order. */
-async function inPages(db: Concord, query: Query, chance: Random): Promise<string[]> {
+async function inPages(db: Concord, query: Query, chance: RandomInteger): Promise<string[]> {
   const found: string[] = []
   const options = { limit: 1 + chance(30), values: chance(2) === 0 }
   let page = await db.queryPage({ ...query, ...options })
@@ -76,7 +76,7 @@ async function inPages(db: Concord, query: Query, chance: Random): Promise<strin
 }
 
 /** One change, by any of the write operations. */
-async function write(db: Concord, known: Map<string, Known>, chance: Random): Promise<void> {
+async function write(db: Concord, known: Map<string, Known>, chance: RandomInteger): Promise<void> {
   const there = [...known.keys()]
   const key = there.length > 0 && chance(2) === 0 ? pick(chance, there) : anyKey(chance)
   const entry = anyEntry(chance, key)

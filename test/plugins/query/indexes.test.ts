@@ -5,9 +5,10 @@ import { describe, test } from 'node:test'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import type { Query } from '../../../plugins/query/index.ts'
-import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
-import { fileNode, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const on = { plugins: { query: true } }
 const EMAIL = { name: 'email', prefix: 'user/', path: 'email', unique: true }

@@ -1,11 +1,11 @@
 /**
- * Random entries and queries, each query with a second definition of its result: all entries, evaluated one
+ * RandomInteger entries and queries, each query with a second definition of its result: all entries, evaluated one
  * by one and sorted by the bytes of their keys. It shares no code with the plugin: the types are stored
  * beside the values.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Filter, Path, Query, Selection } from '../../../plugins/query/index.ts'
-import { pick, type Random } from '../../core/machine/harness.ts'
+import { pick, type RandomInteger } from '../../support/seeds.ts'
 
 /** The order of values of different types. */
 const TYPES = [
@@ -72,12 +72,12 @@ export interface Known {
 }
 
 const WORDS = ['a', 'b', 'ab', 'a/', 'b/', '\uff5e', '\u{1f600}', '/', 'é', '1']
-export const anyKey = (chance: Random, mostWords = 3): string =>
+export const anyKey = (chance: RandomInteger, mostWords = 3): string =>
   Array.from({ length: 1 + chance(mostWords) }, () => pick(chance, WORDS)).join('')
 
 const NONE: Members = { x: undefined, y: undefined, 'x.y': undefined, 'x.0': undefined, 'a.b': undefined }
 
-export function anyEntry(chance: Random, key: string): Known {
+export function anyEntry(chance: RandomInteger, key: string): Known {
   const member = (): Typed | undefined => (chance(4) === 0 ? undefined : pick(chance, SCALARS))
   // Not every value has members.
   if (chance(10) === 0) return { key, value: pick(chance, SCALARS)[1], members: NONE }
@@ -125,7 +125,7 @@ interface Condition {
   readonly holds: (members: Members) => boolean
 }
 
-export function anyCondition(chance: Random, depth = 0): Condition {
+export function anyCondition(chance: RandomInteger, depth = 0): Condition {
   const kind = chance(depth > 2 ? 1 : 6)
   if (kind === 1) {
     const inner = anyCondition(chance, depth + 1)
@@ -142,7 +142,7 @@ export function anyCondition(chance: Random, depth = 0): Condition {
   return anyComparison(chance)
 }
 
-function anyComparison(chance: Random): Condition {
+function anyComparison(chance: RandomInteger): Condition {
   const [at, path] = pick(chance, PATHS)
   const operand = pick(chance, SCALARS)
   const several = Array.from({ length: chance(4) }, () => pick(chance, SCALARS))
@@ -200,7 +200,7 @@ interface Asked<Q> {
   readonly matching: (all: readonly Known[]) => string[]
 }
 
-export function anySelection(chance: Random): Asked<Selection> {
+export function anySelection(chance: RandomInteger): Asked<Selection> {
   const maybe = <T>(make: () => T): T | undefined => (chance(5) === 0 ? make() : undefined)
   const prefix = maybe(() => anyKey(chance, 1))
   const suffix = maybe(() => anyKey(chance, 1))
@@ -228,7 +228,7 @@ export function anySelection(chance: Random): Asked<Selection> {
 }
 
 /** A query that may also have an order, a position and a limit. */
-export function anyQuery(chance: Random): Asked<Query> {
+export function anyQuery(chance: RandomInteger): Asked<Query> {
   const { query, matching } = anySelection(chance)
   const limited = chance(3) === 0 ? { ...query, limit: chance(20) } : query
   const kind = chance(5)

@@ -6,13 +6,13 @@ import { test } from 'node:test'
 import type { ScannedRecord } from '../../../core/plugin.ts'
 import { readOrder } from '../../../plugins/query/order.ts'
 import { OrderedEntries } from '../../../plugins/query/ordered.ts'
-import { random } from '../../core/machine/harness.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
+import { seededIntegers } from '../../support/seeds.ts'
 
 const COUNT = 20_000
 
 test('only kept matches are decoded, and sorting can pause', async () => {
-  const chance = random(1)
+  const chance = seededIntegers(1)
   const numbers = Array.from({ length: COUNT }, () => chance(1e9))
   let made = 0
   const records = numbers.map((n, at): ScannedRecord => {

@@ -8,9 +8,9 @@ import { ConcordError, type Entry } from '../../../core/plugin.ts'
 import type { Query } from '../../../plugins/query/index.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { fails } from '../../core/host/host-fixture.ts'
 import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { fails } from '../../support/outcome.ts'
 
 const on = (t: TestContext, config: Config = {}): Promise<Concord> =>
   memoryNode(t, { ...config, plugins: { query: true, ...config.plugins } })

@@ -6,8 +6,8 @@ import { ConcordError, fromJson, toJson } from '../../../core/plugin.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import { failureOf } from '../../../runtime/protocol/messages.ts'
 import { type Store, connect } from '../../../runtime/index.ts'
-import { type CliTest, runAll } from '../../runtime/cli/command.ts'
-import { fakeNode } from '../../runtime/client/endpoint.ts'
+import { type CliTest, runAll } from '../../support/cli/command.ts'
+import { fakeNode } from '../../support/endpoint.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 
 const cliTests: CliTest[] = []

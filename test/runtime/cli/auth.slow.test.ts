@@ -5,10 +5,10 @@ import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Concord } from '../../../runtime/index.ts'
-import { addresses } from '../../system/cluster/local-cluster.ts'
+import { addresses } from '../../support/local-cluster.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { launch, type Run, startNode, type CliTest, runAll } from './command.ts'
+import { launch, type Run, startNode, type CliTest, runAll } from '../../support/cli/command.ts'
 
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Batch, Batches } from '../../../runtime/cli/watch/batches.ts'
-import { rejection } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const changed = (...revisions: readonly number[]): Batch[] =>
   revisions.map((revision) => ({ revision, changes: [{ key: 'k', type: 'put' }] }))

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { fileNode, temporary } from '../../support/node.ts'
-import { type CliTest, runAll } from './command.ts'
+import { type CliTest, runAll } from '../../support/cli/command.ts'
 
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })

@@ -10,10 +10,10 @@ import { until } from '../../support/until.ts'
 import { open } from '../../../runtime/index.ts'
 import { memoryPlace } from '../../plugins/backup/memory-place.ts'
 import { put } from '../config/project.ts'
-import { createAuthority } from '../transport/certificates.ts'
-import { addresses } from '../../system/cluster/local-cluster.ts'
+import { createAuthority } from '../../support/certificates.ts'
+import { addresses } from '../../support/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
-import { type Run, type CliTest, runAll } from './command.ts'
+import { type Run, type CliTest, runAll } from '../../support/cli/command.ts'
 
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })

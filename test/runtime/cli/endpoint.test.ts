@@ -5,7 +5,7 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { definePlugin } from '../../../core/plugin.ts'
 import { fileNode, temporary } from '../../support/node.ts'
-import { type CliTest, runAll } from './command.ts'
+import { type CliTest, runAll } from '../../support/cli/command.ts'
 
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })

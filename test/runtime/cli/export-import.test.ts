@@ -8,7 +8,7 @@ import { ConcordError, type SliceChange, definePlugin } from '../../../core/plug
 import type { Concord, Value } from '../../../runtime/index.ts'
 import { JsonItems } from '../../../runtime/cli/import/json-items.ts'
 import { fileNode, temporary } from '../../support/node.ts'
-import { type Run, type CliTest, runAll } from './command.ts'
+import { type Run, type CliTest, runAll } from '../../support/cli/command.ts'
 
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })

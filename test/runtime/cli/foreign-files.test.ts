@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { resumeRecovery } from '../../../runtime/cli/offline/recover-directory.ts'
 import { temporary } from '../../support/node.ts'
-import { commands } from './command.ts'
+import { commands } from '../../support/cli/command.ts'
 
 test('recover deletes nothing in a directory that is not a data directory', async (t) => {
   const dir = await temporary(t)

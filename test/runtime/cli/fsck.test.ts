@@ -12,7 +12,7 @@ import { bootId } from '../../../runtime/system/boot.ts'
 import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { fileNode, temporary } from '../../support/node.ts'
-import { commands, type Run } from './command.ts'
+import { commands, type Run } from '../../support/cli/command.ts'
 
 interface Report {
   readonly ok: boolean

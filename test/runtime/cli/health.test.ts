@@ -1,9 +1,9 @@
 // `concord health` and `snapshot`, with exit codes for supervisors.
 
 import assert from 'node:assert/strict'
-import { addresses } from '../../system/cluster/local-cluster.ts'
+import { addresses } from '../../support/local-cluster.ts'
 import { fileNode, temporary } from '../../support/node.ts'
-import { type CliTest, runAll } from './command.ts'
+import { type CliTest, runAll } from '../../support/cli/command.ts'
 
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { type CliTest, launch, runAll } from './command.ts'
+import { type CliTest, launch, runAll } from '../../support/cli/command.ts'
 
 const cliTests: CliTest[] = []
 const cliTest = (name: string, body: CliTest['body']): void => void cliTests.push({ name, body })

@@ -8,7 +8,7 @@ import { type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { cleanEnvironment, commands, startNode } from './command.ts'
+import { cleanEnvironment, commands, startNode } from '../../support/cli/command.ts'
 
 const IGNORED = /env\.prod is ignored in mode \\?"production/
 const env = { prod: { plugins: { auth: true } } }

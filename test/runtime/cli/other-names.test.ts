@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { temporary } from '../../support/node.ts'
-import { commands } from './command.ts'
+import { commands } from '../../support/cli/command.ts'
 
 test('names from other tools get a suggestion', async (t) => {
   const run = commands(t, await temporary(t))

@@ -7,9 +7,10 @@ import type { TestContext } from 'node:test'
 import { steps } from '../../../runtime/cli/offline/recover-directory.ts'
 import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
 import { identityPath } from '../../../runtime/storage/file/layout.ts'
-import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
-import { fileNode, rejection, temporary } from '../../support/node.ts'
-import { commands, startNode } from './command.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
+import { commands, startNode } from '../../support/cli/command.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 

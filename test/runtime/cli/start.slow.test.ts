@@ -9,9 +9,10 @@ import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
 import { ConcordError, connect, open } from '../../../runtime/index.ts'
 import { asNobody, giveToNobody } from '../../support/unprivileged.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { bin, cleanEnvironment, commands, launch, startNode } from './command.ts'
+import { rejection } from '../../support/outcome.ts'
+import { bin, cleanEnvironment, commands, launch, startNode } from '../../support/cli/command.ts'
 
 const placeIn = (data: string): { path: string; pid: number } =>
   JSON.parse(readFileSync(join(data, 'endpoint'), 'utf8')) as { path: string; pid: number }

@@ -13,7 +13,7 @@ import { connect, createServer } from 'node:tls'
 import { createAuthority, isAddress, issue, type Issued } from '../../../runtime/cli/commands/x509.ts'
 import { readCertificates } from '../../../runtime/transport/certificates.ts'
 import { atEnd, temporary } from '../../support/node.ts'
-import { commands } from './command.ts'
+import { commands } from '../../support/cli/command.ts'
 
 const DAY_MS = 86_400_000
 const now = Date.now()

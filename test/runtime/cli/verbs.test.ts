@@ -9,8 +9,8 @@ import { builtins } from '../../../plugins/index.ts'
 import { sentenceOf } from '../../../runtime/cli/failure.ts'
 import { inOwnSpelling } from '../../../runtime/cli/original-spellings.ts'
 import { acmePackage, project } from '../../core/host/project.ts'
-import { fakeNode } from '../client/endpoint.ts'
-import { type Run, type Running, commands, launch, startNode } from './command.ts'
+import { fakeNode } from '../../support/endpoint.ts'
+import { type Run, type Running, commands, launch, startNode } from '../../support/cli/command.ts'
 
 const CONFIG = `
 export default {

@@ -8,7 +8,8 @@ import type { Batch } from '../../../runtime/cli/watch/batches.ts'
 import { Cli } from '../../../runtime/cli/cli.ts'
 import { WatchRuns } from '../../../runtime/cli/watch/watch-runs.ts'
 import { reportingOutages } from '../../../runtime/cli/watch/watch.ts'
-import { rejection, temporary } from '../../support/node.ts'
+import { temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 /** Fails in the run that has the end of the snapshot. */
 const SCRIPT = `

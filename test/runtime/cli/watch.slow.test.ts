@@ -7,7 +7,7 @@ import { describe, type TestContext, test } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { commands, launch, type Ran, type Running } from './command.ts'
+import { commands, launch, type Ran, type Running } from '../../support/cli/command.ts'
 
 interface Run {
   /** `put a`, for each change; `begin`, `end` of a snapshot. */

@@ -4,9 +4,10 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { KIND, type Message } from '../../../runtime/protocol/frames.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { openParty } from '../shared/parties.ts'
-import { clientOf, fakeNode } from './endpoint.ts'
+import { rejection } from '../../support/outcome.ts'
+import { clientOf, fakeNode } from '../../support/endpoint.ts'
 
 test('calls that wait for a takeover keep their arguments', async (t) => {
   const dir = await temporary(t)

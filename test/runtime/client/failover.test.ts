@@ -5,14 +5,14 @@ import { describe, test } from 'node:test'
 import type { ClientRequest, Link, Links } from '../../../runtime/client/request.ts'
 import { sendWithFailover } from '../../../runtime/client/failover.ts'
 import { AbortError, ConcordError, type ErrorCode, type Outcome } from '../../../core/errors.ts'
-import { TestClock } from '../../core/node/held.ts'
-import { rejection } from '../../support/node.ts'
+import { HeldClock } from '../../support/clock.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const DEADLINE_MS = 5000
 
 /** Endpoints with the given responses, in turn; the last one is repeated for ever. */
 class Script implements Links {
-  readonly clock = new TestClock()
+  readonly clock = new HeldClock()
   readonly alternatives: number
   readonly #answers: readonly (ConcordError | 'done')[]
   isClosed = false

@@ -11,10 +11,11 @@ import type { RequestHead } from '../../../runtime/protocol/messages.ts'
 import { SILENCE_MS, Keepalive } from '../../../runtime/client/keepalive.ts'
 import { dialPath } from '../../../runtime/system/local-socket.ts'
 import type { ConcordError } from '../../../core/errors.ts'
-import { TestClock } from '../../core/node/held.ts'
-import { atEnd, rejection } from '../../support/node.ts'
+import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { fakeNode } from './endpoint.ts'
+import { HeldClock } from '../../support/clock.ts'
+import { rejection } from '../../support/outcome.ts'
+import { fakeNode } from '../../support/endpoint.ts'
 
 /** Only reports that the connection is lost. */
 const silent = { ask: () => undefined, unsentBytes: () => 0, suspended: () => undefined }
@@ -72,7 +73,7 @@ function dialerTo(nodes: readonly Node[], endsInSilence = true): Dialer {
 }
 
 interface Several {
-  readonly clock: TestClock
+  readonly clock: HeldClock
   readonly client: EndpointClient
   ask(more?: Partial<ClientRequest>): Promise<Reply>
 }
@@ -82,7 +83,7 @@ function clientOf(t: TestContext, ...nodes: readonly Node[]): Several {
 }
 
 function clientBy(t: TestContext, dialer: Dialer): Several {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const client = new EndpointClient(dialer, { clock, entropy: { random: () => 0.5 } })
   atEnd(t, () => client.close())
   const ask: Several['ask'] = (more) =>
@@ -176,7 +177,7 @@ describe('a connection without data from the node', () => {
   })
 
   test('is checked again if this process was itself paused', async () => {
-    const clock = new TestClock()
+    const clock = new HeldClock()
     let losses = 0
     const silence = new Keepalive({ ...silent, clock, lost: () => losses++ })
     silence.suspect(clock.nowMs)
@@ -192,7 +193,7 @@ describe('a connection without data from the node', () => {
   })
 
   test('has more time the more data this side still has to send', async () => {
-    const clock = new TestClock()
+    const clock = new HeldClock()
     let losses = 0
     const unsentBytes = (): number => 16 * 1024 * 1024
     const silence = new Keepalive({ ...silent, clock, unsentBytes, lost: () => losses++ })
@@ -257,7 +258,7 @@ describe('a connection on which a stream is read', () => {
     assert.equal(clock.keepsAlive, false)
     await client.close()
     await record
-    assert.equal(clock.timers, 0)
+    assert.equal(clock.pending, 0)
   })
 })
 

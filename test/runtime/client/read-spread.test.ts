@@ -10,10 +10,11 @@ import { KIND } from '../../../runtime/protocol/frames.ts'
 import { type NodeProgress, type RequestHead, failureOf } from '../../../runtime/protocol/messages.ts'
 import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { stopSystemClock } from '../../support/clock.ts'
-import { atEnd, rejection } from '../../support/node.ts'
+import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
-import { RawClient, fakeNode } from './endpoint.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { rejection } from '../../support/outcome.ts'
+import { RawClient, fakeNode } from '../../support/endpoint.ts'
 
 const EVENTUAL = { consistency: 'eventual' } as const
 

@@ -16,11 +16,12 @@ import type { Remote } from '../../../runtime/index.ts'
 import type { RemoteStore } from '../../../runtime/client/remote-store.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { asNobody } from '../../support/unprivileged.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import { beforeNextRead } from '../transport/nodes.ts'
-import { clientOf, fakeNode, listening } from './endpoint.ts'
+import { rejection } from '../../support/outcome.ts'
+import { clientOf, fakeNode, listening } from '../../support/endpoint.ts'
 
 const concordError = (error: unknown): ConcordError => {
   if (ConcordError.is(error)) return error

@@ -7,8 +7,8 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { ConcordError } from '../../../runtime/index.ts'
 import { HEARTBEAT_MS } from '../../../runtime/client/stream-position.ts'
-import { rejection } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { type Ticking, ticking, tickingNodes } from './ticking.ts'
 
 setFlagsFromString('--expose-gc')

@@ -10,7 +10,7 @@ import { RemoteStore } from '../../../runtime/client/remote-store.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { atEnd } from '../../support/node.ts'
 import { ManualClock } from '../../support/clock.ts'
-import { fakeNode } from './endpoint.ts'
+import { fakeNode } from '../../support/endpoint.ts'
 
 /**
  * The response to one request for a page: records, the end of the stream, an error, or the end of the

@@ -14,12 +14,13 @@ import {
   type Store,
 } from '../../../runtime/index.ts'
 import { RecordCache } from '../../../runtime/server/record-cache.ts'
-import { LONG_TIMEOUT, localCluster } from '../../system/cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 import { config, untilEnd } from '../../plugins/event-stream/store.ts'
 import { cuttableProxy, proxy } from '../../plugins/http/proxies.ts'
-import { atEnd, memoryNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { listening } from './endpoint.ts'
+import { rejection } from '../../support/outcome.ts'
+import { listening } from '../../support/endpoint.ts'
 
 setFlagsFromString('--expose-gc')
 const collectGarbage = runInNewContext('gc') as () => void

@@ -8,7 +8,7 @@ import { addressOf } from '../../../core/base/address.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import { listenAddress } from '../../../runtime/open/node-peers.ts'
 import { memoryNode } from '../../support/node.ts'
-import { addresses, LONG_TIMEOUT } from '../../system/cluster/local-cluster.ts'
+import { addresses, LONG_TIMEOUT } from '../../support/local-cluster.ts'
 
 test('nodes on one machine found a cluster from the same `cluster` section', async (t) => {
   const cluster = { name: 'app', members: await addresses(['n1', 'n2']) }

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import { fails } from '../../support/outcome.ts'
 
 export type Files = Readonly<Record<string, string>>
 
@@ -23,16 +24,8 @@ export function put(dir: string, files: Files): void {
 }
 
 /** The ConcordError of this code that the promise rejects with. */
-export async function failure(code: ErrorCode, promise: Promise<unknown>): Promise<ConcordError> {
-  let resolved: unknown
-  try {
-    resolved = await promise
-  } catch (error) {
-    if (ConcordError.is(error) && error.code === code) return error
-    throw error
-  }
-  throw new Error(`expected ${code}, but it resolved with ${JSON.stringify(resolved)}`)
-}
+export const failure = (code: ErrorCode, promise: Promise<unknown>): Promise<ConcordError> =>
+  fails(promise, code)
 
 /** The lines about single problems, without the file. */
 export const lines = (error: ConcordError): string[] =>

@@ -4,7 +4,8 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { type DevDirectory, takeDirectory } from '../../../runtime/dev/directory.ts'
-import { rejection, temporary } from '../../support/node.ts'
+import { temporary } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 test('keeps the number of nodes for which it was made, until --fresh removes all of it', async (t) => {
   const dir = join(await temporary(t), 'dev')

@@ -8,9 +8,9 @@ import { type Link, openLink } from '../../../runtime/dev/links.ts'
 import { Lane, Pipe } from '../../../runtime/dev/pipe.ts'
 import type { Clock } from '../../../core/ports.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
-import { ManualClock } from '../../core/host/host-fixture.ts'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { ManualClock } from '../../support/clock.ts'
 
 /** One end of a connection, and everything that it has received. */
 class End {
@@ -147,20 +147,20 @@ describe('a link', () => {
     link.delay(100)
     near.socket.write('a')
     await until('the bytes are delayed', () => clock.pending === 1)
-    clock.advance(99)
+    clock.tick(99)
     far.socket.write('b')
     await until('the bytes are delayed', () => clock.pending === 2)
     assert.deepEqual(link.passed, { forward: 0, backward: 0 })
-    clock.advance(1)
+    clock.tick(1)
     assert.deepEqual(link.passed, { forward: 1, backward: 0 })
-    clock.advance(99)
+    clock.tick(99)
     assert.deepEqual(link.passed, { forward: 1, backward: 1 })
     await until('the bytes arrive', () => far.heard === 'a' && near.heard === 'b')
     near.socket.write('c')
     await until('the bytes are delayed', () => clock.pending === 1)
     near.socket.end()
     await link.silence()
-    clock.advance(1000)
+    clock.tick(1000)
     assert.deepEqual(link.passed, { forward: 1, backward: 1 })
     await link.open()
     await until('the bytes and the end arrive', () => far.heard === 'ac' && far.hasEnded)
@@ -179,7 +179,7 @@ describe('a link', () => {
     await turns()
     await until('the bytes and the end arrive', () => {
       // An end that reaches the link only now is delayed by itself.
-      clock.advance(100)
+      clock.tick(100)
       return near.heard === 'last words' && near.hasEnded
     })
     assert.equal(near.failure, undefined)
@@ -192,7 +192,7 @@ describe('a link', () => {
     link.throttle(1000)
     for (const [near] of pairs) near.socket.write('x'.repeat(2000))
     await until('the bytes are delayed', () => clock.pending === 2)
-    clock.advance(950)
+    clock.tick(950)
     assert.equal(link.passed.forward, 1000)
     await until('the bytes arrive', () => pairs.reduce((sum, [, far]) => sum + far.heard.length, 0) === 1000)
     assert.ok(

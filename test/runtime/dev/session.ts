@@ -4,7 +4,7 @@ import type { TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { cleanEnvironment } from '../cli/command.ts'
+import { cleanEnvironment } from '../../support/cli/command.ts'
 
 export const bin = fileURLToPath(new URL('../../../runtime/cli/concord.ts', import.meta.url))
 

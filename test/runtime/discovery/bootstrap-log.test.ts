@@ -8,9 +8,9 @@ import type { Clock } from '../../../core/ports.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
 import { openResolved } from '../../../runtime/open/open.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
-import { TestClock } from '../../core/node/held.ts'
 import { atEnd } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 function logged() {
   const lines: Record<string, unknown>[] = []
@@ -22,7 +22,7 @@ function logged() {
 }
 
 test('a node that waits for long warns, at growing intervals, until it has its cluster', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const { lines, log, warnings } = logged()
   let isOver = false
   const seen = () => ({ answered: ['n2 at b:4100'], silent: ['c:4100'] })
@@ -41,7 +41,7 @@ test('a node that waits for long warns, at growing intervals, until it has its c
   assert.equal(warnings().length, 7)
   isOver = true
   await clock.advance(3_600_000)
-  assert.deepEqual([warnings().length, clock.timers], [7, 0])
+  assert.deepEqual([warnings().length, clock.pending], [7, 0])
 })
 
 test('the warning says which nodes respond, which do not, and what discovery finds', async (t) => {

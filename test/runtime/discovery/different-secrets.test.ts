@@ -1,7 +1,7 @@
 /** Members that cannot talk to each other say why, not only that they wait. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addresses } from '../../system/cluster/local-cluster.ts'
+import { addresses } from '../../support/local-cluster.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 

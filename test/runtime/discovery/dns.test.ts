@@ -6,8 +6,8 @@ import { test, type TestContext } from 'node:test'
 import type { Discovery } from '../../../core/ports.ts'
 import { dnsDiscovery, type DnsOptions, type DnsResolver } from '../../../runtime/discovery/dns.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
-import { TestClock } from '../../core/node/held.ts'
 import { until } from '../../support/until.ts'
+import { HeldClock } from '../../support/clock.ts'
 import { startDnsServer } from './dns-server.ts'
 
 const SERVICE = '_concord._tcp.app.default.svc.cluster.local'
@@ -92,7 +92,7 @@ class Scripted implements DnsResolver {
 }
 
 test('the results of a resolver are limited and validated', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const resolver = new Scripted()
   const discovery = dnsDiscovery({ questions: [{ srv: SERVICE }], resolver }, { ...systemPorts, clock })
   resolver.answers = [
@@ -112,7 +112,7 @@ test('the results of a resolver are limited and validated', async () => {
 })
 
 test('lookups are repeated at intervals, never in parallel, and not after close', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const resolver = new Scripted()
   const discovery = dnsDiscovery(
     { questions: [{ srv: SERVICE }], resolver, intervalMs: 1000 },

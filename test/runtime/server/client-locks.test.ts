@@ -8,11 +8,10 @@ import { ClientLocks } from '../../../runtime/server/client-locks.ts'
 import { KIND, type Message } from '../../../runtime/protocol/frames.ts'
 import type { RequestHead } from '../../../runtime/protocol/messages.ts'
 import { KeyLocks } from '../../../core/store/txn/key-locks.ts'
-import { TestClock } from '../../core/node/held.ts'
-import { rejection } from '../../support/node.ts'
-import { stopSystemClock } from '../../support/clock.ts'
+import { HeldClock, stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
-import { RawClient, clientOf, fakeNode, listening } from '../client/endpoint.ts'
+import { RawClient, clientOf, fakeNode, listening } from '../../support/endpoint.ts'
+import { rejection } from '../../support/outcome.ts'
 
 const add = async (tx: Transaction, key: string): Promise<void> =>
   tx.put(key, ((await tx.get<number>(key)) ?? 0) + 1)
@@ -117,7 +116,7 @@ test('a client that waits for its turn until the deadline gets a conflict with t
 })
 
 test('requests that wait for locks leave capacity for others of their client', async () => {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const node = new KeyLocks(clock)
   const keys = Array.from({ length: 200 }, (_, n) => `k${n}`)
   assert.equal(node.newOwner().acquire(keys), undefined)

@@ -7,9 +7,9 @@ import fc from 'fast-check'
 import { KIND, type Message, PROTOCOL } from '../../../runtime/protocol/frames.ts'
 import { definePlugin } from '../../../core/plugin.ts'
 import { type Config, ConcordError, connect } from '../../../runtime/index.ts'
-import { rejection } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { type Listening, RawClient, bytesOf, helloOf, listening } from '../client/endpoint.ts'
+import { type Listening, RawClient, bytesOf, helloOf, listening } from '../../support/endpoint.ts'
+import { rejection } from '../../support/outcome.ts'
 
 /** Sends bytes on a separate connection; resolves when the node has closed it. */
 async function closedAfter(

@@ -12,7 +12,7 @@ import { KIND } from '../../../runtime/protocol/frames.ts'
 import { settled, stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { RawClient } from '../client/endpoint.ts'
+import { RawClient } from '../../support/endpoint.ts'
 
 const MiB = 1024 * 1024
 const PATIENT = { timeoutMs: 3_600_000 }

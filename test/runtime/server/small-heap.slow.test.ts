@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
-import { RawClient } from '../client/endpoint.ts'
+import { RawClient } from '../../support/endpoint.ts'
 
 const FIXTURE = new URL('fixtures/small-heap-node.ts', import.meta.url)
 /** Decoded, the copies of one burst are more than the node has left of its heap. Text is the cheapest to decode. */

@@ -11,7 +11,7 @@ import { type TestContext, test } from 'node:test'
 import { type Config, type Shared, connect, open } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { launch } from '../cli/command.ts'
+import { launch } from '../../support/cli/command.ts'
 import { openParty } from './parties.ts'
 
 const QUIET: Config = { log: { level: 'silent' }, timeoutMs: 60_000 }

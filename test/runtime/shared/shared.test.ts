@@ -15,8 +15,9 @@ import {
   defineConfig,
   open,
 } from '../../../runtime/index.ts'
-import { atEnd, rejection, temporary } from '../../support/node.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { openParty } from './parties.ts'
 
 async function setUp(t: TestContext, base: Config = {}) {

@@ -6,7 +6,8 @@ import { test } from 'node:test'
 
 import { type DirectoryContents, readDirectory } from '../../../runtime/storage/file/check.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
-import { command, DIR, metaAt, recoverOn, settled, takeSnapshot } from './fixtures.ts'
+import { settled } from '../../support/clock.ts'
+import { command, DIR, metaAt, recoverOn, takeSnapshot } from './fixtures.ts'
 
 async function check(disk: CrashDisk): Promise<DirectoryContents> {
   const journal = (disk.journal = [] as string[])

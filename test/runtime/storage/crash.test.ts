@@ -8,8 +8,8 @@ import { test } from 'node:test'
 import type { Entry, HardState } from '../../../core/raft/types.ts'
 import type { FileStorage, FsyncMode } from '../../../runtime/storage/file/storage.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
-import { seeds } from '../../support/seeds.ts'
-import { command, metaAt, readSnapshot, recoverOn, takeSnapshot, voteFor, random } from './fixtures.ts'
+import { seeded, seeds } from '../../support/seeds.ts'
+import { command, metaAt, readSnapshot, recoverOn, takeSnapshot, voteFor } from './fixtures.ts'
 
 /** All that a node may rely on after a restart. */
 interface State {
@@ -163,7 +163,7 @@ async function workOn(
 
 /** Several runs on one disk, each ended by a crash at a random operation or by a clean stop. */
 async function lives(seed: number, fsync: FsyncMode, ofPower: boolean): Promise<void> {
-  const chance = random(seed)
+  const chance = seeded(seed)
   let disk = new CrashDisk()
   const expected = new Expected(fsync !== 'always' && ofPower)
   for (let life = 0; life < 5; life++) {

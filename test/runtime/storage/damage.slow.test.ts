@@ -8,7 +8,9 @@ import { test } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Entry } from '../../../core/raft/types.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
-import { command, DIR, recoverOn, settled, voteFor, random } from './fixtures.ts'
+import { settled } from '../../support/clock.ts'
+import { seeded } from '../../support/seeds.ts'
+import { command, DIR, recoverOn, voteFor } from './fixtures.ts'
 
 const SEGMENT = (n: number) => `${DIR}/log/segment-${String(n).padStart(16, '0')}.log`
 
@@ -73,7 +75,7 @@ for (const clean of [true, false]) {
 
   test(`H32: a byte flipped at any offset of a log after ${after}`, async () => {
     const { disk, batches } = await smallLog(clean)
-    const chance = random(7)
+    const chance = seeded(7)
     const seen = new Set<string>()
     for (const file of [SEGMENT(1), SEGMENT(2)]) {
       const bytes = disk.contents(file)

@@ -6,7 +6,8 @@ import { test } from 'node:test'
 import { Writer } from '../../../core/codec/bytes.ts'
 import { createSegment } from '../../../runtime/storage/file/log/open-segment.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
-import { command, ManualClock, metaAt, openOn, recoverOn, settled, takeSnapshot } from './fixtures.ts'
+import { ManualClock, settled } from '../../support/clock.ts'
+import { command, metaAt, openOn, recoverOn, takeSnapshot } from './fixtures.ts'
 
 /** A disk on which nothing can be opened while `isUsedUp`. */
 function limitedDisk() {

@@ -24,7 +24,8 @@ import type { ConcordError } from '../../../core/errors.ts'
 import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
 import { asNobody, giveToNobody } from '../../support/unprivileged.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
-import { command, ManualClock, recoverOn, seededEntropy } from './fixtures.ts'
+import { ManualClock } from '../../support/clock.ts'
+import { command, recoverOn, seededEntropy } from './fixtures.ts'
 
 const HOLDER = fileURLToPath(new URL('hold-directory.ts', import.meta.url))
 const onLinux = process.platform === 'linux'

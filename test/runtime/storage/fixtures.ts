@@ -1,5 +1,4 @@
-// Shared by the tests of the storage: a manual clock, seeded random numbers, entries, and storage on a model
-// of a disk.
+// Shared by the tests of the storage: entries, and storage on a model of a disk.
 
 import type { Entropy } from '../../../core/ports.ts'
 import type { Entry, HardState, Membership, SnapshotMeta } from '../../../core/raft/types.ts'
@@ -11,22 +10,10 @@ import {
 } from '../../../runtime/storage/file/storage.ts'
 import type { CrashDisk } from '../../../runtime/testing/disk.ts'
 import { ManualClock, settled } from '../../support/clock.ts'
-
-/** Seeded, so that a failure can be repeated. */
-export function random(seed: number): () => number {
-  let state = (seed * 2654435761) >>> 0
-  return () => {
-    state = (state + 0x6d2b79f5) >>> 0
-    let t = Math.imul(state ^ (state >>> 15), state | 1)
-    t = (t + Math.imul(t ^ (t >>> 7), t | 61)) ^ t
-    return ((t ^ (t >>> 14)) >>> 0) / 2 ** 32
-  }
-}
-
-export { ManualClock, settled }
+import { seeded } from '../../support/seeds.ts'
 
 export function seededEntropy(seed: number): Entropy {
-  const next = random(seed)
+  const next = seeded(seed)
   return {
     random: next,
     id: () =>

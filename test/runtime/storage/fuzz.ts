@@ -21,7 +21,9 @@ import { readLog } from '../../../runtime/storage/file/log/recovery.ts'
 import { decodeSegmentHeader, SEGMENT_HEADER_BYTES } from '../../../runtime/storage/file/log/segment.ts'
 import { openSnapshotFile, verifySnapshot } from '../../../runtime/storage/file/snapshots/snapshot-file.ts'
 import { CrashDisk } from '../../../runtime/testing/disk.ts'
-import { alone, command, DIR, metaAt, recoverOn, settled, takeSnapshot, voteFor, random } from './fixtures.ts'
+import { settled } from '../../support/clock.ts'
+import { seeded } from '../../support/seeds.ts'
+import { alone, command, DIR, metaAt, recoverOn, takeSnapshot, voteFor } from './fixtures.ts'
 
 const MS_PER_64_KIB = 50
 const INTERESTING = [0, 1, 7, 8, 24, 127, 128, 255, 256, 2 ** 16, 2 ** 31 - 1, 2 ** 31, 2 ** 32 - 1]
@@ -223,7 +225,7 @@ export async function fuzz(firstSeed: number, more: (cases: number) => boolean):
   for (; more(cases); cases++) {
     const seed = firstSeed + cases
     try {
-      await TARGETS[seed % TARGETS.length]!(seeds, random(seed))
+      await TARGETS[seed % TARGETS.length]!(seeds, seeded(seed))
     } catch (error) {
       throw new Error(`seed ${seed}: ${String(error)}`, { cause: error })
     }

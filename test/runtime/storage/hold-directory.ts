@@ -1,6 +1,7 @@
 // Opens the data directory given as the last argument, says so, and holds it until it is killed.
 import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
-import { ManualClock, seededEntropy } from './fixtures.ts'
+import { ManualClock } from '../../support/clock.ts'
+import { seededEntropy } from './fixtures.ts'
 
 const dir = process.argv.at(-1)!
 const options = { dir, name: 'n1', clock: new ManualClock(), entropy: seededEntropy(process.pid) }

@@ -8,19 +8,9 @@ import type { Entry } from '../../../core/raft/types.ts'
 import type { FileStorage } from '../../../runtime/storage/file/storage.ts'
 import { writeAll } from '../../../runtime/storage/file/disk.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
-import {
-  alone,
-  command,
-  DIR,
-  ManualClock,
-  metaAt,
-  openOn,
-  recoverOn,
-  settled,
-  takeSnapshot,
-  voteFor,
-  random,
-} from './fixtures.ts'
+import { ManualClock, settled } from '../../support/clock.ts'
+import { seeded } from '../../support/seeds.ts'
+import { alone, command, DIR, metaAt, openOn, recoverOn, takeSnapshot, voteFor } from './fixtures.ts'
 
 const SEGMENT = (n: number) => `${DIR}/log/segment-${String(n).padStart(16, '0')}.log`
 const segmentsOf = (disk: CrashDisk) => [...disk.names.keys()].filter((path) => path.includes('/segment-'))
@@ -43,7 +33,7 @@ describe('entries that are read while the log is open', () => {
   test('are those of the log, across truncations, segments and a restart', async () => {
     const disk = new CrashDisk()
     const { storage } = await recoverOn(disk)
-    const next = random(7)
+    const next = seeded(7)
     const expected: Entry[] = []
     for (let term = 1; term <= 40; term++) {
       const cut = term > 10 && next() < 0.3 ? 1 + Math.floor(next() * 7) : 0
@@ -171,7 +161,7 @@ test('H33: a torn tail is erased durably before the first append, twice in a row
     assert.ok(log.cut.bytes > 1000)
     // Shorter than what was cut: what is left of that would be behind it.
     await next.log.append({ entries: [command(round, 1, `kept ${round}`)], mustSync: false })
-    disk = disk.powerLoss(random(round))
+    disk = disk.powerLoss(seeded(round))
     const last = (await recoverOn(disk, { seed: 20 + round })).log
     assert.deepEqual(
       indexes(last.entries),
@@ -216,7 +206,7 @@ describe('H34: after the first disk failure the log accepts no more writes', () 
         },
       )
       assert.equal(storage.log.hasRoom(1), true, 'it is not full')
-      const found = await recoverOn(disk.powerLoss(random(1)), { seed: 2 })
+      const found = await recoverOn(disk.powerLoss(seeded(1)), { seed: 2 })
       assert.equal(found.log.entries[0]!.index, 1)
     })
   }
@@ -249,7 +239,7 @@ describe('H34: after the first disk failure the log accepts no more writes', () 
     const restarted = disk.processCrash()
     const { log } = await recoverOn(restarted, { seed: 2 })
     assert.deepEqual(indexes(log.entries), [1])
-    const later = await recoverOn(restarted.powerLoss(random(4)), { seed: 3 })
+    const later = await recoverOn(restarted.powerLoss(seeded(4)), { seed: 3 })
     assert.deepEqual(indexes(later.log.entries), [1], 'a recovered entry is reported to Raft as durable')
   })
 
@@ -566,7 +556,7 @@ test('the founding record survives a crash once its update has resolved', async 
   }
   await storage.identity.update({ founding })
   await storage.identity.update({ clusterId: 'c1' })
-  const again = await openOn(disk.powerLoss(random(3)), { seed: 2 })
+  const again = await openOn(disk.powerLoss(seeded(3)), { seed: 2 })
   assert.deepEqual(again.identity.founding, founding)
   assert.equal(again.identity.clusterId, 'c1')
 })

@@ -8,7 +8,8 @@ import type { SnapshotStore } from '../../../core/ports.ts'
 import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
 import { omitStacks } from '../../support/stacks.ts'
-import { command, DIR, metaAt, openOn, readSnapshot, recoverOn, takeSnapshot, random } from './fixtures.ts'
+import { seeded } from '../../support/seeds.ts'
+import { command, DIR, metaAt, openOn, readSnapshot, recoverOn, takeSnapshot } from './fixtures.ts'
 
 const SNAPSHOT = (index: number, term: number) =>
   `${DIR}/snapshots/snapshot-${String(index).padStart(16, '0')}-${String(term).padStart(16, '0')}.snap`
@@ -153,7 +154,7 @@ test('H35: a snapshot is fsynced before its rename, and its directory before the
   assert.ok(at('write') < at('sync '), steps.join('\n'))
   assert.ok(at('sync ') < at('rename') && at('rename') < at('syncDir'), steps.join('\n'))
   for (let seed = 1; seed < 10; seed++) {
-    const { snapshot } = await recoverOn(disk.powerLoss(random(seed)), { seed: 2 })
+    const { snapshot } = await recoverOn(disk.powerLoss(seeded(seed)), { seed: 2 })
     assert.equal(snapshot?.meta.index, 1)
   }
 })

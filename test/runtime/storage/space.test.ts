@@ -13,18 +13,9 @@ import type { RecoveredLog } from '../../../core/ports.ts'
 import type { FileStorage } from '../../../runtime/storage/file/storage.ts'
 import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
 import { CrashDisk, errorWith } from '../../../runtime/testing/disk.ts'
-import {
-  command,
-  DIR,
-  ManualClock,
-  metaAt,
-  recoverOn,
-  seededEntropy,
-  settled,
-  takeSnapshot,
-  voteFor,
-  random,
-} from './fixtures.ts'
+import { ManualClock, settled } from '../../support/clock.ts'
+import { seeded } from '../../support/seeds.ts'
+import { command, DIR, metaAt, recoverOn, seededEntropy, takeSnapshot, voteFor } from './fixtures.ts'
 
 const MiB = 1024 * 1024
 const indexes = ({ entries }: RecoveredLog) => entries.map(({ index }) => index)
@@ -64,7 +55,7 @@ test('H36: in a segment that was not preallocated a short write is repeated, who
   let short = 1
   disk.faults.write = () => (short-- > 0 ? 50 : undefined)
   await storage.log.append({ entries: [command(2, 1, Buffer.alloc(1000, 'x'))], mustSync: false })
-  const { log } = await recoverOn(disk.powerLoss(random(1)), { seed: 3 })
+  const { log } = await recoverOn(disk.powerLoss(seeded(1)), { seed: 3 })
   assert.deepEqual(indexes(log), [1, 2])
 })
 
@@ -93,7 +84,7 @@ test('H37: a full disk refuses commands before they are appended, still saves vo
   assert.equal(storage.log.hasRoom(1000), true)
   await storage.log.append({ entries: [command(done + 1, 59, 'again')], mustSync: false })
 
-  const { log, snapshot } = await recoverOn(disk.powerLoss(random(1)), { seed: 2 })
+  const { log, snapshot } = await recoverOn(disk.powerLoss(seeded(1)), { seed: 2 })
   assert.equal(snapshot?.meta.index, done)
   assert.equal(log.entries.at(-1)?.index, done + 1)
   assert.deepEqual(log.hardState, voteFor(59, 'n1/a'))
@@ -166,7 +157,7 @@ test('H37: a sparse segment on a full disk is continued in preallocated space', 
   await settled()
   disk.fillUp('/other')
   await storage.log.append({ entries: [command(3, 1, big)], mustSync: false })
-  const { log } = await recoverOn(disk.powerLoss(random(2)), { seed: 2 })
+  const { log } = await recoverOn(disk.powerLoss(seeded(2)), { seed: 2 })
   assert.equal(log.entries.length, 3)
   assert.ok(big.equals(Buffer.from(log.entries[2]!.data)))
 })
@@ -197,7 +188,7 @@ test('H37: a command is refused only when it does not fit beside the reserve', a
   await settled()
   for (let i = 0; i < 10; i++) await clock.advance(5000)
   assert.equal(storage.log.hasRoom(1000), true)
-  const { log, snapshot } = await recoverOn(disk.powerLoss(random(1)), { seed: 2 })
+  const { log, snapshot } = await recoverOn(disk.powerLoss(seeded(1)), { seed: 2 })
   assert.deepEqual([snapshot?.meta.index, log.hardState], [2, voteFor(59, 'n1/a')])
 })
 

@@ -11,7 +11,8 @@ import { nodeDisk, syncFile, writeAll } from '../../../runtime/storage/file/disk
 import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
 import { type ThreadDisk, threadDisk } from '../../../runtime/storage/file/thread/thread-disk.ts'
 import { atEnd, temporary } from '../../support/node.ts'
-import { ManualClock, command, metaAt, seededEntropy, takeSnapshot } from './fixtures.ts'
+import { ManualClock } from '../../support/clock.ts'
+import { command, metaAt, seededEntropy, takeSnapshot } from './fixtures.ts'
 
 /** A named pipe: opening it for reading blocks until `unblock` is called. */
 async function pipe(t: TestContext) {

@@ -12,9 +12,11 @@ import { connect } from '../../../runtime/index.ts'
 import { buildOutputWarning } from '../../../runtime/storage/file/build-output.ts'
 import { lockFile } from '../../../runtime/storage/file/lock/kernel-lock.ts'
 import { openFileStorage } from '../../../runtime/storage/file/storage.ts'
-import { atEnd, fileNode, rejection, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { ManualClock, command, metaAt, seededEntropy, takeSnapshot } from './fixtures.ts'
+import { ManualClock } from '../../support/clock.ts'
+import { rejection } from '../../support/outcome.ts'
+import { command, metaAt, seededEntropy, takeSnapshot } from './fixtures.ts'
 
 const POSIX = { skip: process.platform === 'win32' }
 

@@ -10,8 +10,9 @@ import { MessageChannel } from 'node:worker_threads'
 import { pino } from 'pino'
 import type { Config, ConcordError as Failure, OwnedNode } from '../../../runtime/index.ts'
 import { socketOver } from '../../../runtime/thread/port-socket.ts'
-import { atEnd, rejection, temporary } from '../../support/node.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { ConcordError, PROBE, type Probed, defineConfig, open } from './built.ts'
 
 test('the thread loads the config file with its plugins; its crash ends calls, streams and the handle', async (t) => {

@@ -7,7 +7,7 @@ import { type TestContext, test } from 'node:test'
 
 import { readCertificates } from '../../../runtime/transport/certificates.ts'
 import { temporary } from '../../support/node.ts'
-import { type Certificate, createAuthority } from './certificates.ts'
+import { type Certificate, createAuthority } from '../../support/certificates.ts'
 
 const authority = createAuthority('ca')
 const other = createAuthority('another')

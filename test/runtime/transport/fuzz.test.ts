@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { seeded } from '../../core/codec/fuzz.ts'
 import { omitStacks } from '../../support/stacks.ts'
+import { seeded } from '../../support/seeds.ts'
 import { fuzzOnce } from './fuzz.ts'
 
 test('H96: thousands of malformed inputs are refused, or read and written again', (t) => {

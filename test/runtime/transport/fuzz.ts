@@ -24,7 +24,7 @@ import {
   writeHelloMessage,
 } from '../../../runtime/transport/hello.ts'
 import { readMessage, writeMessage } from '../../../runtime/transport/message-codec.ts'
-import type { Random } from '../../core/codec/fuzz.ts'
+import type { Random } from '../../support/seeds.ts'
 import { messages, plain } from './messages.ts'
 
 const written = <T>(write: (writer: Writer, value: T) => void, value: T): Buffer => {

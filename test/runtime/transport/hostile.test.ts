@@ -10,9 +10,9 @@ import { readHelloMessage, writeHelloMessage, writeReady } from '../../../runtim
 import { writeMessage } from '../../../runtime/transport/message-codec.ts'
 import { Reader } from '../../../core/codec/bytes.ts'
 import type { Security } from '../../../runtime/transport/security.ts'
-import { seeded } from '../../core/codec/fuzz.ts'
 import { ManualClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
+import { seeded } from '../../support/seeds.ts'
 import {
   bytes,
   connected,

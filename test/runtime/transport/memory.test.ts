@@ -13,7 +13,7 @@ import type {
 } from '../../../core/ports.ts'
 import type { Message } from '../../../core/raft/message.ts'
 import { MemoryNetwork, memoryTransport } from '../../../runtime/transport/memory.ts'
-import { TestClock } from '../../core/node/held.ts'
+import { HeldClock } from '../../support/clock.ts'
 import { bytes, entries, heartbeat, text } from './nodes.ts'
 
 interface MemoryNode {
@@ -29,7 +29,7 @@ interface MemoryNode {
 }
 
 class World {
-  readonly clock = new TestClock()
+  readonly clock = new HeldClock()
   readonly network = new MemoryNetwork(this.clock)
 
   async start(name: string, runId = `${name}-1`): Promise<MemoryNode> {

@@ -5,10 +5,10 @@ import { test } from 'node:test'
 
 import type { TransportNotice } from '../../../core/ports.ts'
 import { Notices } from '../../../runtime/transport/peer-notices.ts'
-import { TestClock } from '../../core/node/held.ts'
+import { HeldClock } from '../../support/clock.ts'
 
 function listen() {
-  const clock = new TestClock()
+  const clock = new HeldClock()
   const reported: string[] = []
   const notices = new Notices(clock, ({ message }) => reported.push(message))
   const report = (subject: string, message: string, kind: TransportNotice['kind'] = 'failed') =>

@@ -16,7 +16,7 @@ import type { Security } from '../../../runtime/transport/security.ts'
 import { presharedKey } from '../../../runtime/transport/security.ts'
 import { tcpTransport } from '../../../runtime/transport/tcp.ts'
 import { until } from '../../support/until.ts'
-import { createAuthority } from './certificates.ts'
+import { createAuthority } from '../../support/certificates.ts'
 import { bytes, connected, introduce, rawSocket, SECRET, startNode, text, inTime, world } from './nodes.ts'
 
 const secret = (value: string, clusterName = 'test'): Security => ({

@@ -2,7 +2,7 @@
 import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import pg from 'pg'
-import { createAuthority } from '../../runtime/transport/certificates.ts'
+import { createAuthority } from '../certificates.ts'
 import { freePorts } from '../ports.ts'
 import { until } from '../until.ts'
 import { Daemon } from './daemon.ts'

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Closed } from '../../../runtime/index.ts'
 import { until } from '../../support/until.ts'
-import { LONG_TIMEOUT, localCluster } from './local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 

@@ -7,7 +7,13 @@ import type { Concord } from '../../../runtime/index.ts'
 import { type DnsServer, startDnsServer } from '../../runtime/discovery/dns-server.ts'
 import { whyNoMulticast } from '../../support/multicast.ts'
 import { until } from '../../support/until.ts'
-import { LONG_TIMEOUT, type NodeConfig, rolesOf, type LocalCluster, localCluster } from './local-cluster.ts'
+import {
+  LONG_TIMEOUT,
+  type NodeConfig,
+  rolesOf,
+  type LocalCluster,
+  localCluster,
+} from '../../support/local-cluster.ts'
 
 const clusterOf = async (node: Concord): Promise<string> => (await node.status()).clusterId
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { until } from '../../support/until.ts'
-import { LONG_TIMEOUT, rolesOf, localCluster } from './local-cluster.ts'
+import { LONG_TIMEOUT, rolesOf, localCluster } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 

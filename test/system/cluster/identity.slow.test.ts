@@ -11,7 +11,7 @@ import type { Concord } from '../../../runtime/index.ts'
 import { decodeIdentity, encodeIdentity } from '../../../runtime/storage/file/identity.ts'
 import { identityPath } from '../../../runtime/storage/file/layout.ts'
 import { until } from '../../support/until.ts'
-import { LONG_TIMEOUT, rolesOf, localCluster } from './local-cluster.ts'
+import { LONG_TIMEOUT, rolesOf, localCluster } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { pino } from 'pino'
 import { type PutItem, connect } from '../../../runtime/index.ts'
-import { rejection } from '../../support/node.ts'
-import { LONG_TIMEOUT, localCluster } from './local-cluster.ts'
+import { rejection } from '../../support/outcome.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 const MIB = 1024 * 1024

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { until } from '../../support/until.ts'
-import { addresses, LONG_TIMEOUT, localCluster } from './local-cluster.ts'
+import { addresses, LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 

@@ -7,7 +7,7 @@ import dns from 'node:dns'
 import { test } from 'node:test'
 import { pino } from 'pino'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { LONG_TIMEOUT, localCluster } from './local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 
 type Answer = string | { readonly code: string }
 type Callback = (error: Error | null, address?: unknown, family?: number) => void

@@ -9,10 +9,10 @@ import type { Closed, Concord } from '../../../runtime/index.ts'
 import { COMPARE_EVERY } from '../../../core/node/comparison.ts'
 import { definePlugin } from '../../../core/plugin.ts'
 import { nodeExitCodeOf } from '../../../runtime/cli/failure.ts'
-import { commands } from '../../runtime/cli/command.ts'
-import { rejection } from '../../support/node.ts'
+import { commands } from '../../support/cli/command.ts'
 import { until } from '../../support/until.ts'
-import { LONG_TIMEOUT, addresses, rolesOf, localCluster } from './local-cluster.ts'
+import { rejection } from '../../support/outcome.ts'
+import { LONG_TIMEOUT, addresses, rolesOf, localCluster } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 

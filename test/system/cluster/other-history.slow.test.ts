@@ -9,10 +9,10 @@ import { test } from 'node:test'
 import { type Remote, connect } from '../../../runtime/index.ts'
 import { CommitFile } from '../../../runtime/storage/file/commit-file.ts'
 import { nodeDisk } from '../../../runtime/storage/file/disk.ts'
-import { commands, launch, type Running, startNode } from '../../runtime/cli/command.ts'
+import { commands, launch, type Running, startNode } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { addresses, LONG_TIMEOUT, SECRET } from './local-cluster.ts'
+import { addresses, LONG_TIMEOUT, SECRET } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 const ORDERS = ['order/1', 'order/2', 'order/3']

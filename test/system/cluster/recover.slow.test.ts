@@ -4,10 +4,10 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Remote, connect } from '../../../runtime/index.ts'
-import { commands, launch, startNode } from '../../runtime/cli/command.ts'
+import { commands, launch, startNode } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { addresses } from './local-cluster.ts'
+import { addresses } from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 const LONG = { timeoutMs: 30_000 }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import type { Config } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
-import { rejection } from '../../support/node.ts'
+import { rejection } from '../../support/outcome.ts'
 
 async function clusterWith(t: TestContext, plugins: Config['plugins']): Promise<TestCluster> {
   const cluster = await testCluster({ config: { plugins } })

@@ -7,7 +7,7 @@ import { ConcordError } from '../../../core/errors.ts'
 import { RestoredSlices } from '../../../core/host/restore/restored-slices.ts'
 import { type Slice, decodeCommand } from '../../../core/machine/index.ts'
 import type { ReplicatedLog } from '../../../core/node/replicated-log.ts'
-import { Log, c, encode, snapshotBytes } from '../../core/machine/harness.ts'
+import { Log, c, encode, snapshotBytes } from '../../support/machine.ts'
 
 const sliceOf = (version: number): Slice => ({ name: 'acme', version, apply: () => undefined })
 

@@ -7,10 +7,16 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { Concord } from '../../../runtime/index.ts'
-import { rejection } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
-import { type Certificate, createAuthority } from '../../runtime/transport/certificates.ts'
-import { LONG_TIMEOUT, type NodeConfig, rolesOf, type LocalCluster, localCluster } from './local-cluster.ts'
+import { type Certificate, createAuthority } from '../../support/certificates.ts'
+import { rejection } from '../../support/outcome.ts'
+import {
+  LONG_TIMEOUT,
+  type NodeConfig,
+  rolesOf,
+  type LocalCluster,
+  localCluster,
+} from '../../support/local-cluster.ts'
 
 const NAMES = ['n1', 'n2', 'n3']
 

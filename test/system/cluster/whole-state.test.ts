@@ -7,7 +7,7 @@ import { ConcordError } from '../../../core/errors.ts'
 import { PluginState } from '../../../core/host/state/space.ts'
 import { type StatePorts, StateOfCluster } from '../../../core/host/restore/whole-state.ts'
 import { pluginSpace, scan } from '../../../core/machine/index.ts'
-import { HeldCluster, type HeldMember } from '../../core/node/nodes.ts'
+import { HeldCluster, type HeldMember } from '../../support/held/cluster.ts'
 
 const PART_BYTES = 256 * 1024
 

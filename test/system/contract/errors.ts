@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { before, describe, test } from 'node:test'
 import { ConcordError, type ErrorCode, type Store } from '../../../runtime/index.ts'
+import { fails } from '../../support/outcome.ts'
 import { changesOf, listOf } from './reads.ts'
 import type { Subject, Surface } from './surfaces.ts'
 import { textOfBytes } from './values.ts'
@@ -240,15 +241,6 @@ const FAILURES: readonly Failure[] = [
   ],
 ]
 
-async function errorOf(call: Promise<unknown>): Promise<ConcordError> {
-  const error = await call.then(
-    () => assert.fail('expected a rejection'),
-    (found: unknown) => found,
-  )
-  if (!ConcordError.is(error)) throw error
-  return error
-}
-
 export function errorTests(subject: Subject, { api }: Surface): void {
   describe('errors', () => {
     const prepared = {} as Prepared
@@ -266,20 +258,19 @@ export function errorTests(subject: Subject, { api }: Surface): void {
       ? [...JSON_FAILURES, ...FAILURES]
       : JSON_FAILURES) {
       test(`${name}: ${code}`, async () => {
-        const error = await errorOf(call(subject.db, prepared))
+        const error = await fails(call(subject.db, prepared))
         assert.deepEqual(
           [error.code, error.outcome, error.retryable, error.details],
           [code, 'not-applied', false, typeof details === 'function' ? details(prepared) : details],
         )
         // Plain HTTP names the parts of its own requests.
-        if (api === 'full')
-          assert.equal(error.message, (await errorOf(call(subject.direct, prepared))).message)
+        if (api === 'full') assert.equal(error.message, (await fails(call(subject.direct, prepared))).message)
       })
     }
 
     // The revision rises without a call, too: the plugin `auth` records the use of tokens.
     test('a future revision: REVISION_UNKNOWN', async () => {
-      const watchOn = (db: Store): Promise<ConcordError> => errorOf(db.watch({ after: 2 ** 40 }).next())
+      const watchOn = (db: Store): Promise<ConcordError> => fails(db.watch({ after: 2 ** 40 }).next())
       const [error, direct] = [await watchOn(subject.db), await watchOn(subject.direct)]
       const { revision } = await subject.direct.put('errors/later', 1)
       const { newest } = error.details as { newest: number }

@@ -9,7 +9,7 @@ import { type Field, isRequired } from '../../../core/host/operations/operation.
 import { ConcordError, definePlugin, operation } from '../../../core/plugin.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { type Concord, type Config, type Store, connect, open } from '../../../runtime/index.ts'
-import { commands } from '../../runtime/cli/command.ts'
+import { commands } from '../../support/cli/command.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 

@@ -11,6 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
+import { seeded } from '../../support/seeds.ts'
 import { PAIRS, WRITERS } from './workload.ts'
 
 const USAGE = `npm run crash --
@@ -126,15 +127,4 @@ function checkFound(found: Found, round: number): void {
 function fail(round: number, why: string): never {
   console.error(`VIOLATION in round ${round} (seed ${options.seed}): ${why}\nthe directory is kept: ${data}`)
   process.exit(1)
-}
-
-/** Mulberry32, which is sufficient for the times of the kills. */
-function seeded(seed: number): () => number {
-  let state = seed >>> 0
-  return () => {
-    state = (state + 0x6d2b79f5) >>> 0
-    let mixed = Math.imul(state ^ (state >>> 15), state | 1)
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61)
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32
-  }
 }

@@ -9,7 +9,7 @@ import { describe, test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
 import { nodeExitCodeOf } from '../../../runtime/cli/failure.ts'
 import { ConcordError } from '../../../runtime/index.ts'
-import { bin, cleanEnvironment } from '../../runtime/cli/command.ts'
+import { bin, cleanEnvironment } from '../../support/cli/command.ts'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import {

@@ -4,8 +4,9 @@
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
 import { ConcordError, definePlugin, type Store } from '../../../core/plugin.ts'
-import { memoryNode, rejection } from '../../support/node.ts'
+import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { configWith, fill, putAll, simulated, users } from './fixture.ts'
 import { calls, recordsOf, resultOf } from './operations.ts'
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { LONG_TIMEOUT, localCluster } from '../cluster/local-cluster.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 import { putAll, simulated, users } from './fixture.ts'
 import { outcomeOf } from './operations.ts'
 

@@ -8,7 +8,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
-import { cleanEnvironment, commands, startNode } from '../../runtime/cli/command.ts'
+import { cleanEnvironment, commands, startNode } from '../../support/cli/command.ts'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { test } from 'node:test'
-import { startNode } from '../../runtime/cli/command.ts'
+import { startNode } from '../../support/cli/command.ts'
 import { temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 

@@ -8,10 +8,11 @@ import { createServer, get } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { failure, scraped } from '../../plugins/prometheus/node.ts'
+import { scraped } from '../../plugins/prometheus/node.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { recordTraces } from '../../plugins/prometheus/traces.ts'
 import { until } from '../../support/until.ts'
+import { rejection } from '../../support/outcome.ts'
 import { startPrometheus } from './prometheus.ts'
 
 /** The messages of promtool about a page, one per line; empty without problems. */
@@ -30,7 +31,7 @@ async function useIt({ db }: Awaited<ReturnType<typeof scraped>>): Promise<void>
   for (let at = 0; at < 20; at++) await db.put(`key ${at}`, at)
   await db.putMany([{ key: 'a', value: 1 }])
   await db.get('a')
-  await failure(db.put('', 1))
+  await rejection(db.put('', 1))
 }
 
 test('promtool reports no problem in the current names, also after the metrics of an application', async (t) => {

@@ -4,8 +4,8 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { commands, launch, type Running } from '../../runtime/cli/command.ts'
-import { addresses } from '../cluster/local-cluster.ts'
+import { commands, launch, type Running } from '../../support/cli/command.ts'
+import { addresses } from '../../support/local-cluster.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { connect, type Remote } from '../../../runtime/index.ts'
 

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
 import { atEnd } from '../../support/node.ts'
-import { api } from '../../plugins/http/api.ts'
+import { api } from '../../support/http-api.ts'
 import { until } from '../../support/until.ts'
 import { nginx } from './nginx.ts'
 

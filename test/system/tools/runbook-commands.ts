@@ -5,7 +5,7 @@ import { chmod, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { cleanEnvironment } from '../../runtime/cli/command.ts'
+import { cleanEnvironment } from '../../support/cli/command.ts'
 import { temporary } from '../../support/node.ts'
 import type { MonitoredNode } from './monitored-cluster.ts'
 

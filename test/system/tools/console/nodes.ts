@@ -4,11 +4,11 @@ import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import type { NewToken } from '../../../../plugins/auth/index.ts'
 import { type Config, connect } from '../../../../runtime/index.ts'
-import { launch, type Running } from '../../../runtime/cli/command.ts'
+import { launch, type Running } from '../../../support/cli/command.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { freePorts } from '../../../support/ports.ts'
 import { until } from '../../../support/until.ts'
-import { addresses, localCluster, SECRET } from '../../cluster/local-cluster.ts'
+import { addresses, localCluster, SECRET } from '../../../support/local-cluster.ts'
 
 /** A token with the role `admin`, named `bootstrap`. */
 export const ADMIN = `sk_concord_${'console-test-'.repeat(3)}`

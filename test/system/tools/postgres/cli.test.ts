@@ -8,11 +8,12 @@ import { builtins } from '../../../../plugins/index.ts'
 import { resolveConfig } from '../../../../runtime/config/index.ts'
 import { type Concord, type Config, connect, open } from '../../../../runtime/index.ts'
 import { openResolved } from '../../../../runtime/open/open.ts'
-import { commands, type Run, startNode } from '../../../runtime/cli/command.ts'
+import { commands, type Run, startNode } from '../../../support/cli/command.ts'
 import { ManualClock } from '../../../support/clock.ts'
-import { atEnd, rejection, temporary } from '../../../support/node.ts'
+import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
+import { rejection } from '../../../support/outcome.ts'
 
 const server = await startPostgres()
 after(() => server.close())

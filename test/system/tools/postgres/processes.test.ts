@@ -8,7 +8,7 @@ import { type SliceSpace, definePlugin, optionsSchema } from '../../../../core/p
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import type { OpenNode } from '../../../../runtime/open/embedded-node.ts'
 import type { Report } from '../../../../runtime/postgres/process-table.ts'
-import { commands } from '../../../runtime/cli/command.ts'
+import { commands } from '../../../support/cli/command.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'

@@ -10,9 +10,10 @@ import type { Position } from '../../../../runtime/postgres/log-table.ts'
 import { type StoreRow, openStore } from '../../../../runtime/postgres/schema.ts'
 import { SharedSnapshots } from '../../../../runtime/postgres/shared-snapshots.ts'
 import { SnapshotTable } from '../../../../runtime/postgres/snapshot-table.ts'
-import { atEnd, rejection } from '../../../support/node.ts'
+import { atEnd } from '../../../support/node.ts'
 import { startPgBouncer, startPostgres, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
+import { rejection } from '../../../support/outcome.ts'
 
 const server = await startPostgres()
 after(() => server.close())

@@ -2,9 +2,9 @@
 import { type Socket, connect as connectSocket, createServer } from 'node:net'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { Writer } from '../../../core/codec/bytes.ts'
-import { type Config, type Remote, connect, open } from '../../../runtime/index.ts'
-import { type Endpoint, openEndpoint } from '../../../runtime/server/socket-server.ts'
+import { Writer } from '../../core/codec/bytes.ts'
+import { type Config, type Remote, connect, open } from '../../runtime/index.ts'
+import { type Endpoint, openEndpoint } from '../../runtime/server/socket-server.ts'
 import {
   FrameReader,
   KIND,
@@ -12,15 +12,15 @@ import {
   PROTOCOL,
   readMessage,
   writeMessage,
-} from '../../../runtime/protocol/frames.ts'
-import type { NodeHello } from '../../../runtime/protocol/messages.ts'
-import { ReadBudget } from '../../../core/store/read-budget.ts'
-import { Sessions } from '../../../runtime/server/sessions.ts'
-import { writeEndpointFile } from '../../../runtime/protocol/socket-path.ts'
-import { createTelemetry } from '../../../core/telemetry.ts'
-import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
-import { systemPorts } from '../../../runtime/system/system-ports.ts'
-import { atEnd, temporary } from '../../support/node.ts'
+} from '../../runtime/protocol/frames.ts'
+import type { NodeHello } from '../../runtime/protocol/messages.ts'
+import { ReadBudget } from '../../core/store/read-budget.ts'
+import { Sessions } from '../../runtime/server/sessions.ts'
+import { writeEndpointFile } from '../../runtime/protocol/socket-path.ts'
+import { createTelemetry } from '../../core/telemetry.ts'
+import type { OpenNode } from '../../runtime/open/embedded-node.ts'
+import { systemPorts } from '../../runtime/system/system-ports.ts'
+import { atEnd, temporary } from './node.ts'
 
 export interface Listening {
   readonly dir: string

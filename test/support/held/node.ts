@@ -14,7 +14,6 @@ import { RaftNode } from '../../../core/raft-node/node.ts'
 import type { NodeLimits, NodePorts } from '../../../core/node/node-state.ts'
 import { noPeers } from '../../../core/node/network.ts'
 import type {
-  Clock,
   LogBatch,
   LogRoom,
   LogStore,
@@ -24,97 +23,7 @@ import type {
 } from '../../../core/ports.ts'
 import { createRaft } from '../../../core/raft/index.ts'
 import type { Entry, NodeId, RaftConfig, SnapshotMeta } from '../../../core/raft/index.ts'
-
-/** Time advances only when the test says so; `settle` runs everything that was passed to `soon` or `endOfTick`. */
-export class TestClock implements Clock {
-  nowMs = 1000
-  /** A test may set the wall clock, or simulate a suspended machine: monotonic time then stands still. */
-  wallOffsetMs = 1_700_000_000_000
-  #queue: (() => void)[] = []
-  #ticks: (() => void)[] = []
-  #timers: { dueMs: number; run: () => void; keepAlive: boolean }[] = []
-
-  monotonicMs(): number {
-    return this.nowMs
-  }
-
-  wallMs(): number {
-    return this.wallOffsetMs + this.nowMs
-  }
-
-  /** Whether a pending timer would keep the process alive. */
-  get keepsAlive(): boolean {
-    return this.#timers.some(({ keepAlive }) => keepAlive)
-  }
-
-  /** The number of pending timers. */
-  get timers(): number {
-    return this.#timers.length
-  }
-
-  after(delayMs: number, run: () => void, { keepAlive = false } = {}): object {
-    const timer = { dueMs: this.nowMs + delayMs, run, keepAlive }
-    this.#timers.push(timer)
-    return timer
-  }
-
-  cancel(timer: unknown): void {
-    this.#timers = this.#timers.filter((each) => each !== timer)
-  }
-
-  soon(run: () => void): void {
-    this.#queue.push(run)
-  }
-
-  endOfTick(run: () => void): void {
-    this.#ticks.push(run)
-  }
-
-  /** One pass of the event loop: what its callbacks pass to `soon` runs in the next one. */
-  async pass(): Promise<void> {
-    await this.endTick()
-    for (const run of this.#queue.splice(0)) {
-      run()
-      await this.endTick()
-    }
-  }
-
-  /** Ends the current callback: runs the reactions of promises, and what was passed to `endOfTick`. */
-  async endTick(): Promise<void> {
-    for (;;) {
-      await new Promise((resolve) => setImmediate(resolve))
-      const next = this.#ticks.shift()
-      if (next === undefined) return
-      next()
-    }
-  }
-
-  /** Runs everything that is queued, including the reactions of promises, until nothing is left. */
-  async settle(): Promise<void> {
-    for (let quiet = 0; quiet < 3;) {
-      const next = this.#ticks.shift() ?? this.#queue.shift()
-      next?.()
-      quiet = next === undefined ? quiet + 1 : 0
-      await new Promise((resolve) => setImmediate(resolve))
-    }
-  }
-
-  /** Advances time in steps, and runs due timers in order. */
-  async advance(ms: number): Promise<void> {
-    await this.settle()
-    const end = this.nowMs + ms
-    for (;;) {
-      const next = this.#timers.filter(({ dueMs }) => dueMs <= end).sort((a, b) => a.dueMs - b.dueMs)[0]
-      if (next === undefined) break
-      this.cancel(next)
-      this.nowMs = Math.max(this.nowMs, next.dueMs)
-      next.run()
-      await this.settle()
-    }
-    this.nowMs = end
-    await this.settle()
-  }
-}
+import { HeldClock } from '../clock.ts'
 
 /** The data of an entry is only lent to the disk and the network. */
 export const copyOfEntry = (entry: Entry): Entry => ({ ...entry, data: Buffer.from(entry.data) })
@@ -238,7 +147,7 @@ export class HeldSnapshots implements SnapshotStore {
 const MIB = 1024 * 1024
 
 export interface Held {
-  readonly clock: TestClock
+  readonly clock: HeldClock
   readonly log: HeldLog
   readonly snapshots: HeldSnapshots
   readonly raftNode: RaftNode
@@ -256,7 +165,7 @@ export interface Held {
 export async function heldNode(
   limits: Partial<NodeLimits> = {},
   voters = 1,
-  clock = new TestClock(),
+  clock = new HeldClock(),
   log = new HeldLog(),
   changeLog?: NodePorts['changeLog'],
 ): Promise<Held> {
@@ -321,7 +230,7 @@ export function raftConfig(id: NodeId, seed: number): RaftConfig {
 }
 
 /** The store on a node, without plugins. */
-export function storeOn(raftNode: RaftNode, clock: TestClock): Kv {
+export function storeOn(raftNode: RaftNode, clock: HeldClock): Kv {
   const hooks = createHooks({ nowMs: () => 0, failed: () => {}, slow: () => {} })
   hooks.seal()
   const events = new CallEvents(createTelemetry('n1'), () => clock.nowMs)

@@ -3,7 +3,7 @@ import { type ChildProcess, fork, spawn } from 'node:child_process'
 import { tmpdir } from 'node:os'
 import { test, type TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { atEnd } from '../../support/node.ts'
+import { atEnd } from '../node.ts'
 import type { Request, Response } from './many.ts'
 
 export const bin = fileURLToPath(new URL('../../../runtime/cli/concord.ts', import.meta.url))

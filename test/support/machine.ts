@@ -1,11 +1,11 @@
 // Shared by the tests of the machine: a log that is applied while it grows, short forms of commands, and the
 // whole state as plain data. No test here waits, because the machine is a value.
 
-import { Writer } from '../../../core/codec/bytes.ts'
-import { Packed, openStored } from '../../../core/codec/index.ts'
-import * as machineApi from '../../../core/machine/index.ts'
-import type { Applied, CommandResult, Header, Machine, Op, Slice } from '../../../core/machine/index.ts'
-import type { Entry } from '../../../core/raft/types.ts'
+import { Writer } from '../../core/codec/bytes.ts'
+import { Packed, openStored } from '../../core/codec/index.ts'
+import * as machineApi from '../../core/machine/index.ts'
+import type { Applied, CommandResult, Header, Machine, Op, Slice } from '../../core/machine/index.ts'
+import type { Entry } from '../../core/raft/types.ts'
 
 export const VALUE_BYTES = 1024 * 1024
 
@@ -196,18 +196,3 @@ export function load(bytes: Uint8Array, slices: readonly Slice[] = [], pieceByte
   for (let at = 0; at < bytes.length; at += pieceBytes) loader.push(bytes.subarray(at, at + pieceBytes))
   return loader.finish()
 }
-
-export type Random = (below: number) => number
-
-/** Returns integers from 0 up to, but not including, `below` (mulberry32). */
-export function random(seed: number): Random {
-  let state = seed
-  return (below) => {
-    state = (state + 0x6d2b79f5) | 0
-    let t = Math.imul(state ^ (state >>> 15), 1 | state)
-    t = (t + Math.imul(t ^ (t >>> 7), 61 | t)) ^ t
-    return ((t ^ (t >>> 14)) >>> 0) % below
-  }
-}
-
-export const pick = <T>(chance: Random, from: readonly T[]): T => from[chance(from.length)]!

@@ -3,9 +3,9 @@ import { cpSync, existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { pino } from 'pino'
-import { type Concord, type Config, open } from '../../../runtime/index.ts'
-import { atEnd, temporary } from '../../support/node.ts'
-import { freePorts } from '../../support/ports.ts'
+import { type Concord, type Config, open } from '../../runtime/index.ts'
+import { atEnd, temporary } from './node.ts'
+import { freePorts } from './ports.ts'
 
 /** No call times out before the test that makes it. */
 export const LONG_TIMEOUT = { timeoutMs: 30_000 }

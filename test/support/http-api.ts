@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import { Ajv2020 } from 'ajv/dist/2020.js'
-import { type Concord, type Config, open } from '../../../runtime/index.ts'
-import { definePlugin, type Route } from '../../../core/plugin.ts'
-import type { HttpOptions } from '../../../plugins/http/options.ts'
+import { type Concord, type Config, open } from '../../runtime/index.ts'
+import { definePlugin, type Route } from '../../core/plugin.ts'
+import type { HttpOptions } from '../../plugins/http/options.ts'
 
 export interface Answer {
   readonly status: number

@@ -12,7 +12,8 @@ import { createRaft } from '../../../core/raft/index.ts'
 import type { Membership, Message, NodeId, RaftConfig } from '../../../core/raft/index.ts'
 import { openMemoryStorage } from '../../../runtime/storage/memory.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
-import { HeldLog, TestClock, copyOfEntry, raftConfig, storeOn } from './held.ts'
+import { HeldClock } from '../clock.ts'
+import { copyOfEntry, HeldLog, raftConfig, storeOn } from './node.ts'
 
 const MIB = 1024 * 1024
 
@@ -46,9 +47,9 @@ export class TestNetwork {
   groups: readonly (readonly NodeId[])[] = []
   /** Responses to calls are dropped after the request has arrived. */
   losesAnswers = false
-  readonly #clock: TestClock
+  readonly #clock: HeldClock
 
-  constructor(clock: TestClock) {
+  constructor(clock: HeldClock) {
     this.#clock = clock
   }
 
@@ -87,7 +88,7 @@ export class TestNetwork {
 }
 
 export class HeldCluster {
-  readonly clock = new TestClock()
+  readonly clock = new HeldClock()
   readonly network = new TestNetwork(this.clock)
   readonly #membership: Membership
   readonly #options: Options
