@@ -8,6 +8,7 @@ import { ConcordError, type Entry } from '../../../core/plugin.ts'
 import type { Query } from '../../../plugins/query/index.ts'
 import type { Concord, Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { memoryNode } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { fails } from '../../support/outcome.ts'
@@ -312,6 +313,8 @@ describe('deleteWhere', () => {
   })
 
   test('needs few commands, however many keys of a batch have changed', async (t) => {
+    // A scan ends a batch when its time is used up. Without time, all keys are in one batch.
+    stopSystemClock(t)
     const db = await on(t)
     const keys = await numbered(db, 400)
     const { lastIndex } = await db.status()
@@ -324,9 +327,9 @@ describe('deleteWhere', () => {
     assert.equal((await db.deleteWhere({ prefix: 'n/', where })).deleted, 200)
     await changing
     assert.deepEqual(await keysOf(db), others)
-    // Two for each batch, and one for the changes. The slowest machine reads 4 keys in a step, and each step is a batch.
-    const commands = (await db.status()).lastIndex - lastIndex
-    assert.ok(commands <= 201, `${commands} commands`)
+    // The changes, the deletion that they make fail, and the deletion of the other keys.
+    const entries = (await db.status()).lastIndex - lastIndex
+    assert.ok(entries <= 3, `${entries} entries`)
   })
 
   test('reports that some keys were deleted before it failed', async (t) => {
