@@ -8,7 +8,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '../../support/until.ts'
-import { environment, ok, root } from './shell.ts'
+import { environment, ok, root, run } from './shell.ts'
 
 const readme = readFileSync(join(root, 'README.md'), 'utf8')
 
@@ -23,7 +23,11 @@ export function blockWith(text: string): string {
 export function testMainUses(application: () => string): void {
   function outputOf(file: string, source: string): string {
     writeFileSync(join(application(), file), source)
-    return ok(process.execPath, [file], application())
+    const { status, stdout, stderr } = run(process.execPath, [file], application())
+    assert.equal(status, 0, stderr)
+    // The audit log only warns if it cannot start its own thread.
+    assert.doesNotMatch(stderr, /on the thread of the node/)
+    return stdout
   }
 
   test("the README's example prints what the README says", () => {

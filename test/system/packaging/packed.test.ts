@@ -2,8 +2,6 @@
 // use packages. Nothing here sees the repository's sources or its node_modules, except the two publish checkers.
 
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import {
   cpSync,
   existsSync,
@@ -18,9 +16,9 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, posix } from 'node:path'
-import { createInterface } from 'node:readline'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { testMainUses } from './main-uses.ts'
 import * as shell from './shell.ts'
 
 const { BEFORE_RELEASE, INSTALL, IS_FULL_RUN, root } = shell
@@ -386,15 +384,6 @@ describe('use', () => {
     })
   }
 
-  test('the example of README', () => {
-    const readme = readFileSync(join(installed, 'README.md'), 'utf8')
-    const [, code, printed] = /^```ts quickstart\.mts\n([^]*?)^```\n+```text\n([^]*?)^```$/m.exec(readme)!
-    const dir = join(project, 'readme')
-    mkdirSync(dir)
-    writeFileSync(join(dir, 'quickstart.mts'), code!)
-    assert.equal(ok(process.execPath, ['quickstart.mts'], dir), printed)
-  })
-
   test('the audit log is written by its own thread', () => {
     for (const { path } of nodes) {
       const { stdout, stderr } = run(path, ['audited.mjs', mkdtempSync(join(temp, 'audited-'))])
@@ -403,30 +392,7 @@ describe('use', () => {
     }
   })
 
-  test('`concord dev` starts its nodes, which serve the console', async () => {
-    const args = [join(served, 'node_modules', manifest.name, manifest.bin.concord), 'dev', '-o', 'jsonl']
-    const dev = spawn(process.execPath, args, {
-      cwd: served,
-      env: shell.environment(),
-      stdio: ['ignore', 'pipe', 'inherit'],
-    })
-    const exited = once(dev, 'exit')
-    try {
-      const pages: string[] = []
-      for await (const line of createInterface(dev.stdout)) {
-        const record = JSON.parse(line) as { event: string; nodes: { console: string }[] }
-        if (record.event !== 'ready') continue
-        pages.push(...record.nodes.map((node) => node.console))
-        break
-      }
-      dev.stdout.resume()
-      assert.equal(pages.length, 3)
-      for (const page of pages) assert.match(await (await fetch(page)).text(), /app\.js/)
-    } finally {
-      dev.kill('SIGINT')
-      await exited
-    }
-  })
+  testMainUses(() => served)
 
   // The banner is what every bundle of CommonJS packages as an ES module needs: they call require().
   const banner = `import { createRequire as r } from 'node:module'; const require = r(import.meta.url);`
