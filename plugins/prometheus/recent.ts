@@ -2,7 +2,6 @@
  * Quantiles of the last five to ten minutes. Timings count from the start of the node, so the counts at the beginning
  * of a window are stored and subtracted.
  */
-import { build } from 'hdr-histogram-js'
 import { middleOf, type Timings } from './histograms.ts'
 
 /** Duration of a window; quantiles cover the current and the previous one. */
@@ -17,12 +16,6 @@ export class RecentQuantiles {
   #before = new Map<Timings, Float64Array>()
   #now = new Map<Timings, Float64Array>()
   readonly #all: readonly Timings[]
-  readonly #histogram = build({
-    lowestDiscernibleValue: 1,
-    highestTrackableValue: 2 ** 30,
-    numberOfSignificantValueDigits: 3,
-    useWebAssembly: false,
-  })
 
   constructor(all: readonly Timings[]) {
     this.#all = all
@@ -40,15 +33,14 @@ export class RecentQuantiles {
 
   /** In milliseconds; NaN if there were no observations in that time. */
   quantiles(timings: Timings): readonly (readonly [quantile: number, ms: number])[] {
-    if (timings.total === 0) return NO_QUANTILES
-    const histogram = this.#histogram
-    histogram.reset()
     const earlier = this.#before.get(timings)
-    timings.counts?.forEach((count, slot) => {
-      const since = count - (earlier?.[slot] ?? 0)
-      if (since > 0) histogram.recordValueWithCount(Math.max(1, middleOf(slot)), since)
+    const recent = timings.counts?.map((count, slot) => count - (earlier?.[slot] ?? 0))
+    const total = recent?.reduce((sum, count) => sum + count, 0) ?? 0
+    if (recent === undefined || total === 0) return NO_QUANTILES
+    return QUANTILES.map((quantile) => {
+      let below = 0
+      const slot = recent.findIndex((count) => (below += count) >= quantile * total)
+      return [quantile, Math.max(1, middleOf(slot)) / 1000]
     })
-    if (histogram.totalCount === 0) return NO_QUANTILES
-    return QUANTILES.map((quantile) => [quantile, histogram.getValueAtPercentile(quantile * 100) / 1000])
   }
 }
