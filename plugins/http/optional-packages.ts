@@ -46,11 +46,20 @@ export async function loadPeers(config: HttpConfig): Promise<Peers> {
   }
 }
 
+function noCompiler(): never {
+  throw new Error('a route has given fastify a schema, but openapi/validation.ts checks the requests')
+}
+
+/** Options of fastify. By default each instance loads compilers of schemas, which take longer to load than fastify itself. */
+export const WITHOUT_COMPILERS = {
+  schemaController: { compilersFactory: { buildValidator: noCompiler, buildSerializer: noCompiler } },
+}
+
 async function loadFastify(): Promise<typeof fastify> {
   const user = 'plugin "http"'
   try {
     const found = await import('fastify')
-    checkFastify(user, found.fastify().version)
+    checkFastify(user, found.fastify(WITHOUT_COMPILERS).version)
     return found.fastify
   } catch (error) {
     throw missingPackage(error, user, `fastify@${FASTIFY.major}`)

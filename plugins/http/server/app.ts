@@ -21,7 +21,7 @@ import {
   type Tracer,
 } from '../../../core/plugin.ts'
 import { checkSchemas, validatorFor } from '../openapi/validation.ts'
-import type { Peers } from '../optional-packages.ts'
+import { type Peers, WITHOUT_COMPILERS } from '../optional-packages.ts'
 import { HttpError, type Problem } from '../problem.ts'
 import {
   announceClose,
@@ -72,6 +72,7 @@ function serverOptions(owner: AppOwner): FastifyServerOptions {
     bodyLimit: owner.config.bodyBytes,
     routerOptions: { maxParamLength: PARAM_LENGTH, caseSensitive: true },
     return503OnClosing: false,
+    ...WITHOUT_COMPILERS,
     // Each server of the node has its own handler: see listeners.ts.
     clientErrorHandler: () => undefined,
     frameworkErrors: (error, request, reply) => void sendError(owner, error, request, reply),
