@@ -9,9 +9,8 @@ import { dirname, isAbsolute, join, resolve } from 'node:path'
 import { type CallRules, checkCall, invalidOption } from '../core/store/call-options.ts'
 import { describe } from '../core/base/arguments.ts'
 import { inShell } from '../core/base/hints.ts'
-import { type Dialer, EndpointClient } from './client/client.ts'
+import type { Dialer } from './client/client.ts'
 import { type Endpoint, dialerOf } from './client/dialer.ts'
-import { ReadSpread } from './client/read-spread.ts'
 import { dialPath } from './system/local-socket.ts'
 import {
   describeStore,
@@ -27,8 +26,8 @@ import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/so
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
 import type { BuiltinPlugins, ClientPlugin, Log } from '../core/plugin.ts'
-import { checkUse, remoteMethods } from './client/remote-methods.ts'
-import { RemoteStore } from './client/remote-store.ts'
+import { isPlainObject } from '../core/host/definition-checks.ts'
+import type { RemoteStore } from './client/remote-store.ts'
 import { outside, systemPorts } from './system/system-ports.ts'
 
 /** What `connect` takes. */
@@ -147,24 +146,16 @@ async function storeOver(
   builtins: BuiltinPlugins,
   readDialers: readonly Dialer[] = [],
 ): Promise<RemoteStore> {
-  const client = new EndpointClient(dialer, systemPorts)
-  try {
-    const hello = await client.hello(timeoutMs)
-    if (readDialers.length > 1) {
-      const readers = readDialers.map((one) => new EndpointClient(one, systemPorts, client))
-      client.spread = new ReadSpread(client, readers)
-    }
-    const methods = remoteMethods(() => hello, {
-      ...systemPorts,
-      builtins,
-      use,
-      createLog: () => clientLog(logger),
-    })
-    return new RemoteStore(client, hello, token === undefined ? {} : { token }, methods)
-  } catch (error) {
-    await client.close()
-    throw error
-  }
+  const { openClient } = await import('./client/open-client.ts')
+  return openClient({
+    dialer,
+    readDialers,
+    token,
+    timeoutMs,
+    use,
+    builtins,
+    createLog: () => clientLog(logger),
+  })
 }
 
 /** Most clients never log, and do not wait for pino to load. */
@@ -191,6 +182,18 @@ function checkOptions(options: ConnectOptions): ConnectOptions {
   if (logger !== undefined && typeof logger?.child !== 'function')
     throw invalidOption('logger', logger, 'a pino logger')
   return { token, timeoutMs, ca, spreadReads, use, logger }
+}
+
+function checkUse(use: unknown): void {
+  if (use === undefined) return
+  if (!Array.isArray(use)) throw invalidOption('use', use, 'an array of plugins')
+  for (const [at, item] of use.entries()) {
+    const { name, methods = {} } = Object(item) as Record<string, unknown>
+    const hasMethods =
+      isPlainObject(methods) && Object.values(methods).every((fn) => typeof fn === 'function')
+    if (typeof item !== 'object' || typeof name !== 'string' || !hasMethods)
+      throw invalidOption(`use[${at}]`, item, 'an imported plugin, or { name, methods }')
+  }
 }
 
 /** The head of a PEM text, or what looks like the path of one: anything else may be a secret. */

@@ -1,10 +1,8 @@
-/** The package's entry: `import { open, defineConfig } from 'concord-kv'`. Re-exports only. */
+/** The package's entry: `import { open, defineConfig } from 'concord-kv'`. The code of a node or a client is loaded when one is opened. */
 import '../core/base/supported-node.cts'
 import { builtins } from '../plugins/index.ts'
-import { configToOpen, openResolved } from './open/open.ts'
+import { configToOpen } from './open/config-to-open.ts'
 import type { Shared } from './shared/handle.ts'
-import { openShared } from './shared/open-shared.ts'
-import { openOnThread } from './thread/open-on-thread.ts'
 import type { ConfigWith, Flag } from './config/config.ts'
 import { fromCaller } from '../core/base/late-rejection.ts'
 import { type ConnectOptions, connectTo } from './connect.ts'
@@ -43,10 +41,16 @@ export async function open<IsShared extends Flag = undefined, IsThread extends F
   act: StartAct = {},
 ): Promise<[IsShared] extends [true] ? Shared : [IsThread] extends [true] ? Shared : Concord> {
   const resolved = await configToOpen(config, { builtins })
-  if (resolved.thread) return (await openOnThread(resolved, config, act, builtins)) as never
-  return (await (resolved.shared
-    ? openShared(resolved, config, act, builtins)
-    : openResolved(resolved, {}, act))) as never
+  if (resolved.thread) {
+    const { openOnThread } = await import('./thread/open-on-thread.ts')
+    return (await openOnThread(resolved, config, act, builtins)) as never
+  }
+  if (resolved.shared) {
+    const { openShared } = await import('./shared/open-shared.ts')
+    return (await openShared(resolved, config, act, builtins)) as never
+  }
+  const { openResolved } = await import('./open/open.ts')
+  return (await openResolved(resolved, {}, act)) as never
 }
 
 /**

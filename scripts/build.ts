@@ -9,8 +9,8 @@ import { fileURLToPath } from 'node:url'
 import { basename, dirname, join, relative } from 'node:path'
 import { bundle } from '../plugins/console/bundle.ts'
 import { VERSION_CHECK, bundlePackage, specifier as specifierOf } from './bundle-package.ts'
-import { INNER_ENTRIES } from './chunks.ts'
-import { compiledValidators } from './compile-validators.ts'
+import { INNER_ENTRIES, ON_DEMAND } from './chunks.ts'
+import { compiledPluginValidators, compiledValidators } from './compile-validators.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 const dist = join(root, 'dist')
@@ -48,7 +48,7 @@ function entries(): readonly Exclude<Entry, string>[] {
 
 async function writeDeclarations(): Promise<void> {
   const compiler = join(root, 'node_modules/typescript/bin/tsc')
-  const args = ['-p', join(root, 'tsconfig.build.json'), '--emitDeclarationOnly', '--outDir', fresh]
+  const args = ['-p', join(root, 'tsconfig.build.json'), '--outDir', fresh]
   const tsc = spawn(process.execPath, [compiler, ...args], { cwd: root, stdio: 'inherit' })
   const [status] = (await once(tsc, 'exit')) as [number | null]
   if (status !== 0) throw new Error('tsc has failed')
@@ -67,14 +67,29 @@ async function writeDeclarations(): Promise<void> {
 
 async function writeScripts(): Promise<void> {
   const generated = new Map([
-    // In place of the module that would load ajv and compile core's schemas in every process.
+    // Without these two, every process would load ajv and compile the schemas of its config.
     ['runtime/config/validate/core-validators.ts', compiledValidators()],
+    ['runtime/config/validate/plugin-validators.ts', compiledPluginValidators()],
     // In place of the module that would bundle the console's page with esbuild.
     ['plugins/console/bundle.ts', `export const bundle = async () => (${JSON.stringify(await bundle())})\n`],
   ])
   const exported = entries().map(({ types }) => types.replace(/^\.\/dist\/(.*)\.d\.ts$/, '$1.ts'))
   const all = [...exported, 'runtime/cli/concord.ts', ...INNER_ENTRIES]
   await bundlePackage({ root, entries: all, generated }, fresh)
+  writeEntryForBundlers()
+}
+
+/** The file of the condition `module`, which bundlers use and Node.js does not. See `ON_DEMAND`. */
+function writeEntryForBundlers(): void {
+  const file = 'runtime/for-bundlers.js'
+  const parts = ON_DEMAND.map((source, at) => ({ name: `part${at}`, script: source.replace(/ts$/, 'js') }))
+  const lines = [
+    "export * from './index.js'",
+    ...parts.map(({ name, script }) => `import * as ${name} from '${specifierOf(file, script)}'`),
+    '// Does nothing, but a bundler cannot know that, and so keeps the imports.',
+    `globalThis[Symbol('unused')]?.(${parts.map(({ name }) => name).join(', ')})`,
+  ]
+  writeFileSync(join(fresh, file), `${lines.join('\n')}\n`)
 }
 
 /**

@@ -71,7 +71,7 @@ export async function bundlePackage(sources: PackageSources, directory: string):
     }
     const modules = Object.keys(inputs).filter((path) => !path.includes(':'))
     const textOf = (path: string) => sources.generated.get(path) ?? readFileSync(join(root, path), 'utf8')
-    code = await withConstants(withClassNames(code), modules.map(textOf))
+    code = await withConstants(withClassNames(withPlainHttp(code)), modules.map(textOf))
     const source = entryPoint.replace('entry:', '')
     // esbuild would put it after the imports of chunks, which then run first.
     if (entries.includes(source) && graph.reachedFrom([source]).has(IN_PLACE_OF_CHECK)) {
@@ -207,6 +207,14 @@ function finalPaths({ outputs }: Metafile): Map<string, string> {
   }
   if (new Set(paths.values()).size < paths.size) throw new Error('two scripts of dist/ have the same path')
   return paths
+}
+
+/** An `import` of node:http reads all of its exports, and `WebSocket` loads undici: 25 ms of CPU time that Concord has no use for. */
+function withPlainHttp(code: string): string {
+  return code.replace(
+    /^import (\{[^}]*\}) from "node:http";$/gm,
+    (_, names: string) => `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule("node:http");`,
+  )
 }
 
 /**

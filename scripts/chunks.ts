@@ -20,15 +20,21 @@ export const CHUNKS: readonly Chunk[] = [
   named('definitions', 'core/host/definition.ts'),
   named('config-schema', 'runtime/config/validate/core-validators.ts'),
   named('config', 'runtime/config/index.ts', 'plugins/index.ts'),
-  inPlace('runtime/config/packages/unmet.ts'),
   named('machine', 'core/machine/index.ts'),
   named('store', 'core/plugin.ts', 'core/store/store-methods.ts', 'core/host/client-methods.ts'),
-  named('protocol', 'runtime/protocol/'),
-  named('client', 'runtime/connect.ts'),
+  named('entry', 'runtime/index.ts'),
+  named(
+    'calls',
+    'runtime/protocol/',
+    'core/host/operations/operation-calls.ts',
+    'core/store/txn/key-locks.ts',
+  ),
+  named('client', 'runtime/client/open-client.ts'),
   named('log', 'runtime/open/node-log.ts'),
+  inPlace('runtime/config/packages/unmet.ts'),
   named('raft', 'core/raft/index.ts'),
-  named('file-storage', 'runtime/storage/file/storage.ts'),
   named('node', 'runtime/open/open.ts'),
+  named('file-storage', 'runtime/open/node-files.ts'),
   named('shared', 'runtime/shared/open-shared.ts'),
   inPlace('runtime/thread/node-thread.ts'),
   named('thread', 'runtime/thread/open-on-thread.ts'),
@@ -43,4 +49,17 @@ export const INNER_ENTRIES: readonly string[] = [
   'plugins/audit-log/writer/writer-thread.ts',
   'runtime/cli/commands/dev-node.ts',
   'runtime/config/validate/core-validators.ts',
+]
+
+/**
+ * What `open()` and `connect()` import on demand, whatever plugins are on. Bundlers get an entry that imports them at once:
+ * Rollup moves the code that they share with an application into its entry, so each would wait for the other if that entry
+ * awaits `open()` at its top level.
+ */
+export const ON_DEMAND: readonly string[] = [
+  'runtime/open/open.ts',
+  'runtime/open/node-files.ts',
+  'runtime/shared/open-shared.ts',
+  'runtime/thread/open-on-thread.ts',
+  'runtime/client/open-client.ts',
 ]

@@ -1,10 +1,8 @@
 /** The `methods` of plugins in a client: where their code comes from, and whether the node has their plugin. */
-import { isPlainObject } from '../../core/host/definition-checks.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { MethodRunner, type MethodSource, loadedMethods } from '../../core/host/client-methods.ts'
 import type { BuiltinPlugins, ClientMethods, ClientPlugin, Log } from '../../core/plugin.ts'
 import type { Clock, Entropy } from '../../core/ports.ts'
-import { invalidOption } from '../../core/store/call-options.ts'
 import { pluginIsOff } from '../../core/store/store-methods.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 
@@ -72,17 +70,4 @@ function withoutCode(name: string, plugin: string, builtins: BuiltinPlugins): Me
     throw new ConcordError('PLUGIN_UNKNOWN', text, { details: { plugin, operation: name } })
   }
   return { plugin, names: [name], load }
-}
-
-/** Checks the option `use` of `connect`. */
-export function checkUse(use: unknown): void {
-  if (use === undefined) return
-  if (!Array.isArray(use)) throw invalidOption('use', use, 'an array of plugins')
-  for (const [at, item] of use.entries()) {
-    const { name, methods = {} } = Object(item) as Record<string, unknown>
-    const hasMethods =
-      isPlainObject(methods) && Object.values(methods).every((fn) => typeof fn === 'function')
-    if (typeof item !== 'object' || typeof name !== 'string' || !hasMethods)
-      throw invalidOption(`use[${at}]`, item, 'an imported plugin, or { name, methods }')
-  }
 }

@@ -1,8 +1,7 @@
 /** Connects a node to others as the config says: transport, discovery, and the founding or joining of a cluster. */
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import { DEFAULT_LISTEN } from '../config/peer-address.ts'
-import { dnsDiscovery, type DnsQuestion } from '../discovery/dns.ts'
-import { multicastDiscovery } from '../discovery/multicast.ts'
+import type { DnsQuestion } from '../discovery/dns.ts'
 import { staticDiscovery } from '../discovery/static.ts'
 import { CommitRecorder } from '../../core/raft-node/cluster/commit-recorder.ts'
 import { HistorySync } from '../../core/raft-node/cluster/history-sync.ts'
@@ -78,16 +77,17 @@ export interface Peers {
   remember(): Promise<void>
 }
 
-export function peersOf(
+export async function peersOf(
   cluster: ClusterConfig,
   config: ResolvedConfig,
   storage: NodeStorage,
   transport: Transport,
   log: Log,
   system: SystemPorts,
-): Peers {
+): Promise<Peers> {
   const { identity, runId, previousRunId, commits } = storage
   const address = addressOf(cluster, config.node.id)
+  const discovery = await discoveryOf(cluster, identity.incarnation, address, log, system)
   const fsync = filesIn(config)?.fsync ?? 'never'
   const peering = new Peering({
     transport,
@@ -120,7 +120,6 @@ export function peersOf(
       report: (error) =>
         log.warn({ err: error }, 'could not record how much of the log is committed; trying again'),
     })
-  const discovery = discoveryOf(cluster, identity.incarnation, address, log, system)
   const bootstrap = new ClusterBootstrap({
     ...system,
     identity,
@@ -182,20 +181,22 @@ const addressOf = ({ advertise, members, listen }: ClusterConfig, name: string):
   advertise ?? members?.[name] ?? listen
 
 /** Combines all discovery methods. Addresses are only hints: the node that responds there proves its identity. */
-function discoveryOf(
+async function discoveryOf(
   { name, members, discovery, secret }: ClusterConfig,
   incarnation: string,
   address: string,
   log: Log,
   system: SystemPorts,
-): Discovery {
+): Promise<Discovery> {
   const warn = (problem: string): void => log.warn(problem)
   const sources: Discovery[] = [staticDiscovery(Object.values(members ?? {}))]
   if (discovery?.dns !== undefined) {
+    const { dnsDiscovery } = await import('../discovery/dns.ts')
     const questions = discovery.dns.map(questionOf)
     sources.push(dnsDiscovery({ questions, report: warn }, system))
   }
   if (discovery?.multicast) {
+    const { multicastDiscovery } = await import('../discovery/multicast.ts')
     sources.push(multicastDiscovery({ cluster: name, secret, incarnation, address, report: warn }, system))
   }
   return {

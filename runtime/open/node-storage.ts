@@ -1,15 +1,7 @@
 /** The storage of a node, in files or in memory: its identity, its log, its snapshots. */
-import { assert } from '../../core/base/assert.ts'
-import { ConcordError } from '../../core/errors.ts'
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import type { ChangeStore, Entropy, IdentityStore, LogStore, SnapshotStore } from '../../core/ports.ts'
-import {
-  type FileStorage,
-  buildOutputWarning,
-  groupWarning,
-  openFileStorage,
-  type StorageHost,
-} from '../storage/file/storage.ts'
+import type { FileStorage } from '../storage/file/storage.ts'
 import { MemoryIdentity, openMemoryStorage } from '../storage/memory.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
 
@@ -41,61 +33,10 @@ export interface NodeStorage extends Partial<Pick<FileStorage, 'dir' | 'commits'
 export type OpenStorage = (config: ResolvedConfig, system: SystemPorts) => Promise<NodeStorage>
 
 /** Opens the storage that the config selects. A process on PostgreSQL keeps its identity and its change log in memory. */
-export const openStorage: OpenStorage = async (config, system) =>
-  filesIn(config) === undefined ? inMemory(config.node.id, system.entropy) : filesOf(config, system)
-
-/** Opens the files in the directory of the config, on this machine or on the disk of another host. */
-export async function filesOf(
-  config: ResolvedConfig,
-  { clock, entropy }: SystemPorts,
-  host?: StorageHost,
-  mayBlock = true,
-): Promise<NodeStorage> {
-  const storage = filesIn(config)
-  assert(storage !== undefined, 'only a node with a directory has files')
-  const opened = await openFileStorage({
-    name: config.node.id,
-    clock,
-    entropy,
-    dir: storage.dir,
-    fsync: storage.fsync,
-    fsyncIntervalMs: storage.intervalMs,
-    segmentBytes: storage.segmentBytes,
-    host,
-    mayBlock,
-  })
-  return {
-    warning: host === undefined ? await groupWarning(opened.dir) : undefined,
-    unsafe: host === undefined ? await buildOutputWarning('storage.dir', opened.dir) : undefined,
-    dir: opened.dir,
-    verify: opened.verify,
-    watch: (others, onRepair) => opened.watch(others, onRepair),
-    identity: opened.identity,
-    runId: opened.runId,
-    previousRunId: opened.previousRunId,
-    get tailInDoubt() {
-      return opened.dirtyRelaxed
-    },
-    log: opened.log,
-    snapshots: opened.snapshots,
-    changes: opened.changes,
-    commits: opened.commits,
-    settle: () => opened.settle(),
-    close: (clean) => opened.close(clean),
-  }
-}
-
-/** Opens the files on this machine, or returns the error `DIRECTORY_LOCKED`. Never blocks the thread to wait for the lock. */
-export async function filesIfFree(
-  config: ResolvedConfig,
-  system: SystemPorts,
-): Promise<NodeStorage | ConcordError> {
-  try {
-    return await filesOf(config, system, undefined, false)
-  } catch (error) {
-    if (ConcordError.is(error) && error.code === 'DIRECTORY_LOCKED') return error
-    throw error
-  }
+export const openStorage: OpenStorage = async (config, system) => {
+  if (filesIn(config) === undefined) return inMemory(config.node.id, system.entropy)
+  const { filesOf } = await import('./node-files.ts')
+  return filesOf(config, system)
 }
 
 /** Creates a new incarnation at every start, because the node has forgotten its votes. */

@@ -5,15 +5,7 @@
  */
 import { type StartAct, checkAct } from './accept-loss.ts'
 import { idOf } from '../../core/base/address.ts'
-import {
-  type Config,
-  type ResolvedConfig,
-  filesIn,
-  loadConfig,
-  postgresIn,
-  resolveConfig,
-  storageKindOf,
-} from '../config/index.ts'
+import { type ResolvedConfig, filesIn, postgresIn, storageKindOf } from '../config/index.ts'
 import { withPackages } from '../config/packages/unmet.ts'
 import { type Endpoint, type RepairableEndpoint, openEndpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
@@ -21,7 +13,6 @@ import { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { MethodRunner, loadedMethods } from '../../core/host/client-methods.ts'
 import { PluginHost } from '../../core/host/host.ts'
-import { checkTimers } from './fake-timers.ts'
 import { type NodeLog, createLog } from './node-log.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { emitStatus, nodeListener } from './node-events.ts'
@@ -38,7 +29,6 @@ import { sessionsOf } from './node-sessions.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { OpenNode } from './embedded-node.ts'
 import { hostPortsOf } from './host-ports.ts'
-import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { Clock, IdentityStore } from '../../core/ports.ts'
 import type { CallRules } from '../../core/store/call-options.ts'
 import { memoryUse } from '../../core/machine/memory-use.ts'
@@ -48,31 +38,6 @@ import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
 import type { LogParts, OpenedLog } from './log-parts.ts'
 import { openRaftLog } from './raft-log.ts'
 import { type SystemPorts, outside, systemPorts } from '../system/system-ports.ts'
-
-export interface OpenContext {
-  readonly builtins: BuiltinPlugins
-}
-
-/** The config that `open` (see runtime/index.ts) runs with, given its argument and the plugins that a config may name. */
-export async function configToOpen(
-  config: Config | undefined,
-  context: OpenContext,
-): Promise<ResolvedConfig> {
-  if (config?.env !== undefined) throw envOfNoMode()
-  const resolved = config === undefined ? await loadConfig(context) : await resolveConfig(config, context)
-  const { storage, cluster, thread } = resolved
-  await checkTimers(systemPorts.clock, storage !== 'memory' || cluster !== undefined || thread)
-  return resolved
-}
-
-/** The environment is ignored for a config that is passed to `open`, so no section of `env` could ever apply. */
-function envOfNoMode(): ConcordError {
-  const message =
-    'expected no env in what open() is given, since NODE_ENV and CONCORD_* do not count there; found one. Give the config that is meant, or leave env to a file and call open()'
-  return new ConcordError('CONFIG_INVALID', `env: ${message}`, {
-    details: { problems: [{ path: 'env', message }] },
-  })
-}
 
 /** All external dependencies of a node: time, randomness, storage, and the transport to its peers. */
 export interface OpenPorts extends SystemPorts {

@@ -4,9 +4,7 @@ import { sep } from 'node:path'
 import { makeDirectory } from '../../core/base/make-directory.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { LockedDirectory, Log } from '../../core/host/context-types.ts'
-import { buildOutputWarning } from '../storage/file/build-output.ts'
-import { PLUGIN_LOCK } from '../storage/file/layout.ts'
-import { type SystemLock, lockDirectory } from '../storage/file/lock/lock.ts'
+import type { SystemLock } from '../storage/file/lock/lock.ts'
 import type { NodeStorage } from './node-storage.ts'
 
 export interface DirectoryOwner {
@@ -28,6 +26,7 @@ export async function lockPluginDirectory(dir: string, owner: DirectoryOwner): P
     const { dev, ino } = await fs.stat(path, { bigint: true })
     return { path, id: `${dev}:${ino}`, isHeld: async () => true, release: async () => {} }
   }
+  const { PLUGIN_LOCK, buildOutputWarning, lockDirectory } = await import('./node-files.ts')
   // The kernel's lock is taken by synchronous calls, which must not be the first to meet a disk that hangs.
   await fs.access(path, fs.constants.W_OK)
   const isInData = storage.dir !== undefined && `${path}${sep}`.startsWith(`${storage.dir}${sep}`)

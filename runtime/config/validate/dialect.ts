@@ -1,6 +1,6 @@
 /**
- * The settings of ajv for schemas of options: those of plugins, which are compiled when they are needed (validate.ts),
- * and core's, which the build compiles (core-validators.ts).
+ * The settings of ajv for schemas of options: those of core and the built-in plugins, which the build compiles
+ * (core-validators.ts, plugin-validators.ts), and those of other plugins, which are compiled when they are needed (validate.ts).
  */
 
 import type { ErrorObject } from 'ajv'
@@ -27,6 +27,9 @@ export const DIALECT = {
   addUsedSchema: false,
   keywords: KEYWORDS,
 } as const
+
+/** The validator of a plugin also fills in its defaults. */
+export const FOR_PLUGINS = { ...DIALECT, useDefaults: true } as const
 
 /** The schema of a plugin that declares no options. */
 export const NO_OPTIONS = { type: 'object', additionalProperties: false } as const

@@ -1,5 +1,5 @@
 /**
- * Validators: one for core, compiled by the build (core-validators.ts), one for each plugin, compiled once for each schema.
+ * Validators: one for core, and one for each plugin. The build compiles those of core and of the built-in plugins.
  *
  * The validator of a plugin fills in its defaults. That of core does not: ajv ignores defaults inside a union, so
  * resolve.ts fills them in by the schema.
@@ -7,7 +7,7 @@
 import type { Ajv2020 } from 'ajv/dist/2020.js'
 import { ConcordError } from '../../../core/errors.ts'
 import { compiledCore, compiledNone } from './core-validators.ts'
-import { DIALECT, type Validate } from './dialect.ts'
+import { FOR_PLUGINS, type Validate } from './dialect.ts'
 import { ownsVariable, isInjectedByKubernetes } from '../load/environment.ts'
 import type { Layer, Tree } from '../load/layers.ts'
 import type { Option, Schema } from '../options.ts'
@@ -58,8 +58,13 @@ let forPlugins: Ajv2020 | undefined
 async function compilePlugin(name: string, schema: object, isTrusted: boolean): Promise<Validate> {
   const before = compiled.get(schema)
   if (before !== undefined) return before
+  if (isTrusted) {
+    const { compiledAhead } = await import('./plugin-validators.ts')
+    const ahead = compiledAhead.get(JSON.stringify(schema))
+    if (ahead !== undefined) return ahead
+  }
   const { Ajv2020 } = await import('ajv/dist/2020.js')
-  forPlugins ??= new Ajv2020({ ...DIALECT, useDefaults: true })
+  forPlugins ??= new Ajv2020(FOR_PLUGINS)
   try {
     if (!isTrusted) void forPlugins.validateSchema(schema, true)
     const validate = forPlugins.compile(schema as Schema)

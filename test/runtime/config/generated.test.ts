@@ -5,8 +5,9 @@ import { registerHooks } from 'node:module'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { Ajv2020 } from 'ajv/dist/2020.js'
+import type * as PluginValidators from '../../../runtime/config/validate/plugin-validators.ts'
 import type * as Validators from '../../../runtime/config/validate/core-validators.ts'
-import { DIALECT, KEYWORDS, NO_OPTIONS } from '../../../runtime/config/validate/dialect.ts'
+import { DIALECT, FOR_PLUGINS, KEYWORDS, NO_OPTIONS } from '../../../runtime/config/validate/dialect.ts'
 import { CLI_VARIABLES, filesIn, loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { configSchema } from '../../../runtime/config/schema.ts'
 import { builtinSchemas, generate } from '../../../scripts/generate-schema.ts'
@@ -69,6 +70,27 @@ test('the validators in dist/ give the same results as ajv', async () => {
   for (const options of [{}, { more: 1 }, 5]) {
     assert.equal(compiledNone(options), nothing(options))
     assert.deepEqual(compiledNone.errors, nothing.errors)
+  }
+})
+
+test("dist/ has a validator of each built-in plugin's options, with the errors and the defaults of ajv", async () => {
+  const built = new URL('dist/runtime/config/validate/plugin-validators.js', root)
+  const { compiledAhead } = (await import(built.href)) as typeof PluginValidators
+  const ajv = new Ajv2020(FOR_PLUGINS)
+  for (const [name, schema] of await builtinSchemas()) {
+    const ahead = compiledAhead.get(JSON.stringify(schema))
+    assert.ok(ahead, name)
+    const atRunTime = ajv.compile(schema)
+    const names = Object.keys((schema as { properties?: object }).properties ?? {})
+    const allOf = (value: unknown) => Object.fromEntries(names.map((option) => [option, value]))
+    for (const options of [{}, { unknown: 1 }, ...[-1, 1, '', 'text', true, {}, ['a', 'a']].map(allOf)]) {
+      const [first, second] = [structuredClone(options), structuredClone(options)]
+      assert.deepEqual(
+        [ahead(first), ahead.errors, first],
+        [atRunTime(second), atRunTime.errors, second],
+        name,
+      )
+    }
   }
 })
 

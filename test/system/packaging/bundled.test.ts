@@ -125,6 +125,13 @@ describe('without the optional packages', BEFORE_RELEASE, () => {
     assert.equal(built('rollup', 'without'), said)
   })
 
+  test('Rollup, where the entry awaits open() and connect() at its top level', () => {
+    const out = join(temp, 'rollup-awaited')
+    const [command, , ...rest] = BUNDLERS.rollup.args(out)
+    ok(join(project, 'node_modules/.bin', command!), ['awaited.mjs', ...rest], project)
+    assert.equal(output(join(out, 'awaited.js')), 'hello hello\n')
+  })
+
   test('Next.js, with the routes of docs/bundling.md', async () => {
     assert.deepEqual(await servedByNext(), [1, 2, MISSING])
   })
