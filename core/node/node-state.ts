@@ -1,7 +1,7 @@
 /**
  * The record of a running node as its parts see it, and what a node is made from: initial state, ports, limits and
  * listener. `NodeState` does not expose Raft's state, so the parts that depend on it alone (proposals, apply, expiry,
- * snapshots, figures) work with any replicated log. core/raft-node/node.ts implements it with Raft.
+ * snapshots, figures) work with any replicated log. `Node` in node.ts implements it.
  */
 import type { MemoryLimits, MemoryStatus } from '../api/types.ts'
 import type { NodeChangeLog } from '../changes/change-log.ts'

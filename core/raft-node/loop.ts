@@ -21,8 +21,7 @@ import {
 import type { Entry, EntryId, Input, Persist, Ready, Time } from '../raft/index.ts'
 import { causeOfEnd } from './divergence.ts'
 import type { RaftNode } from './node.ts'
-import { failProposals, isFarBehind, noSpaceError, overloadedError } from '../node/proposals.ts'
-import { stoppedError } from '../node/state-errors.ts'
+import { isFarBehind, noSpaceError, overloadedError } from '../node/proposals.ts'
 import { noLeader, notInTime } from '../node/waiters.ts'
 
 /** With less free space than this the volume counts as full, though a few small commands may still fit. */
@@ -33,12 +32,7 @@ const TURN_BYTES = 1024 * 1024
 const CHANGE_BACKLOG = { from: 0.25, pauseMs: 40 } as const
 
 export function start(node: RaftNode): void {
-  const { changeLog, log } = node.ports
-  changeLog?.start(
-    (error) => fail(node, error),
-    () => node.clusterTimeNow(),
-  )
-  void log.failed.then((error) => fail(node, error))
+  void node.ports.log.failed.then((error) => node.fail(error))
   node.ticker.start()
   node.input({ type: 'tick' })
 }
@@ -66,9 +60,9 @@ export function turn(node: RaftNode): void {
     checkSpace(node)
     node.snapshots.maybeSnapshot()
     node.ticker.reschedule()
-    if (node.onDrained !== undefined && isIdle(node)) node.onDrained()
+    node.maybeEndDrain()
   } catch (error) {
-    fail(node, causeOfEnd(error))
+    node.fail(causeOfEnd(error))
   }
 }
 
@@ -137,7 +131,7 @@ function handleReady(node: RaftNode, ready: Ready, currentAtMs: number): void {
   reader.advance()
   if (ready.compact !== undefined) compact(node, ready.compact)
   if (ready.transfersEnded.length > 0) node.changes.handedOver(ready.transfersEnded)
-  if (ready.removed !== undefined) fail(node, removedError(`at index ${ready.removed.index} of the log`))
+  if (ready.removed !== undefined) node.fail(removedError(`at index ${ready.removed.index} of the log`))
 }
 
 /**
@@ -188,7 +182,7 @@ function persist(node: RaftNode, { sequence, reset, batch }: Persist): void {
     (error: Error) => {
       const isFull = ConcordError.is(error) && error.code === 'STORAGE_FULL'
       if (isFull) endWrite(node, { type: 'persistRefused', sequence })
-      else fail(node, error)
+      else node.fail(error)
     },
   )
 }
@@ -212,7 +206,7 @@ function emitAppend(node: RaftNode, entries: readonly Entry[], startedMs: number
 function compact(node: RaftNode, index: number): void {
   node.compaction = node.compaction
     .then(() => node.ports.log.compact(index))
-    .catch((error: Error) => fail(node, error))
+    .catch((error: Error) => node.fail(error))
 }
 
 /** Reports when space runs out, and when there is some again. In every turn, so that an idle follower notices too. */
@@ -227,7 +221,7 @@ function checkSpace(node: RaftNode): void {
 /** Once a leader has sent again what a power failure may have lost, later starts need not check for it. */
 function maybeSettleTail(node: RaftNode): void {
   if (node.settleTail === undefined || node.isTailInDoubt) return
-  node.settleTail().catch((error: Error) => fail(node, error))
+  node.settleTail().catch((error: Error) => node.fail(error))
   node.settleTail = undefined
 }
 
@@ -259,7 +253,7 @@ export function tick(node: RaftNode): void {
     node.inputs.push({ type: 'tick' })
     node.turns.run()
   } catch (error) {
-    fail(node, causeOfEnd(error))
+    node.fail(causeOfEnd(error))
   }
 }
 
@@ -267,53 +261,6 @@ function noLeaderError(node: RaftNode, what: string): ConcordError {
   const { role, term, membership } = status(node.raft)
   const { waitsFor, dataRefusal } = node.ports.network
   return noLeader(what, { role, term, voters: membership.voters, waitsFor, dataRefusal })
-}
-
-// ---------------------------------------------------------------------------------------- stopping
-
-/** No call waits for this node. */
-export function isIdle({ proposals, reader, changes }: RaftNode): boolean {
-  return proposals.isIdle && reader.isIdle && changes.isIdle
-}
-
-export async function drain(node: RaftNode, timeoutMs: number): Promise<void> {
-  if (node.isStopped || node.onDrained !== undefined) return
-  const { clock } = node.ports
-  const { promise, resolve } = Promise.withResolvers<void>()
-  node.onDrained = resolve
-  const timer = clock.after(timeoutMs, () => resolve(), { keepAlive: true })
-  // Also records how far the clocks have advanced since the last tick.
-  node.input({ type: 'tick' })
-  await promise
-  clock.cancel(timer)
-}
-
-export async function stop(node: RaftNode, error: Error | undefined): Promise<void> {
-  if (!node.isStopped) halt(node, error ?? new ConcordError('STOPPED', 'the node has been closed'))
-  await node.installs.stop()
-  await node.snapshots.stop()
-  await node.ports.changeLog?.stop()
-  // A write in flight is not awaited: it may wait for space for ever, and ends when the log store is closed.
-  await node.compaction
-}
-
-export function fail(node: RaftNode, error: Error): void {
-  if (node.isStopped) return
-  step(node.raft, node.time(), { type: 'storageFailed' })
-  halt(node, error)
-  node.events.failed(error)
-}
-
-/** Stops the loop, and rejects all waiting calls. */
-function halt(node: RaftNode, cause: Error): void {
-  const stopped = (): ConcordError => stoppedError(cause)
-  node.stopCause = cause
-  node.ticker.stop()
-  node.applier.clearBacklog()
-  failProposals(node.proposals, cause)
-  node.reader.failAll(stopped)
-  node.changes.failAll(stopped)
-  node.onDrained?.()
 }
 
 export function removedError(where: string): ConcordError {

@@ -1,13 +1,10 @@
 /**
- * A running node: one record of Raft's state, the machine and the parts that work on them. Its methods are the calls
+ * A node under Raft: one record of Raft's state, the machine and the parts that work on them. Its methods are the calls
  * of the store and of peers; loop.ts drives it.
  */
-import type { Consistency, Member, MemberStatus } from '../api/types.ts'
+import type { Consistency, Member } from '../api/types.ts'
 import { assert } from '../base/assert.ts'
-import { keepAliveDuring, within } from '../base/deadline.ts'
-import type { Writer } from '../codec/bytes.ts'
 import type { ConcordError } from '../errors.ts'
-import type { CommandResult, Machine } from '../machine/index.ts'
 import {
   clusterTimeNow,
   contactMs,
@@ -16,32 +13,23 @@ import {
   quorumRoomBytes,
   snapshotMeta,
   status,
+  step,
 } from '../raft/index.ts'
 import type { EntryId, Index, Input, Leadership, Membership, Message } from '../raft/index.ts'
 import type { NodeId, Raft, SnapshotMeta, Term, Time } from '../raft/index.ts'
-import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import { Applier } from '../node/apply.ts'
 import type { AdminResult, AdminRequest } from '../node/admin.ts'
 import { ClusterChanges } from './cluster/cluster-changes.ts'
 import { Divergence } from './divergence.ts'
 import { MemberQueries } from '../node/agreement/member-queries.ts'
 import { PeerQueries } from './cluster/peer-queries.ts'
-import { SliceFailures } from '../node/agreement/slice-failures.ts'
 import { EntryReads } from './entry-reads.ts'
 import { Expiry } from '../node/expiry.ts'
 import { Forwarding } from './forward.ts'
 import * as loop from './loop.ts'
-import { MemoryQuota, NO_MEMORY_LIMITS } from '../node/memory-quota.ts'
-import type {
-  LeaderView,
-  NodeLimits,
-  NodeListener,
-  NodePorts,
-  NodeStart,
-  NodeState,
-} from '../node/node-state.ts'
+import { Node } from '../node/node.ts'
+import type { LeaderView, NodeLimits, NodeListener, NodePorts, NodeStart } from '../node/node-state.ts'
 import { type ServingNode, serve } from './peers/rpc-handlers.ts'
-import { Proposals, propose, proposeFollowUp, proposeInternal } from '../node/proposals.ts'
 import type { ReadPoint } from '../node/read-waiters.ts'
 import { Reader } from './read.ts'
 import type { ReplayProgress } from '../node/replay.ts'
@@ -56,26 +44,18 @@ import type {
 import { Installs } from './installs.ts'
 import { MissingChanges } from './missing-changes.ts'
 import { type SnapshotDone, Snapshots } from '../node/snapshots.ts'
-import { stoppedError } from '../node/state-errors.ts'
 import { CommitTimes, ReplicationTimes } from './entry-times.ts'
 import { figuresOf } from '../node/figures.ts'
 import { type ConsensusView, consensusViewOf, logStatus } from './log-status.ts'
 import { Ticker } from '../node/ticker.ts'
 import { type TurnCause, Turns } from '../node/turns.ts'
-import type { Observer } from '../node/waiters.ts'
 
-export class RaftNode implements ManagedLog, NodeState, ServingNode {
-  readonly id: NodeId
-  readonly ports: NodePorts
-  readonly limits: NodeLimits
-  readonly events: NodeListener
+export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode {
   /** The current time. Each clock is read only when it is needed: most reads need none. */
   readonly now: Time
   raft: Raft
-  machine: Machine
 
   readonly leader = new KnownLeader()
-  readonly proposals: Proposals
   readonly forwarding: Forwarding
   readonly applier: Applier
   readonly reader: Reader
@@ -85,17 +65,14 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
   readonly entryReads = new EntryReads(this)
   /** Absent when no plugin reads changes. */
   readonly missingChanges: MissingChanges | undefined
-  readonly memory: MemoryQuota
   readonly changes: ClusterChanges
   readonly peerQueries = new PeerQueries(this)
   readonly memberQueries: MemberQueries
   readonly divergence = new Divergence(this)
-  readonly sliceFailures: SliceFailures
   readonly turns: Turns
   readonly ticker: Ticker
   readonly commitTimes: CommitTimes
   readonly replicationTimes: ReplicationTimes
-  readonly appendEvent: TelemetryEvent<TelemetryEvents['log.append']>
 
   // Changed by loop.ts.
   /** What Raft is stepped with in the next turn. */
@@ -107,16 +84,10 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
   compaction: Promise<void> = Promise.resolve()
   /** `ports.settle`, until it has been called. */
   settleTail: NodePorts['settle']
-  /** Set once the node takes no more commands; called when no call waits any more. */
-  onDrained: (() => void) | undefined
-  stopCause: Error | undefined
 
   constructor(raft: Raft, start: NodeStart, ports: NodePorts, limits: NodeLimits, events: NodeListener) {
+    super(status(raft).id, start, ports, limits, events)
     const { clock, telemetry, network, changeLog } = ports
-    this.id = status(raft).id
-    this.ports = ports
-    this.limits = limits
-    this.events = events
     this.now = {
       get monotonicMs() {
         return clock.monotonicMs()
@@ -126,10 +97,8 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
       },
     }
     this.raft = raft
-    this.machine = start.machine
     this.settleTail = ports.settle
     this.turns = new Turns(clock, () => loop.turn(this))
-    this.proposals = new Proposals(limits)
     this.forwarding = new Forwarding(this, this.proposals, ports)
     const hasNoContactYet = (): boolean => this.contactMs() === Infinity
     this.applier = new Applier(this, start, this.isTailInDoubt ? hasNoContactYet : undefined)
@@ -142,45 +111,19 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     this.snapshots = new Snapshots(ports, limits.snapshotLogBytes, this)
     this.installs = new Installs(ports, start.slices, this)
     this.missingChanges = changeLog && new MissingChanges(changeLog, network, this)
-    this.memory = new MemoryQuota(this, limits.memory ?? NO_MEMORY_LIMITS, (level, memory) =>
-      events.memory?.(level, memory),
-    )
     this.changes = new ClusterChanges(this)
     this.memberQueries = new MemberQueries(this, this.peerQueries, start)
-    this.sliceFailures = new SliceFailures(
-      this,
-      {
-        log: (encode, timeoutMs) => proposeFollowUp(this, encode, { deadlineMs: this.nowMs() + timeoutMs }),
-        report: (failure, count) => events.sliceFailed?.(failure, count),
-      },
-      start.machine.appliedIndex,
-      start.sliceHistory,
-    )
     this.ticker = new Ticker(clock, {
       deadlineMs: () => nextDeadline(this.raft),
-      isAwaited: () => !loop.isIdle(this),
+      isAwaited: () => !this.isIdle,
       tick: () => loop.tick(this),
       stall: (durationMs) => events.stall(durationMs),
     })
     this.commitTimes = new CommitTimes(telemetry.event('log.commit'), () => this.nowMs())
     this.replicationTimes = new ReplicationTimes(telemetry.event('log.replicate'), () => this.nowMs())
-    this.appendEvent = telemetry.event('log.append')
   }
 
   // ------------------------------------------------------------------------------ writes and reads
-
-  propose<R>(
-    encode: (writer: Writer) => void,
-    deadline: CallDeadline,
-    map?: (result: CommandResult) => R,
-    observer?: Observer,
-  ): Promise<R> {
-    return propose(this, encode, deadline, map, false, observer)
-  }
-
-  proposeInternal<R>(encode: (writer: Writer) => void, timeoutMs?: number): Promise<R> {
-    return proposeInternal(this, encode, timeoutMs)
-  }
 
   hasSpaceFor(bytes: number): boolean {
     return this.ports.log.hasRoom(bytes) && bytes <= quorumRoomBytes(this.raft)
@@ -200,7 +143,8 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
 
   // -------------------------------------------------------------------------------------- the loop
 
-  start(): void {
+  override start(): void {
+    super.start()
     loop.start(this)
   }
 
@@ -217,41 +161,36 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     this.schedule(cause)
   }
 
-  schedule(cause: TurnCause = 'call'): void {
-    if (this.stopCause === undefined) this.turns.request(cause)
+  // -------------------------------------------------------------------------------------- stopping
+
+  get isIdle(): boolean {
+    return this.proposals.isIdle && this.reader.isIdle && this.changes.isIdle
   }
 
-  drain(timeoutMs: number): Promise<void> {
-    return loop.drain(this, timeoutMs)
+  protected beginDrain(): undefined {
+    // Also records how far the clocks have advanced since the last tick.
+    this.input({ type: 'tick' })
   }
 
-  stop(error?: Error): Promise<void> {
-    return loop.stop(this, error)
+  override fail(error: Error): void {
+    if (!this.isStopped) step(this.raft, this.time(), { type: 'storageFailed' })
+    super.fail(error)
   }
 
-  fail(error: Error): void {
-    loop.fail(this, error)
+  protected rejectWaiting(stopped: () => ConcordError): void {
+    this.reader.failAll(stopped)
+    this.changes.failAll(stopped)
   }
 
-  get isStopped(): boolean {
-    return this.stopCause !== undefined
-  }
-
-  get refusal(): ConcordError | undefined {
-    return this.stopCause === undefined ? undefined : stoppedError(this.stopCause)
-  }
-
-  get commandRefusal(): ConcordError | undefined {
-    return this.stopCause === undefined && this.onDrained === undefined
-      ? undefined
-      : stoppedError(this.stopCause)
+  protected async release(): Promise<void> {
+    await this.installs.stop()
+    await this.snapshots.stop()
+    await this.ports.changeLog?.stop()
+    // A write in flight is not awaited: it may wait for space for ever, and ends when the log store is closed.
+    await this.compaction
   }
 
   // ------------------------------------------------------------------------------------------ time
-
-  nowMs(): number {
-    return this.ports.clock.monotonicMs()
-  }
 
   /** Reads both clocks once, for one step of Raft. */
   time(): Time {
@@ -260,14 +199,6 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
 
   clusterTimeNow(): number {
     return clusterTimeNow(this.raft, this.now)
-  }
-
-  within<R>(work: PromiseLike<R>, deadline: CallDeadline): Promise<R> {
-    return within(this.ports.clock, deadline, work)
-  }
-
-  pause(): Promise<void> {
-    return new Promise((resolve) => this.ports.clock.soon(resolve))
   }
 
   // ------------------------------------------------------------------------------------- snapshots
@@ -351,34 +282,6 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
     return Promise.resolve([...this.status().members])
   }
 
-  memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
-    return this.#keepAlive(deadline, this.memberQueries.memberStates(deadline))
-  }
-
-  confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
-    return this.#keepAlive(deadline, this.memberQueries.confirmSlice(name, version, deadline))
-  }
-
-  configureSlices(deadline: CallDeadline): Promise<void> {
-    return this.#keepAlive(deadline, this.memberQueries.sliceAgreement.agree(deadline))
-  }
-
-  confirmRetirement(deadline: CallDeadline): Promise<string[]> {
-    return this.#keepAlive(deadline, this.memberQueries.confirmRetirement(deadline))
-  }
-
-  confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
-    return this.#keepAlive(deadline, this.memberQueries.confirmApplyVersion(applyVersion, deadline))
-  }
-
-  raiseApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
-    return this.#keepAlive(deadline, this.memberQueries.raiseApplyVersion(applyVersion, deadline))
-  }
-
-  #keepAlive<R>(deadline: CallDeadline, work: Promise<R>): Promise<R> {
-    return keepAliveDuring(this.ports.clock, deadline, work)
-  }
-
   // ----------------------------------------------------------------------------------------- peers
 
   /** Handles a Raft message from a peer. */
@@ -413,10 +316,6 @@ export class RaftNode implements ManagedLog, NodeState, ServingNode {
 
   get consensus(): ConsensusView {
     return consensusViewOf(this.raft)
-  }
-
-  get changeLog(): NodePorts['changeLog'] {
-    return this.ports.changeLog
   }
 }
 

@@ -2,35 +2,23 @@
  * A running node whose log is in PostgreSQL: one record of the machine and the parts that work on it, and the loop that
  * drives them. All processes of a store are equal. The database orders their entries, and each process applies all of them.
  */
-import type { Consistency, Member, MemberStatus } from '../../core/api/types.ts'
-import { keepAliveDuring, within } from '../../core/base/deadline.ts'
-import { withDeadline } from '../../core/base/time.ts'
-import type { Writer } from '../../core/codec/bytes.ts'
-import { ConcordError } from '../../core/errors.ts'
+import type { Consistency, Member } from '../../core/api/types.ts'
+import type { ConcordError } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
-import { type CommandResult, type CommittedEntry, type Machine, nextDue } from '../../core/machine/index.ts'
+import { type CommittedEntry, nextDue } from '../../core/machine/index.ts'
 import { Applier } from '../../core/node/apply.ts'
 import type { AdminRequest, AdminResult } from '../../core/node/admin.ts'
+import type { MemberQueries } from '../../core/node/agreement/member-queries.ts'
 import { beginning } from '../../core/node/initial-state.ts'
-import { SliceFailures } from '../../core/node/agreement/slice-failures.ts'
 import { type DueKey, Expiry } from '../../core/node/expiry.ts'
-import { MemoryQuota, NO_MEMORY_LIMITS } from '../../core/node/memory-quota.ts'
+import { Node } from '../../core/node/node.ts'
 import type { NodeLimits, NodeListener, NodeStart, NodeState } from '../../core/node/node-state.ts'
-import {
-  Proposals,
-  failProposals,
-  propose,
-  proposeFollowUp,
-  proposeInternal,
-} from '../../core/node/proposals.ts'
 import type { ReadPoint } from '../../core/node/read-waiters.ts'
 import type { CallDeadline, LogFigures, LogStatus, ManagedLog } from '../../core/node/replicated-log.ts'
 import { type SnapshotDone, Snapshots } from '../../core/node/snapshots.ts'
 import { figuresOf } from '../../core/node/figures.ts'
-import { stoppedError } from '../../core/node/state-errors.ts'
 import { Ticker } from '../../core/node/ticker.ts'
-import { type TurnCause, Turns } from '../../core/node/turns.ts'
-import type { Observer } from '../../core/node/waiters.ts'
+import { Turns } from '../../core/node/turns.ts'
 import type { Entropy } from '../../core/ports.ts'
 import type { SnapshotMeta } from '../../core/raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
@@ -72,30 +60,24 @@ export interface PostgresStart extends NodeStart {
   readonly position: Position
 }
 
-export class PostgresNode implements ManagedLog, NodeState {
-  readonly id: string
-  readonly ports: NodeState['ports']
-  readonly limits: NodeLimits
-  readonly events: NodeListener
+export class PostgresNode extends Node implements ManagedLog {
   readonly database: Database
   /** An epoch is the age of the store, so all jumps together are bounded by it. */
   readonly skipsSinceMs: number
-  machine: Machine
 
   readonly leader = { id: null as string | null, changes: 0 }
   readonly availability: Availability
-  readonly proposals: Proposals
   readonly rounds: Rounds
   readonly applier: Applier
   readonly reader: Reader
   readonly expiry: Expiry
   readonly snapshots: Snapshots
   readonly sharedSnapshots: SharedSnapshots
-  readonly memory: MemoryQuota
   readonly processes: Processes
   readonly divergence: NodeState['divergence']
-  readonly sliceFailures: SliceFailures
-  readonly appendEvent: TelemetryEvent<TelemetryEvents['log.append']>
+  readonly memberQueries: MemberQueries
+  readonly turns: Turns
+  readonly ticker: Ticker
   readonly commitEvent: TelemetryEvent<TelemetryEvents['log.commit']>
 
   unsafe: readonly string[] = []
@@ -105,32 +87,22 @@ export class PostgresNode implements ManagedLog, NodeState {
   readonly isTailInDoubt = false
 
   readonly #logger: Log
-  readonly #turns: Turns
-  readonly #ticker: Ticker
   readonly #recovered: CommittedEntry[]
   readonly #expiryDelayMs: number
   #checkSettingsAtMs = Infinity
-  /** Set once the node takes no more commands; called when no call waits any more. */
-  #onDrained: (() => void) | undefined
-  #stopCause: Error | undefined
 
   constructor(parts: PostgresParts, start: PostgresStart) {
     const { database, store, sharedSnapshots, ports, limits, events, entropy, logger } = parts
+    super(parts.id, start, ports, limits, events)
     const { clock, telemetry, changeLog } = ports
-    this.id = parts.id
-    this.ports = ports
-    this.limits = limits
-    this.events = events
     this.database = database
     this.skipsSinceMs = store.createdMs
-    this.machine = start.machine
     this.#logger = logger
     this.#recovered = start.entries
     this.#expiryDelayMs =
       EXPIRY_DELAY.leastMs + entropy.random() * (EXPIRY_DELAY.mostMs - EXPIRY_DELAY.leastMs)
-    this.#turns = new Turns(clock, () => this.#turn())
+    this.turns = new Turns(clock, () => this.#turn())
     this.availability = new Availability(logger, database.address)
-    this.proposals = new Proposals(limits)
     this.rounds = new Rounds(this, new LogTable(database, store), start.position, parts.polling)
     this.applier = new Applier(this, start)
     this.reader = new Reader(this)
@@ -146,51 +118,26 @@ export class PostgresNode implements ManagedLog, NodeState {
     this.sharedSnapshots = sharedSnapshots
     const snapshotPorts = { clock, changeLog, snapshots: sharedSnapshots.store }
     this.snapshots = new Snapshots(snapshotPorts, limits.snapshotLogBytes, this)
-    this.memory = new MemoryQuota(this, limits.memory ?? NO_MEMORY_LIMITS, (level, memory) =>
-      events.memory?.(level, memory),
-    )
     this.processes = new Processes(this, start, database, store)
     this.divergence = this.processes.divergence
-    this.sliceFailures = new SliceFailures(
-      this,
-      {
-        log: (encode, timeoutMs) => proposeFollowUp(this, encode, { deadlineMs: this.nowMs() + timeoutMs }),
-        report: (failure, count) => events.sliceFailed?.(failure, count),
-      },
-      start.machine.appliedIndex,
-      start.sliceHistory,
-    )
-    this.#ticker = new Ticker(clock, {
+    this.memberQueries = this.processes.queries
+    this.ticker = new Ticker(clock, {
       deadlineMs: () => this.rounds.dueMs,
-      isAwaited: () => !this.#isIdle,
+      isAwaited: () => !this.isIdle,
       tick: () => this.#tick(),
       stall: (durationMs) => events.stall(durationMs),
     })
-    this.appendEvent = telemetry.event('log.append')
     this.commitEvent = telemetry.event('log.commit')
   }
 
   // ------------------------------------------------------------------------------ writes and reads
-
-  propose<R>(
-    encode: (writer: Writer) => void,
-    deadline: CallDeadline,
-    map?: (result: CommandResult) => R,
-    observer?: Observer,
-  ): Promise<R> {
-    return propose(this, encode, deadline, map, false, observer)
-  }
-
-  proposeInternal<R>(encode: (writer: Writer) => void, timeoutMs?: number): Promise<R> {
-    return proposeInternal(this, encode, timeoutMs)
-  }
 
   hasSpaceFor(): boolean {
     return true
   }
 
   canReadNow(consistency: Consistency): boolean {
-    return consistency === 'eventual' && this.#stopCause === undefined
+    return consistency === 'eventual' && this.stopCause === undefined
   }
 
   readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
@@ -211,23 +158,16 @@ export class PostgresNode implements ManagedLog, NodeState {
 
   // -------------------------------------------------------------------------------------- the loop
 
-  start(): void {
-    this.ports.changeLog?.start(
-      (error) => this.fail(error),
-      () => this.clusterTimeNow(),
-    )
+  override start(): void {
+    super.start()
     this.sharedSnapshots.start(this)
-    this.#ticker.start()
+    this.ticker.start()
     try {
       for (const entry of this.#recovered.splice(0)) this.applier.add(entry, -Infinity)
     } catch (error) {
       this.fail(error as Error)
     }
     this.schedule('event')
-  }
-
-  schedule(cause: TurnCause = 'call'): void {
-    if (this.#stopCause === undefined) this.#turns.request(cause)
   }
 
   /** An error thrown in a turn or a tick stops this node, and nothing else in its process. */
@@ -237,8 +177,8 @@ export class PostgresNode implements ManagedLog, NodeState {
       this.#reportLeader()
       this.rounds.advance(this.nowMs())
       this.proposals.slabs.recycle(this.machine.appliedIndex)
-      this.#ticker.reschedule()
-      if (this.#onDrained !== undefined && this.#isIdle) this.#onDrained()
+      this.ticker.reschedule()
+      this.maybeEndDrain()
     } catch (error) {
       this.fail(error as Error)
     }
@@ -256,7 +196,7 @@ export class PostgresNode implements ManagedLog, NodeState {
       this.memory.check()
       this.sliceFailures.maybeRecord()
       if (this.#isReady) this.#runPeriodicWork(nowMs)
-      this.#turns.run()
+      this.turns.run()
     } catch (error) {
       this.fail(error as Error)
     }
@@ -297,24 +237,23 @@ export class PostgresNode implements ManagedLog, NodeState {
 
   // -------------------------------------------------------------------------------------- stopping
 
-  get #isIdle(): boolean {
+  get isIdle(): boolean {
     return this.proposals.isIdle && this.reader.isIdle
   }
 
   async yieldLeadership(): Promise<void> {}
 
-  async drain(timeoutMs: number): Promise<void> {
-    if (this.isStopped || this.#onDrained !== undefined) return
-    const { promise, resolve } = Promise.withResolvers<void>()
-    this.#onDrained = resolve
+  protected beginDrain(timeoutMs: number): Promise<void> {
     this.schedule('event')
-    const drained = Promise.all([promise, this.sharedSnapshots.drain(timeoutMs)])
-    await withDeadline(this.ports.clock, timeoutMs, drained, () => undefined)
+    return this.sharedSnapshots.drain(timeoutMs)
+  }
+
+  protected rejectWaiting(stopped: () => ConcordError): void {
+    this.reader.failAll(stopped)
   }
 
   /** Also closes the connection. */
-  async stop(error?: Error): Promise<void> {
-    if (!this.isStopped) this.#halt(error ?? new ConcordError('STOPPED', 'the node has been closed'))
+  protected async release(): Promise<void> {
     try {
       this.rounds.announce()
       await Promise.all([this.processes.leave(), this.sharedSnapshots.stop()])
@@ -324,50 +263,10 @@ export class PostgresNode implements ManagedLog, NodeState {
     }
   }
 
-  fail(error: Error): void {
-    if (this.isStopped) return
-    this.#halt(error)
-    this.events.failed(error)
-  }
-
-  /** Stops the loop, and rejects all waiting calls. */
-  #halt(cause: Error): void {
-    this.#stopCause = cause
-    this.#ticker.stop()
-    this.applier.clearBacklog()
-    failProposals(this.proposals, cause)
-    this.reader.failAll(() => stoppedError(cause))
-    this.#onDrained?.()
-  }
-
-  get isStopped(): boolean {
-    return this.#stopCause !== undefined
-  }
-
-  get refusal(): ConcordError | undefined {
-    return this.#stopCause === undefined ? undefined : stoppedError(this.#stopCause)
-  }
-
-  get commandRefusal(): ConcordError | undefined {
-    return this.#onDrained === undefined ? this.refusal : stoppedError(this.#stopCause)
-  }
-
   // ------------------------------------------------------------------------------------------ time
-
-  nowMs(): number {
-    return this.ports.clock.monotonicMs()
-  }
 
   clusterTimeNow(): number {
     return Math.max(this.machine.clusterTime, this.rounds.clusterTimeNow())
-  }
-
-  within<R>(work: PromiseLike<R>, deadline: CallDeadline): Promise<R> {
-    return within(this.ports.clock, deadline, work)
-  }
-
-  pause(): Promise<void> {
-    return new Promise((resolve) => this.ports.clock.soon(resolve))
   }
 
   // ------------------------------------------------------------------------------------- snapshots
@@ -388,10 +287,6 @@ export class PostgresNode implements ManagedLog, NodeState {
   snapshotMeta(index: number): SnapshotMeta {
     const { clusterTime, wallTime } = this.machine
     return { ...beginning(null), index, term: TERM, clusterTime, wallTime }
-  }
-
-  get changeLog(): NodeState['ports']['changeLog'] {
-    return this.ports.changeLog
   }
 
   snapshotTaken(done: SnapshotDone): void {
@@ -421,7 +316,7 @@ export class PostgresNode implements ManagedLog, NodeState {
       lastIndex: headIndex,
       snapshotIndex: this.snapshotIndex,
       waitsFor: null,
-      stalls: this.#ticker.stalls,
+      stalls: this.ticker.stalls,
       sliceFailures: Object.fromEntries(this.sliceFailures.counts),
       memory: this.memory.status,
       members: this.processes.members,
@@ -444,34 +339,6 @@ export class PostgresNode implements ManagedLog, NodeState {
   }
 
   members(deadline: CallDeadline): Promise<Member[]> {
-    return this.#keepAlive(deadline, this.processes.readMembers(deadline))
-  }
-
-  memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
-    return this.#keepAlive(deadline, this.processes.queries.memberStates(deadline))
-  }
-
-  confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
-    return this.#keepAlive(deadline, this.processes.queries.confirmSlice(name, version, deadline))
-  }
-
-  configureSlices(deadline: CallDeadline): Promise<void> {
-    return this.#keepAlive(deadline, this.processes.queries.sliceAgreement.agree(deadline))
-  }
-
-  confirmRetirement(deadline: CallDeadline): Promise<string[]> {
-    return this.#keepAlive(deadline, this.processes.queries.confirmRetirement(deadline))
-  }
-
-  confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
-    return this.#keepAlive(deadline, this.processes.queries.confirmApplyVersion(applyVersion, deadline))
-  }
-
-  raiseApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
-    return this.#keepAlive(deadline, this.processes.queries.raiseApplyVersion(applyVersion, deadline))
-  }
-
-  #keepAlive<R>(deadline: CallDeadline, work: Promise<R>): Promise<R> {
-    return keepAliveDuring(this.ports.clock, deadline, work)
+    return this.keepAlive(deadline, this.processes.readMembers(deadline))
   }
 }

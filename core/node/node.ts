@@ -1,0 +1,225 @@
+/**
+ * What a running node is under either log: it takes commands, asks the other members, and stops. A subclass adds the log:
+ * its turn, its tick, its reads and its status (core/raft-node/node.ts, runtime/postgres/node.ts).
+ */
+import type { Consistency, MemberStatus } from '../api/types.ts'
+import { keepAliveDuring, within } from '../base/deadline.ts'
+import { withDeadline } from '../base/time.ts'
+import type { Writer } from '../codec/bytes.ts'
+import { ConcordError } from '../errors.ts'
+import type { CommandResult, Machine } from '../machine/index.ts'
+import type { Index, NodeId, SnapshotMeta } from '../raft/index.ts'
+import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
+import type { MemberQueries } from './agreement/member-queries.ts'
+import { SliceFailures } from './agreement/slice-failures.ts'
+import type { Applier } from './apply.ts'
+import type { DivergenceCheck } from './comparison.ts'
+import { MemoryQuota, NO_MEMORY_LIMITS } from './memory-quota.ts'
+import type { NodeLimits, NodeListener, NodePorts, NodeStart, NodeState } from './node-state.ts'
+import { Proposals, failProposals, propose, proposeFollowUp, proposeInternal } from './proposals.ts'
+import type { ReadPoint } from './read-waiters.ts'
+import type { CallDeadline, LogStatus } from './replicated-log.ts'
+import type { SnapshotDone, Snapshots } from './snapshots.ts'
+import { stoppedError } from './state-errors.ts'
+import type { Ticker } from './ticker.ts'
+import type { TurnCause, Turns } from './turns.ts'
+import type { Observer } from './waiters.ts'
+
+export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']> implements NodeState {
+  readonly id: NodeId
+  readonly ports: Ports
+  readonly limits: NodeLimits
+  readonly events: NodeListener
+  machine: Machine
+
+  readonly proposals: Proposals
+  readonly memory: MemoryQuota
+  readonly sliceFailures: SliceFailures
+  readonly appendEvent: TelemetryEvent<TelemetryEvents['log.append']>
+
+  /** Why the node has stopped; undefined while it runs. Only `#halt` sets it. */
+  stopCause: Error | undefined
+  /** Set once the node takes no more commands; called when no call waits any more. */
+  #onDrained: (() => void) | undefined
+
+  constructor(id: NodeId, start: NodeStart, ports: Ports, limits: NodeLimits, events: NodeListener) {
+    this.id = id
+    this.ports = ports
+    this.limits = limits
+    this.events = events
+    this.machine = start.machine
+    this.proposals = new Proposals(limits)
+    this.memory = new MemoryQuota(this, limits.memory ?? NO_MEMORY_LIMITS, (level, memory) =>
+      events.memory?.(level, memory),
+    )
+    this.sliceFailures = new SliceFailures(
+      this,
+      {
+        log: (encode, timeoutMs) => proposeFollowUp(this, encode, { deadlineMs: this.nowMs() + timeoutMs }),
+        report: (failure, count) => events.sliceFailed?.(failure, count),
+      },
+      start.machine.appliedIndex,
+      start.sliceHistory,
+    )
+    this.appendEvent = ports.telemetry.event('log.append')
+  }
+
+  // -------------------------------------------------------------------------- what each log supplies
+
+  abstract readonly turns: Turns
+  abstract readonly ticker: Ticker
+  abstract readonly applier: Applier
+  abstract readonly reader: NodeState['reader']
+  abstract readonly snapshots: Snapshots
+  abstract readonly memberQueries: MemberQueries
+  abstract readonly divergence: DivergenceCheck
+  abstract readonly leader: NodeState['leader']
+  abstract readonly leads: boolean
+  abstract readonly lacksSpace: boolean
+  abstract readonly snapshotIndex: Index
+  /** No call waits for this node. */
+  abstract readonly isIdle: boolean
+
+  abstract hasSpaceFor(bytes: number): boolean
+  abstract readPoint(
+    consistency: Consistency,
+    minRevision: number,
+    deadline: CallDeadline,
+  ): Promise<ReadPoint>
+  abstract clusterTimeNow(): number
+  abstract snapshotMeta(index: Index): SnapshotMeta
+  abstract snapshotTaken(done: SnapshotDone): void
+  abstract status(): LogStatus
+
+  /** A drain has begun: requests a turn, and returns the log's own work that the drain also waits for, if any. */
+  protected abstract beginDrain(timeoutMs: number): Promise<void> | undefined
+  /** Rejects the waiting calls other than commands. */
+  protected abstract rejectWaiting(stopped: () => ConcordError): void
+  /** After the loop has stopped: ends the work in the background, that of the change log included. */
+  protected abstract release(): Promise<void>
+
+  // -------------------------------------------------------------------------------------- commands
+
+  propose<R>(
+    encode: (writer: Writer) => void,
+    deadline: CallDeadline,
+    map?: (result: CommandResult) => R,
+    observer?: Observer,
+  ): Promise<R> {
+    return propose(this, encode, deadline, map, false, observer)
+  }
+
+  proposeInternal<R>(encode: (writer: Writer) => void, timeoutMs?: number): Promise<R> {
+    return proposeInternal(this, encode, timeoutMs)
+  }
+
+  schedule(cause: TurnCause = 'call'): void {
+    if (this.stopCause === undefined) this.turns.request(cause)
+  }
+
+  // ------------------------------------------------------------------------------------ life cycle
+
+  /** A subclass then starts its loop. */
+  start(): void {
+    this.ports.changeLog?.start(
+      (error) => this.fail(error),
+      () => this.clusterTimeNow(),
+    )
+  }
+
+  async drain(timeoutMs: number): Promise<void> {
+    if (this.isStopped || this.#onDrained !== undefined) return
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#onDrained = resolve
+    const drained = Promise.all([promise, this.beginDrain(timeoutMs)])
+    await withDeadline(this.ports.clock, timeoutMs, drained, () => undefined)
+  }
+
+  /** Called at the end of every turn. */
+  maybeEndDrain(): void {
+    if (this.#onDrained !== undefined && this.isIdle) this.#onDrained()
+  }
+
+  async stop(error?: Error): Promise<void> {
+    if (!this.isStopped) this.#halt(error ?? new ConcordError('STOPPED', 'the node has been closed'))
+    await this.release()
+  }
+
+  fail(error: Error): void {
+    if (this.isStopped) return
+    this.#halt(error)
+    this.events.failed(error)
+  }
+
+  /** Stops the loop, and rejects all waiting calls. */
+  #halt(cause: Error): void {
+    this.stopCause = cause
+    this.ticker.stop()
+    this.applier.clearBacklog()
+    failProposals(this.proposals, cause)
+    this.rejectWaiting(() => stoppedError(cause))
+    this.#onDrained?.()
+  }
+
+  get isStopped(): boolean {
+    return this.stopCause !== undefined
+  }
+
+  get refusal(): ConcordError | undefined {
+    return this.stopCause === undefined ? undefined : stoppedError(this.stopCause)
+  }
+
+  get commandRefusal(): ConcordError | undefined {
+    return this.stopCause === undefined && this.#onDrained === undefined
+      ? undefined
+      : stoppedError(this.stopCause)
+  }
+
+  get changeLog(): NodePorts['changeLog'] {
+    return this.ports.changeLog
+  }
+
+  // ------------------------------------------------------------------------------------------ time
+
+  nowMs(): number {
+    return this.ports.clock.monotonicMs()
+  }
+
+  within<R>(work: PromiseLike<R>, deadline: CallDeadline): Promise<R> {
+    return within(this.ports.clock, deadline, work)
+  }
+
+  pause(): Promise<void> {
+    return new Promise((resolve) => this.ports.clock.soon(resolve))
+  }
+
+  // ----------------------------------------------------------------------------- the other members
+
+  memberStates(deadline: CallDeadline): Promise<MemberStatus[]> {
+    return this.keepAlive(deadline, this.memberQueries.memberStates(deadline))
+  }
+
+  confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
+    return this.keepAlive(deadline, this.memberQueries.confirmSlice(name, version, deadline))
+  }
+
+  configureSlices(deadline: CallDeadline): Promise<void> {
+    return this.keepAlive(deadline, this.memberQueries.sliceAgreement.agree(deadline))
+  }
+
+  confirmRetirement(deadline: CallDeadline): Promise<string[]> {
+    return this.keepAlive(deadline, this.memberQueries.confirmRetirement(deadline))
+  }
+
+  confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
+    return this.keepAlive(deadline, this.memberQueries.confirmApplyVersion(applyVersion, deadline))
+  }
+
+  raiseApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {
+    return this.keepAlive(deadline, this.memberQueries.raiseApplyVersion(applyVersion, deadline))
+  }
+
+  protected keepAlive<R>(deadline: CallDeadline, work: Promise<R>): Promise<R> {
+    return keepAliveDuring(this.ports.clock, deadline, work)
+  }
+}
