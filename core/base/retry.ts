@@ -6,7 +6,7 @@ const FIRST_PAUSE_MS = 100
 const MAX_PAUSE_MS = 5000
 
 /** Errors after which another leader, or a cluster with less load, may accept the same call. */
-const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
+export const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
   'OVERLOADED',
   'NO_LEADER',
   'NOT_LEADER',

@@ -21,7 +21,7 @@ const EXPIRE_TIMEOUT_MS = 60_000
 /** Delay between two attempts of a reader; shorter than an election. */
 const RETRY_MS = 50
 /** Errors that may not occur with another attempt, or another leader. */
-const TRANSIENT: readonly string[] = ['NO_LEADER', 'NOT_LEADER', 'CONNECTION_LOST', 'OVERLOADED']
+export const TRANSIENT: readonly string[] = ['NO_LEADER', 'NOT_LEADER', 'CONNECTION_LOST', 'OVERLOADED']
 
 /** A key that a read has found to be due. */
 export type DueKey = { readonly space: number; readonly key: string }

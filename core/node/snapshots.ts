@@ -263,7 +263,7 @@ export class Snapshots {
  * No space, a store that cannot be reached, too many changes in the meantime, or the node stops: nothing is lost, a later
  * snapshot will do.
  */
-function isTransient(error: Error): boolean {
+export function isTransient(error: Error): boolean {
   return (
     ConcordError.is(error) &&
     ['STORAGE_FULL', 'NOT_READY', 'STOPPED', 'SNAPSHOT_TOO_OLD'].includes(error.code)

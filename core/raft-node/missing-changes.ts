@@ -23,7 +23,7 @@ const AGAIN_MS = 1000
 const MAX_ROUNDS = 30
 
 /** Errors that may not occur with another attempt; any other refusal is final. */
-const TRANSIENT: readonly string[] = [
+export const TRANSIENT: readonly string[] = [
   'NOT_READY',
   'TIMEOUT',
   'OVERLOADED',

@@ -10,9 +10,14 @@ import type { ClientRequest, Link, Links, Reply } from './request.ts'
 /** The pause after all endpoints have failed. */
 const PAUSE_MS = 100
 /** The node cannot serve calls at present; another one may. */
-const UNAVAILABLE: ReadonlySet<ErrorCode> = new Set(['NO_LEADER', 'NOT_READY', 'STOPPED', 'UNSUPPORTED'])
+export const UNAVAILABLE: ReadonlySet<ErrorCode> = new Set([
+  'NO_LEADER',
+  'NOT_READY',
+  'STOPPED',
+  'UNSUPPORTED',
+])
 /** The call was lost. */
-const LOST: ReadonlySet<ErrorCode> = new Set(['CONNECTION_LOST', 'LEADERSHIP_LOST', 'STOPPED'])
+export const LOST: ReadonlySet<ErrorCode> = new Set(['CONNECTION_LOST', 'LEADERSHIP_LOST', 'STOPPED'])
 
 export async function sendWithFailover(links: Links, request: ClientRequest): Promise<Reply> {
   let isUnknown = false

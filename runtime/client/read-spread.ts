@@ -30,7 +30,7 @@ const CHECK_TIMEOUT_MS = 5000
 /** Longest pause between two checks of a node that is left out. */
 const MAX_PAUSE_MS = 8000
 /** Errors of the node, not of the call, in addition to `retryable` ones. */
-const UNAVAILABLE: ReadonlySet<ErrorCode> = new Set(['CANNOT_CONNECT', 'STOPPED', 'UNSUPPORTED'])
+export const UNAVAILABLE: ReadonlySet<ErrorCode> = new Set(['CANNOT_CONNECT', 'STOPPED', 'UNSUPPORTED'])
 
 export class ReadSpread {
   readonly #main: EndpointClient

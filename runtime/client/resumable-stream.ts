@@ -29,7 +29,12 @@ const MAX_PAUSE_MS = 5000
 const MAX_REFUSALS = 5
 
 /** Temporary, like `retryable` errors: reading twice is harmless. */
-const LOST: ReadonlySet<ErrorCode> = new Set(['CONNECTION_LOST', 'LEADERSHIP_LOST', 'STOPPED', 'TIMEOUT'])
+export const LOST: ReadonlySet<ErrorCode> = new Set([
+  'CONNECTION_LOST',
+  'LEADERSHIP_LOST',
+  'STOPPED',
+  'TIMEOUT',
+])
 /** The plugin is off at this node, or the node is of a version without it; or a snapshot took too long to read. */
 const REFUSING: ReadonlySet<ErrorCode> = new Set(['PLUGIN_NOT_ENABLED', 'UNSUPPORTED', 'SNAPSHOT_TOO_OLD'])
 

@@ -10,7 +10,7 @@ import { notInTime } from '../../core/node/waiters.ts'
 const OVERDUE_MS = 3000
 /** A single failure, such as a connection that was reset, is not an outage. */
 const FAILURES_OF_OUTAGE = 2
-const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
+export const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
   'CANNOT_CONNECT',
   'CONNECTION_LOST',
   'STORAGE_FAILED',

@@ -378,5 +378,5 @@ class LiveMirror<T> implements Mirror<T> {
 }
 
 /** A client that cannot retry `CANNOT_CONNECT` has found another cluster. */
-const isTemporary = (error: unknown): error is ConcordError =>
+export const isTemporary = (error: unknown): error is ConcordError =>
   ConcordError.is(error) && !FINAL.has(error.code) && (error.code !== 'CANNOT_CONNECT' || error.retryable)
