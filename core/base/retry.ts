@@ -1,20 +1,19 @@
 /** Repeats a call, at growing intervals, while it fails with an error that may soon pass. */
-import { ConcordError, type ErrorCode } from '../errors.ts'
+import { ConcordError } from '../errors.ts'
+import { codesOf } from './temporary-errors.ts'
 import { Backoff, sleep, type Clock, type Deadline } from './time.ts'
 
 const FIRST_PAUSE_MS = 100
 const MAX_PAUSE_MS = 5000
 
-/** Errors after which another leader, or a cluster with less load, may accept the same call. */
-export const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
-  'OVERLOADED',
-  'NO_LEADER',
-  'NOT_LEADER',
-  'NOT_READY',
-  'TIMEOUT',
-  'LEADERSHIP_LOST',
-  'CONNECTION_LOST',
-])
+/**
+ * Errors after which another leader, or a cluster with less load, may accept the same call. The caller runs on the node
+ * that serves the call, so it can wait for that node to become ready, but not for it to come back.
+ */
+export const TRANSIENT = codesOf(
+  ['noLeader', 'overloaded', 'connectionLost', 'timedOut', 'nodeUnavailable'],
+  { except: ['CANNOT_CONNECT', 'STOPPED'] },
+)
 
 export const isTransient = (error: unknown): error is ConcordError =>
   ConcordError.is(error) && TRANSIENT.has(error.code)

@@ -10,6 +10,7 @@ import { sleep } from '../base/time.ts'
 import { collectDue, encodeExpire, nextDue } from '../machine/index.ts'
 import type { ExpireDone } from '../machine/index.ts'
 import type { Writer } from '../codec/bytes.ts'
+import { codesOf } from '../base/temporary-errors.ts'
 import { ConcordError } from '../errors.ts'
 import type { Clock } from '../ports.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
@@ -20,8 +21,13 @@ import type { NodeState } from './node-state.ts'
 const EXPIRE_TIMEOUT_MS = 60_000
 /** Delay between two attempts of a reader; shorter than an election. */
 const RETRY_MS = 50
-/** Errors that may not occur with another attempt, or another leader. */
-export const TRANSIENT: readonly string[] = ['NO_LEADER', 'NOT_LEADER', 'CONNECTION_LOST', 'OVERLOADED']
+/**
+ * Errors that may not occur with another attempt, or another leader. An attempt has the deadline of its read, so no time is
+ * left after a `TIMEOUT`. After `LEADERSHIP_LOST`, or with a leader that is unavailable, the read fails.
+ */
+export const TRANSIENT = codesOf(['noLeader', 'overloaded', 'connectionLost'], {
+  except: ['LEADERSHIP_LOST'],
+})
 
 /** A key that a read has found to be due. */
 export type DueKey = { readonly space: number; readonly key: string }
@@ -147,7 +153,7 @@ export async function retryExpiry(
     try {
       return await ask()
     } catch (error) {
-      const isTransient = ConcordError.is(error) && TRANSIENT.includes(error.code)
+      const isTransient = ConcordError.is(error) && TRANSIENT.has(error.code)
       const isLate = clock.monotonicMs() + RETRY_MS >= deadlineMs || signal?.aborted === true
       if (!isTransient || isLate) throw error
     }

@@ -5,6 +5,7 @@
  * A snapshot is also taken to remove entries that only the present code of a plugin applies correctly: the commands of
  * a slice that was retired, and those in which a slice has failed and which its next release may accept.
  */
+import { codesOf } from '../base/temporary-errors.ts'
 import { ConcordError } from '../errors.ts'
 import { type Machine, memoryUse, snapshotSource } from '../machine/index.ts'
 import type { Clock, SnapshotStore } from '../ports.ts'
@@ -260,12 +261,13 @@ export class Snapshots {
 }
 
 /**
- * No space, a store that cannot be reached, too many changes in the meantime, or the node stops: nothing is lost, a later
- * snapshot will do.
+ * No space, a store that cannot be reached, too many changes in the meantime (`SNAPSHOT_TOO_OLD`), or the node stops:
+ * nothing is lost, a later snapshot will do. A store that cannot be reached reports `NOT_READY`, not `CANNOT_CONNECT`.
+ * A node whose own files fail stops.
  */
-export function isTransient(error: Error): boolean {
-  return (
-    ConcordError.is(error) &&
-    ['STORAGE_FULL', 'NOT_READY', 'STOPPED', 'SNAPSHOT_TOO_OLD'].includes(error.code)
-  )
-}
+const TRANSIENT = codesOf(['nodeUnavailable', 'storageUnavailable'], {
+  except: ['CANNOT_CONNECT', 'STORAGE_FAILED'],
+  also: ['SNAPSHOT_TOO_OLD'],
+})
+
+export const isTransient = (error: Error): boolean => ConcordError.is(error) && TRANSIENT.has(error.code)

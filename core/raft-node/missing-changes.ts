@@ -6,6 +6,7 @@
 import type { NodeChangeLog } from '../changes/change-log.ts'
 import type { ChangeGap } from '../changes/kept-blocks.ts'
 import { loadedBlock } from '../changes/restores.ts'
+import { codesOf } from '../base/temporary-errors.ts'
 import { ConcordError } from '../errors.ts'
 import type { ChangeBlock } from '../ports.ts'
 import type { NodeId } from '../raft/index.ts'
@@ -22,15 +23,13 @@ const AGAIN_MS = 1000
 /** After this many rounds in a row without a result, readers get the error that the changes are gone. */
 const MAX_ROUNDS = 30
 
-/** Errors that may not occur with another attempt; any other refusal is final. */
-export const TRANSIENT: readonly string[] = [
-  'NOT_READY',
-  'TIMEOUT',
-  'OVERLOADED',
-  'CONNECTION_LOST',
-  'CANNOT_CONNECT',
-  'STOPPED',
-]
+/**
+ * Errors that may not occur with another attempt; any other refusal is final. Every member can answer, so nothing here
+ * depends on a leader.
+ */
+export const TRANSIENT = codesOf(['overloaded', 'connectionLost', 'timedOut', 'nodeUnavailable'], {
+  except: ['LEADERSHIP_LOST'],
+})
 
 type FetchingNode = Pick<NodeWithPeers, 'id' | 'membership' | 'nowMs' | 'refusal' | 'fail'> & {
   readonly leader: Pick<LeaderView, 'id'>
@@ -88,7 +87,7 @@ export class MissingChanges {
         this.#rounds = 0
       } catch (error) {
         if (!ConcordError.is(error) || error.code === 'STORAGE_FAILED') throw error
-        return TRANSIENT.includes(error.code) ? 'later' : 'never'
+        return TRANSIENT.has(error.code) ? 'later' : 'never'
       }
     }
     return 'never'

@@ -10,7 +10,10 @@ const GIVE_UP_AT = 0.9
 /** How long a renewal may take when only the wall clock says that the TTL has ended. */
 const WALL_GRACE_MS = 1000
 const FIRST_ATTEMPT_MS = 1000
-/** Failures that are not marked as retryable, but end when a node has restarted or taken over. */
+/**
+ * Failures that end when a node has restarted or taken over. All other temporary errors are marked as retryable, or have
+ * an unknown outcome.
+ */
 const TRANSIENT: ReadonlySet<string> = new Set(['TIMEOUT', 'STOPPED'])
 
 /** A moment on both clocks: the monotonic one stands still while the machine sleeps. */

@@ -3,21 +3,24 @@
  * deadline: if it certainly had no effect, or if it is safe to repeat (a read, or a write with a request id;
  * thesis, 6.3). The same holds for the successor of a shared node. No sockets here.
  */
-import { AbortError, ConcordError, type ErrorCode } from '../../core/errors.ts'
+import { codesOf } from '../../core/base/temporary-errors.ts'
+import { AbortError, ConcordError } from '../../core/errors.ts'
 import { within } from '../../core/base/deadline.ts'
 import type { ClientRequest, Link, Links, Reply } from './request.ts'
 
 /** The pause after all endpoints have failed. */
 const PAUSE_MS = 100
-/** The node cannot serve calls at present; another one may. */
-export const UNAVAILABLE: ReadonlySet<ErrorCode> = new Set([
-  'NO_LEADER',
-  'NOT_READY',
-  'STOPPED',
-  'UNSUPPORTED',
-])
-/** The call was lost. */
-export const LOST: ReadonlySet<ErrorCode> = new Set(['CONNECTION_LOST', 'LEADERSHIP_LOST', 'STOPPED'])
+/**
+ * The node cannot serve calls at present; another one may, also after `UNSUPPORTED` if it has another version or config.
+ * `NOT_LEADER` goes to the caller, because a node forwards to the leader whatever can be forwarded. `CANNOT_CONNECT` is
+ * temporary only if the error says so: see `mayContinue`.
+ */
+export const UNAVAILABLE = codesOf(['noLeader', 'nodeUnavailable'], {
+  except: ['NOT_LEADER', 'CANNOT_CONNECT'],
+  also: ['UNSUPPORTED'],
+})
+/** The call was lost, also if its node stopped in the middle of it. After a `TIMEOUT` no time is left to send it again. */
+export const LOST = codesOf(['connectionLost'], { also: ['STOPPED'] })
 
 export async function sendWithFailover(links: Links, request: ClientRequest): Promise<Reply> {
   let isUnknown = false

@@ -5,7 +5,8 @@
  */
 import { within } from '../../core/base/deadline.ts'
 import { Backoff } from '../../core/base/time.ts'
-import { ConcordError, type ErrorCode } from '../../core/errors.ts'
+import { codesOf } from '../../core/base/temporary-errors.ts'
+import { ConcordError } from '../../core/errors.ts'
 import type { Clock, Deadline } from '../../core/ports.ts'
 import { revisionIn } from '../../core/store/call-events.ts'
 import type { NodeProgress } from '../protocol/messages.ts'
@@ -29,8 +30,11 @@ const CHECK_VALID_MS = 3000
 const CHECK_TIMEOUT_MS = 5000
 /** Longest pause between two checks of a node that is left out. */
 const MAX_PAUSE_MS = 8000
-/** Errors of the node, not of the call, in addition to `retryable` ones. */
-export const UNAVAILABLE: ReadonlySet<ErrorCode> = new Set(['CANNOT_CONNECT', 'STOPPED', 'UNSUPPORTED'])
+/**
+ * Errors of the node, not of the call, in addition to `retryable` ones such as `NOT_READY`. `UNSUPPORTED`: the node has
+ * another version or config.
+ */
+export const UNAVAILABLE = codesOf(['nodeUnavailable'], { except: ['NOT_READY'], also: ['UNSUPPORTED'] })
 
 export class ReadSpread {
   readonly #main: EndpointClient

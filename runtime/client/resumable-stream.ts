@@ -7,6 +7,7 @@
 import type { Revision } from '../../core/api/types.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
 import { Backoff } from '../../core/base/time.ts'
+import { codesOf } from '../../core/base/temporary-errors.ts'
 import { ConcordError, type ErrorCode } from '../../core/errors.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import type { Call } from '../../core/store/call-options.ts'
@@ -28,13 +29,11 @@ const MAX_PAUSE_MS = 5000
  */
 const MAX_REFUSALS = 5
 
-/** Temporary, like `retryable` errors: reading twice is harmless. */
-export const LOST: ReadonlySet<ErrorCode> = new Set([
-  'CONNECTION_LOST',
-  'LEADERSHIP_LOST',
-  'STOPPED',
-  'TIMEOUT',
-])
+/**
+ * Temporary, like `retryable` errors: reading twice is harmless. Of the errors of an unavailable node, only `STOPPED` is
+ * never `retryable`.
+ */
+export const LOST = codesOf(['connectionLost', 'timedOut'], { also: ['STOPPED'] })
 /** The plugin is off at this node, or the node is of a version without it; or a snapshot took too long to read. */
 const REFUSING: ReadonlySet<ErrorCode> = new Set(['PLUGIN_NOT_ENABLED', 'UNSUPPORTED', 'SNAPSHOT_TOO_OLD'])
 

@@ -2,7 +2,8 @@
  * Tracks whether the database answers, and explains to callers and to the log why not. For the rest of the node the
  * database takes the place of the leader: one is known while it answers.
  */
-import { ConcordError, type ErrorCode } from '../../core/errors.ts'
+import { codesOf } from '../../core/base/temporary-errors.ts'
+import { ConcordError } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { notInTime } from '../../core/node/waiters.ts'
 
@@ -10,12 +11,11 @@ import { notInTime } from '../../core/node/waiters.ts'
 const OVERDUE_MS = 3000
 /** A single failure, such as a connection that was reset, is not an outage. */
 const FAILURES_OF_OUTAGE = 2
-export const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
-  'CANNOT_CONNECT',
-  'CONNECTION_LOST',
-  'STORAGE_FAILED',
-  'STORAGE_FULL',
-])
+/** The database is not a node: it has no leader to lose, and is unavailable only if no connection can be made. */
+export const TRANSIENT = codesOf(['connectionLost', 'storageUnavailable'], {
+  except: ['LEADERSHIP_LOST'],
+  also: ['CANNOT_CONNECT'],
+})
 
 /** Whether this is an error of the server or the connection, after which the same statement may succeed. */
 export const isTransient = (error: unknown): error is ConcordError =>

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as retry from '../../../core/base/retry.ts'
+import { CAUSES } from '../../../core/base/temporary-errors.ts'
 import { ConcordError, ERROR_CODES, type ErrorCode } from '../../../core/errors.ts'
 import * as expiry from '../../../core/node/expiry.ts'
 import * as snapshots from '../../../core/node/snapshots.ts'
@@ -56,3 +57,23 @@ const SETS: readonly (readonly [title: string, found: Iterable<string>, expected
 for (const [title, found, expected] of SETS) {
   test(`the errors after which ${title}`, () => assert.equal([...found].sort().join(' '), expected))
 }
+
+test('a code that is retryable, or has an unknown outcome, has a cause or is listed here', () => {
+  const withCause: readonly ErrorCode[] = Object.values(CAUSES).flat()
+  const mayPass = ALL.filter((code) => ERROR_CODES[code].retryable || ERROR_CODES[code].outcome === 'unknown')
+  // These say nothing about the health of a node, so the caller decides whether to try again.
+  assert.equal(
+    mayPass
+      .filter((code) => !withCause.includes(code))
+      .sort()
+      .join(' '),
+    'ADDRESS_IN_USE CHANGE_REFUSED CONFLICT DIRECTORY_LOCKED INTERNAL LOCK_HELD MEMORY_FULL REQUEST_TABLE_FULL RIGHTS_CHANGED SNAPSHOT_TOO_OLD',
+  )
+})
+
+test('a renewal and a mirror wait out every cause', () => {
+  for (const code of Object.values(CAUSES).flat()) {
+    const error = new ConcordError(code, '')
+    assert.deepEqual([isRepeatable(error), isTemporary(error)], [true, true], code)
+  }
+})
