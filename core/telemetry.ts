@@ -6,10 +6,10 @@
  * a secret. Building a payload has a cost, so emitting code checks `isWanted` first.
  */
 import { channel, type Channel } from 'node:diagnostics_channel'
-import type { ErrorCode, Outcome } from './errors.ts'
+import type { ErrorCode } from './errors.ts'
+import type { FinishedCall } from './api/finished-call.ts'
 import type { Caller } from './api/hook-events.ts'
-import type { Effect } from './api/operations.ts'
-import type { Consistency, Key, Revision } from './api/types.ts'
+import type { Consistency, Revision } from './api/types.ts'
 import type { Tracer } from './tracing.ts'
 
 /** How an operation ended. `code` is set exactly when `result` is `error`. */
@@ -61,52 +61,7 @@ export interface TelemetryEvents {
     readonly durationMs: number
   }
   /** Also emitted for calls that were refused. A stream has finished when its reader stops reading it. */
-  'call.finished': {
-    readonly call: number
-    /** `put`, `cluster.addMember`; for a plugin's operation, the declared name. */
-    readonly operation: string
-    readonly caller: Caller
-    /** The authenticated caller, if a plugin has identified one. */
-    readonly actor: string | undefined
-    /** `OK`, or the code of the error; `ERROR`: a function of the caller threw an error of its own. */
-    readonly code: 'OK' | 'ERROR' | ErrorCode | 'ABORT_ERR'
-    /** Milliseconds, fractional. */
-    readonly durationMs: number
-    /** The value of `ctx.clock.monotonicMs()` at the end of the call. */
-    readonly endedMs: number
-    /** What a call of this kind may do; for a transaction, what it does. */
-    readonly effect: Effect
-    /** The plugin's operation that made this call on behalf of its caller; it has events of its own. */
-    readonly within: string | undefined
-    /**
-     * The keys that the call names; for a refused call as they were given, so perhaps too long. For a transaction,
-     * the keys that it writes or, when it writes none, reads. Undefined when it names none.
-     */
-    readonly keys: Key | readonly Key[] | undefined
-    /** What else the call names: a member, an address, the id of a token, the name of a role. Never a value or a secret. */
-    readonly target: string | undefined
-    /** For a call that failed: whether it may have been applied. */
-    readonly outcome: Outcome | undefined
-    /**
-     * Revision of the change that a write has made; undefined when it changed nothing. For a read: set when the
-     * result contains it.
-     */
-    readonly revision: Revision | undefined
-    /** Number of records read from a stream; undefined for all other calls. */
-    readonly records: number | undefined
-    /** For the store's own reads, and `entries`; undefined when the options were refused. */
-    readonly consistency?: Consistency | undefined
-    /** W3C traceparent of the call's span, when a tracer records one. */
-    readonly trace?: string | undefined
-    /** For the store's own writes that accept a TTL: whether one was given; undefined when the options were refused. */
-    readonly hasTtl?: boolean | undefined
-    /** Whether a value written by the call was stored compressed. */
-    readonly compressed: boolean
-    /** More calls follow that belong to the same operation of the caller, such as those for the parts of a file. */
-    readonly isPart?: boolean | undefined
-    /** How often the function of a transaction has run; 0 for all other calls. */
-    readonly attempts: number
-  }
+  'call.finished': FinishedCall
 
   // One per call of the store, when it has ended, on the node that received it.
   /** `hasTtl`: whether the call gave one; `compressed`: whether the value was stored compressed. */

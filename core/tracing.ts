@@ -3,8 +3,8 @@
  * the node asks when a call or an HTTP request begins. Without a tracer, and for calls that are not traced, there is
  * no further cost.
  */
+import type { FinishedCall } from './api/finished-call.ts'
 import type { Caller } from './api/hook-events.ts'
-import type { TelemetryEvents } from './telemetry.ts'
 
 /** Registered by `ctx.telemetry.trace`. Errors that its functions throw are not caught: they must not throw. */
 export interface Tracer {
@@ -40,7 +40,7 @@ export interface FollowedCall {
   /** Calls `work` with this call as the active one. */
   run<R>(work: () => R): R
   /** Called once, when the call has ended, with the payload of `call.finished`. */
-  ended(how: TelemetryEvents['call.finished']): void
+  ended(how: FinishedCall): void
 }
 
 /** A request that has just arrived. */

@@ -79,11 +79,10 @@ const isWorld = (target: string) =>
 
 /** The parts of core/, lowest first. A part imports only itself and those before it, types included. */
 const coreOrder =
-  'errors base raft codec ports machine api telemetry changes hooks node raft-node store host plugin'.split(
+  'errors base raft codec ports machine api tracing telemetry changes hooks node raft-node store host plugin'.split(
     ' ',
   )
-/** The types of core/tracing.ts and core/telemetry.ts refer to each other, so the two are one part. */
-const partOf = (path: string) => path.split('/')[1]!.replace(/\.ts$/, '').replace('tracing', 'telemetry')
+const partOf = (path: string) => path.split('/')[1]!.replace(/\.ts$/, '')
 /** The same for runtime/. */
 const runtimeOrder =
   `system config storage transport discovery protocol postgres server client open shared thread
