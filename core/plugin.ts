@@ -156,6 +156,8 @@ export { missingPackage } from './base/optional-package.ts'
 export type { NeededPackage } from './host/needed-package.ts'
 export { checkFields, describe, invalidArgument } from './base/arguments.ts'
 export type { CheckFieldsOptions, InvalidArgumentOptions } from './base/arguments.ts'
+export { optionsCheck } from './base/options.ts'
+export type { OptionRule, OptionsShape } from './base/options.ts'
 
 // Helpers: time and streams
 export type * from './base/buffered-iterator.ts'

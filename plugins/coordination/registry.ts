@@ -5,13 +5,13 @@
 import {
   AbortError,
   Backoff,
-  checkFields,
   type ConcordError,
   invalidArgument,
   type Key,
   type Log,
   LogThrottle,
   type MethodContext,
+  optionsCheck,
   type Revision,
   type Timer,
   untraced,
@@ -81,21 +81,27 @@ export interface RegistryMethods {
   services<Meta = unknown>(service: string, options?: ServicesOptions): Promise<Mirror<ServiceInstance<Meta>>>
 }
 
+const checkRegisterOptions = optionsCheck({
+  rules: {
+    address: {
+      expected: `a string of 1 to ${MAX_ADDRESS_LENGTH} characters, such as "http://10.0.0.2:8080"`,
+      accepts: (found) => typeof found === 'string' && found !== '' && found.length <= MAX_ADDRESS_LENGTH,
+      isRequired: true,
+    },
+    signal: 'signal',
+  },
+  others: ['meta', 'ttl', 'timeoutMs'],
+  allowArray: true,
+})
+
 export async function register(
   ctx: MethodContext,
   service: string,
   options: RegisterOptions,
 ): Promise<Registration> {
   const prefix = prefixOf('register', service)
-  checkObject('register', options)
-  checkFields(options, ['address', 'meta', 'ttl', 'timeoutMs', 'signal'], 'options', optionOf('register'))
+  checkRegisterOptions(options, 'register')
   const { address, meta, timeoutMs, signal } = options
-  if (typeof address !== 'string' || address === '' || address.length > MAX_ADDRESS_LENGTH) {
-    const expected = `a string of 1 to ${MAX_ADDRESS_LENGTH} characters, such as "http://10.0.0.2:8080"`
-    throw invalidArgument('address', address, expected, optionOf('register'))
-  }
-  if (signal !== undefined && typeof signal?.addEventListener !== 'function')
-    throw invalidArgument('signal', signal, 'an AbortSignal', optionOf('register'))
   const ttl = checkTtl('register: ttl', options.ttl)
   const id = ctx.entropy.id()
   const registration = new LiveRegistration(ctx, {
@@ -114,11 +120,13 @@ export async function services(
   options: ServicesOptions = {},
 ): Promise<Mirror<ServiceInstance>> {
   const prefix = prefixOf('services', service)
-  checkObject('services', options)
+  const at = { code: 'INVALID_OPTION', prefix: 'services' } as const
+  if (typeof options !== 'object' || options === null)
+    throw invalidArgument('options', options, 'an object', at)
   const own = { prefix, stripPrefix: true, schema: INSTANCE }
   const taken = Object.keys(own).find((name) => name in options)
   if (taken !== undefined) {
-    throw invalidArgument('options', taken, 'none of prefix, stripPrefix and schema', optionOf('services'))
+    throw invalidArgument('options', taken, 'none of prefix, stripPrefix and schema', at)
   }
   return store.mirror({ ...options, ...own })
 }
@@ -128,13 +136,6 @@ function prefixOf(call: string, service: unknown): string {
   const name = checkName(`${call}: service`, service)
   if (name.includes('/')) throw invalidArgument('service', name, 'a name without "/"', { prefix: call })
   return `services/${name}/`
-}
-
-const optionOf = (call: string) => ({ code: 'INVALID_OPTION', prefix: call }) as const
-
-function checkObject(call: string, options: unknown): void {
-  if (typeof options !== 'object' || options === null)
-    throw invalidArgument('options', options, 'an object', optionOf(call))
 }
 
 /** Keeps other values that were written below the prefix out of the list. */

@@ -1,8 +1,9 @@
 /** The arguments that all adapters share, and their checks. An adapter throws for bad ones when it is created. */
 import type { Store } from '../../core/api/store.ts'
-import { checkFields, invalidArgument } from '../../core/base/arguments.ts'
+import { invalidArgument } from '../../core/base/arguments.ts'
 import { isThenable } from '../../core/base/guards.ts'
 import { numberHint } from '../../core/base/hints.ts'
+import { optionsCheck, type OptionsShape } from '../../core/base/options.ts'
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 
 /**
@@ -23,12 +24,12 @@ export function checkStore(db: StoreSource): void {
   })
 }
 
-export function checkOptions(options: unknown, known: readonly string[]): void {
-  if (typeof options !== 'object' || options === null) {
-    throw invalidArgument('options', options, 'an object', { code: 'INVALID_OPTION' })
-  }
-  checkFields(options, known, 'options', { code: 'INVALID_OPTION' })
-}
+/** @param others the options that the adapter checks itself, after it has filled in their defaults. */
+export const checkOptions = (
+  options: unknown,
+  others: readonly string[],
+  rules?: OptionsShape['rules'],
+): void => optionsCheck({ rules, others, allowArray: true })(options)
 
 /** Without its separator, the prefix `cache` would also own, and clear, the keys below `cached/`. */
 export function checkPrefix(prefix: unknown): string {

@@ -1,7 +1,6 @@
 /** `concord-kv/adapters/openfeature`: a provider for @openfeature/server-sdk that evaluates flags from a mirror. */
 import '../../core/base/supported-node.cts'
 import type { Store } from '../../core/api/store.ts'
-import { invalidArgument } from '../../core/base/arguments.ts'
 import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { systemPorts } from '../system/system-ports.ts'
@@ -92,12 +91,8 @@ class ConcordProvider {
 
   constructor(db: StoreSource, options: FlagProviderOptions) {
     checkStore(db)
-    checkOptions(options, ['prefix', 'timeoutMs'])
+    checkOptions(options, ['prefix'], { timeoutMs: { minimum: 1, maximum: MAX_TIMEOUT_MS } })
     const { prefix = 'flags/', timeoutMs = 5000 } = options
-    if (!Number.isInteger(timeoutMs) || timeoutMs < 1 || timeoutMs > MAX_TIMEOUT_MS) {
-      const expected = `a whole number from 1 to ${MAX_TIMEOUT_MS}`
-      throw invalidArgument('timeoutMs', timeoutMs, expected, { code: 'INVALID_OPTION' })
-    }
     this.#db = db
     this.#prefix = checkPrefix(prefix)
     this.#timeoutMs = timeoutMs

@@ -11,7 +11,7 @@ import { isRepeatable } from '../renewal.ts'
 import { acquire, keepAlive } from './acquire.ts'
 import type { Claim } from './claim.ts'
 import { lockLost } from './errors.ts'
-import { CALL_OPTIONS, checkOptions, type LockRequest, lockRequest } from './input.ts'
+import { checkElectOptions, type LockRequest, lockRequest } from './input.ts'
 import { release } from './lock.ts'
 import type { Candidacy, ElectOptions } from './types.ts'
 
@@ -20,7 +20,7 @@ export async function elect(
   name: string,
   options: ElectOptions = {},
 ): Promise<Candidacy> {
-  checkOptions('elect', options, ['value', 'ttl', ...CALL_OPTIONS], ['onLeader', 'onError'])
+  checkElectOptions(options, 'elect')
   const candidate = new Candidate(ctx, lockRequest('elect', name, options), { ...options })
   await candidate.started
   const close = (): Promise<void> => candidate.close()

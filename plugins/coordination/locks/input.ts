@@ -1,5 +1,11 @@
 /** Checks of the input of locks and elections, in the caller's process and again on the node. */
-import { checkFields, encodeBody, invalidArgument, type StoreDefaults } from '../../../core/plugin.ts'
+import {
+  encodeBody,
+  invalidArgument,
+  type OptionRule,
+  optionsCheck,
+  type StoreDefaults,
+} from '../../../core/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
 import type { LockOptions } from './types.ts'
 
@@ -9,8 +15,35 @@ export const MAX_WAIT_MS = 2 ** 31 - 1
 const VALUE_BYTES = 4096
 const ID = /^[\w.:-]{1,128}$/
 
-/** The options of the store that every method accepts. */
-export const CALL_OPTIONS: readonly string[] = ['signal', 'timeoutMs', 'token']
+/** Stricter than the rule `signal`, which any event target passes. Not by class, because jsdom has its own. */
+const SIGNAL: OptionRule = {
+  expected: 'an AbortSignal',
+  accepts(found) {
+    const { aborted, addEventListener } = Object(found) as Partial<AbortSignal>
+    return typeof aborted === 'boolean' && typeof addEventListener === 'function'
+  },
+}
+
+/** The store checks these. */
+const OF_STORE = ['timeoutMs', 'token']
+
+// `lockRequest` checks the other options of a lock, by hand: every acquisition passes there, and rules are slower.
+export const checkLockOptions = optionsCheck({
+  rules: { signal: SIGNAL },
+  others: ['ttl', 'waitMs', 'permits', 'value', ...OF_STORE],
+})
+
+export const checkElectOptions = optionsCheck({
+  rules: { signal: SIGNAL, onLeader: 'function', onError: 'function' },
+  others: ['value', 'ttl', ...OF_STORE],
+})
+
+export const checkLeaderOptions = optionsCheck({ rules: { signal: SIGNAL }, others: OF_STORE })
+
+export const checkObserverOptions = optionsCheck({
+  rules: { signal: SIGNAL, onChange: 'function', onError: 'function' },
+  others: OF_STORE,
+})
 
 export interface LockRequest {
   readonly name: string
@@ -27,34 +60,6 @@ export interface LockRequest {
 
 const invalidOption = (method: string, field: string, found: unknown, expected: string): Error =>
   invalidArgument(field, found, expected, { code: 'INVALID_OPTION', prefix: method })
-
-/** Checks the fields, not the class, because jsdom has its own `AbortSignal`. */
-function isSignal(given: unknown): boolean {
-  const { aborted, addEventListener } = Object(given) as Partial<AbortSignal>
-  return typeof aborted === 'boolean' && typeof addEventListener === 'function'
-}
-
-/** @param callbacks the options that are functions. */
-export function checkOptions(
-  method: string,
-  options: unknown,
-  known: readonly string[],
-  callbacks: readonly string[] = [],
-): void {
-  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
-    throw invalidOption(method, 'options', options, 'an object')
-  }
-  checkFields(options, [...known, ...callbacks], 'options', { code: 'INVALID_OPTION', prefix: method })
-  const given = options as Readonly<Record<string, unknown>>
-  if (given['signal'] !== undefined && !isSignal(given['signal'])) {
-    throw invalidOption(method, 'signal', given['signal'], 'an AbortSignal')
-  }
-  for (const name of callbacks) {
-    if (given[name] !== undefined && typeof given[name] !== 'function') {
-      throw invalidOption(method, name, given[name], 'a function')
-    }
-  }
-}
 
 export function lockRequest(method: string, name: unknown, options: LockOptions): LockRequest {
   const { permits = 1, waitMs = Infinity, value, signal, timeoutMs, token } = options

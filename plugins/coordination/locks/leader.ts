@@ -1,7 +1,7 @@
 /** `db.leader` and `db.observeLeader`: who holds the lock of an election. */
 import { AbortError, type CallOptions, type MethodContext } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
-import { CALL_OPTIONS, checkOptions } from './input.ts'
+import { checkLeaderOptions, checkObserverOptions } from './input.ts'
 import { nameOf, prefixOf, Queue, ticketIn } from './queue.ts'
 import type { Leader, LeaderObserver, ObserveLeaderOptions } from './types.ts'
 
@@ -16,7 +16,7 @@ export async function leader(
   name: string,
   options: CallOptions = {},
 ): Promise<Leader | undefined> {
-  checkOptions('leader', options, CALL_OPTIONS)
+  checkLeaderOptions(options, 'leader')
   const [lock] = await store.locks.list({ name: checkName('leader: name', name), ...options })
   return leaderOf(lock?.holders[0])
 }
@@ -26,7 +26,7 @@ export async function observeLeader(
   name: string,
   options: ObserveLeaderOptions = {},
 ): Promise<LeaderObserver> {
-  checkOptions('observeLeader', options, CALL_OPTIONS, ['onChange', 'onError'])
+  checkObserverOptions(options, 'observeLeader')
   const { onChange, onError, signal, ...call } = options
   const prefix = prefixOf(checkName('observeLeader: name', name))
   const closing = new AbortController()

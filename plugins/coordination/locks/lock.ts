@@ -3,12 +3,10 @@ import { invalidArgument, type MethodContext } from '../../../core/plugin.ts'
 import { acquire, keepAlive } from './acquire.ts'
 import type { Claim } from './claim.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
-import { CALL_OPTIONS, checkOptions, lockRequest } from './input.ts'
+import { checkLockOptions, lockRequest } from './input.ts'
 import type { HeldLock, Lock, LockOptions } from './types.ts'
 
 type Section = (lock: HeldLock) => unknown
-
-const OPTIONS: readonly string[] = ['ttl', 'waitMs', 'permits', 'value', ...CALL_OPTIONS]
 
 export async function lock(
   ctx: MethodContext,
@@ -22,7 +20,7 @@ export async function lock(
     throw invalidArgument('the last argument', third, expected, { prefix: 'lock' })
   }
   const [options = {}, run] = isShort ? [undefined, second] : [second, third]
-  checkOptions('lock', options, OPTIONS)
+  checkLockOptions(options, 'lock')
   if (run !== undefined && typeof run !== 'function') {
     throw invalidArgument('the last argument', run, 'a function', { prefix: 'lock' })
   }

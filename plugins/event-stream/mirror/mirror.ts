@@ -32,7 +32,7 @@ const KEYS_PER_MS = 500
 /** Timers overflow after 24 days. */
 const MAX_DELAY_MS = 3_600_000
 
-/** A new watch would fail in the same way. */
+/** A new watch would fail in the same way. A mirror waits out every other error, so it lists no temporary ones. */
 const FINAL: ReadonlySet<ErrorCode> = new Set([
   'UNAUTHORIZED',
   'FORBIDDEN',
@@ -183,7 +183,7 @@ class LiveMirror<T> implements Mirror<T> {
   async reached(revision: Revision, options: Parameters<Mirror['reached']>[1] = {}): Promise<void> {
     if (!Number.isSafeInteger(revision) || revision < 0)
       throw invalidArgument('revision', revision, 'a whole number from 0', { prefix: 'mirror.reached' })
-    checkWaitOptions('mirror.reached', options)
+    checkWaitOptions(options, 'mirror.reached')
     if (revision <= this.#revision) return
     this.#ended.signal.throwIfAborted()
     if (this.#waiters.size >= MAX_WAITERS)

@@ -1,5 +1,5 @@
 /** Checks the options of `db.mirror`, and the arguments of a mirror's methods, before anything is sent. */
-import { type CallOptions, checkFields, invalidArgument } from '../../../core/plugin.ts'
+import { invalidArgument, optionsCheck } from '../../../core/plugin.ts'
 import type { MirrorEvents, MirrorOptions, StandardSchema } from './types.ts'
 
 export interface MirrorSettings<T> {
@@ -15,14 +15,39 @@ export interface MirrorSettings<T> {
   readonly call: Pick<MirrorOptions, 'timeoutMs' | 'consistency'>
 }
 
-const OWN = ['prefix', 'stripPrefix', 'schema', 'localExpiry', 'heartbeatMs', 'maxKeys', 'maxBytes']
-const OF_WAITS = ['timeoutMs', 'signal']
 const EVENTS: readonly (keyof MirrorEvents)[] = ['change', 'invalid', 'stale', 'fresh', 'error']
-const MAX_TIMEOUT_MS = 2 ** 31 - 1
+
+const OF_WAITS = { timeoutMs: { minimum: 1, maximum: 2 ** 31 - 1 }, signal: 'signal' } as const
+
+export const checkWaitOptions = optionsCheck({ rules: OF_WAITS, allowArray: true })
+
+const checkMirrorOptions = optionsCheck({
+  rules: {
+    ...OF_WAITS,
+    prefix: {
+      expected: 'a string such as "flags/"',
+      accepts: (found) => typeof found === 'string',
+      isRequired: true,
+    },
+    stripPrefix: 'boolean',
+    localExpiry: 'boolean',
+    schema: {
+      expected: 'a Standard Schema, such as one of zod or valibot',
+      accepts: (found) =>
+        typeof (found as StandardSchema<unknown> | null)?.['~standard']?.validate === 'function',
+    },
+    heartbeatMs: { minimum: 100, maximum: 60_000 },
+    // A Map holds 2^24 entries, and one update may add as many again as the mirror has.
+    maxKeys: { minimum: 1, maximum: 8_000_000 },
+    maxBytes: { minimum: 1, maximum: Number.MAX_SAFE_INTEGER },
+  },
+  others: ['consistency', 'token'],
+  allowArray: true,
+})
 
 /** @throws `INVALID_OPTION` */
 export function settingsOf<T>(options: MirrorOptions<T>): MirrorSettings<T> {
-  checkWaitOptions('mirror', options, [...OWN, 'consistency', 'token'])
+  checkMirrorOptions(options, 'mirror')
   const {
     prefix,
     stripPrefix = false,
@@ -34,27 +59,7 @@ export function settingsOf<T>(options: MirrorOptions<T>): MirrorSettings<T> {
     signal,
     ...call
   } = options
-  if (typeof prefix !== 'string') throw invalid('mirror', 'prefix', prefix, 'a string such as "flags/"')
-  for (const [name, found] of Object.entries({ stripPrefix, localExpiry })) {
-    if (typeof found !== 'boolean') throw invalid('mirror', name, found, 'a boolean')
-  }
-  if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
-    throw invalid('mirror', 'schema', schema, 'a Standard Schema, such as one of zod or valibot')
-  checkInteger('mirror', 'heartbeatMs', heartbeatMs, 100, 60_000)
-  // A Map holds 2^24 entries, and one update may add as many again as the mirror has.
-  checkInteger('mirror', 'maxKeys', maxKeys, 1, 8_000_000)
-  checkInteger('mirror', 'maxBytes', maxBytes, 1, Number.MAX_SAFE_INTEGER)
   return { prefix, stripPrefix, schema, localExpiry, heartbeatMs, maxKeys, maxBytes, signal, call }
-}
-
-/** Checks `timeoutMs` and `signal`, and that there are no further options than `others`. */
-export function checkWaitOptions(call: string, options: CallOptions, others: readonly string[] = []): void {
-  if (typeof options !== 'object' || options === null) throw invalid(call, 'options', options, 'an object')
-  checkFields(options, [...others, ...OF_WAITS], 'options', { code: 'INVALID_OPTION', prefix: call })
-  const { timeoutMs, signal } = options
-  if (timeoutMs !== undefined) checkInteger(call, 'timeoutMs', timeoutMs, 1, MAX_TIMEOUT_MS)
-  if (signal !== undefined && typeof signal?.addEventListener !== 'function')
-    throw invalid(call, 'signal', signal, 'an AbortSignal')
 }
 
 /** @throws `INVALID_ARGUMENT` */
@@ -63,11 +68,3 @@ export function checkListener(event: keyof MirrorEvents, fn: unknown): void {
   if (!EVENTS.includes(event)) throw invalidArgument('event', event, `one of ${EVENTS.join(', ')}`, at)
   if (typeof fn !== 'function') throw invalidArgument('listener', fn, 'a function', at)
 }
-
-function checkInteger(call: string, name: string, found: number, min: number, max: number): void {
-  if (Number.isSafeInteger(found) && found >= min && found <= max) return
-  throw invalid(call, name, found, `a whole number from ${min} to ${max}`)
-}
-
-const invalid = (call: string, name: string, found: unknown, expected: string): Error =>
-  invalidArgument(name, found, expected, { code: 'INVALID_OPTION', prefix: call })
