@@ -7,6 +7,7 @@ import type { Entries, EntriesOptions, Entry } from '../api/types.ts'
 import { type ViewRevision, ViewEntries } from '../store/scan/view-revision.ts'
 import { OperationStream } from './operations/operation-stream.ts'
 import type { Kv } from '../store/kv.ts'
+import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../store/internal.ts'
 
 /** Each call uses the store that exists when it is made; `find` throws while there is none. */
 export class LazyStore extends StoreMethods {
@@ -23,19 +24,19 @@ export class LazyStore extends StoreMethods {
     }
   }
 
-  override async invoke(operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
-    return this.#find().invoke(operation, ...given)
+  override async [INVOKE](operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
+    return this.#find()[INVOKE](operation, ...given)
   }
 
-  override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     const store = this.#found()
-    if (store !== undefined) return store.invokePlugin(name, method, given)
+    if (store !== undefined) return store[INVOKE_PLUGIN](name, method, given)
     const rejectNotReady = async (): Promise<never> => this.#find() as never
     return method.isStream ? new OperationStream(rejectNotReady) : rejectNotReady()
   }
 
-  override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#found()?.invokeMethod(name, given)
+  override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#found()?.[INVOKE_METHOD](name, given)
   }
 
   /** Based on the actual store as soon as the node runs. */

@@ -2,7 +2,7 @@
  * The store over the replicated log of this process. What a call does is declared in key-operations.ts and
  * cluster-operations.ts; this file checks its options and reports its start and end.
  *
- * `put`, `get` and `getEntry` have a fast path: the same steps as `invoke`, without an extra promise. While the events of calls
+ * `put`, `get` and `getEntry` have a fast path: the same steps as `INVOKE`, without an extra promise. While the events of calls
  * have listeners it costs one more object. A traced call takes the general path.
  */
 import type { Access, Caller } from '../api/hook-events.ts'
@@ -55,6 +55,7 @@ import { linearizable } from './txn/txn.ts'
 import { BufferRules } from './write/buffer-rules.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
 import { put as runPut } from './write/write.ts'
+import { AUTHORIZE_CALL, BEGIN_OTHER, INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, KEY_LOCKS } from './internal.ts'
 
 const ENTRIES = { name: 'entries', effect: 'read' } as const
 
@@ -109,7 +110,7 @@ export class Kv extends StoreMethods {
   }
 
   /** For transactions whose functions run in a client. */
-  get keyLocks(): KeyLocks {
+  get [KEY_LOCKS](): KeyLocks {
     return this.#parts.keyLocks
   }
 
@@ -132,7 +133,7 @@ export class Kv extends StoreMethods {
    * Checks whether the caller may do something other than a store call, such as a command or a route. The check reads
    * a linearizable state, so that a revoked token is refused.
    */
-  async authorizeCall(
+  async [AUTHORIZE_CALL](
     operation: string,
     access: readonly Access[],
     options?: CallOptions,
@@ -152,7 +153,7 @@ export class Kv extends StoreMethods {
   }
 
   /** Reports that something other than a store call has been admitted, and has begun. */
-  beginOther({ actor, target, ...called }: CalledVerb): BegunCall | undefined {
+  [BEGIN_OTHER]({ actor, target, ...called }: CalledVerb): BegunCall | undefined {
     const span = this.#events.startSpan(called.name, this.#caller, undefined)
     if (span === undefined && !this.#events.isWanted()) return undefined
     const record = callRecord(called, this.#caller)
@@ -257,7 +258,7 @@ export class Kv extends StoreMethods {
   }
 
   /** Any call of the store, by its declaration. */
-  override invoke(
+  override [INVOKE](
     operation: StoreOperation,
     first?: unknown,
     second?: unknown,
@@ -332,12 +333,12 @@ export class Kv extends StoreMethods {
   }
 
   /** An operation of a plugin. */
-  override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     this.#called ??= this.#asCalled()
     return this.#parts.operations.invoke(name, method, copyOptions(given), this.#called)
   }
 
-  override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+  override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
     return this.#parts.methods?.call(name, this, given)
   }
 

@@ -1,6 +1,6 @@
 /**
  * The methods of every store: on a node in this process, in a client, and for a plugin before the node runs. They are
- * derived from the declarations of the operations, and pass each call to `invoke` or `invokePlugin` of the store.
+ * derived from the declarations of the operations, and pass each call to `INVOKE` or `INVOKE_PLUGIN` of the store.
  *
  * The methods of plugins are on the same prototype, whichever store has the plugin: a class for each node would make every
  * call of the store slower. While a plugin is off, the errors of its methods say how to turn it on in the config.
@@ -12,6 +12,7 @@ import { keyOperations, runTxn, txn } from './key-operations.ts'
 import type { StoreOperation } from './operation.ts'
 import type { Cluster, Store } from '../api/store.ts'
 import { quote } from '../base/quote.ts'
+import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from './internal.ts'
 
 /**
  * The plugin of an operation, and whether it returns a stream: all that a store knows about operations that it lacks.
@@ -23,12 +24,14 @@ export interface PluginMethod {
 
 type Method = (...given: unknown[]) => unknown
 
+const GROUP = Symbol('group')
+
 abstract class Methods {
   /** Objects such as `db.cluster`, created on first access. */
-  readonly #groups = new Map<string, object>()
+  readonly #groups = new Map<string, object>();
 
   /** Runs a call of the store. The parameters precede the options. Never throws. */
-  abstract invoke(
+  abstract [INVOKE](
     operation: StoreOperation,
     first?: unknown,
     second?: unknown,
@@ -36,13 +39,13 @@ abstract class Methods {
   ): Promise<unknown>
 
   /** Runs an operation of a plugin: a promise, or a stream. Never throws. */
-  abstract invokePlugin(name: string, method: PluginMethod, given: unknown): unknown
+  abstract [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown
 
   /** Runs one of the `methods` of a plugin, in this process. Undefined if the store has none of that name. Never throws. */
-  abstract invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined
+  abstract [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined
 
   /** `db.cluster`, `db.tokens`: their methods work without `this`, too. */
-  group(name: string): object {
+  [GROUP](name: string): object {
     const known = this.#groups.get(name)
     if (known !== undefined) return known
     const methods = [...(groups.get(name) ?? [])].map(([own, method]) => [own, method.bind(this)])
@@ -54,7 +57,7 @@ abstract class Methods {
   }
 
   get cluster(): Cluster {
-    return this.group('cluster') as Cluster
+    return this[GROUP]('cluster') as Cluster
   }
 }
 
@@ -75,7 +78,7 @@ function define(name: string, method: Method): void {
   }
   if (group !== undefined) return
   const get = function (this: Methods): object {
-    return this.group(first)
+    return this[GROUP](first)
   }
   Object.defineProperty(Methods.prototype, first, { get, configurable: true })
 }
@@ -84,32 +87,29 @@ export const storeOperations: readonly StoreOperation[] = [...keyOperations, ...
 
 for (const operation of storeOperations) {
   define(operation.name, function (this: Methods, first, second, third) {
-    return this.invoke(operation, first, second, third)
+    return this[INVOKE](operation, first, second, third)
   })
 }
 define('txn', function (this: Methods, what, options) {
-  return this.invoke(typeof what === 'function' ? runTxn : txn, what, options)
+  return this[INVOKE](typeof what === 'function' ? runTxn : txn, what, options)
 })
 
 /** Has all methods of the store except `entries` and `with`, which subclasses implement. */
 export const StoreMethods = Methods as unknown as abstract new () => Methods & Store
 
 /**
- * Names that no operation of a plugin may have: properties of stores, nodes and clients, including internal ones, and those
- * that would make an object a promise.
+ * Names that no operation of a plugin may have: properties of stores, nodes and clients, and those that would make an object
+ * a promise.
  */
 export const ownNames: ReadonlySet<string> = new Set([
   ...storeOperations.map(({ name }) => name.split('.')[0]!),
   ...Object.getOwnPropertyNames(Methods.prototype),
   ...Object.getOwnPropertyNames(Object.prototype),
-  ...'entries with local ready plugin on closed close authorizeCall beginOther runCommand batch'.split(' '),
-  ...'forPlugins forClients socketPath attach attachSocket emitEvent emitLeader stop refusalOfClients callsUnderWay'.split(
-    ' ',
-  ),
-  ...'invoke invokePlugin invokeMethod describeVerbs pluginMetrics keyLocks clusterId stateReplaced'.split(
-    ' ',
-  ),
-  ...'appliedRevision isOwner'.split(' '),
+  ...'entries with local ready plugin on closed close isOwner'.split(' '),
+  // Internal members in earlier versions, whose clients could not call an operation of such a name.
+  ...`appliedRevision attach attachSocket authorizeCall batch beginOther callsUnderWay clusterId describeVerbs emitEvent
+    emitLeader forClients forPlugins group invoke invokeMethod invokePlugin keyLocks pluginMetrics refusalOfClients runCommand
+    socketPath stateReplaced stop`.split(/\s+/),
   ...'then catch finally toJSON'.split(' '),
 ])
 
@@ -125,7 +125,7 @@ export function addPluginMethod(name: string, method: PluginMethod): void {
   if (ownNames.has(name.split('.')[0]!)) return
   ofPlugins.set(name, method)
   define(name, function (this: Methods, ...given) {
-    return this.invokeMethod(name, given) ?? this.invokePlugin(name, method, given[0])
+    return this[INVOKE_METHOD](name, given) ?? this[INVOKE_PLUGIN](name, method, given[0])
   })
 }
 
@@ -137,7 +137,7 @@ export function addMethodsOfOffPlugins(off: OffPlugins | undefined): void {
 /** Calls an operation of a plugin, whose method was added by `addPluginMethod`. */
 export function callPlugin(store: Store, name: string, given: unknown): unknown {
   const method = ofPlugins.get(name)
-  if (method !== undefined) return (store as unknown as Methods).invokePlugin(name, method, given)
+  if (method !== undefined) return (store as unknown as Methods)[INVOKE_PLUGIN](name, method, given)
   const text = `no plugin that is on at this node has the operation ${quote(name)}`
   throw new ConcordError('PLUGIN_NOT_ENABLED', text, { details: { operation: name } })
 }

@@ -6,6 +6,7 @@ import type { AnyDefinition } from '../../core/host/definition.ts'
 import { commandsOf } from '../../core/host/verbs/operation-verb.ts'
 import type { FormattedResult, VerbDescription } from '../../core/host/verbs/verb-description.ts'
 import type { CommandCall, PluginCommand } from '../../core/plugin.ts'
+import { DESCRIBE_VERBS, RUN_COMMAND } from '../../core/store/internal.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { usedPlugin } from '../config/load/plugin-source.ts'
 import type { Cli } from './cli.ts'
@@ -15,7 +16,7 @@ import { CliError } from './failure.ts'
 /** None for a node of a version that does not describe its verbs. Rejects with the errors of connecting. */
 export const describedVerbs = (cli: Cli): Promise<readonly VerbDescription[]> =>
   withNode(cli, (node) =>
-    node.describeVerbs().catch((error: unknown) => {
+    node[DESCRIBE_VERBS]().catch((error: unknown) => {
       if (ConcordError.is(error) && error.code === 'INVALID_ARGUMENT') return []
       throw error
     }),
@@ -70,7 +71,7 @@ export async function runDescribed(
   { name, isText, hasText, hasProgress }: VerbDescription,
   call: Pick<CommandCall, 'arguments' | 'options' | 'signal'>,
 ): Promise<{ readonly result: unknown; readonly formatters: Formatters }> {
-  const answer = await node.runCommand(name, call, cli.output === 'table' ? 'table' : 'json')
+  const answer = await node[RUN_COMMAND](name, call, cli.output === 'table' ? 'table' : 'json')
   let last: FormattedResult | undefined
   const valueOf = (formatted: unknown): unknown => {
     // After a failover, a node of an older version may have answered.

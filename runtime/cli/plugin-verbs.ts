@@ -11,6 +11,7 @@ import { pluginCommands } from '../../core/host/host.ts'
 import { withoutReplaced } from '../../core/host/operations/fallbacks.ts'
 import { verbName } from '../../core/host/verbs/operation-verb.ts'
 import type { VerbDescription } from '../../core/host/verbs/verb-description.ts'
+import { RUN_COMMAND } from '../../core/store/internal.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { type Cli, seconds } from './cli.ts'
@@ -150,7 +151,7 @@ export async function runPluginVerb(
 
 async function runOnNode(node: RemoteStore, verb: VerbWithCode, parsed: Parsed): Promise<unknown> {
   const { signal } = new AbortController()
-  const result = await node.runCommand(verb.name, { ...parsed, signal }).catch((error: unknown) => {
+  const result = await node[RUN_COMMAND](verb.name, { ...parsed, signal }).catch((error: unknown) => {
     throw pluginOffError(error, verb)
   })
   return verb.progress !== undefined && isAsyncIterable(result) ? inDoubtWhenLost(verb.name, result) : result

@@ -28,6 +28,15 @@ import {
 } from '../../core/store/store-methods.ts'
 import type { Store, StoreDefaults } from '../../core/api/store.ts'
 import type { Entries, EntriesOptions, Entry, Key, TxnOperation } from '../../core/api/types.ts'
+import {
+  BATCH_LIMIT,
+  CLUSTER_ID,
+  DESCRIBE_VERBS,
+  INVOKE,
+  INVOKE_METHOD,
+  INVOKE_PLUGIN,
+  RUN_COMMAND,
+} from '../../core/store/internal.ts'
 import { decodeParams, decodeResult, encodeParams } from '../protocol/call-codec.ts'
 import {
   type NodeHello,
@@ -61,10 +70,6 @@ interface Served {
 }
 
 export class RemoteStore extends StoreMethods implements Remote {
-  /** Most keys in one call, by the node's config. */
-  readonly batch: number
-  /** Cluster of the node; undefined until it belongs to one. */
-  readonly clusterId: string | undefined
   readonly #calls: RemoteCalls
   readonly #hello: NodeHello
   readonly #methods: MethodRunner | undefined
@@ -78,9 +83,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     methods?: MethodRunner,
   ) {
     super()
-    const { offPlugins: off, batch, clusterId, operations } = hello
-    this.batch = batch
-    this.clusterId = clusterId
+    const { offPlugins: off, operations } = hello
     this.#hello = hello
     this.#methods = methods
     this.#operations = operations
@@ -89,6 +92,16 @@ export class RemoteStore extends StoreMethods implements Remote {
     const rules = rulesOf(client, hello)
     this.#calls = new RemoteCalls(client, rules, defaults, hello.frameBytes)
     this.with = (changed) => new RemoteStore(client, hello, checkDefaults(rules, defaults, changed), methods)
+  }
+
+  /** Most keys in one call, by the node's config. */
+  get [BATCH_LIMIT](): number {
+    return this.#hello.batch
+  }
+
+  /** Cluster of the node; undefined until it belongs to one. */
+  get [CLUSTER_ID](): string | undefined {
+    return this.#hello.clusterId
   }
 
   async close(): Promise<void> {
@@ -101,7 +114,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     return this.close()
   }
 
-  override invoke(operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
+  override [INVOKE](operation: StoreOperation, ...given: unknown[]): Promise<unknown> {
     const served: Served = {}
     return this.#traced(operation.name, given[0], () => this.#invoke(operation, given, served), served)
   }
@@ -177,11 +190,11 @@ export class RemoteStore extends StoreMethods implements Remote {
 
   // ------------------------------------------------------------------------------------ plugins
 
-  override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+  override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
     return this.#methods?.call(name, this, given)
   }
 
-  override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     // Another node in this process may have a plugin with an operation of that name, and of the other kind.
     if (!(this.#operations?.[name] ?? method).isStream)
       return this.#traced(name, undefined, () => this.#result(name, method, given))
@@ -265,7 +278,7 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   /** The verbs of the node's plugins. @throws `INVALID_ARGUMENT` - the node's version does not describe them. */
-  async describeVerbs(): Promise<readonly VerbDescription[]> {
+  async [DESCRIBE_VERBS](): Promise<readonly VerbDescription[]> {
     const call = this.#calls.check({}, OPTIONS.call)
     const reply = await this.#calls.send({ method: 'verbs', fields: {}, call, isWrite: false })
     return valueIfAny(reply.values, (reply.head as { readonly result?: unknown }).result) as VerbDescription[]
@@ -275,7 +288,7 @@ export class RemoteStore extends StoreMethods implements Remote {
    * Runs a command of a plugin on the node. A stream there becomes a stream here. Has no deadline, unless the
    * store has a `timeoutMs` of its own. With a `format`, the node returns `FormattedResult`s.
    */
-  async runCommand(
+  async [RUN_COMMAND](
     name: string,
     { arguments: given, options: flags, signal }: Pick<CommandCall, 'arguments' | 'options' | 'signal'>,
     format?: ResultFormat,

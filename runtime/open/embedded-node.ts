@@ -33,9 +33,11 @@ import type { Clock, Failure, Timer } from '../../core/ports.ts'
 import type { LocalReads, Store } from '../../core/api/store.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import type { CallOptions, Closed, Status } from '../../core/api/types.ts'
+import type { EndpointNode } from '../server/methods.ts'
 import type { Endpoint } from '../server/socket-server.ts'
 import type { Sessions } from '../server/sessions.ts'
 import { VERSION } from '../../core/base/version.ts'
+import { CONTROL } from '../../core/store/internal.ts'
 
 /** The events of `db.on`. */
 export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
@@ -102,11 +104,39 @@ export function checkListener(event: keyof ConcordEvents, fn: unknown): void {
 export const nodeListeners = <Events>(log: Log): Listeners<Events> =>
   new Listeners((err, event) => log.error({ err, event }, 'a listener of db.on failed'))
 
-export class OpenNode extends Kv implements Concord {
-  readonly closed: Promise<Closed>
+/** What the code that opens, shares or tests a node uses, and applications do not see. */
+export interface NodeControl {
+  /** Plugins may still use the store to finish their work when calls of all others are refused. */
   readonly forPlugins: Kv
   /** For clients in other processes. */
-  readonly forClients: Kv & Pick<PluginHost, 'runCommand' | 'describeVerbs'>
+  readonly forClients: EndpointNode
+  /** The error for clients in other processes, if they are refused, as far as is known yet. */
+  readonly refusalOfClients: ConcordError | undefined
+  /** See `NodeFigures.calls.underWay`. */
+  readonly callsUnderWay: number
+  /** For `testCluster`, whose nodes record them without an exporter. */
+  readonly pluginMetrics: readonly DeclaredMetric[]
+  /** The revision of the store, as applied on this node. */
+  readonly appliedRevision: number
+  /** The socket at which other processes reach this node. */
+  readonly socketPath: string | undefined
+  /** Adds the sessions of clients, which close with the node. */
+  attach(sessions: Sessions): void
+  /** Adds the endpoint, which closes with the node, before its directory is released. */
+  attachSocket(endpoint: Endpoint | undefined): void
+  /** Takes over the connection of the application, if that runs on another thread. Hooks see its calls as the application's. */
+  acceptApplication(socket: Socket): void
+  /** Called after a restore, or a snapshot from the leader. */
+  stateReplaced(): void
+  emitLeader(event: ConcordEvents['leader']): void
+  emitStall(event: ConcordEvents['stall']): void
+  /** Never rejects. May be called again. */
+  stop(why: Closed): Promise<void>
+}
+
+export class OpenNode extends Kv implements Concord {
+  readonly closed: Promise<Closed>
+  readonly #control: NodeControl
   readonly #parts: NodeParts
   /** The plugin that holds the tokens, if the config turns it neither on nor off. */
   readonly #forgottenPlugin: string | undefined
@@ -160,8 +190,7 @@ export class OpenNode extends Kv implements Concord {
       status: (reader: StatusReader) => this.#status(id, reader),
     }
     super({ ...shared, refusal: () => this.#refusal() })
-    // Plugins may still use the store to finish their work when calls of all others are refused.
-    this.forPlugins = new Kv({
+    const forPlugins = new Kv({
       ...shared,
       rules: { ...rules, caller: 'plugin' },
       refusal: () => this.#unguarded(),
@@ -171,10 +200,7 @@ export class OpenNode extends Kv implements Concord {
       rules: { ...rules, caller: 'client' },
       refusal: () => this.#refusal(),
     })
-    this.forClients = Object.assign(forClients, {
-      runCommand: this.runCommand,
-      describeVerbs: this.describeVerbs,
-    })
+    this.#control = OpenNode.#controlOf(this, forPlugins, withVerbs(forClients, host))
     this.#readers = new OpenReaders(parts.clock, iterators)
     this.#monitor = shared.monitor
     this.#parts = parts
@@ -211,12 +237,13 @@ export class OpenNode extends Kv implements Concord {
 
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
     checkListener(event, fn)
-    const missed = event === 'ready' && this.#wasReady ? { revision: this.appliedRevision } : undefined
+    const missed =
+      event === 'ready' && this.#wasReady ? { revision: this.#control.appliedRevision } : undefined
     return this.#listeners.add(event, fn, missed as ConcordEvents[E] | undefined)
   }
 
   close(): Promise<void> {
-    const stop = (): Promise<void> => this.stop({ reason: 'closed' })
+    const stop = (): Promise<void> => this.#control.stop({ reason: 'closed' })
     // Before the node refuses calls: an operation of a plugin may consist of several.
     const dismiss = (): Promise<void> => this.#sessions?.dismissStandbys()?.then(stop) ?? stop()
     return (this.#closing ??= this.#parts.methods.close()?.then(dismiss) ?? dismiss())
@@ -226,82 +253,61 @@ export class OpenNode extends Kv implements Concord {
     return this.close()
   }
 
-  /** Runs a plugin's verb of the command line on this node. */
-  runCommand: PluginHost['runCommand'] = (name, call) => this.#parts.host.runCommand(name, call)
-
-  describeVerbs: PluginHost['describeVerbs'] = () => this.#parts.host.describeVerbs()
-
-  /** See `NodeFigures.calls.underWay`. */
-  get callsUnderWay(): number {
-    return this.#events.underWay
+  get [CONTROL](): NodeControl {
+    return this.#control
   }
 
-  /** For `testCluster`, whose nodes record them without an exporter. */
-  get pluginMetrics(): readonly DeclaredMetric[] {
-    return this.#parts.host.metrics.all
+  static #controlOf(node: OpenNode, forPlugins: Kv, forClients: EndpointNode): NodeControl {
+    return {
+      forPlugins,
+      forClients,
+      get refusalOfClients() {
+        return node.#unguarded()
+      },
+      get callsUnderWay() {
+        return node.#events.underWay
+      },
+      get pluginMetrics() {
+        return node.#parts.host.metrics.all
+      },
+      get appliedRevision() {
+        return node.#replicatedLog.machine.revision
+      },
+      get socketPath() {
+        return node.#endpoint?.path
+      },
+      attach(sessions) {
+        node.#sessions = sessions
+        void node.#stopping?.then(() => sessions.close())
+      },
+      attachSocket(endpoint) {
+        node.#endpoint = endpoint
+        void node.#stopping?.then(() => endpoint?.close())
+      },
+      acceptApplication(socket) {
+        node.#sessions!.accept(socket, true, withVerbs(node.with({}), node.#parts.host))
+      },
+      stateReplaced: () => node.#readers.replaced(),
+      emitLeader: (event) => node.#emitLeader(event),
+      emitStall(event) {
+        node.#parts.host.hooks.stall.call(event)
+        node.#listeners.emit('stall', event)
+      },
+      stop: (why) => (node.#stopping ??= node.#stop(why)),
+    }
   }
 
-  /** The revision of the store, as applied on this node. */
-  get appliedRevision(): number {
-    return this.#replicatedLog.machine.revision
-  }
-
-  /** The socket at which other processes reach this node. */
-  get socketPath(): string | undefined {
-    return this.#endpoint?.path
-  }
-
-  /** Adds the sessions of clients, which close with the node. */
-  attach(sessions: Sessions): void {
-    this.#sessions = sessions
-    if (this.#stopping !== undefined) void this.#stopping.then(() => sessions.close())
-  }
-
-  /**
-   * Takes over the connection of the application, if that runs on another thread. Hooks see its calls as the application's.
-   * Static, because the name of a method would no longer be free for operations of plugins.
-   */
-  static acceptApplication(node: OpenNode, socket: Socket): void {
-    node.#sessions!.accept(socket, true, node)
-  }
-
-  /** Adds the endpoint, which closes with the node, before its directory is released. */
-  attachSocket(endpoint: Endpoint | undefined): void {
-    this.#endpoint = endpoint
-    if (this.#stopping !== undefined) void this.#stopping.then(() => endpoint?.close())
-  }
-
-  /** Called after a restore, or a snapshot from the leader. */
-  stateReplaced(): void {
-    this.#readers.replaced()
-  }
-
-  emitLeader(event: ConcordEvents['leader']): void {
+  #emitLeader(event: ConcordEvents['leader']): void {
     this.#parts.host.hooks.leader.call(event)
-    this.emitEvent('leader', event)
+    this.#listeners.emit('leader', event)
     if (this.#wasReady || event.leader === null) return
     this.#wasReady = true
-    this.emitEvent('ready', { revision: this.#replicatedLog.machine.revision })
-  }
-
-  emitEvent<E extends keyof ConcordEvents>(event: E, payload: ConcordEvents[E]): void {
-    if (event === 'stall') this.#parts.host.hooks.stall.call(payload as ConcordEvents['stall'])
-    this.#listeners.emit(event, payload)
-  }
-
-  stop(why: Closed): Promise<void> {
-    this.#stopping ??= this.#stop(why)
-    return this.#stopping
+    this.#listeners.emit('ready', { revision: this.#control.appliedRevision })
   }
 
   #refusal(): Error | undefined {
     if (this.#stopping === undefined) return this.#unguarded()
     return new ConcordError('STOPPED', 'this node is closed or closing', { cause: this.#lastError })
-  }
-
-  /** The error for clients in other processes, if they are refused, as far as is known yet. */
-  get refusalOfClients(): ConcordError | undefined {
-    return this.#unguarded()
   }
 
   /**
@@ -357,7 +363,7 @@ export class OpenNode extends Kv implements Concord {
     await withStepTimeout(clock, (answered) =>
       this.#release(why.error === undefined, report, answered),
     ).catch(report)
-    this.emitEvent('stopped', why)
+    this.#listeners.emit('stopped', why)
     nodeLog.flush()
   }
 
@@ -427,6 +433,13 @@ export class OpenNode extends Kv implements Concord {
     }
   }
 }
+
+/** Adds the verbs of the command line to a store that only sessions use. */
+const withVerbs = (store: Kv, host: PluginHost): EndpointNode =>
+  Object.assign<Kv, Omit<EndpointNode, keyof Kv>>(store, {
+    runCommand: (name, call) => host.runCommand(name, call),
+    describeVerbs: () => host.describeVerbs(),
+  })
 
 /** Time limit of each step: a disk may be slow under load, but one that hangs must not keep a node from closing. */
 const SILENCE_MS = 30_000

@@ -19,6 +19,7 @@ import type { Kv } from '../../core/store/kv.ts'
 import type { Sessions } from '../server/sessions.ts'
 import type { ReadBudget } from '../../core/store/read-budget.ts'
 import { ReadMemory } from '../../core/store/read-memory.ts'
+import { AUTHORIZE_CALL, BEGIN_OTHER, CONTROL, KEY_LOCKS } from '../../core/store/internal.ts'
 import type { OpenNode } from './embedded-node.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { lockPluginDirectory } from './plugin-directories.ts'
@@ -59,13 +60,13 @@ export function hostPortsOf(
   return {
     node: description,
     clock,
-    store: () => new LazyStore((): Kv => running().forPlugins),
+    store: () => new LazyStore((): Kv => running()[CONTROL].forPlugins),
     applicationStore: new LazyStore(running),
     space: stateOf,
     stateFor: (plugin, authority) => stateOf(plugin).onBehalfOf(authority),
     authorize: async (operation, access, token) => {
       const options = hasTokens() ? { token: token ?? '' } : {}
-      const { request, whileAuthorized } = await running().forClients.authorizeCall(
+      const { request, whileAuthorized } = await running()[CONTROL].forClients[AUTHORIZE_CALL](
         operation,
         access,
         options,
@@ -74,13 +75,17 @@ export function hostPortsOf(
     },
     begin: (called, by) => {
       const { node } = opening
-      const stores = { application: node, client: node?.forClients, plugin: node?.forPlugins }
-      return stores[by]?.beginOther(called)
+      const stores = {
+        application: node,
+        client: node?.[CONTROL].forClients,
+        plugin: node?.[CONTROL].forPlugins,
+      }
+      return stores[by]?.[BEGIN_OTHER](called)
     },
     contactMs: () => opening.log?.contactMs() ?? Infinity,
     figures: () => {
-      const { keyLocks, callsUnderWay } = running()
-      const { reruns, waiting } = keyLocks
+      const { callsUnderWay } = running()[CONTROL]
+      const { reruns, waiting } = running()[KEY_LOCKS]
       return { ...log().figures(), calls: { underWay: callsUnderWay }, transactions: { reruns, waiting } }
     },
     changes: () => {
@@ -103,7 +108,7 @@ export function hostPortsOf(
         nextId: () => entropy.id(),
         clusterId: () => opening.storage?.identity.clusterId || undefined,
         admit: async (operation, token) =>
-          running().forClients.authorizeCall(operation, ADMIN, hasTokens() ? { token } : {}),
+          running()[CONTROL].forClients[AUTHORIZE_CALL](operation, ADMIN, hasTokens() ? { token } : {}),
       }),
     indexes: (plugin) => pluginIndexes(plugin, log),
     sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,
@@ -114,7 +119,7 @@ export function hostPortsOf(
 function endpointOf(opening: OpeningNode): EndpointPort {
   return Object.freeze({
     get refusal() {
-      return opening.node?.refusalOfClients ?? present(opening.sessions).refusal
+      return opening.node?.[CONTROL].refusalOfClients ?? present(opening.sessions).refusal
     },
     accept: (socket: Socket) => present(opening.sessions).accept(socket, false),
     memoryFor: (client: string) => new ReadMemory(opening.reads, client, true),

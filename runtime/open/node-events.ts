@@ -12,6 +12,7 @@ import type { Log } from '../../core/host/context-types.ts'
 import type { Clock } from '../../core/ports.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import type { Membership } from '../../core/raft/index.ts'
+import { CONTROL, KEY_LOCKS } from '../../core/store/internal.ts'
 
 /** Between two `cluster.status` events. */
 const STATUS_MS = 10_000
@@ -59,19 +60,20 @@ export function nodeListener({
     applied: (entry, revision, changes, replay) =>
       hooks.applied.call(appliedBatch(entry, changes, revision, replay)),
     conflicts: (keys) => {
-      for (const key of keys) node()?.keyLocks.failed(key)
+      for (const key of keys) node()?.[KEY_LOCKS].failed(key)
     },
     leadership: ({ role, term, leader, established }) => {
       if (hasElections) log.info({ role, term, leader, established }, 'leadership')
       if (change.isWanted) change.emit({ role, term, leader })
       if (established) peering?.leads()
       // Plugins and listeners get the event of a leader only when it can commit.
-      if (role !== 'leader' || established) node()?.emitLeader({ leader, term, isSelf: leader === id })
+      if (role !== 'leader' || established)
+        node()?.[CONTROL].emitLeader({ leader, term, isSelf: leader === id })
     },
     stall: (durationMs) => {
       log.warn({ durationMs: Math.round(durationMs) }, 'the event loop was blocked')
       if (stall.isWanted) stall.emit({ durationMs })
-      node()?.emitEvent('stall', { durationMs })
+      node()?.[CONTROL].emitStall({ durationMs })
     },
     snapshot: ({ meta, sizeBytes, durationMs }) => {
       log.info({ index: meta.index, sizeBytes, durationMs: Math.round(durationMs) }, 'snapshot taken')
@@ -120,13 +122,13 @@ export function nodeListener({
     sliceDisagreed: (plugin, why) =>
       log.warn({ plugin }, `replicated options of plugins.${plugin} are not in effect: ${why}`),
     installed: ({ meta: { index }, sizeBytes, durationMs }) => {
-      node()?.stateReplaced()
+      node()?.[CONTROL].stateReplaced()
       const text = hasElections ? 'caught up from a snapshot' : 'caught up by a snapshot'
       log.info({ index, durationMs: Math.round(durationMs) }, text)
       if (installed.isWanted) installed.emit({ index, sizeBytes, durationMs })
     },
     restored: (done) => {
-      node()?.stateReplaced()
+      node()?.[CONTROL].stateReplaced()
       log.info({ ...done }, 'keys restored from a backup')
       if (restored.isWanted) restored.emit(done)
     },
@@ -141,7 +143,7 @@ export function nodeListener({
       }
       if (pluginFailed.isWanted) pluginFailed.emit({ plugin, hook: `slice.${step}`, message: error.message })
     },
-    failed: (error) => void node()?.stop({ reason: 'failed', error }),
+    failed: (error) => void node()?.[CONTROL].stop({ reason: 'failed', error }),
   }
 }
 

@@ -11,6 +11,7 @@ import type { Machine } from '../../core/machine/index.ts'
 import type { Clock } from '../../core/ports.ts'
 import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
+import { CONTROL } from '../../core/store/internal.ts'
 import type { OpenNode } from './embedded-node.ts'
 
 export interface SessionsParts {
@@ -34,7 +35,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
   const { config, clock, host, log, telemetry, node, machine, contactMs, clusterId } = parts
   const { limits, timeoutMs, reads } = config
   return new Sessions({
-    node: node.forClients,
+    node: node[CONTROL].forClients,
     clock,
     hello: {
       version: VERSION,

@@ -35,6 +35,7 @@ import { memoryUse } from '../../core/machine/memory-use.ts'
 import { ReadBudget } from '../../core/store/read-budget.ts'
 import { addMethodsOfOffPlugins } from '../../core/store/store-methods.ts'
 import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
+import { CONTROL } from '../../core/store/internal.ts'
 import type { LogParts, OpenedLog } from './log-parts.ts'
 import { openRaftLog } from './raft-log.ts'
 import { type SystemPorts, outside, systemPorts } from '../system/system-ports.ts'
@@ -256,10 +257,10 @@ class NodeBuilder {
       contactMs: () => log.contactMs(),
       clusterId: () => storage.identity.clusterId || undefined,
     }))
-    node.attach(sessions)
+    node[CONTROL].attach(sessions)
     await host.ready()
     const endpoint = await this.#openEndpoint(storage, sessions)
-    node.attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(sessions)))
+    node[CONTROL].attachSocket(endpoint ?? (await this.#openTemporaryEndpoint(sessions)))
     storage.watch?.(endpoint === undefined ? [] : [endpoint], (files, error) => {
       if (error === undefined)
         nodeLog.log.warn(`another process deleted ${files}; the node has created them again`)
@@ -346,6 +347,8 @@ function checkClusterName({ clusterName }: IdentityStore, config: ResolvedConfig
 function recordClusterName(identity: IdentityStore, name: string, node: OpenNode): void {
   if (identity.clusterName !== undefined) return
   node.on('ready', () => {
-    identity.update({ clusterName: name }).catch((error: Error) => node.stop({ reason: 'failed', error }))
+    identity
+      .update({ clusterName: name })
+      .catch((error: Error) => node[CONTROL].stop({ reason: 'failed', error }))
   })
 }

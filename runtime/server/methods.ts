@@ -19,6 +19,7 @@ import type { Iterators } from './iterators.ts'
 import { type Answer, type Page, type RequestHead, setAsideIfAny, valueAt } from '../protocol/messages.ts'
 import { decodeParams, record, encodeResult } from '../protocol/call-codec.ts'
 import { quote } from '../../core/base/quote.ts'
+import { INVOKE } from '../../core/store/internal.ts'
 
 /** The part of a node that the endpoint needs. */
 export type EndpointNode = Kv & Pick<PluginHost, 'runCommand' | 'describeVerbs'>
@@ -73,7 +74,7 @@ function callStore(operation: StoreOperation, request: Request): Promise<unknown
   const reading = operation.name === 'txn' && !isTxnWrite(head) ? conditionReads.get(head['for']) : undefined
   const send = (timeoutMs?: number): Promise<unknown> => {
     params[operation.arity] = timeoutMs === undefined ? given : { ...given, timeoutMs }
-    return node.invoke(reading ?? operation, params[0], params[1], params[2])
+    return node[INVOKE](reading ?? operation, params[0], params[1], params[2])
   }
   const takesLocks = head['turn'] !== undefined && operation.result === 'txn'
   return takesLocks ? withLocks(request, params[0], send) : send()

@@ -41,6 +41,7 @@ import { RequestTable } from '../protocol/request-table.ts'
 import { Iterators } from './iterators.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
+import { KEY_LOCKS } from '../../core/store/internal.ts'
 import { type EndpointNode, type Request, methodOf, releasesSignal } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
 import { UnsentAnswers } from './unsent-answers.ts'
@@ -158,7 +159,7 @@ export class ClientSession {
       socket.destroy()
     })
     this.#iterators = new Iterators(this.#encoder, options.clock, options.iteratorIdleMs)
-    this.#locks = new ClientLocks(options.node.keyLocks, options.clock)
+    this.#locks = new ClientLocks(options.node[KEY_LOCKS], options.clock)
     socket.unref()
     socket.setTimeout(SILENCE_MS)
     socket.on('data', (chunk) => {

@@ -28,6 +28,7 @@ import { OPTIONS, checkCall, checkDefaults } from '../../core/store/call-options
 import type { Kv } from '../../core/store/kv.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../core/store/store-methods.ts'
+import { CONTROL, INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.ts'
 import { EndpointClient } from '../client/client.ts'
 import { dialerOf } from '../client/dialer.ts'
 import { sendWithFailover } from '../client/failover.ts'
@@ -196,7 +197,7 @@ class SharedStore extends StoreMethods {
     const { closedClient, clientWrites } = this.#usage
     if (node === undefined || closedClient !== undefined || clientWrites > 0) return undefined
     if (this.#direct?.node !== node)
-      this.#direct = { node, store: withDefaults(node.forClients, this.#defaults) }
+      this.#direct = { node, store: withDefaults(node[CONTROL].forClients, this.#defaults) }
     return this.#direct.store
   }
 
@@ -221,7 +222,7 @@ class SharedStore extends StoreMethods {
     return (this.#directStore() ?? this.#remoteStore()).entries<T>(options)
   }
 
-  override invoke(
+  override [INVOKE](
     operation: StoreOperation,
     first?: unknown,
     second?: unknown,
@@ -230,15 +231,15 @@ class SharedStore extends StoreMethods {
     const direct = this.#directStore()
     // The function of a transaction may run for long, and has no place in the order of writes.
     const isWrite = operation.effect !== 'read' && typeof first !== 'function'
-    const call = (direct ?? this.#remoteStore()).invoke(operation, first, second, third)
+    const call = (direct ?? this.#remoteStore())[INVOKE](operation, first, second, third)
     return this.#usage.trackCall(call, isWrite && direct === undefined)
   }
 
-  override invokePlugin(name: string, method: PluginMethod, given: unknown): unknown {
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     const offered = this.#access.hello.operations?.[name]
     const direct = offered?.isStream === false && !hasCode(given) ? this.#directStore() : undefined
     const input = offered?.isResumable === true ? this.#fromCurrentRevision(given) : given
-    const result = (direct ?? this.#remoteStore()).invokePlugin(name, method, input)
+    const result = (direct ?? this.#remoteStore())[INVOKE_PLUGIN](name, method, input)
     if (result instanceof OperationStream) return this.#usage.trackStream(result)
     // A read with a deadline of its own may wait for long, and must not delay `close`.
     const isLongRead = offered?.effect === 'read' && offered.timeoutMs !== undefined
@@ -246,7 +247,7 @@ class SharedStore extends StoreMethods {
     return isLongRead ? result : this.#usage.trackCall(result as Promise<unknown>, isClientWrite)
   }
 
-  override invokeMethod(name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+  override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
     return this.#usage.parts.methods.call(name, this, given)
   }
 
@@ -255,7 +256,7 @@ class SharedStore extends StoreMethods {
     const { node } = this.#access
     const isInput = typeof given === 'object' && given !== null && !Array.isArray(given)
     if (node === undefined || !isInput || !beginsAtCall(given as StreamInput)) return given
-    return { ...given, after: node.appliedRevision }
+    return { ...given, after: node[CONTROL].appliedRevision }
   }
 }
 

@@ -9,6 +9,7 @@ import { Backoff, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
 import type { Log } from '../../core/host/context-types.ts'
+import { CONTROL } from '../../core/store/internal.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { dialPath, ignoreFailedWrites } from '../system/local-socket.ts'
 import type { StartAct } from '../open/accept-loss.ts'
@@ -209,7 +210,7 @@ async function openOn(storage: NodeStorage, config: ResolvedConfig, act: StartAc
     if (!isHandedOver) await storage.close(false)
     throw error
   })
-  if (node.socketPath !== undefined) return node
+  if (node[CONTROL].socketPath !== undefined) return node
   await node.close()
   const text = `shared: the node cannot create its socket, in ${storage.dir} or in the temporary directory; its log has the reason`
   throw new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied' })

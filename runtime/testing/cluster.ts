@@ -9,6 +9,7 @@ import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Concord, OpenNode } from '../open/embedded-node.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import { didYouMean } from '../../core/base/hints.ts'
+import { CONTROL } from '../../core/store/internal.ts'
 import { MemoryNetwork } from '../transport/memory.ts'
 import type { Clocks } from './clocks.ts'
 import { Computer, DIRECTORY } from './computer.ts'
@@ -147,7 +148,8 @@ export class TestCluster implements AsyncDisposable {
       get db() {
         return db()
       },
-      metric: (metric, labels) => metricValueIn(this.#runningAt(name).node.pluginMetrics)(metric, labels),
+      metric: (metric, labels) =>
+        metricValueIn(this.#runningAt(name).node[CONTROL].pluginMetrics)(metric, labels),
     }
   }
 
@@ -194,7 +196,7 @@ export class TestCluster implements AsyncDisposable {
 
   async #agreedLeader(): Promise<string | undefined> {
     const awake = [...this.#running].filter(([name]) => !this.#computer(name).isPaused)
-    const statuses = await Promise.all(awake.map(([, { node }]) => node.forPlugins.status()))
+    const statuses = await Promise.all(awake.map(([, { node }]) => node[CONTROL].forPlugins.status()))
     const leads = statuses.filter(({ role }) => role === 'leader').sort((a, b) => b.term - a.term)[0]
     if (leads === undefined) return undefined
     const voters = leads.members.filter(({ role }) => role === 'voter')

@@ -5,25 +5,25 @@ import type { Log } from '../../core/host/context-types.ts'
 import { type ConcordEvents, checkListener, nodeListeners } from '../open/embedded-node.ts'
 import { type OwnedNode, refusedLocal, refusedPlugin } from '../shared/handle.ts'
 
-export class ForwardedNode implements OwnedNode {
-  readonly local = refusedLocal('thread')
+export class ForwardedNode {
   readonly #closed = Promise.withResolvers<Closed>()
   readonly #listeners: Listeners<ConcordEvents>
   #ready: object | undefined
+  /** What the application gets. */
+  readonly owned: OwnedNode = {
+    local: refusedLocal('thread'),
+    closed: this.#closed.promise,
+    plugin() {
+      throw refusedPlugin('thread')
+    },
+    on: (event, fn) => this.#on(event, fn),
+  }
 
   constructor(log: Log) {
     this.#listeners = nodeListeners(log)
   }
 
-  get closed(): Promise<Closed> {
-    return this.#closed.promise
-  }
-
-  plugin(): never {
-    throw refusedPlugin('thread')
-  }
-
-  on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
+  #on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
     checkListener(event, fn)
     const missed = event === 'ready' ? this.#ready : undefined
     return this.#listeners.add(event, fn, missed as ConcordEvents[E] | undefined)

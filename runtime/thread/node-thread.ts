@@ -6,6 +6,7 @@ import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { systemPorts } from '../system/system-ports.ts'
+import type { OwnedNode } from '../shared/handle.ts'
 import { ForwardedNode } from './forwarded-node.ts'
 import { type FromThread, type ThreadStart, type ToThread, decodeClosed } from './messages.ts'
 
@@ -25,14 +26,14 @@ export class NodeThread {
   result: Closed | undefined
   readonly #worker: Worker
   readonly #log: Log
-  readonly #onNode: (node: ForwardedNode) => void
+  readonly #onNode: (node: OwnedNode) => void
   readonly #started = Promise.withResolvers<void>()
   readonly #ended = Promise.withResolvers<Closed>()
   readonly #exited = Promise.withResolvers<void>()
   #isClosing = false
 
   /** @throws `UNSUPPORTED` - no thread can be started. */
-  constructor(start: ThreadStart, log: Log, onNode: (node: ForwardedNode) => void) {
+  constructor(start: ThreadStart, log: Log, onNode: (node: OwnedNode) => void) {
     this.#log = log
     this.#onNode = onNode
     this.#worker = startWorker(start)
@@ -76,7 +77,8 @@ export class NodeThread {
     switch (message.kind) {
       case 'nodeOpened':
         this.#worker.ref()
-        return this.#onNode((this.node = new ForwardedNode(this.#log)))
+        this.node = new ForwardedNode(this.#log)
+        return this.#onNode(this.node.owned)
       case 'event':
         return this.node?.emit(message.event, message.payload)
       case 'nodeClosed':

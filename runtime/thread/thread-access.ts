@@ -59,7 +59,7 @@ export class ThreadAccess implements JoinableAccess {
   }
 
   get owned(): OwnedNode | undefined {
-    return this.#thread.node
+    return this.#thread.node?.owned
   }
 
   get ended(): Promise<Closed> {

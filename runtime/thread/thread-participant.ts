@@ -47,7 +47,7 @@ export class ThreadParticipant implements JoinableAccess {
   }
 
   get owned(): OwnedNode | undefined {
-    return this.#thread.node
+    return this.#thread.node?.owned
   }
 
   onOwner(listener: (node: OwnedNode) => void): () => void {

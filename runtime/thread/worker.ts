@@ -1,9 +1,10 @@
 /** The entry of the node's thread. With `shared` it takes part like a process of its own, and runs the node when it is its turn. */
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import type { Closed } from '../../core/api/types.ts'
+import { CONTROL } from '../../core/store/internal.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import { OpenNode } from '../open/embedded-node.ts'
+import type { OpenNode } from '../open/embedded-node.ts'
 import { openResolved } from '../open/open.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { Participant } from '../shared/participant.ts'
@@ -57,7 +58,7 @@ async function runAlone(config: ResolvedConfig): Promise<Handler> {
   announce(node)
   void node.closed.then(end)
   return (message) => {
-    if (message.kind === 'connect') OpenNode.acceptApplication(node, socketOver(message.port))
+    if (message.kind === 'connect') node[CONTROL].acceptApplication(socketOver(message.port))
     else if (message.kind === 'close') void node.close()
   }
 }

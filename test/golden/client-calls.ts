@@ -2,6 +2,7 @@
  * A call of every method of the store and the cluster, for the conversation in client.jsonl: the earlier client made
  * them in this order, on an empty node with the plugin `tickets`, and so does the test.
  */
+import { RUN_COMMAND } from '../../core/store/internal.ts'
 import type { Remote } from '../../runtime/index.ts'
 
 const date = new Date('2026-01-31T12:00:00.000Z')
@@ -18,11 +19,11 @@ async function taken(records: AsyncIterable<unknown>): Promise<unknown[]> {
 
 /** The verbs of plugins, which the command line runs. */
 interface Verbs {
-  runCommand(name: string, call: object): Promise<unknown>
+  [RUN_COMMAND](name: string, call: object): Promise<unknown>
 }
 
 const verb = (db: Remote, name: string, given: object): Promise<unknown> =>
-  (db as unknown as Verbs).runCommand(name, { arguments: given, options: {}, signal: undefined })
+  (db as unknown as Verbs)[RUN_COMMAND](name, { arguments: given, options: {}, signal: undefined })
 
 export const calls: readonly (readonly [name: string, call: (db: Remote) => Promise<unknown>])[] = [
   ['put', (db) => db.put('a', { at: date, bytes: new Uint8Array([1, 2]), id: 1n }, { requestId: 'r1' })],

@@ -14,6 +14,7 @@ import {
   writeMessage,
 } from '../../runtime/protocol/frames.ts'
 import type { NodeHello } from '../../runtime/protocol/messages.ts'
+import { CONTROL } from '../../core/store/internal.ts'
 import { ReadBudget } from '../../core/store/read-budget.ts'
 import { Sessions } from '../../runtime/server/sessions.ts'
 import { writeEndpointFile } from '../../runtime/protocol/socket-path.ts'
@@ -54,8 +55,9 @@ export async function listening(t: TestContext, options: ListeningOptions = {}):
   const complaints: string[] = []
   const log = { warn: (fields: { readonly reason?: string }) => void complaints.push(fields.reason ?? '') }
   const { connections = 64, frameBytes = 4 * 1024 * 1024, iteratorIdleMs, inFlight } = options
+  const { runCommand, describeVerbs } = node[CONTROL].forClients
   const sessions = new Sessions({
-    node,
+    node: Object.assign(node, { runCommand, describeVerbs }),
     clock: systemPorts.clock,
     hello: {
       version: 'test',

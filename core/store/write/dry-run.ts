@@ -31,6 +31,7 @@ import { readAccess } from '../read.ts'
 import type { StoreMethods } from '../store-methods.ts'
 import { checkTxn } from '../txn/conditions.ts'
 import { writeAccess } from './write.ts'
+import { INVOKE } from '../internal.ts'
 
 /** A run takes a few hundred bytes, except the one that has the copy. */
 const MAX_RUNS = 10_000
@@ -57,7 +58,7 @@ export class DryRun {
    * unique indexes and the rules of plugins. The keys in `compare` need the permission `read`, and are not compared.
    */
   async check(request: Pick<TxnRequest, 'compare' | 'success'>): Promise<void> {
-    const { id, hasSkippedRules } = (await this.#store.invoke(dryRun, request, this.#id)) as Checked
+    const { id, hasSkippedRules } = (await this.#store[INVOKE](dryRun, request, this.#id)) as Checked
     this.#id = id
     this.hasSkippedRules ||= hasSkippedRules
   }

@@ -5,6 +5,7 @@
 import { isUint8Array } from 'node:util/types'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import { ConcordError } from '../../../core/errors.ts'
+import { BATCH_LIMIT } from '../../../core/store/internal.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { type Cli, seconds, whole } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
@@ -166,14 +167,14 @@ class Load {
 
   async clean(): Promise<void> {
     const keys = Array.from({ length: KEYS }, (_, at) => this.#key(at))
-    const { batch } = this.#node
+    const batch = this.#node[BATCH_LIMIT]
     for (let at = 0; at < keys.length; at += batch) await this.#node.deleteMany(keys.slice(at, at + batch))
   }
 
   /** Values in one `putMany`: at most 1 MiB together, and at least one. */
   #step(): number {
     const { value } = this.#plan
-    return Math.max(1, Math.min(this.#node.batch, Math.floor((1024 * 1024) / (value.length + 64))))
+    return Math.max(1, Math.min(this.#node[BATCH_LIMIT], Math.floor((1024 * 1024) / (value.length + 64))))
   }
 
   #key(n: number): string {

@@ -4,6 +4,7 @@
  * the terminal.
  */
 import { readSync } from 'node:fs'
+import { CONTROL } from '../../../core/store/internal.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { openResolved } from '../../open/open.ts'
 import { type ResolvedConfig, withOperatorLog } from '../../config/index.ts'
@@ -88,7 +89,8 @@ const through =
   }
 
 async function sendFacts(db: OpenNode): Promise<void> {
-  const { role, term, ready, commitIndex, appliedIndex, leader, members } = await db.forPlugins.status()
+  const { role, term, ready, commitIndex, appliedIndex, leader, members } =
+    await db[CONTROL].forPlugins.status()
   const facts: Facts = {
     role,
     term,
@@ -112,7 +114,7 @@ function pause(): void {
 async function transfer(to: string | undefined): Promise<void> {
   const db = await opening.promise
   try {
-    await db.forPlugins.cluster.transferLeadership(to)
+    await db[CONTROL].forPlugins.cluster.transferLeadership(to)
   } catch (error) {
     void send({ kind: 'note', message: sentenceOf(error) })
   }

@@ -3,6 +3,7 @@ import { within } from '../../../core/base/deadline.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { type CheckResult, checksVerb } from '../../../core/host/verbs/plugin-checks.ts'
+import { RUN_COMMAND } from '../../../core/store/internal.ts'
 import { type ResolvedConfig, filesIn } from '../../config/index.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import type { Cli } from '../cli.ts'
@@ -47,7 +48,7 @@ async function checkPlugin(
   const onNode = async (): Promise<readonly CheckResult[]> => {
     try {
       const call = { arguments: {}, options: {}, signal }
-      return (await withNode(cli, (node) => node.runCommand(checksVerb(name), call))) as CheckResult[]
+      return (await withNode(cli, (node) => node[RUN_COMMAND](checksVerb(name), call))) as CheckResult[]
     } catch (error) {
       // The node runs an earlier version, or was started before the config had the plugin.
       if (ConcordError.is(error) && error.code === 'PLUGIN_NOT_ENABLED') return here()

@@ -18,6 +18,7 @@ import { type Cli, seconds } from '../cli.ts'
 import { type CheckWrites, withDryRun } from '../dry-run.ts'
 import { CliError, EXIT } from '../failure.ts'
 import { toJson } from '../../../core/codec/tagged-json.ts'
+import { BATCH_LIMIT } from '../../../core/store/internal.ts'
 import { withNode } from '../connection.ts'
 import { OtherExport, storeOf } from '../import/other-stores.ts'
 import { type Item, ownItems } from '../import/own-export.ts'
@@ -75,7 +76,7 @@ export async function importKeys(cli: Cli, file: string, flags: ImportFlags): Pr
     const { items, other } = await opened(file, flags)
     let imported = 0
     const writeAll = async (write: Write): Promise<void> => {
-      for await (const lines of batchesOf(items, node.batch)) {
+      for await (const lines of batchesOf(items, node[BATCH_LIMIT])) {
         await write(lines)
         imported += lines.length
         cli.progress(`${verb} ${imported}`)

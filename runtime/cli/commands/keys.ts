@@ -5,6 +5,7 @@ import { parseJson, toJson } from '../../../core/codec/tagged-json.ts'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import type { ConditionalResult, Entry, Revision } from '../../../core/api/types.ts'
 import { parseGuard } from '../../../core/store/write/guard.ts'
+import { BATCH_LIMIT } from '../../../core/store/internal.ts'
 import { type Cli, seconds, whole } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { withNode } from '../connection.ts'
@@ -213,8 +214,8 @@ async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: bo
   for await (const { key } of node.entries({ prefix })) keys.push(key)
   if (dryRun) {
     await withDryRun(cli, node, async (check) => {
-      for (let at = 0; at < keys.length; at += node.batch)
-        await check(deletionOf(keys.slice(at, at + node.batch)))
+      for (let at = 0; at < keys.length; at += node[BATCH_LIMIT])
+        await check(deletionOf(keys.slice(at, at + node[BATCH_LIMIT])))
     })
     return showKeys(cli, keys)
   }
@@ -224,7 +225,7 @@ async function delPrefix(cli: Cli, node: RemoteStore, prefix: string, dryRun: bo
   }
   let deleted = 0
   let revision = 0
-  const { batch } = node
+  const batch = node[BATCH_LIMIT]
   for (let at = 0; at < keys.length; at += batch) {
     for (const done of await node.deleteMany(keys.slice(at, at + batch))) {
       if (done.deleted) deleted++

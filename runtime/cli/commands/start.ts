@@ -17,6 +17,7 @@ import { isTextOnStderr } from '../../open/node-log.ts'
 import type { OpenNode } from '../../open/embedded-node.ts'
 import type { Closed } from '../../../core/api/types.ts'
 import { VERSION } from '../../../core/base/version.ts'
+import { CONTROL } from '../../../core/store/internal.ts'
 import { type Cli, endWithReader } from '../cli.ts'
 import { COMMAND, EXIT, nodeExitCodeOf, sentenceOf, type Where } from '../failure.ts'
 import { configOfNode, refuseDataWithPostgres } from '../connection.ts'
@@ -141,8 +142,8 @@ function printNotOpen(error: unknown): void {
 const NO_HTTP = { url: undefined, docsUrl: undefined }
 
 async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugins']): Promise<void> {
-  const { node: self, storage, keys } = await node.forPlugins.status()
-  const socket = node.socketPath
+  const { node: self, storage, keys } = await node[CONTROL].forPlugins.status()
+  const socket = node[CONTROL].socketPath
   const { url, docsUrl } = isOn(plugins['http']) ? node.plugin('http') : NO_HTTP
   const consoleUrl = isOn(plugins['console']) ? node.plugin('console')?.url : undefined
   if (cli.isOutputChosen && cli.output !== 'table') {

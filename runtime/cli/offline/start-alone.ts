@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { inShell } from '../../../core/base/hints.ts'
 import type { StartedNode } from '../../../core/plugin.ts'
+import { CONTROL } from '../../../core/store/internal.ts'
 import { type ResolvedConfig, filesIn } from '../../config/index.ts'
 import { pluginSwitch } from '../../config/load/environment.ts'
 import { openResolved } from '../../open/open.ts'
@@ -70,7 +71,7 @@ async function run(config: ResolvedConfig, plugin: string, cleanUp: () => Promis
   }
   try {
     await node.ready({ timeoutMs: READY_MS })
-    return { service: node.plugin(plugin as never), store: node.forPlugins, close }
+    return { service: node.plugin(plugin as never), store: node[CONTROL].forPlugins, close }
   } catch (error) {
     await close()
     throw error

@@ -4,6 +4,7 @@
  */
 import { type Command, Option } from 'commander'
 import type { CommandCall, PluginCommand } from '../../../core/plugin.ts'
+import { CLUSTER_ID } from '../../../core/store/internal.ts'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import type { Batch } from './batches.ts'
 import { checkCommand } from '../child/command-run.ts'
@@ -52,7 +53,7 @@ export async function runWatch(
   const { latest, 'keep-going': keepGoing, state, snapshot } = parsed.options
   if (command !== undefined) {
     checkCommand(command)
-    const { clusterId } = node
+    const clusterId = node[CLUSTER_ID]
     const options = { command, latest: latest === true, keepGoing: keepGoing === true, clusterId }
     const runs = new WatchRuns(cli, { ...options, state: state as string | undefined })
     return runs.follow(open, snapshot === true)

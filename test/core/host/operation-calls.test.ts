@@ -9,6 +9,7 @@ import { CallEvents } from '../../../core/store/call-events.ts'
 import { cuttableProxy } from '../../plugins/http/proxies.ts'
 import { AbortError, type Concord, ConcordError, connect } from '../../../runtime/index.ts'
 import { definePlugin, type OperationCall, type TelemetryEvents } from '../../../core/plugin.ts'
+import { AUTHORIZE_CALL } from '../../../core/store/internal.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { rejection } from '../../support/outcome.ts'
@@ -336,7 +337,7 @@ describe('the events of calls', () => {
     }
     const { db, heard } = await heardOn(t, ['call.finished'], operations, { auth: true })
     const authorize = (node: Concord, by: string): Promise<unknown> =>
-      (node as unknown as Pick<Kv, 'authorizeCall'>).authorizeCall('GET /things', [{ permission: 'admin' }], {
+      (node as unknown as Kv)[AUTHORIZE_CALL]('GET /things', [{ permission: 'admin' }], {
         token: by,
       })
     const { token } = await db.plugin('auth').bootstrap()

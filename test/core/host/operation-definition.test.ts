@@ -163,7 +163,7 @@ describe('a definition is refused, and the error names the operation and the rea
     const members = [db, remote, OpenNode.prototype, RemoteStore.prototype, Kv.prototype].flatMap((one) =>
       Object.getOwnPropertyNames(one),
     )
-    assert.ok(members.length > 20)
+    assert.ok(members.includes('ready') && members.includes('local'))
     assert.deepEqual(
       members.filter((name) => !ownNames.has(name)),
       [],

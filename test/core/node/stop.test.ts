@@ -12,6 +12,7 @@ import { createTelemetry } from '../../../core/telemetry.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { heldNode } from '../../support/held/node.ts'
 import { ReadBudget } from '../../../core/store/read-budget.ts'
+import { CONTROL } from '../../../core/store/internal.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
 
 const NO_ENDPOINT = {
@@ -102,7 +103,10 @@ test('the directory closes even if other parts fail to', async () => {
     closed++
     throw new Error('cannot close')
   })
-  node.attachSocket({ path: 'socket', close: () => Promise.reject(new Error('cannot remove the socket')) })
+  node[CONTROL].attachSocket({
+    path: 'socket',
+    close: () => Promise.reject(new Error('cannot remove the socket')),
+  })
   const closing = node.close()
   await clock.settle()
   await closing

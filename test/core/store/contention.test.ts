@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
+import { KEY_LOCKS } from '../../../core/store/internal.ts'
 import {
   AbortError,
   type Concord,
@@ -21,7 +22,7 @@ const add = async (tx: Transaction, key: string): Promise<void> =>
   tx.put(key, ((await tx.get<number>(key)) ?? 0) + 1)
 
 /** Keys for which a transaction has the turn. */
-const held = (db: Concord): number => (db as OpenNode).keyLocks.size
+const held = (db: Concord): number => (db as OpenNode)[KEY_LOCKS].size
 
 test('500 transactions on one key run about once each', async (t) => {
   const db = await memoryNode(t, { timeoutMs: 60_000 })

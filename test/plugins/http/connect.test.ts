@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { type Server, createServer } from 'node:http'
 import { type AddressInfo, type Socket, createServer as createListener } from 'node:net'
 import { describe, test, type TestContext } from 'node:test'
+import { RUN_COMMAND } from '../../../core/store/internal.ts'
 import { type Concord, ConcordError, connect, type Remote } from '../../../runtime/index.ts'
 import type { RemoteStore } from '../../../runtime/client/remote-store.ts'
 import { Upgrades } from '../../../plugins/http/server/upgrade.ts'
@@ -217,7 +218,7 @@ describe('refused clients', () => {
     const { url, admin } = await withAuth(t)
     const remote = (await reached(t, url, { token: admin })) as RemoteStore
     const call = { arguments: { name: undefined }, options: { bootstrap: true } }
-    const error = await rejection(remote.runCommand('token create', call as never))
+    const error = await rejection(remote[RUN_COMMAND]('token create', call as never))
     assert.equal(error.code, 'FORBIDDEN')
     assert.match(error.message, /local socket/)
   })

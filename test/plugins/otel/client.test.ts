@@ -13,6 +13,7 @@ import {
   TracerProvider,
 } from '@opentelemetry/sdk-trace'
 import { type CommandCall, type Context, definePlugin } from '../../../core/plugin.ts'
+import { RUN_COMMAND } from '../../../core/store/internal.ts'
 import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { type Config, type Remote, connect } from '../../../runtime/index.ts'
 import { RawClient, clientOf } from '../../support/endpoint.ts'
@@ -27,7 +28,7 @@ interface Trade {
 
 /** A client can run the commands of plugins, for the command line. */
 interface CommandRunner {
-  runCommand(name: string, call: object): Promise<unknown>
+  [RUN_COMMAND](name: string, call: object): Promise<unknown>
 }
 
 const exporter = new InMemorySpanExporter()
@@ -130,8 +131,8 @@ test('plugin commands and service calls parent their nested calls', async (t) =>
   const { dir, node } = await tracedNode(t, { trade: true } as never, [trade])
   const remote = (await clientOf(t, dir)) as unknown as CommandRunner
   const call = { arguments: {}, options: {}, signal: new AbortController().signal }
-  await remote.runCommand('trade once', call)
-  const records = (await remote.runCommand('trade often', call)) as AsyncIterable<unknown>
+  await remote[RUN_COMMAND]('trade once', call)
+  const records = (await remote[RUN_COMMAND]('trade often', call)) as AsyncIterable<unknown>
   for await (const _ of records);
   await (node.plugin('trade' as never) as Trade).once()
   const puts = () => ended('concord.api.put').map(parentOf)

@@ -8,6 +8,7 @@ import { Socket, createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, test, type TestContext } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
+import { INVOKE, RUN_COMMAND } from '../../../core/store/internal.ts'
 import { writeEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import type { RequestHead } from '../../../runtime/protocol/messages.ts'
@@ -116,9 +117,9 @@ describe('calls that the contract suite does not cover', () => {
     const { node, client } = await listening(t)
     const db = await client()
     const taken = Promise.withResolvers<{ index: number; revision: number }>()
-    const real = node.invoke.bind(node)
+    const real = node[INVOKE].bind(node)
     const asked: unknown[] = []
-    node.invoke = (operation, ...given) => {
+    node[INVOKE] = (operation, ...given) => {
       if (operation.name !== 'cluster.snapshot') return real(operation, ...given)
       asked.push(given[0])
       return asked.length === 1 ? real(operation, ...given) : taken.promise
@@ -152,7 +153,7 @@ describe('calls that the contract suite does not cover', () => {
     assert.deepEqual(await db.getMany(['none']), [undefined])
     assert.deepEqual(await db.txn(async (tx) => [await tx.get('none')]), [undefined])
     const run = (name: string): Promise<unknown> =>
-      db.runCommand(name, { arguments: {}, options: {}, signal: new AbortController().signal })
+      db[RUN_COMMAND](name, { arguments: {}, options: {}, signal: new AbortController().signal })
     assert.equal(await run('quiet one'), undefined)
     const said: unknown[] = []
     for await (const record of (await run('quiet many')) as AsyncIterable<unknown>) said.push(record)

@@ -8,6 +8,7 @@ import { ClientLocks } from '../../../runtime/server/client-locks.ts'
 import { KIND, type Message } from '../../../runtime/protocol/frames.ts'
 import type { RequestHead } from '../../../runtime/protocol/messages.ts'
 import { KeyLocks } from '../../../core/store/txn/key-locks.ts'
+import { KEY_LOCKS } from '../../../core/store/internal.ts'
 import { HeldClock, stopSystemClock } from '../../support/clock.ts'
 import { until } from '../../support/until.ts'
 import { RawClient, clientOf, fakeNode, listening } from '../../support/endpoint.ts'
@@ -41,26 +42,26 @@ test('functions of callers on a node and its clients run once each, with few exc
   await Promise.all(calls.flat())
   assert.equal(await node.get('n'), 300)
   assert.ok(runs <= 660, `${runs} runs`)
-  await until('the locks are released', () => node.keyLocks.size === 0)
+  await until('the locks are released', () => node[KEY_LOCKS].size === 0)
 })
 
 test('read-only, failed and disconnected transactions release their locks', async (t) => {
   const { node, client } = await listening(t)
   const db = await client()
   await db.txn((tx) => tx.get('a'))
-  await until('the locks are released', () => node.keyLocks.size === 0)
+  await until('the locks are released', () => node[KEY_LOCKS].size === 0)
   const own = new Error('mine')
   const thrown = db.txn(async (tx) => {
     await tx.increment('a')
     throw own
   })
   assert.equal(await rejection(thrown), own)
-  await until('the locks are released', () => node.keyLocks.size === 0)
+  await until('the locks are released', () => node[KEY_LOCKS].size === 0)
   const { done, end } = await holder(db, 'a')
   const lost = rejection(done)
-  assert.equal(node.keyLocks.size, 1)
+  assert.equal(node[KEY_LOCKS].size, 1)
   await db.close()
-  await until('the locks are released', () => node.keyLocks.size === 0)
+  await until('the locks are released', () => node[KEY_LOCKS].size === 0)
   end()
   await lost
 })
@@ -88,7 +89,7 @@ test('a client transaction that ends during a read leaves no turn behind', async
   assert.equal(await rejection(ended), own)
   // The node responds in order, so by then it has processed all requests.
   await db.get('a')
-  await until('the locks are released', () => node.keyLocks.size === 0)
+  await until('the locks are released', () => node[KEY_LOCKS].size === 0)
 })
 
 test('a client that waits for its turn until the deadline gets a conflict with the key', async (t) => {

@@ -6,6 +6,7 @@ import { type IncomingMessage, get } from 'node:http'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { type Plugin, definePlugin, toJson } from '../../../core/plugin.ts'
+import { CONTROL } from '../../../core/store/internal.ts'
 import { type Config, type Store, type Value, connect } from '../../../runtime/index.ts'
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
@@ -42,7 +43,7 @@ async function setUp(t: TestContext, config: Config = {}) {
     return remote
   }
   const raw = async (): Promise<RawClient> => {
-    const one = new RawClient(t, (node as OpenNode).socketPath!)
+    const one = new RawClient(t, (node as OpenNode)[CONTROL].socketPath!)
     await one.sendHello()
     return one
   }

@@ -8,6 +8,7 @@ import { nodeExitCodeOf } from '../../../runtime/cli/failure.ts'
 import { openResolved } from '../../../runtime/open/open.ts'
 import { type Config, resolveConfig } from '../../../runtime/config/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
+import { CONTROL } from '../../../core/store/internal.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { openTransport } from '../../../runtime/open/node-peers.ts'
 import { systemPorts } from '../../../runtime/system/system-ports.ts'
@@ -64,7 +65,7 @@ try {
   process.once('disconnect', () => process.exit(1))
   process.on('message', (command: Command) => obey(command))
   if (inside !== undefined) void watchInside(node, inside)
-  say({ kind: 'opened', socketPath: node.socketPath })
+  say({ kind: 'opened', socketPath: node[CONTROL].socketPath })
   const { error } = await node.closed
   if (error !== undefined) say(failure(error))
   process.exitCode = error === undefined ? 0 : nodeExitCodeOf(error)

@@ -8,6 +8,7 @@ import { text as textOf } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { answer, ConcordError, definePlugin, operation, type Store } from '../../../core/plugin.ts'
 import { callPlugin } from '../../../core/store/store-methods.ts'
+import { CONTROL } from '../../../core/store/internal.ts'
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
@@ -167,7 +168,7 @@ test('open streams', async (t) => {
   }
 
   const ofVerbs = async (token: string): Promise<[string, Rest][]> => {
-    const node = (db as OpenNode).forClients
+    const node = (db as OpenNode)[CONTROL].forClients
     const abort = new AbortController()
     atEnd(t, async () => abort.abort())
     const call = { store: node.with({ token }), token, arguments: {}, signal: abort.signal }

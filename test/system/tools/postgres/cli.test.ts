@@ -4,6 +4,7 @@ import { existsSync, readdirSync, rmSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { after, test, type TestContext } from 'node:test'
+import { CONTROL } from '../../../../core/store/internal.ts'
 import { builtins } from '../../../../plugins/index.ts'
 import { resolveConfig } from '../../../../runtime/config/index.ts'
 import { type Concord, type Config, connect, open } from '../../../../runtime/index.ts'
@@ -148,7 +149,7 @@ test('connect() finds a node on a thread by the directory of its config', async 
 test('a deleted socket is created again', async () => {
   const clock = new ManualClock()
   const node = await openResolved(await resolveConfig(configOf({ name: 'cleaned' }), { builtins }), { clock })
-  const dir = dirname(node.socketPath!)
+  const dir = dirname(node[CONTROL].socketPath!)
   rmSync(dir, { recursive: true })
   await clock.advance(60_000)
   await until('the socket is back', () => existsSync(join(dir, 'endpoint')))

@@ -5,6 +5,7 @@ import { hostname } from 'node:os'
 import { dirname } from 'node:path'
 import { type TestContext, after, test } from 'node:test'
 import { type SliceSpace, definePlugin, optionsSchema } from '../../../../core/plugin.ts'
+import { CONTROL } from '../../../../core/store/internal.ts'
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import type { OpenNode } from '../../../../runtime/open/embedded-node.ts'
 import type { Report } from '../../../../runtime/postgres/process-table.ts'
@@ -130,7 +131,7 @@ test('the command line and HTTP show the processes', async (t) => {
   await store.start('b')
   const run = commands(t, await temporary(t))
   const concord = (...args: string[]) =>
-    run([...args, '--data', dirname((db as OpenNode).socketPath!), '--output', 'table'])
+    run([...args, '--data', dirname((db as OpenNode)[CONTROL].socketPath!), '--output', 'table'])
   assert.match((await concord('members')).stdout, /^a +process .*\nb +process /m)
   assert.match((await concord('status', '--cluster')).stdout, /^b +process .* yes /m)
   const { stdout } = await concord('status')

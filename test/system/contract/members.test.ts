@@ -1,0 +1,64 @@
+// What users find on each kind of store. Internal members are private, or have the symbols of core/store/internal.ts as keys.
+
+import assert from 'node:assert/strict'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { ownNames } from '../../../core/store/store-methods.ts'
+import { type OwnedNode, type Shared, connect, open } from '../../../runtime/index.ts'
+
+const STORE = `cluster delete deleteIf deleteMany entries get getEntry getMany increment
+  put putIf putMany status touch touchMany ttl txn with`.split(/\s+/)
+const NODE = ['close', 'closed', 'local', 'on', 'plugin', 'ready']
+
+/**
+ * Own and inherited names, without the methods of plugins: those of all nodes in this process are on the prototype that
+ * all stores share, and are the names there that the store has not reserved.
+ */
+function membersOf(store: object): string[] {
+  const names = new Set<string>()
+  for (let one = store; one !== Object.prototype; one = Object.getPrototypeOf(one) as object) {
+    const hasPluginMethods = Object.hasOwn(one, 'txn')
+    for (const name of Object.getOwnPropertyNames(one))
+      if (name !== 'constructor' && (!hasPluginMethods || ownNames.has(name))) names.add(name)
+  }
+  return [...names].toSorted()
+}
+
+function assertMembers(store: object, besideStore: readonly string[]): void {
+  assert.deepEqual(membersOf(store), [...STORE, ...besideStore].toSorted())
+  assert.deepEqual(Object.getOwnPropertySymbols(store), [], 'console.log would show these')
+}
+
+async function configIn(t: TestContext) {
+  const dir = await mkdtemp(join(tmpdir(), 'concord-members-'))
+  t.after(() => rm(dir, { recursive: true, force: true }))
+  return { storage: { dir }, log: { level: 'silent' } } as const
+}
+
+const ownedBy = (db: Shared): Promise<OwnedNode> => new Promise((resolve) => db.on('owner', resolve))
+
+test('a node and its client show no internal members', async (t) => {
+  const config = await configIn(t)
+  await using db = await open(config)
+  await using remote = await connect(config.storage.dir)
+  assertMembers(db, NODE)
+  assertMembers(db.with({ timeoutMs: 1000 }), ['local'])
+  assertMembers(remote, ['close'])
+  assertMembers(remote.with({ timeoutMs: 1000 }), ['close'])
+})
+
+test('a shared store shows no internal members', async (t) => {
+  await using db = await open({ ...(await configIn(t)), shared: true })
+  assertMembers(db, [...NODE, 'isOwner'])
+  assertMembers(db.with({ timeoutMs: 1000 }), [])
+  assertMembers(await ownedBy(db), NODE)
+})
+
+test('a store on a thread shows no internal members', async (t) => {
+  await using db = await open({ ...(await configIn(t)), thread: true })
+  assertMembers(db, [...NODE, 'isOwner'])
+  assertMembers(db.with({ timeoutMs: 1000 }), [])
+  assert.deepEqual(membersOf(await ownedBy(db)), ['closed', 'local', 'on', 'plugin'])
+})
