@@ -1,8 +1,7 @@
 // A simulated node for plugins: a clock that the test controls, a log that it can read, and ports that record
 // their calls. It has everything that a plugin host needs, without a real store.
 
-import assert from 'node:assert/strict'
-import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import { createTelemetry, type Telemetry } from '../../../core/telemetry.ts'
 import { createLog } from '../../../runtime/open/node-log.ts'
 import type { HostPorts } from '../../../core/host/context.ts'

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { TestContext } from 'node:test'
-import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
+import type { ConcordError, ErrorCode } from '../../../core/errors.ts'
 import { fails } from '../../support/outcome.ts'
 
 export type Files = Readonly<Record<string, string>>

@@ -9,7 +9,7 @@ import {
   openFileStorage,
 } from '../../../runtime/storage/file/storage.ts'
 import type { CrashDisk } from '../../../runtime/testing/disk.ts'
-import { ManualClock, settled } from '../../support/clock.ts'
+import { ManualClock } from '../../support/clock.ts'
 import { seeded } from '../../support/seeds.ts'
 
 export function seededEntropy(seed: number): Entropy {

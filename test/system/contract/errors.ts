@@ -1,7 +1,7 @@
 /** Every error that a caller can provoke has the same code, outcome and details on every surface. */
 import assert from 'node:assert/strict'
 import { before, describe, test } from 'node:test'
-import { ConcordError, type ErrorCode, type Store } from '../../../runtime/index.ts'
+import type { ConcordError, ErrorCode, Store } from '../../../runtime/index.ts'
 import { fails } from '../../support/outcome.ts'
 import { changesOf, listOf } from './reads.ts'
 import type { Subject, Surface } from './surfaces.ts'
