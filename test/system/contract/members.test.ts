@@ -1,12 +1,10 @@
 // What users find on each kind of store. Internal members are private, or have the symbols of core/store/internal.ts as keys.
 
 import assert from 'node:assert/strict'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { ownNames } from '../../../core/store/store-methods.ts'
 import { type OwnedNode, type Shared, connect, open } from '../../../runtime/index.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 
 const STORE = `cluster delete deleteIf deleteMany entries get getEntry getMany increment
   put putIf putMany status touch touchMany ttl txn with`.split(/\s+/)
@@ -32,8 +30,7 @@ function assertMembers(store: object, besideStore: readonly string[]): void {
 }
 
 async function configIn(t: TestContext) {
-  const dir = await mkdtemp(join(tmpdir(), 'concord-members-'))
-  t.after(() => rm(dir, { recursive: true, force: true }))
+  const dir = await temporary(t)
   return { storage: { dir }, log: { level: 'silent' } } as const
 }
 
@@ -41,8 +38,10 @@ const ownedBy = (db: Shared): Promise<OwnedNode> => new Promise((resolve) => db.
 
 test('a node and its client show no internal members', async (t) => {
   const config = await configIn(t)
-  await using db = await open(config)
-  await using remote = await connect(config.storage.dir)
+  const db = await open(config)
+  atEnd(t, () => db.close())
+  const remote = await connect(config.storage.dir)
+  atEnd(t, () => remote.close())
   assertMembers(db, NODE)
   assertMembers(db.with({ timeoutMs: 1000 }), ['local'])
   assertMembers(remote, ['close'])
@@ -50,14 +49,16 @@ test('a node and its client show no internal members', async (t) => {
 })
 
 test('a shared store shows no internal members', async (t) => {
-  await using db = await open({ ...(await configIn(t)), shared: true })
+  const db = await open({ ...(await configIn(t)), shared: true })
+  atEnd(t, () => db.close())
   assertMembers(db, [...NODE, 'isOwner'])
   assertMembers(db.with({ timeoutMs: 1000 }), [])
   assertMembers(await ownedBy(db), NODE)
 })
 
 test('a store on a thread shows no internal members', async (t) => {
-  await using db = await open({ ...(await configIn(t)), thread: true })
+  const db = await open({ ...(await configIn(t)), thread: true })
+  atEnd(t, () => db.close())
   assertMembers(db, [...NODE, 'isOwner'])
   assertMembers(db.with({ timeoutMs: 1000 }), [])
   assert.deepEqual(membersOf(await ownedBy(db)), ['closed', 'local', 'on', 'plugin'])
