@@ -23,11 +23,10 @@ const EXPIRE_TIMEOUT_MS = 60_000
 const RETRY_MS = 50
 /**
  * Errors that may not occur with another attempt, or another leader. An attempt has the deadline of its read, so no time is
- * left after a `TIMEOUT`. After `LEADERSHIP_LOST`, or with a leader that is unavailable, the read fails.
+ * left after a `TIMEOUT`. A leader that has crashed cannot be connected to. `STOPPED` may be this node's own refusal, and a
+ * read that waited it out would delay the close.
  */
-export const TRANSIENT = codesOf(['noLeader', 'overloaded', 'connectionLost'], {
-  except: ['LEADERSHIP_LOST'],
-})
+export const TRANSIENT = codesOf(['noLeader', 'overloaded', 'connectionLost'], { also: ['CANNOT_CONNECT'] })
 
 /** A key that a read has found to be due. */
 export type DueKey = { readonly space: number; readonly key: string }

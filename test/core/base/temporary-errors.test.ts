@@ -26,7 +26,11 @@ const SETS: readonly (readonly [title: string, found: Iterable<string>, expected
     retry.TRANSIENT,
     'CONNECTION_LOST LEADERSHIP_LOST NOT_LEADER NOT_READY NO_LEADER OVERLOADED TIMEOUT',
   ],
-  ['a read requests an expiry again', expiry.TRANSIENT, 'CONNECTION_LOST NOT_LEADER NO_LEADER OVERLOADED'],
+  [
+    'a read requests an expiry again',
+    expiry.TRANSIENT,
+    'CANNOT_CONNECT CONNECTION_LOST LEADERSHIP_LOST NOT_LEADER NO_LEADER OVERLOADED',
+  ],
   [
     'a node survives a failed snapshot',
     codesWhere(snapshots.isTransient),
