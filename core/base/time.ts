@@ -15,7 +15,8 @@ export interface Clock {
   wallMs(): number
   /**
    * Calls `run` once, `delayMs` from now or later. By default the timer does not keep the process alive, like all
-   * background work of a node; set `keepAlive` when a caller waits for it.
+   * background work of a node; set `keepAlive` when a caller waits for it. The system's clock waits at most
+   * 2^31 - 1 ms, about 24 days.
    */
   after(delayMs: number, run: () => void, options?: { readonly keepAlive?: boolean }): Timer
   /** Does nothing if the timer has fired or was cancelled, or is undefined. */

@@ -29,6 +29,9 @@ const { setTimeout, clearTimeout, setImmediate } = timers
 const monotonicMs = performance.now.bind(performance)
 const wallMs = Date.now
 
+/** Node.js runs a longer timer at once. The longest timeout of a call exceeds this as soon as a margin is added. */
+const MAX_DELAY_MS = 2 ** 31 - 1
+
 const resolved = Promise.resolve()
 
 /** A tick that is requested by a microtask runs when no microtask is left; any other one runs before the first. */
@@ -41,7 +44,7 @@ const clock: Clock = {
   wallMs: () => wallMs(),
   // An embedded node must not keep its process alive, except while the application waits for it.
   after: (delayMs, run, { keepAlive = false } = {}) => {
-    const timer = outside(setTimeout, run, delayMs)
+    const timer = outside(setTimeout, run, Math.min(delayMs, MAX_DELAY_MS))
     return keepAlive ? timer : timer.unref()
   },
   cancel: (timer) => clearTimeout(timer as NodeJS.Timeout),
