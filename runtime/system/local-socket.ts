@@ -1,11 +1,11 @@
 /** Unix sockets and named pipes: what the client, the server and the directory lock share. */
 import { lstat, rename } from 'node:fs/promises'
-import { type Socket, connect } from 'node:net'
+import { type Socket, createConnection } from 'node:net'
 
 /** Connects to a path. Rejects with the error of the system. */
 export function dialPath(path: string): Promise<Socket> {
   return new Promise((resolve, reject) => {
-    const socket = connect(path)
+    const socket = createConnection(path)
     socket.once('error', reject)
     socket.once('connect', () => {
       socket.off('error', reject)
