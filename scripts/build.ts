@@ -1,6 +1,6 @@
 // Builds dist/ from core/, runtime/ and plugins/. The output is written beside dist/ and replaces it as a whole: a
 // process that reads dist/ during a build (a test, another build) finds either the old or the new one, and a failed
-// build leaves the old one unchanged.
+// build leaves the old one unchanged. It does not check types: `npm run typecheck` does.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -90,6 +90,7 @@ export async function bundlePackage(sources: PackageSources, directory: string):
 
 const stem = (path: string): string => path.replace(/\.ts$/, '')
 
+/** The relative path by which `importer` imports `file`. */
 export const specifier = (importer: string, file: string): string =>
   posix.relative(posix.dirname(importer), file).replace(/^(?!\.\.\/)/, './')
 
@@ -144,6 +145,7 @@ class Graph {
 const fromRoot = (root: string, path: string): string =>
   posix.relative(root.replaceAll('\\', '/'), path.replaceAll('\\', '/'))
 
+/** Puts the generated modules in place of their sources, and an empty one in place of the version check. */
 function replacing({ root, generated }: PackageSources): Plugin {
   return {
     name: 'generated modules',

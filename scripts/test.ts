@@ -41,6 +41,11 @@ const COVERAGE_OPTIONS = [
 ]
 
 const root = fileURLToPath(new URL('..', import.meta.url))
+// Without it every test file would fail on an import that test-loader.ts has redirected.
+if (!existsSync(join(root, 'dist'))) {
+  console.error('dist/ is missing: run the tests by "npm test" or "npm run test:changed", which build it')
+  process.exit(2)
+}
 const own = mkdtempSync(join(tmpdir(), 'concord-suite-'))
 const timesFile = join(own, 'times.jsonl')
 const { NODE_DISABLE_COMPILE_CACHE: _, ...environment } = process.env

@@ -1,7 +1,17 @@
 /** The test files that `npm test` runs (all that exist, and each once), and those that `npm run test:changed` selects. */
 
 import assert from 'node:assert/strict'
-import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import {
+  cpSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
@@ -33,6 +43,19 @@ test('every test file that needs only Node.js and npm is run once', () => {
     [],
     'exceptions for files that do not exist',
   )
+})
+
+test('without a build the runner names the commands that build', (t) => {
+  const cwd = mkdtempSync(join(tmpdir(), 'concord-files-'))
+  t.after(() => rmSync(cwd, { recursive: true, force: true }))
+  for (const file of ['package.json', 'scripts/test.ts', 'scripts/test-files.ts'])
+    cpSync(join(root, file), join(cwd, file))
+  const { status, stderr } = spawnSync(process.execPath, ['scripts/test.ts', 'a.test.ts'], {
+    cwd,
+    encoding: 'utf8',
+  })
+  assert.match(stderr, /dist\/ is missing: .*"npm test"/)
+  assert.equal(status, 2)
 })
 
 test('no test has syntax that the oldest supported Node.js lacks', () => {
