@@ -38,9 +38,8 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
   let logFormat: LogConfig['format'] = 'auto'
   const note: Note = (text) => cli.hint(isTextOnStderr(logFormat) ? text : asLogLine(text))
   const stop = stopper(note, opening.promise)
-  for (const [signal, number] of Object.entries(SIGNALS)) {
-    process.on(signal, () => stop(signal, number))
-  }
+  const onSignal = (signal: keyof typeof SIGNALS): void => stop(signal, SIGNALS[signal])
+  for (const signal of Object.keys(SIGNALS)) process.on(signal, onSignal)
   // A node does not keep its process alive; the timer of this watch does.
   const unwatch = watchNpm(() => stop('npm has exited'))
   let place: Place = {}
@@ -78,6 +77,7 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
     return nodeExitCodeOf(error)
   } finally {
     unwatch()
+    for (const signal of Object.keys(SIGNALS)) process.off(signal, onSignal)
   }
 }
 

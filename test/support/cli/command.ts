@@ -150,9 +150,18 @@ async function ask(at: Runner, request: Request): ReturnType<Run> {
   at.underWay++
   at.child.channel!.ref()
   at.child.send(request)
-  const { code, stdout, stderr } = await new Promise<Response>((resolve) =>
-    at.child.once('message', (said) => resolve(said as Response)),
-  )
+  const { code, stdout, stderr } = await new Promise<Response>((resolve, reject) => {
+    const onExit = (exitCode: number | null, signal: string | null): void => {
+      // Not if the end of a test has killed it.
+      if (common !== at) return
+      common = undefined
+      reject(new Error(`the process ended with ${exitCode ?? signal} during: ${request.args.join(' ')}`))
+    }
+    at.child.once('exit', onExit).once('message', (said) => {
+      at.child.off('exit', onExit)
+      resolve(said as Response)
+    })
+  })
   at.child.channel!.unref()
   at.underWay--
   const bytes = Buffer.from(stdout)

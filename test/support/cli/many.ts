@@ -1,5 +1,6 @@
 // A process that runs commands on request, and returns their output in messages.
 
+import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { main } from '../../../runtime/cli/main.ts'
 
@@ -36,6 +37,8 @@ async function run({ args, cwd, env, input }: Request): Promise<Response> {
   process.stderr.write = capture(err)
   try {
     const code = await main(args)
+    // A handler that stays would take the signals that a test sends to a later command.
+    assert.equal(process.listenerCount('SIGINT'), 0, `still handles signals: ${args.join(' ')}`)
     return { code, stdout: Buffer.concat(out), stderr: Buffer.concat(err).toString() }
   } finally {
     for (const name of Object.keys(env)) delete process.env[name]
