@@ -5,6 +5,7 @@ import { configToOpen } from './open/config-to-open.ts'
 import type { Shared } from './shared/handle.ts'
 import type { ConfigWith, Flag } from './config/config.ts'
 import { fromCaller } from '../core/base/late-rejection.ts'
+import { outside } from './system/system-ports.ts'
 import { type ConnectOptions, connectTo } from './connect.ts'
 import type { StartAct } from './open/accept-loss.ts'
 import type { Concord } from './open/embedded-node.ts'
@@ -40,17 +41,22 @@ export async function open<IsShared extends Flag = undefined, IsThread extends F
   config?: ConfigWith<IsShared, IsThread>,
   act: StartAct = {},
 ): Promise<[IsShared] extends [true] ? Shared : [IsThread] extends [true] ? Shared : Concord> {
+  // What a module creates when it is loaded, such as the resolver of node:dns, would keep the caller's context for ever.
+  return (await outside(openByConfig, config, act)) as never
+}
+
+async function openByConfig(config: Parameters<typeof configToOpen>[0], act: StartAct): Promise<unknown> {
   const resolved = await configToOpen(config, { builtins })
   if (resolved.thread) {
     const { openOnThread } = await import('./thread/open-on-thread.ts')
-    return (await openOnThread(resolved, config, act, builtins)) as never
+    return openOnThread(resolved, config, act, builtins)
   }
   if (resolved.shared) {
     const { openShared } = await import('./shared/open-shared.ts')
-    return (await openShared(resolved, config, act, builtins)) as never
+    return openShared(resolved, config, act, builtins)
   }
   const { openResolved } = await import('./open/open.ts')
-  return (await openResolved(resolved, {}, act)) as never
+  return openResolved(resolved, {}, act)
 }
 
 /**
@@ -71,7 +77,7 @@ export async function open<IsShared extends Flag = undefined, IsThread extends F
  */
 export async function connect(target: string | readonly string[], options?: ConnectOptions): Promise<Remote> {
   try {
-    return await connectTo(target, options, { builtins })
+    return await outside(connectTo, target, options, { builtins })
   } catch (error) {
     throw fromCaller(error)
   }

@@ -4,7 +4,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { type Concord, type Remote, connect } from '../../../runtime/index.ts'
@@ -22,7 +22,7 @@ const isHeld = Number(process.versions.node.split('.')[0]) < 24
 const once = { timeout: 20_000, skip: isHeld }
 
 /** Runs `work` like a request; resolves when the data that was stored for it has been collected. */
-async function collected(work: () => Promise<unknown>): Promise<void> {
+async function collected({ signal }: TestContext, work: () => Promise<unknown>): Promise<void> {
   let isGone = false
   const registry = new FinalizationRegistry(() => {
     isGone = true
@@ -33,6 +33,7 @@ async function collected(work: () => Promise<unknown>): Promise<void> {
     await request.run(stored, work)
   })()
   while (!isGone) {
+    signal.throwIfAborted()
     await new Promise((resolve) => setImmediate(resolve))
     gc()
   }
@@ -50,14 +51,14 @@ async function everything(db: Concord | Remote): Promise<void> {
 
 test('the data of a request is collected after the first calls of a node', { timeout: 20_000 }, async (t) => {
   const db = await fileNode(t, await temporary(t), { plugins: { otel: true, 'event-stream': true } })
-  await collected(() => everything(db))
+  await collected(t, () => everything(db))
   await db.put('a', 2)
 })
 
 test('the data of a request that opens the store is collected', once, async (t) => {
   let db: Concord | undefined
   const dir = await temporary(t)
-  await collected(async () => {
+  await collected(t, async () => {
     db = await fileNode(t, dir, { plugins: { otel: true, 'event-stream': true, http: { port: 0 } } })
   })
   await db!.put('a', 2)
@@ -71,7 +72,7 @@ for (const way of ['http', 'socket'] as const) {
       const dir = await temporary(t)
       const db = await fileNode(t, dir, { plugins: { 'event-stream': true, http: { port: 0 } } })
       let remote: Remote | undefined
-      await collected(async () => {
+      await collected(t, async () => {
         remote = await connect(way === 'http' ? db.plugin('http').url! : join(dir, 'data'))
         atEnd(t, () => remote!.close())
         await everything(remote)
