@@ -83,8 +83,8 @@ class DevSession {
     const stopListening = this.#handleSignals()
     for (const name of this.#names) cluster.start(name)
     await this.#quit.promise
-    stopListening()
     await cluster.close()
+    stopListening()
     this.#screen?.end()
     process.stdin.destroy()
     return this.#failure ?? cluster.nodes.find(({ exitCode }) => exitCode)?.exitCode ?? EXIT.ok
@@ -102,7 +102,7 @@ class DevSession {
     }
   }
 
-  /** Ends the session on a signal, or when npm exits. Returns a function that stops watching npm. */
+  /** Ends the session on a signal, or when npm exits. Returns a function that stops both. */
   #handleSignals(): () => void {
     let sinceMs: number | undefined
     const onSignal = (): void => {
@@ -111,9 +111,13 @@ class DevSession {
       sinceMs ??= nowMs
     }
     for (const signal of Object.keys(SIGNALS)) process.on(signal, onSignal)
-    return watchNpm(() => {
+    const unwatch = watchNpm(() => {
       if (!this.#isQuitting) this.#end()
     })
+    return () => {
+      unwatch()
+      for (const signal of Object.keys(SIGNALS)) process.off(signal, onSignal)
+    }
   }
 
   #press(text: string): void {
