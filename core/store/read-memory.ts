@@ -35,6 +35,8 @@ export class ReadMemory implements ResponseMemory, Holder {
   readonly isEncoded: boolean
   #state: 'open' | 'closed' | 'detached' = 'open'
   isStream = false
+  /** Its reader is in another process, and works through a page for any time. It ends the stream when it drops it. */
+  isReadInPages = false
   blocksClient = false
   bytes = 0
   countedBytes = 0

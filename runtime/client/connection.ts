@@ -1,7 +1,8 @@
 /**
  * One connection of a client. Each call has a number, and ends by its answer, its deadline, its signal, or
  * the loss of the connection; then the error says what may have happened. A connection that is left closes
- * when nothing is in flight on it any more: neither calls, nor iterators that are read page by page.
+ * when nothing is in flight on it any more: neither calls, nor iterators that are read page by page. Reads and writes
+ * have a window each, so that neither waits behind a burst of the other.
  */
 import type { Socket } from 'node:net'
 import { MalformedError } from '../../core/codec/bytes.ts'
@@ -19,19 +20,14 @@ import {
   readMessage,
 } from '../protocol/frames.ts'
 import { type ClientRequest, type Link, type Reply, late, lostConnection, withTimeLeft } from './request.ts'
-import {
-  ITERATOR_IDLE_MS,
-  type NodeHello,
-  carriesRecords,
-  errorOf,
-  iteratorIn,
-} from '../protocol/messages.ts'
+import { type NodeHello, carriesRecords, errorOf, iteratorIn } from '../protocol/messages.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { Outbox } from '../protocol/outbox.ts'
 import { RequestTable } from '../protocol/request-table.ts'
 import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby.ts'
 import { Keepalive } from './keepalive.ts'
 import { forFormats } from './request-values.ts'
+import { SendWindow, type Unsent } from './send-window.ts'
 
 /** After an abort, time for the node to report whether the write takes effect. */
 const ABORT_TIMEOUT_MS = 1000
@@ -42,11 +38,16 @@ const ABORT_TIMEOUT_MS = 1000
 const PING_REQUEST = { method: 'close', iterator: 0 }
 /** Checking the deadlines visits every call in flight, so it pauses for a millisecond for each so many of them. */
 const CHECKS_PER_MS = 2000
+/** These release what other requests may be waiting for on the node, so they never wait for a window. */
+const RELEASING: ReadonlySet<string> = new Set(['next', 'close', 'leave'])
 
 interface Pending {
   readonly id: number
   readonly request: ClientRequest
   readonly sentAtMs: number
+  readonly window: SendWindow | undefined
+  /** Of its frame. */
+  readonly bytes: number
   readonly resolve: (reply: Reply | Promise<never>) => void
   /** When the client stops waiting: at the deadline, or some time after an abort. */
   dueMs: number
@@ -78,6 +79,8 @@ export class Connection implements Link {
   readonly #encoder = new MessageEncoder()
   readonly #outbox: Outbox
   readonly #pending = new RequestTable<Pending>()
+  readonly #reads = new SendWindow(refuse)
+  readonly #writes = new SendWindow(refuse)
   readonly #handshake = Promise.withResolvers<void>()
   #nextId = 1
   /** One timer serves all calls. It is due no later than the first of them, and stays when that one is answered. */
@@ -85,7 +88,6 @@ export class Connection implements Link {
   #timerDueMs = Infinity
   /** Iterators on the node that are not read to their end. */
   readonly #iterators = new Set<unknown>()
-  #idle: Timer | undefined
   #isLeft = false
   #error: Error | undefined
   /** Set when the node has announced that it closes. */
@@ -148,31 +150,66 @@ export class Connection implements Link {
 
   send(request: ClientRequest): Promise<Reply> {
     return new Promise((resolve, reject) => {
-      const sentAtMs = this.#clock.monotonicMs()
-      const leftMs = request.deadlineMs - sentAtMs
+      const nowMs = this.#clock.monotonicMs()
       if (request.signal?.aborted === true)
         return reject(new AbortError(request.signal.reason, 'not-applied'))
-      if (leftMs <= 0) return reject(late(request, 'not-applied'))
+      if (request.deadlineMs <= nowMs) return reject(late(request, 'not-applied'))
       const lost = this.#error ?? this.#closing
       if (lost !== undefined) return reject(lostConnection(request, lost, 'not-applied'))
-      if (this.#outbox.unsentBytes > this.hello.frameBytes) {
+      const window = this.#windowOf(request)
+      if (this.#outbox.unsentBytes + (window?.waitingBytes ?? 0) > this.hello.frameBytes) {
         return reject(new ConcordError('OVERLOADED', 'too many requests wait for the connection; slow down'))
       }
-      const id = this.#nextId++
-      const { formats, record } = this.#encoder
-      const readable = request.values.map((value) => forFormats(value, formats))
-      const values = carriesRecords(request.head.method) ? readable.map(record) : readable
-      this.#send({ kind: KIND.request, id, head: withTimeLeft(request.head, leftMs), values })
-      const { deadlineMs: dueMs, head, signal } = request
-      const pending: Pending = { id, request, sentAtMs, resolve, dueMs, onAbort: undefined }
-      if (this.#pending.size === 0) this.#socket.ref()
-      this.#pending.add(pending)
-      if (this.#isLeft) this.#clock.cancel(this.#idle)
-      if (head.method === 'close') this.#iterators.delete(head['iterator'])
-      if (leftMs === Infinity) this.#keepalive?.beginEndless()
-      else this.#checkBy(dueMs)
-      if (signal !== undefined) this.#listen(id, pending, signal)
+      if (window === undefined || window.isOpen) this.#transmit(request, resolve, window, nowMs)
+      else this.#checkBy(window.add({ request, resolve }, nowMs))
     })
+  }
+
+  /** A request without a deadline could keep its room for ever. */
+  #windowOf({ head, isWrite, deadlineMs }: ClientRequest): SendWindow | undefined {
+    if (deadlineMs === Infinity) return undefined
+    if (isWrite) return this.#writes
+    return RELEASING.has(head.method) ? undefined : this.#reads
+  }
+
+  /** @throws like `Outbox.send`. */
+  #transmit(
+    request: ClientRequest,
+    resolve: Unsent['resolve'],
+    window: SendWindow | undefined,
+    sentAtMs: number,
+  ): void {
+    const { deadlineMs: dueMs, head, signal } = request
+    const id = this.#nextId++
+    const { formats, record } = this.#encoder
+    const readable = request.values.map((value) => forFormats(value, formats))
+    const values = carriesRecords(head.method) ? readable.map(record) : readable
+    const bytes = this.#send({ kind: KIND.request, id, head: withTimeLeft(head, dueMs - sentAtMs), values })
+    const pending: Pending = { id, request, sentAtMs, window, bytes, resolve, dueMs, onAbort: undefined }
+    window?.sent(bytes)
+    if (this.#pending.size === 0) this.#socket.ref()
+    this.#pending.add(pending)
+    if (head.method === 'close') this.#iterators.delete(head['iterator'])
+    if (dueMs === Infinity) this.#keepalive?.beginEndless()
+    else this.#checkBy(dueMs)
+    if (signal !== undefined) this.#listen(id, pending, signal)
+  }
+
+  /** Sends the requests for which the window has room now. */
+  #advance(window: SendWindow): void {
+    const nowMs = this.#clock.monotonicMs()
+    for (let next = window.take(nowMs); next !== undefined; next = window.take(nowMs)) {
+      try {
+        this.#transmit(next.request, next.resolve, window, nowMs)
+      } catch (error) {
+        refuse(next, error as Error)
+      }
+    }
+  }
+
+  #refuseUnsent(cause: Error): void {
+    for (const window of [this.#writes, this.#reads])
+      window.refuseAll((request) => lostConnection(request, cause, 'not-applied'))
   }
 
   close(): void {
@@ -211,13 +248,14 @@ export class Connection implements Link {
 
   #giveUpDue(nowMs: number): void {
     this.#timerDueMs = Infinity
-    let nextMs = Infinity
+    let nextMs = Math.min(this.#reads.refuseDue(nowMs), this.#writes.refuseDue(nowMs))
     for (const { id, request, dueMs } of this.#pending.all()) {
       const { signal } = request
       if (dueMs > nowMs) nextMs = Math.min(nextMs, dueMs)
       else this.#giveUp(id, signal?.aborted ? new AbortError(signal.reason, 'unknown') : late(request))
     }
-    this.#checkBy(Math.max(nextMs, nowMs + this.#pending.size / CHECKS_PER_MS))
+    const calls = this.#pending.size + this.#reads.size + this.#writes.size
+    this.#checkBy(Math.max(nextMs, nowMs + calls / CHECKS_PER_MS))
   }
 
   #giveUp(id: number, error: Error): void {
@@ -235,6 +273,9 @@ export class Connection implements Link {
     this.#keepIterators(pending.request, answer)
     if (pending.request.deadlineMs === Infinity) this.#keepalive?.endEndless()
     if (pending.onAbort !== undefined) pending.request.signal?.removeEventListener('abort', pending.onAbort)
+    const { window } = pending
+    window?.settled(pending.bytes)
+    if (window !== undefined && window.size > 0 && !this.isLost) this.#advance(window)
     this.#rest()
     return pending
   }
@@ -243,12 +284,7 @@ export class Connection implements Link {
   #rest(): void {
     if (this.#pending.size > 0) return
     this.#socket.unref()
-    if (!this.#isLeft) return
-    const end = (): void => this.#end(new Error('the client now uses another node'))
-    if (this.#iterators.size === 0) return end()
-    // Callers may still read the next page, until the node closes iterators that are idle.
-    this.#clock.cancel(this.#idle)
-    this.#idle = this.#clock.after(ITERATOR_IDLE_MS, end)
+    if (this.#isLeft && this.#iterators.size === 0) this.#end(new Error('the client now uses another node'))
   }
 
   /** Updates the open iterators from the answer to a request for a page, or from its failure. */
@@ -258,8 +294,17 @@ export class Connection implements Link {
     if (open !== undefined) this.#iterators.add(open)
   }
 
-  #send(message: Message, maxBytes = this.hello.frameBytes): void {
-    if (this.#error === undefined) this.#outbox.send(message, maxBytes)
+  /** The caller gave up before this answer came. Nothing else would close an iterator that it has opened. */
+  #closeOrphan(answer: unknown): void {
+    const iterator =
+      iteratorIn('entries', answer ?? undefined) ?? iteratorIn('operation', answer ?? undefined)
+    if (iterator === undefined) return
+    this.#send({ kind: KIND.request, id: this.#nextId++, head: { method: 'close', iterator }, values: [] })
+  }
+
+  /** Returns the size of the frame; 0 when the connection has ended. */
+  #send(message: Message, maxBytes = this.hello.frameBytes): number {
+    return this.#error === undefined ? this.#outbox.send(message, maxBytes) : 0
   }
 
   #take(chunk: Buffer): void {
@@ -282,7 +327,9 @@ export class Connection implements Link {
       this.#reader.maxBytes = pageBytes(frameBytes, recordBytes)
       this.#handshake.resolve()
     } else if (kind === KIND.answer) {
-      this.#settle(id, head)?.resolve({ head, values, from: this })
+      const pending = this.#settle(id, head)
+      if (pending === undefined) this.#closeOrphan(head)
+      else pending.resolve({ head, values, from: this })
     } else if (kind === KIND.failure && id === 0) {
       this.#end(errorOf(head, undefined))
     } else if (kind === KIND.failure) {
@@ -303,13 +350,13 @@ export class Connection implements Link {
       if (id > notice.lastId)
         this.#settle(id)?.resolve(lateRejection(lostConnection(request, cause, 'not-applied')))
     }
+    this.#refuseUnsent(cause)
   }
 
   #end(error: Error): void {
     if (this.#error !== undefined) return
     this.#error = error
     this.#keepalive?.end()
-    this.#clock.cancel(this.#idle)
     this.#clock.cancel(this.#timer)
     this.#onLost()
     this.#socket.destroy()
@@ -320,7 +367,12 @@ export class Connection implements Link {
       const pending = this.#settle(id)
       pending?.resolve(lateRejection(lostConnection(pending.request, error)))
     }
+    this.#refuseUnsent(error)
   }
+}
+
+function refuse({ resolve }: Unsent, error: Error): void {
+  resolve(lateRejection(error))
 }
 
 export function cannotConnect(error: Error): ConcordError {

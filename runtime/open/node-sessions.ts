@@ -13,6 +13,10 @@ import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import type { OpenNode } from './embedded-node.ts'
+import { memoryOfProcess } from './memory-limits.ts'
+
+/** The share of the heap that the open iterators and streams of clients may take. */
+const ITERATORS_HEAP_SHARE = 1 / 8
 
 export interface SessionsParts {
   readonly config: ResolvedConfig
@@ -80,6 +84,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
     ready: (options) => node.ready(options),
     connections: limits.connections,
     reads: parts.reads,
+    iteratorBytes: memoryOfProcess().heapBytes * ITERATORS_HEAP_SHARE,
     log,
     tracer: telemetry.tracer,
     telemetry,

@@ -1,21 +1,26 @@
 /**
  * Iterators that a client reads page by page: over the entries of the store at one moment, or over the stream
  * of an operation or a command. Each takes resources of the node, so their number is limited, and they end
- * with their connection. Entries of one moment keep old versions, so their iterator is closed when it is not
- * read for a while. A stream keeps a page at most, and its reader may take any time, unless other reads need its memory.
+ * with their connection. Their readers may take any time, unless other reads need their memory, or other iterators their place.
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { Clock, Timer } from '../../core/ports.ts'
 import type { Entries, Entry } from '../../core/api/types.ts'
 import type { ReadMemory } from '../../core/store/read-memory.ts'
 import type { MessageEncoder } from '../protocol/encoder.ts'
-import { type Answer, ITERATOR_IDLE_MS, type Page, setAside } from '../protocol/messages.ts'
+import {
+  type Answer,
+  ITERATOR_IDLE_MS,
+  type NodeHello,
+  type Page,
+  type RequestHead,
+  setAside,
+} from '../protocol/messages.ts'
+import type { IteratorLimit, Places } from './iterator-limit.ts'
 import { PAGE_BYTES, PAGE_RECORDS, ReadAhead } from './read-ahead.ts'
 
-/** Maximum number of open iterators over entries; each holds old versions of keys. */
-const MAX_ENTRIES = 16
-/** Maximum number of open streams; each buffers at most one page. */
-const MAX_STREAMS = 128
+/** Maximum number of errors that are kept for the readers of evicted streams. */
+const MAX_EVICTED = 1024
 
 interface Open {
   readonly iterator: AsyncIterator<unknown>
@@ -43,27 +48,29 @@ export class Iterators {
   readonly #evicted = new Map<number, ConcordError>()
   readonly #memories = new Set<ReadMemory>()
   readonly #clock: Clock
+  readonly #limit: IteratorLimit
+  readonly #places: Places = new Set()
   readonly #idleMs: number
   #nextId = 1
 
-  constructor(encoder: MessageEncoder, clock: Clock, idleMs = ITERATOR_IDLE_MS) {
+  constructor(encoder: MessageEncoder, clock: Clock, limit: IteratorLimit, idleMs = ITERATOR_IDLE_MS) {
     this.#encoder = encoder
     this.#clock = clock
+    this.#limit = limit
     this.#idleMs = idleMs
+  }
+
+  /** Must precede `open`. See `IteratorLimit.take`. */
+  takePlace({ memory, abort }: Opening, waitMs: number): Promise<void> | undefined {
+    return this.#limit.take(this.#places, memory, waitMs, abort.signal)
   }
 
   /** Takes over the memory of the request, whose `abort` ends the source of the iterator. */
   open(iterable: AsyncIterable<unknown>, isEntries: boolean, request: Opening): number {
     const { abort, memory } = request
-    const alike = [...this.#open.values()].filter(({ ahead }) => (ahead === undefined) === isEntries)
-    const most = isEntries ? MAX_ENTRIES : MAX_STREAMS
-    if (alike.length >= most) {
-      abort.abort(new Error('the connection has too many iterators'))
-      const kind = isEntries ? 'iterators' : 'streams'
-      throw new ConcordError('OVERLOADED', `${most} ${kind} are open on this connection; close one`)
-    }
     const id = this.#nextId++
     memory.beginStream()
+    memory.isReadInPages = true
     const iterator = iterable[Symbol.asyncIterator]()
     const opened: Open = {
       iterator,
@@ -88,7 +95,7 @@ export class Iterators {
         this.#evicted.get(id as number) ??
         new ConcordError(
           'SNAPSHOT_TOO_OLD',
-          `the iterator was closed, perhaps after ${this.#idleMs} ms without a call; continue after the last key`,
+          `the iterator was closed, perhaps because it was not read while other calls needed its memory; continue after the last key`,
         )
       )
     }
@@ -124,9 +131,14 @@ export class Iterators {
     return this.#open.get(id as number)?.ahead !== undefined
   }
 
-  /** Whether an open iterator has taken over this memory. */
-  has(memory: ReadMemory): boolean {
-    return this.#memories.has(memory)
+  /** Releases the memory and the place of a request, unless an open iterator has taken them over. */
+  answered(memory: ReadMemory): void {
+    if (!this.#memories.has(memory)) this.#release(memory)
+  }
+
+  #release(memory: ReadMemory): void {
+    memory.close()
+    if (this.#places.size > 0) this.#limit.release(this.#places, memory)
   }
 
   close(id: unknown): void {
@@ -137,7 +149,7 @@ export class Iterators {
     this.#clock.cancel(open.idle)
     open.abort.abort(new Error('the iterator was closed'))
     this.#memories.delete(open.memory)
-    open.memory.close()
+    this.#release(open.memory)
     // A generator that waits for something returns only when that has ended; this does not wait for it.
     open.iterator.return?.().catch(() => undefined)
   }
@@ -149,7 +161,16 @@ export class Iterators {
   #watch(id: number, open: Open): void {
     if (this.#open.get(id) !== open) return
     open.memory.park((error) => this.#evict(id, error))
-    if (open.ahead === undefined) open.idle = this.#clock.after(this.#idleMs, () => this.close(id))
+    if (open.ahead === undefined) this.#closeIfUnused(id, open)
+  }
+
+  /** A client closes an iterator that its caller has dropped only after a garbage collection, which may come late. */
+  #closeIfUnused(id: number, open: Open): void {
+    const sinceMs = this.#clock.monotonicMs()
+    open.idle = this.#clock.after(this.#idleMs, () => {
+      if (this.#limit.wantedAtMs >= sinceMs) this.close(id)
+      else this.#closeIfUnused(id, open)
+    })
   }
 
   /** Entries get the error of an idle iterator instead, with which clients report their cursor. */
@@ -157,8 +178,20 @@ export class Iterators {
     const isStream = this.isStream(id)
     this.close(id)
     if (isStream) this.#evicted.set(id, error)
-    if (this.#evicted.size > MAX_STREAMS) this.#evicted.delete(this.#evicted.keys().next().value!)
+    if (this.#evicted.size > MAX_EVICTED) this.#evicted.delete(this.#evicted.keys().next().value!)
   }
+}
+
+/**
+ * How long a request waits for a place, in ms; undefined if it opens no iterator. A watch does not wait: it begins at its
+ * call, so later writes of its client must not pass it.
+ */
+export function patienceForPlace(head: RequestHead, { operations }: NodeHello): number | undefined {
+  const { method, timeoutMs = 0 } = head
+  if (method === 'entries' || method === 'command') return timeoutMs
+  const offered = method === 'operation' ? operations?.[String(head['name'])] : undefined
+  if (offered?.isStream !== true) return undefined
+  return offered.isResumable === true ? 0 : timeoutMs
 }
 
 /** True after the last record. */

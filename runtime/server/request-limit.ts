@@ -3,17 +3,23 @@
  * node's capacity for waiting reads. Sessions that reach the limit wait, and continue in the order in which
  * they came.
  */
+
+/** A client with this many requests in flight is busy. Busy clients leave half of the limit to the others. */
+const BUSY_REQUESTS = 256
+
 export class RequestLimit {
   readonly #max: number
   readonly #waiting = new Set<() => void>()
+  readonly #busyWaiting = new Set<() => void>()
   #inFlight = 0
 
   constructor(max: number) {
     this.#max = max
   }
 
-  get isFull(): boolean {
-    return this.#inFlight >= this.#max
+  /** @param own the requests that the client has in flight. */
+  isFullFor(own: number): boolean {
+    return this.#inFlight >= (own < BUSY_REQUESTS ? this.#max : this.#max / 2)
   }
 
   begin(): void {
@@ -23,20 +29,26 @@ export class RequestLimit {
   /** The session that has waited longest continues. If it is still blocked, it registers again. */
   end(): void {
     this.#inFlight--
-    if (this.#waiting.size === 0) return
-    for (const onCapacity of this.#waiting) {
-      if (this.isFull) return
-      this.#waiting.delete(onCapacity)
-      onCapacity()
-    }
+    if (this.#waiting.size > 0) this.#wake(this.#waiting, 0)
+    if (this.#busyWaiting.size > 0) this.#wake(this.#busyWaiting, BUSY_REQUESTS)
   }
 
-  /** Calls `onCapacity` when there may be capacity. */
-  await(onCapacity: () => void): void {
-    this.#waiting.add(onCapacity)
+  /** Calls `onCapacity` when there may be capacity for a client with `own` requests in flight. */
+  await(onCapacity: () => void, own: number): void {
+    const waiting = own < BUSY_REQUESTS ? this.#waiting : this.#busyWaiting
+    waiting.add(onCapacity)
   }
 
   forget(onCapacity: () => void): void {
     this.#waiting.delete(onCapacity)
+    this.#busyWaiting.delete(onCapacity)
+  }
+
+  #wake(waiting: Set<() => void>, own: number): void {
+    for (const onCapacity of waiting) {
+      if (this.isFullFor(own)) return
+      waiting.delete(onCapacity)
+      onCapacity()
+    }
   }
 }

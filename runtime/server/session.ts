@@ -38,17 +38,20 @@ import { ClientLocks } from './client-locks.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { Outbox } from '../protocol/outbox.ts'
 import { RequestTable } from '../protocol/request-table.ts'
-import { Iterators } from './iterators.ts'
+import type { IteratorLimit } from './iterator-limit.ts'
+import { Iterators, patienceForPlace } from './iterators.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import { KEY_LOCKS } from '../../core/store/internal.ts'
 import { type EndpointNode, type Request, methodOf, releasesSignal } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
+import { RequestQueue } from './request-queue.ts'
 import { UnsentAnswers } from './unsent-answers.ts'
 
 /** Maximum time before the encoding of an answer yields to the event loop. */
 const SLICE_MS = 2
-const MAX_IN_FLIGHT = 256
+/** Most signals that a node keeps for later requests. */
+const MAX_SPARE_ABORTS = 4096
 /**
  * Most bytes of requests that wait for others to be answered. Until then the node keeps reading, and notices
  * a cancellation or the end of the connection.
@@ -85,6 +88,7 @@ export interface ClientSessionOptions {
   /** `ready` of the node, for standbys. */
   readonly ready: ((options: CallOptions) => Promise<void>) | undefined
   readonly requestLimit: RequestLimit
+  readonly iteratorLimit: IteratorLimit
   readonly reads: ReadBudget
   /** The client is the application of a node on a thread, and cannot connect again. */
   readonly isApplication: boolean
@@ -96,8 +100,11 @@ export interface ClientSessionOptions {
   /** What a standby gets in addition to `hello`; undefined once the node is closing. */
   readonly standbyHello: () => Partial<HelloToStandby> | undefined
   readonly iteratorIdleMs?: number | undefined
-  /** The signal of an answered request may serve later ones: no hook keeps it, or leaves a listener on it. Default false. */
-  readonly reusesSignals?: boolean | undefined
+  /**
+   * From answered requests of all clients, for the next ones: creating a signal costs more than a read. Undefined if a hook
+   * may keep a signal, or leave a listener on it.
+   */
+  readonly spareAborts: AbortController[] | undefined
   /** Called once, when the session has ended; with a reason if the client has caused it. */
   readonly ended: (reason: string | undefined) => void
 }
@@ -131,13 +138,7 @@ export class ClientSession {
   readonly #iterators: Iterators
   readonly #locks: ClientLocks
   readonly #inFlight = new RequestTable<InFlight>()
-  #inFlightBytes = 0
-  /** From answered requests, for the next ones: creating a signal costs more than a read. */
-  readonly #spareAborts: AbortController[] = []
-  #waitingForRecords = 0
-  readonly #waiting: Received[] = []
-  #waitingBytes = 0
-  readonly #onCapacity = (): void => this.#pump()
+  readonly #queue: RequestQueue<Received>
   #sign: Timer | undefined
   #isKnown = false
   #isOver = false
@@ -158,7 +159,13 @@ export class ClientSession {
       this.#end(error.message)
       socket.destroy()
     })
-    this.#iterators = new Iterators(this.#encoder, options.clock, options.iteratorIdleMs)
+    this.#queue = new RequestQueue(options.requestLimit, options.hello.frameBytes, () => this.#pump())
+    this.#iterators = new Iterators(
+      this.#encoder,
+      options.clock,
+      options.iteratorLimit,
+      options.iteratorIdleMs,
+    )
     this.#locks = new ClientLocks(options.node[KEY_LOCKS], options.clock)
     socket.unref()
     socket.setTimeout(SILENCE_MS)
@@ -190,7 +197,7 @@ export class ClientSession {
     if (this.#isDismissed) return undefined
     this.#isDismissed = true
     this.#unsent.flush()
-    this.#waiting.length = this.#waitingBytes = 0
+    this.#queue.clear()
     const head: ClosingNotice = { lastId: this.#lastStartedId, isSuccessor }
     this.#send({ kind: KIND.closing, id: 0, head, values: [] })
     this.#outbox.flush()
@@ -221,18 +228,12 @@ export class ClientSession {
 
   /** No request is started: too many are in flight, or their answers are not read. */
   get #isFull(): boolean {
-    return (
-      this.#inFlight.size - this.#waitingForRecords >= MAX_IN_FLIGHT ||
-      this.#inFlightBytes >= this.#options.hello.frameBytes ||
-      this.#outbox.unsentBytes >= MAX_UNSENT_BYTES ||
-      this.#unsent.blocksRequests ||
-      this.#options.requestLimit.isFull
-    )
+    return this.#queue.isFull || this.#outbox.unsentBytes >= MAX_UNSENT_BYTES || this.#unsent.blocksRequests
   }
 
   /** Nothing is read from the client. */
   get #isBlocked(): boolean {
-    return this.#waitingBytes + this.#reader.heldBytes >= MAX_WAITING_BYTES && this.#isFull
+    return this.#queue.waitingBytes + this.#reader.heldBytes >= MAX_WAITING_BYTES && this.#isFull
   }
 
   #pump(): void {
@@ -270,31 +271,22 @@ export class ClientSession {
     if (kind !== KIND.request) throw new MalformedError(`expected a request, found kind ${kind}`, 0)
     if (this.#isDismissed) return
     if (id > this.#highestId) this.#highestId = id
-    else if (this.#inFlight.get(id) !== undefined || this.#waiting.some((waiting) => waiting.id === id))
+    else if (this.#inFlight.get(id) !== undefined || this.#queue.has(id))
       throw new MalformedError(`request ${id} is already in flight`, 1)
     const request = { id, head: checkHead(head), values, bytes }
-    if (this.#waiting.length === 0 && !this.#isFull) return this.#start(request)
-    this.#waiting.push(request)
-    this.#waitingBytes += bytes
+    if (!this.#queue.hasWaiting && !this.#isFull) return this.#start(request)
+    this.#queue.push(request)
     this.#startWaiting()
   }
 
   #startWaiting(): void {
-    while (this.#waiting.length > 0 && !this.#isFull && !this.#isOver) {
-      const next = this.#waiting.shift()!
-      this.#waitingBytes -= next.bytes
-      this.#start(next)
-    }
-    if (this.#waiting.length > 0 && this.#options.requestLimit.isFull)
-      this.#options.requestLimit.await(this.#onCapacity)
+    while (this.#queue.hasWaiting && !this.#isFull && !this.#isOver) this.#start(this.#queue.shift())
+    this.#queue.awaitCapacity()
   }
 
   #cancel(id: number): void {
     this.#inFlight.get(id)?.abort.abort(GAVE_UP)
-    const at = this.#waiting.findIndex((waiting) => waiting.id === id)
-    if (at < 0) return
-    this.#waitingBytes -= this.#waiting.splice(at, 1)[0]!.bytes
-    this.#fail(id, new AbortError(GAVE_UP, 'not-applied'))
+    if (this.#queue.remove(id)) this.#fail(id, new AbortError(GAVE_UP, 'not-applied'))
   }
 
   #receiveHello(message: Message): void {
@@ -322,16 +314,15 @@ export class ClientSession {
   }
 
   #start({ id, head, values, bytes }: Received): void {
-    const abort = this.#spareAborts.pop() ?? reusableAbort()
+    const abort = this.#options.spareAborts?.pop() ?? reusableAbort()
     const isWaiting = head.method === 'next' && this.#iterators.isStream(head['iterator'])
     // The node compares `expected` with the decoded value.
     const memory = new ReadMemory(this.#options.reads, this, !('expected' in head))
     const request = { id, abort, memory, bytes, isWaiting, isLimited: !isWaiting, head }
     this.#lastStartedId = id
     this.#inFlight.add(request)
-    this.#inFlightBytes += bytes
-    if (isWaiting) this.#waitingForRecords++
-    else this.#options.requestLimit.begin()
+    this.#queue.began(bytes, !isWaiting)
+    if (!isWaiting) this.#options.requestLimit.begin()
     const fail = (error: unknown): void => this.#respond(request, undefined, error)
     try {
       this.#run(request, values).then((answer) => this.#onAnswer(request, answer), fail)
@@ -359,7 +350,9 @@ export class ClientSession {
       abort,
       memory,
     }
-    return runInTrace(tracer, request)
+    const waitMs = patienceForPlace(head, this.#options.hello)
+    const turn = waitMs === undefined ? undefined : this.#iterators.takePlace(request, waitMs)
+    return turn === undefined ? runInTrace(tracer, request) : turn.then(() => runInTrace(tracer, request))
   }
 
   #onAnswer(request: InFlight, answer: Answer): void {
@@ -459,13 +452,18 @@ export class ClientSession {
   #done(request: InFlight): void {
     const { abort, memory, bytes, isWaiting, head } = request
     this.#inFlight.remove(request)
-    if (!this.#iterators.has(memory)) memory.close()
-    if (this.#options.reusesSignals === true && releasesSignal(head) && !abort.signal.aborted)
-      this.#spareAborts.push(abort)
-    this.#inFlightBytes -= bytes
-    if (isWaiting) this.#waitingForRecords--
+    this.#iterators.answered(memory)
+    const spare = this.#options.spareAborts
+    if (
+      spare !== undefined &&
+      spare.length < MAX_SPARE_ABORTS &&
+      releasesSignal(head) &&
+      !abort.signal.aborted
+    )
+      spare.push(abort)
+    this.#queue.ended(bytes, !isWaiting)
     this.#unlimit(request)
-    if (this.#waiting.length > 0 || this.#socket.isPaused()) this.#pump()
+    if (this.#queue.hasWaiting || this.#socket.isPaused()) this.#pump()
     if (this.#inFlight.size === 0) this.#idle?.()
     if (this.#isDismissed && !this.#hasWrites) this.#onWritesAnswered?.()
   }
@@ -483,9 +481,8 @@ export class ClientSession {
     if (this.#isOver) return
     this.#isOver = true
     this.#idle?.()
-    this.#options.requestLimit.forget(this.#onCapacity)
     this.#options.clock.cancel(this.#sign)
-    this.#waiting.length = 0
+    this.#queue.clear()
     for (const { abort } of this.#inFlight.all()) abort.abort(GAVE_UP)
     this.#iterators.closeAll()
     this.#unsent.flush()

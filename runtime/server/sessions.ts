@@ -14,6 +14,7 @@ import type { Telemetry } from '../../core/telemetry.ts'
 import { HELLO_BYTES, KEEP_ALIVE_MS, KIND, PROTOCOL, writeMessage } from '../protocol/frames.ts'
 import type { EndpointNode } from './methods.ts'
 import { ClientSession, type ClientSessionOptions } from './session.ts'
+import { IteratorLimit } from './iterator-limit.ts'
 import { RequestLimit } from './request-limit.ts'
 import { type NodeHello, type NodeProgress, failureOf } from '../protocol/messages.ts'
 import type { HelloToStandby } from '../protocol/standby.ts'
@@ -41,7 +42,10 @@ export interface SessionsOptions {
   readonly tracer?: Tracer | undefined
   readonly telemetry: Pick<Telemetry, 'event'>
   readonly iteratorIdleMs?: number | undefined
-  readonly reusesSignals?: ClientSessionOptions['reusesSignals']
+  /** Memory for the open iterators and streams of all clients, without their pages. */
+  readonly iteratorBytes: number
+  /** The signal of an answered request may serve later ones: no hook keeps it, or leaves a listener on it. Default false. */
+  readonly reusesSignals?: boolean | undefined
   /** Requests that may be in flight for all clients together; the others wait. Default 16,384. */
   readonly inFlight?: number | undefined
 }
@@ -50,6 +54,8 @@ export class Sessions {
   readonly #options: SessionsOptions
   readonly #sessions = new Set<ClientSession>()
   readonly #requestLimit: RequestLimit
+  readonly #iteratorLimit: IteratorLimit
+  readonly #spareAborts: AbortController[] = []
   #isOpen = true
   #acceptsStandbys = true
   #warnedAtMs = -Infinity
@@ -57,6 +63,7 @@ export class Sessions {
   constructor(options: SessionsOptions) {
     this.#options = options
     this.#requestLimit = new RequestLimit(options.inFlight ?? MAX_IN_FLIGHT)
+    this.#iteratorLimit = new IteratorLimit(options.clock, options.iteratorBytes)
   }
 
   /** Why the next client would be refused now; undefined: it would not be. */
@@ -89,6 +96,7 @@ export class Sessions {
       progress,
       ready: this.#options.ready,
       requestLimit: this.#requestLimit,
+      iteratorLimit: this.#iteratorLimit,
       reads: this.#options.reads,
       isApplication: node !== this.#options.node,
       tracer,
@@ -96,7 +104,7 @@ export class Sessions {
       isLocal,
       standbyHello: () => (this.#acceptsStandbys ? { config: this.#options.configDigests?.() } : undefined),
       iteratorIdleMs,
-      reusesSignals,
+      spareAborts: reusesSignals === true ? this.#spareAborts : undefined,
       ended: (reason) => {
         this.#sessions.delete(session)
         if (reason !== undefined) this.#warn(reason)

@@ -38,6 +38,7 @@ export interface ListeningOptions {
   readonly connections?: number | undefined
   readonly frameBytes?: number | undefined
   readonly iteratorIdleMs?: number | undefined
+  readonly iteratorBytes?: number | undefined
   readonly inFlight?: number | undefined
   /** The operations of plugins in the hello of the node. */
   readonly operations?: NodeHello['operations']
@@ -74,6 +75,7 @@ export async function listening(t: TestContext, options: ListeningOptions = {}):
     log: log as never,
     telemetry: createTelemetry('n1'),
     iteratorIdleMs,
+    iteratorBytes: options.iteratorBytes ?? 2 ** 30,
     reusesSignals: options.config?.use === undefined,
     inFlight,
   })

@@ -108,7 +108,9 @@ export class KeyScan<T> implements Scan<T> {
         if (page.length > 0) this.#pageBytes = (memory?.bytes ?? 0) - before
         // Once everything has been found, a slow or abandoned reader holds no resources.
         if (step.isLast) view.close()
-        if (releaseIdle === true && !step.isLast) this.#idle ??= new IdleRelease(clock, view, log)
+        const seemsIdleInUse = (memory as ReadMemory | undefined)?.isReadInPages === true
+        if (releaseIdle === true && !step.isLast && !seemsIdleInUse)
+          this.#idle ??= new IdleRelease(clock, view, log)
         if (page.length > 0) {
           this.#idle?.start()
           yield page

@@ -290,18 +290,14 @@ describe('a connection that is left', () => {
     assert.equal((await rejection(page(several, first))).code, 'CONNECTION_LOST', 'and then it ends')
   })
 
-  test('ends with an iterator from which no page is requested any more', async (t) => {
+  test('stays open for an iterator that is read slowly', async (t) => {
     const [a, b] = [await new Node('a').listen(t), await new Node('b').listen(t)]
     const several = clientOf(t, a, b)
     const { clock, client, ask } = several
     const first = await ask({ head: { method: 'entries' } })
     client.leave(first.from)
-    await clock.advance(59_000)
-    await page(several, first)
-    await clock.advance(59_000)
+    await clock.advance(600_000)
     assert.equal((await page(several, first)).from, first.from)
-    await clock.advance(60_000)
-    assert.equal((await rejection(page(several, first))).code, 'CONNECTION_LOST')
   })
 })
 

@@ -233,39 +233,14 @@ describe('entries', () => {
     assert.deepEqual(rest, ['k/0499'])
   })
 
-  test('that are not read are closed by the node, with the position from which to continue', async (t) => {
-    const clock = stopSystemClock(t)
-    const { client, node } = await listening(t, { iteratorIdleMs: 1000 })
-    const db = await client()
-    await node.putMany(Array.from({ length: 300 }, (_, at) => ({ key: `k${1000 + at}`, value: at })))
-    const entries = db.entries()
-    const first: string[] = []
-    const error = concordError(
-      await rejection(
-        (async () => {
-          for await (const { key } of entries) {
-            first.push(key)
-            // The page has been read; the time limit of the node must end before the next one is requested.
-            if (first.length === 256) await clock.advance(1000)
-          }
-        })(),
-      ),
-    )
-    assert.equal(error.code, 'SNAPSHOT_TOO_OLD')
-    assert.equal(error.details?.['cursor'], first.at(-1))
-    const rest: string[] = []
-    for await (const { key } of db.entries({ after: first.at(-1) })) rest.push(key)
-    assert.equal(first.length + rest.length, 300)
-  })
-
   test('of a reader that leaves are released at once', async (t) => {
-    const { client, node } = await listening(t)
+    const { client, node } = await listening(t, { iteratorBytes: 0 })
     const db = await client()
     await node.putMany(Array.from({ length: 400 }, (_, at) => ({ key: `k${at}`, value: at })))
-    for (let round = 0; round < 40; round++) {
+    for (let round = 0; round < 130; round++) {
       for await (const _ of db.entries()) break
     }
-    // The limit is 16 open ones: forty that stayed open would have been refused.
+    // The limit is 128 open ones: more that stayed open would have been refused.
     assert.equal((await db.getMany(['k0']))[0], 0)
   })
 })

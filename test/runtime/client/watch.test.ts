@@ -188,6 +188,7 @@ test('open watches do not block calls, and their number is limited', async (t) =
     config: { plugins: { 'event-stream': true } },
     operations: { watch: WATCH },
     inFlight: 8,
+    iteratorBytes: 0,
   })
   const db = await client()
   const watches = Array.from({ length: 100 }, () => db.watch())
@@ -201,7 +202,7 @@ test('open watches do not block calls, and their number is limited', async (t) =
   assert.equal(refused.length, 1)
   assert.match(
     String((refused[0] as PromiseRejectedResult).reason),
-    /128 streams are open on this connection/,
+    /128 iterators and streams are open on this connection/,
   )
 })
 

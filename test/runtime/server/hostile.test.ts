@@ -209,7 +209,7 @@ describe('limits', () => {
     }))
     client.send(...heads)
     for (let round = 0; round < 50; round++) assert.equal((await db.status()).role, 'leader')
-    // All responses have 100 MB; one connection may hold 256 of them and 4 MiB.
+    // All responses have 100 MB; the read budget is 32 MiB.
     assert.ok(process.memoryUsage().arrayBuffers - before < 60_000_000)
     client.socket.resume()
     await client.message(({ id }) => id === 1000)
@@ -219,7 +219,7 @@ describe('limits', () => {
   test('pending reads end when their client has gone', { timeout: 20_000 }, async (t) => {
     // A node that closes waits for pending reads, here longer than the time limit of the test.
     const { config, reads } = counting()
-    const { client, node } = await listening(t, { config: { ...config, shutdownMs: 60_000 } })
+    const { client, node } = await listening(t, { config: { ...config, shutdownMs: 60_000 }, inFlight: 512 })
     const db = await client()
     // More than a client may have under way, so the node does not begin all of them.
     const calls = Array.from({ length: 400 }, () => rejection(db.get('k', NEVER)))
@@ -231,7 +231,7 @@ describe('limits', () => {
   })
 
   test('a cancelled request makes space for those that wait', { timeout: 20_000 }, async (t) => {
-    const node = await listening(t)
+    const node = await listening(t, { inFlight: 512 })
     const client = new RawClient(t, node.endpoint.path)
     await client.sendHello()
     const get = { method: 'get', key: 'k' }
@@ -249,7 +249,7 @@ describe('limits', () => {
     'a client from which the node does not read gets a sign that the node is there',
     { timeout: 20_000 },
     async (t) => {
-      const node = await listening(t)
+      const node = await listening(t, { inFlight: 512 })
       const client = new RawClient(t, node.endpoint.path)
       await client.sendHello()
       const isSign = ({ kind, id }: Message): boolean => kind === KIND.answer && id === 0
@@ -292,6 +292,24 @@ describe('limits', () => {
     },
   )
 
+  test('a busy client leaves half of the capacity to others, and continues when they free theirs', async (t) => {
+    const { config, reads } = counting()
+    const node = await listening(t, { config, inFlight: 600 })
+    const [other, busy] = [await node.client(), await node.client()]
+    const abort = new AbortController()
+    const held = Array.from({ length: 10 }, () =>
+      rejection(other.get('k', { ...NEVER, signal: abort.signal })),
+    )
+    await until('the reads are waiting', () => reads() === 10)
+    for (let calls = 0; calls < 400; calls++) void rejection(busy.get('k', NEVER))
+    await until('half of the capacity is used', () => reads() === 300)
+    assert.equal(await other.get('k'), undefined)
+    assert.equal(reads(), 301)
+    abort.abort()
+    await Promise.all(held)
+    await until('the busy client has taken the room', () => reads() === 311)
+  })
+
   test('a response that is larger than a frame is refused, with an error', async (t) => {
     const node = await listening(t, { frameBytes: 2 * 1024 * 1024 })
     const db = await node.client()
@@ -327,13 +345,13 @@ describe('limits', () => {
   })
 
   test('iterators that are never read to their end are limited in number', async (t) => {
-    const node = await listening(t)
+    const node = await listening(t, { iteratorBytes: 130 * 16 * 1024 })
     const client = new RawClient(t, node.endpoint.path)
     await node.node.putMany(Array.from({ length: 300 }, (_, at) => ({ key: `k${at}`, value: at })))
     await client.sendHello()
-    const opening = Array.from({ length: 20 }, (_, at) => ({ id: at + 1, head: { method: 'entries' } }))
+    const opening = Array.from({ length: 134 }, (_, at) => ({ id: at + 1, head: { method: 'entries' } }))
     client.send(...opening)
-    await client.message(({ id }) => id === 20)
+    await client.message(({ id }) => id === 134)
     const refused = client.messages.filter(({ kind }) => kind === KIND.failure)
     assert.deepEqual(
       refused.map(({ head }) => (head as { code: string }).code),

@@ -1,0 +1,152 @@
+/**
+ * Limits the bytes of the requests that a connection has sent and that are not answered yet. The rest of a burst waits here,
+ * in its order. A write that has been sent has an unknown outcome at its deadline; one that is still here certainly has no
+ * effect. So a request is sent only while it has time for its answer, and is refused otherwise.
+ */
+import { decodedBytes } from '../../core/base/to-array.ts'
+import { AbortError, ConcordError } from '../../core/errors.ts'
+import { Fifo } from '../protocol/fifo.ts'
+import { EncodedValue } from '../protocol/frames.ts'
+import type { ClientRequest, Reply } from './request.ts'
+
+const WINDOW_BYTES = 8 * 1024 * 1024
+/** What a request costs the node in addition to its frame. So the window has room for 2048 requests at most. */
+const REQUEST_BYTES = 4096
+/** The share of its time that a request may wait. The rest is for the node, which has a full window to answer before it. */
+const WAITING_SHARE = 2 / 3
+
+export interface Unsent {
+  readonly request: ClientRequest
+  readonly resolve: (reply: Reply | Promise<never>) => void
+}
+
+interface Waiting extends Unsent {
+  readonly bytes: number
+  /** It is refused from this time on. */
+  readonly dueMs: number
+}
+
+/** The requests that wait with one signal. They share a listener, because adding one takes longer the more there are. */
+interface Listening {
+  readonly requests: Set<Waiting>
+  readonly onAbort: () => void
+}
+
+export class SendWindow {
+  readonly #refuse: (unsent: Unsent, error: Error) => void
+  readonly #waiting = new Fifo<Waiting, Waiting>()
+  readonly #bySignal = new Map<AbortSignal, Listening>()
+  #sentBytes = 0
+  /** Estimated size of the requests that wait. */
+  waitingBytes = 0
+
+  /** @param refuse ends the call of a request that was never sent. */
+  constructor(refuse: (unsent: Unsent, error: Error) => void) {
+    this.#refuse = refuse
+  }
+
+  /** The number of requests that wait. */
+  get size(): number {
+    return this.#waiting.size
+  }
+
+  /** Whether a new request may be sent at once. */
+  get isOpen(): boolean {
+    return this.#sentBytes < WINDOW_BYTES && this.#waiting.size === 0
+  }
+
+  sent(frameBytes: number): void {
+    this.#sentBytes += frameBytes + REQUEST_BYTES
+  }
+
+  settled(frameBytes: number): void {
+    this.#sentBytes -= frameBytes + REQUEST_BYTES
+  }
+
+  /** @returns the time at which `refuseDue` has to be called for it. */
+  add({ request, resolve }: Unsent, nowMs: number): number {
+    const dueMs = nowMs + (request.deadlineMs - nowMs) * WAITING_SHARE
+    const waiting = { request, resolve, dueMs, bytes: bytesOf(request) }
+    this.#waiting.push(waiting, waiting)
+    this.waitingBytes += waiting.bytes
+    if (request.signal !== undefined) this.#listenTo(request.signal).requests.add(waiting)
+    return dueMs
+  }
+
+  /** Removes the next request, if there is room for it. */
+  take(nowMs: number): Unsent | undefined {
+    while (this.#sentBytes < WINDOW_BYTES) {
+      const next = this.#waiting.shift()
+      if (next === undefined) break
+      this.#forget(next)
+      const { signal } = next.request
+      // The listener of a request in flight has made this room, before the listener of those that wait.
+      if (signal?.aborted === true) this.#refuse(next, new AbortError(signal.reason, 'not-applied'))
+      else if (next.dueMs <= nowMs) this.#refuse(next, notInTime())
+      else return next
+    }
+    return undefined
+  }
+
+  /** @returns the time at which the next request is due; infinite if none waits. */
+  refuseDue(nowMs: number): number {
+    let nextMs = Infinity
+    for (const waiting of this.#waiting.values()) {
+      if (waiting.dueMs <= nowMs) this.#drop(waiting, notInTime())
+      else nextMs = Math.min(nextMs, waiting.dueMs)
+    }
+    return nextMs
+  }
+
+  refuseAll(errorFor: (request: ClientRequest) => Error): void {
+    for (const waiting of this.#waiting.values()) this.#drop(waiting, errorFor(waiting.request))
+  }
+
+  #listenTo(signal: AbortSignal): Listening {
+    const known = this.#bySignal.get(signal)
+    if (known !== undefined) return known
+    const requests = new Set<Waiting>()
+    const onAbort = (): void => {
+      for (const waiting of requests) this.#drop(waiting, new AbortError(signal.reason, 'not-applied'))
+    }
+    signal.addEventListener('abort', onAbort)
+    this.#bySignal.set(signal, { requests, onAbort })
+    return { requests, onAbort }
+  }
+
+  #drop(waiting: Waiting, error: Error): void {
+    this.#waiting.remove(waiting)
+    this.#forget(waiting)
+    this.#refuse(waiting, error)
+  }
+
+  #forget(waiting: Waiting): void {
+    this.waitingBytes -= waiting.bytes
+    const { signal } = waiting.request
+    if (signal === undefined) return
+    const { requests, onAbort } = this.#bySignal.get(signal)!
+    requests.delete(waiting)
+    if (requests.size > 0) return
+    this.#bySignal.delete(signal)
+    signal.removeEventListener('abort', onAbort)
+  }
+}
+
+/** About the size of its frame, which is written only when the time left is known. */
+function bytesOf({ head, values }: ClientRequest): number {
+  let bytes = 0
+  try {
+    bytes += decodedBytes(head)
+    for (const value of values)
+      bytes += value instanceof EncodedValue ? value.bytes.length : decodedBytes(value)
+  } catch {
+    // An option that contains itself. Writing the frame reports it.
+  }
+  return bytes
+}
+
+const notInTime = (): ConcordError =>
+  new ConcordError(
+    'OVERLOADED',
+    'earlier calls of this client have left too little time for this one, so it was not sent; make fewer calls at once, or raise timeoutMs',
+  )

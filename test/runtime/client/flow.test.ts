@@ -1,0 +1,194 @@
+// Many calls, listings and streams on one connection: they wait for each other, and what cannot be done is refused unsent.
+
+import assert from 'node:assert/strict'
+import { getEventListeners } from 'node:events'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import type { ConcordError, Store } from '../../../runtime/index.ts'
+import { KIND, type Message } from '../../../runtime/protocol/frames.ts'
+import { stopSystemClock } from '../../support/clock.ts'
+import { clientOf, fakeNode, listening } from '../../support/endpoint.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+
+const times = <T>(length: number, make: (at: number) => T): T[] => Array.from({ length }, (_, at) => make(at))
+
+/** More keys than a page has. */
+const fill = (db: Store, from = 0): Promise<unknown> =>
+  db.putMany(times(300, (at) => ({ key: `k/${1000 + from + at}`, value: at })))
+
+const endOf = (call: Promise<unknown>): Promise<string> =>
+  call.then(
+    () => 'ok',
+    ({ code, outcome }: ConcordError) => `${code} ${outcome}`,
+  )
+
+async function withQueries(t: TestContext): Promise<Store> {
+  const dir = await temporary(t)
+  await fileNode(t, dir, { timeoutMs: 60_000, plugins: { query: true } })
+  return clientOf(t, join(dir, 'data'))
+}
+
+/** A node that answers a put only when the test says so. Eight of these values fill the window. */
+async function withSlowNode(t: TestContext, frameBytes = 2 ** 26) {
+  const puts: { readonly key: unknown; readonly answer: () => void; readonly end: () => void }[] = []
+  const onRequest = (
+    { kind, id, head }: Message,
+    end: () => void,
+    say: (said: Partial<Message>) => void,
+  ): void => {
+    if (kind !== KIND.request) return
+    const { method, key } = head as Readonly<Record<string, unknown>>
+    const answer = (): void => say({ kind: KIND.answer, id, head: { revision: id } })
+    if (method === 'put') puts.push({ key, answer, end })
+    else answer()
+  }
+  const db = await clientOf(t, await fakeNode(t, onRequest, undefined, { frameBytes }))
+  const value = 'x'.repeat(2 ** 20 - 1000)
+  const burst = async (count: number, options = {}): Promise<Promise<string>[]> => {
+    const ends = times(count, (at) => endOf(db.put(`k${at}`, value, options)))
+    // Reads do not wait behind writes.
+    await db.status()
+    return ends
+  }
+  return { puts, burst }
+}
+
+test('the surplus of a burst is sent in its order as answers arrive', async (t) => {
+  stopSystemClock(t)
+  const { puts, burst } = await withSlowNode(t)
+  const ends = await burst(11)
+  assert.equal(puts.length, 8)
+  for (let at = 0; at < 11; at++) (await until('the next put arrives', () => puts[at])).answer()
+  assert.deepEqual(new Set(await Promise.all(ends)), new Set(['ok']))
+  assert.deepEqual(
+    puts.map(({ key }) => key),
+    times(11, (at) => `k${at}`),
+  )
+})
+
+test('writes that would be sent too late for their answer are refused before their deadline', async (t) => {
+  const clock = stopSystemClock(t)
+  const { puts, burst } = await withSlowNode(t)
+  const ends = await burst(11, { timeoutMs: 3000 })
+  await clock.advance(2100)
+  assert.deepEqual(new Set(await Promise.all(ends.slice(8))), new Set(['OVERLOADED not-applied']))
+  for (const { answer } of puts) answer()
+  assert.deepEqual(new Set(await Promise.all(ends.slice(0, 8))), new Set(['ok']))
+  assert.equal(puts.length, 8)
+})
+
+test('writes that wait are not applied when they are aborted or their connection is lost', async (t) => {
+  stopSystemClock(t)
+  const { puts, burst } = await withSlowNode(t)
+  const sent = await burst(8)
+  const abort = new AbortController()
+  const [aborted, lost] = [await burst(3, { signal: abort.signal }), await burst(3)]
+  abort.abort()
+  assert.deepEqual(new Set(await Promise.all(aborted)), new Set(['ABORT_ERR not-applied']))
+  assert.equal(getEventListeners(abort.signal, 'abort').length, 0)
+  puts[0]!.end()
+  assert.deepEqual(new Set(await Promise.all(sent)), new Set(['CONNECTION_LOST unknown']))
+  assert.deepEqual(new Set(await Promise.all(lost)), new Set(['CONNECTION_LOST not-applied']))
+})
+
+test('writes beyond the bytes that may wait are refused at once', async (t) => {
+  stopSystemClock(t)
+  const { burst } = await withSlowNode(t, 10 * 2 ** 20)
+  await burst(8)
+  const ends = await burst(12)
+  assert.equal(await ends.at(-1), 'OVERLOADED not-applied')
+})
+
+test('reads that wait for a write do not keep that write out', async (t) => {
+  const db = await (await listening(t)).client()
+  const reads = times(2200, () => db.get('k', { minRevision: 1, timeoutMs: 60_000 }))
+  await db.put('k', 1, { timeoutMs: 60_000 })
+  assert.deepEqual(new Set(await Promise.all(reads)), new Set([1]))
+})
+
+test('a caller holds hundreds of queries open, and lists inside their loops', async (t) => {
+  const db = await withQueries(t)
+  await db.putMany([1, 2].map((n) => ({ key: `cart/${n}`, value: n })))
+  const open = times(200, () => db.query({ prefix: 'cart/' }))
+  const inner = await Promise.all(
+    open.map(async (outer) => {
+      await outer.next()
+      return (await db.entries({ prefix: 'cart/' }).toArray()).length + (await outer.toArray()).length
+    }),
+  )
+  assert.deepEqual(new Set(inner), new Set([3]))
+})
+
+test('entries and queries stay open for a loop that takes minutes for a page', async (t) => {
+  const clock = stopSystemClock(t)
+  const db = await withQueries(t)
+  for (let from = 0; from < 3000; from += 300) await fill(db, from)
+  const listings = [db.entries(), db.query()]
+  for (const listing of listings) await listing.next()
+  await db.put('k/3999', 'new')
+  for (let minutes = 0; minutes < 3; minutes++) await clock.advance(60_000)
+  for (const listing of listings) {
+    const rest = await listing.toArray()
+    assert.deepEqual([rest.length, rest.at(-1)!.value], [2999, 299])
+  }
+})
+
+/** A client that holds all of the 128 places which a node without memory for more gives it. */
+async function atTheBound(t: TestContext) {
+  const { client, node } = await listening(t, { iteratorBytes: 0, iteratorIdleMs: 1000 })
+  await fill(node)
+  const db = await client()
+  const held = times(128, () => db.entries({ timeoutMs: 60_000 }))
+  await Promise.all(held.map((entries) => entries.next()))
+  const list = (from: Store, timeoutMs: number): Promise<string> =>
+    endOf(from.entries({ prefix: 'k/1000', timeoutMs }).toArray())
+  return { client, db, held, list }
+}
+
+test('at the bound, listings wait their turn, and idle ones make room', async (t) => {
+  const clock = stopSystemClock(t)
+  const { client, db, held, list } = await atTheBound(t)
+  assert.equal(await list(await client(), 500), 'ok')
+  const late = list(db, 500)
+  const patient = times(20, () => list(db, 60_000))
+  await db.status()
+  await clock.advance(450)
+  assert.equal(await late, 'OVERLOADED not-applied')
+  await held[0]!.return?.()
+  assert.deepEqual(new Set(await Promise.all(patient)), new Set(['ok']))
+
+  await clock.advance(1000)
+  await assert.rejects(held[1]!.toArray(), ({ code, details }: ConcordError) => {
+    assert.deepEqual([code, details?.['cursor']], ['SNAPSHOT_TOO_OLD', 'k/1255'])
+    return true
+  })
+})
+
+test('listings that their caller has dropped give their places back', async (t) => {
+  stopSystemClock(t)
+  const { db, held, list } = await atTheBound(t)
+  setFlagsFromString('--expose-gc')
+  const collectGarbage = runInNewContext('gc') as () => void
+  let end: string | undefined
+  void list(db, 60_000).then((found) => (end = found))
+  held.length = 0
+  await until('the listing has ended', () => (collectGarbage(), end))
+  assert.equal(end, 'ok')
+})
+
+test('an iterator whose first page arrives after its caller gave up is closed', async (t) => {
+  const abort = new AbortController()
+  let closed: unknown
+  const dir = await fakeNode(t, ({ kind, id, head }, _, say) => {
+    if (kind === KIND.cancel) return say({ kind: KIND.answer, id, head: { records: [], iterator: 7 } })
+    const { method, iterator } = head as Readonly<Record<string, unknown>>
+    if (method === 'entries') abort.abort()
+    else if (iterator !== 0) closed = iterator
+  })
+  const db = await clientOf(t, dir)
+  await assert.rejects(db.entries({ signal: abort.signal }).next(), { name: 'AbortError' })
+  assert.equal(await until('it is closed', () => closed), 7)
+})
