@@ -83,6 +83,7 @@ export class Connection implements Link {
   readonly #writes = new SendWindow(refuse)
   readonly #handshake = Promise.withResolvers<void>()
   #nextId = 1
+  #waitingCallers = 0
   /** One timer serves all calls. It is due no later than the first of them, and stays when that one is answered. */
   #timer: Timer | undefined
   #timerDueMs = Infinity
@@ -187,7 +188,7 @@ export class Connection implements Link {
     const bytes = this.#send({ kind: KIND.request, id, head: withTimeLeft(head, dueMs - sentAtMs), values })
     const pending: Pending = { id, request, sentAtMs, window, bytes, resolve, dueMs, onAbort: undefined }
     window?.sent(bytes)
-    if (this.#pending.size === 0) this.#socket.ref()
+    if (request.onPage === undefined) this.countWaiting(1)
     this.#pending.add(pending)
     if (head.method === 'close') this.#iterators.delete(head['iterator'])
     if (dueMs === Infinity) this.#keepalive?.beginEndless()
@@ -210,6 +211,13 @@ export class Connection implements Link {
   #refuseUnsent(cause: Error): void {
     for (const window of [this.#writes, this.#reads])
       window.refuseAll((request) => lostConnection(request, cause, 'not-applied'))
+  }
+
+  /** A client that waits for nothing does not keep its process alive. */
+  countWaiting(change: 1 | -1): void {
+    if (this.#waitingCallers === 0) this.#socket.ref()
+    this.#waitingCallers += change
+    if (this.#waitingCallers === 0) this.#socket.unref()
   }
 
   close(): void {
@@ -270,6 +278,7 @@ export class Connection implements Link {
     const pending = this.#pending.get(id)
     if (pending === undefined) return undefined
     this.#pending.remove(pending)
+    if (pending.request.onPage === undefined) this.countWaiting(-1)
     this.#keepIterators(pending.request, answer)
     if (pending.request.deadlineMs === Infinity) this.#keepalive?.endEndless()
     if (pending.onAbort !== undefined) pending.request.signal?.removeEventListener('abort', pending.onAbort)
@@ -280,16 +289,15 @@ export class Connection implements Link {
     return pending
   }
 
-  /** A client that waits for nothing does not keep its process alive. */
+  /** Closes a connection that was left, if it is no longer used. */
   #rest(): void {
     if (this.#pending.size > 0) return
-    this.#socket.unref()
     if (this.#isLeft && this.#iterators.size === 0) this.#end(new Error('the client now uses another node'))
   }
 
   /** Updates the open iterators from the answer to a request for a page, or from its failure. */
   #keepIterators({ head }: ClientRequest, answer: unknown): void {
-    if (head.method === 'next') this.#iterators.delete(head['iterator'])
+    if (head.method === 'next' || head.method === 'close') this.#iterators.delete(head['iterator'])
     const open = iteratorIn(head.method, answer)
     if (open !== undefined) this.#iterators.add(open)
   }
@@ -330,6 +338,8 @@ export class Connection implements Link {
       const pending = this.#settle(id, head)
       if (pending === undefined) this.#closeOrphan(head)
       else pending.resolve({ head, values, from: this })
+    } else if (kind === KIND.page) {
+      this.#pending.get(id)?.request.onPage?.(values)
     } else if (kind === KIND.failure && id === 0) {
       this.#end(errorOf(head, undefined))
     } else if (kind === KIND.failure) {

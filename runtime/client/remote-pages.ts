@@ -8,9 +8,10 @@ import type { OfView } from '../../core/host/operations/operation-stream.ts'
 import type { Call } from '../../core/store/call-options.ts'
 import type { ViewRevision } from '../../core/store/scan/view-revision.ts'
 import type { Entry, Key, Revision } from '../../core/api/types.ts'
+import { PageQueue } from './page-queue.ts'
 import type { RemoteCalls } from './remote-calls.ts'
 import type { Link, Reply } from './request.ts'
-import { type Page, entryIn, valueIfAny } from '../protocol/messages.ts'
+import { type Answer, type Page, entryIn, valueIfAny } from '../protocol/messages.ts'
 
 export async function* remoteEntries(
   calls: RemoteCalls,
@@ -53,7 +54,7 @@ export function remoteRecords(
 /** An iterator that is open on the node, if there is one. */
 interface OpenIterator {
   readonly calls: RemoteCalls
-  link: Link
+  readonly link: Link
   iterator: number | undefined
 }
 
@@ -61,18 +62,34 @@ interface OpenIterator {
  * Iterators that were read by hand, and dropped without `return`: the node would keep them as long as the
  * connection.
  */
-const dropped = new FinalizationRegistry<OpenIterator>(closeIterator)
+const dropped = new FinalizationRegistry<Reading>(endReading)
 
-/** Each page has the timeout of a call. */
+interface Reading extends OpenIterator {
+  readonly queue: PageQueue
+}
+
+function endReading(reading: Reading): void {
+  reading.queue.close()
+  closeIterator(reading)
+}
+
+/**
+ * Each page has the timeout of a call.
+ *
+ * @param wantsPush the node may send pages ahead of the reader. For a call without a deadline whose records arrive one by
+ *   one: a source that always has records fills its pages, and gains nothing.
+ */
 export async function* pages(
   calls: RemoteCalls,
   first: Reply,
   call: Call,
+  wantsPush = false,
 ): AsyncGenerator<Pick<Page, 'records' | 'viewRevision'> & { readonly values: readonly unknown[] }> {
   const { client, rules } = calls
   const patienceMs = call.deadlineMs - client.nowMs()
-  let answer = first
-  const open: OpenIterator = { calls, link: first.from, iterator: undefined }
+  let answer: Answer = first
+  const queue = new PageQueue(first.from, call.signal, wantsPush)
+  const open: Reading = { calls, link: first.from, iterator: undefined, queue }
   // Referenced only by this generator, so it is collected together with it.
   const reader = {}
   dropped.register(reader, open, reader)
@@ -80,16 +97,14 @@ export async function* pages(
     for (;;) {
       const { records, iterator, viewRevision } = answer.head as Page
       open.iterator = iterator
-      open.link = answer.from
       yield { records, viewRevision, values: answer.values }
       if (iterator === undefined) return
       const deadlineMs = client.nowMs() + Math.max(patienceMs, rules.timeoutMs)
-      const head = { method: 'next', iterator }
-      answer = await answer.from.send({ head, values: [], isWrite: false, deadlineMs, signal: call.signal })
+      answer = await queue.take(iterator, deadlineMs)
     }
   } finally {
     dropped.unregister(reader)
-    closeIterator(open)
+    endReading(open)
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import { ConcordError, type ErrorCode } from '../../core/errors.ts'
 import type { Deadline, Clock } from '../../core/ports.ts'
-import type { Answer, RequestHead } from '../protocol/messages.ts'
+import type { Answer, NodeHello, RequestHead } from '../protocol/messages.ts'
 
 /** The node is given less time than the caller has, so that its answer, the exact one, comes first. */
 const HEAD_START = 0.8
@@ -21,6 +21,11 @@ export interface ClientRequest {
   /** By the clock of `Links`; infinite without a deadline. */
   readonly deadlineMs: number
   readonly signal?: AbortSignal | undefined
+  /**
+   * Gets the records of each page that the node pushes before its answer. Such a request may outlast the interest of its
+   * reader, so it does not keep the process alive: see `Link.countWaiting`.
+   */
+  readonly onPage?: ((records: readonly unknown[]) => void) | undefined
 }
 
 /**
@@ -28,7 +33,10 @@ export interface ClientRequest {
  * that opened it.
  */
 export interface Link {
+  readonly hello?: Pick<NodeHello, 'creditBytes'> | undefined
   send(request: ClientRequest): Promise<Reply>
+  /** A caller begins or ceases to wait for the node. The connection keeps the process alive while any caller waits. */
+  countWaiting?(change: 1 | -1): void
 }
 
 /** An answer, and the connection that it came over. */

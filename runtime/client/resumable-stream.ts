@@ -134,7 +134,7 @@ export class ResumableStream {
     const { client } = this.#calls
     const first = pageIn(reply.head)
     this.#position.begin(first.revision)
-    const all = pages(this.#calls, { ...reply, head: first }, { ...this.#call, deadlineMs: Infinity })
+    const all = pages(this.#calls, { ...reply, head: first }, { ...this.#call, deadlineMs: Infinity }, true)
     let isFirst = true
     try {
       for (;;) {

@@ -38,7 +38,7 @@ export const RECORD_BYTES = 1024 * 1024 * 1024
 /** No envelope begins with this byte. */
 const RECORD = 0x01
 
-export const KIND = { hello: 1, request: 2, cancel: 3, answer: 4, failure: 5, closing: 6 } as const
+export const KIND = { hello: 1, request: 2, cancel: 3, answer: 4, failure: 5, closing: 6, page: 7 } as const
 const KINDS: ReadonlySet<number> = new Set(Object.values(KIND))
 
 export interface Message {

@@ -51,6 +51,8 @@ export interface NodeHello {
    * Transactions of clients use the locks of that node (`ClientTransaction`); absent on nodes of versions without this.
    */
   readonly turns?: boolean | undefined
+  /** The largest credit that a request `next` can have. Absent on nodes of versions that do not push pages. */
+  readonly creditBytes?: number | undefined
   /** As in `ClientHello`. */
   readonly buffers?: boolean | undefined
 }
@@ -114,6 +116,9 @@ export interface Answer {
 
 /** The node closes an iterator from which no page is read for this long. */
 export const ITERATOR_IDLE_MS = 60_000
+
+/** The largest credit: bytes of encoded records that the node sends for one request `next` before they are read. */
+export const CREDIT_BYTES = 32 * 1024
 
 /** Records of an iterator, and how to get the next. */
 export interface Page {

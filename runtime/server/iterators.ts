@@ -17,6 +17,7 @@ import {
   setAside,
 } from '../protocol/messages.ts'
 import type { IteratorLimit, Places } from './iterator-limit.ts'
+import type { Credit } from './credit.ts'
 import { PAGE_BYTES, PAGE_RECORDS, ReadAhead } from './read-ahead.ts'
 
 /** Maximum number of errors that are kept for the readers of evicted streams. */
@@ -87,8 +88,8 @@ export class Iterators {
     return id
   }
 
-  /** The next page; for a stream, all records that are available, as soon as there is one. */
-  async next(id: unknown): Promise<Answer> {
+  /** The next page; for a stream, see `ReadAhead.take`. */
+  async next(id: unknown, credit?: Credit): Promise<Answer> {
     const open = this.#open.get(id as number)
     if (open === undefined) {
       throw (
@@ -108,7 +109,7 @@ export class Iterators {
     const values: unknown[] = []
     const records: unknown[] = []
     try {
-      const isLast = await fill(open, records, values, this.#encoder)
+      const isLast = await fill(open, records, values, this.#encoder, credit)
       if (isLast) this.close(id)
       const { revision } = open.iterator as Partial<Entries>
       const page: Page = {
@@ -200,9 +201,10 @@ async function fill(
   records: unknown[],
   values: unknown[],
   encoder: MessageEncoder,
+  credit: Credit | undefined,
 ): Promise<boolean> {
   if (open.ahead !== undefined) {
-    const { records: taken, isLast } = await open.ahead.take()
+    const { records: taken, isLast } = await open.ahead.take(credit)
     for (const record of taken) records.push(record === null ? null : setAside(values, record))
     return isLast
   }

@@ -15,6 +15,7 @@ import { callPlugin, storeOperations } from '../../core/store/store-methods.ts'
 import { dryRun } from '../../core/store/write/dry-run.ts'
 import type { Key, TxnOperation, TxnRequest, TxnResult, Value } from '../../core/api/types.ts'
 import type { ClientLocks } from './client-locks.ts'
+import { Credit, type Push } from './credit.ts'
 import type { Iterators } from './iterators.ts'
 import { type Answer, type Page, type RequestHead, setAsideIfAny, valueAt } from '../protocol/messages.ts'
 import { decodeParams, record, encodeResult } from '../protocol/call-codec.ts'
@@ -29,11 +30,13 @@ export interface Request {
   readonly node: EndpointNode
   /** It came through the node's own socket. */
   readonly isLocal: boolean
+  readonly id: number
   readonly head: RequestHead
   readonly values: readonly unknown[]
   /** Options for the store: those of the client, its deadline, and the signal of this request. */
   readonly options: object
   readonly iterators: Iterators
+  readonly push: Push
   readonly locks: ClientLocks
   /** Aborts when the client cancels, or has disconnected. */
   readonly abort: AbortController
@@ -113,7 +116,12 @@ const METHODS: ReadonlyMap<string, Method> = new Map<string, Method>([
   ],
   [
     'next',
-    { isWrite: no, releasesSignal: true, run: ({ head, iterators }) => iterators.next(head['iterator']) },
+    {
+      isWrite: no,
+      releasesSignal: true,
+      run: ({ id, head, iterators, push }) =>
+        iterators.next(head['iterator'], new Credit(id, push, head['creditBytes'])),
+    },
   ],
   [
     'close',

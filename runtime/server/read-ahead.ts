@@ -1,16 +1,32 @@
 /**
  * Reads a stream on the node ahead of its client, by a page at most. So a round trip carries all records that
- * are available, and while the client does not fetch them, nothing more is read from the source.
+ * are available, and while the client does not ask for them, nothing more is read from the source. A record of a
+ * watch passes through here without a promise, because one write may have thousands of recipients.
  */
-import { OperationStream } from '../../core/host/operations/operation-stream.ts'
+import { OperationStream, type Recipient } from '../../core/host/operations/operation-stream.ts'
 import type { ReadMemory } from '../../core/store/read-memory.ts'
 import type { MessageEncoder } from '../protocol/encoder.ts'
 import type { EncodedValue } from '../protocol/frames.ts'
+import type { Credit } from './credit.ts'
 import { RecordCache } from './record-cache.ts'
 
 export const PAGE_RECORDS = 256
 export const PAGE_BYTES = 256 * 1024
 const PAGE_SHARE = 1 / 4
+
+const NOW = Promise.resolve()
+
+/** The page that ends a request. */
+interface LastPage {
+  readonly records: readonly (EncodedValue | null)[]
+  /** The stream has ended. */
+  readonly isLast: boolean
+}
+
+/** A request for pages. */
+interface Asking extends PromiseWithResolvers<LastPage> {
+  readonly credit: Credit | undefined
+}
 
 export class ReadAhead {
   readonly #source: AsyncIterator<unknown>
@@ -22,10 +38,12 @@ export class ReadAhead {
   /** `null` for a record that is undefined. */
   #records: (EncodedValue | null)[] = []
   #bytes = 0
-  #isReading = false
+  /** The source has been asked for a record. */
+  #isWaiting = false
   #isDone = false
   #error: unknown
-  #wake: (() => void) | undefined
+  #asking: Asking | undefined
+  #isServeScheduled = false
 
   constructor(source: AsyncIterator<unknown>, encoder: MessageEncoder, memory: ReadMemory) {
     this.#memory = memory
@@ -36,41 +54,116 @@ export class ReadAhead {
   }
 
   /**
-   * Returns the available records, at least one unless the stream has ended. An error of the stream is thrown
-   * after its last record.
+   * Pushes pages of the available records as far as the credit allows, and returns the page that follows them. That one is
+   * empty at the end of the stream, or if the next page exceeds the rest of the credit. An error of the stream is thrown after
+   * its last record. One call at a time.
    */
-  async take(): Promise<{ readonly records: readonly (EncodedValue | null)[]; readonly isLast: boolean }> {
-    // A slow client must not fetch records long after it has lost its permissions.
-    if (this.#stream?.refusal !== undefined) throw this.#stream.refusal
+  take(credit?: Credit): Promise<LastPage> {
+    const asking = (this.#asking = { ...Promise.withResolvers<LastPage>(), credit })
     this.#read()
-    while (this.#records.length === 0 && !this.#isDone) {
-      await new Promise<void>((resolve) => {
-        this.#wake = resolve
-      })
+    this.#serve()
+    return asking.promise
+  }
+
+  /** Not at once: records that arrive together share a page. */
+  #serveSoon(): void {
+    if (this.#isServeScheduled || this.#asking === undefined) return
+    this.#isServeScheduled = true
+    void NOW.then(this.#onScheduled)
+  }
+
+  readonly #onScheduled = (): void => {
+    this.#isServeScheduled = false
+    this.#serve()
+  }
+
+  #serve(): void {
+    const asking = this.#asking
+    if (asking === undefined) return
+    try {
+      const last = this.#pushPages(asking.credit)
+      if (last === undefined) return
+      asking.resolve(last)
+    } catch (error) {
+      asking.reject(error)
     }
-    if (this.#records.length === 0 && this.#error !== undefined) throw this.#error as Error
-    const records = this.#records.splice(0, this.#pageLength())
-    const takenBytes = bytesOf(records)
-    this.#bytes -= takenBytes
-    this.#memory.hold(-takenBytes)
-    this.#read()
-    return { records, isLast: this.#isDone && this.#error === undefined && this.#records.length === 0 }
+    this.#asking = undefined
+  }
+
+  /** Returns undefined if the request has to wait for more records. */
+  #pushPages(credit: Credit | undefined): LastPage | undefined {
+    for (;;) {
+      // A slow client must not fetch records long after it has lost its permissions.
+      if (this.#stream?.refusal !== undefined) throw this.#stream.refusal
+      if (this.#records.length === 0) {
+        if (this.#error !== undefined) throw this.#error as Error
+        return this.#isDone ? { records: [], isLast: true } : undefined
+      }
+      const records = this.#records
+      const rest = this.#endsWithLargeRecord ? records.slice(-1) : []
+      const bytes = this.#bytes - (rest[0]?.bytes.length ?? 0)
+      if (credit?.covers(bytes) === false) return { records: [], isLast: false }
+      if (rest.length > 0) records.pop()
+      this.#records = rest
+      this.#bytes -= bytes
+      this.#memory.hold(-bytes)
+      this.#read()
+      const isLast = this.#isDone && this.#error === undefined && this.#records.length === 0
+      if (isLast || credit?.push(records, bytes) !== true) return { records, isLast }
+    }
   }
 
   /**
    * A record that is larger than a page is sent alone: if no message can carry it, the records before it have
    * arrived.
    */
-  #pageLength(): number {
-    const last = this.#records.at(-1)
-    const fits = (last?.bytes.length ?? 0) <= PAGE_BYTES
-    return fits || this.#records.length === 1 ? this.#records.length : this.#records.length - 1
+  get #endsWithLargeRecord(): boolean {
+    return this.#records.length > 1 && (this.#records.at(-1)?.bytes.length ?? 0) > PAGE_BYTES
   }
 
+  /** Reads until the page is full, or the source has to be waited for. */
   #read(): void {
-    if (this.#isReading || this.#isDone) return
-    this.#isReading = true
-    void this.#fill()
+    try {
+      while (!this.#isWaiting && !this.#isDone && this.#wantsMore) {
+        const buffered = this.#stream?.takeBuffered()
+        if (buffered === undefined) this.#request()
+        else this.#add(buffered)
+      }
+    } catch (error) {
+      this.#recipient.reject(error)
+    }
+  }
+
+  #request(): void {
+    const recipient = this.#recipient
+    this.#isWaiting = true
+    if (this.#stream !== undefined) this.#stream.request(recipient)
+    else Promise.resolve(this.#source.next()).then(recipient.resolve, recipient.reject)
+  }
+
+  readonly #recipient = {
+    resolve: (result: IteratorResult<unknown>): void => {
+      this.#isWaiting = false
+      try {
+        if (result.done === true) return this.#end(undefined)
+        this.#add(result.value)
+      } catch (error) {
+        return this.#recipient.reject(error)
+      }
+      this.#read()
+    },
+    reject: (error: unknown): void => this.#end(error ?? new Error('the stream threw undefined')),
+  } satisfies Recipient
+
+  #add(record: unknown): void {
+    this.#records.push(record === undefined ? null : this.#encoded(record))
+    this.#serveSoon()
+  }
+
+  #end(error: unknown): void {
+    this.#isDone = true
+    this.#error = error
+    this.#serveSoon()
   }
 
   /**
@@ -84,28 +177,6 @@ export class ReadAhead {
     return this.#bytes < this.#memory.bytes * PAGE_SHARE || this.#memory.hasRoom(0)
   }
 
-  /** Never rejects. */
-  async #fill(): Promise<void> {
-    try {
-      while (this.#wantsMore) {
-        const buffered = this.#stream?.takeBuffered()
-        const { done, value } =
-          buffered === undefined ? await this.#source.next() : { done: false, value: buffered }
-        if (done === true) {
-          this.#isDone = true
-          break
-        }
-        this.#records.push(value === undefined ? null : this.#encoded(value))
-        if (this.#records.length === 1) this.#wake?.()
-      }
-    } catch (error) {
-      this.#error = error ?? new Error('the stream threw undefined')
-      this.#isDone = true
-    }
-    this.#isReading = false
-    this.#wake?.()
-  }
-
   #encoded(value: unknown): EncodedValue {
     const contentId = this.#stream?.contentId
     const encoded =
@@ -115,6 +186,3 @@ export class ReadAhead {
     return encoded
   }
 }
-
-const bytesOf = (records: readonly (EncodedValue | null)[]): number =>
-  records.reduce((sum, record) => sum + (record?.bytes.length ?? 0), 0)

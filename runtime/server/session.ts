@@ -38,6 +38,7 @@ import { ClientLocks } from './client-locks.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { Outbox } from '../protocol/outbox.ts'
 import { RequestTable } from '../protocol/request-table.ts'
+import type { Push } from './credit.ts'
 import type { IteratorLimit } from './iterator-limit.ts'
 import { Iterators, patienceForPlace } from './iterators.ts'
 import type { Tracer } from '../../core/tracing.ts'
@@ -59,6 +60,8 @@ const MAX_SPARE_ABORTS = 4096
 const MAX_WAITING_BYTES = 64 * 1024
 /** Most bytes of answers that the client has not read yet, before no further request is started. */
 const MAX_UNSENT_BYTES = 4 * 1024 * 1024
+/** No page is pushed to a client that has this much to read. */
+const MAX_PUSH_BACKLOG_BYTES = 256 * 1024
 /** Interval of signs of life for a client from which the node is not reading at the moment. */
 const SIGN_OF_LIFE_MS = 1000
 /** Timeout for a hello, and for the rest of a frame that has begun. */
@@ -333,7 +336,7 @@ export class ClientSession {
   }
 
   /** May throw. */
-  #run({ head, abort, memory }: InFlight, values: readonly unknown[]): Promise<Answer> {
+  #run({ id, head, abort, memory }: InFlight, values: readonly unknown[]): Promise<Answer> {
     const { node, isLocal, progress, tracer } = this.#options
     // Like the hello, it describes the node, and is no call of the store.
     if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
@@ -342,10 +345,12 @@ export class ClientSession {
     const request = {
       node,
       isLocal,
+      id,
       head,
       values,
       options,
       iterators: this.#iterators,
+      push: this.#push,
       locks: this.#locks,
       abort,
       memory,
@@ -353,6 +358,13 @@ export class ClientSession {
     const waitMs = patienceForPlace(head, this.#options.hello)
     const turn = waitMs === undefined ? undefined : this.#iterators.takePlace(request, waitMs)
     return turn === undefined ? runInTrace(tracer, request) : turn.then(() => runInTrace(tracer, request))
+  }
+
+  readonly #push: Push = (id, records) => {
+    if (this.#outbox.unsentBytes >= MAX_PUSH_BACKLOG_BYTES || this.#unsent.blocksRequests) return false
+    this.#reportSizes(0, this.#send({ kind: KIND.page, id, head: null, values: records }))
+    this.#unsent.count()
+    return true
   }
 
   #onAnswer(request: InFlight, answer: Answer): void {

@@ -16,7 +16,7 @@ import type { EndpointNode } from './methods.ts'
 import { ClientSession, type ClientSessionOptions } from './session.ts'
 import { IteratorLimit } from './iterator-limit.ts'
 import { RequestLimit } from './request-limit.ts'
-import { type NodeHello, type NodeProgress, failureOf } from '../protocol/messages.ts'
+import { CREDIT_BYTES, type NodeHello, type NodeProgress, failureOf } from '../protocol/messages.ts'
 import type { HelloToStandby } from '../protocol/standby.ts'
 
 /** Time for requests in flight when the node stops. */
@@ -92,7 +92,7 @@ export class Sessions {
     const session: ClientSession = new ClientSession(socket, {
       node,
       clock,
-      hello: { protocol: PROTOCOL, turns: true, buffers: true, ...hello },
+      hello: { protocol: PROTOCOL, turns: true, buffers: true, creditBytes: CREDIT_BYTES, ...hello },
       progress,
       ready: this.#options.ready,
       requestLimit: this.#requestLimit,

@@ -35,6 +35,12 @@ export type StreamEnd = { readonly error: unknown; readonly records: number }
 type Result = IteratorResult<unknown, undefined>
 const DONE: Result = { done: true, value: undefined }
 
+/** Gets the outcome of one request for a record. Its functions must not throw. */
+export interface Recipient {
+  resolve(result: Result): void
+  reject(error: unknown): void
+}
+
 /**
  * Streams that wait for their next record. Nothing else may reference them, but they must not be collected: `end` has
  * to reach them.
@@ -65,8 +71,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #previous: Promise<unknown> = Promise.resolve()
   /** Calls of `next` that have not started, because an earlier one is waiting. */
   #queued = 0
-  /** Ends the call of `next` that waits for a record. */
-  #settle: ((error: unknown) => void) | undefined
+  /** The reader that waits for a record. */
+  #recipient: Recipient | undefined
   #opening: Promise<void> | undefined
   /** Set if the source is called only after the opening. */
   #starting: Promise<void> | undefined
@@ -138,7 +144,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   /** No call of `next` is waiting. */
   get #isFree(): boolean {
-    return this.#queued === 0 && this.#settle === undefined
+    return this.#queued === 0 && this.#recipient === undefined
   }
 
   /** The remaining records. @throws `BATCH_TOO_LARGE` - they take more than 32 MiB. */
@@ -194,7 +200,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     return record === undefined ? this.#next() : Promise.resolve({ done: false, value: record })
   }
 
-  /** The next record, if the source has one buffered. An error ends the stream, and `#next` reports it. */
+  /** The next record, if the source has one buffered. An error ends the stream, and `request` reports it. */
   #atHand(): unknown {
     if (this.#isOver || this.#iterator?.take === undefined) return undefined
     try {
@@ -210,37 +216,56 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   }
 
   #next(): Promise<Result> {
-    const { promise, resolve, reject } = Promise.withResolvers<Result>()
-    if (this.#isOver) {
-      const error = this.#unheard
-      this.#unheard = undefined
-      if (error === undefined) resolve(DONE)
-      else reject(error)
-      return promise
-    }
-    this.#settle = (error) => (error === undefined ? resolve(DONE) : reject(error))
+    const recipient = Promise.withResolvers<Result>()
+    this.request(recipient)
+    return recipient.promise
+  }
+
+  /**
+   * Like `next` without a promise, for a reader that makes one call at a time, after `takeBuffered` has returned nothing.
+   * The recipient is called at once only if the stream has ended.
+   */
+  request(recipient: Recipient): void {
+    this.#recipient = recipient
+    if (this.#isOver) return this.#reportEnd()
     waiting.add(this)
-    this.#wait((result) => {
-      this.#settle = undefined
-      waiting.delete(this)
-      resolve(result)
-    })
-    return promise
+    this.#wait()
+  }
+
+  /** Tells the reader how the stream has ended, if it waits. */
+  #reportEnd(): void {
+    const recipient = this.#recipient
+    if (recipient === undefined) return
+    const error = this.#unheard
+    this.#recipient = this.#unheard = undefined
+    if (error === undefined) recipient.resolve(DONE)
+    else recipient.reject(error)
   }
 
   /** Waits until the source has a record buffered, or for its `next` if it does not support that. */
-  #wait(done: (result: Result) => void): void {
-    const again = (): void => {
-      const value = this.#atHand()
-      if (value !== undefined) done({ done: false, value })
-      else if (!this.#isOver) this.#wait(done)
-    }
+  #wait(): void {
     try {
-      if (this.#iterator?.whenMore?.(again) !== undefined) return
+      if (this.#iterator?.whenMore?.(() => this.#onMore()) !== undefined) return
     } catch (error) {
       return this.end(this.#opened?.toCallerError?.(error) ?? error)
     }
-    this.#take().then(done, (error: unknown) => this.end(error))
+    this.#take().then(
+      (result) => this.#deliver(result),
+      (error: unknown) => this.end(error),
+    )
+  }
+
+  #onMore(): void {
+    const value = this.#atHand()
+    if (value !== undefined) this.#deliver({ done: false, value })
+    else if (!this.#isOver) this.#wait()
+  }
+
+  #deliver(result: Result): void {
+    const recipient = this.#recipient
+    this.#recipient = undefined
+    waiting.delete(this)
+    recipient?.resolve(result)
   }
 
   async #take(): Promise<Result> {
@@ -297,9 +322,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     waiting.delete(this)
     this.#forgetSignal?.()
     this.#abort.abort(error ?? new Error('the stream has ended'))
-    if (this.#settle === undefined) this.#unheard = error
-    this.#settle?.(error)
-    this.#settle = undefined
+    this.#unheard = error
+    this.#reportEnd()
     this.#release()
     this.#ended({ error, records: this.#records })
   }

@@ -30,9 +30,9 @@ interface Program {
   readonly ended: Promise<unknown>
 }
 
-async function program(t: TestContext, cwd: string, target: string): Promise<Program> {
+async function program(t: TestContext, cwd: string, target: string, script = SCRIPT): Promise<Program> {
   const path = join(cwd, 'program.mjs')
-  writeFileSync(path, SCRIPT)
+  writeFileSync(path, script)
   const child = spawn(process.execPath, [path, target], { env: cleanEnvironment() })
   const ended = once(child, 'exit')
   atEnd(t, async () => {
@@ -67,4 +67,19 @@ test('a watch keeps its process alive until the loop ends', async (t) => {
   for (const { output, exitCode } of programs) {
     assert.deepEqual([exitCode, output], [0, 'connected\nbegun\nover\n'])
   }
+})
+
+test('a watch that nobody reads does not keep its process alive', async (t) => {
+  const cwd = await temporary(t)
+  const dir = join(cwd, 'data')
+  const node = await open(config(dir))
+  atEnd(t, () => node.close())
+  const script = `
+import { connect } from ${JSON.stringify(index)}
+globalThis.watch = (await connect(process.argv[2])).watch()
+console.log((await watch.next()).done)
+`
+  const running = await program(t, cwd, dir, script)
+  await until('the program has ended', () => running.exitCode !== null)
+  assert.deepEqual([running.exitCode, running.output], [0, 'false\n'])
 })
