@@ -14,6 +14,7 @@ import { Tickets } from './http/tickets.ts'
 import type { WatchMethod } from './methods.ts'
 import { methods } from './mirror/mirror.ts'
 import type { MirrorMethod } from './mirror/types.ts'
+import { EqualSelections } from './equal-selections.ts'
 import { OpenWatches } from './open-watches.ts'
 import { options, type EventStreamConfig } from './options.ts'
 import { serviceOf, type EventStream } from './service.ts'
@@ -65,7 +66,9 @@ export const eventStream = definePlugin({
     for (const route of watchRoutes({ clock, tickets, hasAuth })) ctx.routes.add(route)
     const limiter = new SnapshotLimiter()
     const keyHistory = new KeyHistory(changes)
-    return serviceOf(ctx.applicationStore, { changes, clock, contact, limiter, open, keyHistory, node: ctx })
+    const equals = new EqualSelections(clock)
+    const watching = { changes, clock, contact, limiter, open, equals, keyHistory, node: ctx }
+    return serviceOf(ctx.applicationStore, watching)
   },
 })
 

@@ -8,6 +8,7 @@ import type {
   ResultMemory,
   Revision,
 } from '../../core/plugin.ts'
+import type { EqualWatches, Matches } from './equal-selections.ts'
 import type { BatchSize } from './errors.ts'
 import type { WatchBatch, WatchedChange } from './methods.ts'
 import type { Selected } from './selection.ts'
@@ -25,6 +26,8 @@ type Result = IteratorResult<WatchBatch, undefined>
 
 export interface SelectedReadingOptions {
   readonly selected: Selected
+  /** The watches with the same `selected` and `previous`. */
+  readonly equals?: EqualWatches | undefined
   readonly previous: boolean
   readonly maxBatchBytes: number
   readonly clock: Clock
@@ -42,6 +45,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   /** The batch in which the time or the room ran out. The following fields hold the progress in it. */
   #unfinished: ChangeBatch | undefined
   #at = 0
+  #matches: Matches | undefined
   #found: WatchedChange[] = []
   #bytes = 0
   #uncompressedBytes = 0
@@ -51,8 +55,11 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   #room: Promise<void> | undefined
   #hasRoom = false
   #failure: { readonly error: unknown } | undefined
-  /** The batch of the change log, if the last result has all its changes and no fields that depend on the watch. */
-  contentId: ChangeBatch | undefined
+  /**
+   * The batch of the change log, if the last result has all its changes and no fields that depend on the watch. Otherwise the
+   * matches that it shares with equal watches.
+   */
+  contentId: ChangeBatch | Matches | undefined
 
   constructor(reading: ChangeReading, options: SelectedReadingOptions) {
     this.#reading = reading
@@ -143,10 +150,13 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   }
 
   /** Returns false when the time or the room has run out before the last change. */
-  #match({ changes, clusterTime }: ChangeBatch): boolean {
-    const { selected, previous, maxBatchBytes, memory } = this.#options
+  #match(batch: ChangeBatch): boolean {
+    const { changes, clusterTime } = batch
+    const { selected, equals, previous, maxBatchBytes, memory } = this.#options
     if (this.#failure !== undefined) throw this.#failure.error
     if (this.#room !== undefined) return false
+    if (this.#at === 0) this.#matches = equals?.matchesOf(batch)
+    const matches = this.#matches
     for (; this.#at < changes.length; this.#at++) {
       // The change log limits the batches of a turn, which covers the first change of each if that is cheap.
       if ((this.#at > 0 || selected.hasRegex) && --this.#untilCheck <= 0) {
@@ -154,7 +164,8 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
         this.#untilCheck = this.#changesPerCheck
       }
       const change = changes[this.#at]!
-      const match = selected.match(change)
+      if (matches?.length === this.#at) matches.push(selected.match(change))
+      const match = matches === undefined ? selected.match(change) : matches[this.#at]
       if (match === undefined) continue
       const bytes = change.uncompressedValueBytes + (previous ? change.uncompressedPreviousBytes : 0)
       if (this.#lacksRoom(bytes)) return false
@@ -184,7 +195,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
       throw tooLarge(revision, { bytes: uncompressedBytes, maxUncompressedBytes: MAX_UNCOMPRESSED_BYTES })
     const isPlain =
       changes.length === batch.changes.length && !previous && changes[0]?.selections === undefined
-    this.contentId = isPlain ? batch : undefined
+    this.contentId = isPlain ? batch : this.#matches
     return changes.length === 0 ? undefined : { revision, clusterTime, wallTime, changes }
   }
 }
@@ -218,7 +229,7 @@ function watchedChangeOf(
   if (actor !== undefined) result.actor = actor
   if (requestId !== undefined) result.requestId = requestId
   if (trace !== undefined) result.trace = trace
-  if (selections !== undefined) result.selections = selections
+  if (selections !== undefined) result.selections = [...selections]
   return result
 }
 

@@ -46,6 +46,8 @@ export interface Selected {
   readonly prefix: string
   /** All selected keys are among these; undefined unless every selection has `key` or `keys`. */
   readonly keys: readonly Key[] | undefined
+  /** Equal only for selections with the same result of `match` for every change. */
+  readonly signature: string
   /** If true, `compile` must have resolved before the first `match`. */
   readonly hasRegex: boolean
   /**
@@ -67,6 +69,8 @@ interface ParsedSelection {
   /** All selected keys start with this: the prefix, the longer fixed start of a glob, or the common start of the keys. */
   readonly beginning: string
   readonly regex: RegexField | undefined
+  /** The checked fields on which `matches` depends, for JSON. */
+  readonly fields: readonly unknown[]
   matches(change: Selectable): boolean
 }
 
@@ -111,6 +115,7 @@ function read({
     const one = parseOne('', single)
     return {
       ...combined([one]),
+      signature: JSON.stringify({ except, one: one.fields }),
       match: (change) => (one.matches(change) && isIncluded(change) ? UNNAMED : undefined),
     }
   }
@@ -121,6 +126,7 @@ function read({
   const all = parseAll(selections)
   return {
     ...combined([...all.values()]),
+    signature: JSON.stringify({ except, all: [...all].map(([name, { fields }]) => [name, fields]) }),
     match: (change) => {
       const names: string[] = []
       for (const [name, one] of all) if (one.matches(change)) names.push(name)
@@ -131,7 +137,7 @@ function read({
 
 const UNNAMED: Match = {}
 
-function combined(all: readonly ParsedSelection[]): Omit<Selected, 'match'> {
+function combined(all: readonly ParsedSelection[]): Omit<Selected, 'match' | 'signature'> {
   const regexes = all.flatMap(({ regex }) => regex ?? [])
   const listed = all.flatMap(({ keys = [] }) => [...keys])
   if (listed.length > MAX_KEYS)
@@ -228,6 +234,14 @@ function parseOne(at: string, fields: Readonly<Record<string, unknown>>): Parsed
     keys,
     beginning: keys === undefined ? narrowerPrefix(readable, pattern?.start) : commonPrefix([...keys]),
     regex,
+    fields: [
+      prefix,
+      [...wanted],
+      keys && [...keys],
+      fields['glob'],
+      fields['pattern'],
+      regex && identify(regex),
+    ],
     matches: ({ key, type }) =>
       key.startsWith(prefix) &&
       wanted.has(type) &&
@@ -237,6 +251,12 @@ function parseOne(at: string, fields: Readonly<Record<string, unknown>>): Parsed
       (regex === undefined || regex.compiled!.matches(key)),
   }
 }
+
+let regexObjects = 0
+
+/** A `RegExp` is an object of the application, and counts as equal to no other. */
+const identify = ({ given }: RegexField): string | number =>
+  typeof given === 'string' ? given : ++regexObjects
 
 /** The keys of `key` or `keys`; undefined if the selection has neither. */
 function keysOf(

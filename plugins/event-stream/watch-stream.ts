@@ -3,6 +3,7 @@
  * reports of its position. Available batches are returned without a promise.
  */
 import { type BufferedIterator, ConcordError, type ResultMemory, type Revision } from '../../core/plugin.ts'
+import type { EqualWatches } from './equal-selections.ts'
 import { compacted, restored, tooLarge } from './errors.ts'
 import type { WatchBatch } from './methods.ts'
 import type { OpenWatch } from './open-watches.ts'
@@ -46,6 +47,8 @@ export interface WatchStreamParts {
 
 export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
   readonly #parts: WatchStreamParts
+  readonly #signature: string
+  readonly #equals: EqualWatches
   #beginning: Beginning
   #interrupted = 0
   #reading: SelectedReading | undefined
@@ -62,6 +65,8 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     this.#beginning = parts.beginning
     this.#delivered = parts.calledAt
     parts.watching.open.add(this)
+    this.#signature = `${parts.options.previous} ${parts.selected.signature}`
+    this.#equals = parts.watching.equals.join(this.#signature, this)
   }
 
   get actor(): string | undefined {
@@ -117,6 +122,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
 
   async return(): Promise<Result> {
     this.#parts.watching.open.remove(this)
+    this.#parts.watching.equals.leave(this.#signature, this)
     this.#reader?.close()
     if (this.#reading === undefined) await this.#beginning.return(0)
     return { done: true, value: undefined }
@@ -129,6 +135,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     const { prefix, overlaps: needsPrefix } = selected
     this.#reading = new SelectedReading(watching.changes.read({ after, prefix, needsPrefix, signal }), {
       selected,
+      equals: this.#equals,
       previous,
       maxBatchBytes,
       clock: watching.clock,

@@ -1,5 +1,6 @@
 /** State that all watches and searches of a node share. */
 import type { Clock, Context } from '../../core/plugin.ts'
+import type { EqualSelections } from './equal-selections.ts'
 import type { KeyHistory } from './history/key-history.ts'
 import type { OpenWatches } from './open-watches.ts'
 import type { SnapshotLimiter } from './snapshot.ts'
@@ -10,6 +11,7 @@ export interface Watching {
   readonly contact: LeaderContact
   readonly limiter: SnapshotLimiter
   readonly open: OpenWatches
+  readonly equals: EqualSelections
   readonly keyHistory: KeyHistory
 }
 

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ChangeBatch, ChangeReading } from '../../../core/plugin.ts'
+import { EqualSelections } from '../../../plugins/event-stream/equal-selections.ts'
 import { OpenWatches } from '../../../plugins/event-stream/open-watches.ts'
 import { selectionOf } from '../../../plugins/event-stream/selection.ts'
 import { SnapshotLimiter } from '../../../plugins/event-stream/snapshot.ts'
@@ -68,6 +69,7 @@ function streamOf(keyOf: (revision: number) => string): WatchStream {
       contact: { leaderlessMs: 0 } as never,
       limiter: new SnapshotLimiter(),
       keyHistory: undefined as never,
+      equals: new EqualSelections(clock),
       open: new OpenWatches({ changes, clock, log: undefined as never, maxPerCaller: 1 }),
     },
     selected: selectionOf({ pattern: '*mine' }),
