@@ -21,14 +21,14 @@ const USAGE = `npm run bench                      all suites
 npm run bench -- SUITE ...         only these
 npm run bench -- compare [FILE]    compares the newest run, or the one in a file, with bench/baseline.json
 npm run bench -- baseline [FILE]   stores a run as the baseline
-npm run bench -- publish [FILE]    writes a run into docs/internals/performance.md, its chart, bench/README.md,
-                                   and the pages that repeat its figures
+npm run bench -- publish [FILE]    writes the suites of a run into docs/internals/performance.md, its chart,
+                                   bench/README.md, and the pages that repeat their figures
 npm run bench -- quote             only copies the figures of performance.md to the pages that repeat them
 
 --quick          only checks that the suites work: the figures are meaningless
 --full           ops: every operation at 1, 16, 256 and 2048 callers, with 100 B, 1 KiB and 10 KiB
 --rounds N       default ${ROUNDS}
---processes N    runs each suite in N processes, one after another, and prints the medians
+--processes N    runs each suite in N processes, one after another, and prints the medians; http has at least ${SUITES['http']!.leastProcesses}
 
 TMPDIR chooses the disk that is measured.`
 
@@ -77,7 +77,8 @@ async function run(names: readonly string[]): Promise<void> {
   for (const [at, name] of names.entries()) {
     console.log(`\n== ${name} (${at + 1} of ${names.length}, after ${Math.round(process.uptime())} s)`)
     const results: SuiteResult[] = []
-    while (results.length < processes) results.push(await inProcess(name, settings))
+    const wanted = quick ? processes : Math.max(processes, SUITES[name]!.leastProcesses ?? 1)
+    while (results.length < wanted) results.push(await inProcess(name, settings))
     suites[name] = combine(results)
     console.log(`\n${describeSuite(suites[name])}`)
     // A later suite may fail, or be interrupted.

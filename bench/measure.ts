@@ -23,6 +23,10 @@ export interface Case {
   /** Operations that one call makes; default 1. A batch of 500 makes 500. */
   readonly perCall?: number | undefined
   readonly conditions: Conditions
+  /** Calls of the first slice, which is not measured. For code that needs longer than a round to reach its speed. */
+  readonly warmCalls?: number | undefined
+  /** Reads the CPU time that counts for this case, such as that of a server. Default: that of this thread. */
+  readonly cpuMicros?: (() => Promise<number> | number) | undefined
   /** Prepares a slice of this many calls; not measured. */
   prepare?(calls: number): Promise<void> | void
   /** Makes the calls of one caller, one after another, until the run ends. Throws if a result is wrong. */
@@ -49,7 +53,7 @@ export interface Measured {
   readonly operationsPerSecond: Spread
   /** One per round. */
   readonly rounds: readonly number[]
-  /** CPU time of the main thread per operation, which other load on the machine hardly affects. One per round. */
+  /** CPU time per operation (see `Case`), which other load on the machine hardly affects. One per round. */
   readonly cpuMicros: readonly number[]
 }
 
@@ -68,12 +72,13 @@ export async function interleave(cases: readonly Case[], plan: Plan): Promise<Me
       const count = calls.get(each)!
       const operations = count * (each.perCall ?? 1)
       const slices: number[] = []
+      const { cpuMicros = threadMicros } = each
       bench.add(
         each.id,
         async () => {
-          const begunAt = threadMicros()
+          const begunAt = await cpuMicros()
           const ms = await slice(each, count)
-          slices.push((threadMicros() - begunAt) / operations)
+          slices.push(((await cpuMicros()) - begunAt) / operations)
           cpu.get(each)![round] = spread(slices).median
           return { overriddenDuration: ms / operations, overriddenIterationCost: ms }
         },
@@ -104,7 +109,7 @@ export async function interleave(cases: readonly Case[], plan: Plan): Promise<Me
  * time.
  */
 async function warmUp(each: Case, wantedMs: number): Promise<number> {
-  let calls = Math.max(64, each.callers * 4)
+  let calls = each.warmCalls ?? Math.max(64, each.callers * 4)
   for (;;) {
     await each.prepare?.(calls)
     const ms = await slice(each, calls)

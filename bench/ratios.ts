@@ -24,7 +24,7 @@ export interface Comparison {
   /** Ids of cases. */
   readonly of: string
   readonly against: string
-  /** Default: compares operations per second. `cpu`: operations per second of the main thread's CPU time. */
+  /** Default: compares operations per second. `cpu`: operations per second of CPU time. */
   readonly by?: 'cpu' | undefined
   /** Compares the times of an operation instead of the rates. */
   readonly lowerIsBetter?: boolean | undefined
@@ -35,6 +35,15 @@ export const versus = ({ id }: Case, peer: string): Comparison => ({
   id: `${id} / ${peer}`,
   of: id,
   against: `${peer}: ${id}`,
+})
+
+/** Compares the CPU time of an operation of one case with that of another. */
+export const cpuTime = (name: string, of: string, against: string): Comparison => ({
+  id: `CPU time: ${name}`,
+  of,
+  against,
+  by: 'cpu',
+  lowerIsBetter: true,
 })
 
 /** A figure with a unit, of which less is better. */

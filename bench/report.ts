@@ -63,22 +63,20 @@ export function describeTargets(run: Run): string {
     const found = ratios.find(({ id }) => id === target.ratio)
     if (found === undefined) return []
     const reached = `${plain(found.ratio)} (${plain(found.low)} to ${plain(found.high)})`
-    return [
-      [
-        target.number,
-        target.what,
-        target.against,
-        wantedBy(target),
-        reached,
-        isMet(target, found) ? 'met' : 'not met',
-      ],
-    ]
+    return [[target.number, target.what, target.against, wantedBy(target), reached, verdictOf(target, found)]]
   })
   return table(['target', 'what', 'against', 'wanted', 'reached (rounds)', ''], rows)
 }
 
-export const wantedBy = ({ atLeast, atMost }: Target): string =>
-  atLeast === undefined ? `at most ${plain(atMost!)}` : `at least ${plain(atLeast)}`
+function verdictOf(target: Target, found: Ratio): string {
+  if ((target.atLeast ?? target.atMost) === undefined) return ''
+  return isMet(target, found) ? 'met' : 'not met'
+}
+
+export function wantedBy({ atLeast, atMost }: Target): string {
+  if (atLeast !== undefined) return `at least ${plain(atLeast)}`
+  return atMost === undefined ? 'none' : `at most ${plain(atMost)}`
+}
 
 function rowOf({ id, operationsPerSecond: { median, low, high }, cpuMicros }: Measured): string[] {
   return [id, ...[median, low, high].map(thousands), spread(cpuMicros).median.toFixed(2)]

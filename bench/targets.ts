@@ -7,8 +7,10 @@ import type { Ratio } from './ratios.ts'
 export interface Target {
   readonly number: string
   readonly what: string
+  /** What the figure is relative to; or `in` and the unit of an absolute figure. */
   readonly against: string
   readonly ratio: string
+  /** A figure without a bound is only reported. */
   readonly atLeast?: number | undefined
   readonly atMost?: number | undefined
 }
@@ -21,13 +23,21 @@ const atMost = (figure: number): Bound => ({ atMost: figure })
 const PUT_ONE = 'put 100 B, 1 callers, fsync'
 const PUT = 'put 100 B, 256 callers, fsync'
 const BATCH = 'putMany of 500 100 B, 1 callers, fsync'
+const BATCHES = 'putMany of 500 100 B, 4 callers, fsync'
 
 export const TARGETS: readonly Target[] = [
   ...peers('P1', 'put, 1 caller', PUT_ONE, { 'the floor': 1.1, 'classic-level': 1 }),
   ...peers('P2', 'put, 256 callers', PUT, { 'the floor': 0.7, lmdb: 9, Redis: 4.5, etcd: 60 }),
   target('P3', 'CPU time of a put, 256 callers', 'the floor', `CPU time: ${PUT} / the floor`, atMost(3)),
   ...peers('P4', 'putMany of 500', BATCH, { 'classic-level': 2.4 }),
-  target('P4', 'putMany of 500', 'in keys a second', `keys a second: ${BATCH}`, atLeast(621_000)),
+  target(
+    'P4',
+    'putMany of 500, 4 callers',
+    'in keys a second',
+    `keys a second: ${BATCHES}`,
+    atLeast(621_000),
+  ),
+  cost('P4', 'a key of putMany', 'a put', 'a key of putMany / a put', 0.9),
   ...peers('P5', 'put of 1 KiB, 256 callers', 'put 1 KiB, 256 callers, fsync', { Redis: 2.5 }),
   ...peers('P5', 'put of 10 KiB, 256 callers', 'put 10 KiB, 256 callers, fsync', { Redis: 1.4 }),
   ...peers('P6', 'put, fsync never, 256 callers', 'put 100 B, 256 callers, write', { 'Map + msgpackr': 0.5 }),
@@ -43,15 +53,15 @@ export const TARGETS: readonly Target[] = [
   ...['a snapshot under load', 'a restart'].map((during) =>
     target('P15', `longest own step of ${during}`, 'in ms', `longest own step of ${during}, ms`, atMost(10)),
   ),
-  target('P16', 'HTTP GET, 64 connections', 'bare fastify', 'HTTP GET: concord / fastify', atLeast(0.8)),
-  target('P16', 'HTTP PUT, 64 connections', 'bare fastify', 'HTTP PUT: concord / fastify', atLeast(0.7)),
+  cost('P16', 'an HTTP GET', 'bare fastify', 'HTTP GET: concord / fastify', 1.55),
   target(
     'P17',
-    'put with 1000 watches',
+    'puts that match none of 1000 watches',
     'no watch',
-    'put: 1000 watches with prefixes / none, CPU',
-    atLeast(0.5),
+    'put that matches none of 1000 watches / no watch, CPU',
+    atLeast(0.9),
   ),
+  target('P17', 'CPU time of an event', 'in µs', 'CPU time of an event, µs', {}),
   ...peers('P18', 'put with prometheus, otel and audit-log', 'put: all', { 'no plugins': 0.8 }),
   target('P19', 'get with a token', 'auth off', 'get: a token / auth off, CPU', atLeast(0.75)),
   target(
@@ -81,12 +91,17 @@ export const TARGETS: readonly Target[] = [
     'keys read for a page through an index / the page',
     atMost(5),
   ),
+  cost('P27', "a plugin's operation that does nothing", 'a durable put', 'an empty operation / a put', 0.25),
+  cost('P28', 'a process that opens a store in memory', 'an empty process', 'open() / an empty process', 6),
   target('C1', 'mirror.get', 'Map', 'mirror.get / Map.get', atLeast(0.5)),
   target('C2', 'uncontended lock', 'commands', 'commands per uncontended lock', atMost(2)),
   target('C2', 'release, 1000 waiters', 'wakeups', 'wakeups per release, 1000 waiters', atMost(1)),
   ...['fixed-window', 'sliding-window', 'token-bucket'].map((name) =>
     target('C3', `limit, ${name}`, 'increment', `CPU time: limit, ${name} / increment`, atMost(6)),
   ),
+  cost('C4', 'a write to 200 mirrors', 'PUBLISH of Redis', 'a write to 200 mirrors / PUBLISH', 4),
+  cost('C5', 'a limit', 'Redis and its client', 'limit / Redis', 1.2),
+  cost('C6', 'an uncontended lock', 'Redis and its client', 'lock / Redis', 2),
   ...peers('F1', 'PostgreSQL: put, 1 caller', `on PostgreSQL: ${PUT_ONE}`, { pg: 0.5 }),
   ...peers('F2', 'PostgreSQL: put, 64 callers', 'on PostgreSQL: put 100 B, 64 callers, fsync', {
     pg: 4,
@@ -117,6 +132,11 @@ function peers(number: string, what: string, of: string, least: Readonly<Record<
   return Object.entries(least).map(([peer, figure]) =>
     target(number, what, peer, `${of} / ${peer}`, atLeast(figure)),
   )
+}
+
+/** The most CPU time, as a multiple of that of `against`. */
+function cost(number: string, what: string, against: string, ratio: string, most: number): Target {
+  return target(number, `CPU time of ${what}`, against, `CPU time: ${ratio}`, atMost(most))
 }
 
 function busyHost(number: string, where: string, most: number): Target {

@@ -15,6 +15,8 @@ export interface Member {
   readonly dir: string
   /** CPU time that all threads of its process have used. */
   cpuMicros(): Promise<number>
+  /** CPU time that its main thread has used. */
+  mainThreadMicros(): Promise<number>
   /** Starts or ends the blocking of its main thread: see busy-loop.ts. */
   setBusy(isBusy: boolean): Promise<void>
 }
@@ -101,6 +103,7 @@ async function startMember(stack: AsyncDisposableStack, config: MemberConfig): P
     id,
     dir: config.storage.dir,
     cpuMicros: () => ask('cpu'),
+    mainThreadMicros: () => ask('main thread'),
     setBusy: async (isBusy) => void (await ask(isBusy ? 'busy' : 'idle')),
   }
 }

@@ -2,15 +2,16 @@
 import { type Config, open } from '../../runtime/index.ts'
 import { setBusy } from '../busy-loop.ts'
 import { processMicros } from '../cpu.ts'
+import { threadMicros } from '../measure.ts'
 
-export type MemberRequest = 'busy' | 'idle' | 'cpu'
+export type MemberRequest = 'busy' | 'idle' | 'cpu' | 'main thread'
 
 process.once('disconnect', () => process.exit())
 const config = JSON.parse(process.argv[2]!) as Config
 const db = await open(config)
 await db.ready({ timeoutMs: config.timeoutMs })
 process.on('message', (request: MemberRequest) => {
-  if (request !== 'cpu') setBusy(request === 'busy')
-  process.send!(processMicros())
+  if (request === 'busy' || request === 'idle') setBusy(request === 'busy')
+  process.send!(request === 'main thread' ? threadMicros() : processMicros())
 })
 process.send!(processMicros())

@@ -1,6 +1,6 @@
 /** What the benchmarks of locks and limits share. They use one node in memory, so that no disk hides a cost. */
 import type { Case, Measured } from '../measure.ts'
-import { compare, type Ratio } from '../ratios.ts'
+import { compare, cpuTime, type Ratio } from '../ratios.ts'
 import { type OpenStore, openStore } from '../stores.ts'
 
 export const openCoordination = (): Promise<OpenStore> =>
@@ -15,8 +15,6 @@ export const caseOf = (name: string, callers: number, call: (n: number) => Promi
   },
 })
 
-/** The CPU time of one case in that of another, which is the inverse of their ratio in operations. */
-export function costOf(id: string, measured: readonly Measured[], of: Case, against: Case): Ratio {
-  const [ratio] = compare(measured, [{ id: `CPU time: ${id}`, of: against.id, against: of.id, by: 'cpu' }])
-  return { ...ratio!, of: of.id, against: against.id, lowerIsBetter: true }
-}
+/** The CPU time of one case in that of another. */
+export const costOf = (id: string, measured: readonly Measured[], of: Case, against: Case): Ratio =>
+  compare(measured, [cpuTime(id, of.id, against.id)])[0]!

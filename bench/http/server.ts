@@ -1,10 +1,12 @@
-// One of the servers that take turns, in its own process: `server.ts concord | fastify | node`. All respond to the
-// same requests with bodies of the same length; only the first one carries them out. Sends its port to the parent.
+// One of the servers that take turns, in its own process: `server.ts concord | fastify | node:http`. All respond to the
+// same requests with bodies of the same length; only the first one carries them out. Sends its port to the parent,
+// and then the CPU time of its main thread for each message.
 
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { fastify } from 'fastify'
 import { open } from '../../runtime/index.ts'
+import { threadMicros } from '../measure.ts'
 import { KEY, VALUE } from './requests.ts'
 
 const JSON_TYPE = 'application/json; charset=utf-8'
@@ -32,6 +34,8 @@ async function bareNode(): Promise<number> {
     else if (request.url === '/livez') answer(response, 'text/plain', 'ok\n')
     else answer(response, JSON_TYPE, JSON.stringify(VALUE_BODY))
   })
+  // As in fastify. By default a connection would be closed after five seconds, while the other servers have their turns.
+  server.keepAliveTimeout = 72_000
   await new Promise<void>((resolve) => void server.listen(0, '127.0.0.1', resolve))
   return (server.address() as AddressInfo).port
 }
@@ -52,7 +56,8 @@ function readThenAnswer(request: IncomingMessage, response: ServerResponse): voi
 const servers: Readonly<Record<string, () => Promise<number>>> = {
   concord,
   fastify: bareFastify,
-  node: bareNode,
+  'node:http': bareNode,
 }
 process.send?.(await servers[process.argv[2] ?? '']!())
+process.on('message', () => process.send?.(threadMicros()))
 process.once('disconnect', () => process.exit())

@@ -1,11 +1,12 @@
 /**
  * What a fleet costs the server: idle, for each write that all processes must read, and when all of them write. The
- * nodes share this process. Each has its own connection, so the server cannot tell.
+ * nodes share this process. Each has its own connection, so the server cannot tell. But they share its thread, and each
+ * applies every write: the CPU time of that thread shows when it limits the rate, and not the server.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Concord } from '../../runtime/index.ts'
 import type { PostgresServer } from '../../test/support/postgres.ts'
-import { expect } from '../measure.ts'
+import { expect, threadMicros } from '../measure.ts'
 import { absolute } from '../ratios.ts'
 import type { Suite } from '../suite.ts'
 import { pick, randomStrings } from '../values.ts'
@@ -29,34 +30,45 @@ export const fleetCosts: Suite = async ({ quick }, say) => {
   const facts: Record<string, number> = {}
   let idlePercent = 0
   for (const count of quick ? QUICK_COUNTS : COUNTS) {
-    say(`${count} processes`)
+    say(`${count} nodes`)
     while (nodes.length < count) nodes.push(await openNode(stack, server, 'fleet'))
-    const idle = await serverLoad(server, () => sleep(count === COUNTS.at(-1) ? idleMs : writingMs))
-    idlePercent = (100 * idle.micros) / idle.elapsedMicros
-    facts[`${count} processes, idle: server's CPU, % of a core`] = idlePercent
+    const note = (what: string, figure: number): void => void (facts[`${count} nodes: ${what}`] = figure)
+    const idle = await loadOf(server, () => sleep(count === COUNTS.at(-1) ? idleMs : writingMs))
+    idlePercent = (100 * idle.serverMicros) / idle.elapsedMicros
+    note("idle: the server's CPU, % of a core", idlePercent)
     for (const burst of BURSTS) {
-      const { micros, elapsedMicros, result } = await serverLoad(server, () =>
-        broadcast(nodes, burst, writingMs),
-      )
+      const load = await loadOf(server, () => broadcast(nodes, burst, writingMs))
       const what = burst === 1 ? 'single writes' : `bursts of ${burst} writes`
-      const beyondIdle = micros - (elapsedMicros * idlePercent) / 100
-      facts[`${count} processes, ${what}: server's CPU per write, µs`] = beyondIdle / result
+      const beyondIdle = load.serverMicros - (load.elapsedMicros * idlePercent) / 100
+      note(`${what}: the server's CPU per write, ms`, beyondIdle / load.result / 1000)
     }
-    const all = await serverLoad(server, () => writeEverywhere(nodes, writingMs))
-    facts[`${count} processes, one caller each: writes a second`] = (1e6 * all.result) / all.elapsedMicros
-    facts[`${count} processes, one caller each: server's CPU per write, µs`] = all.micros / all.result
+    const all = await loadOf(server, () => writeEverywhere(nodes, writingMs))
+    note('all write: writes per second', (1e6 * all.result) / all.elapsedMicros)
+    note("all write: the server's CPU per write, ms", all.serverMicros / all.result / 1000)
+    note("all write: one node's CPU per write, ms", all.nodesMicros / count / all.result / 1000)
+    note(
+      'all write: the thread that the nodes share, % of a core',
+      (100 * all.nodesMicros) / all.elapsedMicros,
+    )
   }
   const id = `on PostgreSQL: server's CPU with ${nodes.length} idle processes, % of a core`
   return { measured: [], ratios: [absolute(id, [idlePercent])], facts }
 }
 
-async function serverLoad<R>(
-  server: PostgresServer,
-  work: () => Promise<R>,
-): Promise<{ micros: number; elapsedMicros: number; result: R }> {
-  const [before, fromMs] = [serverMicros(server), performance.now()]
+interface Load<R> {
+  /** CPU time of the server's processes. */
+  readonly serverMicros: number
+  /** CPU time of the thread in which all nodes run. */
+  readonly nodesMicros: number
+  readonly elapsedMicros: number
+  readonly result: R
+}
+
+async function loadOf<R>(server: PostgresServer, work: () => Promise<R>): Promise<Load<R>> {
+  const [serverFrom, nodesFrom, fromMs] = [serverMicros(server), threadMicros(), performance.now()]
   const result = await work()
-  return { micros: serverMicros(server) - before, elapsedMicros: (performance.now() - fromMs) * 1000, result }
+  const [nodesMicros, elapsedMicros] = [threadMicros() - nodesFrom, (performance.now() - fromMs) * 1000]
+  return { serverMicros: serverMicros(server) - serverFrom, nodesMicros, elapsedMicros, result }
 }
 
 /** The first node writes, and the others learn of it by themselves. Returns the number of writes. */

@@ -1,30 +1,42 @@
 /**
  * Writes the results of one run into the manual: the tables of performance.md, the chart of the README, the targets in
- * bench/README.md, and the figures that other pages repeat.
+ * bench/README.md, and the figures that other pages repeat. The figures of suites that the run lacks stay, with their date.
  */
 import { writeFile } from 'node:fs/promises'
 import { plain, ratiosOf, type Run, wantedBy } from '../report.ts'
 import type { SuiteResult } from '../suite.ts'
+import { SUITES } from '../suites/index.ts'
 import { isMet, TARGETS } from '../targets.ts'
 import { chartOf } from './chart.ts'
 import {
   busyHostOf,
+  BY_SOCKET,
   type Comparison,
+  comparisonsOf,
   ON_POSTGRES,
   PEERS,
   rounded,
+  scenariosIn,
   THROUGHPUT,
-  throughputOf,
 } from './comparisons.ts'
-import { type Pages, PERFORMANCE, readPages, ROOT, withQuotes } from './quotes.ts'
+import { cellsOf, type Pages, PERFORMANCE, readPages, ROOT, withQuotes } from './quotes.ts'
 
 const METHOD = 'bench/README.md'
 const CHART = 'docs/internals/performance.svg'
-const NEEDED_SUITES = ['peers', 'busy', 'client', 'scenarios', 'growth', 'recovery', 'http', 'postgres']
-/** Indexes of `THROUGHPUT`. */
+/** Indexes of `THROUGHPUT`, followed by `BY_SOCKET`. */
 const IN_CHART = [0, 1, 3, 5, 6, 7, 10, 12]
 /** The targets whose results performance.md shows, because none of its other tables has them. */
-const SHOWN_TARGETS = new Set(['P13', 'P14', 'P15', 'P16'])
+const SHOWN_TARGETS = new Set(['P4', 'P13', 'P14', 'P15', 'P16', 'P17', 'P27', 'P28', 'C4', 'C5', 'C6'])
+
+/** The sections of performance.md that show one suite each, by its name. */
+const SUITE_SECTIONS: Readonly<Record<string, (suite: SuiteResult) => string>> = {
+  peers: (suite) => comparisonTable(comparisonsOf(suite, THROUGHPUT)),
+  client: (suite) => comparisonTable(comparisonsOf(suite, BY_SOCKET)),
+  scenarios: (suite) => comparisonTable(comparisonsOf(suite, scenariosIn(suite))),
+  growth: sizeTables,
+  mirrors: sizeTables,
+  postgres: (suite) => `${comparisonTable(comparisonsOf(suite, ON_POSTGRES))}\n\n${sizeTables(suite)}`,
+}
 
 /** @returns the files that it has changed. */
 export function publish(run: Run): Promise<readonly string[]> {
@@ -43,53 +55,69 @@ async function rewrite(change: (pages: Pages) => Pages): Promise<readonly string
   return changed.map(([path]) => path)
 }
 
-/** The pages with the results of this run, and the chart. */
+/** The pages with the results of this run, and the chart if the run has all of its suites. */
 export function withRun(pages: Pages, run: Run): Pages {
   if (run.settings.quick) throw new Error('a quick run has no meaningful figures, and cannot be published')
-  const missing = NEEDED_SUITES.filter((name) => run.suites[name] === undefined)
-  if (missing.length > 0)
-    throw new Error(`the run lacks the suites ${missing.join(', ')}: run "npm run bench"`)
-  const throughput = THROUGHPUT.map(([title, id]) => throughputOf(run, title, id))
-  const scenarios = run.suites['scenarios']!.measured.filter(({ id }) => !id.startsWith('Redis: ')).map(
-    ({ id }) => throughputOf(run, id.replace(/, \d+ callers, fsync$/, ''), id, 'scenarios'),
-  )
-  const sections = [
-    [PERFORMANCE, 'run', describeRun(run)],
-    [PERFORMANCE, 'peers', comparisonTable(throughput)],
-    [PERFORMANCE, 'scenarios', comparisonTable(scenarios)],
-    [PERFORMANCE, 'growth', growthTable(run.suites['growth']!)],
-    [PERFORMANCE, 'results', resultTable(run)],
-    [
-      PERFORMANCE,
-      'postgres',
-      comparisonTable(ON_POSTGRES.map(([title, id]) => throughputOf(run, title, id, 'postgres'))),
-    ],
-    [METHOD, 'targets', targetTable(run)],
-  ] as const
   const files = new Map(pages)
-  for (const [path, name, text] of sections) files.set(path, withSection(path, files.get(path)!, name, text))
-  const locks = scenarios.filter(({ title }) => title.startsWith('lock'))
-  const panels = [...IN_CHART.map((at) => throughput[at]!), busyHostOf(run), ...locks]
-  const caption = `Values of 100 B unless noted; every write is fsynced before its response. One run on ${run.environment.cores} cores, which callers and servers share.`
-  const compared = panels.filter(({ figures }) => figures.length > 1)
-  return withQuotes(files.set(CHART, chartOf(compared, caption)))
+  const update = (path: string, name: string, change: (before: string) => string): void =>
+    void files.set(path, withSection(path, files.get(path)!, name, change))
+  for (const [name, tablesOf] of Object.entries(SUITE_SECTIONS)) {
+    const suite = run.suites[name]
+    if (suite !== undefined)
+      update(PERFORMANCE, name, () => `${tablesOf(suite)}\n\nMeasured on ${dateOf(run)}.`)
+  }
+  update(PERFORMANCE, 'run', (before) => [...runsNotReplaced(before, run), describeRun(run)].join('\n\n'))
+  update(PERFORMANCE, 'results', (before) => resultTable(run, before))
+  update(METHOD, 'targets', (before) => targetTable(run, before))
+  const chart = chartOfRun(run)
+  return withQuotes(chart === undefined ? files : files.set(CHART, chart))
 }
 
-function withSection(path: string, page: string, name: string, text: string): string {
+function withSection(path: string, page: string, name: string, change: (before: string) => string): string {
   const [start, end] = [`<!-- bench: ${name} -->`, '<!-- /bench -->']
   const from = page.indexOf(start)
   const to = page.indexOf(end, from)
   if (from < 0 || to < 0) throw new Error(`${path} has no section from ${start} to ${end}`)
+  const text = change(page.slice(from + start.length, to).trim())
   return `${page.slice(0, from)}${start}\n\n${text}\n\n${page.slice(to)}`
 }
 
-function describeRun({ startedAt, settings, environment }: Run): string {
-  const { cpu, cores, memoryGiB, filesystem, node, versions, loadAverage } = environment
+function chartOfRun(run: Run): string | undefined {
+  const { peers, client, busy, scenarios } = run.suites
+  if (peers === undefined || client === undefined || busy === undefined || scenarios === undefined)
+    return undefined
+  const throughput = [...comparisonsOf(peers, THROUGHPUT), ...comparisonsOf(client, BY_SOCKET)]
+  const locks = comparisonsOf(scenarios, scenariosIn(scenarios)).filter(({ title }) =>
+    title.startsWith('lock'),
+  )
+  const panels = [...IN_CHART.map((at) => throughput[at]!), busyHostOf(busy), ...locks]
+  const caption = `Values of 100 B unless noted; every write is fsynced before its response. Run of ${dateOf(run)} on ${run.environment.cores} cores, which callers and servers share.`
+  return chartOf(
+    panels.filter(({ figures }) => figures.length > 1),
+    caption,
+  )
+}
+
+const dateOf = ({ startedAt }: Run): string => startedAt.slice(0, 10)
+
+const hasAll = ({ suites }: Run, names: readonly string[]): boolean => names.every((name) => name in suites)
+
+function describeRun(run: Run): string {
+  const { cpu, cores, memoryGiB, filesystem, node, versions, loadAverage } = run.environment
   const used = Object.entries(versions).filter(([, version]) => /\d/.test(version))
+  const suites = Object.keys(run.suites).map((name) => `\`${name}\``)
   return (
-    `The run: ${startedAt.slice(0, 10)}, ${settings.plan.rounds} rounds; ${cpu}, ${cores} cores, ${memoryGiB} GiB, ${filesystem}, ` +
+    `${hasAll(run, Object.keys(SUITES)) ? 'The whole run' : `A later run of ${suites.join(', ')}`}: ` +
+    `${dateOf(run)}, ${run.settings.plan.rounds} rounds; ${cpu}, ${cores} cores, ${memoryGiB} GiB, ${filesystem}, ` +
     `load average ${loadAverage[0]} at its start; Node.js ${node}, ${used.map((each) => each.join(' ')).join(', ')}.`
   )
+}
+
+/** The paragraphs by `describeRun` of earlier runs that had a suite which this one lacks. */
+function runsNotReplaced(section: string, run: Run): string[] {
+  return section
+    .split('\n\n')
+    .filter((paragraph) => !hasAll(run, paragraph.match(/(?<=`)\w+(?=`)/g) ?? Object.keys(SUITES)))
 }
 
 function comparisonTable(comparisons: readonly Comparison[]): string {
@@ -107,42 +135,51 @@ function comparisonTable(comparisons: readonly Comparison[]): string {
   return markdown(['per second', ...names], rows)
 }
 
-function targetTable(run: Run): string {
-  const ratios = ratiosOf(run)
-  const rows = TARGETS.flatMap((target) => {
-    const found = ratios.find(({ id }) => id === target.ratio)
-    if (found === undefined) return []
-    const range = found.low === found.high ? '' : ` (${plain(found.low)} to ${plain(found.high)})`
-    const result = boldIf(!isMet(target, found), plain(found.ratio)) + range
-    return [[`${target.number}: ${target.what} / ${target.against}`, wantedBy(target), result]]
-  })
-  return markdown(['', 'target', 'result (lowest to highest round)'], rows)
+/**
+ * The row of a table that begins with these cells, or none. A target gets another name when its method changes, so the
+ * figure of the old method is left out.
+ */
+function rowIn(table: string, first: readonly string[]): string[][] {
+  return table
+    .split('\n')
+    .map(cellsOf)
+    .filter((cells) => first.every((cell, at) => cells[at] === cell))
 }
 
-function resultTable(run: Run): string {
+function targetTable(run: Run, before: string): string {
+  const ratios = ratiosOf(run)
+  const rows = TARGETS.flatMap((target) => {
+    const first = [`${target.number}: ${target.what} / ${target.against}`, wantedBy(target)]
+    const found = ratios.find(({ id }) => id === target.ratio)
+    if (found === undefined) return rowIn(before, first)
+    const range = found.low === found.high ? '' : ` (${plain(found.low)} to ${plain(found.high)})`
+    return [[...first, boldIf(!isMet(target, found), plain(found.ratio)) + range, dateOf(run)]]
+  })
+  return markdown(['', 'target', 'result (lowest to highest round)', 'measured'], rows)
+}
+
+function resultTable(run: Run, before: string): string {
   const ratios = ratiosOf(run)
   const rows = TARGETS.filter(({ number }) => SHOWN_TARGETS.has(number)).flatMap(
     ({ what, against, ratio }) => {
+      const title = `${what}, ${against.startsWith('in ') ? against : `relative to ${against}`}`
       const found = ratios.find(({ id }) => id === ratio)
-      if (found === undefined) return []
-      return [
-        [`${what}, ${found.absolute === true ? against : `relative to ${against}`}`, plain(found.ratio)],
-      ]
+      return found === undefined ? rowIn(before, [title]) : [[title, plain(found.ratio), dateOf(run)]]
     },
   )
-  return markdown(['', 'result'], rows)
+  return markdown(['', 'result', 'measured'], rows)
 }
 
-/** A row for each size, whose name is the part of the ids before the colon. */
-function growthTable({ measured, facts = {} }: SuiteResult): string {
+/** The figures whose ids begin with a size and its unit, such as `200 mirrors:`. A table for each unit, a column for each size. */
+function sizeTables({ measured, facts = {} }: SuiteResult): string {
   const figures = [
     ...measured.map(
       ({ id, operationsPerSecond }) => [`${id}, per second`, operationsPerSecond.median] as const,
     ),
     ...Object.entries(facts),
-  ].map(([id, value]) => {
-    const [, size, unit, what] = /^([\d,]+) (\w+): (.*)$/.exec(id)!
-    return { size: size!, unit: unit!, what: what!.replace(', fsync', ''), value }
+  ].flatMap(([id, value]) => {
+    const [, size, unit, what] = /^([\d,]+) (\w+): (.*)$/.exec(id) ?? []
+    return what === undefined ? [] : [{ size: size!, unit: unit!, what: what.replace(', fsync', ''), value }]
   })
   const tables = [...Map.groupBy(figures, ({ unit }) => unit)].map(([unit, some]) => {
     const sizes = [...new Set(some.map(({ size }) => size))]

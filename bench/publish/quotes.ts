@@ -1,6 +1,6 @@
 /**
  * The figures that other pages repeat. Each is a copy of a cell of performance.md, the only place where the published
- * run is kept. A page marks a copy as `<!--figure:NAME-->2,100<!--/-->`, but never at the start of a line, where
+ * figures are kept. A page marks a copy as `<!--figure:NAME-->2,100<!--/-->`, but never at the start of a line, where
  * Markdown would take the whole line for HTML.
  */
 import { globSync, readFileSync } from 'node:fs'
@@ -63,7 +63,7 @@ function figureAt(page: string, [row, column]: Cell): string {
   )
 }
 
-const cellsOf = (line: string): string[] =>
+export const cellsOf = (line: string): string[] =>
   line
     .split('|')
     .slice(1, -1)

@@ -7,9 +7,9 @@ import { lagOf } from '../events/lag.ts'
 import type { PausedReport } from '../events/paused.ts'
 import { watched, Watchers } from '../events/watchers.ts'
 import type { Latency } from '../latencies.ts'
-import { type Case, interleave } from '../measure.ts'
+import { interleave } from '../measure.ts'
 import { operations } from '../operations.ts'
-import { compare, type Ratio } from '../ratios.ts'
+import { absolute, compare, type Ratio } from '../ratios.ts'
 import { openSubject, type Records, strings, type Subject } from '../subject.ts'
 import { merge, type Settings, type Suite, type SuiteResult } from '../suite.ts'
 import { randomKeys } from '../values.ts'
@@ -80,7 +80,7 @@ function atRate({ id, cpuMicros }: { readonly id: string; readonly cpuMicros: re
   return { id: 'events a second of CPU / 100,000', of: id, against: '100,000', ratio, low, high }
 }
 
-/** Each write matches the prefix of one watch, and not those of all others. */
+/** Puts among many watches: of keys that match none of them, and of keys that match one each, which adds an event. */
 async function byPrefix({ plan }: Settings, say: (line: string) => void): Promise<SuiteResult> {
   await using stack = new AsyncDisposableStack()
   say(`${PREFIXES} watches with a prefix each`)
@@ -89,16 +89,22 @@ async function byPrefix({ plan }: Settings, say: (line: string) => void): Promis
   const keys = all.keys.map((key, i) => `${prefixes[i % PREFIXES]}:${key.slice(-8)}`)
   const records = (kind: string): Records => ({ ...all, keys, kind })
   const open = (kind: string): Promise<Subject> => openSubject(stack, 'memory', records(kind), ON)
-  const [quiet, busy] = [await open('no watch'), await open(`${PREFIXES} watches`)]
-  const watchers = stack.use(await Watchers.ofPrefixes(busy.db, prefixes))
-  const cases: Case[] = [operations.put(quiet, 256), watched(operations.put(busy, 256), watchers)]
-  const [none, many] = cases.map(({ id }) => id) as [string, string]
-  const measured = await interleave(cases, plan)
+  const quiet = await open('no watch')
+  const unmatched = await open(`${PREFIXES} watches of other keys`)
+  const matched = await open(`${PREFIXES} watches, one of the key`)
+  const others = stack.use(await Watchers.ofPrefixes(unmatched.db, randomKeys(PREFIXES, 'user:')))
+  const watchers = stack.use(await Watchers.ofPrefixes(matched.db, prefixes))
+  const [alone, among] = [operations.put(quiet, 256), operations.put(unmatched, 256)]
+  const measured = await interleave([alone, among, watched(operations.put(matched, 256), watchers)], plan)
+  await others.complete()
+  const id = `put that matches none of ${PREFIXES} watches / no watch`
   const ratios = compare(measured, [
-    { id: `put: ${PREFIXES} watches with prefixes / none`, of: many, against: none },
-    { id: `put: ${PREFIXES} watches with prefixes / none, CPU`, of: many, against: none, by: 'cpu' },
+    { id, of: among.id, against: alone.id },
+    { id: `${id}, CPU`, of: among.id, against: alone.id, by: 'cpu' },
   ])
-  return { measured, ratios }
+  const [, withoutEvent, withEvent] = measured.map(({ cpuMicros }) => cpuMicros)
+  const eventMicros = withEvent!.map((micros, round) => micros - withoutEvent![round]!)
+  return { measured, ratios: [...ratios, absolute('CPU time of an event, µs', eventMicros)] }
 }
 
 /** One watch is not read while events are written, and then receives all of them. */

@@ -4,6 +4,8 @@ import type { Suite } from '../suite.ts'
 interface ListedSuite {
   /** One line for `--help`. */
   readonly about: string
+  /** For a suite whose results differ much between processes; default 1. */
+  readonly leastProcesses?: number
   load(): Promise<Suite>
 }
 
@@ -27,12 +29,16 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
   },
   client: { about: 'connect() beside ioredis', load: async () => (await import('./client.ts')).clientSuite },
   scenarios: {
-    about: 'sessions, flags, a cache, rate limits and locks, beside Redis',
+    about: "sessions, flags, a cache, rate limits and locks, beside Redis; a plugin's empty operation",
     load: async () => (await import('./scenarios.ts')).scenariosSuite,
   },
   growth: {
-    about: 'by keys (to 10,000,000), members (to 5) and mirrors (to 200)',
+    about: 'by keys (to 10,000,000) and members (to 5); also runs mirrors',
     load: async () => (await import('./growth.ts')).growthSuite,
+  },
+  mirrors: {
+    about: 'a write to up to 200 mirrors, beside PUBLISH of Redis',
+    load: async () => (await import('./mirrors.ts')).mirrorsSuite,
   },
   query: { about: 'pages by prefix and by index', load: async () => (await import('./query.ts')).querySuite },
   indexes: {
@@ -72,11 +78,21 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
   auth: { about: 'what tokens cost', load: async () => (await import('./auth.ts')).authSuite },
   http: {
     about: 'the HTTP API beside fastify and node:http',
+    leastProcesses: 3,
     load: async () => (await import('./http.ts')).httpSuite,
+  },
+  start: {
+    about: 'a process that opens a store, beside an empty one; builds dist/',
+    load: async () => (await import('./start.ts')).startSuite,
   },
 }
 
-/** The suites that run for the given names, each once: `peers` includes the other comparisons with Redis. */
+const IMPLIED: Readonly<Record<string, readonly string[]>> = {
+  peers: ['busy', 'client'],
+  growth: ['mirrors'],
+}
+
+/** The suites that run for the given names, each once. */
 export const withImplied = (names: readonly string[]): string[] => [
-  ...new Set(names.flatMap((name) => (name === 'peers' ? [name, 'busy', 'client'] : [name]))),
+  ...new Set(names.flatMap((name) => [name, ...(IMPLIED[name] ?? [])])),
 ]

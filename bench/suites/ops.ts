@@ -5,7 +5,7 @@
 import { type Latency, latencies, latenciesAtRate } from '../latencies.ts'
 import { interleave, type Case, type Measured } from '../measure.ts'
 import { operations, verify } from '../operations.ts'
-import { compare, type Comparison } from '../ratios.ts'
+import { compare, type Comparison, cpuTime, type Ratio } from '../ratios.ts'
 import { floor, mapGet, mapLocalGet, packedMapGet, packedMapPut } from '../references.ts'
 import { objects, openSubject, strings } from '../subject.ts'
 import { merge, type Settings, type Suite, type SuiteResult } from '../suite.ts'
@@ -41,7 +41,7 @@ async function durableWrites({ plan, quick }: Settings, say: (line: string) => v
   for (const callers of CALLERS) floors.set(callers, stack.use(await floor('growing file', callers, store)))
   const { put, putMany, putTtl, putIf, increment, delete: remove } = operations
   const puts = CALLERS.map((callers) => put(store, callers))
-  const batches = [putMany(store, 1), putMany(store, 16)]
+  const batches = [putMany(store, 1), putMany(store, 4), putMany(store, 16)] as const
   const others = [remove, putTtl, putIf, increment].map((make) => make(store, 256))
   say('durable puts, beside the floor')
   const first = await interleave([...puts, ...floors.values()], plan)
@@ -75,9 +75,15 @@ async function durableWrites({ plan, quick }: Settings, say: (line: string) => v
     ...compare(second, [
       ...against(others, atHigh, 'put'),
       ...against(batches, floors.get(256)!, 'floor at 256'),
+      cpuTime('a key of putMany / a put', batches[0].id, atHigh.id),
     ]),
+    keysPerSecond(second.find(({ id }) => id === batches[1].id)!),
   ]
   return { measured: [...first, ...second.filter(({ id }) => isNew(id, first))], ratios, latencies: found }
+}
+
+function keysPerSecond({ id, operationsPerSecond: { median: ratio, low, high } }: Measured): Ratio {
+  return { id: `keys a second: ${id}`, of: id, against: '1 s', ratio, low, high, absolute: true }
 }
 
 const isNew = (id: string, known: readonly Measured[]): boolean => !known.some((each) => each.id === id)

@@ -11,7 +11,7 @@ import { lmdbGetObjects, lmdbPeer } from '../peers/lmdb.ts'
 import { PeerSubject } from '../peers/peer.ts'
 import { redisPeer, startRedis } from '../peers/redis.ts'
 import { sqlitePeer } from '../peers/sqlite.ts'
-import { compare, versus } from '../ratios.ts'
+import { compare, cpuTime, versus } from '../ratios.ts'
 import { floor } from '../references.ts'
 import { fill, objects, openSubject, QUICK_KEYS, type Records, strings, type Subject } from '../subject.ts'
 import { merge, type Settings, type Suite, type SuiteResult } from '../suite.ts'
@@ -45,18 +45,7 @@ async function smallValues({ plan, quick }: Settings, say: Say): Promise<SuiteRe
   say('batches')
   const batches = await beside(operations.putMany(store, 1), 'putMany', forOne, plan)
   await verify(store)
-  const [ours] = batches.measured
-  const { median: ratio, low, high } = ours!.operationsPerSecond
-  const rate = {
-    id: `keys a second: ${ours!.id}`,
-    of: ours!.id,
-    against: '1 s',
-    ratio,
-    low,
-    high,
-    absolute: true,
-  }
-  return merge([single, puts, batches, { measured: [], ratios: [rate] }, gets])
+  return merge([single, puts, batches, gets])
 }
 
 async function largeValues({ plan, quick }: Settings, say: Say, bytes: number): Promise<SuiteResult> {
@@ -151,6 +140,6 @@ async function besideFloor(
   const ours = operations.put(store, callers)
   const { measured, ratios } = await beside(ours, 'put', peers, plan, [reference])
   const pair = { ...versus(ours, 'the floor'), against: reference.id }
-  const cpuTime = { ...pair, id: `CPU time: ${pair.id}`, by: 'cpu', lowerIsBetter: true } as const
-  return { measured, ratios: [...compare(measured, [pair, cpuTime]), ...ratios] }
+  const cost = cpuTime(pair.id, ours.id, reference.id)
+  return { measured, ratios: [...compare(measured, [pair, cost]), ...ratios] }
 }

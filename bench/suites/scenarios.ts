@@ -1,15 +1,17 @@
 /**
  * What applications keep in Concord, one request at a time, on a durable node in this process. Redis, if it is
- * installed, does the same work by a Unix socket, and also fsyncs before each response.
+ * installed, does the same work by a Unix socket, and also fsyncs before each response. The CPU time of its cases is
+ * that of the client and the server together, because Concord does the work of both in this thread.
  */
 import { randomUUID } from 'node:crypto'
 import type { Redis } from 'ioredis'
-import type { Concord } from '../../runtime/index.ts'
-import { type Case, expect, interleave } from '../measure.ts'
+import { definePlugin, operation } from '../../core/plugin.ts'
+import type { Concord, Config } from '../../runtime/index.ts'
+import { type Case, expect, interleave, threadMicros } from '../measure.ts'
 import { startRedis } from '../peers/redis.ts'
-import { compare } from '../ratios.ts'
+import { compare, type Comparison, cpuTime } from '../ratios.ts'
 import { openStore } from '../stores.ts'
-import type { Suite } from '../suite.ts'
+import { inSequence, type Suite } from '../suite.ts'
 import { pick, randomKeys, randomObjects, randomStrings, scatter } from '../values.ts'
 
 /** One request of an application. `n` counts the requests; `caller` is the number of the caller that makes it. */
@@ -20,12 +22,14 @@ interface Scenario {
   readonly valueBytes: number
   /** Store what the requests expect to find. */
   concord(db: Concord): Promise<Request> | Request
-  redis(redis: Redis): Promise<Request> | Request
+  redis?(redis: Redis): Promise<Request> | Request
 }
 
 const CALLERS = 64
 const TTL = 1800
 const KEYS = 4096
+/** Calls after which the path of a plugin's operation has reached its speed. */
+const WARM_CALLS = 40_000
 
 const sessionKeys = randomKeys(KEYS)
 const profiles = randomObjects()
@@ -139,26 +143,94 @@ const locks: Scenario = {
   },
 }
 
-const SCENARIOS = [sessions, flags, mirroredFlags, cache, limits, locks]
+const plainKeys = randomKeys(1024)
+const texts = randomStrings(100)
+const puts: Scenario = {
+  name: 'put of 100 B',
+  valueBytes: 100,
+  concord: (db) => async (n) => {
+    const done = await db.put(pick(plainKeys, n), pick(texts, n))
+    expect(done.revision > 0, 'put', done)
+  },
+}
 
-export const scenariosSuite: Suite = async ({ plan }) => {
-  await using stack = new AsyncDisposableStack()
-  const { db } = stack.use(
-    await openStore('fsync', { plugins: { coordination: true, 'event-stream': true } }),
-  )
-  const redis = await (await startRedis(stack, 'socket'))?.connect({ pipelined: true })
-  const cases: Case[] = []
-  for (const scenario of SCENARIOS) {
-    cases.push(caseOf(idOf(scenario), scenario, await scenario.concord(db)))
-    if (redis !== undefined)
-      cases.push(caseOf(`Redis: ${idOf(scenario)}`, scenario, await scenario.redis(redis)))
-  }
-  const measured = await interleave(cases, plan)
-  const comparisons = SCENARIOS.map(idOf).map((of) => ({ id: `${of} / Redis`, of, against: `Redis: ${of}` }))
-  return { measured, ratios: compare(measured, comparisons) }
+const empty = definePlugin({
+  name: 'empty',
+  version: '1.0.0',
+  apiVersion: 1,
+  setup: () => ({}),
+  operations: {
+    nothing: operation({
+      summary: 'Returns true',
+      input: { key: { type: 'string' } },
+      access: ({ key }) => [{ permission: 'read', key }],
+      effect: 'read',
+      route: false,
+      verb: false,
+      run: () => true,
+    }),
+  },
+})
+interface WithEmpty {
+  nothing(input: { readonly key: string }): Promise<boolean>
+}
+const emptyOperations: Scenario = {
+  name: "a plugin's operation that does nothing",
+  valueBytes: 0,
+  concord: (db) => async (n) => {
+    const result = await (db as Concord & WithEmpty).nothing({ key: pick(plainKeys, n) })
+    expect(result, 'an empty operation', result)
+  },
 }
 
 const idOf = ({ name }: Scenario): string => `${name}, ${CALLERS} callers, fsync`
+const redisIdOf = (scenario: Scenario): string => `Redis: ${idOf(scenario)}`
+
+export const scenariosSuite: Suite = inSequence([
+  onOneNode([sessions, flags, mirroredFlags, cache], {
+    config: { plugins: { coordination: true, 'event-stream': true } },
+  }),
+  // Without the mirror, whose part in each write would count for these.
+  onOneNode([limits, locks, puts, emptyOperations], {
+    config: { use: [empty], plugins: { coordination: true, empty: true } } as Config,
+    warmCalls: WARM_CALLS,
+    costs: [
+      cpuTime('limit / Redis', idOf(limits), redisIdOf(limits)),
+      cpuTime('lock / Redis', idOf(locks), redisIdOf(locks)),
+      cpuTime('an empty operation / a put', idOf(emptyOperations), idOf(puts)),
+    ],
+  }),
+])
+
+interface Setup {
+  readonly config: Config
+  readonly warmCalls?: number
+  /** In addition to the comparison of each rate with that of Redis. */
+  readonly costs?: readonly Comparison[]
+}
+
+function onOneNode(scenarios: readonly Scenario[], { config, warmCalls, costs = [] }: Setup): Suite {
+  return async ({ plan, quick }) => {
+    await using stack = new AsyncDisposableStack()
+    const { db } = stack.use(await openStore('fsync', config))
+    const server = await startRedis(stack, 'socket')
+    const redis = await server?.connect({ pipelined: true })
+    const cpuMicros = async (): Promise<number> => (await server!.cpuMicros()) + threadMicros()
+    const cases: Case[] = []
+    for (const scenario of scenarios) {
+      cases.push(caseOf(idOf(scenario), scenario, await scenario.concord(db)))
+      const request = redis && (await scenario.redis?.(redis))
+      if (request !== undefined) cases.push({ ...caseOf(redisIdOf(scenario), scenario, request), cpuMicros })
+    }
+    const measured = await interleave(quick ? cases : cases.map((each) => ({ ...each, warmCalls })), plan)
+    const rates = scenarios.map((each) => ({
+      id: `${idOf(each)} / Redis`,
+      of: idOf(each),
+      against: redisIdOf(each),
+    }))
+    return { measured, ratios: compare(measured, [...rates, ...costs]) }
+  }
+}
 
 const caseOf = (id: string, { valueBytes }: Scenario, request: Request): Case => ({
   id,

@@ -1,13 +1,22 @@
-/** The measured figures that pages repeat are those of performance.md, and publishing a run renews all of them. */
+/** The measured figures that pages repeat are those of performance.md, and publishing a run renews those of its suites. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ON_POSTGRES, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
+import { BY_SOCKET, ON_POSTGRES, THROUGHPUT } from '../../../bench/publish/comparisons.ts'
 import { withRun } from '../../../bench/publish/publish.ts'
-import { PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
+import { type Pages, PERFORMANCE, readPages, withQuotes } from '../../../bench/publish/quotes.ts'
 import type { Run } from '../../../bench/report.ts'
 import type { SuiteResult } from '../../../bench/suite.ts'
 
+const CHART = 'docs/internals/performance.svg'
 const pages = readPages()
+
+function linesOnlyIn(some: Pages, others: Pages, path: string): string[] {
+  const known = new Set(others.get(path)!.split('\n'))
+  return some
+    .get(path)!
+    .split('\n')
+    .filter((line) => !known.has(line))
+}
 
 const quotesIn = (page: string): Record<string, string> =>
   Object.fromEntries(
@@ -32,6 +41,8 @@ const restart = { id: 'restart, s', of: '', against: '', ratio: 1.5, low: 1, hig
 const sizes = {
   '1,000,000 keys: process, MiB': 301,
   '10,000,000 keys: process, MiB': 3020,
+}
+const mirrors = {
   '1 mirrors: single writes, per second': 401,
   '200 mirrors: single writes, per second': 402,
 }
@@ -64,7 +75,11 @@ const run: Run = {
     growth: { ...empty, facts: sizes },
     recovery: { ...empty, ratios: [restart] },
     busy: empty,
-    client: empty,
+    client: suiteOf(
+      BY_SOCKET.map(([, id]) => id),
+      109,
+    ),
+    mirrors: { ...empty, facts: mirrors },
     scenarios: empty,
     http: empty,
   },
@@ -97,7 +112,48 @@ test('publishing a run renews the repeated figures and the targets', () => {
     'mirrors-200': '402',
   })
   assert.deepEqual(quotesIn(published.get('README.md')!), { 'memory-1m': '301' })
-  assert.match(published.get('bench/README.md')!, /^\| P13: .* \| 1\.5 \(1 to 2\) \|$/m)
+  assert.match(published.get('bench/README.md')!, /^\| P13: .* \| 1\.5 \(1 to 2\) \| 2030-01-02 \|$/m)
+  assert.match(published.get(CHART)!, /Run of 2030-01-02/)
+})
+
+test('a run of some suites renews only their figures, with its date', () => {
+  const get = {
+    id: 'CPU time: HTTP GET: concord / fastify',
+    of: '',
+    against: '',
+    ratio: 1.6,
+    low: 1,
+    high: 2,
+  }
+  const facts = { ...mirrors, '200 mirrors: single writes, per second': 502 }
+  const suites = { http: { ...empty, ratios: [get] }, mirrors: { ...empty, facts } }
+  const later = { ...run, startedAt: '2031-01-01T00:00:00Z', suites }
+  const before = withRun(pages, run)
+  const after = withRun(before, later)
+  const added = (path: string): string[] => linesOnlyIn(after, before, path)
+  assert.deepEqual(added('bench/README.md'), [
+    '| P16: CPU time of an HTTP GET / bare fastify | at most 1.55 | **1.6** (1 to 2) | 2031-01-01 |',
+  ])
+  const [described, ...figures] = added(PERFORMANCE)
+  assert.match(described!, /^A later run of `http`, `mirrors`: 2031-01-01, 5 rounds; a CPU/)
+  assert.deepEqual(figures, [
+    '| single writes, per second | 401 | 502 |',
+    'Measured on 2031-01-01.',
+    '| CPU time of an HTTP GET, relative to bare fastify | 1.6 | 2031-01-01 |',
+  ])
+  assert.deepEqual(quotesIn(after.get('docs/choosing.md')!), {
+    ...quotesIn(before.get('docs/choosing.md')!),
+    'mirrors-200': '502',
+  })
+  assert.match(after.get(PERFORMANCE)!, /^The whole run: /m)
+  assert.equal(after.get(CHART), before.get(CHART))
+  assert.deepEqual(withRun(after, later), after)
+})
+
+test('every published result belongs to a current target', () => {
+  const republished = withRun(pages, { ...run, suites: {} })
+  for (const path of ['bench/README.md', PERFORMANCE])
+    assert.deepEqual(linesOnlyIn(pages, republished, path), [], path)
 })
 
 test('a figure that cannot be filled is refused', () => {
