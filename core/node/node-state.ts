@@ -17,6 +17,7 @@ import type { SettingValues } from './agreement/member-data.ts'
 import type { SliceFailures } from './agreement/slice-failures.ts'
 import type { MemoryLevel, MemoryQuota } from './memory-quota.ts'
 import type { Network } from './network.ts'
+import type { Pacing } from './pacing.ts'
 import type { Proposals } from './proposals.ts'
 import type { ReplicatedLog } from './replicated-log.ts'
 import type { Installed, SnapshotDone, Snapshots } from './snapshots.ts'
@@ -34,6 +35,7 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   machine: Machine
 
   readonly proposals: Proposals
+  readonly pacing: Pacing
   readonly applier: Applier
   readonly reader: { advance(): void; readonly figures: NodeFigures['reads'] }
   readonly snapshots: Snapshots

@@ -16,6 +16,7 @@ import type { Applier } from './apply.ts'
 import type { DivergenceCheck } from './comparison.ts'
 import { MemoryQuota, NO_MEMORY_LIMITS } from './memory-quota.ts'
 import type { NodeLimits, NodeListener, NodePorts, NodeStart, NodeState } from './node-state.ts'
+import { Pacing } from './pacing.ts'
 import { Proposals, failProposals, propose, proposeFollowUp, proposeInternal } from './proposals.ts'
 import type { ReadPoint } from './read-waiters.ts'
 import type { CallDeadline, LogStatus } from './replicated-log.ts'
@@ -33,6 +34,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
   machine: Machine
 
   readonly proposals: Proposals
+  readonly pacing: Pacing = new Pacing(this)
   readonly memory: MemoryQuota
   readonly sliceFailures: SliceFailures
   readonly appendEvent: TelemetryEvent<TelemetryEvents['log.append']>
@@ -131,6 +133,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
     if (this.isStopped || this.#onDrained !== undefined) return
     const { promise, resolve } = Promise.withResolvers<void>()
     this.#onDrained = resolve
+    this.pacing.release()
     const drained = Promise.all([promise, this.beginDrain(timeoutMs)])
     await withDeadline(this.ports.clock, timeoutMs, drained, () => undefined)
   }
@@ -157,6 +160,7 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
     this.ticker.stop()
     this.applier.clearBacklog()
     failProposals(this.proposals, cause)
+    this.pacing.release()
     this.rejectWaiting(() => stoppedError(cause))
     this.#onDrained?.()
   }

@@ -38,7 +38,8 @@ const INTERNAL_TIMEOUT_MS = 5000
 /**
  * Implements `ReplicatedLog.propose`.
  *
- * @param mayUseReserve for commands of the node itself: the limits of the queue, the disk and the memory do not apply.
+ * @param mayUseReserve for commands of the node itself: the limits of the queue, the disk and the memory do not apply,
+ *   and the answer is not delayed.
  */
 export function propose<R>(
   node: NodeState,
@@ -50,7 +51,10 @@ export function propose<R>(
 ): Promise<R> {
   const { proposals, memory, commandRefusal } = node
   if (commandRefusal !== undefined) return rejected(commandRefusal, observer)
-  if (!mayUseReserve && (proposals.isFull || isFarBehind(node))) return rejected(overloadedError(), observer)
+  if (!mayUseReserve) {
+    const refusal = proposals.isFull ? overloadedError() : backlogRefusal(node)
+    if (refusal !== undefined) return rejected(refusal, observer)
+  }
   const { writer } = proposals
   let start: number
   try {
@@ -59,15 +63,17 @@ export function propose<R>(
     if (error instanceof PostponedProposal) return observe(error.instead(), observer) as Promise<R>
     return rejected(error, observer)
   }
+  if (mayUseReserve) return addWaiter(node, start, deadline, map, observer)
   // Checked after encoding, because the command itself may be larger than the free space.
-  if (!mayUseReserve && !node.hasSpaceFor(proposals.queuedBytes)) {
+  if (!node.hasSpaceFor(proposals.queuedBytes)) {
     writer.truncate(start)
     // The next turn may free space, or hand leadership to a node that has some.
     node.schedule()
     return rejected(noSpaceError(node), observer)
   }
-  if (mayUseReserve || memory.isFarFromQuota(proposals.queuedBytes) || deadline.freesMemory === true)
-    return addWaiter(node, start, deadline, map, observer)
+  const bytes = writer.length - start
+  if (memory.isFarFromQuota(proposals.queuedBytes) || deadline.freesMemory === true)
+    return node.pacing.pace(addWaiter(node, start, deadline, map, observer), bytes, deadline)
   let release: (() => void) | undefined
   try {
     release = memory.reserve(writer.buffer.subarray(start, writer.length))
@@ -76,7 +82,7 @@ export function propose<R>(
     return rejected(error, observer)
   }
   const result = addWaiter(node, start, deadline, map, observer)
-  return release === undefined ? result : result.finally(release)
+  return node.pacing.pace(release === undefined ? result : result.finally(release), bytes, deadline)
 }
 
 /** Implements `NodeState.proposeInternal`. */
@@ -152,9 +158,9 @@ export function failProposals(proposals: Proposals, cause: Error): void {
   )
 }
 
-/** Snapshots or a restore lag so far behind the log that new writes are refused. */
-export function isFarBehind({ snapshots, memory, applier }: NodeState): boolean {
-  return snapshots.isFarBehind(memory.spareBytes) || applier.isBacklogFull
+/** The error for new writes while snapshots or a restore are too far behind the log. */
+export function backlogRefusal({ snapshots, memory, applier }: NodeState): ConcordError | undefined {
+  return applier.isBacklogFull ? overloadedError() : snapshots.refusal(memory.spareBytes)
 }
 
 function rejected(error: unknown, observer: Observer | undefined): Promise<never> {

@@ -17,10 +17,14 @@ const CHUNK_BYTES = 64 * 1024
 /** What an entry costs beside its data: framing on disk, its record in memory. */
 const ENTRY_OVERHEAD_BYTES = 100
 /**
- * A restart loads the log since the last snapshot into memory. With this many times its usual size, new writes have to
- * wait for the next snapshot: the more the process can spare, the later.
+ * A restart loads the log since the last snapshot into memory. With this many times its usual size, new writes are
+ * refused until the next snapshot: the more the process can spare, the later. pacing.ts slows them down before.
  */
 const FAR_BEHIND = { least: 2, most: 8 }
+/** A snapshot fails if it has to keep this much of the records that were changed before it has written them. */
+const OLD_VERSIONS_BYTES = 256 * 1024 * 1024
+/** A snapshot that has not advanced for this long is not worth waiting for. Its last step may sync and delete gigabytes. */
+export const STUCK_MS = 30_000
 /** With less log than this to drop, a snapshot frees no space on a full volume. */
 const WORTHWHILE_BYTES = 1024 * 1024
 /** A snapshot is due when the data has shrunk by this factor, and by at least `SHRUNK_BYTES`. */
@@ -53,7 +57,7 @@ export interface Installed {
 
 type SnapshottingNode = Pick<
   NodeState,
-  'machine' | 'lacksSpace' | 'snapshotIndex' | 'snapshotMeta' | 'snapshotTaken' | 'fail'
+  'machine' | 'lacksSpace' | 'snapshotIndex' | 'snapshotMeta' | 'snapshotTaken' | 'fail' | 'pacing'
 >
 
 interface SnapshotPorts extends Pick<NodePorts, 'clock' | 'changeLog' | 'recordCommit'> {
@@ -74,6 +78,13 @@ export class Snapshots {
   #peakBytes = 0
   #notBeforeMs = -Infinity
   #running: Promise<SnapshotDone> | undefined
+  /** The state that the running snapshot reads, and the size of the old versions that it kept after the last entry. */
+  #source: { readonly heldBytes: number } | undefined
+  #heldBytes = 0
+  /** When a snapshot last became due, began or advanced; -Infinity after one has failed. */
+  #advancedMs = -Infinity
+  /** Why the last snapshot has failed; undefined after one has succeeded. */
+  #lastError: Error | undefined
   #stopping = false
   /** Index of the last snapshot that this run has taken or installed. */
   #lastIndex = 0
@@ -99,8 +110,21 @@ export class Snapshots {
 
   /** An entry with this much data was applied. */
   count(dataBytes: number): void {
+    const wasShort = this.#sinceLast < this.#logBytes
     this.#sinceLast += dataBytes + ENTRY_OVERHEAD_BYTES
     this.countedBytes += dataBytes + ENTRY_OVERHEAD_BYTES
+    if (this.#source !== undefined) this.#heldBytes = this.#source.heldBytes
+    if (wasShort && this.#sinceLast >= this.#logBytes) this.advanced()
+  }
+
+  /** A snapshot of this log has made progress, here or in another process. */
+  advanced(): void {
+    this.#advancedMs = this.#clock.monotonicMs()
+  }
+
+  /** Whether slower writes would let snapshots catch up: the last one has not failed, and is not stuck. */
+  get isAdvancing(): boolean {
+    return !this.inDoubt && this.#clock.monotonicMs() - this.#advancedMs < STUCK_MS
   }
 
   /** Size of the applied log after the last snapshot. */
@@ -117,6 +141,9 @@ export class Snapshots {
     this.#sinceLast = bytesAfter
     this.#peakBytes = 0
     this.#lastIndex = index
+    this.#lastError = undefined
+    this.advanced()
+    this.#node.pacing.release()
   }
 
   /** Makes a snapshot due that covers this applied entry. */
@@ -132,11 +159,37 @@ export class Snapshots {
     this.#failure = { index, dueMs: isScheduled ? dueMs : nextMs }
   }
 
-  /** @param spareBytes the memory that the data leaves free. */
-  isFarBehind(spareBytes: number): boolean {
-    if (this.#sinceLast <= this.#logBytes * FAR_BEHIND.least) return false
-    // Half of it, because dropped entries are freed late.
-    return this.#sinceLast > Math.min(this.#logBytes * FAR_BEHIND.most, spareBytes / 2)
+  /**
+   * How far writes are ahead of the snapshots, from 0 to 1. At 1 they are refused, or make the running snapshot fail.
+   *
+   * @param spareBytes the memory that the data leaves free.
+   * @param queuedBytes of commands to count as if they were applied.
+   */
+  lag(spareBytes: number, queuedBytes = 0): number {
+    const bytes = this.#sinceLast + queuedBytes
+    const ofLog = bytes < this.#logBytes ? 0 : bytes / this.#limitBytes(spareBytes)
+    return Math.min(1, Math.max(ofLog, this.#heldBytes / OLD_VERSIONS_BYTES))
+  }
+
+  /** The error for new writes while the log is at its limit. `spareBytes`: see `lag`. */
+  refusal(spareBytes: number): ConcordError | undefined {
+    const limitBytes = this.#limitBytes(spareBytes)
+    if (this.#sinceLast <= limitBytes) return undefined
+    const size = `the log since the last snapshot exceeds ${Math.floor(limitBytes)} bytes`
+    return new ConcordError('OVERLOADED', `${size}, and ${this.#whyBehind}; writes resume after a snapshot`)
+  }
+
+  get #whyBehind(): string {
+    if (this.inDoubt) return 'no snapshot is taken while the members have different states'
+    if (this.#lastError !== undefined) return `the last attempt has failed: ${this.#lastError.message}`
+    if (this.isAdvancing) return 'writes arrive faster than snapshots are taken'
+    return `no snapshot has advanced for ${STUCK_MS / 1000} s`
+  }
+
+  #limitBytes(spareBytes: number): number {
+    // Half of the spare memory, because dropped entries are freed late.
+    const mostBytes = Math.min(this.#logBytes * FAR_BEHIND.most, spareBytes / 2)
+    return Math.max(this.#logBytes * FAR_BEHIND.least, mostBytes)
   }
 
   /** Takes a snapshot if it is due. Called in every turn: it may be time to retry. */
@@ -197,6 +250,7 @@ export class Snapshots {
   }
 
   #start(): Promise<SnapshotDone> {
+    this.advanced()
     const covered = this.#sinceLast
     const peakBytes = this.#peakBytes
     this.#begunIndex = this.#node.machine.appliedIndex
@@ -207,6 +261,9 @@ export class Snapshots {
         this.#sinceLast = Math.max(0, this.#sinceLast - covered)
         this.#lastBytes = done.sizeBytes
         this.#lastIndex = Math.max(this.#lastIndex, done.meta.index)
+        this.#lastError = undefined
+        this.advanced()
+        this.#node.pacing.release()
         this.#node.snapshotTaken(done)
         return done
       },
@@ -214,6 +271,9 @@ export class Snapshots {
         this.#running = undefined
         this.#notBeforeMs = this.#clock.monotonicMs() + RETRY_MS
         this.#peakBytes = Math.max(this.#peakBytes, peakBytes)
+        this.#lastError = error
+        this.#advancedMs = -Infinity
+        this.#node.pacing.release()
         if (!isTransient(error)) this.#node.fail(error)
         throw error
       },
@@ -227,7 +287,7 @@ export class Snapshots {
     const { revision } = machine
     const dropThrough = Math.max(machine.retiredIndex, this.#failure.index)
     const meta = this.#node.snapshotMeta(machine.appliedIndex)
-    const source = snapshotSource(machine)
+    const source = (this.#source = snapshotSource(machine, OLD_VERSIONS_BYTES))
     this.#changeLog?.close()
     let sizeBytes = 0
     try {
@@ -238,6 +298,7 @@ export class Snapshots {
             throw new ConcordError('STOPPED', 'the node stopped while the snapshot was taken')
           sizeBytes += chunk.length
           await writer.write(chunk)
+          this.advanced()
           // Without this pause, the steps would follow each other directly if the store only buffers.
           await new Promise<void>((resolve) => this.#clock.soon(resolve))
         }
@@ -254,6 +315,8 @@ export class Snapshots {
       }
     } finally {
       source.close()
+      this.#source = undefined
+      this.#heldBytes = 0
     }
     await this.#store.prune()
     return { meta, revision, sizeBytes, dropThrough, durationMs: this.#clock.monotonicMs() - startedMs }

@@ -12,6 +12,7 @@ import { tracesInAll } from '../machine/index.ts'
 import type { NodeId } from '../raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../telemetry.ts'
 import type { LeaderView, NodePorts, NodeState } from '../node/node-state.ts'
+import type { LeaderLag } from './leader-lag.ts'
 import { decodePlaced } from './peers/peer-answers.ts'
 import { encodeCall } from './peers/peer-calls.ts'
 import type { Proposals, TakenBatches } from '../node/proposals.ts'
@@ -28,6 +29,7 @@ const CALL_BYTES = 1024 * 1024
 
 type Follower = Pick<NodeState, 'nowMs' | 'schedule'> & {
   readonly leader: Pick<LeaderView, 'id' | 'otherId'>
+  readonly leaderLag: Pick<LeaderLag, 'forwarded'>
 }
 
 interface InFlight {
@@ -92,6 +94,7 @@ export class Forwarding {
       })
       const { index, term } = decodePlaced(answer)
       isTaken = true
+      this.#node.leaderLag.forwarded(leader, taken.datas)
       proposals.place(
         taken,
         taken.datas.map((_, position) => ({ index: index + position, term })),

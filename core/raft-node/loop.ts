@@ -21,7 +21,7 @@ import {
 import type { Entry, EntryId, Input, Persist, Ready, Time } from '../raft/index.ts'
 import { causeOfEnd } from './divergence.ts'
 import type { RaftNode } from './node.ts'
-import { isFarBehind, noSpaceError, overloadedError } from '../node/proposals.ts'
+import { backlogRefusal, noSpaceError, overloadedError } from '../node/proposals.ts'
 import { noLeader, notInTime } from '../node/waiters.ts'
 
 /** With less free space than this the volume counts as full, though a few small commands may still fit. */
@@ -87,10 +87,11 @@ function appendProposals(node: RaftNode, time: Time): void {
  * @throws the reason when they cannot be appended; then none of them is.
  */
 export function appendForwarded(node: RaftNode, datas: readonly Uint8Array[]): EntryId {
-  const { raft, commandRefusal } = node
-  if (commandRefusal !== undefined) throw commandRefusal
+  const { raft } = node
+  const refusal = node.commandRefusal ?? backlogRefusal(node)
+  if (refusal !== undefined) throw refusal
   const bytes = datas.reduce((sum, data) => sum + data.length, 0)
-  if (isFarBehind(node) || uncommittedBytes(raft) + bytes > node.limits.queueBytes) throw overloadedError()
+  if (uncommittedBytes(raft) + bytes > node.limits.queueBytes) throw overloadedError()
   node.schedule('event')
   if (!node.hasSpaceFor(node.proposals.queuedBytes + bytes)) throw noSpaceError(node)
   const ids = propose(raft, node.time(), datas)

@@ -26,6 +26,7 @@ import { PeerQueries } from './cluster/peer-queries.ts'
 import { EntryReads } from './entry-reads.ts'
 import { Expiry } from '../node/expiry.ts'
 import { Forwarding } from './forward.ts'
+import { LeaderLag } from './leader-lag.ts'
 import * as loop from './loop.ts'
 import { Node } from '../node/node.ts'
 import type { LeaderView, NodeLimits, NodeListener, NodePorts, NodeStart } from '../node/node-state.ts'
@@ -57,6 +58,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
 
   readonly leader = new KnownLeader()
   readonly forwarding: Forwarding
+  readonly leaderLag: LeaderLag
   readonly applier: Applier
   readonly reader: Reader
   readonly expiry: Expiry
@@ -100,6 +102,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     this.settleTail = ports.settle
     this.turns = new Turns(clock, () => loop.turn(this))
     this.forwarding = new Forwarding(this, this.proposals, ports)
+    this.leaderLag = new LeaderLag(ports, this.pacing)
     const hasNoContactYet = (): boolean => this.contactMs() === Infinity
     this.applier = new Applier(this, start, this.isTailInDoubt ? hasNoContactYet : undefined)
     this.reader = new Reader(this)

@@ -329,6 +329,8 @@ export class SharedSnapshots {
     // After a failover it may be an older one than before, or none.
     this.#newest = newest ?? NO_SNAPSHOT
     this.#isSnapshotMissing = newest === null && baseIndex > 0
+    // A writer that is stuck loses its lease.
+    if (isBeingTaken) this.#node.snapshots.advanced()
     this.#countFromNewest()
     return isBeingTaken
   }

@@ -28,6 +28,14 @@ export const encodePlaced = ({ index, term }: EntryId): Uint8Array =>
 export const decodePlaced = (bytes: Uint8Array): EntryId =>
   opened(bytes, (reader) => ({ index: reader.varint(), term: reader.varint() }))
 
+/** A lag from 0 to 1 takes one byte. */
+const LAG_STEPS = 255
+
+export const encodeLag = (lag: number): Uint8Array =>
+  answer((writer) => writer.u8(Math.round(lag * LAG_STEPS)))
+
+export const decodeLag = (bytes: Uint8Array): number => opened(bytes, (reader) => reader.u8() / LAG_STEPS)
+
 export const encodePoint = ({ index, clusterTime }: ReadPoint): Uint8Array =>
   answer((writer) => {
     writer.varint(index)

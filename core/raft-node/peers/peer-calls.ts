@@ -16,6 +16,8 @@ import type { Question } from '../../node/agreement/support-check.ts'
 export type PeerCall =
   /** Append these entries of commands. Answer: `EntryId` of the first; the others follow it, in its term. */
   | { readonly kind: 'place'; readonly datas: readonly Uint8Array[] }
+  /** How far the leader's snapshots lag. Answer: a number from 0 to 1. */
+  | { readonly kind: 'lag' }
   /** The state that a read must wait for. Answer: `ReadPoint`. */
   | { readonly kind: 'read'; readonly level: 'leader' | 'strong' }
   /** Expire keys that are due. Answer: `ReadPoint`, at whose index they are deleted. */
@@ -53,6 +55,7 @@ const OPERATE_WITH_RIGHTS = 9
 const CHANGES = 10
 const RETIRED = 11
 const SLICE_SETTINGS = 12
+const LAG = 13
 
 const MAX_KEYS = 65_536
 /** Initial buffer size, enough for most requests and answers; a waiting call keeps its buffer. */
@@ -72,6 +75,9 @@ export function encodeCall(call: PeerCall): Uint8Array {
         writer.varint(data.length)
         writer.bytes(data)
       }
+      break
+    case 'lag':
+      writer.u8(LAG)
       break
     case 'read':
       writer.u8(READ)
@@ -142,6 +148,8 @@ function readCall(reader: Reader): PeerCall {
   switch (kind) {
     case PLACE:
       return { kind: 'place', datas: readList(reader, () => reader.bytes(reader.varint())) }
+    case LAG:
+      return { kind: 'lag' }
     case READ: {
       const level = LEVELS[reader.u8()]
       if (level === undefined) throw new MalformedError('expected a consistency level', reader.offset - 1)

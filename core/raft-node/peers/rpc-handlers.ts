@@ -8,6 +8,7 @@ import { ConcordError } from '../../errors.ts'
 import type { EntryId } from '../../raft/index.ts'
 import {
   encodeChanges,
+  encodeLag,
   encodeObjection,
   encodeAdminResult,
   encodePlaced,
@@ -20,6 +21,7 @@ import type { Machine } from '../../machine/index.ts'
 import type { Reader } from '../read.ts'
 import type { ClusterChanges } from '../cluster/cluster-changes.ts'
 import type { MemberQueries } from '../../node/agreement/member-queries.ts'
+import type { Pacing } from '../../node/pacing.ts'
 import type { Divergence } from '../divergence.ts'
 
 /** The asking node does not send its own deadline: its callers time out by themselves. */
@@ -37,6 +39,7 @@ export interface ServingNode {
    * appended.
    */
   append(datas: readonly Uint8Array[]): EntryId
+  readonly pacing: Pick<Pacing, 'ownLag'>
   readonly machine: Pick<Machine, 'appliedIndex'>
   clusterTimeNow(): number
   readonly reader: Pick<Reader, 'pointForPeer' | 'expireHere'>
@@ -74,6 +77,8 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
   switch (call.kind) {
     case 'place':
       return encodePlaced(node.append(call.datas))
+    case 'lag':
+      return encodeLag(node.pacing.ownLag)
     case 'read':
       return encodePoint(await node.reader.pointForPeer(call.level, deadline))
     case 'expire':

@@ -15,6 +15,8 @@ async function put({ clock, db }: Held, key = 'k'): Promise<string> {
     (error: ConcordError) => (ended = error.code),
   )
   await clock.settle()
+  // The answer is delayed while a snapshot lags.
+  if (ended === 'pending') await clock.advance(50)
   return ended
 }
 

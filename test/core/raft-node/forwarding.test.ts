@@ -38,6 +38,7 @@ class FollowerNode {
           return leading() === 'self' ? null : leading()
         },
       },
+      leaderLag: { forwarded: () => {} },
       schedule: () => this.forwarding.forward(),
     }
     const call = (to: unknown, request: Uint8Array, deadline: CallDeadline): Promise<Uint8Array> =>

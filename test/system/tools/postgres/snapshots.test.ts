@@ -125,6 +125,19 @@ test('the tables stay bounded under overwrites by three processes', async (t) =>
   assert.ok((await size('changes')) < 8 * MiB, `${await size('changes')}`)
 })
 
+test('a caller that awaits each write is not refused while another process holds the lease of the snapshot', async (t) => {
+  const { join, connect } = newStore(t)
+  const db = await join()
+  const { database, store } = await connect()
+  const other = new SnapshotTable(database, store.id)
+  assert.ok(await other.begin('other', 0))
+  // Writes are refused at 8 MiB of log.
+  const filled = fill(db, 20, MiB / 2)
+  await until('the log is near its limit', () => db.local.get('k/13') !== undefined)
+  await other.abandon('other')
+  await filled
+})
+
 test('processes that ask for a snapshot at once share one', async (t) => {
   const { join, sql, number } = newStore(t)
   const all = [await join(), await join(), await join()]
