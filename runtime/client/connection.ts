@@ -198,10 +198,10 @@ export class Connection implements Link {
 
   /** Sends the requests for which the window has room now. */
   #advance(window: SendWindow): void {
-    const nowMs = this.#clock.monotonicMs()
-    for (let next = window.take(nowMs); next !== undefined; next = window.take(nowMs)) {
+    const clock = this.#clock
+    for (let next = window.take(clock); next !== undefined; next = window.take(clock)) {
       try {
-        this.#transmit(next.request, next.resolve, window, nowMs)
+        this.#transmit(next.request, next.resolve, window, clock.monotonicMs())
       } catch (error) {
         refuse(next, error as Error)
       }

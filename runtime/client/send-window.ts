@@ -5,6 +5,7 @@
  */
 import { decodedBytes } from '../../core/base/to-array.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
+import type { Clock } from '../../core/ports.ts'
 import { Fifo } from '../protocol/fifo.ts'
 import { EncodedValue } from '../protocol/frames.ts'
 import type { ClientRequest, Reply } from './request.ts'
@@ -74,7 +75,7 @@ export class SendWindow {
   }
 
   /** Removes the next request, if there is room for it. */
-  take(nowMs: number): Unsent | undefined {
+  take(clock: Clock): Unsent | undefined {
     while (this.#sentBytes < WINDOW_BYTES) {
       const next = this.#waiting.shift()
       if (next === undefined) break
@@ -82,7 +83,8 @@ export class SendWindow {
       const { signal } = next.request
       // The listener of a request in flight has made this room, before the listener of those that wait.
       if (signal?.aborted === true) this.#refuse(next, new AbortError(signal.reason, 'not-applied'))
-      else if (next.dueMs <= nowMs) this.#refuse(next, notInTime())
+      // The time is read for each, because refusing thousands of requests takes long.
+      else if (next.dueMs <= clock.monotonicMs()) this.#refuse(next, notInTime())
       else return next
     }
     return undefined

@@ -114,7 +114,7 @@ export interface Answer {
   readonly values: readonly unknown[]
 }
 
-/** The node closes an iterator from which no page is read for this long. */
+/** The node closes an iterator over entries from which no page is read for this long, if a call needs its place. */
 export const ITERATOR_IDLE_MS = 60_000
 
 /** The largest credit: bytes of encoded records that the node sends for one request `next` before they are read. */

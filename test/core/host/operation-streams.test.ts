@@ -262,7 +262,7 @@ describe('the source of a stream ends', () => {
     assert.equal(source.ended, 1)
   })
 
-  test('when its reader exceeds the limit of streams, or sends only HEAD', async (t) => {
+  test('over HTTP when its reader exceeds the limit of streams, or sends only HEAD', async (t) => {
     let [begun, ended] = [0, 0]
     /** Unlike a generator, it also ends when no record was requested. */
     const rows = declared({
@@ -273,21 +273,14 @@ describe('the source of a stream ends', () => {
         return new Source().rows(signal)
       },
     })
-    const { remote, url } = await world(t, { rows }, { streams: 2 })
-    const open = upTo(128).map(() => streamOf(remote, 'rows'))
-    for (const each of open) await take(each, 1)
-    assert.equal((await rejection(streamOf(remote, 'rows').next())).code, 'OVERLOADED')
-    await until('the source has ended', () => ended === 1)
-    await Promise.all(open.map((each) => each.return!()))
-    await until('the sources have ended', () => ended === 129)
-
+    const { url } = await world(t, { rows }, { streams: 2 })
     const answers = [await response(`${url}/rows`), await response(`${url}/rows`)]
     assert.equal((await response(`${url}/rows`)).resume().statusCode, 429)
-    await until('the sources have ended', () => ended === 130)
+    await until('the sources have ended', () => ended === 1)
     for (const answer of answers) answer.destroy()
     assert.equal((await fetch(`${url}/rows`, { method: 'HEAD' })).status, 200)
     await until('the sources have ended', () => ended === begun)
-    assert.equal(begun, 133)
+    assert.equal(begun, 4)
   })
 })
 
