@@ -27,15 +27,24 @@ import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'
 import type { BuiltinPlugins, ClientPlugin, Log } from '../core/plugin.ts'
 import { isPlainObject } from '../core/host/definition-checks.ts'
-import type { RemoteStore } from './client/remote-store.ts'
+import type { ClientParts } from './client/open-client.ts'
+import type { Remote, RemoteStore } from './client/remote-store.ts'
 import { outside, systemPorts } from './system/system-ports.ts'
 
 /** What `connect` takes. */
 export interface ConnectOptions {
   /** The caller's token, when auth is on; the default for every call. */
   readonly token?: string | undefined
-  /** How long the node may take to answer the first time, in ms; default 5000. */
+  /**
+   * How long the node may take to answer the first time, in ms; default 5000. With `lazy`: how long a call without a `timeoutMs`
+   * of its own waits for the first connection.
+   */
   readonly timeoutMs?: number | undefined
+  /**
+   * True: `connect` resolves without a node, and the client keeps dialling. Whenever it has no node, calls wait within their
+   * deadlines, and then reject with `CANNOT_CONNECT`. Default false.
+   */
+  readonly lazy?: boolean | undefined
   /** For `https:`, PEM text: whose certificates are trusted instead of those that Node.js trusts. */
   readonly ca?: string | undefined
   /**
@@ -52,6 +61,7 @@ export interface ConnectOptions {
 const OPTIONS: ReadonlySet<string> = new Set([
   'token',
   'timeoutMs',
+  'lazy',
   'ca',
   'spreadReads',
   'use',
@@ -68,11 +78,45 @@ const RULES: CallRules = {
 export type LocalNode = string | { readonly postgres: PostgresConfig }
 
 /** `connect`, in runtime/index.ts, which says what may fail; with the plugins that a config may name. */
-export async function connectTo(
+export async function createClient(
   target: string | readonly string[],
   options: ConnectOptions = {},
   context: { readonly builtins: BuiltinPlugins },
+): Promise<Remote> {
+  const parts = await partsForTarget(target, options, context.builtins)
+  if (options.lazy !== true) return connected(parts)
+  const { openLazyClient } = await import('./client/open-client.ts')
+  return openLazyClient(parts)
+}
+
+/** As `createClient`, for callers that need what the node has said in its hello. */
+export async function connectTo(
+  target: string | readonly string[],
+  options: Omit<ConnectOptions, 'lazy'> = {},
+  context: { readonly builtins: BuiltinPlugins },
 ): Promise<RemoteStore> {
+  return connected(await partsForTarget(target, options, context.builtins))
+}
+
+/** As `connectTo`, when the data directory or the store is known. */
+export async function connectToDirectory(
+  node: LocalNode,
+  options: Omit<ConnectOptions, 'lazy'> = {},
+  builtins: BuiltinPlugins = {},
+): Promise<RemoteStore> {
+  return connected(partsForDirectory(node, checkOptions(options), builtins))
+}
+
+async function connected(parts: ClientParts): Promise<RemoteStore> {
+  const { openClient } = await import('./client/open-client.ts')
+  return openClient(parts)
+}
+
+async function partsForTarget(
+  target: string | readonly string[],
+  options: ConnectOptions,
+  builtins: BuiltinPlugins,
+): Promise<ClientParts> {
   if ([target].flat().some((one) => typeof one === 'string' && isConnectionString(one))) {
     throw invalidTarget(
       'found the URL of a database, expected the data directory of a node, or the URL of its HTTP API. For a store in PostgreSQL, call open({ storage: { postgres: { url } } })',
@@ -80,55 +124,50 @@ export async function connectTo(
   }
   if (Array.isArray(target)) {
     const targets = target.map((one: unknown) => (isPath(one) ? one : urlOf(one)))
-    return connectToEndpoints(targets, options, context.builtins)
+    return partsForEndpoints(targets, options, builtins)
   }
   if (typeof target !== 'string' || target === '') {
     throw invalidTarget(
       `found ${describe(target)}, expected the data directory of a node, or the URL of its HTTP API`,
     )
   }
-  if (/^https?:/i.test(target)) return connectToEndpoints([urlOf(target)], options, context.builtins)
+  if (/^https?:/i.test(target)) return partsForEndpoints([urlOf(target)], options, builtins)
   if (/^[a-z][a-z0-9+.-]+:\/\//i.test(target)) {
     throw invalidTarget(
       `${target}: expected the data directory of a node, such as "./data", or a URL of http or https`,
     )
   }
-  checkOptions(options)
+  const checked = checkOptions(options)
   if (/^(?:[\w.-]+|\[[\da-f:]+\]):\d{1,5}\/?$/i.test(target) && !(await exists(resolve(target)))) {
     throw invalidTarget(`${target} is not a directory: was the URL http://${target} meant?`)
   }
-  return connectToDirectory(await localNodeAt(resolve(target), context.builtins), options, context.builtins)
+  return partsForDirectory(await localNodeAt(resolve(target), builtins), checked, builtins)
 }
 
-/** As `connectTo`, when the data directory or the store is known. */
-export async function connectToDirectory(
-  node: LocalNode,
-  options: ConnectOptions = {},
-  builtins: BuiltinPlugins = {},
-): Promise<RemoteStore> {
+function partsForDirectory(node: LocalNode, checked: ConnectOptions, builtins: BuiltinPlugins): ClientParts {
   // If the process that listens there does not respond, connecting again would reach the same one.
   const dialer = {
     alternatives: 1,
     endsInSilence: false,
-    dial: () => outside(dial, node),
+    dial: () => outside(dial, node, checked),
     moveOn: () => undefined,
   }
-  return storeOver(dialer, checkOptions(options), builtins)
+  return partsOver(dialer, checked, builtins)
 }
 
 /** @param targets URLs, and the paths of directories. */
-async function connectToEndpoints(
+async function partsForEndpoints(
   targets: readonly (URL | string)[],
   options: ConnectOptions,
   builtins: BuiltinPlugins,
-): Promise<RemoteStore> {
+): Promise<ClientParts> {
   if (targets.length === 0) throw invalidTarget('found an empty array, expected one URL or more')
   const checked = checkOptions(options)
   const { token, ca, timeoutMs = RULES.timeoutMs, spreadReads = true } = checked
   const endpointOf = async (target: URL | string): Promise<Endpoint> => {
     if (typeof target === 'string') {
       const node = await localNodeAt(resolve(target), builtins)
-      return { url: undefined, dial: () => outside(dial, node) }
+      return { url: undefined, dial: () => outside(dial, node, checked) }
     }
     // Loading Node's HTTP modules takes a quarter as long as the rest: only callers over HTTP wait for it.
     const { httpEndpoint } = await import('./client/dial-http.ts')
@@ -136,26 +175,17 @@ async function connectToEndpoints(
   }
   const endpoints = await Promise.all(targets.map(endpointOf))
   const readDialers = spreadReads ? endpoints.map((one) => dialerOf([one], timeoutMs)) : []
-  return storeOver(dialerOf(endpoints, timeoutMs), checked, builtins, readDialers)
+  return partsOver(dialerOf(endpoints, timeoutMs), checked, builtins, readDialers)
 }
 
 /** @param readDialers one for each endpoint of `dialer`, if eventual reads are spread over them. */
-async function storeOver(
+function partsOver(
   dialer: Dialer,
   { token, timeoutMs = RULES.timeoutMs, use, logger }: ConnectOptions,
   builtins: BuiltinPlugins,
   readDialers: readonly Dialer[] = [],
-): Promise<RemoteStore> {
-  const { openClient } = await import('./client/open-client.ts')
-  return openClient({
-    dialer,
-    readDialers,
-    token,
-    timeoutMs,
-    use,
-    builtins,
-    createLog: () => clientLog(logger),
-  })
+): ClientParts {
+  return { dialer, readDialers, token, timeoutMs, use, builtins, createLog: () => clientLog(logger) }
 }
 
 /** Most clients never log, and do not wait for pino to load. */
@@ -166,8 +196,9 @@ async function clientLog(logger: Log | undefined): Promise<Log> {
 
 /** A copy, checked as the options of a call are. */
 function checkOptions(options: ConnectOptions): ConnectOptions {
-  const { token, timeoutMs, ca, spreadReads, use, logger } = checkCall(RULES, {}, options, OPTIONS)
+  const { token, timeoutMs, lazy, ca, spreadReads, use, logger } = checkCall(RULES, {}, options, OPTIONS)
     .options as ConnectOptions
+  if (lazy !== undefined && typeof lazy !== 'boolean') throw invalidOption('lazy', lazy, 'a boolean')
   if (spreadReads !== undefined && typeof spreadReads !== 'boolean')
     throw invalidOption('spreadReads', spreadReads, 'a boolean')
   if (token !== undefined && typeof token !== 'string') throw invalidOption('token', token, 'a string')
@@ -181,7 +212,7 @@ function checkOptions(options: ConnectOptions): ConnectOptions {
   checkUse(use)
   if (logger !== undefined && typeof logger?.child !== 'function')
     throw invalidOption('logger', logger, 'a pino logger')
-  return { token, timeoutMs, ca, spreadReads, use, logger }
+  return { token, timeoutMs, lazy, ca, spreadReads, use, logger }
 }
 
 function checkUse(use: unknown): void {
@@ -233,8 +264,8 @@ export function localNodeOf(config: WithStorage): LocalNode | undefined {
   return postgres === undefined ? filesIn(config)?.dir : { postgres }
 }
 
-const dial = (node: LocalNode): Promise<Socket> =>
-  typeof node === 'string' ? dialDirectory(node) : dialStore(node.postgres)
+const dial = (node: LocalNode, { lazy }: ConnectOptions): Promise<Socket> =>
+  typeof node === 'string' ? dialDirectory(node, lazy) : dialStore(node.postgres)
 
 /** Any of the store's nodes will do. */
 async function dialStore(postgres: PostgresConfig): Promise<Socket> {
@@ -250,9 +281,10 @@ async function dialStore(postgres: PostgresConfig): Promise<Socket> {
   )
 }
 
-async function dialDirectory(dir: string): Promise<Socket> {
+/** @param mayAppear a directory that does not exist is no mistake: its node has yet to create it. */
+async function dialDirectory(dir: string, mayAppear = false): Promise<Socket> {
   const endpoint = await readEndpointFile(dir)
-  if (endpoint === undefined) throw await noNodeAt(dir)
+  if (endpoint === undefined) throw await noNodeAt(dir, mayAppear)
   const origin = await foreignOrigin(dir, endpoint)
   if (origin !== undefined) {
     throw cannotConnect(dir, `no node runs on ${dir}, which was copied or moved from ${origin}`)
@@ -269,9 +301,10 @@ async function dialDirectory(dir: string): Promise<Socket> {
 }
 
 /** The error says what was looked for, and which part of it exists. */
-async function noNodeAt(dir: string): Promise<ConcordError> {
+async function noNodeAt(dir: string, mayAppear: boolean): Promise<ConcordError> {
   await checkAccess(dir)
-  if (!(await exists(dir))) return cannotConnect(dir, `${dir} does not exist`, { isThere: false })
+  if (!(await exists(dir)))
+    return cannotConnect(dir, `${dir} does not exist`, { isThere: false, retryable: mayAppear })
   const isData = await exists(join(dir, 'identity.json'))
   return cannotConnect(
     dir,
@@ -285,12 +318,16 @@ async function noNodeAt(dir: string): Promise<ConcordError> {
 function cannotConnect(
   dir: string,
   why: string,
-  { isThere = true, cause }: { readonly isThere?: boolean; readonly cause?: unknown } = {},
+  {
+    isThere = true,
+    retryable = true,
+    cause,
+  }: { readonly isThere?: boolean; readonly retryable?: boolean; readonly cause?: unknown } = {},
 ): ConcordError {
   return new ConcordError(
     'CANNOT_CONNECT',
     `${why}. Start a node there with "npx concord-kv start --data ${inShell(dir)}", or name another directory`,
-    { retryable: isThere, cause, details: { dir, exists: isThere } },
+    { retryable, cause, details: { dir, exists: isThere } },
   )
 }
 

@@ -6,7 +6,7 @@ import type { Shared } from './shared/handle.ts'
 import type { ConfigWith, Flag } from './config/config.ts'
 import { fromCaller } from '../core/base/late-rejection.ts'
 import { outside } from './system/system-ports.ts'
-import { type ConnectOptions, connectTo } from './connect.ts'
+import { type ConnectOptions, createClient } from './connect.ts'
 import type { StartAct } from './open/accept-loss.ts'
 import type { Concord } from './open/embedded-node.ts'
 import type { Remote } from './client/remote-store.ts'
@@ -66,6 +66,8 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  * with a `requestId`, and any call that certainly had no effect are retried there within their own deadline, and eventual
  * reads of keys are spread over all nodes. A list may also have directories, as absolute paths or starting with `./` or `../`.
  *
+ * With `lazy: true` it resolves without a node, and its calls report what only a node can tell, such as a refused token.
+ *
  * @throws `CANNOT_CONNECT` - the directory or its data does not exist, no node runs there, it does not respond, or this
  *   process may not access it; the message says which. `retryable` if a node may still be starting.
  * @throws `INVALID_OPTION` - an unknown option, or an invalid value. Nothing was sent.
@@ -77,7 +79,7 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  */
 export async function connect(target: string | readonly string[], options?: ConnectOptions): Promise<Remote> {
   try {
-    return await outside(connectTo, target, options, { builtins })
+    return await outside(createClient, target, options, { builtins })
   } catch (error) {
     throw fromCaller(error)
   }

@@ -10,6 +10,7 @@ import type { Link, Links } from './request.ts'
 import { Connection, cannotConnect } from './connection.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
 import type { ReadSpread } from './read-spread.ts'
+import { Redialer } from './redialer.ts'
 import { RequestValues } from './request-values.ts'
 import type { NodeHello, RequestHead } from '../protocol/messages.ts'
 import type { Candidacy, ClosingNotice, HelloToStandby } from '../protocol/standby.ts'
@@ -78,6 +79,8 @@ export class EndpointClient implements Links {
   #refused: unknown
   /** Connections that take no new calls, but still have some in flight. */
   readonly #left = new Set<Connection>()
+  /** Defined for a lazy client. */
+  #redialer: Redialer<Connection> | undefined
   /** The cluster id that the first node in a cluster reported. */
   #clusterId: string | undefined
 
@@ -105,6 +108,10 @@ export class EndpointClient implements Links {
 
   get awaitsTakeover(): boolean {
     return this.#dialer.standby !== undefined
+  }
+
+  get isLazy(): boolean {
+    return this.#redialer !== undefined
   }
 
   /** The endpoint in use; undefined for a node on this machine. */
@@ -142,6 +149,22 @@ export class EndpointClient implements Links {
   /** The node's hello. Rejects with `CANNOT_CONNECT`. */
   async hello(timeoutMs: number): Promise<NodeHello> {
     return (await this.#connected({ deadlineMs: this.nowMs() + timeoutMs })).hello
+  }
+
+  /**
+   * Makes a new client lazy: it dials until it has connected once, and calls wait whenever it has no node.
+   *
+   * @param onFirst gets the first hello, before any waiting call continues. Must not throw.
+   */
+  keepDialling(onFirst: (hello: NodeHello) => void): void {
+    this.#redialer = new Redialer({
+      clock: this.clock,
+      entropy: this.#entropy,
+      attempt: () => (this.#connecting = this.#connectOnce()),
+      // The refusal before this attempt would say that nothing listens.
+      tooLate: () => (this.#handshaking === undefined ? this.#tooLate() : doesNotAnswer()),
+      onFirst: ({ hello }) => onFirst(hello),
+    })
   }
 
   async link(deadline: Deadline): Promise<Connection> {
@@ -201,6 +224,7 @@ export class EndpointClient implements Links {
    */
   async close(): Promise<void> {
     this.#closing.abort(closed())
+    this.#redialer?.close(closed())
     this.#open?.close()
     this.#handshaking?.close()
     for (const connection of this.#left) connection.close()
@@ -214,9 +238,10 @@ export class EndpointClient implements Links {
    */
   async #connected(deadline: Deadline): Promise<Connection> {
     if (this.isClosed) throw closed()
-    this.#connecting ??= this.#connectOnce()
     const { deadlineMs, signal } = deadline
     const untilMs = Number.isFinite(deadlineMs) ? deadlineMs : this.nowMs() + HANDSHAKE_MS
+    if (this.#redialer !== undefined) return this.#redialer.wait({ deadlineMs: untilMs, signal })
+    this.#connecting ??= this.#connectOnce()
     return within(this.clock, { deadlineMs: untilMs, signal }, this.#connecting, () => this.#tooLate())
   }
 
@@ -262,9 +287,7 @@ export class EndpointClient implements Links {
 
   /** The error of the previous attempt says more than that the current one is still in progress. */
   #tooLate(): ConcordError {
-    return ConcordError.is(this.#refused)
-      ? this.#refused
-      : cannotConnect(new Error('the node does not answer'))
+    return ConcordError.is(this.#refused) ? this.#refused : doesNotAnswer()
   }
 
   /**
@@ -343,5 +366,7 @@ export class EndpointClient implements Links {
     this.#reconnect()
   }
 }
+
+const doesNotAnswer = (): ConcordError => cannotConnect(new Error('the node does not answer'))
 
 const closed = (): ConcordError => new ConcordError('STOPPED', 'this client has been closed')

@@ -1,7 +1,7 @@
 /**
  * With several endpoints, a call that has failed at one of them is repeated at the next, within its own
  * deadline: if it certainly had no effect, or if it is safe to repeat (a read, or a write with a request id;
- * thesis, 6.3). The same holds for the successor of a shared node. No sockets here.
+ * thesis, 6.3). The same holds for the successor of a shared node, and for the next connection of a lazy client. No sockets here.
  */
 import { codesOf } from '../../core/base/temporary-errors.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
@@ -22,7 +22,12 @@ export const UNAVAILABLE = codesOf(['noLeader', 'nodeUnavailable'], {
 /** The call was lost, also if its node stopped in the middle of it. After a `TIMEOUT` no time is left to send it again. */
 export const LOST = codesOf(['connectionLost'], { also: ['STOPPED'] })
 
-export async function sendWithFailover(links: Links, request: ClientRequest): Promise<Reply> {
+interface FailoverLinks extends Links {
+  /** `link` waits until there is a node again. */
+  readonly isLazy?: boolean | undefined
+}
+
+export async function sendWithFailover(links: FailoverLinks, request: ClientRequest): Promise<Reply> {
   let isUnknown = false
   for (let failures = 1; ; failures++) {
     let link: Link | undefined
@@ -37,6 +42,7 @@ export async function sendWithFailover(links: Links, request: ClientRequest): Pr
       isUnknown ||= error.outcome === 'unknown'
       // Without a pause, so that the calls reach the successor in their order.
       if (links.awaitsTakeover === true && error.code === 'CONNECTION_LOST') continue
+      if (links.isLazy === true && failures === 1) continue
       // Without a link, all endpoints have been tried.
       if (link !== undefined && failures % links.alternatives !== 0) continue
       await pause(links, request).catch((aborted: unknown) => {
@@ -46,8 +52,14 @@ export async function sendWithFailover(links: Links, request: ClientRequest): Pr
   }
 }
 
-function mayContinue(links: Links, request: ClientRequest, error: ConcordError, failures: number): boolean {
-  if (links.isClosed || (links.alternatives < 2 && links.awaitsTakeover !== true)) return false
+function mayContinue(
+  links: FailoverLinks,
+  request: ClientRequest,
+  error: ConcordError,
+  failures: number,
+): boolean {
+  const hasSuccessor = links.alternatives > 1 || links.awaitsTakeover === true || links.isLazy === true
+  if (links.isClosed || !hasSuccessor) return false
   if (request.deadlineMs - links.clock.monotonicMs() <= PAUSE_MS) return false
   const { code, outcome, retryable } = error
   if (outcome === 'unknown') return LOST.has(code) && (!request.isWrite || request.hasRequestId === true)

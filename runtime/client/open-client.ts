@@ -1,9 +1,11 @@
 /** Assembles a client, once `connect` has checked its arguments. A process that only opens a node does not load this module. */
+import type { NodeHello } from '../protocol/messages.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { type Dialer, EndpointClient } from './client.ts'
+import { LazyClient, type LazyParts } from './lazy-store.ts'
 import { ReadSpread } from './read-spread.ts'
 import { type RemoteMethodsParts, remoteMethods } from './remote-methods.ts'
-import { RemoteStore } from './remote-store.ts'
+import { type Remote, RemoteStore } from './remote-store.ts'
 
 export interface ClientParts extends Pick<RemoteMethodsParts, 'builtins' | 'use' | 'createLog'> {
   readonly dialer: Dialer
@@ -15,18 +17,35 @@ export interface ClientParts extends Pick<RemoteMethodsParts, 'builtins' | 'use'
 }
 
 export async function openClient(parts: ClientParts): Promise<RemoteStore> {
-  const { dialer, readDialers, token, timeoutMs, builtins, use, createLog } = parts
-  const client = new EndpointClient(dialer, systemPorts)
+  const client = new EndpointClient(parts.dialer, systemPorts)
   try {
-    const hello = await client.hello(timeoutMs)
-    if (readDialers.length > 1) {
-      const readers = readDialers.map((one) => new EndpointClient(one, systemPorts, client))
-      client.spread = new ReadSpread(client, readers)
-    }
-    const methods = remoteMethods(() => hello, { ...systemPorts, builtins, use, createLog })
-    return new RemoteStore(client, hello, token === undefined ? {} : { token }, methods)
+    return assemble(client, await client.hello(parts.timeoutMs), parts).store
   } catch (error) {
     await client.close()
     throw error
   }
+}
+
+export function openLazyClient(parts: ClientParts): Remote {
+  const client = new EndpointClient(parts.dialer, systemPorts)
+  return new LazyClient({
+    client,
+    timeoutMs: parts.timeoutMs,
+    plugins: { ...systemPorts, ...parts },
+    assemble: (hello) => assemble(client, hello, parts),
+  })
+}
+
+function assemble(
+  client: EndpointClient,
+  hello: NodeHello,
+  parts: ClientParts,
+): ReturnType<LazyParts['assemble']> {
+  const { readDialers, token } = parts
+  const methods = remoteMethods(() => hello, { ...systemPorts, ...parts })
+  if (readDialers.length > 1) {
+    const readers = readDialers.map((one) => new EndpointClient(one, systemPorts, client))
+    client.spread = new ReadSpread(client, readers)
+  }
+  return { store: new RemoteStore(client, hello, token === undefined ? {} : { token }, methods), methods }
 }

@@ -1,9 +1,10 @@
 /** The `methods` of plugins in a client: where their code comes from, and whether the node has their plugin. */
 import { ConcordError } from '../../core/errors.ts'
 import { MethodRunner, type MethodSource, loadedMethods } from '../../core/host/client-methods.ts'
+import { type Operation, operation } from '../../core/host/operations/operation.ts'
 import type { BuiltinPlugins, ClientMethods, ClientPlugin, Log } from '../../core/plugin.ts'
 import type { Clock, Entropy } from '../../core/ports.ts'
-import { pluginIsOff } from '../../core/store/store-methods.ts'
+import { type PluginMethod, pluginIsOff } from '../../core/store/store-methods.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 
 export interface RemoteMethodsParts {
@@ -17,21 +18,67 @@ export interface RemoteMethodsParts {
 
 /** One runner serves a client for its whole life, whichever nodes it connects to later. */
 export function remoteMethods(hello: () => NodeHello, parts: RemoteMethodsParts): MethodRunner {
-  const { clock, entropy, builtins, use = [], createLog } = parts
+  const { operations = {}, methods: owners = {} } = hello()
+  const known = knownMethods(
+    parts,
+    (name, plugin) => !operations[name] && (owners[name] ?? plugin) === plugin,
+  )
+  const sources = known.map((source) => checkedAtCall(source, hello))
+  for (const [name, plugin] of Object.entries(owners)) {
+    if (!known.some(({ names }) => names.includes(name)))
+      sources.push(withoutCode(name, plugin, parts.builtins))
+  }
+  return runnerOf(sources, parts)
+}
+
+/**
+ * For a client that has not connected yet. It does not check that the node has the plugin of a method.
+ *
+ * @param operations the result of `knownOperations`.
+ */
+export function methodsBeforeHello(
+  operations: ReadonlyMap<string, PluginMethod>,
+  parts: RemoteMethodsParts,
+): MethodRunner {
+  const ofUse = new Set(parts.use?.flatMap(({ methods = {} }) => Object.keys(methods)))
+  return runnerOf(
+    knownMethods(parts, (name) => !operations.has(name) && !ofUse.has(name)),
+    parts,
+  )
+}
+
+/** The operations that a client knows without a node: those of built-in plugins, and of whole plugins in `use`. */
+export function knownOperations({ builtins, use = [] }: RemoteMethodsParts): Map<string, PluginMethod> {
+  const known = new Map<string, PluginMethod>()
+  for (const [plugin, { operations = {} }] of Object.entries(builtins)) {
+    for (const [name, gives] of Object.entries(operations))
+      known.set(name, { plugin, isStream: gives === 'stream' })
+  }
+  for (const definition of use) {
+    const { name: plugin, operations: declared } = definition as ClientPlugin & { operations?: unknown }
+    const operations: unknown = typeof declared === 'function' ? declared(operation) : declared
+    for (const [name, one] of Object.entries(Object(operations) as Record<string, Operation | undefined>))
+      known.set(name, { plugin, isStream: one?.stream === true })
+  }
+  return known
+}
+
+/** @param isFree whether a name belongs to that built-in plugin: another plugin may have an operation or a method of that name. */
+function knownMethods(
+  { builtins, use = [] }: RemoteMethodsParts,
+  isFree: (name: string, plugin: string) => boolean,
+): MethodSource[] {
   const ofBuiltins = Object.entries(builtins).flatMap(([plugin, { methods }]): MethodSource[] => {
     if (methods === undefined) return []
     let loading: Promise<ClientMethods> | undefined
     const load = (): Promise<ClientMethods> => (loading ??= methods.load().then((module) => module.methods))
-    // Another plugin of the node may have an operation or a method of such a name.
-    const { operations = {}, methods: owners = {} } = hello()
-    const names = methods.names.filter((name) => !operations[name] && (owners[name] ?? plugin) === plugin)
-    return [{ plugin, names, load }]
+    return [{ plugin, names: methods.names.filter((name) => isFree(name, plugin)), load }]
   })
-  const known = [...ofBuiltins, ...use.map(({ name, methods }) => loadedMethods(name, methods))]
-  const sources = known.map((source) => checkedAtCall(source, hello))
-  for (const [name, plugin] of Object.entries(hello().methods ?? {})) {
-    if (!known.some(({ names }) => names.includes(name))) sources.push(withoutCode(name, plugin, builtins))
-  }
+  return [...ofBuiltins, ...use.map(({ name, methods }) => loadedMethods(name, methods))]
+}
+
+function runnerOf(sources: readonly MethodSource[], parts: RemoteMethodsParts): MethodRunner {
+  const { clock, entropy, createLog } = parts
   let log: Promise<Log> | undefined
   const logOf = async (plugin: string): Promise<Log> => (await (log ??= createLog())).child({ plugin })
   return new MethodRunner(sources, { clock, entropy, logOf })
@@ -46,7 +93,7 @@ function checkedAtCall(source: MethodSource, hello: () => NodeHello): MethodSour
 }
 
 /** A node of an earlier version lists no methods. Its operations show whether it has the plugin, which is all that methods need. */
-function checkOffered(
+export function checkOffered(
   name: string,
   plugin: string,
   { methods, operations, offPlugins, version }: NodeHello,

@@ -27,7 +27,7 @@ import {
   pluginIsOff,
 } from '../../core/store/store-methods.ts'
 import type { Store, StoreDefaults } from '../../core/api/store.ts'
-import type { Entries, EntriesOptions, Entry, Key, TxnOperation } from '../../core/api/types.ts'
+import type { CallOptions, Entries, EntriesOptions, Entry, Key, TxnOperation } from '../../core/api/types.ts'
 import {
   BATCH_LIMIT,
   CLUSTER_ID,
@@ -57,6 +57,13 @@ import { traced } from './tracing.ts'
 
 /** The store of a node in another process, with methods to close the connection. */
 export interface Remote extends Store, AsyncDisposable {
+  /**
+   * Resolves when the client is connected to a node, which may still lack a leader. No call needs this first: it is for a lazy
+   * client whose program wants to know.
+   *
+   * @throws `CANNOT_CONNECT` - not within `timeoutMs` (default 5000). `STOPPED`, `AbortError`, and the other errors of `connect`.
+   */
+  ready(options?: CallOptions): Promise<void>
   /**
    * Ends what methods of plugins hold, such as mirrors and locks (for at most 2 s). Then calls in flight reject with
    * `CONNECTION_LOST`, and later ones with `STOPPED`.
@@ -102,6 +109,10 @@ export class RemoteStore extends StoreMethods implements Remote {
   /** Cluster of the node; undefined until it belongs to one. */
   get [CLUSTER_ID](): string | undefined {
     return this.#hello.clusterId
+  }
+
+  async ready(options?: CallOptions): Promise<void> {
+    await this.#calls.client.link(this.#calls.check(options, OPTIONS.call))
   }
 
   async close(): Promise<void> {
