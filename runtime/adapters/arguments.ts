@@ -8,7 +8,7 @@ import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
 
 /**
  * A store of any kind, or the promise of `open()` or `connect()`, which a CommonJS module cannot await. An adapter never
- * closes it.
+ * closes it. If the promise rejects, every call of the adapter fails with that error.
  */
 export type StoreSource = Store | PromiseLike<Store>
 
@@ -16,7 +16,9 @@ export type StoreSource = Store | PromiseLike<Store>
 const MAX_PREFIX_BYTES = 256
 
 export function checkStore(db: StoreSource): void {
-  if (isThenable(db) || typeof (db as Partial<Store> | null | undefined)?.getEntry === 'function') return
+  // The calls report a rejection, but the first one may come much later.
+  if (isThenable(db)) return void Promise.resolve(db).catch(() => undefined)
+  if (typeof (db as Partial<Store> | null | undefined)?.getEntry === 'function') return
   // A string may be a URL with a token.
   const isText = typeof db === 'string'
   throw invalidArgument('db', isText ? 'a string' : db, 'the result of open() or connect()', {

@@ -1,5 +1,6 @@
 /** `concord-kv/adapters/openfeature`: a provider for @openfeature/server-sdk that evaluates flags from a mirror. */
 import '../../core/base/supported-node.cts'
+import { isDeepStrictEqual } from 'node:util'
 import type { Store } from '../../core/api/store.ts'
 import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -35,6 +36,8 @@ interface VariantFlag {
 }
 
 const MAX_TIMEOUT_MS = 2 ** 31 - 1
+/** Longest pause after a mirror has exceeded its limits: each attempt loads that much again. */
+const TOO_LARGE_PAUSE_MS = 60_000
 
 /** The SDK's interface for the events of a provider. Its own class would make the SDK a dependency. */
 class ProviderEvents {
@@ -87,7 +90,12 @@ class ConcordProvider {
   readonly #prefix: string
   readonly #timeoutMs: number
   #closed = new AbortController()
+  /** The last mirror, also after it has failed. */
   #flags: Flags | undefined
+  /** Why no mirror is open. */
+  #failure: unknown
+  /** Defined while `initialize` waits. */
+  #initialization: PromiseWithResolvers<void> | undefined
 
   constructor(db: StoreSource, options: FlagProviderOptions) {
     checkStore(db)
@@ -101,17 +109,22 @@ class ConcordProvider {
   async initialize(): Promise<void> {
     this.#closed.abort()
     this.#closed = new AbortController()
-    const { signal } = this.#closed
-    const loading = this.#load(signal)
-    await withDeadline(systemPorts.clock, this.#timeoutMs, loading, (): never => {
-      // The SDK initializes a provider only once.
-      loading.then(
-        () => this.events.emit('PROVIDER_READY'),
-        ({ message }: Error) => signal.aborted || this.events.emit('PROVIDER_ERROR', { message }),
-      )
-      const text = `the flags below ${JSON.stringify(this.#prefix)} were not loaded within ${this.#timeoutMs} ms`
-      throw new ConcordError('TIMEOUT', text, { outcome: 'not-applied' })
-    })
+    this.#flags = this.#failure = undefined
+    const { clock } = systemPorts
+    const initialization = (this.#initialization = Promise.withResolvers<void>())
+    void this.#run(this.#closed.signal)
+    await withDeadline(
+      clock,
+      this.#timeoutMs,
+      initialization.promise,
+      (): never => {
+        if (this.#initialization === initialization) this.#initialization = undefined
+        const cause = this.#failure
+        const text = `the flags below ${JSON.stringify(this.#prefix)} were not loaded within ${this.#timeoutMs} ms`
+        throw new ConcordError('TIMEOUT', withReason(text, cause), { outcome: 'not-applied', cause })
+      },
+      { signal: this.#closed.signal },
+    )
   }
 
   /** Closes the mirror, and leaves the store open. */
@@ -136,37 +149,93 @@ class ConcordProvider {
     return this.#resolve(flag, fallback, 'object')
   }
 
-  async #load(signal: AbortSignal): Promise<void> {
-    const db = await this.#db
+  /** Keeps a mirror open until the signal aborts: the application cannot open it again itself. Never rejects. */
+  async #run(signal: AbortSignal): Promise<void> {
+    const { clock, entropy } = systemPorts
+    let db: Store
+    try {
+      db = await this.#db
+    } catch (error) {
+      if (!signal.aborted) this.#giveUp(error, signal)
+      return
+    }
     const backoff = new Backoff(200, 5000)
-    for (;;) {
+    while (!signal.aborted) {
       try {
         const flags = await db.mirror({ prefix: this.#prefix, stripPrefix: true, signal })
         signal.throwIfAborted()
-        return this.#follow(flags)
+        backoff.reset()
+        await this.#follow(flags)
       } catch (error) {
-        if (!ConcordError.is(error) || !(error.retryable || error.code === 'TIMEOUT')) throw error
+        if (signal.aborted) return
+        this.#noteFailure(error)
       }
-      await sleep(systemPorts.clock, backoff.next(), { signal, keepAlive: false })
+      const longestMs = codeOf(this.#failure) === 'BATCH_TOO_LARGE' ? TOO_LARGE_PAUSE_MS : backoff.next()
+      const pauseMs = longestMs * (0.5 + entropy.random() / 2)
+      await sleep(clock, pauseMs, { signal, keepAlive: false }).catch(() => undefined)
     }
   }
 
-  #follow(flags: Flags): void {
+  /** Replaces the previous mirror, and rejects with the error that ends this one. */
+  #follow(flags: Flags): Promise<never> {
     const { events } = this
+    const previous = this.#flags
+    const ended = Promise.withResolvers<never>()
     this.#flags = flags
-    flags.on('change', ({ changes }) => {
-      events.emit('PROVIDER_CONFIGURATION_CHANGED', { flagsChanged: changes.map(({ key }) => key) })
-    })
+    this.#failure = undefined
+    flags.on('change', ({ changes }) => this.#announce(changes.map(({ key }) => key)))
     flags.on('stale', () => {
-      // A mirror that has failed is stale, too: the provider's status remains the error.
+      // A mirror that has failed is stale, too: the provider's status is the error.
       if (flags.error === undefined) events.emit('PROVIDER_STALE')
     })
     flags.on('fresh', () => events.emit('PROVIDER_READY'))
-    flags.on('error', ({ message }) => events.emit('PROVIDER_ERROR', { message }))
+    flags.on('error', ended.reject)
+    if (flags.error !== undefined) ended.reject(flags.error)
+    // The SDK reports the result of the initialization itself, and initializes a provider only once.
+    if (this.#initialization === undefined) events.emit(flags.isStale ? 'PROVIDER_STALE' : 'PROVIDER_READY')
+    this.#initialization?.resolve()
+    this.#initialization = undefined
+    if (previous !== undefined) {
+      // It has stayed open, so that its flags expire.
+      void previous.close()
+      const names = new Set([...previous.keys(), ...flags.keys()])
+      this.#announce([...names].filter((name) => !isDeepStrictEqual(previous.get(name), flags.get(name))))
+    }
+    return ended.promise
+  }
+
+  #announce(flagsChanged: readonly string[]): void {
+    if (flagsChanged.length > 0) this.events.emit('PROVIDER_CONFIGURATION_CHANGED', { flagsChanged })
+  }
+
+  /** Each new reason is reported once. The initialization waits out those that pass by themselves. */
+  #noteFailure(error: unknown): void {
+    const isKnown = this.#failure !== undefined && codeOf(this.#failure) === codeOf(error)
+    const isPassing = ConcordError.is(error) && (error.retryable || error.code === 'TIMEOUT')
+    this.#failure = error
+    if (this.#initialization === undefined) {
+      if (!isKnown) this.events.emit('PROVIDER_ERROR', { message: messageOf(error) })
+    } else if (!isPassing) {
+      this.#initialization.reject(error)
+      this.#initialization = undefined
+    }
+  }
+
+  /** The promise of the store has rejected, so no attempt can succeed. */
+  #giveUp(error: unknown, signal: AbortSignal): void {
+    this.#failure = error
+    this.#initialization?.reject(error)
+    this.#initialization = undefined
+    // After the SDK has seen the rejection, for which it sets the status `ERROR`.
+    systemPorts.clock.soon(() => {
+      if (signal.aborted) return
+      this.events.emit('PROVIDER_ERROR', { errorCode: 'PROVIDER_FATAL', message: messageOf(error) })
+    })
   }
 
   #resolve<T>(flag: string, fallback: T, type: 'boolean' | 'string' | 'number' | 'object'): Resolution<T> {
-    if (this.#flags === undefined) throw evaluationError('PROVIDER_NOT_READY', 'the flags are not loaded')
+    if (this.#flags === undefined)
+      throw evaluationError('PROVIDER_NOT_READY', withReason('the flags are not loaded', this.#failure))
     const fail = (code: string, text: string): Error =>
       evaluationError(code, `flag ${JSON.stringify(flag)}: ${text}`)
     let value = this.#flags.get(flag)
@@ -187,6 +256,14 @@ class ConcordProvider {
 /** The SDK turns it into the default value and the `code`; the status of the provider does not change. */
 const evaluationError = (code: string, message: string): Error => Object.assign(new Error(message), { code })
 
+const codeOf = (error: unknown): unknown => (Object(error) as { readonly code?: unknown }).code
+
+const messageOf = (error: unknown): string =>
+  String((Object(error) as { readonly message?: unknown }).message ?? error)
+
+const withReason = (text: string, error: unknown): string =>
+  error === undefined ? text : `${text}: ${messageOf(error)}`
+
 function hasVariants(value: unknown): value is VariantFlag {
   const { variants, defaultVariant } = (value ?? {}) as Partial<VariantFlag>
   return typeof defaultVariant === 'string' && typeof variants === 'object' && variants !== null
@@ -195,7 +272,8 @@ function hasVariants(value: unknown): value is VariantFlag {
 /**
  * A provider for @openfeature/server-sdk: `await OpenFeature.setProviderAndWait(flagProvider(db))`. Needs the plugin
  * `event-stream`. The flag `dark` is the key `flags/dark`, which holds its value or `{ variants, defaultVariant, disabled }`.
- * Evaluations read this process's memory and ignore the evaluation context; objects are frozen.
+ * Evaluations read this process's memory and ignore the evaluation context; objects are frozen. After any error of the store,
+ * such as a refused token, the provider keeps its last flags with the reason `STALE`, and tries again until it is closed.
  *
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
  */

@@ -127,3 +127,43 @@ test('flags stay while the node is down, and a revoked token is an error of the 
   await becomes('ERROR')
   assert.equal(await client.getBooleanValue('dark', false), true)
 })
+
+test('the provider recovers from a refused token, and announces what it has missed', async (t) => {
+  const clock = stopSystemClock(t)
+  const db = await memoryNode(t, { plugins: { ...config.plugins, auth: { embedded: 'trusted' } } })
+  const grants = [{ prefix: 'flags/', permissions: ['read'] as const }]
+  const { token, id } = await db.tokens.create({ name: 'app', grants: [] })
+  await db.putMany(['stop', 'gone', 'same'].map((name) => ({ key: `flags/${name}`, value: false })))
+  await assert.rejects(clientOf(t, flagProvider(db.with({ token }))), { code: 'FORBIDDEN' })
+  const client = OpenFeature.getClient(t.name)
+  const becomes = (status: string) =>
+    clock.advanceUntil(status, () => client.providerStatus.valueOf() === status, 250)
+  await db.tokens.grant({ id, grants })
+  await becomes('READY')
+
+  const events: unknown[] = []
+  client.addHandler(ProviderEvents.Error, () => events.push('error'))
+  client.addHandler(ProviderEvents.ConfigurationChanged, (details) =>
+    events.push(details?.flagsChanged?.toSorted()),
+  )
+  await db.tokens.grant({ id, grants: [] })
+  await becomes('ERROR')
+  await db.put('flags/stop', true)
+  await db.delete('flags/gone')
+  for (let attempt = 0; attempt < 3; attempt++) await clock.advance(5000)
+  const read = async () => {
+    const { value, reason } = await client.getBooleanDetails('stop', true)
+    return [value, reason]
+  }
+  assert.deepEqual(await read(), [false, 'STALE'])
+  await db.tokens.grant({ id, grants })
+  await becomes('READY')
+  assert.deepEqual(await read(), [true, 'STATIC'])
+  assert.deepEqual(events, ['error', ['gone', 'stop']])
+})
+
+test('the status is FATAL if the promise of the store rejects', async (t) => {
+  const error = new Error('no store')
+  await assert.rejects(clientOf(t, flagProvider(Promise.reject(error))), error)
+  await until('the status is FATAL', () => OpenFeature.getClient(t.name).providerStatus.valueOf() === 'FATAL')
+})
