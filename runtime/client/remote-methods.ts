@@ -99,7 +99,7 @@ export function checkOffered(
   { methods, operations, offPlugins, version }: NodeHello,
 ): void {
   const hasPlugin = (listed: Readonly<Record<string, { readonly plugin: string }>> = {}): boolean =>
-    Object.values(listed).some((operation) => operation.plugin === plugin)
+    Object.values(listed).some((one) => one.plugin === plugin)
   if (Object.values(methods ?? {}).includes(plugin) || hasPlugin(operations)) return
   if (methods !== undefined || hasPlugin(offPlugins?.operations))
     throw pluginIsOff(name, { plugin, isStream: false })

@@ -31,7 +31,10 @@ const ADAPTERS: Record<string, (db: Promise<Store>) => () => Promise<unknown>> =
     const store = expressSessions({ Store: LibraryStore }, db)
     return promisify(store.get.bind(store, 'a'))
   },
-  'fastify-session': (db) => promisify((fastifySessions(db).get as Get).bind(undefined, 'a')),
+  'fastify-session': (db) => {
+    const store = fastifySessions(db)
+    return promisify((callback: (error?: unknown) => void) => store.get('a', callback))
+  },
   keyv: (db) => {
     const store = keyvStore(db)
     return () => store.set('a', 1)
