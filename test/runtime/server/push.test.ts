@@ -18,7 +18,7 @@ async function setUp(t: TestContext, plugins: Config['plugins'] = {}) {
   const dir = await temporary(t)
   const node = await fileNode(t, dir, { plugins: { 'event-stream': true, ...plugins } })
   /** A client that has opened a watch, and has received its first batch. */
-  const watching = async (options = {}) => {
+  const watching = async () => {
     const raw = new RawClient(t, (node as OpenNode)[CONTROL].socketPath!)
     await raw.sendHello()
     let lastId = 0
@@ -28,10 +28,14 @@ async function setUp(t: TestContext, plugins: Config['plugins'] = {}) {
     }
     const end = (id: number): Promise<Message> =>
       raw.message((message) => message.id === id && message.kind !== KIND.page)
-    const opened = await end(ask({ method: 'operation', name: 'watch', effect: 'read', options }, [{}]))
-    const { iterator } = (opened.head as { readonly page: Page }).page
-    const next = (creditBytes?: unknown): number => ask({ method: 'next', iterator, creditBytes })
-    await end(next())
+    /** Returns a function that asks for pages of the new watch. */
+    const openWatch = async (): Promise<(creditBytes?: unknown) => number> => {
+      const opened = await end(ask({ method: 'operation', name: 'watch', effect: 'read' }, [{}]))
+      const { iterator } = (opened.head as { readonly page: Page }).page
+      await end(ask({ method: 'next', iterator }))
+      return (creditBytes) => ask({ method: 'next', iterator, creditBytes })
+    }
+    const next = await openWatch()
     /** Resolves when the node has handled all earlier requests, and what it has sent before has arrived. */
     const roundTrip = (): Promise<Message> => end(ask({ method: 'progress' }))
     const framesOf = (id: number): Message[] => raw.messages.filter((message) => message.id === id)
@@ -42,7 +46,7 @@ async function setUp(t: TestContext, plugins: Config['plugins'] = {}) {
         (frame) => frame.id === id && (frame.kind !== KIND.page || keysIn([frame])[0] === key),
       )
     }
-    return { next, end, roundTrip, framesOf, put }
+    return { raw, openWatch, next, end, roundTrip, framesOf, put }
   }
   return { node, watching, client: () => clientOf(t, join(dir, 'data')) }
 }
@@ -92,6 +96,22 @@ test('a page that exceeds the rest of the credit waits for the next request', as
   await end(first)
   assert.deepEqual(keysIn(framesOf(first)), ['small'])
   assert.deepEqual(keysIn([await end(next(CREDIT_BYTES))]), ['large'])
+})
+
+test('nothing is pushed into a socket that has much to send', async (t) => {
+  const { node, watching } = await setUp(t)
+  const { raw, openWatch, roundTrip, framesOf } = await watching()
+  const watches = []
+  while (watches.length < 150) watches.push(await openWatch())
+  const ids = watches.map((next) => next(CREDIT_BYTES))
+  await roundTrip()
+  raw.socket.pause()
+  await node.put('k', 'x'.repeat(12_000))
+  const { figures } = node.plugin('event-stream')
+  await until('all watches have read the change', () => figures().changes > ids.length)
+  raw.socket.resume()
+  await until('all pages have arrived', () => ids.every((id) => keysIn(framesOf(id))[0] === 'k'))
+  assert.deepEqual(new Set(ids.map((id) => framesOf(id)[0]!.kind)), new Set([KIND.page, KIND.answer]))
 })
 
 test('an invalid credit is refused, and the stream continues', async (t) => {
