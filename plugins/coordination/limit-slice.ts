@@ -3,7 +3,7 @@
  * TTL, so no count is carried into the next window, and every counter has an end.
  */
 import type { Slice, SliceSpace } from '../../core/plugin.ts'
-import { ALGORITHMS, type Counter } from './limit-algorithms.ts'
+import { ALGORITHMS, type Algorithm, type Counter } from './limit-algorithms.ts'
 import type { LimitAlgorithm, LimitResult } from './limit-types.ts'
 
 /** Lists, which take less space in the log and less time to decode than objects. */
@@ -15,6 +15,9 @@ export type LimitAnswer = LimitResult | boolean | undefined
 
 /** A counter, after the TTL with which it was written: the TTL that is left shows how much time has passed. */
 type Stored = readonly [ttlMs: number, ...counter: Counter]
+
+/** A map, because each decoded kind is a new string: as the name of a property, it makes V8 discard the optimized code. */
+const BY_KIND: ReadonlyMap<string, Algorithm> = new Map(Object.entries(ALGORITHMS))
 
 /** The length prevents one key from being the prefix of another. */
 const prefixOf = (key: string): string => `${key.length}:${key}`
@@ -28,12 +31,18 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
     if (!Array.isArray(command) || typeof command[1] !== 'string') return undefined
     const known = command as LimitCommand
     if (known[0] === 'reset') return reset(space, known[1])
-    return Object.hasOwn(ALGORITHMS, known[0]) ? take(space, known, clusterTime) : undefined
+    // Converted like the name of a property, as members of earlier versions do.
+    const algorithm = BY_KIND.get(String(known[0] as unknown))
+    return algorithm === undefined ? undefined : take(space, algorithm, known, clusterTime)
   },
 }
 
-function take(space: SliceSpace, [kind, key, limit, windowMs, cost]: Take, clusterTime: number): LimitResult {
-  const algorithm = ALGORITHMS[kind]
+function take(
+  space: SliceSpace,
+  algorithm: Algorithm,
+  [kind, key, limit, windowMs, cost]: Take,
+  clusterTime: number,
+): LimitResult {
   const rate = { limit, windowMs }
   // Each algorithm and window has its own counter: callers that disagree on them cannot reset each other's counts.
   const name = `${prefixOf(key)}${kind[0]}${windowMs}`

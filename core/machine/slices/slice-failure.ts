@@ -84,12 +84,8 @@ export function runSliceCode<T>(
   const { history } = run
   const failures = (run.sliceFailures ??= [])
   const call: SliceCall = { index: run.entry.index, position: run.position, plugin, step, key }
-  const fail = (error: ConcordError, isRecorded: boolean): Failed => {
-    const failure = { ...call, error, isRecorded }
-    failures.push(failure)
-    return new Failed(failure)
-  }
-  if (history?.hasFailed(call) === true) return fail(errorOf(call, 'failed before the restart'), true)
+  if (history?.hasFailed(call) === true)
+    return fail(failures, { ...call, error: errorOf(call, 'failed before the restart'), isRecorded: true })
   const sliceRun: SliceRun = { slice: plugin, isOver: false }
   try {
     return work(sliceRun)
@@ -98,10 +94,15 @@ export function runSliceCode<T>(
     const message = messageOf(cause).slice(0, MAX_MESSAGE_LENGTH).toWellFormed()
     const why = isA(cause, InvalidResult) ? message : `threw an error: ${message}`
     if (history?.hasSucceeded(call) === true) throw errorOf(call, `${why}. ${SUCCEEDED_BEFORE}`, cause)
-    return fail(errorOf(call, why, cause), false)
+    return fail(failures, { ...call, error: errorOf(call, why, cause), isRecorded: false })
   } finally {
     sliceRun.isOver = true
   }
+}
+
+function fail(failures: SliceFailure[], failure: SliceFailure): Failed {
+  failures.push(failure)
+  return new Failed(failure)
 }
 
 export function checkRunning({ slice: plugin, isOver }: SliceRun): void {

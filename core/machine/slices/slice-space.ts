@@ -39,40 +39,79 @@ interface UsersScanOptions extends ScanOptions {
 }
 
 /**
- * The space as the slice sees it. Keys that are due appear absent; they are removed when the slice puts or deletes
+ * Implements `SliceSpace` for one command. Keys that are due appear absent; they are removed when the slice puts or deletes
  * them, as part of the slice's own change.
  */
-export function sliceSpace(run: Run, space: Keyspace, sliceRun: SliceRun, undo: Undo): SliceSpace {
-  const { machine } = run
-  const revision = nextRevision(run)
-  const meet = (key: string) => {
-    undo.saveKey(space, key)
-    const slot = find(space, key)
-    if (slot < 0 || !dueAt(space, slot, machine.clusterTime)) return slot
-    machine.revision = revision
-    expireKey(run, space, slot, revision)
-    return -1
+export class OwnKeys {
+  readonly #run: Run
+  readonly #space: Keyspace
+  readonly #sliceRun: SliceRun
+  readonly #undo: Undo
+  /** Of the changes. */
+  readonly revision: number
+  /** The key that was found last, and its slot until the space changes: most commands read a key, and then write it. */
+  #key = ''
+  #slot: number | undefined
+
+  constructor(run: Run, space: Keyspace, sliceRun: SliceRun, undo: Undo) {
+    this.#run = run
+    this.#space = space
+    this.#sliceRun = sliceRun
+    this.#undo = undo
+    this.revision = nextRevision(run)
   }
-  return {
-    get: <T>(key: string) => valueIn(space, machine.clusterTime, sliceRun, key) as T | undefined,
-    ttlMs: (key) => ttlMsIn(space, machine, sliceRun, key),
-    put: (key, value, options) => {
-      checkRunning(sliceRun)
-      const ttlMs = ttlMsOf(machine, sliceRun, options)
-      const encoded = encode(value, machine.settings.valueBytes)
-      putKey(run, space, meet(checkKey(key)), key, encoded, ttlMs, revision)
-      machine.revision = revision
-    },
-    delete: (key) => {
-      checkRunning(sliceRun)
-      const slot = meet(key)
-      if (slot < 0) return false
-      deleteKey(run, space, slot, revision)
-      machine.revision = revision
-      return true
-    },
-    scan: <T>(options?: ScanOptions) => scanValues<T>(space, machine.clusterTime, sliceRun, options),
-    users: usersKeys(machine, sliceRun),
+
+  get(key: string): unknown {
+    checkRunning(this.#sliceRun)
+    return valueAt(this.#space, this.#find(key), this.#run.machine.clusterTime)
+  }
+
+  ttlMs(key: string): number | null | undefined {
+    const { machine } = this.#run
+    checkTtls(machine, this.#sliceRun)
+    return ttlMsAt(this.#space, this.#find(key), machine.clusterTime)
+  }
+
+  put(key: string, value: unknown, options?: Parameters<SliceSpace['put']>[2]): void {
+    const { machine } = this.#run
+    checkRunning(this.#sliceRun)
+    const ttlMs = ttlMsOf(machine, this.#sliceRun, options)
+    const encoded = encode(value, machine.settings.valueBytes)
+    putKey(this.#run, this.#space, this.#beforeChange(checkKey(key)), key, encoded, ttlMs, this.revision)
+    machine.revision = this.revision
+  }
+
+  delete(key: string): boolean {
+    checkRunning(this.#sliceRun)
+    const slot = this.#beforeChange(key)
+    if (slot < 0) return false
+    deleteKey(this.#run, this.#space, slot, this.revision)
+    this.#run.machine.revision = this.revision
+    return true
+  }
+
+  scan(options?: ScanOptions): Iterable<{ readonly key: string; readonly value: unknown }> {
+    return scanValues(this.#space, this.#run.machine.clusterTime, this.#sliceRun, options)
+  }
+
+  #find(key: string): number {
+    if (this.#slot === undefined || key !== this.#key) {
+      this.#slot = find(this.#space, key)
+      this.#key = key
+    }
+    return this.#slot
+  }
+
+  /** Saves the key, and removes it if it is due. Returns its slot, or -1. */
+  #beforeChange(key: string): number {
+    const { machine } = this.#run
+    const slot = this.#find(key)
+    this.#slot = undefined
+    this.#undo.saveKey(this.#space, key, slot)
+    if (slot < 0 || !dueAt(this.#space, slot, machine.clusterTime)) return slot
+    machine.revision = this.revision
+    expireKey(this.#run, this.#space, slot, this.revision)
+    return -1
   }
 }
 
@@ -85,9 +124,11 @@ export const usersKeys = ({ users, clusterTime }: Machine, sliceRun: SliceRun): 
 /** Undefined when the key is absent or due. */
 export function valueIn(space: Keyspace, clusterTime: number, sliceRun: SliceRun, key: string): unknown {
   checkRunning(sliceRun)
-  const slot = find(space, key)
-  return slot < 0 || dueAt(space, slot, clusterTime) ? undefined : openAt(space, slot)
+  return valueAt(space, find(space, key), clusterTime)
 }
+
+const valueAt = (space: Keyspace, slot: number, clusterTime: number): unknown =>
+  slot < 0 || dueAt(space, slot, clusterTime) ? undefined : openAt(space, slot)
 
 /** Implements `SliceSpace.ttlMs`. */
 export function ttlMsIn(
@@ -96,10 +137,16 @@ export function ttlMsIn(
   sliceRun: SliceRun,
   key: string,
 ): number | null | undefined {
+  checkTtls(machine, sliceRun)
+  return ttlMsAt(space, find(space, key), machine.clusterTime)
+}
+
+function checkTtls(machine: Machine, sliceRun: SliceRun): void {
   checkRunning(sliceRun)
   if (!hasTtls(machine, sliceRun)) throw undeclaredTtl()
-  const { clusterTime } = machine
-  const slot = find(space, key)
+}
+
+function ttlMsAt(space: Keyspace, slot: number, clusterTime: number): number | null | undefined {
   if (slot < 0 || dueAt(space, slot, clusterTime)) return undefined
   const deadline = expiresAt(space, slot)
   return deadline === 0 ? null : deadline - clusterTime

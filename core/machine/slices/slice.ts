@@ -6,6 +6,7 @@
  * it has finished: its later effects would be outside of the log, and different on every node.
  */
 import { discardPromise } from '../../base/guards.ts'
+import { type FieldMaker, LAZY, withLazyFields } from '../../base/lazy-fields.ts'
 import { openStored } from '../../codec/index.ts'
 import { messageOf } from '../../errors.ts'
 import type { Command } from '../commands/command.ts'
@@ -24,11 +25,10 @@ import type { ActiveSlice, Machine } from '../machine.ts'
 import type { IndexDefinition } from '../indexes/field-index.ts'
 import type { Refused, SliceDone } from '../commands/result.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
-import { type SliceSpace, encode, sliceSpace } from './slice-space.ts'
+import { OwnKeys, type SliceSpace, encode, usersKeys } from './slice-space.ts'
 import { Undo } from './undo.ts'
 import { UnsupportedByThisNode } from '../unsupported.ts'
 import type { Run } from '../write.ts'
-import { nextRevision } from '../write.ts'
 
 /** Everything that a command may know of its environment; the same on every node. */
 export interface SliceMeta {
@@ -143,18 +143,43 @@ function runOrUndo(
   space: Keyspace,
   name: string,
   step: 'apply' | 'configure',
-  code: (own: SliceSpace & { readonly indexes: SliceIndexes }) => unknown,
+  code: (own: CommandSpace) => unknown,
 ): SliceDone | Refused {
   const undo = new Undo(run)
   const done = runSliceCode(run, name, step, undefined, (sliceRun) => {
-    const own = Object.assign(sliceSpace(run, space, sliceRun, undo), {
-      indexes: sliceIndexes(run, sliceRun, undo),
-    })
+    const own = withLazyFields<CommandSpace>(
+      { get: LAZY, ttlMs: LAZY, put: LAZY, delete: LAZY, scan: LAZY, users: LAZY, indexes: LAZY },
+      new SpaceFields(run, space, sliceRun, undo),
+    )
     return { answer: checkAnswer(code(own)), revision: run.machine.revision }
   })
   if (!(done instanceof Failed)) return done
   undo.rollBack()
   return done.refusal
+}
+
+type CommandSpace = SliceSpace & { readonly indexes: SliceIndexes }
+
+/** Makes the fields of the space that a command reads. Its functions work without `this`. */
+class SpaceFields implements FieldMaker<CommandSpace> {
+  readonly #run: Run
+  readonly #sliceRun: SliceRun
+  readonly #undo: Undo
+  readonly #keys: OwnKeys
+
+  constructor(run: Run, space: Keyspace, sliceRun: SliceRun, undo: Undo) {
+    this.#run = run
+    this.#sliceRun = sliceRun
+    this.#undo = undo
+    this.#keys = new OwnKeys(run, space, sliceRun, undo)
+  }
+
+  makeField(name: keyof CommandSpace): unknown {
+    const keys = this.#keys
+    if (name === 'users') return usersKeys(this.#run.machine, this.#sliceRun)
+    if (name === 'indexes') return sliceIndexes(this.#run, this.#sliceRun, this.#undo, keys.revision)
+    return keys[name].bind(keys)
+  }
 }
 
 /** The answer of a slice must be a value, like its input, because the caller may be on another node. */
@@ -169,10 +194,9 @@ function checkAnswer(answer: unknown): unknown {
   return answer
 }
 
-function sliceIndexes(run: Run, sliceRun: SliceRun, undo: Undo): SliceIndexes {
+function sliceIndexes(run: Run, sliceRun: SliceRun, undo: Undo, revision: number): SliceIndexes {
   const { machine } = run
   const { slice } = sliceRun
-  const revision = nextRevision(run)
   const prepare = (name: string): void => {
     checkRunning(sliceRun)
     saveIndexFor(undo, machine, slice, name)

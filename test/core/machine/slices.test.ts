@@ -15,6 +15,7 @@ import {
 } from '../../../core/machine/index.ts'
 import type { Slice, SliceMeta, SliceSpace } from '../../../core/machine/index.ts'
 import { Log, c, contents, dump, load, plain, replay, snapshotBytes } from '../../support/machine.ts'
+import { pick, seededIntegers, seeds } from '../../support/seeds.ts'
 
 type Vote = { readonly for?: string; readonly undo?: string; readonly throw?: string; readonly list?: string }
 
@@ -36,6 +37,60 @@ const votes: Slice = {
     return { n: entry.n, seen: space.get('last') }
   },
 }
+
+describe('the space of a command', () => {
+  type Step = readonly [what: 'get' | 'ttlMs' | 'put' | 'delete' | 'throw', key: string, value: string]
+  const TTL_MS = 25
+  const scripted: Slice = {
+    name: 'scripted',
+    version: 1,
+    applyVersion: 6,
+    apply(space, steps: readonly Step[]) {
+      const { put, ...others } = space
+      assert.deepEqual(Object.keys(others), ['get', 'ttlMs', 'delete', 'scan', 'users', 'indexes'])
+      return steps.map(([what, key, value]) => {
+        if (what === 'throw') throw new Error('a bug')
+        return what === 'put' ? put(key, value, { ttlMs: TTL_MS }) : others[what](key)
+      })
+    },
+  }
+
+  for (const seed of seeds(20)) {
+    test(`can be taken apart, reads its own writes, and undoes them after an error: seed ${seed}`, () => {
+      const chance = seededIntegers(seed)
+      const log = new Log([scripted])
+      log.one(c.sliceRegister('scripted', 1))
+      const kinds = ['get', 'get', 'ttlMs', 'ttlMs', 'put', 'put', 'put', 'delete', 'throw'] as const
+      // The sizes are those of each form in which a value is stored and saved.
+      const valueOf = (): string => `${chance(1000)}é`.padEnd(pick(chance, [0, 0, 100, 5000, 40_000]), 'v')
+      let model = new Map<string, { readonly value: string; readonly dueAt: number }>()
+      for (let round = 0; round < 300; round++) {
+        const now = (log.clusterTime += chance(10))
+        const steps = Array.from({ length: chance(8) }, (): Step => [
+          pick(chance, kinds),
+          `k${chance(3)}`,
+          valueOf(),
+        ])
+        const next = new Map([...model].filter(([, { dueAt }]) => dueAt > now))
+        const expected = steps.map(([what, key, value]) => {
+          const found = next.get(key)
+          if (what === 'put') return void next.set(key, { value, dueAt: now + TTL_MS })
+          if (what === 'delete') return next.delete(key)
+          return what === 'get' ? found?.value : found && found.dueAt - now
+        })
+        const { hashA, hashB } = pluginSpace(log.machine, 'scripted')!
+        const { answer, refused } = Object(log.one(c.slice(16, 1, steps)))
+        if (steps.some(([what]) => what === 'throw')) {
+          const after = pluginSpace(log.machine, 'scripted')!
+          assert.deepEqual([refused, after.hashA, after.hashB], ['PLUGIN_FAILED', hashA, hashB])
+          continue
+        }
+        assert.deepEqual(answer, expected, `round ${round}`)
+        model = next
+      }
+    })
+  }
+})
 
 describe('a key of a slice with a TTL', () => {
   const leases: Slice = {
