@@ -50,13 +50,16 @@ export interface Deadline {
 export class TimeSlice {
   readonly #clock: Pick<Clock, 'monotonicMs' | 'soon'>
   readonly #lengthMs: number
-  #endMs = 0
+  #endMs: number
 
-  /** @param lengthMs maximum time before yielding to the event loop, in milliseconds. */
-  constructor(clock: Pick<Clock, 'monotonicMs' | 'soon'>, lengthMs: number) {
+  /**
+   * @param lengthMs maximum time before yielding to the event loop, in milliseconds.
+   * @param startMs when the first slice began, on the monotonic clock. Default: now.
+   */
+  constructor(clock: Pick<Clock, 'monotonicMs' | 'soon'>, lengthMs: number, startMs = clock.monotonicMs()) {
     this.#clock = clock
     this.#lengthMs = lengthMs
-    this.restart()
+    this.#endMs = startMs + lengthMs
   }
 
   /** Whether the current slice is used up. Reads the clock. */

@@ -393,7 +393,7 @@ export function checkTouchItem(item: TouchItem, index: number): { key: Key; ttlM
 }
 
 /** A read that waits for a leader gets its error within a tick after its deadline; this leaves more time than that. */
-const GRACE_MS = 100
+export const GRACE_MS = 100
 
 /**
  * For code that waits around calls with the same deadline: the calls' own errors come first, and are more

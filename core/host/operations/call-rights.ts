@@ -61,7 +61,7 @@ export class CallRights {
   }
 
   /** A call that declares no permissions depends on those of its first scan, with which a new call would begin. */
-  readonly onScan = (admitted: Admitted): void => {
+  onScan(admitted: Admitted): void {
     if (this.#admitted !== undefined || this.#firstScan !== undefined) return
     this.#firstScan = admitted
     this.#monitoring?.add(admitted)

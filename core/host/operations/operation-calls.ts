@@ -3,18 +3,17 @@
  * call's deadline and signal, and reports the start and end through the hooks. HTTP, the command line and clients all
  * call the store's method, which calls this.
  */
-import { within } from '../../base/deadline.ts'
 import { describe } from '../../base/arguments.ts'
 import { AbortError, ConcordError, messageOf } from '../../errors.ts'
-import { TimeSlice } from '../../base/time.ts'
-import { CallRights } from './call-rights.ts'
+import { AdmittedCall, type CheckedCall, newPause } from './admitted-call.ts'
 import type { Access } from '../../api/hook-events.ts'
 import { authorizedStream, type Opened, OperationStream } from './operation-stream.ts'
 import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
-import { type Fields, type Operation, type OperationCall, targetIn } from './operation.ts'
+import { type Fields, type Operation, targetIn } from './operation.ts'
 import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
 import { acceptsGuard } from './operation-guard.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
+import { type CallSignals, RunningCall, RunningCalls } from './running-calls.ts'
 import type { Clock } from '../../ports.ts'
 import {
   type BegunCall,
@@ -23,18 +22,15 @@ import {
   callRecord,
   revisionIn,
 } from '../../store/call-events.ts'
-import { type Call, type CallRules, OPTIONS, isIgnoredToken, withGrace } from '../../store/call-options.ts'
+import { type Call, type CallRules, OPTIONS, isIgnoredToken } from '../../store/call-options.ts'
 import type { ReadBudget } from '../../store/read-budget.ts'
-import { ReadMemory, memoryIn } from '../../store/read-memory.ts'
+import { memoryIn } from '../../store/read-memory.ts'
+import type { Admitted } from '../../store/admission.ts'
 import type { Monitoring } from '../../store/access-monitor.ts'
-import { fingerprintOf } from '../../store/write/copied-values.ts'
-import { type OperationRequest, forRequest } from '../../store/write/first-result.ts'
 import { cannotBeGuarded, withGuardAccess } from '../../store/write/guard.ts'
 import type { CallerState, WriteAuthority } from '../state/space.ts'
 import type { FollowedCall } from '../../tracing.ts'
 import { type PluginMethod, pluginIsOff } from '../../store/store-methods.ts'
-import type { StoreDefaults } from '../../api/store.ts'
-import type { Revision, WriteOptions } from '../../api/types.ts'
 
 /** An operation of a plugin that is on. */
 export interface Registered {
@@ -54,35 +50,17 @@ export interface Registered {
  */
 export const BESIDE_INPUT: ReadonlySet<string> = new Set([...OPTIONS.read, 'requestId'])
 const WITH_REQUEST_ID: ReadonlySet<string> = new Set([...OPTIONS.with, 'requestId'])
+
 /** A call of an operation, as it was made. */
 interface Called {
   readonly given: unknown
   readonly store: CalledStore
   readonly record: CallRecord
-  /** See `OperationCall.calledAt`. */
-  readonly calledAt: Revision
+  /** Whether events report the call. */
+  readonly isReported: boolean
   /** Only for a stream. */
-  readonly monitoring?: Monitoring
+  readonly monitoring: Monitoring | undefined
 }
-
-/** An admitted call: its checked options, and the work that is left to do. */
-interface Entered {
-  readonly call: Call
-  readonly rights: CallRights
-  /** Whether `run` has written something before it failed with this error. */
-  readonly hasChanged: (error: unknown) => boolean
-  readonly input: object
-  /** @param calledAt replaces that of the call. */
-  readonly work: (calledAt?: Revision) => unknown
-  /** For a caller in this process; that of another one belongs to its request. */
-  readonly ownMemory: ReadMemory | undefined
-}
-
-/** How long a call may occupy the event loop before `pause` yields. */
-const SLICE_MS = 5
-
-/** One for all calls: capturing a stack takes longer than a small write. */
-const CALL_IS_OVER = new Error('the call is over')
 
 /** All operations of the plugins of one node. */
 export class OperationCalls implements PluginCalls {
@@ -93,9 +71,8 @@ export class OperationCalls implements PluginCalls {
   readonly #reads: ReadBudget
   /** Open streams: they have no deadline, and a closing node does not wait for them. */
   readonly #streams = new OpenStreams()
-  readonly #closing = new AbortController()
   /** Calls in progress that return a promise. */
-  readonly #running = new Set<AbortController>()
+  readonly #running: RunningCalls
 
   constructor(
     operations: ReadonlyMap<string, Registered>,
@@ -107,6 +84,7 @@ export class OperationCalls implements PluginCalls {
     this.#operations = operations
     this.#events = events
     this.#clock = clock
+    this.#running = new RunningCalls(clock)
   }
 
   /**
@@ -114,10 +92,7 @@ export class OperationCalls implements PluginCalls {
    * work first.
    */
   close(error: ConcordError, scope: 'others' | 'all'): void {
-    if (scope === 'all') {
-      this.#closing.abort(error)
-      for (const abort of this.#running) abort.abort(error)
-    }
+    if (scope === 'all') this.#running.close(error)
     this.#streams.end(error, (caller) => scope === 'all' || caller !== 'plugin')
   }
 
@@ -128,8 +103,8 @@ export class OperationCalls implements PluginCalls {
       return this.#stream(name, registered ?? pluginIsOff(name, method), given, store)
     }
     const followed = this.#events.startSpan(name, store.caller, store.within)
-    const run = (): Promise<unknown> => this.#answer(name, method, registered, given, store, followed)
-    return followed === undefined ? run() : followed.run(run)
+    if (followed === undefined) return this.#answer(name, method, registered, given, store, undefined)
+    return followed.run(() => this.#answer(name, method, registered, given, store, followed))
   }
 
   #answer(
@@ -145,7 +120,13 @@ export class OperationCalls implements PluginCalls {
     const result =
       registered === undefined
         ? Promise.reject(pluginIsOff(name, method))
-        : this.#run(registered, { given, store, record, calledAt: store.revision() })
+        : this.#run(registered, {
+            given,
+            store,
+            record,
+            isReported: begun !== undefined,
+            monitoring: undefined,
+          })
     if (begun !== undefined) {
       result.then(
         // The result of a read may be an application's value that has a field `revision`.
@@ -175,43 +156,36 @@ export class OperationCalls implements PluginCalls {
 
   async #run(one: Registered, called: Called): Promise<unknown> {
     const { store } = called
-    const abort = new AbortController()
+    const calledAt = store.revision()
+    const running = new RunningCall(one.name)
     const startedMs = this.#clock.monotonicMs()
-    const { call, rights, hasChanged, work, ownMemory } = await this.#enter(one, called, abort.signal)
-    const mayWrite = one.operation.effect !== 'read'
-    const forwardAbort = (): void => abort.abort(call.signal?.reason)
-    if (this.#closing.signal.aborted) abort.abort(this.#closing.signal.reason)
-    else if (call.signal?.aborted === true) forwardAbort()
-    call.signal?.addEventListener('abort', forwardAbort)
-    this.#running.add(abort)
+    // Awaited even if the call is admitted at once: `run` never begins within the caller's own code.
+    const admitted = await this.#admit(one, called, running, startedMs)
+    this.#running.begin(running, admitted.call)
+    let failure: unknown
     try {
-      // A store call that waits for the same deadline knows the cause, and whether it may have taken effect.
-      const deadline = withGrace({ deadlineMs: call.deadlineMs, signal: abort.signal })
-      const result = await within(this.#clock, deadline, Promise.resolve(work()), () => timedOut(one))
+      const returned = admitted.run(calledAt)
+      const returnedMs = this.#clock.monotonicMs()
+      const pending = this.#running.wait(running, returned, returnedMs)
+      const result = pending === undefined ? returned : await pending
       // A call that writes is checked with each command, and may revoke its own token.
-      if (mayWrite) store.changed?.()
-      else rights.checkResult(this.#clock.monotonicMs() - startedMs)
+      if (one.operation.effect !== 'read') store.changed?.()
+      else
+        admitted.rights.checkResult(
+          (pending === undefined ? returnedMs : this.#clock.monotonicMs()) - startedMs,
+        )
       return result
     } catch (error) {
-      abort.abort(error)
-      const shown = toCallerError(
-        one,
-        this.#isCausedByClosing(error) ? this.#closing.signal.reason : error,
-        hasChanged(error),
-      )
+      failure = error
+      const { closedBy } = this.#running
+      const isClosed = closedBy !== undefined && error instanceof AbortError && error.cause === closedBy
+      const shown = toCallerError(one, isClosed ? closedBy : error, admitted.hasChanged(error))
       if ((shown as ConcordError).outcome === 'unknown') store.changed?.()
       throw shown
     } finally {
-      this.#running.delete(abort)
-      call.signal?.removeEventListener('abort', forwardAbort)
-      abort.abort(CALL_IS_OVER)
-      ownMemory?.detach()
+      this.#running.end(running, failure)
+      admitted.detachMemory()
     }
-  }
-
-  #isCausedByClosing(error: unknown): boolean {
-    const { aborted, reason } = this.#closing.signal
-    return aborted && error instanceof AbortError && error.cause === reason
   }
 
   #stream(name: string, one: Registered | ConcordError, given: unknown, store: CalledStore): OperationStream {
@@ -229,23 +203,25 @@ export class OperationCalls implements PluginCalls {
       const followed = isFollowed ? this.#events.startSpan(name, store.caller, store.within) : undefined
       begun = this.#begin(known, record, followed)
       if (one instanceof Error) throw one
-      this.#closing.signal.throwIfAborted()
+      if (this.#running.closedBy !== undefined) throw this.#running.closedBy
       const source = new StreamSource(begun?.ended)
       this.#streams.add(record, stream, store.caller, source.dropped)
       monitoring = store.monitor.start(stream)
-      const { call, input, work, rights, hasChanged, ownMemory } = await this.#enter(
+      const admitted = await this.#admit(
         one,
-        { given, store, record, calledAt, monitoring },
-        signal,
+        { given, store, record, isReported: true, monitoring },
+        { real: signal, light: signal },
+        this.#clock.monotonicMs(),
       )
+      const { call, input, rights } = admitted
       stream.endWith(call.signal)
       let isOpened = false
       return {
         source: async (revision) => {
           try {
-            return source.from(iterableOf(await work(revision)))
+            return source.from(iterableOf(await admitted.run(revision ?? calledAt)))
           } finally {
-            ownMemory?.detach()
+            admitted.detachMemory()
           }
         },
         calledAt: isDuringReplay && beginsNow(one.operation, input) ? replay.finalRevision(signal) : calledAt,
@@ -255,8 +231,8 @@ export class OperationCalls implements PluginCalls {
           isOpened = true
           begun?.opened()
         },
-        pause: this.#newPause(),
-        toCallerError: (error) => toCallerError(one, error, hasChanged(error)),
+        pause: newPause(this.#clock),
+        toCallerError: (error) => toCallerError(one, error, admitted.hasChanged(error)),
       }
     }
     const stream = new OperationStream(open, ({ error, records }) => {
@@ -270,15 +246,15 @@ export class OperationCalls implements PluginCalls {
   /**
    * Validates and authorizes the call.
    *
-   * @param signal of this call alone. The caller's own may belong to the whole application, so it gets few listeners, which
-   *   are removed again.
+   * @param signals of this call alone, not the caller's own.
    */
-  async #enter(
+  #admit(
     one: Registered,
-    { given, store, record, calledAt, monitoring }: Called,
-    signal: AbortSignal,
-  ): Promise<Entered> {
-    const { plugin, name, operation, service } = one
+    { given, store, record, isReported, monitoring }: Called,
+    signals: CallSignals,
+    nowMs: number,
+  ): AdmittedCall | Promise<AdmittedCall> {
+    const { name, operation } = one
     const { options, input: fields } = splitGiven(
       name,
       store.rules,
@@ -291,102 +267,54 @@ export class OperationCalls implements PluginCalls {
     const hasGuard = checked.guard !== undefined && (operation.effect !== 'read' || 'guard' in options)
     if (hasGuard && !acceptsGuard(operation)) throw cannotBeGuarded(name)
     const guard = hasGuard ? checked.guard : undefined
-    if (operation.target !== undefined) record.target = targetIn(operation.target, fields)
-    const input = checkedInput(one, fields, () => {
+    if (isReported && operation.target !== undefined) record.target = targetIn(operation.target, fields)
+    let input: object
+    try {
+      input = checkInput(name, operation.input ?? {}, fields)
+    } catch (error) {
       record.actor = store.actorOf(name, options)
-    })
+      throw error
+    }
     if (operation.isPart?.(input as never) === true) record.isPart = true
-    const isDryRun = (input as { readonly dryRun?: unknown }).dryRun === true
-    const call = { ...withTimeOf(operation, checked, store.rules), record, isDryRun, guard }
+    // Not a spread: one that adds fields takes ten times as long.
+    const call: Call = {
+      deadlineMs: withTimeOf(operation, checked, store.rules).deadlineMs,
+      signal: checked.signal,
+      consistency: checked.consistency,
+      ownConsistency: checked.ownConsistency,
+      minRevision: checked.minRevision,
+      requestId: checked.requestId,
+      guard,
+      caller: checked.caller,
+      options: checked.options,
+      record,
+      isDryRun: (input as { readonly dryRun?: unknown }).dryRun === true,
+    }
     const access = accessOf(operation, input)
     // The calls that `run` makes are authorized, but the events of this call name its caller, too.
     if (access === undefined) record.actor = store.actorOf(name, options)
-    const admitted =
-      access === undefined ? undefined : await store.admit(name, withGuardAccess(access, guard), call)
-    const rights = new CallRights(one, store, call, admitted, monitoring)
-    const limits = (): Pick<StoreDefaults, 'signal' | 'timeoutMs'> => {
-      // A stream has no deadline: each of its store calls has its own.
-      if (operation.stream === true) return { signal }
-      return {
-        signal,
-        timeoutMs: Math.max(1, Math.min(call.deadlineMs - this.#clock.monotonicMs(), 2 ** 31 - 1)),
-      }
-    }
-    const { requestId: _, ...ofStore } = {
-      ...options,
-      ...limits(),
-      ...(hasGuard && { guard }),
-    } as StoreDefaults & {
-      readonly requestId?: string
-    }
-    let isChanged = false
-    let hasProposed = false
-    const changed = (): void => {
-      isChanged = true
-      store.changed?.()
-    }
-    const { requestId } = call
-    const request: OperationRequest | undefined =
-      requestId === undefined ? undefined : { requestId, fingerprint: undefined }
-    const state = one.stateFor({
-      defaults: () => forRequest({ ...limits(), guard }, request),
-      admit: () => rights.admitWrite(),
-      changed,
-    })
-    const scanParts = { plugin, clock: this.#clock, onAdmitted: rights.onScan }
-    const ofRequest = memoryIn(given)
-    const memory = ofRequest ?? new ReadMemory(this.#reads, store.caller, false)
-    if (operation.stream === true) memory.beginStream()
-    memory.deadline = { deadlineMs: operation.stream === true ? Infinity : call.deadlineMs, signal }
-    const operationCall: OperationCall = {
-      service: service(),
-      store: store.scopedStore(name, forRequest(ofStore, request), changed),
-      space: state,
-      propose: async <Result>(command: unknown, more?: WriteOptions) => {
-        const answer = await state.proposeSlice(command, { requestId: call.requestId, ...more })
-        hasProposed = true
-        return answer as Result
-      },
-      mayRead: (keys) => store.admission.mayRead(call, keys),
-      afterReadHooks: (stored) => {
-        const { admission } = store
-        const reading = admitted ?? admission.admit(name, [{ permission: 'read', key: stored.key }], call)
-        return admission.afterReadHooks(stored.value, stored, reading.request)
-      },
-      token: call.options.token,
-      actor: admitted?.request.actor,
-      requestId,
-      firstResult: async () => {
-        if (request === undefined) return undefined
-        // The order of the fields depends on the caller.
-        const sorted = Object.entries(input).toSorted(([a], [b]) => (a < b ? -1 : 1))
-        request.fingerprint ??= fingerprintOf(call, [name, sorted])
-        return state.firstResult(call, request.fingerprint)
-      },
-      calledAt,
-      signal,
-      scan: (range, pick) => store.scan(scanParts, ofStore, range, pick),
-      memory,
-      pause: this.#newPause(),
-    }
-    return {
-      ownMemory: ofRequest === undefined ? memory : undefined,
+    const admitting =
+      access === undefined ? undefined : store.admit(name, withGuardAccess(access, guard), call)
+    const valid: CheckedCall = {
+      registered: one,
+      store,
       call,
-      rights,
-      hasChanged: (error) => isChanged || (hasProposed && !mayBeAnswerOfSlice(error)),
+      options,
       input,
-      work: (at) => {
-        const begun = at === undefined ? operationCall : { ...operationCall, calledAt: at }
-        return operation.run(begun as never, input as never)
-      },
+      signals,
+      monitoring,
+      memory: memoryIn(given),
+      reads: this.#reads,
+      clock: this.#clock,
     }
+    return admitting instanceof Promise
+      ? admittedLater(valid, admitting)
+      : new AdmittedCall(valid, admitting, nowMs)
   }
+}
 
-  /** The `pause` of one call. */
-  #newPause(): () => Promise<void> | undefined {
-    const slice = new TimeSlice(this.#clock, SLICE_MS)
-    return () => (slice.isOver ? slice.next() : undefined)
-  }
+async function admittedLater(checked: CheckedCall, admitting: Promise<Admitted>): Promise<AdmittedCall> {
+  return new AdmittedCall(checked, await admitting, checked.clock.monotonicMs())
 }
 
 /** @param one undefined: its plugin is off, so the call does nothing. */
@@ -408,10 +336,6 @@ export function withTimeOf(
   if (timeoutMs === undefined || call.options.timeoutMs !== undefined) return call
   return { ...call, deadlineMs: call.deadlineMs - rules.timeoutMs + timeoutMs }
 }
-
-/** A slice refuses a command by its result, which `run` turns into an error: that command has changed nothing. */
-const mayBeAnswerOfSlice = (error: unknown): boolean =>
-  ConcordError.is(error) && !error.retryable && error.code !== 'UNAUTHORIZED' && error.code !== 'GUARD_FAILED'
 
 /** The permissions to check here; undefined: none. */
 function accessOf({ access }: Operation, input: object): readonly Access[] | undefined {
@@ -461,20 +385,6 @@ export function splitGiven(
   return { options, input }
 }
 
-/** @param onInvalid called before the error about an invalid input is thrown. */
-function checkedInput(
-  { name, operation }: Registered,
-  fields: Readonly<Record<string, unknown>>,
-  onInvalid: () => void,
-): object {
-  try {
-    return checkInput(name, operation.input ?? {}, fields)
-  } catch (error) {
-    onInvalid()
-    throw error
-  }
-}
-
 /** Adds the id of what the call has created. */
 function withId(target: string, done: unknown): string {
   const { id } = Object(done) as { readonly id?: unknown }
@@ -489,9 +399,6 @@ function iterableOf(found: unknown): AsyncIterable<unknown> {
   if (found instanceof Promise) found.catch(() => undefined)
   throw new TypeError(`run returned ${describe(found)}, expected an async iterable`)
 }
-
-const timedOut = ({ name }: Registered): ConcordError =>
-  new ConcordError('TIMEOUT', `${name} has not ended in time`, { outcome: 'not-applied', retryable: true })
 
 /**
  * The error for the caller. Errors of the store are passed on unchanged, unless the call had already written something:

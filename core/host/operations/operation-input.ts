@@ -25,7 +25,8 @@ export function checkInput(
     throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: abridge(name) } })
   }
   const input: Record<string, unknown> = {}
-  for (const [name, field] of Object.entries(fields)) {
+  for (const name of Object.keys(fields)) {
+    const field = fields[name]!
     // `null` is a value; only undefined omits a field.
     const found = given[name] === undefined && 'default' in field ? field.default : given[name]
     if (found === undefined && !isRequired(field)) continue

@@ -103,6 +103,7 @@ export class PluginState implements PluginSpace {
   /**
    * @param log throws `NOT_READY` until the node runs.
    * @param dataDir the node's data directory, for commands in messages.
+   * @param local of another state of the same plugin: `onBehalfOf` is called for each operation that writes.
    */
   constructor(
     plugin: string,
@@ -110,13 +111,18 @@ export class PluginState implements PluginSpace {
     rules: CallRules,
     sliceVersion: number | undefined,
     dataDir?: string,
+    local?: PluginSpace['local'],
   ) {
     this.#plugin = plugin
     this.#log = log
     this.#rules = rules
     this.#sliceVersion = sliceVersion
     this.#dataDir = dataDir
-    this.local = {
+    this.local = local ?? this.#localReads()
+  }
+
+  #localReads(): PluginSpace['local'] {
+    return {
       get: <T>(key: Key) => this.#valueNow(checkKey(key), this.#eventually()) as T | undefined,
       revision: (key: Key) => this.#revisionNow(checkKey(key), this.#eventually()),
       storeRevision: () => this.#running().machine.revision,
@@ -126,7 +132,14 @@ export class PluginState implements PluginSpace {
 
   /** The same state, whose commands carry the actor and the rights of a caller. */
   onBehalfOf(authority: WriteAuthority): CallerState {
-    const state = new PluginState(this.#plugin, this.#log, this.#rules, this.#sliceVersion, this.#dataDir)
+    const state = new PluginState(
+      this.#plugin,
+      this.#log,
+      this.#rules,
+      this.#sliceVersion,
+      this.#dataDir,
+      this.local,
+    )
     state.#authority = authority
     return state
   }
@@ -214,14 +227,18 @@ export class PluginState implements PluginSpace {
     const version = this.#sliceVersion
     if (version === undefined)
       throw new ConcordError('PLUGIN_INVALID', `plugin "${this.#plugin}" has no slice`)
-    const call = { ...this.#check(options, PROPOSE_OPTIONS), freesMemory: options?.freesMemory === true }
-    const space = await this.#slice(version, call)
-    const done = await this.#propose<SliceDone>(call, (writer, origin, maxBytes) =>
-      encodeSlice(writer, headerOf(space, call, origin), version, command, maxBytes),
-    ).catch((error: unknown) => {
+    const checked = this.#check(options, PROPOSE_OPTIONS)
+    const call = options?.freesMemory === true ? { ...checked, freesMemory: true } : checked
+    // Awaited even if the slice is active, like the space of a `put`: commands are proposed in the order of their calls.
+    const space = await (this.#activeSlice(version) ?? this.#registerSlice(version, call))
+    try {
+      const done = await this.#propose<SliceDone>(call, (writer, origin, maxBytes) =>
+        encodeSlice(writer, headerOf(space, call, origin), version, command, maxBytes),
+      )
+      return done.answer
+    } catch (error) {
       throw this.#asRetired(error)
-    })
-    return done.answer
+    }
   }
 
   /** See `OperationCall.firstResult`. */
@@ -256,10 +273,14 @@ export class PluginState implements PluginSpace {
     return done.space
   }
 
-  async #slice(version: number, call: Call): Promise<number> {
+  /** The id of the space, if its slice is active at this version or above. */
+  #activeSlice(version: number): number | undefined {
     const space = this.#keyspace()
     const active = space === undefined ? undefined : this.#log().machine.active.get(space.id)
-    if (space !== undefined && active !== undefined && active.version >= version) return space.id
+    return active !== undefined && active.version >= version ? space?.id : undefined
+  }
+
+  async #registerSlice(version: number, call: Call): Promise<number> {
     await this.#log().confirmSlice(this.#plugin, version, call)
     const done = await this.#propose<SpaceDone>(call, (writer, origin) =>
       encodeSliceRegister(writer, { space: USERS, ...origin }, this.#plugin, version),
@@ -354,5 +375,6 @@ const headerOf = (space: number, call: Call, origin: Origin): Header => ({
   requestId: call.requestId,
   fingerprint: operationFingerprint(call),
   guard: call.guard,
-  ...origin,
+  actor: origin.actor,
+  rights: origin.rights,
 })

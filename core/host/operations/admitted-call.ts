@@ -1,0 +1,242 @@
+/**
+ * A call of an operation that is validated and authorized, and the `call` that its `run` gets. Few operations use more than
+ * one or two parts of that, so each part is made when it is first read.
+ */
+import type { StoreDefaults } from '../../api/store.ts'
+import type { Revision } from '../../api/types.ts'
+import { type FieldMaker, LAZY, withLazyFields } from '../../base/lazy-fields.ts'
+import { TimeSlice } from '../../base/time.ts'
+import { ConcordError } from '../../errors.ts'
+import type { Clock } from '../../ports.ts'
+import type { Monitoring } from '../../store/access-monitor.ts'
+import type { Admitted } from '../../store/admission.ts'
+import type { Call } from '../../store/call-options.ts'
+import type { CalledStore } from '../../store/plugin-calls.ts'
+import type { ReadBudget } from '../../store/read-budget.ts'
+import { ReadMemory } from '../../store/read-memory.ts'
+import { fingerprintOf } from '../../store/write/copied-values.ts'
+import { type FirstResult, type OperationRequest, forRequest } from '../../store/write/first-result.ts'
+import type { ProposeOptions } from '../context-types.ts'
+import type { CallerState, WriteAuthority } from '../state/space.ts'
+import { CallRights } from './call-rights.ts'
+import type { OperationCall } from './operation.ts'
+import type { Registered } from './operation-calls.ts'
+import type { CallSignals } from './running-calls.ts'
+
+/** How long a call may occupy the event loop before `pause` yields. */
+const SLICE_MS = 5
+
+/** A call whose options and input are valid. */
+export interface CheckedCall {
+  readonly registered: Registered
+  readonly store: CalledStore
+  readonly call: Call
+  /** As the caller gave them, without the defaults of its store. */
+  readonly options: Readonly<Record<string, unknown>>
+  readonly input: object
+  readonly signals: CallSignals
+  /** Only for a stream. */
+  readonly monitoring: Monitoring | undefined
+  /** That of the request, for a caller in another process. */
+  readonly memory: ReadMemory | undefined
+  readonly reads: ReadBudget
+  readonly clock: Clock
+}
+
+export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
+  readonly call: Call
+  readonly input: object
+  readonly rights: CallRights
+  readonly #checked: CheckedCall
+  readonly #admitted: Admitted | undefined
+  readonly #admittedMs: number
+  readonly #request: OperationRequest | undefined
+  #state: CallerState | undefined
+  /** For a caller in this process. */
+  #ownMemory: ReadMemory | undefined
+  #isMemoryDetached = false
+  #isChanged = false
+  #hasProposed = false
+
+  /** @param admitted undefined if the operation declares no permissions. */
+  constructor(checked: CheckedCall, admitted: Admitted | undefined, admittedMs: number) {
+    const { registered, store, call, input, monitoring, memory } = checked
+    const { requestId } = call
+    this.call = call
+    this.input = input
+    this.rights = new CallRights(registered, store, call, admitted, monitoring)
+    this.#checked = checked
+    this.#admitted = admitted
+    this.#admittedMs = admittedMs
+    this.#request = requestId === undefined ? undefined : { requestId, fingerprint: undefined }
+    if (memory !== undefined) this.#limit(memory)
+  }
+
+  /** Calls `run` of the operation. */
+  run(calledAt: Revision): unknown {
+    const { registered } = this.#checked
+    const call = withLazyFields<OperationCall>(
+      {
+        service: registered.service(),
+        store: LAZY,
+        space: LAZY,
+        propose: LAZY,
+        mayRead: LAZY,
+        afterReadHooks: LAZY,
+        token: this.call.options.token,
+        actor: this.#admitted?.request.actor,
+        requestId: this.call.requestId,
+        firstResult: LAZY,
+        calledAt,
+        signal: LAZY,
+        scan: LAZY,
+        memory: LAZY,
+        pause: LAZY,
+      },
+      this,
+    )
+    return registered.operation.run(call as never, this.input as never)
+  }
+
+  makeField(name: keyof OperationCall): unknown {
+    const { registered, store, call, signals, clock } = this.#checked
+    switch (name) {
+      case 'propose':
+        return this.#propose.bind(this)
+      case 'store':
+        return this.#scopedStore()
+      case 'signal':
+        return signals.real
+      case 'space':
+        return this.#callerState()
+      case 'memory':
+        return this.#memory()
+      case 'scan':
+        return this.#scan.bind(this)
+      case 'firstResult':
+        return this.#firstResult.bind(this)
+      case 'mayRead':
+        return store.admission.mayRead.bind(store.admission, call)
+      case 'afterReadHooks':
+        return this.#afterReadHooks.bind(this)
+      case 'pause':
+        return newPause(clock, this.#admittedMs)
+      default:
+        throw new TypeError(`${registered.name}: call.${name} is not lazy`)
+    }
+  }
+
+  /** Whether `run` has written something before it failed with this error. */
+  hasChanged(error: unknown): boolean {
+    return this.#isChanged || (this.#hasProposed && !mayBeAnswerOfSlice(error))
+  }
+
+  /** The result belongs to its caller now, if that is in this process. */
+  detachMemory(): void {
+    this.#isMemoryDetached = true
+    this.#ownMemory?.detach()
+  }
+
+  // ------------------------------------------------------------------------------------ as a `WriteAuthority`
+
+  defaults(): ReturnType<WriteAuthority['defaults']> {
+    const { signals, clock, call } = this.#checked
+    const timeoutMs = this.#timeoutAt(clock.monotonicMs())
+    return forRequest({ signal: signals.light, timeoutMs, guard: call.guard }, this.#request)
+  }
+
+  admit(): ReturnType<WriteAuthority['admit']> {
+    return this.rights.admitWrite()
+  }
+
+  changed(): void {
+    this.#isChanged = true
+    this.#checked.store.changed?.()
+  }
+
+  // ------------------------------------------------------------------------------------ the parts of `call`
+
+  /** Undefined for a stream, which has no deadline: each of its store calls has its own. */
+  #timeoutAt(nowMs: number): number | undefined {
+    if (this.#checked.registered.operation.stream === true) return undefined
+    return Math.max(1, Math.min(this.call.deadlineMs - nowMs, 2 ** 31 - 1))
+  }
+
+  /** Hooks get these as the options of the calls that `run` makes. */
+  #storeDefaults(): StoreDefaults {
+    const { options, signals, call } = this.#checked
+    const { requestId: _, ...defaults }: Record<string, unknown> = options
+    const timeoutMs = this.#timeoutAt(this.#admittedMs)
+    defaults['signal'] = signals.real
+    if (timeoutMs !== undefined) defaults['timeoutMs'] = timeoutMs
+    if (call.guard !== undefined) defaults['guard'] = call.guard
+    return defaults
+  }
+
+  #scopedStore(): OperationCall['store'] {
+    const { registered, store } = this.#checked
+    const defaults = forRequest(this.#storeDefaults(), this.#request)
+    return store.scopedStore(registered.name, defaults, () => this.changed())
+  }
+
+  #callerState(): CallerState {
+    return (this.#state ??= this.#checked.registered.stateFor(this))
+  }
+
+  async #propose(command: unknown, more?: ProposeOptions): Promise<unknown> {
+    const { requestId } = this.call
+    const options = requestId === undefined && more === undefined ? undefined : { requestId, ...more }
+    const answer = await this.#callerState().proposeSlice(command, options)
+    this.#hasProposed = true
+    return answer
+  }
+
+  async #firstResult(): Promise<FirstResult | undefined> {
+    const request = this.#request
+    if (request === undefined) return undefined
+    // The order of the fields depends on the caller.
+    const sorted = Object.entries(this.input).toSorted(([a], [b]) => (a < b ? -1 : 1))
+    request.fingerprint ??= fingerprintOf(this.call, [this.#checked.registered.name, sorted])
+    return this.#callerState().firstResult(this.call, request.fingerprint)
+  }
+
+  #scan(...[range, pick]: Parameters<OperationCall['scan']>): ReturnType<OperationCall['scan']> {
+    const { registered, store, clock } = this.#checked
+    const onAdmitted = (admitted: Admitted): void => this.rights.onScan(admitted)
+    return store.scan({ plugin: registered.plugin, clock, onAdmitted }, this.#storeDefaults(), range, pick)
+  }
+
+  #afterReadHooks(stored: Parameters<OperationCall['afterReadHooks']>[0]): unknown {
+    const { registered, store, call } = this.#checked
+    const { admission } = store
+    const { request } =
+      this.#admitted ?? admission.admit(registered.name, [{ permission: 'read', key: stored.key }], call)
+    return admission.afterReadHooks(stored.value, stored, request)
+  }
+
+  #memory(): ReadMemory {
+    const { memory, reads, store } = this.#checked
+    if (memory !== undefined) return memory
+    const own = (this.#ownMemory = new ReadMemory(reads, store.caller, false))
+    this.#limit(own)
+    if (this.#isMemoryDetached) own.detach()
+    return own
+  }
+
+  #limit(memory: ReadMemory): void {
+    const { registered, call, signals } = this.#checked
+    const isStream = registered.operation.stream === true
+    if (isStream) memory.beginStream()
+    memory.deadline = { deadlineMs: isStream ? Infinity : call.deadlineMs, signal: signals.light }
+  }
+}
+
+/** The `pause` of one call, whose first slice began at `startMs`. */
+export function newPause(clock: Clock, startMs?: number): OperationCall['pause'] {
+  const slice = new TimeSlice(clock, SLICE_MS, startMs)
+  return () => (slice.isOver ? slice.next() : undefined)
+}
+
+/** A slice refuses a command by its result, which `run` turns into an error: that command has changed nothing. */
+const mayBeAnswerOfSlice = (error: unknown): boolean =>
+  ConcordError.is(error) && !error.retryable && error.code !== 'UNAUTHORIZED' && error.code !== 'GUARD_FAILED'
