@@ -104,7 +104,8 @@ export class MethodRunner {
       this.#onClose.add(logged)
       return () => void this.#onClose.delete(logged)
     }
-    return methods[name]!({ store, clock, entropy, log, signal, onClose }, ...(given as never[]))
+    // Awaited: to return a promise takes two more steps of the microtask queue.
+    return await methods[name]!({ store, clock, entropy, log, signal, onClose }, ...(given as never[]))
   }
 }
 

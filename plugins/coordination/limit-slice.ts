@@ -32,7 +32,8 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
     const known = command as LimitCommand
     if (known[0] === 'reset') return reset(space, known[1])
     // Converted like the name of a property, as members of earlier versions do.
-    const algorithm = BY_KIND.get(String(known[0] as unknown))
+    const kind: unknown = known[0]
+    const algorithm = BY_KIND.get(String(kind))
     return algorithm === undefined ? undefined : take(space, algorithm, known, clusterTime)
   },
 }

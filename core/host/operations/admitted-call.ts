@@ -149,6 +149,10 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
     return this.rights.admitWrite()
   }
 
+  proposed(): void {
+    this.#hasProposed = true
+  }
+
   changed(): void {
     this.#isChanged = true
     this.#checked.store.changed?.()
@@ -183,12 +187,10 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
     return (this.#state ??= this.#checked.registered.stateFor(this))
   }
 
-  async #propose(command: unknown, more?: ProposeOptions): Promise<unknown> {
+  #propose(command: unknown, more?: ProposeOptions): Promise<unknown> {
     const { requestId } = this.call
     const options = requestId === undefined && more === undefined ? undefined : { requestId, ...more }
-    const answer = await this.#callerState().proposeSlice(command, options)
-    this.#hasProposed = true
-    return answer
+    return this.#callerState().proposeSlice(command, options)
   }
 
   async #firstResult(): Promise<FirstResult | undefined> {

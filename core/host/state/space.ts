@@ -80,6 +80,8 @@ export interface WriteAuthority {
   admit(): Admitted | Promise<Admitted> | undefined
   /** Called when keys of the space have been written. */
   changed(): void
+  /** Called when the slice has applied a command, which it may have refused by its answer. */
+  proposed(): void
 }
 
 export type CallerState = PluginSpace & Pick<PluginState, 'proposeSlice' | 'firstResult'>
@@ -235,6 +237,7 @@ export class PluginState implements PluginSpace {
       const done = await this.#propose<SliceDone>(call, (writer, origin, maxBytes) =>
         encodeSlice(writer, headerOf(space, call, origin), version, command, maxBytes),
       )
+      this.#authority?.proposed()
       return done.answer
     } catch (error) {
       throw this.#asRetired(error)

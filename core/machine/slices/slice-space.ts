@@ -219,3 +219,9 @@ export function encode(value: unknown, maxBytes?: number): Encoded {
       slab = new Writer(SLAB_BYTES)
   }
 }
+
+/** Throws like `encode`, and leaves the slab to other values. */
+export function checkValue(value: unknown): void {
+  const { buffer, from } = encode(value)
+  if (buffer === slab.buffer && !slab.busy) slab.truncate(from)
+}

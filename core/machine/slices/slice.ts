@@ -25,7 +25,7 @@ import type { ActiveSlice, Machine } from '../machine.ts'
 import type { IndexDefinition } from '../indexes/field-index.ts'
 import type { Refused, SliceDone } from '../commands/result.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
-import { OwnKeys, type SliceSpace, encode, usersKeys } from './slice-space.ts'
+import { OwnKeys, type SliceSpace, checkValue, usersKeys } from './slice-space.ts'
 import { Undo } from './undo.ts'
 import { UnsupportedByThisNode } from '../unsupported.ts'
 import type { Run } from '../write.ts'
@@ -187,7 +187,7 @@ function checkAnswer(answer: unknown): unknown {
   if (answer === undefined) return undefined
   if (discardPromise(answer)) throw new InvalidResult('returned a promise; it must be synchronous')
   try {
-    encode(answer)
+    checkValue(answer)
   } catch (cause) {
     throw new InvalidResult(`returned something that is not a value: ${messageOf(cause)}`, { cause })
   }
