@@ -140,6 +140,7 @@ export { StateParser } from './machine/index.ts'
 
 // Contract: telemetry and tracing
 export { untraced } from './base/untraced.ts'
+export { callerKey } from './store/caller-key.ts'
 export type {
   PluginTelemetry,
   Published,

@@ -55,7 +55,16 @@ import { linearizable } from './txn/txn.ts'
 import { BufferRules } from './write/buffer-rules.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
 import { put as runPut } from './write/write.ts'
-import { AUTHORIZE_CALL, BEGIN_OTHER, INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, KEY_LOCKS } from './internal.ts'
+import { callerKeyOf } from './caller-key.ts'
+import {
+  AUTHORIZE_CALL,
+  BEGIN_OTHER,
+  CALLER_KEY,
+  INVOKE,
+  INVOKE_METHOD,
+  INVOKE_PLUGIN,
+  KEY_LOCKS,
+} from './internal.ts'
 
 const ENTRIES = { name: 'entries', effect: 'read' } as const
 
@@ -336,6 +345,10 @@ export class Kv extends StoreMethods {
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     this.#called ??= this.#asCalled()
     return this.#parts.operations.invoke(name, method, copyOptions(given), this.#called)
+  }
+
+  [CALLER_KEY](): string {
+    return callerKeyOf(this.#parts, this.#defaults)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {

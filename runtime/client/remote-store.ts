@@ -16,6 +16,7 @@ import { OperationStream } from '../../core/host/operations/operation-stream.ts'
 import type { ResultFormat, VerbDescription } from '../../core/host/verbs/verb-description.ts'
 import type { CommandCall } from '../../core/plugin.ts'
 import { type Call, OPTIONS, checkDefaults, checkTtl, invalidOption } from '../../core/store/call-options.ts'
+import { callerKeyOf } from '../../core/store/caller-key.ts'
 import { runTxn } from '../../core/store/key-operations.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type ViewRevision, ViewEntries } from '../../core/store/scan/view-revision.ts'
@@ -30,6 +31,7 @@ import type { Store, StoreDefaults } from '../../core/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions, Entry, Key, TxnOperation } from '../../core/api/types.ts'
 import {
   BATCH_LIMIT,
+  CALLER_KEY,
   CLUSTER_ID,
   DESCRIBE_VERBS,
   INVOKE,
@@ -200,6 +202,10 @@ export class RemoteStore extends StoreMethods implements Remote {
   }
 
   // ------------------------------------------------------------------------------------ plugins
+
+  [CALLER_KEY](): string {
+    return callerKeyOf(this.#calls.client, this.#calls.defaults)
+  }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
     return this.#methods?.call(name, this, given)

@@ -47,7 +47,10 @@ export class IteratorLimit {
     waitMs: number,
     signal: Deadline['signal'],
   ): Promise<void> | undefined {
-    if (this.#hasRoom(places)) return void this.#give(places, holder)
+    if (this.#hasRoom(places)) {
+      this.#give(places, holder)
+      return undefined
+    }
     this.wantedAtMs = this.#clock.monotonicMs()
     if (!(waitMs > 0)) return Promise.reject(this.#refusal(places))
     const { promise, resolve } = Promise.withResolvers<void>()

@@ -28,7 +28,8 @@ import { OPTIONS, checkCall, checkDefaults } from '../../core/store/call-options
 import type { Kv } from '../../core/store/kv.ts'
 import type { StoreOperation } from '../../core/store/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../core/store/store-methods.ts'
-import { CONTROL, INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.ts'
+import { callerKeyOf } from '../../core/store/caller-key.ts'
+import { CALLER_KEY, CONTROL, INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../core/store/internal.ts'
 import { EndpointClient } from '../client/client.ts'
 import { dialerOf } from '../client/dialer.ts'
 import { sendWithFailover } from '../client/failover.ts'
@@ -245,6 +246,10 @@ class SharedStore extends StoreMethods {
     const isLongRead = offered?.effect === 'read' && offered.timeoutMs !== undefined
     const isClientWrite = direct === undefined && offered?.effect === 'write'
     return isLongRead ? result : this.#usage.trackCall(result as Promise<unknown>, isClientWrite)
+  }
+
+  [CALLER_KEY](): string {
+    return callerKeyOf(this.#usage, this.#defaults)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {

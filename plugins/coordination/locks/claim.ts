@@ -1,6 +1,7 @@
 /** One ticket in the caller's process, from joining the queue of a lock until it is released or lost. */
 import {
   Backoff,
+  callerKey,
   ConcordError,
   sleep,
   type Key,
@@ -94,6 +95,7 @@ export class Claim {
         token: this.token,
         permits,
         store: this.#ctx.store,
+        caller: callerKey(this.#ctx.store),
         authToken: call.token,
         wake: (state) => this.#setState(state),
       })

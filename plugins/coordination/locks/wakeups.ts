@@ -1,5 +1,5 @@
 /**
- * Tells the waiters of one process of their turn. A connection has few streams, so waiters share them, and of each lock
+ * Tells the waiters of one process of their turn. Each stream costs the node memory and heartbeats, so waiters share them, and of each lock
  * only those that can be next are on a stream at all.
  */
 import { Backoff, sleep, untraced, type Clock, type Key, type Store } from '../../../core/plugin.ts'
@@ -10,6 +10,8 @@ export const HEARTBEAT_MS = 5000
 
 export interface Waiter extends Ticket {
   readonly store: Store
+  /** Equal for stores with the same rights. A stream has its own signal and timeout, so any of them can open it. */
+  readonly caller: string
   /** The caller's token for auth, if it is not that of `store`. */
   readonly authToken: string | undefined
   readonly wake: (state: TicketState) => void
@@ -19,17 +21,17 @@ export interface Waiter extends Ticket {
 class Stream {
   readonly waiters = new Map<Key, Waiter>()
   readonly #clock: Clock
-  readonly #caller: Pick<Waiter, 'store' | 'authToken'>
+  readonly #caller: Pick<Waiter, 'store' | 'caller' | 'authToken'>
   #reading = new AbortController()
   #isScheduled = false
 
-  constructor(clock: Clock, { store, authToken }: Waiter) {
+  constructor(clock: Clock, { store, caller, authToken }: Waiter) {
     this.#clock = clock
-    this.#caller = { store, authToken }
+    this.#caller = { store, caller, authToken }
   }
 
-  accepts({ store, authToken }: Waiter): boolean {
-    const isSameCaller = store === this.#caller.store && authToken === this.#caller.authToken
+  accepts({ caller, authToken }: Waiter): boolean {
+    const isSameCaller = caller === this.#caller.caller && authToken === this.#caller.authToken
     return isSameCaller && this.waiters.size < TICKETS_PER_STREAM
   }
 

@@ -1,0 +1,39 @@
+/** Tells which stores call their node as the same caller. */
+import type { Store, StoreDefaults } from '../api/store.ts'
+import { CALLER_KEY } from './internal.ts'
+
+/** Defaults that say nothing about who calls. */
+const NEUTRAL: ReadonlySet<string> = new Set(['signal', 'timeoutMs'])
+
+const ids = new WeakMap<object, number>()
+let lastId = 0
+
+function idOf(object: object): number {
+  if (!ids.has(object)) ids.set(object, ++lastId)
+  return ids.get(object)!
+}
+
+/**
+ * A text that is equal for views of one store whose defaults differ only in `signal` and `timeoutMs`. Their calls have the
+ * same rights, so they may share a stream. It contains the token of the store: do not log it.
+ */
+export const callerKey = (store: Store): string =>
+  (store as { readonly [CALLER_KEY]?: () => string })[CALLER_KEY]?.() ?? callerKeyOf(store, {})
+
+/**
+ * Options of plugins count like the token, because hooks may derive rights from them. Objects are compared by identity.
+ *
+ * @param origin what a store has in common with all that `with` derives from it.
+ */
+export function callerKeyOf(origin: object, defaults: StoreDefaults): string {
+  const options = Object.entries(defaults)
+    .filter(([name]) => !NEUTRAL.has(name))
+    .map(([name, value]: [string, unknown]) => [name, typeof value, textOf(value)])
+  return JSON.stringify([idOf(origin), options])
+}
+
+function textOf(value: unknown): string {
+  // Symbols with one description may differ.
+  if (typeof value === 'symbol') return String(++lastId)
+  return String(Object(value) === value ? idOf(value as object) : value)
+}
