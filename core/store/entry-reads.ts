@@ -8,8 +8,12 @@ import type { Entry, Key, ReadOptions } from '../api/types.ts'
 /** In the global registry, because a plugin may import another copy of this package. */
 const AS_ENTRIES = Symbol.for('concord.asEntries')
 
-const asEntries = (options: ReadOptions | undefined): ReadOptions =>
-  ({ ...options, [AS_ENTRIES]: true }) as ReadOptions
+function asEntries(options: ReadOptions | undefined): ReadOptions {
+  // An assignment is faster than a computed key after a spread.
+  const marked: ReadOptions & { [AS_ENTRIES]?: true } = { ...options }
+  marked[AS_ENTRIES] = true
+  return marked
+}
 
 /** Whether one of the functions below has made these options. */
 export const wantsEntries = (options: object): boolean => AS_ENTRIES in options

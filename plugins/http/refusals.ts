@@ -30,7 +30,7 @@ export function sendError(
   reply: FastifyReply,
 ): FastifyReply {
   const problem = toClientProblem(owner, error)
-  owner.requestEvents.refused(request, configOf(request)?.name, problem.code)
+  owner.requestEvents.refused(request, routeNameOf(request), problem.code)
   const hint = problem.code === 'UNAUTHORIZED' ? authenticationHint(request.headers) : undefined
   const message = hint === undefined ? problem.message : `${problem.message}. ${hint}`
   // While the node closes, the next request of the client should go to another node.
@@ -67,6 +67,9 @@ export interface RouteConfig {
 /** Undefined if the request matches no route. */
 const configOf = ({ routeOptions }: FastifyRequest): RouteConfig | undefined =>
   routeOptions?.config as RouteConfig | undefined
+
+/** Undefined if the request matches no route, or a public one. */
+export const routeNameOf = (request: FastifyRequest): string | undefined => configOf(request)?.name
 
 /** Whether the client gets errors as events: the route streams events, and the client accepts them. */
 export const isForEvents = (request: FastifyRequest): boolean =>

@@ -1,5 +1,5 @@
 /** Telemetry of requests: their spans, their sizes, and refusals before they became calls of the store. */
-import type { FastifyReply, FastifyRequest, onRequestHookHandler, onResponseHookHandler } from 'fastify'
+import type { FastifyReply, FastifyRequest, onRequestHookHandler } from 'fastify'
 import type {
   ErrorCode,
   FollowedRequest,
@@ -71,12 +71,16 @@ export class RequestEvents {
     })
   }
 
-  readonly answered: onResponseHookHandler = ({ body, method }, reply, done) => {
-    if (this.#answered.isWanted && !this.#streams.has(reply.raw)) {
-      const sentBytes = method === 'HEAD' ? 0 : Number(reply.getHeader('content-length') ?? 0)
-      this.#answered.emit({ receivedBytes: lengthOf(body), sentBytes })
-    }
-    done()
+  /** Whether the size of a response has a listener now. */
+  get wantsAnswers(): boolean {
+    return this.#answered.isWanted
+  }
+
+  /** Measures a response that has been sent, unless `stream` does. */
+  answered({ body, method }: FastifyRequest, reply: FastifyReply): void {
+    if (this.#streams.has(reply.raw)) return
+    const sentBytes = method === 'HEAD' ? 0 : Number(reply.getHeader('content-length') ?? 0)
+    this.#answered.emit({ receivedBytes: lengthOf(body), sentBytes })
   }
 }
 
@@ -115,7 +119,7 @@ export class RequestSpans {
 
   /** The body of a request arrives outside of the async context in which the request began. */
   run<R>(request: FastifyRequest, work: () => R): R {
-    const span = this.#requests.get(request)
+    const span = this.#tracer && this.#requests.get(request)
     return span === undefined ? work() : span.run(work)
   }
 

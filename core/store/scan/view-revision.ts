@@ -10,10 +10,12 @@ export interface ViewRevision {
 const NOTED_IN = Symbol('viewRevision')
 
 /** Options of a read that also stores in `viewRevision` the revision at which its result is valid. */
-export const notingRevision = <O extends object>(options: O, viewRevision: ViewRevision): O => ({
-  ...options,
-  [NOTED_IN]: viewRevision,
-})
+export function notingRevision<O extends object>(options: O, viewRevision: ViewRevision): O {
+  // An assignment is faster than a computed key after a spread.
+  const noting: { [NOTED_IN]?: ViewRevision } = { ...options }
+  noting[NOTED_IN] = viewRevision
+  return noting as O
+}
 
 /** Stores the revision, if `notingRevision` made the options. */
 export function noteRevision(options: object, revision: Revision): void {

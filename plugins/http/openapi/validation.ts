@@ -90,7 +90,11 @@ export function validatorFor(route: Route): RouteValidator {
   const booleans = booleansIn(route.query)
   return {
     text(givenParams, givenQuery) {
-      const validated = { params: { ...(givenParams as object) }, query: { ...(givenQuery as object) } }
+      // Spreading the router's object is slow. The query needs it, because a client may name a parameter `__proto__`.
+      const validated = {
+        params: Object.assign({}, givenParams as ValidatedParams['params']),
+        query: { ...(givenQuery as object) },
+      }
       for (const name of booleans) readBoolean(validated.query, name)
       params(validated.params)
       query(validated.query)

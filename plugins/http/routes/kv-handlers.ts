@@ -2,7 +2,6 @@
 import {
   answer,
   ConcordError,
-  type Entry,
   getAsEntry,
   notingRevision,
   type ReadOptions,
@@ -62,12 +61,14 @@ export async function remove(call: RouteCall): Promise<unknown> {
 
 export async function get(call: RouteCall): Promise<unknown> {
   const withTtl = call.query['with_ttl'] === true
-  const { result: entry, headers: about } = await found<Entry>(call, (key, given) => {
-    const options = { ...given, ...call.memory.options }
-    return withTtl ? call.store.getEntry(key, options) : getAsEntry(call.store, key, options)
-  })
+  const key = keyOf(call)
+  const moment: Moment = { revision: undefined }
+  const options = Object.assign(readOptionsOf(call, moment), call.memory.options)
+  const entry = await (withTtl ? call.store.getEntry(key, options) : getAsEntry(call.store, key, options))
+  const headers = headersAt(moment)
+  if (entry === undefined) throw keyNotFound(headers)
   const { revision: changed, value } = entry
-  const headers = { ...about, 'concord-mod-revision': String(changed) }
+  headers['concord-mod-revision'] = String(changed)
   if (withTtl) {
     // The remaining seconds differ in every response, so it has no ETag.
     const json = jsonObject([
@@ -78,30 +79,24 @@ export async function get(call: RouteCall): Promise<unknown> {
   }
   const raw = rawBody(() => call.memory.open(value), call.headers['accept'] as string | undefined)
   const etag = etagOf(changed, raw?.form)
+  headers['etag'] = etag
   if (isUnchanged(call, etag))
-    return answer({ status: 304, headers: { ...headers, etag }, raw: { type: 'application/json', body: '' } })
-  return raw === undefined
-    ? answer({ headers: { ...headers, etag }, json: `{"value":${valueText(value)}}` })
-    : answer({ headers: { ...headers, etag }, raw })
+    return answer({ status: 304, headers, raw: { type: 'application/json', body: '' } })
+  return answer(raw === undefined ? { headers, json: `{"value":${valueText(value)}}` } : { headers, raw })
 }
 
-interface Found<T> {
-  readonly result: T
-  readonly headers: Readonly<Record<string, string>>
+/** Gets the revision at which the result of a read is valid. */
+interface Moment {
+  revision: Revision | undefined
 }
 
-/** @param read resolves with undefined if the key is absent. */
-async function found<T>(
-  call: RouteCall,
-  read: (key: string, options: ReadOptions) => Promise<T | undefined>,
-): Promise<Found<T>> {
-  const minRevision = call.query['min_revision'] as number | undefined
-  const moment: { revision: Revision | undefined } = { revision: undefined }
-  const result = await read(keyOf(call), notingRevision({ minRevision }, moment))
-  const headers = { 'concord-revision': String(moment.revision) }
-  if (result === undefined) throw new HttpError('NOT_FOUND', 'Key not found', { headers })
-  return { result, headers }
-}
+const readOptionsOf = ({ query }: RouteCall, moment: Moment): ReadOptions =>
+  notingRevision({ minRevision: query['min_revision'] as number | undefined }, moment)
+
+const headersAt = ({ revision }: Moment): Record<string, string> => ({ 'concord-revision': String(revision) })
+
+const keyNotFound = (headers: Record<string, string>): HttpError =>
+  new HttpError('NOT_FOUND', 'Key not found', { headers })
 
 export async function touch(call: RouteCall): Promise<unknown> {
   const { ttl: seconds } = call.body as { ttl: number }
@@ -111,7 +106,11 @@ export async function touch(call: RouteCall): Promise<unknown> {
 }
 
 export async function ttlOf(call: RouteCall): Promise<unknown> {
-  const { result: ttl, headers } = await found(call, (key, options) => call.store.ttl(key, options))
+  const key = keyOf(call)
+  const moment: Moment = { revision: undefined }
+  const ttl = await call.store.ttl(key, readOptionsOf(call, moment))
+  const headers = headersAt(moment)
+  if (ttl === undefined) throw keyNotFound(headers)
   return answer({ headers, data: { ttl } })
 }
 

@@ -88,7 +88,7 @@ export class Call implements RouteCall {
     if (this.#memory !== undefined) return this.#memory
     const memory = (this.#memory = this.#owner.memoryFor(this.#request))
     if (this.#response.closed) memory.close()
-    else this.#response.once('close', () => memory.close())
+    else this.#response.on('close', () => memory.close())
     return memory
   }
 
@@ -162,7 +162,8 @@ const BEARER = /^bearer +(\S+)$/i
  * recipient, such as a proxy, and is ignored.
  */
 export function tokenOf(headers: RouteCall['headers']): string | undefined {
-  const bearer = BEARER.exec((headers['authorization'] as string | undefined) ?? '')
+  const authorization = headers['authorization'] as string | undefined
+  const bearer = authorization === undefined ? null : BEARER.exec(authorization)
   if (bearer !== null) return bearer[1]
   const key = headers['x-api-key']
   // Clients of the original Concord write `api_` before the token.

@@ -149,13 +149,14 @@ function addRoute(
 ): void {
   const validator = validatorFor(route)
   const url = urlOf(route)
+  const offersEvents = route.responses[200]?.streams?.includes(EVENTS) === true
+  const isAuthorizedHere = accessFor(route.permission) !== undefined
   const answer = async (request: FastifyRequest, reply: FastifyReply): Promise<unknown> => {
-    if (isForEvents(request) && hasReceivedEnd(request)) return reply.code(204).send()
+    if (offersEvents && isForEvents(request) && hasReceivedEnd(request)) return reply.code(204).send()
     if (route.hasStream === true) reply.header('connection', 'close')
     const { params, query } = validator.text(request.params, request.query)
     const body = route.hasStream === true ? undefined : bodyOf(route, request)
     if (!isUint8Array(body)) validator.body(body)
-    const isAuthorizedHere = accessFor(route.permission) !== undefined
     const caller = isAuthorizedHere ? await owner.authorize(route, tokenOf(request.headers)) : undefined
     if (isForLeader({ query })) await owner.sendToLeader(route, tokenOf(request.headers), request.url)
     const upload = route.hasStream === true ? uploadOf(request, reply, owner.clock) : undefined
@@ -171,20 +172,20 @@ function addRoute(
     }
     const open: OpenStream = (raw) =>
       counted(openStream(request, reply)({ ...raw, body: whileAuthorized(caller, raw.body) }))
-    const sent = sendResult(reply, result, open, (parts) => {
+    sendResult(reply, result, open, (parts) => {
       owner.requestEvents.stream(request, reply)
       return counted(partsStream(parts, owner.clock))
     })
     if (!isStreamed) call.countUnsent()
-    return sent
+    // `reply` is a thenable that waits for the end of the response. Without it fastify would send an empty one.
+    return reply.sent ? undefined : reply
   }
   app.route({
     method: route.method,
     url,
     onRequest: route.permission === 'public' ? [] : [...spans.begin(url), limit],
-    ...(route.permission !== 'public' && { onResponse: owner.requestEvents.answered }),
     config: {
-      hasEvents: route.responses[200]?.streams?.includes(EVENTS),
+      hasEvents: offersEvents,
       name: route.permission === 'public' ? undefined : `${route.method} ${route.path}`,
     } satisfies RouteConfig as object,
     handler: (request, reply) => spans.run(request, () => answer(request, reply)),

@@ -25,9 +25,9 @@ export function clientKeyBy(idOf: TokenIdOf | undefined): ClientKey {
 
 /** For IPv6 the first 64 bits: a client that has one address of such a network usually has all of them. */
 export function networkOf(ip: string): string {
+  if (!ip.includes(':')) return ip
   const mapped = /^::ffff:(\d+(\.\d+){3})$/i.exec(ip)
   if (mapped !== null) return mapped[1]!
-  if (!ip.includes(':')) return ip
   const [before, after] = ip.split('::').map((groups) => groups.split(':').filter((group) => group !== ''))
   const zeros = 8 - before!.length - (after ?? []).length
   const groups = [...before!, ...Array.from({ length: zeros }, () => '0'), ...(after ?? [])]

@@ -17,7 +17,7 @@ const lingering = new WeakSet<Socket>()
 /** Whether what arrives on this connection is discarded. */
 export const isLingering = (socket: Socket): boolean => lingering.has(socket)
 
-/** Called for every response: if the server closes the connection after it, the close lingers. */
+/** For a request with a body: if the server closes the connection after the response, the close lingers. */
 export function lingerAfter(request: IncomingMessage, response: ServerResponse, clock: Clock): void {
   if (request.httpVersionMajor >= 2) return
   response.once('prefinish', () => {

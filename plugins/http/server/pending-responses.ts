@@ -8,9 +8,20 @@ import type { ServerResponse } from 'node:http'
 /** A closing node does not wait for a client that reads nothing of its response for this long. */
 const READ_TIMEOUT_MS = 2000
 
+const STATE = Symbol('pendingResponse')
+
+interface State {
+  readonly response: Tracked
+  /** Its position in the list. */
+  at: number
+  isCounted: boolean
+}
+
+type Tracked = ServerResponse & { [STATE]?: State | undefined }
+
 export class PendingResponses {
-  /** The value is true if `count` was called for the response. */
-  readonly #responses = new Map<ServerResponse, boolean>()
+  /** In no order. Not a `Map`, which allocates a new table whenever it becomes empty: for most requests. */
+  readonly #pending: State[] = []
   #counted = 0
   #onEmpty: (() => void) | undefined
 
@@ -19,34 +30,42 @@ export class PendingResponses {
     return this.#counted
   }
 
-  begin(response: ServerResponse): void {
-    this.#responses.set(response, false)
+  begin(response: Tracked): void {
+    const state = { response, at: this.#pending.length, isCounted: false }
+    this.#pending.push(state)
+    response[STATE] = state
     if (this.#onEmpty !== undefined) limitReadTime(response)
-    response.once('close', () => {
-      if (this.#responses.get(response) === true) this.#counted--
-      this.#responses.delete(response)
-      if (this.#responses.size === 0) this.#onEmpty?.()
-    })
+    response.on('close', () => this.#end(state))
+  }
+
+  #end(state: State): void {
+    if (this.#pending[state.at] !== state) return
+    this.uncount(state.response)
+    state.response[STATE] = undefined
+    const last = this.#pending.pop()!
+    last.at = state.at
+    if (last !== state) this.#pending[last.at] = last
+    if (this.#pending.length === 0) this.#onEmpty?.()
   }
 
   /** A response that has already ended, because its client disconnected, is not counted. */
-  count(response: ServerResponse): void {
-    if (this.#responses.get(response) !== false) return
-    this.#responses.set(response, true)
+  count({ [STATE]: state }: Tracked): void {
+    if (state?.isCounted !== false) return
+    state.isCounted = true
     this.#counted++
   }
 
-  /** For a streaming response, which does not compete with other requests. */
-  uncount(response: ServerResponse): void {
-    if (this.#responses.get(response) !== true) return
-    this.#responses.set(response, false)
+  /** Excludes a streaming response from the limit on requests. */
+  uncount({ [STATE]: state }: Tracked): void {
+    if (state?.isCounted !== true) return
+    state.isCounted = false
     this.#counted--
   }
 
   /** Resolves when all clients have read their responses, or have stopped reading. */
   async finish(): Promise<void> {
-    if (this.#responses.size === 0) return
-    for (const response of this.#responses.keys()) limitReadTime(response)
+    if (this.#pending.length === 0) return
+    for (const { response } of this.#pending) limitReadTime(response)
     await new Promise<void>((resolve) => {
       this.#onEmpty = resolve
     })

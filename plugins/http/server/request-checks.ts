@@ -5,16 +5,25 @@ import { ConcordError, quote } from '../../../core/plugin.ts'
 import type { AppOwner } from './app.ts'
 import { isLingering, lingerAfter } from './lingering-close.ts'
 import { HttpError } from '../problem.ts'
+import { routeNameOf } from '../refusals.ts'
 
 /** Checks that come before everything else, also for requests without a route. */
-export function watchRequests(app: FastifyInstance, { pendingResponses, clock }: AppOwner): void {
+export function watchRequests(
+  app: FastifyInstance,
+  { pendingResponses, clock, requestEvents }: AppOwner,
+): void {
   app.addHook('onRequest', (request, reply, done) => {
     // The connection has had its last response.
     if (isLingering(request.raw.socket)) return
     pendingResponses.begin(reply.raw)
-    lingerAfter(request.raw, reply.raw, clock)
+    if (hasBody(request)) lingerAfter(request.raw, reply.raw, clock)
+    // fastify's hook for sent responses costs every request much more, also while the event has no listener.
+    reply.raw.on('finish', () => {
+      if (requestEvents.wantsAnswers && routeNameOf(request) !== undefined)
+        requestEvents.answered(request, reply)
+    })
     // Errors, values and streams have other forms for another `Accept`. A cache has to revalidate every time.
-    reply.headers({ vary: 'Accept', 'cache-control': 'no-cache' })
+    reply.header('vary', 'Accept').header('cache-control', 'no-cache')
     if (hasTwoHosts(request)) return done(new HttpError('INVALID_REQUEST', 'Host: expected one, found two'))
     if (isReadAlready(request)) return done(new HttpError('INVALID_REQUEST', READ_ALREADY))
     if (!isQueryEncoded(request.url)) return done(new HttpError('INVALID_REQUEST', QUERY_NOT_ENCODED))
@@ -26,12 +35,18 @@ export function watchRequests(app: FastifyInstance, { pendingResponses, clock }:
 export function refuseOtherHosts(app: FastifyInstance, { config: { allowedHosts } }: AppOwner): void {
   if (allowedHosts === undefined) return
   const allowed = new Set(allowedHosts.map((name) => name.toLowerCase()))
+  // Most requests have the same header as the one before.
+  let lastAllowed = ''
   app.addHook('onRequest', ({ headers: { host = '' } }, _reply, done) => {
+    if (host === lastAllowed) return done()
     const name = host
       .toLowerCase()
       .replace(/:\d*$/, '')
       .replace(/^\[(.*)\]$/, '$1')
-    if (name === '' || allowed.has(name) || isIP(name) !== 0) return done()
+    if (name === '' || allowed.has(name) || isIP(name) !== 0) {
+      lastAllowed = host
+      return done()
+    }
     const text = `Host: found ${quote(host)}, expected an IP address, or a name in plugins.http.allowedHosts`
     done(new ConcordError('FORBIDDEN', text))
   })
@@ -83,10 +98,10 @@ const READ_ALREADY =
   'the application has read the body, such as by a parser of JSON: mount the handler before it'
 
 /** In the application's own server: the route would wait for the body forever. */
-function isReadAlready({ raw, headers }: FastifyRequest): boolean {
-  const hasBody = headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > 0
-  return hasBody && raw.readableEnded
-}
+const isReadAlready = (request: FastifyRequest): boolean => hasBody(request) && request.raw.readableEnded
+
+const hasBody = ({ headers }: FastifyRequest): boolean =>
+  headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > 0
 
 const QUERY_NOT_ENCODED = 'the query is not percent-encoded UTF-8; a % itself is written %25'
 

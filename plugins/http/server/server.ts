@@ -33,6 +33,7 @@ import { txnRoute } from '../routes/txn-route.ts'
 import { createApp } from './app.ts'
 import { type ClientKey, clientKeyBy, type TokenIdOf } from './client-key.ts'
 import { ConnectionLimit } from './connection-limit.ts'
+import { keepTicksFast } from './fast-ticks.ts'
 import { answerUnreadable, Listeners } from './listeners.ts'
 import { PendingResponses } from './pending-responses.ts'
 import { StoppedServers } from './stopped-servers.ts'
@@ -44,6 +45,8 @@ const TLS_CHECK_MS = 2000
 
 export class Server {
   readonly service: HttpService
+  /** Never read: it only has to live as long as the server. */
+  readonly fastTicks: object
   readonly #ctx: Context
   readonly #config: HttpConfig
   readonly #peers: Peers
@@ -66,6 +69,7 @@ export class Server {
     this.#ctx = ctx
     this.#config = config
     this.#peers = peers
+    this.fastTicks = keepTicksFast(ctx.clock)
     const auth = ctx.plugin('auth', { optional: true })
     this.#idOf = auth && ((token) => auth.idOf(token))
     this.#requestEvents = new RequestEvents(ctx.telemetry, this.#idOf)

@@ -2,8 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { definePlugin } from '../../../core/plugin.ts'
+import { definePlugin, type PluginTelemetry } from '../../../core/plugin.ts'
 import { api } from '../../support/http-api.ts'
+import { until } from '../../support/until.ts'
 
 const REQUESTS: readonly [reported: string, method: string, path: string, body?: object][] = [
   ['put', 'PUT', '/kv/a', { value: 1 }],
@@ -43,4 +44,29 @@ test('each route for keys is reported once, as its method of the store', async (
     reported,
     REQUESTS.map(([operation]) => operation),
   )
+})
+
+test('a listener that is added after the start gets the size of each response, also of a refusal', async (t) => {
+  let telemetry: PluginTelemetry | undefined
+  const listener = definePlugin({
+    name: 'listener',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: (ctx) => void (telemetry = ctx.telemetry),
+  })
+  const { call, url } = await api(t, {}, { use: [listener], plugins: { listener: true } as object })
+  await call('GET', '/api/v1/kv/a')
+  const sizes: [received: number, sent: number][] = []
+  telemetry!.on('request.answered', ({ receivedBytes, sentBytes }) => sizes.push([receivedBytes, sentBytes]))
+  for (const unreported of ['/livez', '/no-route']) await (await fetch(url + unreported)).text()
+  const put = await call('PUT', '/api/v1/kv/a', { body: { value: 1 } })
+  const get = await call('GET', '/api/v1/kv/a')
+  const refused = await call('GET', '/api/v1/kv?key=%')
+  assert.equal(refused.status, 400)
+  await until('three events', () => sizes.length >= 3)
+  assert.deepEqual(sizes, [
+    ['{"value":1}'.length, put.text.length],
+    [0, get.text.length],
+    [0, refused.text.length],
+  ])
 })

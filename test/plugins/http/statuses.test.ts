@@ -41,6 +41,26 @@ test('an error code of a later version is 500', () => {
   assert.equal(problemOf(later)?.status, 500)
 })
 
+test('responses that end in any order are awaited until the last one', async () => {
+  const pendingResponses = new PendingResponses()
+  const limited: number[] = []
+  const responses = [0, 1, 2, 3].map((id) => {
+    const response = Object.assign(new EventEmitter(), {
+      setTimeout: () => limited.push(id),
+    }) as unknown as ServerResponse
+    pendingResponses.begin(response)
+    pendingResponses.count(response)
+    return response
+  })
+  for (const id of [0, 3, 3]) responses[id]!.emit('close')
+  assert.equal(pendingResponses.counted, 2)
+  const finished = pendingResponses.finish()
+  assert.deepEqual(new Set(limited), new Set([1, 2]))
+  for (const id of [2, 1]) responses[id]!.emit('close')
+  await finished
+  assert.equal(pendingResponses.counted, 0)
+})
+
 test('a request that disconnects before being counted is not awaited', async () => {
   const pendingResponses = new PendingResponses()
   const response = new EventEmitter() as ServerResponse
