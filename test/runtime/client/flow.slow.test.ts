@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { type Config, type Remote, type Shared, connect, open } from '../../../runtime/index.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { openParty } from '../shared/parties.ts'
 
@@ -59,3 +60,17 @@ for (const [kind, connectTo] of Object.entries(KINDS)) {
     assert.equal((await held[0]!.toArray()).length, 4999)
   })
 }
+
+test('a query of many pages keeps its moment while the loop takes minutes for one page', async (t) => {
+  const clock = stopSystemClock(t)
+  const db = await KINDS['the socket']!(t, await temporary(t))
+  atEnd(t, () => db.close())
+  const value = 'x'.repeat(2000)
+  await all(2000, (at) => db.put(`k/${1000 + at}`, value))
+  const query = db.query()
+  await query.next()
+  await db.put('k/2999', 'new')
+  for (let minutes = 0; minutes < 3; minutes++) await clock.advance(60_000)
+  const rest = await query.toArray()
+  assert.deepEqual([rest.length, rest.at(-1)!.value], [1999, value])
+})
