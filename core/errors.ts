@@ -81,7 +81,7 @@ export const ERROR_CODES = {
   CHANGE_REFUSED: later,
   /** The node is starting, has not joined a cluster or caught up, or needs a member that does not respond. */
   NOT_READY: later,
-  /** A queue of the node, or its budget for reads, is full. Slow down. */
+  /** A queue of the node or of a client, or the budget for reads, is full. Slow down. */
   OVERLOADED: later,
   /** Other callers kept changing the key until the deadline, or another backup is in progress. */
   CONFLICT: later,

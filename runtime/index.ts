@@ -66,7 +66,8 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
  * with a `requestId`, and any call that certainly had no effect are retried there within their own deadline, and eventual
  * reads of keys are spread over all nodes. A list may also have directories, as absolute paths or starting with `./` or `../`.
  *
- * With `lazy: true` it resolves without a node, and its calls report what only a node can tell, such as a refused token.
+ * With `lazy: true` it resolves without a node, and rejects only for an invalid target, option or config. The other errors
+ * below then reject its calls, which wait for a node within their deadlines.
  *
  * @throws `CANNOT_CONNECT` - the directory or its data does not exist, no node runs there, it does not respond, or this
  *   process may not access it; the message says which. `retryable` if a node may still be starting.

@@ -8,8 +8,8 @@
  *   read.
  * - `UNAUTHORIZED`, `FORBIDDEN`: the token is missing or unknown, or has no permission to read these keys.
  * - `PLUGIN_FAILED`: a regular expression is text, and the package `re2js` is not installed.
- * - `SNAPSHOT_TOO_OLD`: during a long read, writes have replaced more than `limits.iteratorBytes`, or the reader has
- *   requested no entry for a minute; in key order, pass `details.cursor` as `after` to continue.
+ * - `SNAPSHOT_TOO_OLD`: during a long read, writes have replaced more than `limits.iteratorBytes`, or on `open()` the
+ *   reader has requested no entry for a minute; in key order, pass `details.cursor` as `after` to continue.
  * - `TIMEOUT` and other errors of the store: see their `outcome`. Streams have no deadline.
  */
 import type { CallOptions, Consistency, Entry, GuardedOptions, Key, Revision } from '../../core/plugin.ts'

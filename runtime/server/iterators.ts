@@ -84,7 +84,7 @@ export class Iterators {
     }
     this.#open.set(id, opened)
     this.#memories.add(memory)
-    this.#watch(id, opened)
+    this.#park(id, opened)
     return id
   }
 
@@ -123,7 +123,7 @@ export class Iterators {
       throw error
     } finally {
       open.isReading = false
-      this.#watch(id as number, open)
+      this.#park(id as number, open)
     }
   }
 
@@ -159,7 +159,8 @@ export class Iterators {
     for (const id of this.#open.keys()) this.close(id)
   }
 
-  #watch(id: number, open: Open): void {
+  /** Until its next page is requested, the iterator may be closed for its memory or its place. */
+  #park(id: number, open: Open): void {
     if (this.#open.get(id) !== open) return
     open.memory.park((error) => this.#evict(id, error))
     if (open.ahead === undefined) this.#closeIfUnused(id, open)
@@ -174,7 +175,7 @@ export class Iterators {
     })
   }
 
-  /** Entries get the error of an idle iterator instead, with which clients report their cursor. */
+  /** Keeps the error only for a stream: entries get `SNAPSHOT_TOO_OLD` from `next`, to which clients add their cursor. */
   #evict(id: number, error: ConcordError): void {
     const isStream = this.isStream(id)
     this.close(id)
