@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Store } from '../../../runtime/index.ts'
 import { memoryNode } from '../../support/node.ts'
 import { seeds } from '../../support/seeds.ts'
 import { CONFIG, type Kind, OPEN, SOCKET } from './kinds.ts'
@@ -37,7 +36,7 @@ test('a store that drops the TTL of a put fails, with the step and the command t
     async start() {
       const db = await memoryNode(t, CONFIG)
       const put = db.put.bind(db)
-      db.put = ((key, value, { ttl: _, ...options } = {}) => put(key, value, options)) satisfies Store['put']
+      db.put = (key, value, options) => put(key, value, { ...options, ttl: undefined })
       return {
         db,
         disturbances: [{ name: 'nothing', replacesStore: false, interrupts: [], run: async () => {} }],

@@ -35,6 +35,7 @@ const COPIES: Readonly<Record<string, number>> = {
   snapshot: 1,
   local: 1,
   'a burst of writes, in the order of their calls': 1,
+  'many listings at once': 1,
   status: 1,
   'refused calls': 1,
 }

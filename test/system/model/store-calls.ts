@@ -197,8 +197,10 @@ export const STORE_CALLS: Calls = {
   },
 
   'putIf by value'(draw) {
-    const [key, value] = [draw.key(), draw.value()]
-    return ifValue(draw, { op: 'put', key, value }, (db, options) => db.putIf(key, value, options))
+    const [key, value, ttl] = [draw.key(), draw.value(), draw.pick([draw.ttl(), undefined])]
+    return ifValue(draw, { op: 'put', key, value, ttl }, (db, options: object) =>
+      db.putIf(key, value, { ...options, ttl } as never),
+    )
   },
 
   'deleteIf by value'(draw) {
@@ -290,6 +292,15 @@ export const STORE_CALLS: Calls = {
         operations.flatMap(({ key, value }) =>
           model.commit([{ op: value < 6 ? 'put' : 'increment', key, value }]),
         ),
+      isAlone: true,
+    }
+  },
+
+  'many listings at once'(draw) {
+    const prefixes = Array.from({ length: 20 }, draw.group)
+    return {
+      run: (db) => Promise.all(prefixes.map((prefix) => db.entries({ prefix }).toArray())),
+      expect: (model) => prefixes.map((prefix) => model.list(prefix).map(entryOf)),
       isAlone: true,
     }
   },
