@@ -105,8 +105,9 @@ export class Model {
     return found.sort((a, b) => compareKeys(a.key, b.key))
   }
 
-  count(counter: string, used: number): void {
-    if (used === 0) this.counters.delete(counter)
+  /** @param used undefined removes the counter. */
+  count(counter: string, used: number | undefined): void {
+    if (used === undefined) this.counters.delete(counter)
     else this.counters.set(counter, used)
     this.#effects++
   }

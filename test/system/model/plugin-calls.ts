@@ -53,8 +53,11 @@ function limiting(draw: Draw, cost: number): Call {
       const before = model.counters.get(counter) ?? 0
       const ok = cost < 0 || before + Math.max(1, cost) <= LIMIT
       const used = ok ? Math.max(0, before + cost) : before
-      if (used !== before) model.count(counter, used)
-      return { ok, remaining: LIMIT - used, resetMs: used === 0 ? 0 : between(1, DAY * 1000), used }
+      const isChange = ok && (cost > 0 || (cost < 0 && model.counters.has(counter)))
+      // A fixed window goes on when all its units were given back.
+      if (isChange) model.count(counter, used > 0 || algorithm === 'fixed-window' ? used : undefined)
+      const resetMs = model.counters.has(counter) ? between(1, DAY * 1000) : 0
+      return { ok, remaining: LIMIT - used, resetMs, used }
     },
   )
 }
@@ -208,7 +211,7 @@ export const PLUGIN_CALLS: Calls = {
       (db) => db.resetLimit(key, options),
       (model) => {
         const counters = [...model.counters.keys()].filter((counter) => counter.startsWith(`${key} `))
-        for (const counter of counters) model.count(counter, 0)
+        for (const counter of counters) model.count(counter, undefined)
         return counters.length > 0
       },
     )
