@@ -344,7 +344,8 @@ function copyFor(key: Key, value: Value): Value {
 
 /** Computes the sum like the machine, which computes it again when the transaction is applied. */
 function sumOf(key: Key, current: unknown, by: number | bigint): number | bigint {
-  const base = current ?? (typeof by === 'bigint' ? 0n : 0)
+  const zero = typeof by === 'bigint' ? 0n : 0
+  const base = current === undefined ? zero : current
   const isNumber = typeof base === 'number' || typeof base === 'bigint'
   const sum = isNumber ? add(base, by, Infinity) : 'not-a-number'
   if (typeof sum !== 'string') return sum

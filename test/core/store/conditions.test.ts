@@ -330,3 +330,10 @@ test('a transaction checks its keys, and its increments follow the rules of incr
     assert.equal((await rejection(db.txn((tx) => tx.get(key as string)))).code, 'INVALID_KEY')
   }
 })
+
+test('tx.increment rejects for a key that holds null, as for any other value that is no number', async (t) => {
+  const db = await memoryNode(t)
+  await db.put('n', null)
+  const code = await db.txn((tx) => tx.increment('n').catch((error: { code: string }) => error.code))
+  assert.deepEqual([code, await db.get('n')], ['INVALID_VALUE', null])
+})
