@@ -166,11 +166,15 @@ export class Connection implements Link {
     })
   }
 
-  /** A request without a deadline could keep its room for ever. */
+  /**
+   * A request without a deadline could keep its room for ever. A watch begins when its request arrives, so later writes must
+   * not pass it.
+   */
   #windowOf({ head, isWrite, deadlineMs }: ClientRequest): SendWindow | undefined {
     if (deadlineMs === Infinity) return undefined
     if (isWrite) return this.#writes
-    return RELEASING.has(head.method) ? undefined : this.#reads
+    const offered = head.method === 'operation' ? this.hello.operations?.[String(head['name'])] : undefined
+    return RELEASING.has(head.method) || offered?.isResumable === true ? undefined : this.#reads
   }
 
   /** @throws like `Outbox.send`. */

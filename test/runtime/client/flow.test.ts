@@ -192,3 +192,21 @@ test('an iterator whose first page arrives after its caller gave up is closed', 
   await assert.rejects(db.entries({ signal: abort.signal }).next(), { name: 'AbortError' })
   assert.equal(await until('it is closed', () => closed), 7)
 })
+
+test('a watch begins at its call, also while reads fill their window', async (t) => {
+  const dir = await temporary(t)
+  await fileNode(t, dir, { timeoutMs: 60_000, plugins: { 'event-stream': true } })
+  const db = await clientOf(t, join(dir, 'data'))
+  const firstKey = async (watch: ReturnType<Store['watch']>): Promise<string | undefined> => {
+    for await (const { changes } of watch) if (changes.length > 0) return changes[0]!.key
+    return undefined
+  }
+  const { revision } = await db.put('before', 0)
+  const reads = times(2100, () => db.get('k', { minRevision: revision + 1 }))
+  const readAtOnce = firstKey(db.watch())
+  const readLater = db.watch()
+  await db.put('k', 1)
+  await Promise.all(reads)
+  await db.put('later', 2)
+  assert.deepEqual([await readAtOnce, await firstKey(readLater)], ['k', 'k'])
+})
