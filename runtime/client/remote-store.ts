@@ -221,7 +221,8 @@ export class RemoteStore extends StoreMethods implements Remote {
       const { sending, call } = this.#buildRequest(name, method, input)
       stream.endWith(call.signal)
       if (this.#offered(name, method).isResumable === true) {
-        const position = new StreamPosition(sending.values![0] as StreamInput, await calledAt?.take())
+        const revision = calledAt?.take()
+        const position = new StreamPosition(sending.values![0] as StreamInput, revision && (await revision))
         const resumable = new ResumableStream(this.#calls, sending, { ...call, signal }, position)
         const records = await resumable.open()
         return { source: async () => records }

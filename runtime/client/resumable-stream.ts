@@ -69,9 +69,11 @@ export class ResumableStream {
     this.#outage = new Outage(calls.client.clock, position)
   }
 
-  /** Rejects when the stream cannot be opened the first time. */
+  /** Rejects when the stream cannot be opened the first time. Awaits nothing before it sends, so that later writes follow it. */
   async open(): Promise<AsyncGenerator<unknown, void, undefined>> {
-    return this.#records(await this.#opened(this.#call.deadlineMs))
+    const first = await this.#opened(this.#call)
+    this.#link = first.from
+    return this.#records(first)
   }
 
   async *#records(first: Reply): AsyncGenerator<unknown, void, undefined> {
@@ -92,7 +94,11 @@ export class ResumableStream {
   /** One attempt to open the stream again. */
   async *#reopened(): AsyncGenerator<unknown, Reply, undefined> {
     const calls = this.#calls
-    const opening = this.#opened(calls.client.nowMs() + this.#timeoutMs)
+    const call = { ...this.#call, deadlineMs: calls.client.nowMs() + this.#timeoutMs }
+    const opening = calls.client.link(call).then((link) => {
+      this.#link = link
+      return this.#opened(call)
+    })
     let reply: Reply | undefined
     try {
       reply = yield* this.#outage.during(opening)
@@ -108,15 +114,12 @@ export class ResumableStream {
     }
   }
 
-  async #opened(deadlineMs: number): Promise<Reply> {
-    const { client } = this.#calls
-    const call = { ...this.#call, deadlineMs }
+  async #opened(call: Call): Promise<Reply> {
     const ask = (hasHeartbeats: boolean): Promise<Reply> => {
       const beatMs = Math.min(this.#position.heartbeatMs ?? Infinity, HEARTBEAT_MS)
       this.#silenceMs = hasHeartbeats ? beatMs + SILENCE_MS : Infinity
       return this.#calls.send({ ...this.#sending, values: [this.#position.input(hasHeartbeats)], call })
     }
-    this.#link = await client.link(call)
     try {
       return await ask(true)
     } catch (error) {
@@ -227,10 +230,10 @@ export class CallRevision {
   }
 
   /**
-   * To be called by the first `next`, before it awaits anything. Resolves with undefined when the stream is opened in the turn of
+   * To be called by the first `next`, before it awaits anything. Returns undefined when the stream is opened in the turn of
    * its call; rejects when the node could not be reached.
    */
-  async take(): Promise<Revision | undefined> {
+  take(): Promise<Revision | undefined> | undefined {
     if (this.#isSent) return this.#answer
     this.#opened.abort()
     return undefined

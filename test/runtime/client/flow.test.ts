@@ -97,7 +97,7 @@ test('writes that wait are not applied when they are aborted or their connection
 test('writes beyond the bytes that may wait are refused at once', async (t) => {
   stopSystemClock(t)
   const { burst } = await withSlowNode(t, 10 * 2 ** 20)
-  await burst(8)
+  assert.equal((await burst(8)).length, 8)
   const ends = await burst(12)
   assert.equal(await ends.at(-1), 'OVERLOADED not-applied')
 })
@@ -193,7 +193,7 @@ test('an iterator whose first page arrives after its caller gave up is closed', 
   assert.equal(await until('it is closed', () => closed), 7)
 })
 
-test('a watch begins at its call, also while reads fill their window', async (t) => {
+test('a watch begins at its call, also in a burst of reads or of writes', async (t) => {
   const dir = await temporary(t)
   await fileNode(t, dir, { timeoutMs: 60_000, plugins: { 'event-stream': true } })
   const db = await clientOf(t, join(dir, 'data'))
@@ -209,4 +209,9 @@ test('a watch begins at its call, also while reads fill their window', async (t)
   await Promise.all(reads)
   await db.put('later', 2)
   assert.deepEqual([await readAtOnce, await firstKey(readLater)], ['k', 'k'])
+
+  const beforeBurst = firstKey(db.watch())
+  await Promise.all(times(600, (at) => db.put(`burst/${at}`, 'x'.repeat(10_000))))
+  await db.put('later', 3)
+  assert.equal(await beforeBurst, 'burst/0')
 })
