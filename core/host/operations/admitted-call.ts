@@ -163,7 +163,8 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   /** Undefined for a stream, which has no deadline: each of its store calls has its own. */
   #timeoutAt(nowMs: number): number | undefined {
     if (this.#checked.registered.operation.stream === true) return undefined
-    return Math.max(1, Math.min(this.call.deadlineMs - nowMs, 2 ** 31 - 1))
+    // Rounded down, because the rounding error of a deadline can make the rest exceed the caller's timeout.
+    return Math.max(1, Math.min(Math.floor(this.call.deadlineMs - nowMs), 2 ** 31 - 1))
   }
 
   /** Hooks get these as the options of the calls that `run` makes. */
