@@ -44,8 +44,8 @@ test('a node and its client show no internal members', async (t) => {
   atEnd(t, () => remote.close())
   assertMembers(db, NODE)
   assertMembers(db.with({ timeoutMs: 1000 }), ['local'])
-  assertMembers(remote, ['close'])
-  assertMembers(remote.with({ timeoutMs: 1000 }), ['close'])
+  assertMembers(remote, ['close', 'ready'])
+  assertMembers(remote.with({ timeoutMs: 1000 }), ['close', 'ready'])
 })
 
 test('a shared store shows no internal members', async (t) => {
