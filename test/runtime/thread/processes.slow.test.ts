@@ -84,7 +84,8 @@ test('with shared, the thread takes over, and starts again after a crash', async
   assert.notEqual(await probed.nodeThread(), 0)
 
   await assert.rejects(probed.crash({ how: 'throw' }), { outcome: 'unknown' })
-  assert.equal((await nodes[0]!.closed).reason, 'failed')
+  // `closed` does not keep the process alive, but `until` does.
+  assert.equal((await until('the node has ended', () => nodes[0]!.closed)).reason, 'failed')
   assert.equal(await db.get('n'), 2)
   await until('it is the owner again', () => nodes.length === 2)
 

@@ -40,7 +40,7 @@ test('the thread loads the config file with its plugins; its crash ends calls, s
   await until('the watch has the put', async () => (await watch.next()).value?.changes.length)
   const [stream, read] = [watch.next(), db.get('key', { minRevision: 2 ** 40 })].map(rejection)
   await assert.rejects(probed.crash({ how: 'throw' }), { code: 'CONNECTION_LOST', outcome: 'unknown' })
-  const { reason, error } = await db.closed
+  const { reason, error } = await until('the store has ended', () => db.closed)
   assert.equal(reason, 'failed')
   assert.match(error!.message, /the node's thread has ended: .*thrown by the probe/)
   assert.deepEqual(await node.closed, { reason, error })
