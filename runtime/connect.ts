@@ -281,7 +281,7 @@ async function dialStore(postgres: PostgresConfig): Promise<Socket> {
   )
 }
 
-/** @param mayAppear a directory that does not exist is no mistake: its node has yet to create it. */
+/** @param mayAppear whether to accept a missing directory, which its node may create later. */
 async function dialDirectory(dir: string, mayAppear = false): Promise<Socket> {
   const endpoint = await readEndpointFile(dir)
   if (endpoint === undefined) throw await noNodeAt(dir, mayAppear)

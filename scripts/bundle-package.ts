@@ -221,7 +221,7 @@ function withPlainHttp(code: string): string {
 
 /**
  * esbuild turns a class that mentions itself into `var Name = class _Name`, and users would see `_ConcordError`. Its option
- * `keepNames` is no remedy: it adds a call to the creation of every named closure, on the path of a put as well.
+ * `keepNames` is not used, because it adds a call to the creation of every named closure, on the path of a put as well.
  */
 function withClassNames(code: string): string {
   return code.replace(/^var (\w+) = class (_\w+) [^]*?^\};$/gm, (whole, name: string, inner: string) =>

@@ -293,7 +293,7 @@ export class Connection implements Link {
     return pending
   }
 
-  /** Closes a connection that was left, if it is no longer used. */
+  /** After `leave`, closes the connection once no call or iterator uses it. */
   #rest(): void {
     if (this.#pending.size > 0) return
     if (this.#isLeft && this.#iterators.size === 0) this.#end(new Error('the client now uses another node'))
