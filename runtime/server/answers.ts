@@ -1,0 +1,231 @@
+/** Everything that a node sends to one client: answers, failures, pushed pages and notices. */
+import type { Socket } from 'node:net'
+import { TimeSlice } from '../../core/base/time.ts'
+import { MalformedError } from '../../core/codec/bytes.ts'
+import { Packed, uncompressedBytes } from '../../core/codec/index.ts'
+import { ConcordError } from '../../core/errors.ts'
+import type { Clock } from '../../core/ports.ts'
+import { SMALL_BYTES } from '../../core/store/read-budget.ts'
+import { ReadMemory } from '../../core/store/read-memory.ts'
+import type { MessageEncoder } from '../protocol/encoder.ts'
+import { EncodedValue, KIND, type Message, pageBytes } from '../protocol/frames.ts'
+import { type Answer, carriesRecords, failureOf, iteratorIn, type RequestHead } from '../protocol/messages.ts'
+import { Outbox } from '../protocol/outbox.ts'
+import { type InFlight, isWrite } from './client-calls.ts'
+import type { Push } from './credit.ts'
+import type { Iterators } from './iterators.ts'
+import { methodOf } from './methods.ts'
+import type { ClientSessionOptions } from './session-options.ts'
+import { UnsentAnswers } from './unsent-answers.ts'
+
+/** Maximum time before the encoding of an answer yields to the event loop. */
+const SLICE_MS = 2
+/** Most bytes of answers that the client has not read yet, before no further request is started. */
+const MAX_UNSENT_BYTES = 4 * 1024 * 1024
+/** No page is pushed to a client that has this much to read. */
+const MAX_PUSH_BACKLOG_BYTES = 256 * 1024
+/** An answer without a request. */
+const SIGN_OF_LIFE: Message = { kind: KIND.answer, id: 0, head: null, values: [] }
+
+/** The session whose requests are answered. */
+interface AnsweredSession {
+  /** Identifies the client in the node's read budget. */
+  readonly client: object
+  /** The answer of the request waits for the client to read. */
+  readonly deferred: (request: InFlight) => void
+  /** The request has ended. */
+  readonly answered: (request: InFlight) => void
+  /** The session has to end. */
+  readonly failed: (error: unknown) => void
+}
+
+export class Answers {
+  readonly #options: ClientSessionOptions
+  readonly #encoder: MessageEncoder
+  readonly #iterators: Iterators
+  readonly #session: AnsweredSession
+  readonly #outbox: Outbox
+  readonly #unsent: UnsentAnswers
+  #isOver = false
+
+  constructor(
+    socket: Socket,
+    options: ClientSessionOptions,
+    encoder: MessageEncoder,
+    iterators: Iterators,
+    session: AnsweredSession,
+  ) {
+    this.#options = options
+    this.#encoder = encoder
+    this.#iterators = iterators
+    this.#session = session
+    this.#outbox = new Outbox(socket, encoder)
+    this.#unsent = new UnsentAnswers(socket, options.reads, session.client, (error) => {
+      if (options.isApplication) return
+      session.failed(error)
+      socket.destroy()
+    })
+  }
+
+  /** Whether the client has to read before further requests are started. */
+  get blocksRequests(): boolean {
+    return this.#outbox.unsentBytes >= MAX_UNSENT_BYTES || this.#unsent.blocksRequests
+  }
+
+  /** The socket is empty. */
+  drained(): void {
+    this.#unsent.drained()
+  }
+
+  /** The connection is about to close: from now on, no large answer waits. */
+  stopDeferring(): void {
+    this.#unsent.flush()
+  }
+
+  /** Writes to the socket now what has been sent. */
+  flush(): void {
+    this.#outbox.flush()
+  }
+
+  /** From now on, messages are dropped. */
+  end(): void {
+    this.#isOver = true
+  }
+
+  sendSignOfLife(): void {
+    // Data that the client has not read yet is a sign of life by itself.
+    if (this.#outbox.unsentBytes === 0) this.send(SIGN_OF_LIFE)
+  }
+
+  readonly push: Push = (id, records) => {
+    if (this.#outbox.unsentBytes >= MAX_PUSH_BACKLOG_BYTES || this.#unsent.blocksRequests) return false
+    this.#reportSizes(0, this.send({ kind: KIND.page, id, head: null, values: records }))
+    this.#unsent.count()
+    return true
+  }
+
+  /** Ends a request with its answer. A large one waits until the socket has room. */
+  deliver(request: InFlight, answer: Answer): void {
+    if (answer.values.length === 0) return this.respond(request, answer)
+    // A page of an iterator passes from the memory of the iterator to that of its request.
+    const isPage = request.head.method === 'next' || request.head.method === 'entries'
+    const memory = isPage ? new ReadMemory(this.#options.reads, this.#session.client, true) : request.memory
+    memory.hold(Math.max(0, bytesOf(answer) - memory.bytes))
+    if (memory.bytes <= SMALL_BYTES) return this.respond(request, answer)
+    this.#session.deferred(request)
+    this.#unsent.add({
+      memory,
+      send: () => this.#encodeAndRespond(request, answer),
+      refuse: isWrite(request.head) ? undefined : (error) => this.#refuse(request, answer, error),
+    })
+  }
+
+  /** @returns a promise if the answer is encoded in steps. */
+  #encodeAndRespond(request: InFlight, answer: Answer): Promise<void> | undefined {
+    if (answer.values.length < 2 || answer.values.every(isEncoded)) {
+      this.respond(request, answer)
+      return undefined
+    }
+    const encoding = encodedAnswer(answer, this.#encoder.value, this.#options.clock)
+    return encoding.then((encoded) => this.respond(request, encoded))
+  }
+
+  /** Drops the answer of a read. An iterator must not continue after the page that is lost. */
+  #refuse(request: InFlight, { head }: Answer, error: ConcordError): void {
+    this.#iterators.close(iteratorIn(request.head.method, head))
+    this.respond(request, undefined, error)
+  }
+
+  /** Ends a request, with its answer or else with the error. */
+  respond(request: InFlight, answer: Answer | undefined, error?: unknown): void {
+    const { id, head, bytes } = request
+    try {
+      this.#reportSizes(bytes, answer === undefined ? this.fail(id, error) : this.#answer(id, head, answer))
+    } catch (thrown) {
+      this.#session.failed(thrown)
+    }
+    this.#unsent.count()
+    this.#session.answered(request)
+  }
+
+  #reportSizes(receivedBytes: number, sentBytes: number): void {
+    const { answered } = this.#options
+    if (answered.isWanted) answered.emit({ receivedBytes, sentBytes })
+  }
+
+  #answer(id: number, request: RequestHead, { head, values }: Answer): number {
+    const { method } = request
+    const { frameBytes } = this.#options.hello
+    const maxBytes = method === 'next' ? pageBytes(frameBytes, this.#encoder.formats.recordBytes) : frameBytes
+    try {
+      const sent = carriesRecords(method) ? values.map(this.#encoder.record) : values.map(this.#passOn)
+      return this.send({ kind: KIND.answer, id, head, values: sent }, maxBytes)
+    } catch (error) {
+      // The call has taken effect; only its answer cannot be sent.
+      if (!ConcordError.is(error)) throw error
+      return this.fail(
+        id,
+        new ConcordError(error.code, `the answer: ${error.message}`, {
+          outcome: methodOf(request).isWrite(request) ? 'unknown' : 'not-applied',
+          details: error.details,
+        }),
+      )
+    }
+  }
+
+  /** Takes the bytes of a stored value without decoding it. Other values are encoded when the frame is written. */
+  readonly #passOn = (value: unknown): unknown =>
+    value instanceof Packed ? this.#encoder.value(value) : value
+
+  fail(id: number, error: unknown): number {
+    if (error instanceof MalformedError) throw error
+    const failure = failureOf(error)
+    try {
+      return this.send({ kind: KIND.failure, id, head: failure, values: [] })
+    } catch {
+      // The details of a plugin's error may have values that cannot be encoded.
+      return this.send({ kind: KIND.failure, id, head: { ...failure, details: undefined }, values: [] })
+    }
+  }
+
+  /** Returns the size of the message; 0 when the client has disconnected. */
+  send(message: Message, maxBytes = this.#options.hello.frameBytes): number {
+    return this.#isOver ? 0 : this.#outbox.send(message, maxBytes)
+  }
+}
+
+const isEncoded = (value: unknown): boolean => value instanceof EncodedValue
+
+/** Size of the values of an answer that are encoded or stored ones. */
+function bytesOf({ values }: Answer): number {
+  let bytes = 0
+  for (const value of values) {
+    if (value instanceof EncodedValue) bytes += value.bytes.length
+    else if (value instanceof Packed) bytes += uncompressedBytes(value)
+  }
+  return bytes
+}
+
+/**
+ * Encodes the values of a large answer one after another, with pauses in which the node does its other work: a leader that
+ * encodes for too long loses its leadership.
+ *
+ * Leaves an answer as it is if a value cannot be encoded: sending it then fails with the right outcome.
+ */
+async function encodedAnswer(
+  answer: Answer,
+  encode: (value: unknown) => EncodedValue,
+  clock: Clock,
+): Promise<Answer> {
+  const values: EncodedValue[] = []
+  const slice = new TimeSlice(clock, SLICE_MS)
+  try {
+    for (const value of answer.values) {
+      values.push(encode(value))
+      if (slice.isOver) await slice.next()
+    }
+  } catch {
+    return answer
+  }
+  return { head: answer.head, values }
+}

@@ -1,0 +1,131 @@
+/** Turns the requests of one client into calls of its node, with the iterators and the locks that the client holds there. */
+import { MalformedError } from '../../core/codec/bytes.ts'
+import { KEY_LOCKS } from '../../core/store/internal.ts'
+import { MEMORY, type ReadMemory } from '../../core/store/read-memory.ts'
+import type { Tracer } from '../../core/tracing.ts'
+import type { Answer, RequestHead } from '../protocol/messages.ts'
+import { ClientLocks } from './client-locks.ts'
+import type { Push } from './credit.ts'
+import { type Iterators, patienceForPlace } from './iterators.ts'
+import { type Request, methodOf } from './methods.ts'
+import type { ClientSessionOptions } from './session-options.ts'
+
+/** The methods that return values of the store as they are. Not `command`: a plugin's command needs decoded values. */
+const WITH_VALUES: ReadonlySet<string> = new Set([
+  'get',
+  'getEntry',
+  'getMany',
+  'entries',
+  'operation',
+  'txn',
+  'putIf',
+  'deleteIf',
+  'commitJudged',
+  'increment',
+])
+
+export interface Received {
+  readonly id: number
+  readonly head: RequestHead
+  readonly values: readonly unknown[]
+  readonly bytes: number
+}
+
+export interface InFlight extends Omit<Received, 'values'> {
+  readonly abort: AbortController
+  readonly memory: ReadMemory
+  /**
+   * It waits for a record of a stream. It does not count towards the limit of requests, because streams have
+   * a limit of their own.
+   */
+  readonly isWaiting: boolean
+  /** It counts towards the limit of all clients: not while its answer waits for this client to read. */
+  isLimited: boolean
+}
+
+export class ClientCalls {
+  readonly #options: ClientSessionOptions
+  readonly #iterators: Iterators
+  readonly #locks: ClientLocks
+  readonly #push: Push
+  /** The client is a process that shares the node. */
+  isStandby = false
+
+  constructor(options: ClientSessionOptions, iterators: Iterators, push: Push) {
+    this.#options = options
+    this.#iterators = iterators
+    this.#locks = new ClientLocks(options.node[KEY_LOCKS], options.clock)
+    this.#push = push
+  }
+
+  /** May throw. */
+  run({ id, head, abort, memory }: InFlight, values: readonly unknown[]): Promise<Answer> {
+    const { node, isLocal, progress, tracer } = this.#options
+    // Like the hello, it describes the node, and is no call of the store.
+    if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
+    if (head.method === 'ready' && this.isStandby) return this.#ready(head, abort)
+    const options = optionsOf(head, abort, memory)
+    const request = {
+      node,
+      isLocal,
+      id,
+      head,
+      values,
+      options,
+      iterators: this.#iterators,
+      push: this.#push,
+      locks: this.#locks,
+      abort,
+      memory,
+    }
+    const waitMs = patienceForPlace(head, this.#options.hello)
+    const turn = waitMs === undefined ? undefined : this.#iterators.takePlace(request, waitMs)
+    return turn === undefined ? runInTrace(tracer, request) : turn.then(() => runInTrace(tracer, request))
+  }
+
+  /** The client has disconnected. */
+  releaseLocks(): void {
+    this.#locks.end()
+  }
+
+  async #ready({ timeoutMs }: RequestHead, { signal }: AbortController): Promise<Answer> {
+    await this.#options.ready?.({ timeoutMs, signal })
+    return { head: null, values: [] }
+  }
+}
+
+/** For the store: the options of the client, its deadline, and the signal and the memory of the request. */
+function optionsOf(head: RequestHead, { signal }: AbortController, memory: ReadMemory): object {
+  const { options, timeoutMs } = head
+  const own: Record<string | symbol, unknown> = timeoutMs === undefined ? { signal } : { timeoutMs, signal }
+  if (WITH_VALUES.has(head.method)) own[MEMORY] = memory
+  // A `signal` from the client is not an AbortSignal, and the store refuses it.
+  return options === undefined ? own : { ...options, ...own, signal: options['signal'] ?? signal }
+}
+
+function runInTrace(tracer: Tracer | undefined, request: Request): Promise<Answer> {
+  const method = methodOf(request.head)
+  const { traceparent, tracestate } = request.head
+  if (typeof traceparent !== 'string' || tracer?.within === undefined) return method.run(request)
+  const state = typeof tracestate === 'string' ? tracestate : undefined
+  return tracer.within({ traceparent, tracestate: state }, () => method.run(request))
+}
+
+/** False for a request that is no call of the store, and for an unknown method. */
+export function isWrite(head: RequestHead): boolean {
+  try {
+    return methodOf(head).isWrite(head)
+  } catch {
+    return false
+  }
+}
+
+export function checkHead(head: unknown): RequestHead {
+  const { method, timeoutMs, options } = (head ?? {}) as Partial<RequestHead>
+  const isSound =
+    typeof method === 'string' &&
+    (timeoutMs === undefined || typeof timeoutMs === 'number') &&
+    (options === undefined || (typeof options === 'object' && options !== null && !Array.isArray(options)))
+  if (!isSound) throw new MalformedError('expected a request header', 1)
+  return head as RequestHead
+}

@@ -1,0 +1,40 @@
+/** What the session of a client gets from its node. */
+import type { CallOptions } from '../../core/api/types.ts'
+import type { Clock } from '../../core/ports.ts'
+import type { ReadBudget } from '../../core/store/read-budget.ts'
+import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
+import type { Tracer } from '../../core/tracing.ts'
+import type { NodeHello, NodeProgress } from '../protocol/messages.ts'
+import type { HelloToStandby } from '../protocol/standby.ts'
+import type { IteratorLimit } from './iterator-limit.ts'
+import type { EndpointNode } from './methods.ts'
+import type { RequestLimit } from './request-limit.ts'
+
+export interface ClientSessionOptions {
+  readonly node: EndpointNode
+  readonly clock: Clock
+  readonly hello: NodeHello
+  readonly progress: () => NodeProgress
+  /** `ready` of the node, for standbys. */
+  readonly ready: ((options: CallOptions) => Promise<void>) | undefined
+  readonly requestLimit: RequestLimit
+  readonly iteratorLimit: IteratorLimit
+  readonly reads: ReadBudget
+  /** The client is the application of a node on a thread, and cannot connect again. */
+  readonly isApplication: boolean
+  /** From the plugin for tracing, if there is one. */
+  readonly tracer?: Tracer | undefined
+  readonly answered: TelemetryEvent<TelemetryEvents['request.answered']>
+  /** The client came through the node's own socket. */
+  readonly isLocal: boolean
+  /** What a standby gets in addition to `hello`; undefined once the node is closing. */
+  readonly standbyHello: () => Partial<HelloToStandby> | undefined
+  readonly iteratorIdleMs?: number | undefined
+  /**
+   * From answered requests of all clients, for the next ones: creating a signal costs more than a read. Undefined if a hook
+   * may keep a signal, or leave a listener on it.
+   */
+  readonly spareAborts: AbortController[] | undefined
+  /** Called once, when the session has ended; with a reason if the client has caused it. */
+  readonly ended: (reason: string | undefined) => void
+}
