@@ -15,13 +15,19 @@ const MESSAGE_MS = 6000
 const question = new PageState<(Question & { readonly resolve: (yes: boolean) => void }) | undefined>(
   undefined,
 )
-const message = new PageState({ text: '' })
+const message = new PageState('')
+let messageTimer: ReturnType<typeof setTimeout> | undefined
 
 /** Resolves with false if the user cancels, or is signed out meanwhile. */
 export const confirm = (asked: Question): Promise<boolean> =>
   new Promise((resolve) => question.set({ ...asked, resolve }))
 
-export const notify = (text: string): void => message.set({ text })
+export function notify(text: string): void {
+  // Not in an effect: that runs a frame later, and the timer of the previous message could end this one meanwhile.
+  clearTimeout(messageTimer)
+  messageTimer = setTimeout(() => message.set(''), MESSAGE_MS)
+  message.set(text)
+}
 
 function answer(yes: boolean): void {
   question.value?.resolve(yes)
@@ -34,10 +40,6 @@ export function Dialogs(): VNode {
   const dialog = useRef<HTMLDialogElement>(null)
   useLayoutEffect(() => dialog.current?.showModal(), [asked])
   useEffect(() => () => answer(false), [])
-  useEffect(() => {
-    const timer = shown.text === '' ? undefined : setTimeout(() => notify(''), MESSAGE_MS)
-    return () => clearTimeout(timer)
-  }, [shown])
   return (
     <>
       {asked && (
@@ -60,7 +62,7 @@ export function Dialogs(): VNode {
         </dialog>
       )}
       <p class="toast" role="status">
-        {shown.text}
+        {shown}
       </p>
     </>
   )

@@ -143,6 +143,31 @@ test('the Keys view', async (t) => {
     assert.match(page.url(), /key=raced$/)
   })
 
+  await t.test('a message stays for its own time, also if the one before was about to end', async (sub) => {
+    await db.put('announced', 0)
+    const tab = await open(sub, { url, token: ADMIN, view: 'keys?prefix=none&key=announced' })
+    await holds(tab, '0')
+    await tab.clock.install()
+    await tab.clock.pauseAt(Date.now() + 3_600_000)
+    const save = async (value: number) => {
+      await valueOf(tab).fill(`${value}`)
+      await button(tab, 'Save').click()
+      await stores('announced', `${value}`)
+      const text = `Saved as revision ${(await db.getEntry('announced'))!.revision}.`
+      await shows(tab.locator('.toast'), text)
+      return text
+    }
+    await save(1)
+    await tab.clock.runFor(5000)
+    await holds(tab, '1')
+    const second = await save(2)
+    // As in a busy browser, all timers that are due run before the next frame.
+    await tab.clock.fastForward(2000)
+    assert.equal(await tab.locator('.toast').textContent(), second)
+    await tab.clock.runFor(4000)
+    await shows(tab.locator('.toast'), /^$/)
+  })
+
   await t.test('the browser asks before it leaves an unsaved edit', async () => {
     const mayLeave = () => page.evaluate('dispatchEvent(new Event("beforeunload", { cancelable: true }))')
     await openKey(page, 'plain')

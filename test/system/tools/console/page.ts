@@ -83,7 +83,10 @@ export async function shows(elements: Locator, expected: string | RegExp): Promi
   await until(`the page shows ${String(expected)}`, async () => {
     text = (await elements.allInnerTexts()).join(' ').replaceAll(/\s+/g, ' ').trim()
     return typeof expected === 'string' ? text.includes(expected) : expected.test(text)
-  }).catch((error: Error) => assert.fail(`${error.message}; found: ${text.slice(0, 2000)}`))
+  }).catch(async (error: Error) => {
+    const alerts = await elements.page().locator('[role=alert], dialog').allInnerTexts()
+    assert.fail(`${error.message}; found: ${text.slice(0, 2000)}; alerts: ${JSON.stringify(alerts)}`)
+  })
 }
 
 /** Presses Tab until the element has the focus, and checks that the focus is visible. */
