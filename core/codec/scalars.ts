@@ -6,6 +6,7 @@
  * which have no UTF-8 encoding, two bytes per unit.
  */
 import { MalformedError, type Reader, type Writer } from './bytes.ts'
+import { codeUnitAt } from './code-units.ts'
 import {
   SHORT_LIMIT,
   SMALL_LIMIT,
@@ -30,12 +31,16 @@ export type Scalar = string | number | boolean | null | bigint
 // This test costs nothing on a string that V8 stores with one byte per character.
 const ABOVE_LATIN1 = /[^\0-\xff]/
 
+/** Up to this length, a loop is faster than that test and a call out of JavaScript. Below `SHORT_LIMIT`. */
+const FEW_UNITS = 24
+
 export function isLatin1(text: string): boolean {
   return !ABOVE_LATIN1.test(text)
 }
 
 export function writeString(writer: Writer, text: string): void {
   const units = text.length
+  if (units <= FEW_UNITS && writeFewUnits(writer, text, units)) return
   if (isLatin1(text)) {
     if (units < SHORT_LIMIT) {
       writer.u8(TAG_SHORT + units)
@@ -53,6 +58,20 @@ export function writeString(writer: Writer, text: string): void {
     writer.reserve(units * 2)
     writer.length += writer.buffer.write(text, writer.length, 'utf16le')
   }
+}
+
+/** Checks and copies in one pass. Returns false, with nothing written, for a character above U+00FF. */
+function writeFewUnits(writer: Writer, text: string, units: number): boolean {
+  writer.reserve(1 + units)
+  const { buffer, length: at } = writer
+  for (let i = 0; i < units; i++) {
+    const unit = codeUnitAt(text, i)
+    if (unit > 0xff) return false
+    buffer[at + 1 + i] = unit
+  }
+  buffer[at] = TAG_SHORT + units
+  writer.length = at + 1 + units
+  return true
 }
 
 export function writeNumber(writer: Writer, value: number): void {

@@ -58,6 +58,15 @@ describe('values', () => {
     fc.assert(fc.property(anyValue, checkRoundTrip), { numRuns: 1500, seed: 68 })
   })
 
+  test('a string of any length is decoded equal, whatever its last character', () => {
+    for (let units = 0; units <= 70; units++) {
+      for (const last of ['', '\xff', '\u0100', '\ud800']) {
+        const text = 'a'.repeat(units) + last
+        assert.deepEqual(decodeValue(encode([text, 1])), [text, 1])
+      }
+    }
+  })
+
   test('scalars are stored as they are, other values are decoded anew for each reader', () => {
     for (const value of scalars) assert.ok(Object.is(store(value), value))
     const stored = store({ list: [1], bytes: Uint8Array.of(1), at: new Date(1) })
