@@ -81,8 +81,8 @@ export function uncompressed(envelope: Packed): Uint8Array {
 }
 
 /**
- * Like `openStored`, for the envelope at `buffer[from .. to)`, which `readEncoded` has checked before. The value
- * shares nothing with the buffer.
+ * Like `openStored`, for the envelope at `buffer[from .. to)`, which `readEncoded` has checked before; a container
+ * needs no such check. The value shares nothing with the buffer.
  */
 export function openEncoded(buffer: Buffer, from: number, to: number): unknown {
   const text = textAt(buffer, from, to)

@@ -139,9 +139,12 @@ function readEnvelope(reader: Reader): unknown {
   const form = bytes > 0 ? buffer[from]! : 0
   if (form === RECORD) return decodeRecord(buffer.subarray(from + 1, to))
   if (form > PACKED) throw new MalformedError('a compressed value', to)
-  const envelope = new Reader(buffer, from, to)
-  readEncoded(envelope)
-  envelope.finish()
+  // A container is checked while it is decoded.
+  if (form !== PACKED) {
+    const envelope = new Reader(buffer, from, to)
+    readEncoded(envelope)
+    envelope.finish()
+  }
   return openEncoded(buffer, from, to)
 }
 
