@@ -252,6 +252,7 @@ export async function* readEntries(
   const reader = new MonitoredView(view)
   const monitoring = monitor.start(reader, current)
   const memory = memoryIn(call.options)
+  if (memory?.isReadInPages === true) view.markReadInPages()
   let cursor = after
   try {
     let step: number = ENTRIES_STEP.first

@@ -26,6 +26,7 @@ import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
+import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import type { DeclaredMetric, Log, Plugin, PluginName, ServiceOf, StatusReader } from '../../core/plugin.ts'
@@ -201,7 +202,8 @@ export class OpenNode extends Kv implements Concord {
       refusal: () => this.#refusal(),
     })
     this.#control = OpenNode.#controlOf(this, forPlugins, withVerbs(forClients, host))
-    this.#readers = new OpenReaders(parts.clock, iterators)
+    const limits = memoryLimits(config, memoryOfProcess())
+    this.#readers = new OpenReaders(parts.clock, iterators, () => replicatedLog.machine, limits)
     this.#monitor = shared.monitor
     this.#parts = parts
     this.#listeners = nodeListeners(parts.nodeLog.log)

@@ -11,6 +11,7 @@ import { addToHeap, removeFirst } from '../../base/heap.ts'
 import { codeUnitAt } from '../../codec/index.ts'
 import type { Columns } from './columns.ts'
 import { keyAt, revisionAt } from './columns.ts'
+import type { Keyspace } from './keyspace.ts'
 import type { Order } from './order.ts'
 import { isBefore } from './order.ts'
 import type { RawRecord } from './values.ts'
@@ -36,6 +37,8 @@ export interface Reader {
   readonly views: Set<CowView>
   /** How often records were requested. */
   reads: number
+  /** Set if the reader works through pages in another process: it seems idle while it is in use. */
+  pagedView: { readonly space: Keyspace | undefined } | undefined
   /** Why the reader cannot continue; undefined while it can. */
   lost: Loss | undefined
 }
@@ -81,6 +84,7 @@ export const createReader = (budget: Budget): Reader => ({
   budget,
   views: new Set(),
   reads: 0,
+  pagedView: undefined,
   lost: undefined,
 })
 

@@ -175,6 +175,11 @@ export class View {
     this.#cow.reader.reads++
   }
 
+  /** The reader is in another process, and works through each page for any time without a call of `used`. */
+  markReadInPages(): void {
+    this.#cow.reader.pagedView = this
+  }
+
   /** Frees the memory of a view whose reader has been idle for this long: the next read throws `SNAPSHOT_TOO_OLD`. */
   abandon(idleMs: number): void {
     dropReader(this.#cow.reader, { idleMs })

@@ -109,8 +109,8 @@ export class KeyScan<T> implements Scan<T> {
         // Once everything has been found, a slow or abandoned reader holds no resources.
         if (step.isLast) view.close()
         const seemsIdleInUse = (memory as ReadMemory | undefined)?.isReadInPages === true
-        if (releaseIdle === true && !step.isLast && !seemsIdleInUse)
-          this.#idle ??= new IdleRelease(clock, view, log)
+        if (seemsIdleInUse) view.markReadInPages()
+        else if (releaseIdle === true && !step.isLast) this.#idle ??= new IdleRelease(clock, view, log)
         if (page.length > 0) {
           this.#idle?.start()
           yield page

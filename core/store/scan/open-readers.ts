@@ -1,5 +1,16 @@
 /** Releases the memory that only idle readers keep: replaced states, and old versions of keys. */
-import { type Budget, type Reader, type View, dropReader } from '../../machine/index.ts'
+import type { MemoryLimits } from '../../api/types.ts'
+import {
+  type Budget,
+  type Keyspace,
+  type Machine,
+  type Reader,
+  type View,
+  addUse,
+  dropReader,
+  memoryUse,
+  memoryUseOfSpace,
+} from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Clock, Timer } from '../../ports.ts'
 
@@ -7,18 +18,23 @@ const IDLE_MS = 60_000
 
 /**
  * When a restore, or a snapshot from the leader, replaces the state, all of the old one is kept for its open readers: idle
- * readers lose it after a while, and all of them do when the node has closed.
+ * readers lose it after a while, and all of them do when the node has closed. A client may be working through a page
+ * while it seems idle, so it loses the old state only when that does not fit into the memory quota beside the current one.
  */
 export class OpenReaders {
   readonly #clock: Clock
   readonly #budget: Budget
+  readonly #machine: () => Machine
+  readonly #limits: MemoryLimits
   /** Readers of a replaced state, with the number of reads at the last check. */
   readonly #past = new Map<Reader, number>()
   #timer: Timer | undefined
 
-  constructor(clock: Clock, budget: Budget) {
+  constructor(clock: Clock, budget: Budget, machine: () => Machine, limits: MemoryLimits) {
     this.#clock = clock
     this.#budget = budget
+    this.#machine = machine
+    this.#limits = limits
   }
 
   /** The state of the node has been replaced. */
@@ -39,12 +55,30 @@ export class OpenReaders {
   }
 
   #dropIdle(): void {
+    const kept = this.#spacesThatFit()
     for (const [reader, reads] of this.#past) {
-      if (reader.reads === reads) dropReader(reader, { idleMs: IDLE_MS })
+      if (reader.reads === reads && !kept.has(reader.pagedView?.space))
+        dropReader(reader, { idleMs: IDLE_MS })
       if (this.#budget.readers.has(reader)) this.#past.set(reader, reader.reads)
       else this.#past.delete(reader)
     }
     this.#wait()
+  }
+
+  /** The replaced spaces that clients read, as far as the quota has room for them. */
+  #spacesThatFit(): Set<Keyspace | undefined> {
+    const spaces = new Set<Keyspace | undefined>()
+    let use = memoryUse(this.#machine())
+    for (const { pagedView } of this.#past.keys()) {
+      const space = pagedView?.space
+      if (space === undefined || spaces.has(space)) continue
+      const withSpace = addUse({ ...use }, memoryUseOfSpace(space))
+      if (withSpace.bytes > this.#limits.quotaBytes || withSpace.heapBytes > this.#limits.heapQuotaBytes)
+        continue
+      spaces.add(space)
+      use = withSpace
+    }
+    return spaces
   }
 }
 
