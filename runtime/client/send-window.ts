@@ -1,13 +1,15 @@
 /**
  * Limits the bytes of the requests that a connection has sent and that are not answered yet. The rest of a burst waits here,
  * in its order. A write that has been sent has an unknown outcome at its deadline; one that is still here certainly has no
- * effect. So a request is sent only while it has time for its answer, and is refused otherwise.
+ * effect. So a request is sent only while it has time for its answer, and is refused otherwise: as soon as
+ * the rate of the answers shows that its turn will come too late.
  */
 import { decodedBytes } from '../../core/base/to-array.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import type { Clock } from '../../core/ports.ts'
 import { Fifo } from '../protocol/fifo.ts'
 import { EncodedValue } from '../protocol/frames.ts'
+import { DrainRate } from './drain-rate.ts'
 import type { ClientRequest, Reply } from './request.ts'
 
 const WINDOW_BYTES = 8 * 1024 * 1024
@@ -15,6 +17,8 @@ const WINDOW_BYTES = 8 * 1024 * 1024
 const REQUEST_BYTES = 4096
 /** The share of its time that a request may wait. The rest is for the node, which has a full window to answer before it. */
 const WAITING_SHARE = 2 / 3
+/** A new estimate is applied to all requests that wait at most once in this time. */
+const RECHECK_MS = 100
 
 export interface Unsent {
   readonly request: ClientRequest
@@ -38,6 +42,9 @@ export class SendWindow {
   readonly #waiting = new Fifo<Waiting, Waiting>()
   readonly #bySignal = new Map<AbortSignal, Listening>()
   #sentBytes = 0
+  /** Of the current backlog: an earlier one may have had other kinds of calls. */
+  #rate = new DrainRate(WINDOW_BYTES)
+  #checkedAtMs = -Infinity
   /** Estimated size of the requests that wait. */
   waitingBytes = 0
 
@@ -64,9 +71,14 @@ export class SendWindow {
     this.#sentBytes -= frameBytes + REQUEST_BYTES
   }
 
-  /** @returns the time at which `refuseDue` has to be called for it. */
+  /** @returns the time at which `refuseDue` has to be called for it; infinite if it was refused. */
   add({ request, resolve }: Unsent, nowMs: number): number {
     const dueMs = nowMs + (request.deadlineMs - nowMs) * WAITING_SHARE
+    if (this.size === 0) this.#rate = new DrainRate(WINDOW_BYTES)
+    if (nowMs + this.#rate.leastMsFor(this.waitingBytes + this.size * REQUEST_BYTES) > dueMs) {
+      this.#refuse({ request, resolve }, notInTime())
+      return Infinity
+    }
     const waiting = { request, resolve, dueMs, bytes: bytesOf(request) }
     this.#waiting.push(waiting, waiting)
     this.waitingBytes += waiting.bytes
@@ -81,21 +93,35 @@ export class SendWindow {
       if (next === undefined) break
       this.#forget(next)
       const { signal } = next.request
+      // The time is read for each, because refusing thousands of requests takes long.
+      const nowMs = clock.monotonicMs()
       // The listener of a request in flight has made this room, before the listener of those that wait.
       if (signal?.aborted === true) this.#refuse(next, new AbortError(signal.reason, 'not-applied'))
-      // The time is read for each, because refusing thousands of requests takes long.
-      else if (next.dueMs <= clock.monotonicMs()) this.#refuse(next, notInTime())
-      else return next
+      else if (next.dueMs <= nowMs) this.#refuse(next, notInTime())
+      else {
+        const isEstimateNew = this.#rate.sent(next.bytes + REQUEST_BYTES, nowMs)
+        if (isEstimateNew && nowMs - this.#checkedAtMs >= RECHECK_MS) this.refuseDue(nowMs)
+        return next
+      }
     }
     return undefined
   }
 
-  /** @returns the time at which the next request is due; infinite if none waits. */
+  /**
+   * Refuses the requests that are due, or will be before their turn.
+   *
+   * @returns the time at which the next request is due; infinite if none waits.
+   */
   refuseDue(nowMs: number): number {
+    this.#checkedAtMs = nowMs
     let nextMs = Infinity
+    let bytesBefore = 0
     for (const waiting of this.#waiting.values()) {
-      if (waiting.dueMs <= nowMs) this.#drop(waiting, notInTime())
-      else nextMs = Math.min(nextMs, waiting.dueMs)
+      if (waiting.dueMs <= nowMs + this.#rate.leastMsFor(bytesBefore)) this.#drop(waiting, notInTime())
+      else {
+        nextMs = Math.min(nextMs, waiting.dueMs)
+        bytesBefore += waiting.bytes + REQUEST_BYTES
+      }
     }
     return nextMs
   }

@@ -80,6 +80,42 @@ test('writes that would be sent too late for their answer are refused before the
   assert.equal(puts.length, 8)
 })
 
+/** A burst of 100 puts, of which the node answers 8 after each of these pauses. The others wait for their answers. */
+async function drained(t: TestContext, timeoutMs: number, pausesMs: readonly number[]) {
+  const clock = stopSystemClock(t)
+  const { puts, burst } = await withSlowNode(t, 2 ** 28)
+  const ends = await burst(100, { timeoutMs })
+  const answer = async (at: number): Promise<void> => {
+    ;(await until('the put arrives', () => puts[at])).answer()
+    await ends[at]
+  }
+  for (const [round, pauseMs] of pausesMs.entries()) {
+    await clock.advance(pauseMs)
+    for (let at = 8 * round; at < 8 * (round + 1); at++) await answer(at)
+  }
+  return { ends, burst, answer }
+}
+
+test('writes whose turn will come too late are refused when the rate of answers shows it', async (t) => {
+  // At 4400 ms, 600 ms are left for sending: 17 puts at four times the rate.
+  const { ends, burst, answer } = await drained(t, 7500, [1100, 1100, 1100, 1100])
+  assert.deepEqual(new Set(await Promise.all(ends.slice(60))), new Set(['OVERLOADED not-applied']))
+  assert.equal(await (await burst(1, { timeoutMs: 600 }))[0], 'OVERLOADED not-applied')
+  for (let at = 32; at < 55; at++) await answer(at)
+  assert.deepEqual(new Set(await Promise.all(ends.slice(0, 55))), new Set(['ok']))
+})
+
+for (const [what, pausesMs] of Object.entries({
+  'stalls twice': [10, 2000, 2000, 10],
+  'becomes three times as fast': [750, 750, 750, 750, 240, 240, 240, 240, 240, 240, 240, 240],
+})) {
+  test(`no write of a burst is refused if its node ${what} and finishes in time`, async (t) => {
+    const { ends, answer } = await drained(t, 7500, pausesMs)
+    for (let at = 8 * pausesMs.length; at < 100; at++) await answer(at)
+    assert.deepEqual(new Set(await Promise.all(ends)), new Set(['ok']))
+  })
+}
+
 test('writes that wait are not applied when they are aborted or their connection is lost', async (t) => {
   stopSystemClock(t)
   const { puts, burst } = await withSlowNode(t)
