@@ -1,8 +1,8 @@
 /**
  * One connection of a client. Each call has a number, and ends by its answer, its deadline, its signal, or
  * the loss of the connection; then the error says what may have happened. A connection that is left closes
- * when nothing is in flight on it any more: neither calls, nor iterators that are read page by page. Reads and writes
- * have a window each, so that neither waits behind a burst of the other.
+ * when nothing is in flight on it any more: neither calls, nor iterators that are read page by page. Reads, writes and
+ * urgent operations have a window each, so that none waits behind a burst of the others.
  */
 import type { Socket } from 'node:net'
 import { MalformedError } from '../../core/codec/bytes.ts'
@@ -20,7 +20,14 @@ import {
   readMessage,
 } from '../protocol/frames.ts'
 import { type ClientRequest, type Link, type Reply, late, lostConnection, withTimeLeft } from './request.ts'
-import { type NodeHello, carriesRecords, errorOf, iteratorIn } from '../protocol/messages.ts'
+import {
+  type NodeHello,
+  carriesRecords,
+  errorOf,
+  iteratorIn,
+  offeredFor,
+  usesHeld,
+} from '../protocol/messages.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { Outbox } from '../protocol/outbox.ts'
 import { RequestTable } from '../protocol/request-table.ts'
@@ -38,8 +45,6 @@ const ABORT_TIMEOUT_MS = 1000
 const PING_REQUEST = { method: 'close', iterator: 0 }
 /** Checking the deadlines visits every call in flight, so it pauses for a millisecond for each so many of them. */
 const CHECKS_PER_MS = 2000
-/** These release what other requests may be waiting for on the node, so they never wait for a window. */
-const RELEASING: ReadonlySet<string> = new Set(['next', 'close', 'leave'])
 
 interface Pending {
   readonly id: number
@@ -81,6 +86,8 @@ export class Connection implements Link {
   readonly #pending = new RequestTable<Pending>()
   readonly #reads = new SendWindow(refuse)
   readonly #writes = new SendWindow(refuse)
+  readonly #urgent = new SendWindow(refuse)
+  readonly #windows = [this.#urgent, this.#writes, this.#reads]
   readonly #handshake = Promise.withResolvers<void>()
   #nextId = 1
   #waitingCallers = 0
@@ -158,7 +165,7 @@ export class Connection implements Link {
       const lost = this.#error ?? this.#closing
       if (lost !== undefined) return reject(lostConnection(request, lost, 'not-applied'))
       const window = this.#windowOf(request)
-      if (this.#outbox.unsentBytes + (window?.waitingBytes ?? 0) > this.hello.frameBytes) {
+      if (this.#bytesBefore(request, window) > this.hello.frameBytes) {
         return reject(new ConcordError('OVERLOADED', 'too many requests wait for the connection; slow down'))
       }
       if (window === undefined || window.isOpen) this.#transmit(request, resolve, window, nowMs)
@@ -166,15 +173,22 @@ export class Connection implements Link {
     })
   }
 
+  /** The unsent bytes that count against a new request. Those of a burst do not count against the requests that pass it. */
+  #bytesBefore({ head }: ClientRequest, window: SendWindow | undefined): number {
+    if (window === undefined) return usesHeld(head.method) ? 0 : this.#outbox.unsentBytes
+    return window.waitingBytes + (window === this.#urgent ? 0 : this.#outbox.unsentBytes)
+  }
+
   /**
    * A request without a deadline could keep its room for ever. A watch begins when its request arrives, so later writes must
-   * not pass it.
+   * not pass it. Requests for what the client holds free what others may be waiting for on the node.
    */
   #windowOf({ head, isWrite, deadlineMs }: ClientRequest): SendWindow | undefined {
     if (deadlineMs === Infinity) return undefined
+    const offered = offeredFor(head, this.hello)
+    if (offered?.isUrgent === true) return this.#urgent
     if (isWrite) return this.#writes
-    const offered = head.method === 'operation' ? this.hello.operations?.[String(head['name'])] : undefined
-    return RELEASING.has(head.method) || offered?.isResumable === true ? undefined : this.#reads
+    return usesHeld(head.method) || offered?.isResumable === true ? undefined : this.#reads
   }
 
   /** @throws like `Outbox.send`. */
@@ -213,7 +227,7 @@ export class Connection implements Link {
   }
 
   #refuseUnsent(cause: Error): void {
-    for (const window of [this.#writes, this.#reads])
+    for (const window of this.#windows)
       window.refuseAll((request) => lostConnection(request, cause, 'not-applied'))
   }
 
@@ -260,13 +274,13 @@ export class Connection implements Link {
 
   #giveUpDue(nowMs: number): void {
     this.#timerDueMs = Infinity
-    let nextMs = Math.min(this.#reads.refuseDue(nowMs), this.#writes.refuseDue(nowMs))
+    let nextMs = Math.min(...this.#windows.map((window) => window.refuseDue(nowMs)))
     for (const { id, request, dueMs } of this.#pending.all()) {
       const { signal } = request
       if (dueMs > nowMs) nextMs = Math.min(nextMs, dueMs)
       else this.#giveUp(id, signal?.aborted ? new AbortError(signal.reason, 'unknown') : late(request))
     }
-    const calls = this.#pending.size + this.#reads.size + this.#writes.size
+    const calls = this.#windows.reduce((sum, { size }) => sum + size, this.#pending.size)
     this.#checkBy(Math.max(nextMs, nowMs + calls / CHECKS_PER_MS))
   }
 

@@ -29,6 +29,8 @@ export interface Sending {
   readonly isWrite?: boolean | undefined
   /** Sent to one node only, because it may not be safe to repeat on another. */
   readonly isBound?: boolean | undefined
+  /** See `OfferedOperation`. */
+  readonly isUrgent?: boolean | undefined
 }
 
 /** The call of the user that a `txn` belongs to. */
@@ -86,7 +88,9 @@ export class RemoteCalls {
     const values = given.map((value) => client.values.encode(value, carriesRecords(method)))
     const { deadlineMs, signal, requestId } = call
     const request = { head, values, isWrite, hasRequestId: requestId !== undefined, deadlineMs, signal }
-    return client.values.holdDuring(values, this.#heldBytes, () => this.#route(request, call, isBound))
+    // A burst may have reached the bound, and exceeded it by one request.
+    const heldBytes = sending.isUrgent === true ? 2 * this.#heldBytes : this.#heldBytes
+    return client.values.holdDuring(values, heldBytes, () => this.#route(request, call, isBound))
   }
 
   #route(request: ClientRequest, call: Call, isBound: boolean): Promise<Reply> {

@@ -260,7 +260,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     given: unknown,
   ): { readonly sending: Sending; readonly call: Call } {
     const offered = this.#offered(name, method)
-    const { effect, isGuarded, isStrict, tolerated = [] } = offered
+    const { effect, isGuarded, isStrict, isUrgent, tolerated = [] } = offered
     const strictly = isStrict === true ? tolerated : undefined
     const { options, input } = splitGiven(name, this.#calls.rules, given, strictly)
     for (const [field, value] of Object.entries(input)) {
@@ -271,7 +271,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     const call = withTimeOf(offered, checked, this.#calls.rules)
     const fields = { name, effect }
     return {
-      sending: { method: 'operation', fields, values: [input], call, isWrite: effect !== 'read' },
+      sending: { method: 'operation', fields, values: [input], call, isWrite: effect !== 'read', isUrgent },
       call,
     }
   }

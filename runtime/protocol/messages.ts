@@ -89,6 +89,8 @@ export interface OfferedOperation {
   readonly tolerated?: readonly string[] | undefined
   /** A stream that clients resume by themselves. Absent on nodes of versions that do not report this. */
   readonly isResumable?: boolean | undefined
+  /** Its calls pass those that wait. Absent: they do not. */
+  readonly isUrgent?: boolean | undefined
   /** Default timeout of a call, in ms. Absent: as for any call. */
   readonly timeoutMs?: number | undefined
 }
@@ -136,6 +138,14 @@ export interface Page {
 
 /** Whether the values in a request with this method, and in its answer, are the input and the result of a plugin. */
 export const carriesRecords = (method: string): boolean => method === 'operation' || method === 'command'
+
+/** Whether the method reads or frees what the client holds on the node: an iterator, or the locks of a transaction. */
+export const usesHeld = (method: string): boolean =>
+  method === 'next' || method === 'close' || method === 'leave'
+
+/** What the node has said of the plugin's operation that a request calls; undefined for other requests. */
+export const offeredFor = (head: RequestHead, { operations }: NodeHello): OfferedOperation | undefined =>
+  head.method === 'operation' ? operations?.[String(head['name'])] : undefined
 
 /** The iterator that an answer to this method leaves open. */
 export function iteratorIn(method: string, head: unknown): number | undefined {

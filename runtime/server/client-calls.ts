@@ -3,11 +3,18 @@ import { MalformedError } from '../../core/codec/bytes.ts'
 import { KEY_LOCKS } from '../../core/store/internal.ts'
 import { MEMORY, type ReadMemory } from '../../core/store/read-memory.ts'
 import type { Tracer } from '../../core/tracing.ts'
-import type { Answer, RequestHead } from '../protocol/messages.ts'
+import {
+  type Answer,
+  type ClientTransaction,
+  offeredFor,
+  type RequestHead,
+  usesHeld,
+} from '../protocol/messages.ts'
 import { ClientLocks } from './client-locks.ts'
 import type { Push } from './credit.ts'
 import { type Iterators, patienceForPlace } from './iterators.ts'
 import { type Request, methodOf } from './methods.ts'
+import type { RequestQueue } from './request-queue.ts'
 import type { ClientSessionOptions } from './session-options.ts'
 
 /** The methods that return values of the store as they are. Not `command`: a plugin's command needs decoded values. */
@@ -34,11 +41,10 @@ export interface Received {
 export interface InFlight extends Omit<Received, 'values'> {
   readonly abort: AbortController
   readonly memory: ReadMemory
-  /**
-   * It waits for a record of a stream. It does not count towards the limit of requests, because streams have
-   * a limit of their own.
-   */
-  readonly isWaiting: boolean
+  /** The queue whose limits it has passed. */
+  readonly queue: RequestQueue<Received>
+  /** False for a request for an iterator, which may wait for any time: iterators have a limit of their own. */
+  readonly isCounted: boolean
   /** It counts towards the limit of all clients: not while its answer waits for this client to read. */
   isLimited: boolean
 }
@@ -56,6 +62,16 @@ export class ClientCalls {
     this.#iterators = iterators
     this.#locks = new ClientLocks(options.node[KEY_LOCKS], options.clock)
     this.#push = push
+  }
+
+  /** Whether the request keeps or frees something that requests in flight may be waiting for. */
+  isUrgent(head: RequestHead): boolean {
+    // It must not pass the first read of its transaction, which would then keep its locks.
+    if (head.method === 'leave') return this.#locks.has(head['turn'])
+    if (usesHeld(head.method) || offeredFor(head, this.#options.hello)?.isUrgent === true) return true
+    // A commit releases the locks of its transaction.
+    const turn = head['turn'] as Partial<ClientTransaction> | null | undefined
+    return turn !== undefined && this.#locks.has(turn?.id) && isWrite(head)
   }
 
   /** May throw. */

@@ -73,6 +73,11 @@ export class ClientLocks {
     return done
   }
 
+  /** Whether the transaction has read, so that it may hold locks. */
+  has(id: unknown): boolean {
+    return this.#owners.has(id as number)
+  }
+
   release(id: unknown): void {
     const owner = this.#owners.get(id as number)
     this.#owners.delete(id as number)

@@ -12,6 +12,8 @@ export class RequestLimit {
   readonly #waiting = new Set<() => void>()
   readonly #busyWaiting = new Set<() => void>()
   #inFlight = 0
+  /** Memory of the requests that wait in the queues of all clients. */
+  waitingBytes = 0
 
   constructor(max: number) {
     this.#max = max

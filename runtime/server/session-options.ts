@@ -18,6 +18,8 @@ export interface ClientSessionOptions {
   /** `ready` of the node, for standbys. */
   readonly ready: ((options: CallOptions) => Promise<void>) | undefined
   readonly requestLimit: RequestLimit
+  /** For the requests that keep or free something: see `ClientCalls.isUrgent`. */
+  readonly urgentLimit: RequestLimit
   readonly iteratorLimit: IteratorLimit
   readonly reads: ReadBudget
   /** The client is the application of a node on a thread, and cannot connect again. */

@@ -1,6 +1,7 @@
 /**
  * The node's side of one client: its hello, its requests, its iterators. Everything that a client may use is
- * limited. Beyond a limit its requests wait, and then nothing more is read from it. Requests that it cancels
+ * limited. Beyond a limit its requests wait, and then nothing more is read from it. Urgent requests have a queue and
+ * limits of their own, so that they pass those that wait for them. Requests that it cancels
  * end at once, and so do all of them when it disconnects. Invalid data ends its connection, and nothing else.
  */
 import type { Socket } from 'node:net'
@@ -19,16 +20,11 @@ import { Answers } from './answers.ts'
 import { checkHead, ClientCalls, type InFlight, isWrite, type Received } from './client-calls.ts'
 import { Iterators } from './iterators.ts'
 import { releasesSignal } from './methods.ts'
-import { RequestQueue } from './request-queue.ts'
+import { OWN_WAITING_BYTES, RequestQueue } from './request-queue.ts'
 import type { ClientSessionOptions } from './session-options.ts'
 
 /** Most signals that a node keeps for later requests. */
 const MAX_SPARE_ABORTS = 4096
-/**
- * Most bytes of requests that wait for others to be answered. Until then the node keeps reading, and notices
- * a cancellation or the end of the connection.
- */
-const MAX_WAITING_BYTES = 64 * 1024
 /** Interval of signs of life for a client from which the node is not reading at the moment. */
 const SIGN_OF_LIFE_MS = 1000
 /** Timeout for a hello, and for the rest of a frame that has begun. */
@@ -45,6 +41,7 @@ export class ClientSession {
   readonly #calls: ClientCalls
   readonly #inFlight = new RequestTable<InFlight>()
   readonly #queue: RequestQueue<Received>
+  readonly #urgent: RequestQueue<Received>
   #sign: Timer | undefined
   #isKnown = false
   #isOver = false
@@ -60,6 +57,7 @@ export class ClientSession {
     this.#socket = socket
     this.#options = options
     this.#queue = new RequestQueue(options.requestLimit, options.hello.frameBytes, () => this.#pump())
+    this.#urgent = new RequestQueue(options.urgentLimit, options.hello.frameBytes, () => this.#pump())
     this.#iterators = new Iterators(
       this.#encoder,
       options.clock,
@@ -103,7 +101,12 @@ export class ClientSession {
     if (this.#isDismissed) return undefined
     this.#isDismissed = true
     this.#answers.stopDeferring()
-    this.#queue.clear()
+    for (const queue of [this.#urgent, this.#queue]) {
+      // The client expects an answer to every request up to `lastId`, also to one that an urgent request has passed.
+      for (let id = queue.firstId; id < this.#lastStartedId; id = queue.firstId)
+        this.#start(queue.shift(), queue)
+    }
+    this.#clearQueues()
     const head: ClosingNotice = { lastId: this.#lastStartedId, isSuccessor }
     this.#answers.send({ kind: KIND.closing, id: 0, head, values: [] })
     this.#answers.flush()
@@ -132,19 +135,36 @@ export class ClientSession {
     if (!this.#socket.destroyed) this.#options.clock.after(timeoutMs, () => this.#socket.destroy())
   }
 
-  /** No request is started: too many are in flight, or their answers are not read. */
-  get #isFull(): boolean {
-    return this.#queue.isFull || this.#answers.blocksRequests
+  /** No request of the queue is started: too many are in flight, or their answers are not read. */
+  #isFull(queue: RequestQueue<Received>): boolean {
+    return queue.isFull || this.#answers.blocksRequests
   }
 
-  /** Nothing is read from the client. */
+  /**
+   * Nothing is read from the client. As long as its requests have room to wait, the node keeps reading: to find urgent
+   * requests, cancellations, and the end of the connection.
+   */
   get #isBlocked(): boolean {
-    return this.#queue.waitingBytes + this.#reader.heldBytes >= MAX_WAITING_BYTES && this.#isFull
+    const { heldBytes } = this.#reader
+    if (this.#queue.waitingBytes + this.#urgent.waitingBytes + heldBytes < OWN_WAITING_BYTES) return false
+    if (this.#answers.blocksRequests) return true
+    if (this.#urgent.hasWaiting && !this.#urgent.hasRoomToWait(heldBytes)) return true
+    return this.#queue.isFull && !this.#queue.hasRoomToWait(heldBytes)
+  }
+
+  get #hasWaiting(): boolean {
+    return this.#queue.hasWaiting || this.#urgent.hasWaiting
+  }
+
+  #clearQueues(): void {
+    this.#queue.clear()
+    this.#urgent.clear()
   }
 
   #pump(): void {
     try {
-      this.#startWaiting()
+      this.#startWaiting(this.#urgent)
+      this.#startWaiting(this.#queue)
       while (!this.#isOver && !this.#isBlocked) {
         const frame = this.#reader.next()
         if (frame === undefined) break
@@ -163,9 +183,9 @@ export class ClientSession {
   #signLater(): Timer {
     return this.#options.clock.after(SIGN_OF_LIFE_MS, () => {
       this.#sign = undefined
-      if (this.#isOver || !this.#isBlocked) return
-      if (this.#isKnown) this.#answers.sendSignOfLife()
-      this.#sign = this.#signLater()
+      if (this.#isKnown && this.#isBlocked) this.#answers.sendSignOfLife()
+      // Other clients may have made room for requests to wait.
+      if (!this.#isOver) this.#pump()
     })
   }
 
@@ -176,22 +196,24 @@ export class ClientSession {
     if (kind !== KIND.request) throw new MalformedError(`expected a request, found kind ${kind}`, 0)
     if (this.#isDismissed) return
     if (id > this.#highestId) this.#highestId = id
-    else if (this.#inFlight.get(id) !== undefined || this.#queue.has(id))
+    else if (this.#inFlight.get(id) !== undefined || this.#queue.has(id) || this.#urgent.has(id))
       throw new MalformedError(`request ${id} is already in flight`, 1)
     const request = { id, head: checkHead(head), values, bytes }
-    if (!this.#queue.hasWaiting && !this.#isFull) return this.#start(request)
-    this.#queue.push(request)
-    this.#startWaiting()
+    const queue = this.#calls.isUrgent(request.head) ? this.#urgent : this.#queue
+    if (!queue.hasWaiting && !this.#isFull(queue)) return this.#start(request, queue)
+    queue.push(request)
+    this.#startWaiting(queue)
   }
 
-  #startWaiting(): void {
-    while (this.#queue.hasWaiting && !this.#isFull && !this.#isOver) this.#start(this.#queue.shift())
-    this.#queue.awaitCapacity()
+  #startWaiting(queue: RequestQueue<Received>): void {
+    while (queue.hasWaiting && !this.#isFull(queue) && !this.#isOver) this.#start(queue.shift(), queue)
+    queue.awaitCapacity()
   }
 
   #cancel(id: number): void {
     this.#inFlight.get(id)?.abort.abort(GAVE_UP)
-    if (this.#queue.remove(id)) this.#answers.fail(id, new AbortError(GAVE_UP, 'not-applied'))
+    if (this.#queue.remove(id) || this.#urgent.remove(id))
+      this.#answers.fail(id, new AbortError(GAVE_UP, 'not-applied'))
   }
 
   #receiveHello(message: Message): void {
@@ -219,16 +241,16 @@ export class ClientSession {
     this.#answers.send({ kind: KIND.hello, id: 0, head: { ...this.#options.hello, ...added }, values: [] })
   }
 
-  #start({ id, head, values, bytes }: Received): void {
+  #start({ id, head, values, bytes }: Received, queue: RequestQueue<Received>): void {
     const abort = this.#options.spareAborts?.pop() ?? reusableAbort()
-    const isWaiting = head.method === 'next' && this.#iterators.isStream(head['iterator'])
+    const isCounted = head.method !== 'next'
     // The node compares `expected` with the decoded value.
     const memory = new ReadMemory(this.#options.reads, this, !('expected' in head))
-    const request = { id, abort, memory, bytes, isWaiting, isLimited: !isWaiting, head }
-    this.#lastStartedId = id
+    const request = { id, abort, memory, bytes, queue, isCounted, isLimited: isCounted, head }
+    if (id > this.#lastStartedId) this.#lastStartedId = id
     this.#inFlight.add(request)
-    this.#queue.began(bytes, !isWaiting)
-    if (!isWaiting) this.#options.requestLimit.begin()
+    queue.began(bytes, isCounted)
+    if (isCounted) queue.limit.begin()
     const fail = (error: unknown): void => this.#answers.respond(request, undefined, error)
     try {
       this.#calls.run(request, values).then((answer) => this.#answers.deliver(request, answer), fail)
@@ -241,11 +263,11 @@ export class ClientSession {
   #unlimit(request: InFlight): void {
     if (!request.isLimited) return
     request.isLimited = false
-    this.#options.requestLimit.end()
+    request.queue.limit.end()
   }
 
   #done(request: InFlight): void {
-    const { abort, memory, bytes, isWaiting, head } = request
+    const { abort, memory, bytes, queue, isCounted, head } = request
     this.#inFlight.remove(request)
     this.#iterators.answered(memory)
     const spare = this.#options.spareAborts
@@ -256,9 +278,9 @@ export class ClientSession {
       !abort.signal.aborted
     )
       spare.push(abort)
-    this.#queue.ended(bytes, !isWaiting)
+    queue.ended(bytes, isCounted)
     this.#unlimit(request)
-    if (this.#queue.hasWaiting || this.#socket.isPaused()) this.#pump()
+    if (this.#hasWaiting || this.#socket.isPaused()) this.#pump()
     if (this.#inFlight.size === 0) this.#idle?.()
     if (this.#isDismissed && !this.#hasWrites) this.#onWritesAnswered?.()
   }
@@ -273,7 +295,7 @@ export class ClientSession {
     this.#answers.end()
     this.#idle?.()
     this.#options.clock.cancel(this.#sign)
-    this.#queue.clear()
+    this.#clearQueues()
     for (const { abort } of this.#inFlight.all()) abort.abort(GAVE_UP)
     this.#iterators.closeAll()
     this.#answers.stopDeferring()

@@ -22,7 +22,7 @@ import type { HelloToStandby } from '../protocol/standby.ts'
 
 /** Time for requests in flight when the node stops. */
 const FINISH_MS = 1000
-/** Most requests in flight of all clients together: a quarter of the reads that may wait on a node. */
+/** Most requests in flight of all clients together: a quarter of the reads that may wait on a node. As many urgent ones. */
 const MAX_IN_FLIGHT = 16_384
 /** At most one warning about clients in this time, so that they cannot fill the log. */
 const WARNING_MS = 1000
@@ -55,6 +55,7 @@ export class Sessions {
   readonly #options: SessionsOptions
   readonly #sessions = new Set<ClientSession>()
   readonly #requestLimit: RequestLimit
+  readonly #urgentLimit = new RequestLimit(MAX_IN_FLIGHT)
   readonly #iteratorLimit: IteratorLimit
   readonly #spareAborts: AbortController[] = []
   #isOpen = true
@@ -97,6 +98,7 @@ export class Sessions {
       progress,
       ready: this.#options.ready,
       requestLimit: this.#requestLimit,
+      urgentLimit: this.#urgentLimit,
       iteratorLimit: this.#iteratorLimit,
       reads: this.#options.reads,
       isApplication: node !== this.#options.node,

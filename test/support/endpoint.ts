@@ -27,6 +27,7 @@ export interface Listening {
   readonly dir: string
   readonly node: OpenNode
   readonly endpoint: Endpoint
+  readonly sessions: Sessions
   /** The messages of the endpoint about its clients. */
   readonly complaints: readonly string[]
   /** Another client, closed with the test. */
@@ -88,7 +89,7 @@ export async function listening(t: TestContext, options: ListeningOptions = {}):
   if (endpoint === undefined) throw new Error('the endpoint did not open')
   atEnd(t, () => endpoint.close())
   const client = (): Promise<Remote> => clientOf(t, dir)
-  return { dir, node, endpoint, complaints, client }
+  return { dir, node, endpoint, sessions, complaints, client }
 }
 
 export async function clientOf(t: TestContext, dir: string): Promise<Remote> {

@@ -104,6 +104,8 @@ export interface Route {
    * handler has to set its own. Not together with `body` and `bodyTypes`.
    */
   readonly hasStream?: true | undefined
+  /** Its calls are accepted beyond the server's limit on requests, as for an operation with `isUrgent`. Default: they are not. */
+  readonly isUrgent?: true | undefined
   /**
    * The plugin's operation that `handle` carries out without a call of the store, such as `tickets.list`: the events of
    * calls, and so metrics and the audit log, report each call of the route under this name. The `target` of the operation is

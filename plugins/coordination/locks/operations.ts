@@ -167,6 +167,7 @@ export const renew = operation({
   input: { name: FIELDS.name, id: FIELDS.id, fencingToken: FIELDS.fencingToken, ttl: FIELDS.ttl },
   access: ({ name }) => accessTo('locks.renew', name),
   effect: 'write',
+  isUrgent: true,
   route: false,
   verb: false,
   // It compares the token itself: the first `guard` of a cluster needs every member, and a renewal only a quorum.
@@ -203,6 +204,7 @@ const release = operation({
   },
   access: ({ name }) => accessTo('locks.release', name),
   effect: 'write',
+  isUrgent: true,
   result: { type: 'object', required: ['released'], properties: { released: { type: 'boolean' } } },
   route: { tag: 'Locks', examples: [{ summary: 'an unknown id', body: { name: 'report', id: 'unknown' } }] },
   verb: false,

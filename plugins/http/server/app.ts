@@ -5,13 +5,7 @@
  */
 import type { Readable } from 'node:stream'
 import { isUint8Array } from 'node:util/types'
-import type {
-  FastifyInstance,
-  FastifyReply,
-  FastifyRequest,
-  FastifyServerOptions,
-  onRequestHookHandler,
-} from 'fastify'
+import type { FastifyInstance, FastifyReply, FastifyRequest, FastifyServerOptions } from 'fastify'
 import {
   accessFor,
   type Authorization,
@@ -107,7 +101,6 @@ export async function createApp(owner: AppOwner, offered: readonly OfferedRoute[
     if (list !== undefined) return void reply.redirect(list, 307)
     sendError(owner, notFound(request.method, request.url), request, reply)
   })
-  const limit = limitRequests(owner)
   const streams = new Streams(config.streams, owner.requestEvents.limited, owner.clock)
   const openStream = (request: FastifyRequest, reply: FastifyReply): OpenStream => {
     return ({ type, body, reader }) => {
@@ -120,7 +113,7 @@ export async function createApp(owner: AppOwner, offered: readonly OfferedRoute[
       return stream
     }
   }
-  const serving = { limit, openStream, spans }
+  const serving = { openStream, spans }
   for (const { route } of offered) if (route.hasStream !== true) addRoute(app, owner, route, serving)
   const addUploads = async (uploads: FastifyInstance): Promise<void> => {
     takeStreams(uploads)
@@ -136,17 +129,11 @@ function bodyTypes(offered: readonly OfferedRoute[]): Set<string> {
 }
 
 interface Serving {
-  readonly limit: onRequestHookHandler
   readonly spans: RequestSpans
   readonly openStream: (request: FastifyRequest, reply: FastifyReply) => OpenStream
 }
 
-function addRoute(
-  app: FastifyInstance,
-  owner: AppOwner,
-  route: Route,
-  { limit, openStream, spans }: Serving,
-): void {
+function addRoute(app: FastifyInstance, owner: AppOwner, route: Route, { openStream, spans }: Serving): void {
   const validator = validatorFor(route)
   const url = urlOf(route)
   const offersEvents = route.responses[200]?.streams?.includes(EVENTS) === true
@@ -183,7 +170,10 @@ function addRoute(
   app.route({
     method: route.method,
     url,
-    onRequest: route.permission === 'public' ? [] : [...spans.begin(url), limit],
+    onRequest:
+      route.permission === 'public'
+        ? []
+        : [...spans.begin(url), limitRequests(owner, route.isUrgent === true)],
     config: {
       hasEvents: offersEvents,
       name: route.permission === 'public' ? undefined : `${route.method} ${route.path}`,

@@ -1,6 +1,6 @@
 /**
  * The limit on open connections. A connection past the limit is accepted, so that its client gets an HTTP response and not a
- * reset: its first request is refused with 503, unless it is a probe, and then the connection is closed.
+ * reset: its first request is refused with 503, unless it is a probe or urgent, and then the connection is closed.
  */
 import type { IncomingMessage, Server } from 'node:http'
 import type { Socket } from 'node:net'

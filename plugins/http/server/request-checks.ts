@@ -71,16 +71,26 @@ export function refuseCrossOriginPosts(app: FastifyInstance, { config, idOf }: A
   })
 }
 
+/** Requests of urgent routes that may be in progress beyond `plugins.http.requests`. */
+const URGENT_RESERVE = 1024
+
 /**
  * Further requests would only wait for each other, so they are refused at once, and nothing was applied. Liveness
  * probes are exempt: a busy node must not be killed for its load.
+ *
+ * @param isUrgent for routes that keep or free what the requests in progress may be waiting for. They have a reserve, and are
+ *   also served on a connection past the limit.
  */
-export function limitRequests(owner: AppOwner): onRequestHookHandler {
+export function limitRequests(owner: AppOwner, isUrgent: boolean): onRequestHookHandler {
   const { config, connections, signal, pendingResponses, requestEvents } = owner
+  const maxRequests = config.requests + (isUrgent ? URGENT_RESERVE : 0)
   return ({ raw }, reply, done) => {
     if (signal.aborted) return done(new ConcordError('STOPPED', 'this node is being stopped'))
-    if (connections.isExceededBy(raw)) return done(connections.error())
-    if (pendingResponses.counted >= config.requests) {
+    if (connections.isExceededBy(raw)) {
+      if (!isUrgent) return done(connections.error())
+      reply.header('connection', 'close')
+    }
+    if (pendingResponses.counted >= maxRequests) {
       requestEvents.limited('requests')
       return done(
         new ConcordError(

@@ -257,7 +257,9 @@ describe('limits', () => {
       const get = { method: 'get', key: 'k'.repeat(1000) }
       const waiting = { ...get, options: NEVER }
       client.send(...Array.from({ length: 256 }, (_, at) => ({ id: at + 1, head: waiting })))
-      client.send(...Array.from({ length: 100 }, (_, at) => ({ id: at + 301, head: get })))
+      // More bytes than may wait.
+      const large = { ...get, key: 'k'.repeat(2 ** 20) }
+      client.send(...Array.from({ length: 26 }, (_, at) => ({ id: at + 301, head: large })))
       // After all the others, so the node does not read it.
       client.send({ kind: KIND.cancel, id: 1 })
       await until('both calls have begun', () => signs() === 2)
