@@ -200,7 +200,9 @@ export class Writer {
     const end = this.length
     const width = varintBytes(value)
     this.reserve(MAX_VARINT_BYTES)
-    this.buffer.copyWithin(position + width, position, end)
+    const { buffer } = this
+    if (end - position > FEW) buffer.copyWithin(position + width, position, end)
+    else for (let at = end - 1; at >= position; at--) buffer[at + width] = buffer[at]!
     this.length = position
     this.varint(value)
     this.length = end + width

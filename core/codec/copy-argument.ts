@@ -84,12 +84,12 @@ class Copier {
   #object(value: object, depth: number): object {
     // Unlike assignments, a spread keeps symbol keys, and a field `__proto__`.
     const copy: Fields = { ...value }
-    const names = Object.keys(copy)
-    if (depth > 0 && names.some((name) => typeof copy[name] === 'function')) return value
+    if (depth > 0 && Object.values(copy).some((field) => typeof field === 'function')) return value
     this.#note(value, copy)
-    for (const name of names) {
+    // Not `Object.keys`: V8 reads the fields faster in this loop, and allocates no list.
+    for (const name in copy) {
       const field = copy[name]
-      if (typeof field === 'object') copy[name] = this.copy(field, depth + 1)
+      if (typeof field === 'object' && Object.hasOwn(copy, name)) copy[name] = this.copy(field, depth + 1)
     }
     return copy
   }

@@ -4,6 +4,7 @@
  */
 import { setMaxListeners } from 'node:events'
 import type { Store } from '../api/store.ts'
+import { isThenable } from '../base/guards.ts'
 import { withDeadline } from '../base/time.ts'
 import { copyArgument } from '../codec/copy-argument.ts'
 import { ConcordError } from '../errors.ts'
@@ -91,7 +92,8 @@ export class MethodRunner {
     const { signal } = this.#closing
     const methods = await source.load(name)
     if (!this.#logs.has(source.plugin)) this.#logs.set(source.plugin, logOf(source.plugin))
-    const log = await this.#logs.get(source.plugin)!
+    const logging = this.#logs.get(source.plugin)!
+    const log = isThenable(logging) ? await logging : logging
     signal.throwIfAborted()
     const onClose: MethodContext['onClose'] = (fn) => {
       const logged = async (): Promise<void> => {

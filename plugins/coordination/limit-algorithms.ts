@@ -23,12 +23,12 @@ export interface Algorithm {
   waitMs(counter: Counter, units: number, rate: Rate): number
 }
 
-/** `[leftMs, used]`. The window begins with its first call. */
+/** `[leftMs, used]`. The window begins with its first call. Read by index: destructuring allocates an iterator. */
 const fixedWindow: Algorithm = {
-  advance: ([leftMs = 0, used = 0], elapsedMs) => [leftMs - elapsedMs, used],
-  used: ([, used = 0]) => used,
-  add: ([leftMs, used = 0], cost, { windowMs }) => [leftMs ?? windowMs, Math.max(0, used + cost)],
-  waitMs: ([leftMs = 0]) => leftMs,
+  advance: (counter, elapsedMs) => [(counter[0] ?? 0) - elapsedMs, counter[1] ?? 0],
+  used: (counter) => counter[1] ?? 0,
+  add: (counter, cost, { windowMs }) => [counter[0] ?? windowMs, Math.max(0, (counter[1] ?? 0) + cost)],
+  waitMs: (counter) => counter[0] ?? 0,
 }
 
 /** Up to this limit, a sliding window keeps the time of every call; above it, about this many groups of calls. */

@@ -41,7 +41,7 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
 function take(
   space: SliceSpace,
   algorithm: Algorithm,
-  [kind, key, limit, windowMs, cost]: Take,
+  { 0: kind, 1: key, 2: limit, 3: windowMs, 4: cost }: Take,
   clusterTime: number,
 ): LimitResult {
   const rate = { limit, windowMs }

@@ -27,8 +27,9 @@ export function checkInput(
   const input: Record<string, unknown> = {}
   for (const name of Object.keys(fields)) {
     const field = fields[name]!
+    let found = given[name]
     // `null` is a value; only undefined omits a field.
-    const found = given[name] === undefined && 'default' in field ? field.default : given[name]
+    if (found === undefined && 'default' in field) found = field.default
     if (found === undefined && !isRequired(field)) continue
     const expected = expectedOf(field, found)
     if (expected === undefined) input[name] = Array.isArray(found) ? [...found] : found

@@ -33,6 +33,8 @@ export class RunningCall implements CallSignals {
   /** When the call is given up, in monotonic milliseconds. */
   untilMs = Infinity
   timer: Timer
+  /** Its position among the calls under the shared timer; -1 if it is not among them. */
+  recentAt = -1
   #controller: AbortController | undefined
   /** Most calls have one listener at a time. */
   #listener: (() => void) | undefined
@@ -108,8 +110,9 @@ export class RunningCall implements CallSignals {
 
 export class RunningCalls {
   readonly #clock: Clock
-  /** The calls that wait for a promise of `run`: under the shared timer, and with a timer of their own. */
-  readonly #recent = new Set<RunningCall>()
+  /** The calls that wait under the shared timer, in no order. Not a set, which would hash each of them. */
+  readonly #recent: RunningCall[] = []
+  /** The calls that wait with a timer of their own. */
   readonly #timed = new Set<RunningCall>()
   /** Set while there are recent calls. */
   #sharedTimer: Timer
@@ -154,24 +157,40 @@ export class RunningCalls {
     }
     if (!isPending) return undefined
     if (leftMs <= SHARED_TIMER_MS) this.#time(running, leftMs)
-    else if (this.#recent.add(running).size === 1)
-      this.#sharedTimer = this.#clock.after(SHARED_TIMER_MS, this.#timeRecent, KEEP_ALIVE)
+    else this.#addRecent(running)
     return running.race(returned)
   }
 
   /** After `begin`, however the call ends. */
   end(running: RunningCall, reason: unknown = CALL_IS_OVER): void {
-    if (this.#recent.delete(running)) {
-      if (this.#recent.size === 0) this.#clock.cancel(this.#sharedTimer)
-    } else if (this.#timed.delete(running)) this.#clock.cancel(running.timer)
+    if (running.recentAt >= 0) this.#removeRecent(running)
+    else if (this.#timed.delete(running)) this.#clock.cancel(running.timer)
     running.end(reason)
+  }
+
+  #addRecent(running: RunningCall): void {
+    running.recentAt = this.#recent.length
+    if (this.#recent.push(running) === 1)
+      this.#sharedTimer = this.#clock.after(SHARED_TIMER_MS, this.#timeRecent, KEEP_ALIVE)
+  }
+
+  #removeRecent(running: RunningCall): void {
+    const last = this.#recent.pop()!
+    if (last !== running) {
+      last.recentAt = running.recentAt
+      this.#recent[last.recentAt] = last
+    }
+    running.recentAt = -1
+    if (this.#recent.length === 0) this.#clock.cancel(this.#sharedTimer)
   }
 
   readonly #timeRecent = (): void => {
     const nowMs = this.#clock.monotonicMs()
     // Also for a call that is overdue: after a stall, the timers of its store calls have to run first.
-    for (const running of this.#recent) this.#time(running, Math.max(0, running.untilMs - nowMs))
-    this.#recent.clear()
+    for (const running of this.#recent.splice(0)) {
+      running.recentAt = -1
+      this.#time(running, Math.max(0, running.untilMs - nowMs))
+    }
   }
 
   #time(running: RunningCall, leftMs: number): void {

@@ -6,7 +6,6 @@
  * it has finished: its later effects would be outside of the log, and different on every node.
  */
 import { discardPromise } from '../../base/guards.ts'
-import { type FieldMaker, LAZY, withLazyFields } from '../../base/lazy-fields.ts'
 import { openStored } from '../../codec/index.ts'
 import { messageOf } from '../../errors.ts'
 import type { Command } from '../commands/command.ts'
@@ -20,7 +19,7 @@ import {
   rebuildIndex,
   saveIndexFor,
 } from '../indexes/indexes.ts'
-import type { Keyspace } from '../keyspace/keyspace.ts'
+import type { Keyspace, ScanOptions } from '../keyspace/keyspace.ts'
 import type { ActiveSlice, Machine } from '../machine.ts'
 import type { IndexDefinition } from '../indexes/field-index.ts'
 import type { Refused, SliceDone } from '../commands/result.ts'
@@ -147,11 +146,8 @@ function runOrUndo(
 ): SliceDone | Refused {
   const undo = new Undo(run)
   const done = runSliceCode(run, name, step, undefined, (sliceRun) => {
-    const own = withLazyFields<CommandSpace>(
-      { get: LAZY, ttlMs: LAZY, put: LAZY, delete: LAZY, scan: LAZY, users: LAZY, indexes: LAZY },
-      new SpaceFields(run, space, sliceRun, undo),
-    )
-    return { answer: checkAnswer(code(own)), revision: run.machine.revision }
+    const answer = checkAnswer(code(commandSpace(run, space, sliceRun, undo)))
+    return { answer, revision: run.machine.revision }
   })
   if (!(done instanceof Failed)) return done
   undo.rollBack()
@@ -160,25 +156,17 @@ function runOrUndo(
 
 type CommandSpace = SliceSpace & { readonly indexes: SliceIndexes }
 
-/** Makes the fields of the space that a command reads. Its functions work without `this`. */
-class SpaceFields implements FieldMaker<CommandSpace> {
-  readonly #run: Run
-  readonly #sliceRun: SliceRun
-  readonly #undo: Undo
-  readonly #keys: OwnKeys
-
-  constructor(run: Run, space: Keyspace, sliceRun: SliceRun, undo: Undo) {
-    this.#run = run
-    this.#sliceRun = sliceRun
-    this.#undo = undo
-    this.#keys = new OwnKeys(run, space, sliceRun, undo)
-  }
-
-  makeField(name: keyof CommandSpace): unknown {
-    const keys = this.#keys
-    if (name === 'users') return usersKeys(this.#run.machine, this.#sliceRun)
-    if (name === 'indexes') return sliceIndexes(this.#run, this.#sliceRun, this.#undo, keys.revision)
-    return keys[name].bind(keys)
+/** Its functions work without `this`. They are all made at once: that takes less time than reading three lazy fields. */
+function commandSpace(run: Run, space: Keyspace, sliceRun: SliceRun, undo: Undo): CommandSpace {
+  const keys = new OwnKeys(run, space, sliceRun, undo)
+  return {
+    get: <T>(key: string) => keys.get(key) as T | undefined,
+    ttlMs: (key) => keys.ttlMs(key),
+    put: (key, value, options) => keys.put(key, value, options),
+    delete: (key) => keys.delete(key),
+    scan: <T>(options?: ScanOptions) => keys.scan(options) as Iterable<{ key: string; value: T }>,
+    users: usersKeys(run.machine, sliceRun),
+    indexes: sliceIndexes(run, sliceRun, undo, keys.revision),
   }
 }
 

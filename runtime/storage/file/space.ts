@@ -82,6 +82,8 @@ export class Space {
   /** Undefined until a snapshot was loaded or taken. */
   #snapshotBytes: number | undefined
   #volume = { freeBytes: 0, totalBytes: 0 }
+  /** The largest segment for this volume. Computed when that is measured, because each write needs it. */
+  #mostBytes = MIN_SEGMENT_BYTES
   /** Bytes written since the volume was measured, and how many of them took space that was free then. */
   #writtenBytes = 0
   #unseenBytes = 0
@@ -141,15 +143,11 @@ export class Space {
     this.#writtenBytes = 0
     this.#volume = await this.#options.disk.space(this.#options.dir)
     this.#unseenBytes -= seen
+    const share = powerOfTwoUpTo(this.#volume.totalBytes / SEGMENT_SHARE)
+    this.#mostBytes = Math.max(MIN_SEGMENT_BYTES, Math.min(this.#options.segmentBytes, share))
   }
 
   // ---------------------------------------------------------------------------------------------- sizes
-
-  /** The largest segment for this volume. */
-  get #mostBytes(): number {
-    const share = powerOfTwoUpTo(this.#volume.totalBytes / SEGMENT_SHARE)
-    return Math.max(MIN_SEGMENT_BYTES, Math.min(this.#options.segmentBytes, share))
-  }
 
   get #leastBytes(): number {
     return Math.min(SMALL_BYTES, this.#mostBytes)
