@@ -1,12 +1,13 @@
 /**
  * Checks the examples in README.md and the pages for users: every named TypeScript block compiles and runs in
- * its own project, and a text block after it has its output.
+ * its own project, and a text block after it has its output. If the page starts a node, that runs beside its blocks.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { type Project, project } from '../../core/host/project.ts'
+import { fileNode } from '../../support/node.ts'
 
 const isTest = (file: string) => file.endsWith('.test.ts')
 
@@ -17,9 +18,18 @@ interface Block {
   readonly prints: string | undefined
 }
 
+const markdownOf = (page: string): string =>
+  readFileSync(new URL(`../../../${page}`, import.meta.url), 'utf8')
+
+/** The plugins of the node that the page tells its reader to start; undefined if it starts none. */
+function pluginsOfNode(page: string): Record<string, true> | undefined {
+  const command = /^npx concord-kv init(?: --plugins (\S+))? && npx concord-kv start/m.exec(markdownOf(page))
+  if (command === null) return undefined
+  return Object.fromEntries(command[1]?.split(',').map((name) => [name, true]) ?? [])
+}
+
 function blocksOf(page: string): Block[] {
-  const markdown = readFileSync(new URL(`../../../${page}`, import.meta.url), 'utf8')
-  const found = [...markdown.matchAll(/^```(\w*) ?(.*)\n([^]*?)^```$/gm)]
+  const found = [...markdownOf(page).matchAll(/^```(\w*) ?(.*)\n([^]*?)^```$/gm)]
   return found.flatMap(([, language, file = '', text = ''], at) => {
     if (language !== 'ts') return []
     assert.match(file, /^[\w.-]+\.m?ts$/, `${page}: every block of TypeScript is named, so that it is run`)
@@ -89,9 +99,11 @@ describe('the pages for users', () => {
   })
 
   for (const page of pages) {
-    test(`${page}: every block runs, and prints the output on the page`, async () => {
+    test(`${page}: every block runs, and prints the output on the page`, async (t) => {
       const own = blocks.filter((block) => block.page === page)
       const folder = page.replace('.md', '')
+      const plugins = pluginsOfNode(page)
+      if (plugins !== undefined) await fileNode(t, at.path(folder), { plugins })
       const modules = own.filter(({ file }) => !isTest(file))
       const printed = await at.runAll(
         modules.map(({ file }) => join(folder, file)),
