@@ -68,11 +68,16 @@ export class Authorizer {
    * or whether the cluster has any tokens.
    */
   #unknownToken(request: CallRequest): ConcordError {
-    if (this.#hasContact()) return this.#refusal('the token is unknown, revoked or expired', request)
-    return new ConcordError(
-      'NOT_READY',
-      `this node does not know the token, and has no ${this.#isOnPostgres ? 'contact with the database' : 'leader'} from which it could learn of new tokens`,
-    )
+    if (!this.#hasContact()) {
+      return new ConcordError(
+        'NOT_READY',
+        `this node does not know the token, and has no ${this.#isOnPostgres ? 'contact with the database' : 'leader'} from which it could learn of new tokens`,
+      )
+    }
+    // A client that has waited for the first leader arrives before the write of that token is applied.
+    if (this.#config.bootstrapToken !== undefined && !this.#known.hadAny())
+      return new ConcordError('NOT_READY', 'this node has not yet created the first token from its config')
+    return this.#refusal('the token is unknown, revoked or expired', request)
   }
 
   /** Before the first token exists, the error explains how to create it. */

@@ -105,7 +105,7 @@ async function startChild(config: Config, end: End): Promise<[Store, string]> {
 }
 
 function notYetAuthorized(error: Error & { readonly code?: string }): undefined {
-  if (error.code !== 'UNAUTHORIZED') throw error
+  if (error.code !== 'UNAUTHORIZED' && error.code !== 'NOT_READY') throw error
   return undefined
 }
 
