@@ -220,6 +220,7 @@ class LiveRegistration implements Registration {
     const sent = stamp(clock)
     this.#revision = (await store.put(key, instance, { ...options, ttl })).revision
     if (this.#isStopped) return
+    const isFirst = this.#renewal === undefined
     this.#renewal = new Renewal({
       clock,
       ttl,
@@ -230,11 +231,13 @@ class LiveRegistration implements Registration {
         if (!touched) throw new Error('the entry has expired, or was deleted')
       },
       onLost: (why) => {
-        this.#log.warn(`an instance of a service is registered again: ${why}`)
+        if (!hasWaited) this.#log.warn(`an instance of a service is registered again: ${why}`)
         this.#backoff.reset()
         void this.#registerAgain()
       },
     })
+    // The first write of a lazy client may wait for the node for longer than the TTL. That is no fault to warn of.
+    const hasWaited = isFirst && this.#renewal.deadlineMs <= clock.monotonicMs()
   }
 
   async #registerAgain(): Promise<void> {

@@ -6,12 +6,14 @@ import { writeFile } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { pino } from 'pino'
 import { type MethodContext, definePlugin, operation } from '../../../core/plugin.ts'
 import { type ConnectOptions, type Remote, connect } from '../../../runtime/index.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import type { RequestHead } from '../../../runtime/protocol/messages.ts'
 import { type ManualClock, stopSystemClock } from '../../support/clock.ts'
 import { fakeNode } from '../../support/endpoint.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { fails, outcome } from '../../support/outcome.ts'
 import { freePorts } from '../../support/ports.ts'
@@ -221,4 +223,42 @@ test('by URLs the client passes a silent peer, and reports a refused token witho
   await until('the token is accepted', () => db.put('k', 1, { timeoutMs: 60_000 }).catch(() => undefined))
   assert.equal(await db.get('k', { consistency: 'eventual' }), 1)
   await fails(stranger.ready(), 'UNAUTHORIZED')
+})
+
+test('at the first start of a cluster, calls wait until the token of the config exists', async (t) => {
+  const token = `sk_concord_${'a'.repeat(32)}`
+  const [port] = await freePorts(1)
+  const cluster = await localCluster(t, ['a', 'b'], {})
+  const auth = { bootstrapToken: token }
+  const targets = [join(cluster.dir, 'a'), `http://127.0.0.1:${port}`]
+  const clients = await Promise.all(targets.map((target) => lazy(t, target, { token })))
+  const written = Promise.all(clients.map((db) => db.increment('starts')))
+  const stranger = await lazy(t, targets[0]!, { token: `sk_concord_${'b'.repeat(32)}` })
+  const refused = fails(stranger.get('starts'), 'UNAUTHORIZED', /unknown, revoked or expired$/)
+  await cluster.start('a', { plugins: { auth, http: { port: port! } } })
+  await cluster.start('b', { plugins: { auth } })
+  await Promise.all([written, refused])
+  assert.equal(await clients[0]!.get('starts'), 2)
+})
+
+test('an instance that has waited for its node for longer than its TTL is listed without a warning', async (t) => {
+  const clock = stopSystemClock(t)
+  const lines: string[] = []
+  const logger = pino({ level: 'info' }, { write: (line: string) => void lines.push(line) })
+  const { dir, db } = await early(t, { logger })
+  const registering = outcome(db.register('api', { address: 'here', ttl: 10, timeoutMs: 600_000 }))
+  await pausing(clock)
+  await clock.advance(20_000)
+  await fileNode(t, dir, { plugins: { coordination: true } })
+  // Before the node: with a stopped clock, the removal of the instance would wait for it for ever.
+  atEnd(t, () => db.close())
+  await until('the instance is renewed', async () => {
+    await clock.advance(10)
+    return lines.some((line) => line.includes('is listed again'))
+  })
+  assert.deepEqual(
+    lines.filter((line) => line.includes('"level":40')),
+    [],
+  )
+  assert.notEqual(await db.get(`services/api/${registering.value!.id}`), undefined)
 })
