@@ -20,6 +20,8 @@ export interface Kind {
 
 export interface Running {
   readonly db: Store
+  /** Changes name it, if auth is on. */
+  readonly actor?: string
   /** A program runs them in turn. */
   readonly disturbances: readonly Disturbance[]
 }
@@ -86,9 +88,9 @@ export async function reopened(
 }
 
 /** A client whose node is closed and opened again. */
-async function client(t: TestContext, config: Config, target: string): Promise<Running> {
+async function client(t: TestContext, config: Config, target: string, token?: string): Promise<Running> {
   const node = await restartable(t, () => open(config))
-  const db = await connect(target, { timeoutMs })
+  const db = await connect(target, { timeoutMs, token })
   atEnd(t, () => db.close())
   const interrupts = [...LOST, 'CANNOT_CONNECT']
   return { db, disturbances: [{ name: 'a restart', replacesStore: false, interrupts, run: node.restart }] }
@@ -159,6 +161,36 @@ const HTTP: Kind = {
     const [config, [port]] = [await onDisk(t), await freePorts(1)]
     const plugins = { ...config.plugins, http: { port: port! } }
     return client(t, { ...config, plugins }, `http://127.0.0.1:${port}`)
+  },
+}
+
+/** It begins before its node. Its calls wait during a restart, so none may reject with `CANNOT_CONNECT`. */
+const LAZY: Kind = {
+  name: 'lazy client',
+  access: 'client',
+  async start(t) {
+    const config = await onDisk(t)
+    const db = await connect(config.storage.dir, { lazy: true, timeoutMs })
+    // A view from before the first connection takes another path than the client's own methods.
+    const early = db.with({ timeoutMs })
+    const node = await restartable(t, () => open(config))
+    atEnd(t, () => db.close())
+    const restart = { name: 'a restart', replacesStore: false, interrupts: LOST, run: node.restart }
+    return { db: early, disturbances: [restart] }
+  },
+}
+
+const WITH_TOKEN: Kind = {
+  name: 'HTTP with a token',
+  access: 'client',
+  async start(t) {
+    const [disk, [port]] = [await onDisk(t), await freePorts(1)]
+    const config = { ...disk, plugins: { ...disk.plugins, auth: true, http: { port: port! } } }
+    const node = await open(config)
+    // The program also takes snapshots and compacts the history.
+    const { id, token } = await node.plugin('auth').createToken({ name: 'model', roles: ['admin'] })
+    await node.close()
+    return { ...(await client(t, config, `http://127.0.0.1:${port}`, token)), actor: `token:${id}` }
   },
 }
 
@@ -246,6 +278,8 @@ export const KINDS: readonly Kind[] = [
   OPEN,
   SOCKET,
   HTTP,
+  LAZY,
+  WITH_TOKEN,
   SHARED_OWNER,
   SHARED_NON_OWNER,
   SHARED_AFTER_CRASH,

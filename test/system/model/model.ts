@@ -24,6 +24,7 @@ export interface Change extends Stored {
   readonly type: 'put' | 'touch' | 'delete'
   readonly before: Stored | undefined
   readonly requestId: string | undefined
+  readonly actor: string | undefined
 }
 
 export interface Write {
@@ -45,11 +46,12 @@ export function batchesOf(changes: readonly Change[], hasPrevious: boolean): obj
     revision,
     clusterTime: ANY_TIME,
     wallTime: ANY_TIME,
-    changes: batch.map(({ value, ttl, before, requestId, ...rest }) => ({
+    changes: batch.map(({ value, ttl, before, requestId, actor, ...rest }) => ({
       ...rest,
       ...(rest.type !== 'delete' && { value, ttl: ttlLeft(ttl) }),
       ...(hasPrevious && before !== undefined && { previous: before.value }),
       ...(requestId !== undefined && { requestId }),
+      ...(actor !== undefined && { actor }),
     })),
   }))
 }
@@ -77,6 +79,8 @@ export class Model {
    * revisions, too.
    */
   upcoming: readonly number[] = []
+  /** Who makes the changes, if auth is on. */
+  actor: string | undefined
   /** First results, by request id. */
   #requests = new Map<string, unknown>()
   #requestId: string | undefined
@@ -141,7 +145,7 @@ export class Model {
       }
       if (type === 'delete') this.keys.delete(key)
       else this.keys.set(key, stored)
-      this.changes.push({ ...stored, type, before, requestId: this.#requestId })
+      this.changes.push({ ...stored, type, before, requestId: this.#requestId, actor: this.actor })
       this.revision = revision
       this.upcoming = later
       this.#effects++

@@ -145,13 +145,14 @@ export const PLUGIN_CALLS: Calls = {
         const kept = changesOf(model, key).filter(({ revision }) => revision > model.compacted)
         const earliest = kept.length > limit ? undefined : earliestOf(model, key)
         return {
-          changes: kept.slice(0, limit).map(({ type, revision, version, value, ttl, requestId }) => ({
+          changes: kept.slice(0, limit).map(({ type, revision, version, value, ttl, requestId, actor }) => ({
             type,
             revision,
             time: ANY_TIME,
             version,
             ...(type !== 'delete' && { value, ttl: ttlLeft(ttl) }),
             ...(requestId !== undefined && { requestId }),
+            ...(actor !== undefined && { actor }),
           })),
           current: model.revisionOf(key),
           next: kept.length > limit ? between(kept[limit]!.revision + 1, kept[limit - 1]!.revision) : null,

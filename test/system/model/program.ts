@@ -81,6 +81,7 @@ class Run {
   constructor(kind: Kind, running: Running, seed: number) {
     this.#kind = kind
     this.#running = running
+    this.#model.actor = running.actor
     this.#seed = seed
     this.#below = seededIntegers(seed)
   }

@@ -37,7 +37,7 @@ const REFUSED: readonly Refused[] = [
   ['INVALID_ARGUMENT', (db) => db.history({ key, limit: 0 })],
   ['INVALID_ARGUMENT', (db) => db.limit('login', { limit: 1, window: DAY, cost: 2 })],
   ['INVALID_ARGUMENT', (db) => db.lock('')],
-  ['PLUGIN_NOT_ENABLED', (db) => db.tokens.list()],
+  ['PLUGIN_NOT_ENABLED', (db) => db.backup.list()],
 ]
 
 async function errorOf(call: Promise<unknown>): Promise<object> {
