@@ -59,7 +59,10 @@ test('a token that is narrowed ends the waiting writes, the listing and the mirr
   await assertOutcomes(admin, ends)
   await until('the mirror ends', () => lost.error !== undefined)
   assert.deepEqual([(lost.error as ConcordError).code, lost.size], ['FORBIDDEN', 0])
-  await fails(Array.fromAsync(listing), 'FORBIDDEN')
+  const readRest = async (): Promise<void> => {
+    for await (const { key } of listing) assert.match(key, /^app\/list\//)
+  }
+  await fails(readRest(), 'FORBIDDEN')
   await until('the other mirror continues', () => kept.get('app/kept/a') === 1)
 })
 
