@@ -15,6 +15,7 @@ import { type InFlight, isWrite } from './client-calls.ts'
 import type { Push } from './credit.ts'
 import type { Iterators } from './iterators.ts'
 import { methodOf } from './methods.ts'
+import { pageFrame } from './page-frame.ts'
 import type { ClientSessionOptions } from './session-options.ts'
 import { UnsentAnswers } from './unsent-answers.ts'
 
@@ -99,7 +100,10 @@ export class Answers {
 
   readonly push: Push = (id, records) => {
     if (this.#outbox.unsentBytes >= MAX_PUSH_BACKLOG_BYTES || this.#unsent.blocksRequests) return false
-    this.#reportSizes(0, this.send({ kind: KIND.page, id, head: null, values: records }))
+    if (this.#isOver) return true
+    const frame = pageFrame(id, records)
+    this.#outbox.sendEncoded(frame)
+    this.#reportSizes(0, frame.length)
     this.#unsent.count()
     return true
   }

@@ -3,6 +3,7 @@
  * are available, and while the client does not ask for them, nothing more is read from the source. A record of a
  * watch passes through here without a promise, because one write may have thousands of recipients.
  */
+import { TaskBatch } from '../../core/base/task-batch.ts'
 import { OperationStream, type Recipient } from '../../core/host/operations/operation-stream.ts'
 import type { ReadMemory } from '../../core/store/read-memory.ts'
 import type { MessageEncoder } from '../protocol/encoder.ts'
@@ -29,6 +30,14 @@ interface Asking extends PromiseWithResolvers<LastPage> {
 }
 
 export class ReadAhead {
+  static readonly #scheduled = new TaskBatch<ReadAhead>(
+    (fn) => void NOW.then(fn),
+    (ahead) => {
+      ahead.#isServeScheduled = false
+      ahead.#serve()
+    },
+  )
+
   readonly #source: AsyncIterator<unknown>
   /** The source, if it is the stream of an operation. */
   readonly #stream: OperationStream | undefined
@@ -69,12 +78,7 @@ export class ReadAhead {
   #serveSoon(): void {
     if (this.#isServeScheduled || this.#asking === undefined) return
     this.#isServeScheduled = true
-    void NOW.then(this.#onScheduled)
-  }
-
-  readonly #onScheduled = (): void => {
-    this.#isServeScheduled = false
-    this.#serve()
+    ReadAhead.#scheduled.add(this)
   }
 
   #serve(): void {
@@ -156,7 +160,10 @@ export class ReadAhead {
   } satisfies Recipient
 
   #add(record: unknown): void {
-    this.#records.push(record === undefined ? null : this.#encoded(record))
+    const encoded = record === undefined ? null : this.#encoded(record)
+    // Most pages have one record, and `push` would allocate room for 17.
+    if (this.#records.length === 0) this.#records = [encoded]
+    else this.#records.push(encoded)
     this.#serveSoon()
   }
 

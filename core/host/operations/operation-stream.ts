@@ -73,6 +73,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #queued = 0
   /** The reader that waits for a record. */
   #recipient: Recipient | undefined
+  /** It was added to `waiting`. */
+  #isListed = false
   #opening: Promise<void> | undefined
   /** Set if the source is called only after the opening. */
   #starting: Promise<void> | undefined
@@ -228,7 +230,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   request(recipient: Recipient): void {
     this.#recipient = recipient
     if (this.#isOver) return this.#reportEnd()
-    waiting.add(this)
+    if (!this.#isListed) waiting.add(this)
+    this.#isListed = true
     this.#wait()
   }
 
@@ -264,8 +267,11 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #deliver(result: Result): void {
     const recipient = this.#recipient
     this.#recipient = undefined
-    waiting.delete(this)
     recipient?.resolve(result)
+    // A recipient that pushes records has asked again by now.
+    if (this.#recipient !== undefined) return
+    this.#isListed = false
+    waiting.delete(this)
   }
 
   async #take(): Promise<Result> {

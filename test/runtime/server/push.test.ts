@@ -190,3 +190,19 @@ test('a client gives smaller credits the more streams its connection has', async
 test('a client gives no credit to a node of an earlier version', async (t) => {
   assert.deepEqual(await creditsOf(t, 1, {}), [undefined])
 })
+
+test('equal pages carry the id of each request, on one connection and on several', async (t) => {
+  const { node, watching } = await setUp(t)
+  const clients = await Promise.all([watching(), watching(), watching()])
+  const second = await clients[2].openWatch()
+  const requests = [...clients, { ...clients[2], next: second }].map((client) => ({
+    ...client,
+    id: client.next(CREDIT_BYTES),
+  }))
+  await Promise.all(clients.map(({ roundTrip }) => roundTrip()))
+  for (const key of keysUpTo(3)) await node.put(key, 'value')
+  for (const { id, framesOf } of requests) {
+    await until('all pages have arrived', () => keysIn(framesOf(id)).length >= 3)
+    assert.deepEqual(keysIn(framesOf(id)), keysUpTo(3))
+  }
+})
