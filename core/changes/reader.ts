@@ -61,10 +61,11 @@ export class ChangeReader implements ChangeReading, Follower {
   /** Called once, when there may be more. */
   #waiter: (() => void) | undefined
 
-  constructor(log: Log, { after, prefix = '', needsPrefix, signal }: ChangeSelection) {
+  constructor(log: Log, { after, prefix = '', needsPrefix, continues, signal }: ChangeSelection) {
     this.#log = log
     this.#after = after
-    this.#compactedBefore = log.compaction.through
+    this.#compactedBefore =
+      continues instanceof ChangeReader ? continues.#compactedBefore : log.compaction.through
     this.#prefix = prefix
     this.#needsPrefix = needsPrefix ?? ((restored) => prefixesOverlap(prefix, restored))
     this.#signal = signal
@@ -160,6 +161,7 @@ export class ChangeReader implements ChangeReading, Follower {
 
   whenMore(fn: () => void): (() => void) | undefined {
     if (this.#pending !== undefined || this.#isOver) return undefined
+    if (!this.#hasBegun) this.#begin()
     this.#listen(fn)
     return this.#forgetWaiter
   }

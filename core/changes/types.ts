@@ -47,6 +47,11 @@ export interface ChangeSelection {
    * `COMPACTED`. Must not throw. Default: whether a key can start with both prefixes.
    */
   readonly needsPrefix?: ((restored: string) => boolean) | undefined
+  /**
+   * A reader from which this one takes over. After a compaction, it then gets the time that open readers have to pass the
+   * compacted changes.
+   */
+  readonly continues?: ChangeReading | undefined
   /** Aborts the reading: `next` rejects with `AbortError`. */
   readonly signal?: AbortSignal | undefined
 }

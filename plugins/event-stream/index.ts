@@ -66,7 +66,7 @@ export const eventStream = definePlugin({
     for (const route of watchRoutes({ clock, tickets, hasAuth })) ctx.routes.add(route)
     const limiter = new SnapshotLimiter()
     const keyHistory = new KeyHistory(changes)
-    const equals = new EqualSelections(clock)
+    const equals = new EqualSelections(changes, clock)
     const watching = { changes, clock, contact, limiter, open, equals, keyHistory, node: ctx }
     return serviceOf(ctx.applicationStore, watching)
   },

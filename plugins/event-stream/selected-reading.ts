@@ -8,10 +8,11 @@ import type {
   ResultMemory,
   Revision,
 } from '../../core/plugin.ts'
-import type { EqualWatches, Matches } from './equal-selections.ts'
+import type { EqualWatches, Matches, Subscriber } from './equal-selections.ts'
 import type { BatchSize } from './errors.ts'
 import type { WatchBatch, WatchedChange } from './methods.ts'
 import type { Selected } from './selection.ts'
+import { SharedTimeSlice } from './shared-time-slice.ts'
 
 /** Without a regular expression, the clock is read after this many changes. */
 const CHANGES_PER_CHECK = 256
@@ -27,7 +28,8 @@ type Result = IteratorResult<WatchBatch, undefined>
 export interface SelectedReadingOptions {
   readonly selected: Selected
   /** The watches with the same `selected` and `previous`. */
-  readonly equals?: EqualWatches | undefined
+  readonly equals: EqualWatches
+  readonly signal: AbortSignal
   readonly previous: boolean
   readonly maxBatchBytes: number
   readonly clock: Clock
@@ -36,8 +38,13 @@ export interface SelectedReadingOptions {
   readonly tooLarge: (revision: Revision, size: BatchSize) => Error
 }
 
-export class SelectedReading implements BufferedIterator<WatchBatch> {
-  readonly #reading: ChangeReading
+export class SelectedReading implements BufferedIterator<WatchBatch>, Subscriber {
+  /** Undefined while the watch gets its batches from the reader of its equals, and when no reader could be opened. */
+  #reading: ChangeReading | undefined
+  /** Without a reader of its own: the watch has got all batches up to this revision. */
+  #after: Revision
+  /** Without a reader of its own: called once, when there may be more. */
+  #waiter: (() => void) | undefined
   readonly #options: SelectedReadingOptions
   readonly #slice: SharedTimeSlice
   readonly #changesPerCheck: number
@@ -54,6 +61,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   /** The wait for room for the next change. Never rejects. */
   #room: Promise<void> | undefined
   #hasRoom = false
+  #isOver = false
   #failure: { readonly error: unknown } | undefined
   /**
    * The batch of the change log, if the last result has all its changes and no fields that depend on the watch. Otherwise the
@@ -61,8 +69,9 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
    */
   contentId: ChangeBatch | Matches | undefined
 
-  constructor(reading: ChangeReading, options: SelectedReadingOptions) {
-    this.#reading = reading
+  constructor(after: Revision, options: SelectedReadingOptions) {
+    this.#reading = options.equals.read(after, options.signal)
+    this.#after = after
     this.#options = options
     this.#slice = SharedTimeSlice.of(options.clock)
     this.#changesPerCheck = options.selected.hasRegex ? 1 : CHANGES_PER_CHECK
@@ -71,8 +80,46 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
 
   /** All selected changes up to this revision have been returned. */
   get position(): Revision {
-    return this.#unfinished === undefined ? this.#reading.position : this.#unfinished.revision - 1
+    if (this.#unfinished !== undefined) return this.#unfinished.revision - 1
+    return this.#reading?.position ?? this.#sharedPosition
   }
+
+  get #sharedPosition(): Revision {
+    if (this.#isOver || this.#failure !== undefined) return this.#after
+    return Math.max(this.#after, this.#options.equals.position)
+  }
+
+  offer(batch: ChangeBatch, matches: Matches): void {
+    // The watch was ahead of the shared reader when it subscribed.
+    if (batch.revision <= this.#after) return
+    if (this.#waiter === undefined) return this.readAlone()
+    this.#after = batch.revision
+    this.#unfinished = batch
+    this.#matches = matches
+    this.#wake()
+  }
+
+  readAlone(): void {
+    const { equals, signal } = this.#options
+    this.#after = this.#sharedPosition
+    try {
+      this.#reading = equals.fork(this.#after, signal)
+    } catch (error) {
+      this.#failure = { error }
+    }
+    equals.unsubscribe(this)
+    this.#wake()
+  }
+
+  #wake(): void {
+    const waiter = this.#waiter
+    this.#waiter = undefined
+    waiter?.()
+  }
+
+  readonly #forgetWaiter = (): void => {
+    this.#waiter = undefined
+  };
 
   [Symbol.asyncIterator](): this {
     return this
@@ -81,7 +128,8 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   take(): WatchBatch | undefined {
     this.#releaseResult()
     for (;;) {
-      const batch = this.#unfinished ?? this.#reading.take()
+      if (this.#failure !== undefined) throw this.#failure.error
+      const batch = this.#unfinished ?? this.#reading?.take()
       if (batch === undefined) return undefined
       this.#unfinished = this.#match(batch) ? undefined : batch
       if (this.#unfinished !== undefined) return undefined
@@ -92,7 +140,17 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
 
   whenMore(fn: () => void): (() => void) | undefined {
     this.#releaseResult()
-    return this.#unfinished === undefined ? this.#reading.whenMore(fn) : this.#whenResumable(fn)
+    if (this.#isOver) return undefined
+    if (this.#unfinished !== undefined) return this.#whenResumable(fn)
+    const own = this.#reading
+    if (own !== undefined) {
+      if (!this.#options.equals.subscribe(this, own)) return own.whenMore(fn)
+      this.#after = own.position
+      this.#reading = undefined
+      void own.return?.()
+    }
+    this.#waiter = fn
+    return this.#forgetWaiter
   }
 
   #whenResumable(fn: () => void): () => void {
@@ -132,8 +190,9 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   /** Ends after one batch of the change log: the result has no changes if that had no selected ones. */
   async next(): Promise<Result> {
     this.#releaseResult()
-    const next = this.#unfinished === undefined ? await this.#reading.next() : { value: this.#unfinished }
-    const batch = next.value
+    if (this.#reading === undefined && !this.#isOver) this.readAlone()
+    if (this.#failure !== undefined) throw this.#failure.error
+    const batch = this.#unfinished ?? (await this.#reading?.next())?.value
     if (batch === undefined) return { done: true, value: undefined }
     this.#unfinished = batch
     while (!this.#match(batch)) await new Promise<void>((resolve) => void this.#whenResumable(resolve))
@@ -145,17 +204,19 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
   async return(): Promise<Result> {
     this.#unfinished = undefined
     this.#release()
-    await this.#reading.return?.()
+    this.#after = this.position
+    this.#isOver = true
+    this.#options.equals.unsubscribe(this)
+    await this.#reading?.return?.()
     return { done: true, value: undefined }
   }
 
   /** Returns false when the time or the room has run out before the last change. */
   #match(batch: ChangeBatch): boolean {
     const { changes, clusterTime } = batch
-    const { selected, equals, previous, maxBatchBytes, memory } = this.#options
+    const { selected, previous, maxBatchBytes, memory } = this.#options
     if (this.#failure !== undefined) throw this.#failure.error
     if (this.#room !== undefined) return false
-    if (this.#at === 0) this.#matches = equals?.matchesOf(batch)
     const matches = this.#matches
     for (; this.#at < changes.length; this.#at++) {
       // The change log limits the batches of a turn, which covers the first change of each if that is cheap.
@@ -196,6 +257,7 @@ export class SelectedReading implements BufferedIterator<WatchBatch> {
     const isPlain =
       changes.length === batch.changes.length && !previous && changes[0]?.selections === undefined
     this.contentId = isPlain ? batch : this.#matches
+    this.#matches = undefined
     return changes.length === 0 ? undefined : { revision, clusterTime, wallTime, changes }
   }
 }
@@ -236,55 +298,3 @@ function watchedChangeOf(
 /** In seconds. Rounded, because the deadline is a sum of floats: a put with `ttl: 60` must report 60. */
 export const ttlAt = (clusterTime: number, expiresAt: number | undefined): number | null =>
   expiresAt === undefined ? null : Math.max(1, Math.round(expiresAt - clusterTime)) / 1000
-
-const SLICE_MS = 5
-
-const known = new WeakMap<Clock, SharedTimeSlice>()
-
-/**
- * The time that all watches of a node together spend on matching changes in one turn of the event loop. The change log
- * limits only the number of batches, but a batch may have any number of changes, and a regular expression may take
- * milliseconds for one key.
- */
-class SharedTimeSlice {
-  readonly #clock: Clock
-  /** Undefined: no slice has begun in this turn. */
-  #untilMs: number | undefined
-  readonly #waiting = new Set<() => void>()
-
-  private constructor(clock: Clock) {
-    this.#clock = clock
-  }
-
-  static of(clock: Clock): SharedTimeSlice {
-    const slice = known.get(clock) ?? new SharedTimeSlice(clock)
-    known.set(clock, slice)
-    return slice
-  }
-
-  /** Whether the time of this turn is used up. The first call in a turn begins the slice. */
-  isOver(): boolean {
-    if (this.#untilMs !== undefined) return this.#clock.monotonicMs() >= this.#untilMs
-    this.#begin()
-    return false
-  }
-
-  /** Calls `fn` once, in the next turn. Returns a function that cancels this. */
-  whenRenewed(fn: () => void): () => void {
-    if (this.#untilMs === undefined) this.#begin()
-    this.#waiting.add(fn)
-    return () => void this.#waiting.delete(fn)
-  }
-
-  #begin(): void {
-    this.#untilMs = this.#clock.monotonicMs() + SLICE_MS
-    this.#clock.soon(() => {
-      this.#untilMs = undefined
-      // The order rotates: otherwise the first watch would use up every slice, and starve the others.
-      const [first, ...others] = this.#waiting
-      this.#waiting.clear()
-      for (const fn of others) fn()
-      first?.()
-    })
-  }
-}

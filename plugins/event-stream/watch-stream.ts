@@ -66,7 +66,7 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     this.#delivered = parts.calledAt
     parts.watching.open.add(this)
     this.#signature = `${parts.options.previous} ${parts.selected.signature}`
-    this.#equals = parts.watching.equals.join(this.#signature, this)
+    this.#equals = parts.watching.equals.join(this.#signature, parts.selected, this)
   }
 
   get actor(): string | undefined {
@@ -132,8 +132,8 @@ export class WatchStream implements BufferedIterator<WatchBatch>, OpenWatch {
     const { watching, selected, options, signal } = this.#parts
     const { previous, maxBatchBytes } = options
     this.#delivered = after
-    const { prefix, overlaps: needsPrefix } = selected
-    this.#reading = new SelectedReading(watching.changes.read({ after, prefix, needsPrefix, signal }), {
+    this.#reading = new SelectedReading(after, {
+      signal,
       selected,
       equals: this.#equals,
       previous,

@@ -2,12 +2,16 @@
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { test } from 'node:test'
-import type { WatchOptions } from '../../../plugins/event-stream/methods.ts'
+import { type TestContext, test } from 'node:test'
+import { Compaction } from '../../../core/changes/compaction.ts'
+import { ChangeReader } from '../../../core/changes/reader.ts'
+import type { Watch, WatchOptions } from '../../../plugins/event-stream/methods.ts'
+import { SharedTimeSlice } from '../../../plugins/event-stream/shared-time-slice.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { RecordCache } from '../../../runtime/server/record-cache.ts'
 import { clientOf } from '../../support/endpoint.ts'
 import { fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
 
 /** Each differs from another one in a single field. */
 const SELECTIONS: readonly WatchOptions[] = [
@@ -72,4 +76,79 @@ test('a part of a batch is encoded once for equal watches', async (t) => {
   await Promise.all(watches.map((watch) => watch.next()))
   const results = encode.mock.calls.map(({ result }) => result)
   assert.deepEqual([results.length, new Set(results).size], [3, 1])
+})
+
+/** The keys of the next changes, at least this many. */
+async function keysFrom(watch: Watch, count: number): Promise<string[]> {
+  const keys: string[] = []
+  while (keys.length < count) keys.push(...(await watch.next()).value!.changes.map(({ key }) => key))
+  return keys
+}
+
+/** Three equal watches that have waited for a change together. */
+async function caughtUp(t: TestContext) {
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir, {
+    plugins: { 'event-stream': true, backup: { dir: join(dir, 'backups') } },
+  })
+  const watches = [1, 2, 3].map(() => node.watch({ prefix: 'a' }))
+  await Promise.all(watches.map((watch) => watch.next()))
+  /** Writes a key while all watches wait. */
+  const deliver = async (key: string): Promise<void> => {
+    const reads = watches.map((watch) => keysFrom(watch, 1))
+    await node.put(key, 0)
+    assert.deepEqual(await Promise.all(reads), [[key], [key], [key]])
+  }
+  await deliver('a')
+  await deliver('a')
+  return { node, watches, deliver }
+}
+
+const BURST = Array.from({ length: 600 }, (_, at) => `a${at}`)
+
+test('a watch that pauses misses nothing, and then shares the reader of its equals again', async (t) => {
+  const { node, watches, deliver } = await caughtUp(t)
+  const reads = watches.slice(1).map((watch) => keysFrom(watch, BURST.length))
+  await Promise.all(BURST.flatMap((key) => [node.put(key, 0), node.put('b', 0)]))
+  assert.deepEqual(await Promise.all(reads), [BURST, BURST])
+  assert.deepEqual(await keysFrom(watches[0]!, BURST.length), BURST)
+  await deliver('a')
+  await deliver('a')
+  const offer = t.mock.method(ChangeReader.prototype, 'offer')
+  await deliver('a')
+  assert.equal(offer.mock.callCount(), 1)
+})
+
+test('a watch continues when its equals have ended', async (t) => {
+  const { node, watches } = await caughtUp(t)
+  const reads = watches.map((watch) => watch.next())
+  await Promise.all(watches.slice(1).map((watch) => watch.return!()))
+  await node.put('a1', 0)
+  const keys = (await Promise.all(reads)).map(({ value }) => value?.changes[0]?.key)
+  assert.deepEqual(keys, ['a1', undefined, undefined])
+})
+
+test('a compaction waits for watches whose shared reader is behind', async (t) => {
+  const { node, watches } = await caughtUp(t)
+  const keys = BURST.slice(0, 100)
+  t.mock.method(SharedTimeSlice.prototype, 'isOver', () => true)
+  const paused = t.mock.method(SharedTimeSlice.prototype, 'whenRenewed', () => () => {})
+  const reads = watches.map((watch) => keysFrom(watch, keys.length))
+  for (const key of keys) await node.put(key, 0)
+  const raise = t.mock.method(Compaction.prototype, 'raise')
+  const compacted = node.compactHistory()
+  await until('the compaction has begun', () => raise.mock.callCount() > 0)
+  const resume = paused.mock.calls[0]!.arguments[0]!
+  t.mock.restoreAll()
+  resume()
+  assert.deepEqual(await Promise.all(reads), [keys, keys, keys])
+  await compacted
+})
+
+test('an error of the shared reader reaches each watch', async (t) => {
+  const { node, watches } = await caughtUp(t)
+  const { name } = await node.backup.create()
+  const ends = watches.map((watch) => assert.rejects(keysFrom(watch, 1), { code: 'COMPACTED' }))
+  await node.backup.restore({ name })
+  await Promise.all(ends)
 })

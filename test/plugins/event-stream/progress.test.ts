@@ -69,7 +69,7 @@ function streamOf(keyOf: (revision: number) => string): WatchStream {
       contact: { leaderlessMs: 0 } as never,
       limiter: new SnapshotLimiter(),
       keyHistory: undefined as never,
-      equals: new EqualSelections(clock),
+      equals: new EqualSelections(changes, clock),
       open: new OpenWatches({ changes, clock, log: undefined as never, maxPerCaller: 1 }),
     },
     selected: selectionOf({ pattern: '*mine' }),

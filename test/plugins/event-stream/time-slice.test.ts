@@ -1,7 +1,8 @@
 /** Matching the changes of a watch yields to the event loop, however large a batch or costly an expression is. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ChangeBatch, ChangeReading, Clock } from '../../../core/plugin.ts'
+import type { ChangeBatch, Clock } from '../../../core/plugin.ts'
+import { EqualWatches } from '../../../plugins/event-stream/equal-selections.ts'
 import { SelectedReading } from '../../../plugins/event-stream/selected-reading.ts'
 import { selectionOf } from '../../../plugins/event-stream/selection.ts'
 import { memoryNode } from '../../support/node.ts'
@@ -27,7 +28,9 @@ for (const [hasRegex, costMs, maxTurnMs] of [
         nowMs += costMs
         return {}
       }
-      const reading = new SelectedReading(log as unknown as ChangeReading, {
+      const reading = new SelectedReading(6, {
+        equals: new EqualWatches({ read: () => log } as never, clock, selectionOf({})),
+        signal: new AbortController().signal,
         selected: { ...selectionOf({}), hasRegex, match },
         previous: false,
         maxBatchBytes: CHANGES,
