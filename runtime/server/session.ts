@@ -44,6 +44,8 @@ export class ClientSession {
   readonly #urgent: RequestQueue<Received>
   #sign: Timer | undefined
   #isKnown = false
+  /** The socket has the timeout `SILENCE_MS`. */
+  #isTimed = true
   #isOver = false
   #idle: (() => void) | undefined
   /** Undefined unless the client is a process that shares the node. */
@@ -174,6 +176,10 @@ export class ClientSession {
       this.#endWithError(error)
     }
     if (this.#isOver) return
+    // Node.js moves the timer of a socket at every read and write, so it is set only while the rest of a frame is expected.
+    const isTimed = !this.#isKnown || this.#reader.heldBytes > 0
+    if (isTimed !== this.#isTimed) this.#socket.setTimeout(isTimed ? SILENCE_MS : 0)
+    this.#isTimed = isTimed
     if (this.#isBlocked) {
       this.#socket.pause()
       this.#sign ??= this.#signLater()
