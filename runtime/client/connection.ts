@@ -186,7 +186,8 @@ export class Connection implements Link {
   #windowOf({ head, isWrite, deadlineMs }: ClientRequest): SendWindow | undefined {
     if (deadlineMs === Infinity) return undefined
     const offered = offeredFor(head, this.hello)
-    if (offered?.isUrgent === true) return this.#urgent
+    const passes = offered?.passes
+    if (passes === 'all' || (passes === 'reads' && this.#writes.size === 0)) return this.#urgent
     if (isWrite) return this.#writes
     return usesHeld(head.method) || offered?.isResumable === true ? undefined : this.#reads
   }

@@ -260,7 +260,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     given: unknown,
   ): { readonly sending: Sending; readonly call: Call } {
     const offered = this.#offered(name, method)
-    const { effect, isGuarded, isStrict, isUrgent, tolerated = [] } = offered
+    const { effect, isGuarded, isStrict, passes, tolerated = [] } = offered
     const strictly = isStrict === true ? tolerated : undefined
     const { options, input } = splitGiven(name, this.#calls.rules, given, strictly)
     for (const [field, value] of Object.entries(input)) {
@@ -270,6 +270,7 @@ export class RemoteStore extends StoreMethods implements Remote {
     const checked = this.#calls.check(options, isGuarded ? BESIDE_INPUT : OPTIONS.defaults)
     const call = withTimeOf(offered, checked, this.#calls.rules)
     const fields = { name, effect }
+    const isUrgent = passes === 'all'
     return {
       sending: { method: 'operation', fields, values: [input], call, isWrite: effect !== 'read', isUrgent },
       call,

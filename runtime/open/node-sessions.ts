@@ -69,7 +69,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
             isStrict: tolerated !== undefined,
             ...(tolerated !== undefined && tolerated.length > 0 && { tolerated }),
             isResumable: resumable === true,
-            ...(operation.isUrgent && { isUrgent: true }),
+            ...(operation.passes && { passes: operation.passes }),
             ...(operation.timeoutMs !== undefined && { timeoutMs: operation.timeoutMs }),
           }
           return [name, { plugin, effect, ...marks }]

@@ -89,8 +89,8 @@ export interface OfferedOperation {
   readonly tolerated?: readonly string[] | undefined
   /** A stream that clients resume by themselves. Absent on nodes of versions that do not report this. */
   readonly isResumable?: boolean | undefined
-  /** Its calls pass those that wait. Absent: they do not. */
-  readonly isUrgent?: boolean | undefined
+  /** The waiting calls that its calls pass. Absent: none. */
+  readonly passes?: 'all' | 'reads' | undefined
   /** Default timeout of a call, in ms. Absent: as for any call. */
   readonly timeoutMs?: number | undefined
 }

@@ -65,10 +65,11 @@ export class ClientCalls {
   }
 
   /** Whether the request keeps or frees something that requests in flight may be waiting for. */
-  isUrgent(head: RequestHead): boolean {
+  isUrgent(head: RequestHead, isWriteWaiting: boolean): boolean {
     // It must not pass the first read of its transaction, which would then keep its locks.
     if (head.method === 'leave') return this.#locks.has(head['turn'])
-    if (usesHeld(head.method) || offeredFor(head, this.#options.hello)?.isUrgent === true) return true
+    const passes = offeredFor(head, this.#options.hello)?.passes
+    if (usesHeld(head.method) || passes === 'all' || (passes === 'reads' && !isWriteWaiting)) return true
     // A commit releases the locks of its transaction.
     const turn = head['turn'] as Partial<ClientTransaction> | null | undefined
     return turn !== undefined && this.#locks.has(turn?.id) && isWrite(head)

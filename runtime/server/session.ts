@@ -42,6 +42,8 @@ export class ClientSession {
   readonly #inFlight = new RequestTable<InFlight>()
   readonly #queue: RequestQueue<Received>
   readonly #urgent: RequestQueue<Received>
+  /** The ids of the writes in `#queue`. */
+  readonly #waitingWrites = new Set<number>()
   #sign: Timer | undefined
   #isKnown = false
   /** The socket has the timeout `SILENCE_MS`. */
@@ -205,19 +207,26 @@ export class ClientSession {
     else if (this.#inFlight.get(id) !== undefined || this.#queue.has(id) || this.#urgent.has(id))
       throw new MalformedError(`request ${id} is already in flight`, 1)
     const request = { id, head: checkHead(head), values, bytes }
-    const queue = this.#calls.isUrgent(request.head) ? this.#urgent : this.#queue
+    const isWriteWaiting = this.#waitingWrites.size > 0
+    const queue = this.#calls.isUrgent(request.head, isWriteWaiting) ? this.#urgent : this.#queue
     if (!queue.hasWaiting && !this.#isFull(queue)) return this.#start(request, queue)
+    if (queue === this.#queue && isWrite(request.head)) this.#waitingWrites.add(id)
     queue.push(request)
     this.#startWaiting(queue)
   }
 
   #startWaiting(queue: RequestQueue<Received>): void {
-    while (queue.hasWaiting && !this.#isFull(queue) && !this.#isOver) this.#start(queue.shift(), queue)
+    while (queue.hasWaiting && !this.#isFull(queue) && !this.#isOver) {
+      const request = queue.shift()
+      this.#waitingWrites.delete(request.id)
+      this.#start(request, queue)
+    }
     queue.awaitCapacity()
   }
 
   #cancel(id: number): void {
     this.#inFlight.get(id)?.abort.abort(GAVE_UP)
+    this.#waitingWrites.delete(id)
     if (this.#queue.remove(id) || this.#urgent.remove(id))
       this.#answers.fail(id, new AbortError(GAVE_UP, 'not-applied'))
   }

@@ -13,7 +13,7 @@ const FIELDS = [
   'effect',
   'isAdminChange',
   'isFallback',
-  'isUrgent',
+  'passes',
   'target',
   'isPart',
   'requestId',
@@ -84,13 +84,13 @@ export function checkOperations(plugin: string, operations: unknown): void {
       throw invalid(plugin, `${at}.summary`, summary, 'a sentence for the help')
     if (!EFFECTS.includes(effect)) throw invalid(plugin, `${at}.effect`, effect, EFFECTS.join(', '))
     if (typeof run !== 'function') throw invalid(plugin, `${at}.run`, run, 'a function')
-    const { timeoutMs, isPart, isUrgent } = operation
+    const { timeoutMs, isPart, passes } = operation
     if (isPart !== undefined && typeof isPart !== 'function')
       throw invalid(plugin, `${at}.isPart`, isPart, 'a function of the input')
     if (timeoutMs !== undefined && !(Number.isSafeInteger(timeoutMs) && (timeoutMs as number) > 0))
       throw invalid(plugin, `${at}.timeoutMs`, timeoutMs, 'a whole number of ms from 1')
-    if (isUrgent !== undefined && isUrgent !== true)
-      throw invalid(plugin, `${at}.isUrgent`, isUrgent, 'true, or no such field')
+    if (passes !== undefined && passes !== 'all' && passes !== 'reads')
+      throw invalid(plugin, `${at}.passes`, passes, '"all" or "reads"')
     const isField = (field: unknown): boolean => Object.hasOwn(Object(input), field as string)
     const { except = [] } = Object(operation['strict']) as { readonly except?: unknown }
     if (!Array.isArray(except) || !except.every(isField))

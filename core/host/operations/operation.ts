@@ -228,11 +228,12 @@ export interface OperationDeclaration<F extends Fields, Input> {
    */
   readonly isFallback?: true | undefined
   /**
-   * A call keeps or frees something that other calls wait for, like the renewal or the release of a lock. It passes the calls
-   * that wait in its client or for the node's limit on requests, earlier writes included. Only for operations with a small
-   * input that do not wait for other callers. Default: calls wait in their order.
+   * Which calls it passes, of those that wait in its client or for the node's limit on requests. `all` is for a call that keeps
+   * something, like the renewal of a lock. `reads` is for one that frees something, like the release of a lock: it stays
+   * behind the earlier writes of its client. Only for operations with a small input that do not wait for other callers.
+   * Default: none.
    */
-  readonly isUrgent?: true | undefined
+  readonly passes?: 'all' | 'reads' | undefined
   /**
    * The string fields of the input that identify the object of a call: the id of a token, the name of a role. They appear in
    * telemetry and in the audit log, so they must contain neither a value nor a secret. The `id` of the result, if there is

@@ -88,7 +88,7 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
     // The operation itself checks the permissions that it declares, however it is called.
     permission: access === 'public' ? 'public' : 'store',
     needs: needsOf(access),
-    ...(operation.isUrgent && { isUrgent: true }),
+    ...(operation.passes && { isUrgent: true }),
     ...(inPath.size > 0 && { params: partOf(schema, [...inPath]) }),
     query: {
       ...partOf(schema, inQuery, { ...OF_EVERY_CALL, ...guardInQuery }),

@@ -104,7 +104,7 @@ export interface Route {
    * handler has to set its own. Not together with `body` and `bodyTypes`.
    */
   readonly hasStream?: true | undefined
-  /** Its calls are accepted beyond the server's limit on requests, as for an operation with `isUrgent`. Default: they are not. */
+  /** Its calls are accepted beyond the server's limit on requests, as for an operation with `passes`. Default: they are not. */
   readonly isUrgent?: true | undefined
   /**
    * The plugin's operation that `handle` carries out without a call of the store, such as `tickets.list`: the events of

@@ -167,7 +167,7 @@ export const renew = operation({
   input: { name: FIELDS.name, id: FIELDS.id, fencingToken: FIELDS.fencingToken, ttl: FIELDS.ttl },
   access: ({ name }) => accessTo('locks.renew', name),
   effect: 'write',
-  isUrgent: true,
+  passes: 'all',
   route: false,
   verb: false,
   // It compares the token itself: the first `guard` of a cluster needs every member, and a renewal only a quorum.
@@ -204,7 +204,7 @@ const release = operation({
   },
   access: ({ name }) => accessTo('locks.release', name),
   effect: 'write',
-  isUrgent: true,
+  passes: 'reads',
   result: { type: 'object', required: ['released'], properties: { released: { type: 'boolean' } } },
   route: { tag: 'Locks', examples: [{ summary: 'an unknown id', body: { name: 'report', id: 'unknown' } }] },
   verb: false,

@@ -41,7 +41,7 @@ export function lockRoutes(ctx: RouteContext): Route[] {
   const acquiring = operationRoute(ctx.name, 'locks.acquire', {
     ...renew,
     summary: 'acquire a lock',
-    isUrgent: undefined,
+    passes: undefined,
     input: {
       name: FIELDS.name,
       ttl: FIELDS.ttl,

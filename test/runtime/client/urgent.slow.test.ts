@@ -43,23 +43,38 @@ async function stalling(t: TestContext, config: Config = {}) {
 }
 
 /** Resolves with the code of the error. */
-const stall = (db: Remote, load?: string): Promise<string> =>
+const stall = (db: object, load?: string): Promise<string> =>
   (db as unknown as { stall(input: object): Promise<never> }).stall({ load }).catch(({ code }) => code)
 
 for (const kind of ['the socket', 'HTTP']) {
-  test(`a lock is renewed and released behind a burst of writes, through ${kind}`, async (t) => {
+  test(`a lock is renewed behind a burst of writes, through ${kind}`, async (t) => {
     const clock = stopSystemClock(t)
     const { node, client } = await stalling(t, { limits: { queueBytes: 16 * 2 ** 20 } })
     const db = await client(kind)
+    const burst = new AbortController()
+    const write = (): Promise<string> => stall(db.with({ signal: burst.signal }), 'x'.repeat(2 ** 19))
     await db.lock('job', { ttl: 30 }, async ({ guard, signal }) => {
       // More than the client accepts.
-      assert.equal(await times(80, () => stall(db, 'x'.repeat(2 ** 19))).at(-1), 'OVERLOADED')
-      void times(20, () => stall(db, 'x'.repeat(2 ** 19)))
+      assert.equal(await times(80, write).at(-1), 'OVERLOADED')
+      void times(20, write)
       const { revision } = await node.status()
       await clock.advance(10_100)
       await until('the lock is renewed', async () => (await node.status()).revision > revision)
       assert.ok((await node.get(guard.key)) && !signal.aborted)
+      burst.abort()
     })
+    assert.deepEqual(await node.locks.list(), [])
+  })
+
+  test(`the release of a lock follows the writes that its holder has not awaited, through ${kind}`, async (t) => {
+    const { node, client } = await stalling(t)
+    const db = await client(kind)
+    const options = { timeoutMs: 60_000 }
+    let writes: Promise<unknown>[] = []
+    await db.lock('job', { ttl: 600, ...options }, ({ guard }) => {
+      writes = times(6000, (at) => db.put(`k/${at}`, at, { guard, ...options }))
+    })
+    await Promise.all(writes)
     assert.deepEqual(await node.locks.list(), [])
   })
 
