@@ -77,6 +77,7 @@ export type {
   PluginHooks,
   ReadTap,
   Rewritten,
+  ReadTapOptions,
   TapOptions,
   TraceTap,
   WriteTap,

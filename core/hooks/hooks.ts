@@ -8,7 +8,7 @@
  *
  * An intercepting tap that throws refuses the call. An observing tap that throws affects only its own plugin (taps.ts).
  */
-import { AsyncSeriesWaterfallHook, SyncBailHook, SyncHook, SyncWaterfallHook } from 'tapable'
+import { AsyncSeriesWaterfallHook, SyncBailHook, SyncHook } from 'tapable'
 import { ConcordError } from '../errors.ts'
 import { describe } from '../base/arguments.ts'
 import type {
@@ -32,6 +32,7 @@ import {
 } from './taps.ts'
 import { didYouMean } from '../base/hints.ts'
 import { type CompressTap, type PackingCompressor, wrapCompress } from './compressor.ts'
+import { ReadTaps } from './read-taps.ts'
 import type { CallOptions } from '../api/types.ts'
 
 /** The position of a tap among the others. */
@@ -43,13 +44,22 @@ export interface TapOptions {
   readonly stage?: number | undefined
 }
 
+/** The options of a `read` tap. */
+export interface ReadTapOptions extends TapOptions {
+  /**
+   * The tap is called only for keys that start with this, or with one of these; default: for all keys. Values of keys that no
+   * tap concerns are not decoded on their way to a client, and their changes are shared between watches.
+   */
+  readonly prefix?: string | readonly string[] | undefined
+}
+
 /** A hook, for one plugin. */
-export interface HookHandle<F> {
+export interface HookHandle<F, O extends TapOptions = TapOptions> {
   /**
    * Only during `setup`. Throws `PLUGIN_INVALID` when it is called later, when `fn` is not a function, or when
-   * `stage` is not a whole number.
+   * an option is unknown or invalid.
    */
-  tap(fn: F, options?: TapOptions): void
+  tap(fn: F, options?: O): void
 }
 
 /** Synchronous. An error that it throws refuses the call; it returns nothing. */
@@ -77,8 +87,11 @@ export interface PluginHooks {
    * keep them. Keys, operations and order of `writes` cannot change, because they are authorized already.
    */
   readonly write: HookHandle<WriteTap>
-  /** For each value that is read. Return another value to rewrite it, undefined to keep it, throw to refuse. */
-  readonly read: HookHandle<ReadTap>
+  /**
+   * For each value that a caller gets, or that is compared for it. Return another value to rewrite it, undefined to keep it,
+   * throw to refuse.
+   */
+  readonly read: HookHandle<ReadTap, ReadTapOptions>
   /**
    * For telemetry, once for each write: returns the trace that is stored with the write in the log, so that its changes and
    * the events of its entry have it on all nodes. The first tap that returns one decides. Unlike `authorize`, it adds no
@@ -100,7 +113,7 @@ export interface Hooks {
   readonly authorize: SyncHook<[request: CallRequest]>
   /** Called by `callWrite`, and only if `isUsed()`. */
   readonly write: AsyncSeriesWaterfallHook<[request: WriteRequest]>
-  readonly read: SyncWaterfallHook<[value: unknown, request: ReadRequest], unknown>
+  readonly read: ReadTaps
   /** Called only if `isUsed()`. */
   readonly trace: SyncBailHook<[call: TracedCall], string | undefined>
   /** Called only if `isUsed()`. */
@@ -154,13 +167,15 @@ type HookName = keyof Hooks
 interface PlacedTap extends Tap {
   readonly hook: HookName
   readonly stage: number
+  /** Of the keys that a `read` tap concerns. */
+  readonly prefixes: readonly string[]
 }
 
 export function createHooks(guard: ObserverGuard): HookSet {
   const hooks: Hooks = Object.seal({
     authorize: new SyncHook<[CallRequest]>(['request']),
     write: new AsyncSeriesWaterfallHook<[WriteRequest]>(['request']),
-    read: new SyncWaterfallHook<[unknown, ReadRequest], unknown>(['value', 'request']),
+    read: new ReadTaps(),
     trace: new SyncBailHook<[TracedCall], string | undefined>(['call']),
     compress: new SyncBailHook<[CallOptions], PackingCompressor | undefined>(['options']),
     applied: new SyncHook<[AppliedBatch]>(['batch']),
@@ -185,16 +200,26 @@ function openTaps(plugin: string, all: PlacedTap[][]): PluginTaps {
   const own: PlacedTap[] = []
   all.push(own)
   let open = true
-  const add = (hook: HookName, fn: AnyFunction, options: TapOptions = {}): void => {
+  const add = (hook: HookName, fn: AnyFunction, options: ReadTapOptions = {}): void => {
     if (!open) throw invalidTap(plugin, hook, 'was tapped too late; tap it during setup')
     if (typeof fn !== 'function') throw invalidTap(plugin, hook, `found ${describe(fn)}, expected a function`)
-    const { stage = 0, ...rest } = options
-    const [unknown] = Object.keys(rest)
-    if (unknown !== undefined)
-      throw invalidTap(plugin, hook, `unknown option "${unknown}"; there is only "stage"`)
+    const { stage = 0, prefix = '' } = options
+    const known = hook === 'read' ? ['stage', 'prefix'] : ['stage']
+    const unknown = Object.keys(options).find((name) => !known.includes(name))
+    if (unknown !== undefined) {
+      const expected = hook === 'read' ? 'there are "stage" and "prefix"' : 'there is only "stage"'
+      throw invalidTap(plugin, hook, `unknown option "${unknown}"; ${expected}`)
+    }
     if (!Number.isSafeInteger(stage))
       throw invalidTap(plugin, hook, `stage: found ${describe(stage)}, expected a whole number`)
-    own.push({ plugin, hook, stage, fn })
+    const prefixes = [prefix].flat()
+    if (prefixes.some((one) => typeof one !== 'string'))
+      throw invalidTap(
+        plugin,
+        hook,
+        `prefix: found ${describe(prefix)}, expected a string or an array of strings`,
+      )
+    own.push({ plugin, hook, stage, prefixes, fn })
   }
   const handle = <F extends AnyFunction>(hook: HookName): HookHandle<F> =>
     Object.freeze({ tap: (fn: F, options?: TapOptions) => add(hook, fn, options) })
@@ -249,7 +274,7 @@ function insert(hooks: Hooks, tap: PlacedTap, guard: ObserverGuard): void {
   const { plugin, hook } = tap
   if (hook === 'authorize') hooks.authorize.tap(plugin, wrapAuthorize(tap))
   else if (hook === 'write') hooks.write.tapAsync(plugin, wrapWrite(tap))
-  else if (hook === 'read') hooks.read.tap(plugin, wrapRead(tap))
+  else if (hook === 'read') hooks.read.add({ plugin, prefixes: tap.prefixes, call: wrapRead(tap) })
   else if (hook === 'trace') hooks.trace.tap(plugin, wrapTrace(tap, guard))
   else if (hook === 'compress') hooks.compress.tap(plugin, wrapCompress(tap, guard))
   else (hooks[hook] as SyncHook<[unknown]>).tap(plugin, wrapObserver(tap, guard))

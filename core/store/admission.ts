@@ -10,6 +10,7 @@ import { openStored } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
 import type { PackingCompressor } from '../hooks/compressor.ts'
 import { type Hooks, callWrite } from '../hooks/hooks.ts'
+import type { ReadTaps } from '../hooks/read-taps.ts'
 import { RightsOrder } from './write/rights-order.ts'
 import type { Access, CallRequest, Write } from '../api/hook-events.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
@@ -67,6 +68,8 @@ export class Admission {
   readonly compresses: boolean
   /** A plugin taps `read`. */
   readonly hasReadHooks: boolean
+  /** Says which keys the `read` taps concern. */
+  readonly readTaps: ReadTaps
   /** No plugin taps `authorize` or `read`. */
   readonly hasNoReadTaps: boolean
   /** No plugin taps `authorize`, `write` or `read`. */
@@ -98,6 +101,7 @@ export class Admission {
     this.#traces = hooks.trace.isUsed()
     this.compresses = hooks.compress.isUsed()
     this.hasReadHooks = hooks.read.isUsed()
+    this.readTaps = hooks.read
     this.hasNoReadTaps = !hooks.authorize.isUsed() && !hooks.read.isUsed()
     this.hasNoTaps = this.hasNoWriteTaps && this.hasNoReadTaps
   }
@@ -277,10 +281,14 @@ export class Admission {
     return rewritten instanceof Promise ? rewritten.then((late) => late.writes) : rewritten.writes
   }
 
+  /** Whether a `read` tap concerns this key. */
+  tapsKey(key: Key): boolean {
+    return this.hasReadHooks && this.readTaps.concernsKey(key)
+  }
+
   /** The value of a record, after the `read` taps. */
   runReadHooks(record: RecordView, request: CallRequest): unknown {
     const value = openStored(record.value)
-    if (!this.hasReadHooks) return value
     return this.afterReadHooks(value, record, request)
   }
 
@@ -290,7 +298,8 @@ export class Admission {
     { key, revision }: Pick<RecordView, 'key' | 'revision'>,
     request: CallRequest,
   ): unknown {
-    return this.#hooks.read.call(value, { ...request, key, revision })
+    if (!this.tapsKey(key)) return value
+    return this.readTaps.call(value, { ...request, key, revision })
   }
 }
 

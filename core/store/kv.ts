@@ -425,11 +425,11 @@ export class Kv extends StoreMethods {
   }
 
   /**
-   * The slot of the key, if the read can complete at once: no plugin rewrites values, and there is nothing to wait
+   * The slot of the key, if the read can complete at once: no `read` tap concerns it, and there is nothing to wait
    * for; see `slotNow`. For a call without options no `Call` has to be created.
    */
   #slotNow(key: Key, call: Call | undefined): number | undefined {
-    if (this.#admission.hasReadHooks || this.#parts.refusal() !== undefined) return undefined
+    if (this.#admission.tapsKey(key) || this.#parts.refusal() !== undefined) return undefined
     if (call === undefined)
       return this.#defaults.signal === undefined ? slotNow(this.#backend, key, this.#consistency) : undefined
     if (call.signal?.aborted === true || call.minRevision !== 0) return undefined

@@ -50,7 +50,7 @@ type Convert<R> = (backend: Backend, record: RecordView, clusterTime: number, re
 function resultValue(admission: Admission, record: RecordView, request: CallRequest): unknown {
   const memory = memoryIn(request)
   if (memory === undefined) return admission.runReadHooks(record, request)
-  if (!admission.hasReadHooks) return memory.keepStored(record.value)
+  if (!admission.tapsKey(record.key)) return memory.keepStored(record.value)
   return memory.keep(admission.runReadHooks(record, request), uncompressedBytes(record.value))
 }
 
@@ -76,7 +76,7 @@ export function slotNow({ log }: Backend, key: Key, consistency: Consistency): n
   return dueAt(users, slot, log.clusterTimeNow()) ? undefined : slot
 }
 
-/** The entry in a slot that `slotNow` has just found, when no plugin taps `read`. */
+/** The entry in a slot that `slotNow` has just found, when no `read` tap concerns its key. */
 export function entryAt({ log }: Backend, slot: number, memory?: ReadMemory): Entry {
   const record = recordAt(log.machine.users, slot)
   const value = memory === undefined ? openStored(record.value) : memory.keepStored(record.value)
@@ -210,9 +210,10 @@ export function localReads(backend: Backend, check: () => Call, isRefused: () =>
     return record === undefined ? undefined : entryOf(backend, record, now, request)
   }
   const get = (key: Key): unknown => {
-    if (!admission.hasNoReadTaps || log.isStopped || isRefused()) return getEntry(key)?.value
+    if (admission.authorizes || log.isStopped || isRefused() || admission.tapsKey(checkKey(key)))
+      return getEntry(key)?.value
     const { users } = log.machine
-    const slot = find(users, checkKey(key))
+    const slot = find(users, key)
     return slot === -1 || expiresAt(users, slot) !== 0 ? getEntry(key)?.value : openAt(users, slot)
   }
   return { get, getEntry } as LocalReads

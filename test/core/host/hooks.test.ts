@@ -90,6 +90,20 @@ describe('tapping a hook', () => {
 })
 
 describe('the order of taps', () => {
+  test('leaves out a read tap for the keys without its prefix', () => {
+    const { hooks, forPlugin, seal } = hookSet()
+    const { read, write } = forPlugin('p').hooks
+    read.tap((value) => `${value as string} one`, { prefix: 'a/' })
+    read.tap((value) => `${value as string} two`, { prefix: ['a/b/', 'c/'] })
+    assert.throws(() => read.tap(() => 1, { prefix: [1] as never }), code('PLUGIN_INVALID', /prefix: found/))
+    assert.throws(() => write.tap(() => {}, { prefix: 'a' } as never), code('PLUGIN_INVALID', /"prefix"/))
+    seal()
+    const values = ['a/b/k', 'a/k', 'c/k', 'k'].map((key) => hooks.read.call('in', readRequest(key)))
+    assert.deepEqual(values, ['in two one', 'in one', 'in two', 'in'])
+    const concerned = ['', 'a', 'a/x/', 'b', 'cc'].map((prefix) => hooks.read.concernsPrefix(prefix))
+    assert.deepEqual(concerned, [true, true, true, false, false])
+  })
+
   test('is by stage, then by the order of the plugins, and reversed for read', () => {
     const { forPlugin, hooks, seal } = hookSet()
     const ran: string[] = []

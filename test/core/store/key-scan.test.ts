@@ -23,7 +23,7 @@ const scanOf = (log: Pick<Log, 'machine'>, definition?: IndexRange['definition']
     admission: {
       admit: () => ({ request: {} }),
       recheck: (admitted: unknown) => admitted,
-      hasNoReadTaps: true,
+      tapsKey: () => false,
     },
     iterators: createBudget(1e6),
     plugin: 'indexer',
