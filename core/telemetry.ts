@@ -115,6 +115,8 @@ export interface TelemetryEvents {
   /** Every ten seconds, while it has listeners. `keys`: number of users' keys, without those of plugins. */
   'cluster.status': {
     readonly keys: number
+    /** Estimated memory of the keys, values and indexes, in bytes: `memory.usedBytes` of `db.status()`. */
+    readonly memoryBytes: number
     readonly revision: Revision
     readonly memberCount: number
     readonly commitIndex: number

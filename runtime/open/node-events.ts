@@ -159,10 +159,11 @@ export function emitStatus(
     if (log.isStopped) return
     timer = clock.after(STATUS_MS, report)
     if (!event.isWanted) return
-    const { members, commitIndex, appliedIndex, role } = log.status()
+    const { members, commitIndex, appliedIndex, role, memory } = log.status()
     const { revision, users } = log.machine
     event.emit({
       keys: users.count,
+      memoryBytes: memory.usedBytes,
       revision,
       memberCount: members.length,
       commitIndex,

@@ -6,6 +6,7 @@ import { createMachine } from '../../../core/machine/index.ts'
 import { nodeListener } from '../../../runtime/open/node-events.ts'
 import { definePlugin } from '../../../core/plugin.ts'
 import { createTelemetry, type TelemetryEvents, type TelemetryName } from '../../../core/telemetry.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
 
@@ -218,4 +219,21 @@ test('the same events go to node:diagnostics_channel, with the name of the node'
       ['right', 'b'],
     ],
   )
+})
+
+test('cluster.status has the number of keys and their memory', async (t) => {
+  const clock = stopSystemClock(t)
+  const heard: TelemetryEvents['cluster.status'][] = []
+  const listener = definePlugin({
+    name: 'listener',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: (ctx) => void ctx.telemetry.on('cluster.status', (event) => heard.push(event)),
+  })
+  const db = await memoryNode(t, { use: [listener], plugins: { listener: true } } as never)
+  await db.put('a', 'x'.repeat(100_000))
+  await clock.advanceUntil('the event is emitted', () => heard.length > 0, 1000)
+  const { usedBytes } = (await db.status()).memory
+  assert.ok(usedBytes > 100_000)
+  assert.partialDeepStrictEqual(heard[0], { keys: 1, memoryBytes: usedBytes })
 })
