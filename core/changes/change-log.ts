@@ -344,6 +344,7 @@ export class NodeChangeLog implements ChangeLog {
       newest: this.#revision,
       clusterTime,
       clusterTimeNow: this.#clusterTimeNow?.() ?? clusterTime,
+      recorded: this.#recorder.count,
     }
   }
 

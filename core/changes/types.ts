@@ -118,12 +118,14 @@ export interface ChangeLog {
    * that it has missed from other members. `newest`: the revision of the store, as applied on this node.
    * `clusterTime`: that of the last entry applied on this node, whether it changed a key or not; in ms.
    * `clusterTimeNow`: this node's estimate of the current cluster time, which also advances between entries; in ms.
+   * `recorded`: the number of changes that this node has recorded since its start, those already dropped included.
    */
   readonly range: {
     readonly oldest: Revision
     readonly newest: Revision
     readonly clusterTime: number
     readonly clusterTimeNow: number
+    readonly recorded: number
   }
   /**
    * How far the changes after a revision are from being dropped: 1 while no later changes follow, 0 when the next

@@ -61,6 +61,8 @@ export class Recorder {
   writer: Writer
   /** The changes of the current entry exceed the limit; the records that were written of them are incomplete. */
   isTooLarge = false
+  /** Number of changes recorded so far. */
+  count = 0
   #entry: Entry | undefined
   #clusterTime = 0
   /** Start of the entry's records. */
@@ -156,6 +158,7 @@ export class Recorder {
   ): void {
     if (!this.#hasHead) this.#begin(revision)
     if (caller !== this.#caller) this.#setCaller(caller)
+    this.count++
     const { writer } = this
     const isThere = slot >= 0
     writer.reserve(MAX_HEAD_BYTES)

@@ -45,6 +45,16 @@ export interface EventStream {
 export interface EventStreamStats extends WatchStats {
   /** Always true, like `enabled` of the service. */
   readonly enabled: true
+  /**
+   * Number of revisions that the slowest watch has not read yet, whether or not it selects their keys; 0 without a
+   * watch. A batch or a transaction is one revision.
+   */
+  readonly backlog: number
+  /**
+   * Number of changes that have entered the stream on this node since its start, watched or not. `publish` makes two: a
+   * `put` and a `delete`.
+   */
+  readonly published: number
 }
 
 type ServiceState = Watching & { readonly node: Pick<Context, 'state' | 'contactMs'> }
@@ -62,7 +72,12 @@ export function serviceOf(store: Store, watching: ServiceState): EventStream {
         ? subscribe(store, first, options)
         : store.watch(first)) as EventStream['subscribe'],
     publish: (key: Key, value: Value, options?: WriteOptions) => publish(store, key, value, options),
-    stats: () => ({ enabled: true, ...watching.open.stats }),
+    stats: () => ({
+      enabled: true,
+      ...watching.open.stats,
+      backlog: watching.open.figures.lagRevisions,
+      published: watching.changes.range.recorded,
+    }),
     figures: () => watching.open.figures,
   })
   all.set(service, watching)

@@ -17,7 +17,14 @@ test('watches are limited per caller; the error names the limit', async (t) => {
   const watches = [db.watch({ prefix: 'a/' }), db.watch({ prefix: 'a/' }), db.watch()]
   for (const watch of watches) await watch.next()
   const { stats } = db.plugin('event-stream')
-  assert.deepEqual(stats(), { enabled: true, watches: 3, byPrefix: { 'a/': 2, '': 1 }, historyLeft: 1 })
+  assert.deepEqual(stats(), {
+    enabled: true,
+    watches: 3,
+    byPrefix: { 'a/': 2, '': 1 },
+    historyLeft: 1,
+    backlog: 0,
+    published: 0,
+  })
   const error = await rejection(db.watch().next())
   assert.equal(error.code, 'OVERLOADED')
   assert.match(
@@ -31,6 +38,24 @@ test('watches are limited per caller; the error names the limit', async (t) => {
   assert.equal((await rejection(db.watch().next())).code, 'OVERLOADED')
   for (const watch of [...watches, another]) await watch.return?.()
   assert.equal(stats().watches, 0)
+})
+
+test('stats counts the published changes, and the backlog of a stuck subscriber', async (t) => {
+  const db = await memoryNode(t, { plugins: { 'event-stream': true } })
+  const events = db.plugin('event-stream')
+  await db.putMany(['a', 'b', 'c'].map((key) => ({ key, value: 1 })))
+  await db.delete('absent')
+  await events.publish('event', 1)
+  assert.partialDeepStrictEqual(events.stats(), { backlog: 0, published: 5 })
+
+  const stuck = Promise.withResolvers<void>()
+  using _stuck = events.subscribe(() => stuck.promise, { prefix: 'jobs/' })
+  using _idle = events.subscribe(() => undefined, { prefix: 'other/' })
+  for (let job = 0; job < 50; job++) await db.put(`jobs/${job}`, job)
+  await until('all jobs but the first wait', () => events.stats().backlog === 49)
+  assert.equal(events.stats().published, 55)
+  stuck.resolve()
+  await until('no job waits', () => events.stats().backlog === 0)
 })
 
 test('each token has its own limit', async (t) => {
