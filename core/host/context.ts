@@ -8,6 +8,7 @@ import type { PluginTaps } from '../hooks/hooks.ts'
 import type { CallerState, WriteAuthority } from './state/space.ts'
 import type { StatusReader } from '../api/operations.ts'
 import type { Store } from '../api/store.ts'
+import type { CallOptions } from '../api/types.ts'
 import type { ChangeLog, ChangeRetention } from '../changes/types.ts'
 import type { PluginTelemetry, Telemetry } from '../telemetry.ts'
 import type {
@@ -68,6 +69,8 @@ export interface HostPorts {
   state(plugin: string): WholeState
   indexes(plugin: string): PluginIndexes
   sliceSettings(plugin: string): unknown
+  /** See `ManagedLog.confirmEveryMember`; `options` are those of the write that waits for it. */
+  confirmEveryMember(plugin: string, options: CallOptions): Promise<boolean>
   proposeSlice(plugin: string, command: unknown, options: ProposeOptions | undefined): Promise<unknown>
 }
 

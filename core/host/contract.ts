@@ -185,6 +185,12 @@ export interface PluginDefinition<
    * While the plugin is off they are refused with `INVALID_OPTION`.
    */
   readonly callOptions?: readonly string[] | undefined
+  /**
+   * Every member must run the plugin, as when it encrypts values. It becomes active when all members have it. From then on a node
+   * without it does not start (`SLICE_MISSING`), until `cluster.retire(name)`. While it is not active, its `write` taps can refuse
+   * writes, but not change them. Default: false. See docs/values.md.
+   */
+  readonly everyMember?: boolean | undefined
   /** The plugin's part of the replicated state. */
   readonly slice?: Slice<Command, Result, Settings, NoInfer<Full>> | undefined
   /** Taps the hooks and returns the service. Must not use the store yet. */

@@ -11,6 +11,7 @@ import { operationCalledBy, runCommand } from './operations/command-run.ts'
 import type { Access } from '../api/hook-events.ts'
 import { createHooks, type HookSet, type Hooks } from '../hooks/hooks.ts'
 import { widerRetention, contextOf, type HostPorts, type Installed, type Phase } from './context.ts'
+import { EMPTY_SLICE, gatedTaps } from './every-member.ts'
 import { LockedDirectories } from './locked-directories.ts'
 import { MetricRegistry } from './metrics/registry.ts'
 import type { ChangeRetention } from '../changes/types.ts'
@@ -225,11 +226,12 @@ export class PluginHost {
 
   async #setUp({ definition, options }: HostOptions['plugins'][number]): Promise<void> {
     const { name } = definition
+    const taps = this.#hookSet.forPlugin(name)
     const plugin: Installed = {
       definition,
       options,
       log: this.#options.log.child({ plugin: name }),
-      taps: this.#hookSet.forPlugin(name),
+      taps: definition.everyMember === true ? gatedTaps(name, taps, this.#options.ports) : taps,
       abort: new AbortController(),
       onReady: [],
       onDrain: [],
@@ -315,16 +317,18 @@ export class PluginHost {
 export function slicesOf(
   definitions: readonly AnyDefinition[],
 ): ({ readonly name: string } & Slice<unknown, unknown>)[] {
-  return definitions.flatMap(({ name, slice }) => {
-    if (slice === undefined) return []
-    const { version, applyVersion, prefix } = slice
-    const change = slice.change?.bind(slice)
-    const check = slice.check?.bind(slice)
-    const observer = change && { prefix, change, ...(check && { check }) }
-    const configure = slice.configure?.bind(slice)
-    const optional = { ...(applyVersion && { applyVersion }), ...(configure && { configure }), ...observer }
-    return [{ name, version, apply: slice.apply.bind(slice), ...optional }]
-  })
+  return definitions.flatMap(
+    ({ name, everyMember, slice = everyMember === true ? EMPTY_SLICE : undefined }) => {
+      if (slice === undefined) return []
+      const { version, applyVersion, prefix } = slice
+      const change = slice.change?.bind(slice)
+      const check = slice.check?.bind(slice)
+      const observer = change && { prefix, change, ...(check && { check }) }
+      const configure = slice.configure?.bind(slice)
+      const optional = { ...(applyVersion && { applyVersion }), ...(configure && { configure }), ...observer }
+      return [{ name, version, apply: slice.apply.bind(slice), ...optional }]
+    },
+  )
 }
 
 /** The verbs of plugins that are on, as data: for the command line, which does not run `setup`. */

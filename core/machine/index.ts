@@ -91,7 +91,7 @@ export {
 export type { Slice, SliceMeta } from './slices/slice.ts'
 export type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
 export { RecordedHistory, type SliceRecord, encodeSliceRecord } from './slices/slice-records.ts'
-export { MAX_SETTINGS_BYTES } from './slices/slice-settings.ts'
+export { EVERY_MEMBER_MARK, MAX_SETTINGS_BYTES, needsEveryMember } from './slices/slice-settings.ts'
 export type { SliceSpace } from './slices/slice-space.ts'
 export { StateParser, type StateRecord } from './snapshot/state-parser.ts'
 export { snapshotLoader } from './snapshot/loader.ts'

@@ -211,6 +211,10 @@ export abstract class Node<Ports extends NodeState['ports'] = NodeState['ports']
     return this.keepAlive(deadline, this.memberQueries.sliceAgreement.agree(deadline))
   }
 
+  confirmEveryMember(plugin: string, deadline: CallDeadline): Promise<boolean> {
+    return this.keepAlive(deadline, this.memberQueries.sliceAgreement.confirmEveryMember(plugin, deadline))
+  }
+
   confirmRetirement(deadline: CallDeadline): Promise<string[]> {
     return this.keepAlive(deadline, this.memberQueries.confirmRetirement(deadline))
   }

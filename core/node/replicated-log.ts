@@ -118,6 +118,13 @@ export interface ManagedLog extends ReplicatedLog {
    * @throws like `confirmSlice`. `PLUGIN_FAILED` - the `configure` of a slice has failed.
    */
   configureSlices(deadline: CallDeadline): Promise<void>
+  /**
+   * Whether a plugin that every member must run is active, by a current state; activates it if it can. False: a member has
+   * answered that it lacks the plugin, or the plugin was retired.
+   *
+   * @throws `NOT_READY` - neither is known, because a member does not answer. The errors of `readPoint`.
+   */
+  confirmEveryMember(plugin: string, deadline: CallDeadline): Promise<boolean>
   /** Before a clean stop: hands leadership to another node, if one can take over in time. Never rejects. */
   yieldLeadership(timeoutMs: number): Promise<void>
   /** Accepts no new commands. Resolves when no call is waiting any more, or after the timeout. */

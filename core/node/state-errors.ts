@@ -22,7 +22,9 @@ export function unusableStateError(error: unknown, where: string, dataDir?: stri
     const details = { ...error.lack }
     if (error.lack.kind !== 'slice')
       return new ConcordError('UNSUPPORTED', `${message}. ${NEEDS_NEWER_VERSION}`, { cause: error, details })
-    return new ConcordError('SLICE_MISSING', `${message}. ${adviceFor(error.lack.name, dataDir)}`, {
+    const { name, found } = error.lack
+    const text = `${where}: the store needs the plugin "${name}" on every member (${found} of its data), and this node has it off, or in an earlier version`
+    return new ConcordError('SLICE_MISSING', `${text}. ${adviceFor(name, dataDir)}`, {
       cause: error,
       details,
     })

@@ -21,7 +21,7 @@ import type { ReadBudget } from '../../core/store/read-budget.ts'
 import { OpenReaders } from '../../core/store/scan/open-readers.ts'
 import { TokenGuardedLog } from './token-guarded-log.ts'
 import type { NodeLog } from './node-log.ts'
-import { createBudget, pluginSpace, stateHash } from '../../core/machine/index.ts'
+import { type Machine, activeSlice, createBudget, pluginSpace, stateHash } from '../../core/machine/index.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peers } from './node-peers.ts'
@@ -425,6 +425,7 @@ export class OpenNode extends Kv implements Concord {
         ...(this.#replicatedLog.unsafe ?? []),
         ...host.unsafe,
         ...this.#unauthenticatedClients(),
+        ...(log.ready ? inactivePlugins(config, machine) : []),
         ...currentProblems(this.#replicatedLog, this.#storage.log.isOutOfFiles === true),
         ...[memoryQuotaWarning(log.memory) ?? []].flat(),
       ],
@@ -472,6 +473,14 @@ const currentProblems = ({ isFull, isTailInDoubt }: ManagedLog, isOutOfFiles: bo
   ...(isFull ? [isOutOfFiles ? OUT_OF_FILES : FULL] : []),
   ...(isTailInDoubt ? [IN_DOUBT] : []),
 ]
+
+const inactivePlugins = ({ definitions }: ResolvedConfig, machine: Machine): string[] =>
+  Object.values(definitions)
+    .filter(({ name, everyMember }) => everyMember === true && activeSlice(machine, name) === undefined)
+    .map(
+      ({ name }) =>
+        `plugins.${name}: it is not active and changes no writes: not every member runs it yet, or it was retired`,
+    )
 
 function storageStatus(config: ResolvedConfig): Status['storage'] {
   const postgres = postgresIn(config)

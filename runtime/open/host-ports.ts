@@ -14,7 +14,7 @@ import { activeSlice } from '../../core/machine/index.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import type { EndpointPort, NodeOfPlugins } from '../../core/plugin.ts'
 import type { Clock, Entropy } from '../../core/ports.ts'
-import type { CallRules } from '../../core/store/call-options.ts'
+import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
 import type { Kv } from '../../core/store/kv.ts'
 import type { Sessions } from '../server/sessions.ts'
 import type { ReadBudget } from '../../core/store/read-budget.ts'
@@ -112,6 +112,8 @@ export function hostPortsOf(
       }),
     indexes: (plugin) => pluginIndexes(plugin, log),
     sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,
+    confirmEveryMember: (plugin, { timeoutMs, signal }) =>
+      log().confirmEveryMember(plugin, checkCall(rules, {}, { timeoutMs, signal }, OPTIONS.call)),
     proposeSlice: (plugin, command, options) => stateOf(plugin).proposeSlice(command, options),
   }
 }

@@ -3,7 +3,7 @@
  * changes. Also finds out which of that data cannot be restored.
  */
 import { ConcordError } from '../../errors.ts'
-import { RESTORED_OBSERVERS_VERSION, USERS, encodeSliceRegister } from '../../machine/index.ts'
+import { RESTORED_OBSERVERS_VERSION, USERS, activeSlice, encodeSliceRegister } from '../../machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { Deadline } from '../../ports.ts'
 import { leftOutOf, observersIn, SavedSlices, checkSliceVersions } from './saved-slices.ts'
@@ -42,7 +42,7 @@ export class RestoredSlices {
   /**
    * Passes the chunks on, after checking by the first ones that the cluster supports the data of their slices.
    *
-   * @throws `UNSUPPORTED`, `SLICE_MISSING` - a member has a plugin in an older version.
+   * @throws `UNSUPPORTED`, `SLICE_MISSING` - a member has a plugin in an older version, or lacks one that the values need.
    */
   async *checked(state: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
     const first: Uint8Array[] = []
@@ -80,6 +80,10 @@ export class RestoredSlices {
   async #check(): Promise<void> {
     const { machine } = this.#log
     checkSliceVersions(this.#saved, machine, this.#spaces)
+    for (const name of this.#saved.ofEveryMember) {
+      if (activeSlice(machine, name) !== undefined) continue
+      await this.#askAllMembers((deadline) => this.#log.confirmSlice(name, 1, deadline))
+    }
     const offElsewhere = new Set<string>()
     for (const [name, version] of this.#saved.versions) {
       if (!(name in this.#spaces) || !machine.slices.has(name)) continue

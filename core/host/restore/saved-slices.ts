@@ -1,15 +1,18 @@
 /** The slices and indexes in a saved state, read from its first records, and which of them a restore leaves out. */
 import { ConcordError } from '../../errors.ts'
-import { type IndexDefinition, type Machine, StateParser } from '../../machine/index.ts'
+import { type IndexDefinition, type Machine, StateParser, needsEveryMember } from '../../machine/index.ts'
 import { deepEqualValues } from '../../codec/index.ts'
 import type { LeftOut } from './whole-state-types.ts'
 
 const SLICE = 'slice/'
+const SLICE_SETTINGS = 'slice-settings/'
 const INDEX = 'index/'
 
 export class SavedSlices {
   /** By name. */
   readonly versions = new Map<string, number>()
+  /** The plugins that every member had to run: the values may be unreadable without them. */
+  readonly ofEveryMember: string[] = []
   /** By `SLICE/NAME`. */
   readonly indexes = new Map<string, IndexDefinition>()
   /** Undefined once all of them are known. */
@@ -29,6 +32,8 @@ export class SavedSlices {
         if (record.space !== 'facts') return void (this.#parser = undefined)
         const { key, value } = record
         if (key.startsWith(SLICE)) this.versions.set(key.slice(SLICE.length), Number(value))
+        if (key.startsWith(SLICE_SETTINGS) && needsEveryMember(String(value)))
+          this.ofEveryMember.push(key.slice(SLICE_SETTINGS.length))
         if (key.startsWith(INDEX)) this.indexes.set(key.slice(INDEX.length), Object(value) as IndexDefinition)
       }
     } catch (error) {
@@ -39,12 +44,20 @@ export class SavedSlices {
   }
 }
 
-/** @throws `UNSUPPORTED` - a plugin on this node is too old to read its data in the state. */
+/**
+ * @throws `UNSUPPORTED` - a plugin on this node is too old to read its data in the state. `SLICE_MISSING` - this node lacks a
+ *   plugin that the values need.
+ */
 export function checkSliceVersions(
   saved: SavedSlices,
   { slices }: Pick<Machine, 'slices'>,
   spaces: Readonly<Record<string, number>>,
 ): void {
+  const missing = saved.ofEveryMember.find((plugin) => !slices.has(plugin))
+  if (missing !== undefined) {
+    const text = `the backup is from a store in which every member had to run the plugin "${missing}", and it is off on this node. Turn it on at every member, then restore again`
+    throw new ConcordError('SLICE_MISSING', text, { details: { plugin: missing } })
+  }
   for (const [plugin, version] of saved.versions) {
     const known = slices.get(plugin)?.version
     if (!(plugin in spaces) || known === undefined || known >= version) continue

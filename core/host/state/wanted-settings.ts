@@ -1,7 +1,7 @@
 /** The settings that the config of this node requests for the slice of a plugin. */
 import { ConcordError, messageOf } from '../../errors.ts'
 import { compareKeys, kindOf } from '../../codec/index.ts'
-import { MAX_SETTINGS_BYTES } from '../../machine/index.ts'
+import { EVERY_MEMBER_MARK, MAX_SETTINGS_BYTES } from '../../machine/index.ts'
 import { invalid, isPlainObject } from '../definition-checks.ts'
 import type { AnyDefinition } from '../definition.ts'
 
@@ -9,13 +9,18 @@ const MAX_DEPTH = 64
 const JSON_DATA = 'JSON data: plain objects, arrays, strings, finite numbers, booleans and null'
 
 /**
- * The settings as JSON text with sorted keys; undefined if the plugin's slice has none.
+ * The settings as JSON text with sorted keys; undefined if the plugin's slice has none. A plugin that every member must run
+ * always has settings, because they activate its slice.
  *
  * @throws `PLUGIN_FAILED` - `slice.settings` has thrown. `PLUGIN_INVALID` - its result is not JSON data.
  *   `CONFIG_INVALID` - the result is too large.
  */
-export function wantedSettingsOf({ name, slice }: AnyDefinition, options: object): string | undefined {
-  if (slice?.settings === undefined) return undefined
+export function wantedSettingsOf(
+  { name, slice, everyMember }: AnyDefinition,
+  options: object,
+): string | undefined {
+  const mark = everyMember === true ? EVERY_MEMBER_MARK : ''
+  if (slice?.settings === undefined) return everyMember === true ? `null${mark}` : undefined
   let settings: unknown
   try {
     settings = slice.settings(options)
@@ -23,7 +28,7 @@ export function wantedSettingsOf({ name, slice }: AnyDefinition, options: object
     const text = `plugin "${name}": slice.settings failed: ${messageOf(cause)}`
     throw new ConcordError('PLUGIN_FAILED', text, { cause, details: { plugin: name, step: 'settings' } })
   }
-  const text = sortedJson(name, settings, 'slice.settings()', 0)
+  const text = sortedJson(name, settings, 'slice.settings()', 0) + mark
   const bytes = Buffer.byteLength(text)
   if (bytes <= MAX_SETTINGS_BYTES) return text
   const path = `plugins.${name}`

@@ -13,6 +13,14 @@ export interface SliceSettings {
 /** Maximum size of the text, in bytes of UTF-8. */
 export const MAX_SETTINGS_BYTES = 256 * 1024
 
+/**
+ * Ends the text for a plugin that every member must run. As white space it leaves the settings as they are, also for versions of
+ * Concord that do not know it, and a backup still shows which plugins its values need.
+ */
+export const EVERY_MEMBER_MARK = '\n'
+
+export const needsEveryMember = (text: string): boolean => text.endsWith(EVERY_MEMBER_MARK)
+
 /** Throws `MalformedError`. */
 export function parseSettings(text: string): SliceSettings {
   try {

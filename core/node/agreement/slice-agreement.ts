@@ -1,13 +1,16 @@
 /**
  * Puts the settings of slices into effect, by the rule of agreement.ts: when every member has confirmed that its config
  * requests the same. The command that carries them also activates the slice, which therefore never runs without them.
+ *
+ * A plugin that every member must run is activated in the same way (core/host/every-member.ts).
  */
-import { ConcordError } from '../../errors.ts'
-import { USERS, activeSlice, encodeSliceConfigure } from '../../machine/index.ts'
+import { retry } from '../../base/retry.ts'
+import { ConcordError, messageOf } from '../../errors.ts'
+import { USERS, activeSlice, encodeSliceConfigure, needsEveryMember } from '../../machine/index.ts'
 import type { NodeState } from '../node-state.ts'
 import type { CallDeadline } from '../replicated-log.ts'
 import { ROUND_MS, type SettingsAgreement } from './agreement.ts'
-import { type OtherMembers, throwIfSliceMissing } from './support-check.ts'
+import { type Objection, type OtherMembers, throwIfSliceMissing } from './support-check.ts'
 
 const NOT_YET = 'the cluster uses other values until every member has the same'
 
@@ -20,6 +23,10 @@ export class SliceAgreement {
   readonly #wereActive = new Set<string>()
   /** Slices whose `configure` has failed: another attempt would only repeat the failure on every member. */
   readonly #failed = new Set<string>()
+  /** Inactive plugins that every member must run, and that a member has answered to lack. */
+  readonly #lacked = new Set<string>()
+  /** The attempt that all waiting writes share. */
+  #attempt: Promise<void> | undefined
   /** The last reason that was reported, by slice. */
   readonly #reported = new Map<string, string>()
   #askedAtMs = -Infinity
@@ -44,7 +51,9 @@ export class SliceAgreement {
     const pending = this.#pending()
     const node = this.#node
     if (pending.length === 0 || this.#asking || node.nowMs() - this.#askedAtMs < ROUND_MS) return
-    if (!node.leads) return this.#reportAsFollower(pending)
+    // Every member asks early who lacks a plugin: that member may be down when the first write needs the answer.
+    if (!node.leads && !pending.some((name) => this.#isUndecided(name)))
+      return this.#reportAsFollower(pending)
     this.#asking = true
     this.#askedAtMs = node.nowMs()
     void this.agree({ deadlineMs: node.nowMs() + ROUND_MS })
@@ -80,6 +89,49 @@ export class SliceAgreement {
     else if (version > 0) await this.#raiseApplyVersion(name, deadline)
   }
 
+  /** See `ManagedLog.confirmEveryMember`. */
+  async confirmEveryMember(name: string, deadline: CallDeadline): Promise<boolean> {
+    const node = this.#node
+    await node.readPoint('leader', 0, deadline)
+    const decide = async (): Promise<void> => {
+      if (!this.#isUndecided(name)) return
+      this.#attempt ??= this.agree({ deadlineMs: node.nowMs() + ROUND_MS }).finally(
+        () => (this.#attempt = undefined),
+      )
+      const failure = await this.#attempt.catch((error: unknown) => error)
+      if (!this.#isUndecided(name)) return
+      const why = this.#reported.get(name) ?? messageOf(failure)
+      const text = `plugin "${name}" would change this write, but is not active yet: ${why}`
+      throw new ConcordError('NOT_READY', text, { details: { plugin: name } })
+    }
+    await retry(
+      node.ports.clock,
+      deadline,
+      decide,
+      () => node.refusal === undefined && !this.#failed.has(name),
+    )
+    return activeSlice(node.machine, name) !== undefined
+  }
+
+  /** Every member must run this plugin, and it is not known yet whether they do. */
+  #isUndecided(name: string): boolean {
+    if (!needsEveryMember(this.#wanted.get(name)!) || this.#lacked.has(name)) return false
+    return activeSlice(this.#node.machine, name) === undefined && !this.isRetired(name)
+  }
+
+  /** Throws if a member objects to the first activation of a plugin that every member must run. */
+  #checkEveryMember(name: string, found: readonly Objection[]): void {
+    const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
+    if (objection === undefined || !needsEveryMember(this.#wanted.get(name)!)) return
+    if (activeSlice(this.#node.machine, name) !== undefined) return
+    const { member, reason, isAnswer } = objection
+    if (isAnswer) this.#lacked.add(name)
+    const text = `every member has to confirm that it runs the plugin "${name}"; ${member}: ${reason}`
+    throw new ConcordError(isAnswer ? 'SLICE_MISSING' : 'NOT_READY', text, {
+      details: { plugin: name, member },
+    })
+  }
+
   async #raiseApplyVersion(name: string, deadline: CallDeadline): Promise<void> {
     const { slices, settings } = this.#node.machine
     const applyVersion = slices.get(name)?.applyVersion ?? 0
@@ -91,15 +143,14 @@ export class SliceAgreement {
     const { version } = node.machine.slices.get(name)!
     const settings = this.#wanted.get(name)!
     // First the question that every version of Concord understands, so that the error names a missing plugin.
-    throwIfSliceMissing(
-      name,
-      version,
-      await this.#others.objections({ kind: 'slice', name, version }, deadline),
-    )
+    const lacking = await this.#others.objections({ kind: 'slice', name, version }, deadline)
+    this.#checkEveryMember(name, lacking)
+    throwIfSliceMissing(name, version, lacking)
     const found = await this.#others.objections(
       { kind: 'sliceSettings', name, settings, isForCommand },
       deadline,
     )
+    this.#checkEveryMember(name, found)
     const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
     if (objection !== undefined) {
       const { member, reason, isAnswer } = objection

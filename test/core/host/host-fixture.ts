@@ -59,6 +59,7 @@ export function hostFixture(node = 'n1'): HostFixture {
     state: () => ({}) as WholeState,
     indexes: () => ({}) as PluginIndexes,
     sliceSettings: () => undefined,
+    confirmEveryMember: async () => true,
     proposeSlice: (name, command) => {
       proposed.push({ plugin: name, command })
       return Promise.resolve({ proposed: proposed.length })

@@ -55,6 +55,7 @@ async function nodeThat(close: NodeStorage['close']) {
     indexes: notUsed,
     lockDirectory: notUsed,
     sliceSettings: () => undefined,
+    confirmEveryMember: async () => true,
     proposeSlice: notUsed,
   }
   const host = new PluginHost({ plugins: [], ports, log: nodeLog.log, telemetry })

@@ -68,7 +68,7 @@ test('a node without a slice that the state contains refuses to start, and names
   await before.close()
   const without = await rejection(fileNode(t, dir))
   assert.equal((without as ConcordError).code, 'SLICE_MISSING')
-  assert.match(without.message, /slice counter.*Turn the plugin on, /)
+  assert.match(without.message, /needs the plugin "counter".*Turn the plugin on, /)
   assert.ok(
     without.message.includes(`"npx concord-kv plugin retire counter --data ${join(dir, 'data')}"`),
     without.message,
