@@ -94,7 +94,7 @@ export interface WriteRequest extends CallRequest {
 export interface ReadRequest extends CallRequest {
   /** The key of the value. */
   readonly key: Key
-  /** Revision of the value's last change. */
+  /** Revision of the value's last change; 0 if it is not known, as for a value in a backup. */
   readonly revision: Revision
 }
 

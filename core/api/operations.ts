@@ -41,7 +41,10 @@ export interface ResultMemory {
    * @throws `BATCH_TOO_LARGE` - a call from another process holds more than 128 MiB, and more than the budget.
    */
   keep(value: unknown, bytes: number): unknown
-  /** Like `keep` for a field of a change from `ctx.changes`. For a caller in another process, the field is not decoded. */
+  /**
+   * Like `keep` for a field of a change from `ctx.changes`. In an operation, the `read` taps that concern its key run first,
+   * and may throw. If there is none, the field is not decoded for a caller in another process.
+   */
   keepChanged(change: object, field: 'value' | 'previous'): unknown
   /** Reverses `keep`: decodes an opaque object, and returns any other value as it is. */
   open(kept: unknown): unknown

@@ -13,6 +13,7 @@ export interface BufferedIterator<T> extends AsyncIterableIterator<T, undefined>
   /**
    * Identifies the content of the record that was returned last. Records with the same `contentId` must be equal, in all
    * streams: the node encodes only one of them for its clients. Undefined: the record is encoded for this stream alone.
+   * The node ignores the id of a record with values from `read` taps, which may differ between callers.
    */
   readonly contentId?: object | undefined
 }

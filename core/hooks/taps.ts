@@ -44,9 +44,15 @@ export function wrapRead(tap: Tap): (value: unknown, request: ReadRequest) => un
       if (discardPromise(returned)) throw returnedPromise()
       return returned
     } catch (error) {
-      throw refusal(tap, error)
+      throw withValueNamed(refusal(tap, error), request)
     }
   }
+}
+
+/** The caller of a watch or a listing could not tell otherwise which value to repair, or after which revision to continue. */
+function withValueNamed(error: Error, { key, revision }: ReadRequest): Error {
+  if (!ConcordError.is(error) || Object.isFrozen(error)) return error
+  return Object.assign(error, { details: { ...error.details, hook: 'read', key, revision } })
 }
 
 type Done = (error?: Error | null | false, result?: WriteRequest) => void

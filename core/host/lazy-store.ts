@@ -7,7 +7,8 @@ import type { Entries, EntriesOptions, Entry } from '../api/types.ts'
 import { type ViewRevision, ViewEntries } from '../store/scan/view-revision.ts'
 import { OperationStream } from './operations/operation-stream.ts'
 import type { Kv } from '../store/kv.ts'
-import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../store/internal.ts'
+import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, READ_HOOKS } from '../store/internal.ts'
+import type { ReadHooks } from '../store/read-hooks-of.ts'
 
 /** Each call uses the store that exists when it is made; `find` throws while there is none. */
 export class LazyStore extends StoreMethods {
@@ -37,6 +38,10 @@ export class LazyStore extends StoreMethods {
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
     return this.#found()?.[INVOKE_METHOD](name, given)
+  }
+
+  [READ_HOOKS](): ReadHooks {
+    return (stored) => this.#find()[READ_HOOKS]()(stored)
   }
 
   /** Based on the actual store as soon as the node runs. */

@@ -12,6 +12,7 @@ export const CALLER_KEY = Symbol.for('concord.callerKey')
 // Of a store on a node in this thread.
 export const KEY_LOCKS = Symbol.for('concord.keyLocks')
 export const AUTHORIZE_CALL = Symbol.for('concord.authorizeCall')
+export const READ_HOOKS = Symbol.for('concord.readHooks')
 export const BEGIN_OTHER = Symbol.for('concord.beginOther')
 
 // Of the node itself.

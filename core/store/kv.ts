@@ -64,7 +64,9 @@ import {
   INVOKE_METHOD,
   INVOKE_PLUGIN,
   KEY_LOCKS,
+  READ_HOOKS,
 } from './internal.ts'
+import type { ReadHooks } from './read-hooks-of.ts'
 
 const ENTRIES = { name: 'entries', effect: 'read' } as const
 
@@ -345,6 +347,19 @@ export class Kv extends StoreMethods {
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     this.#called ??= this.#asCalled()
     return this.#parts.operations.invoke(name, method, copyOptions(given), this.#called)
+  }
+
+  [READ_HOOKS](): ReadHooks {
+    return (stored) => {
+      if (!this.#admission.tapsKey(stored.key)) return stored.value
+      const call = this.#check(undefined, OPTIONS.read)
+      const { request } = this.#admission.reauthorize({
+        ...call,
+        operation: 'get',
+        access: [readAccess(stored.key)],
+      })
+      return this.#admission.afterReadHooks(stored.value, stored, request)
+    }
   }
 
   [CALLER_KEY](): string {

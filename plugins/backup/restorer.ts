@@ -4,7 +4,7 @@
  */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { ConcordError, type Context, type StateRecord, type Store } from '../../core/plugin.ts'
+import { ConcordError, type Context, type StateRecord, type Store, readHooksOf } from '../../core/plugin.ts'
 import { type Difference, differenceOf, usersKeys } from './format/contents.ts'
 import { type Header, minApplyVersion } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
@@ -129,10 +129,12 @@ export class Restorer {
       if (space === header.spaces[AUTH] && expiresAt > dueMs) saved.push({ key, value })
     }
     const current = request.dryRun === true ? store.entries({ prefix }) : none()
+    // The application may have passed a client of this node.
+    const readHooks = readHooksOf(store) ?? readHooksOf(this.#ctx.store)!
     const difference = await differenceOf(
       usersKeys(header, state, tokens === undefined ? undefined : keep),
       current,
-      { prefix, dueMs, pause: () => new Promise((resolve) => this.#ctx.clock.soon(resolve)) },
+      { prefix, dueMs, readHooks, pause: () => new Promise((resolve) => this.#ctx.clock.soon(resolve)) },
     )
     return tokens === undefined
       ? difference

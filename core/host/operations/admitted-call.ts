@@ -2,6 +2,7 @@
  * A call of an operation that is validated and authorized, and the `call` that its `run` gets. Few operations use more than
  * one or two parts of that, so each part is made when it is first read.
  */
+import type { ResultMemory } from '../../api/operations.ts'
 import type { StoreDefaults } from '../../api/store.ts'
 import type { Revision } from '../../api/types.ts'
 import { type FieldMaker, LAZY, withLazyFields } from '../../base/lazy-fields.ts'
@@ -22,6 +23,7 @@ import { CallRights } from './call-rights.ts'
 import type { OperationCall } from './operation.ts'
 import type { Registered } from './operation-calls.ts'
 import type { CallSignals } from './running-calls.ts'
+import { TappedMemory } from './tapped-memory.ts'
 
 /** How long a call may occupy the event loop before `pause` yields. */
 const SLICE_MS = 5
@@ -57,6 +59,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   #isMemoryDetached = false
   #isChanged = false
   #hasProposed = false
+  #hasRunTaps = false
 
   /** @param admitted undefined if the operation declares no permissions. */
   constructor(checked: CheckedCall, admitted: Admitted | undefined, admittedMs: number) {
@@ -110,7 +113,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
       case 'space':
         return this.#callerState()
       case 'memory':
-        return this.#memory()
+        return this.#resultMemory()
       case 'scan':
         return this.#scan.bind(this)
       case 'firstResult':
@@ -129,6 +132,13 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   /** Whether `run` has written something before it failed with this error. */
   hasChanged(error: unknown): boolean {
     return this.#isChanged || (this.#hasProposed && !mayBeAnswerOfSlice(error))
+  }
+
+  /** Whether `read` taps have seen a value for this caller since this was last asked. */
+  takeHasRunTaps(): boolean {
+    const hasRun = this.#hasRunTaps
+    this.#hasRunTaps = false
+    return hasRun
   }
 
   /** The result belongs to its caller now, if that is in this process. */
@@ -206,7 +216,8 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   #scan(...[range, pick]: Parameters<OperationCall['scan']>): ReturnType<OperationCall['scan']> {
     const { registered, store, clock } = this.#checked
     const onAdmitted = (admitted: Admitted): void => this.rights.onScan(admitted)
-    return store.scan({ plugin: registered.plugin, clock, onAdmitted }, this.#storeDefaults(), range, pick)
+    const counted = range.memory instanceof TappedMemory ? { ...range, memory: range.memory.counted } : range
+    return store.scan({ plugin: registered.plugin, clock, onAdmitted }, this.#storeDefaults(), counted, pick)
   }
 
   #afterReadHooks(stored: Parameters<OperationCall['afterReadHooks']>[0]): unknown {
@@ -214,7 +225,16 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
     const { admission } = store
     const { request } =
       this.#admitted ?? admission.admit(registered.name, [{ permission: 'read', key: stored.key }], call)
+    this.#hasRunTaps ||= admission.tapsKey(stored.key)
     return admission.afterReadHooks(stored.value, stored, request)
+  }
+
+  #resultMemory(): ResultMemory {
+    const { admission } = this.#checked.store
+    const memory = this.#memory()
+    return admission.hasReadHooks
+      ? new TappedMemory(memory, admission, this.#afterReadHooks.bind(this))
+      : memory
   }
 
   #memory(): ReadMemory {

@@ -232,6 +232,7 @@ export class OperationCalls implements PluginCalls {
           begun?.opened()
         },
         pause: newPause(this.#clock),
+        takeHasRunTaps: store.admission.hasReadHooks ? () => admitted.takeHasRunTaps() : undefined,
         toCallerError: (error) => toCallerError(one, error, admitted.hasChanged(error)),
       }
     }

@@ -17,6 +17,8 @@ export interface Opened {
   readonly reauthorize?: (() => void) | undefined
   /** Awaited between two records, so that a source which always has one does not block the event loop. */
   readonly pause?: (() => Promise<void> | undefined) | undefined
+  /** Whether `read` taps have run for the reader since this was last asked. */
+  readonly takeHasRunTaps?: (() => boolean) | undefined
   /** See `OperationCall.calledAt`. While it is a promise, the stream is open, but its source is not called yet. */
   readonly calledAt?: Revision | Promise<Revision> | undefined
   /** Converts an error of the source, or of the function that returns it, for the reader. */
@@ -86,6 +88,8 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     | undefined
   #forgetSignal: (() => void) | undefined
   #records = 0
+  /** The last record has values from `read` taps, which may answer each caller differently. */
+  #isCallersOwn = false
   #isOver = false
   /**
    * The error that ended the stream between two calls of `next`: the next call reports it, or the stream would look
@@ -136,7 +140,15 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   /** See `BufferedIterator`. */
   get contentId(): object | undefined {
-    return this.#iterator?.contentId
+    return this.#isCallersOwn ? undefined : this.#iterator?.contentId
+  }
+
+  #noteRecord(): void {
+    this.#records++
+    const opened = this.#opened
+    // Not for a record without an id: a heartbeat may come between the taps and the record that they ran for.
+    if (opened?.takeHasRunTaps !== undefined && this.#iterator?.contentId !== undefined)
+      this.#isCallersOwn = opened.takeHasRunTaps()
   }
 
   /** The next record without a promise; undefined when `next` has to be called for it. */
@@ -209,7 +221,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
       const record = this.#iterator.take()
       if (record === undefined) return undefined
       this.#opened?.reauthorize?.()
-      this.#records++
+      this.#noteRecord()
       return record
     } catch (error) {
       this.end(this.#opened?.toCallerError?.(error) ?? error)
@@ -285,7 +297,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     }
     this.#opened?.reauthorize?.()
     await this.#opened?.pause?.()
-    if (!this.#isOver) this.#records++
+    if (!this.#isOver) this.#noteRecord()
     return { done: false, value }
   }
 

@@ -2,6 +2,7 @@
 import {
   ConcordError,
   type Entry,
+  type ReadHooks,
   type StateRecord,
   StateParser,
   compareKeys,
@@ -57,6 +58,7 @@ export interface Difference {
 
 /**
  * @param saved the keys of the backup, in key order, like `standing`, the current keys of the store.
+ * @param readHooks those that the values in `standing` have passed.
  * @param dueMs in the clusterTime of the backup: keys that expire by then are left out.
  */
 export async function differenceOf(
@@ -65,8 +67,14 @@ export async function differenceOf(
   {
     prefix,
     dueMs,
+    readHooks,
     pause,
-  }: { readonly prefix: string; readonly dueMs: number; readonly pause: () => Promise<void> },
+  }: {
+    readonly prefix: string
+    readonly dueMs: number
+    readonly readHooks: ReadHooks
+    readonly pause: () => Promise<void>
+  },
 ): Promise<Difference> {
   const difference = { restored: 0, expired: 0, added: 0, changed: 0, removed: 0 }
   const entries = standing[Symbol.asyncIterator]()
@@ -86,7 +94,7 @@ export async function differenceOf(
     }
     if (entry === undefined || entry.key !== record.key) difference.added++
     else {
-      if (!deepEqualValues(entry.value, record.value)) difference.changed++
+      if (!readsAs(entry, record, readHooks)) difference.changed++
       ;({ value: entry } = await entries.next())
     }
   }
@@ -95,6 +103,16 @@ export async function differenceOf(
     ;({ value: entry } = await entries.next())
   }
   return difference
+}
+
+/** Whether a read would return the same after the restore. It would not if a tap refuses the saved value. */
+function readsAs(entry: Entry, { key, value }: StateRecord, readHooks: ReadHooks): boolean {
+  try {
+    return deepEqualValues(entry.value, readHooks({ key, revision: 0, value }))
+  } catch (error) {
+    if (ConcordError.is(error) && error.details?.['hook'] === 'read') return false
+    throw error
+  }
 }
 
 const isBefore = (a: string, b: string): boolean => compareKeys(a, b) < 0

@@ -8,6 +8,7 @@ import {
   type OperationCall,
   type Revision,
 } from '../../../core/plugin.ts'
+import { isFromReadTap } from '../errors.ts'
 import { ttlAt } from '../selected-reading.ts'
 import { type EventStream, watchingOf } from '../service.ts'
 import { historyText } from './text.ts'
@@ -130,9 +131,15 @@ export async function revisionOf(
   consistency?: Consistency,
 ): Promise<Revision | undefined> {
   const before = memory.bytes
-  const entry = await store.getEntry(key, { ...(consistency && { consistency }), ...memory.options })
-  memory.hold(before - memory.bytes)
-  return entry?.revision
+  try {
+    return (await store.getEntry(key, { ...(consistency && { consistency }), ...memory.options }))?.revision
+  } catch (error) {
+    // A value that a `read` tap refuses can still be reverted, and the history before it can be read.
+    if (!isFromReadTap(error)) throw error
+    return error.details.revision
+  } finally {
+    memory.hold(before - memory.bytes)
+  }
 }
 
 /**

@@ -10,6 +10,7 @@ import {
   type ResultMemory,
   type Revision,
 } from '../../../core/plugin.ts'
+import { isFromReadTap } from '../errors.ts'
 import type { WatchBatch } from '../methods.ts'
 
 /**
@@ -68,7 +69,8 @@ export async function poll(
     }
   } catch (error) {
     // The node is closing: the client continues at this position at another node.
-    if (!isStopped(error)) throw error
+    // A value is refused: the next call reports that, and the client would never get the changes before it otherwise.
+    if (!isStopped(error) && !(isFromReadTap(error) && batches.length > 0)) throw error
   } finally {
     if (!isSnapshot) await stream.return?.()
   }

@@ -16,6 +16,7 @@ import {
   untraced,
   withDeadline,
 } from '../../../core/plugin.ts'
+import { isFromReadTap } from '../errors.ts'
 import type { Watch, WatchBatch } from '../methods.ts'
 import { MirrorContent, newUpdate, type Update } from './content.ts'
 import { checkListener, checkWaitOptions, type MirrorSettings, settingsOf } from './options.ts'
@@ -236,7 +237,8 @@ class LiveMirror<T> implements Mirror<T> {
         }
       } catch (error) {
         if (isOwnError || this.#revision === -1 || !isTemporary(error)) throw error
-        if (NEEDS_SNAPSHOT.has(error.code)) canResume = false
+        // A snapshot does not have the refused value if the key has been replaced since.
+        if (NEEDS_SNAPSHOT.has(error.code) || isFromReadTap(error)) canResume = false
         if (!signal.aborted && lines.add() > 0)
           this.#log.warn({ err: error }, 'the watch of a mirror has ended, and is opened again')
       }
@@ -379,4 +381,5 @@ class LiveMirror<T> implements Mirror<T> {
 
 /** A client that cannot retry `CANNOT_CONNECT` has found another cluster. */
 export const isTemporary = (error: unknown): error is ConcordError =>
-  ConcordError.is(error) && !FINAL.has(error.code) && (error.code !== 'CANNOT_CONNECT' || error.retryable)
+  ConcordError.is(error) &&
+  (isFromReadTap(error) || (!FINAL.has(error.code) && (error.code !== 'CANNOT_CONNECT' || error.retryable)))

@@ -183,7 +183,7 @@ describe('before a call', () => {
       () => hooks.read.call(1, readRequest()),
       (error) => {
         assert.equal(error, thrown)
-        assert.deepEqual(thrown.details, { key: 'k', plugin: 'strict', hook: 'read' })
+        assert.deepEqual(thrown.details, { key: 'k', revision: 1, plugin: 'strict', hook: 'read' })
         return true
       },
     )
@@ -298,7 +298,7 @@ describe('before a call', () => {
     })
     assert.throws(() => hooks.read.call(1, readRequest()), {
       ...bad,
-      details: { plugin: 'odd', hook: 'read' },
+      details: { plugin: 'odd', hook: 'read', key: 'k', revision: 1 },
     })
   })
 

@@ -65,6 +65,29 @@ cliTest(
   },
 )
 
+cliTest(
+  'export has the values after the read hooks, and import passes the write hooks',
+  async (t, inDirectory) => {
+    const wrapping = definePlugin({
+      name: 'wrapping',
+      version: '1.0.0',
+      apiVersion: 1,
+      setup({ hooks }) {
+        hooks.write.tap(({ writes }) => ({
+          writes: writes.map((write) => (write.op === 'put' ? { ...write, value: [write.value] } : write)),
+        }))
+        hooks.read.tap((value) => (value as unknown[])[0])
+      },
+    })
+    const cwd = await temporary(t)
+    const db = await fileNode(t, cwd, { use: [wrapping], plugins: { wrapping: true } as never })
+    const run = inDirectory(cwd)
+    const input = '{"key":"k","value":false}\n'
+    assert.equal((await run(['import', '-'], { input })).code, 0)
+    assert.deepEqual([await db.get('k'), (await run(['export'])).stdout], [false, input])
+  },
+)
+
 cliTest('export selects keys by prefix or after a key; without keys it is empty', async (t, inDirectory) => {
   const { db, run } = await place(t, inDirectory)
   assert.deepEqual((await run(['export'])).stdout, '')
