@@ -78,8 +78,11 @@ export interface WriteOptions extends GuardedOptions {
 
 /** Options of a write that sets a value. */
 export interface PutOptions extends WriteOptions {
-  /** Seconds until the key expires, more than 0. Absent: the key does not expire, even if it did before. */
-  readonly ttl?: number | undefined
+  /**
+   * Seconds until the key expires, more than 0. Absent, or null as in an `Entry`: the key does not expire, even if it did
+   * before.
+   */
+  readonly ttl?: number | null | undefined
 }
 
 /** A key, as it was when it was read. */
@@ -162,8 +165,8 @@ export type ConditionalResult<T = unknown> =
 export interface IncrementOptions<By extends number | bigint = number | bigint> extends WriteOptions {
   /** What to add; default 1. A bigint makes an absent key a bigint. */
   readonly by?: By | undefined
-  /** Seconds to live, used only when this call creates the key: the window of a rate limit. */
-  readonly ttl?: number | undefined
+  /** Seconds to live, used only when this call creates the key: the window of a rate limit. Null: no expiry. */
+  readonly ttl?: number | null | undefined
 }
 
 /**
@@ -174,14 +177,14 @@ export type IncrementResult<Sum extends number | bigint = number | bigint> =
   | { readonly ok: true; readonly value: Sum; readonly revision: Revision }
   | { readonly ok: false; readonly reason: 'not-a-number' | 'overflow'; readonly current?: unknown }
 
-/** One item of `putMany`. */
+/** One item of `putMany`. An `Entry` is one, too: its revisions are ignored. */
 export interface PutItem {
   /** May occur more than once in a call: the last item wins. */
   readonly key: Key
   /** See `put`. */
   readonly value: Value
-  /** Seconds; the call's `ttl` when absent. */
-  readonly ttl?: number | undefined
+  /** Seconds; the call's `ttl` when absent. Null: the key does not expire, whatever the call's `ttl` is. */
+  readonly ttl?: number | null | undefined
 }
 
 /** One item of `touchMany`. */
@@ -205,14 +208,14 @@ export interface TxnRequest {
 /** One operation of a transaction as data. A `ttl` is in seconds; a put without one clears an expiry. */
 export type TxnOperation =
   | { readonly op: 'get'; readonly key: Key }
-  | { readonly op: 'put'; readonly key: Key; readonly value: Value; readonly ttl?: number | undefined }
+  | { readonly op: 'put'; readonly key: Key; readonly value: Value; readonly ttl?: number | null | undefined }
   | { readonly op: 'delete'; readonly key: Key }
   | { readonly op: 'touch'; readonly key: Key; readonly ttl: number }
   | {
       readonly op: 'increment'
       readonly key: Key
       readonly by?: number | bigint | undefined
-      readonly ttl?: number | undefined
+      readonly ttl?: number | null | undefined
     }
 
 /** The result of one operation of a transaction: that of the method of the same name, or the entry for a `get`. */
@@ -249,7 +252,7 @@ export interface Transaction {
    * Sets `key` when the function returns. `ttl` in seconds. Throws `INVALID_KEY`, `INVALID_VALUE` or
    * `INVALID_OPTION`, and `INVALID_ARGUMENT` once the function has returned.
    */
-  put(key: Key, value: Value, options?: { readonly ttl?: number | undefined }): void
+  put(key: Key, value: Value, options?: { readonly ttl?: number | null | undefined }): void
   /** Removes `key` when the function returns, if it exists then. Throws like `put`. */
   delete(key: Key): void
   /**

@@ -303,9 +303,12 @@ export function checkDefaults(rules: CallRules, current: StoreDefaults, given: S
   return isTokenMissing ? ({ ...merged, token: null } as object) : merged
 }
 
+/** Whether this option `ttl`, which may be invalid, asks for an expiry. */
+export const isExpiring = (ttl: unknown): boolean => ttl !== undefined && ttl !== null && ttl !== Infinity
+
 /** Milliseconds of a TTL in seconds; undefined for none. */
 export function checkTtl(ttl: unknown): number | undefined {
-  if (ttl === undefined || ttl === null || ttl === Infinity) return undefined
+  if (!isExpiring(ttl)) return undefined
   if (typeof ttl === 'number' && ttl > 0 && ttl <= MAX_TTL_SECONDS) return Math.max(1, Math.round(ttl * 1000))
   throw invalidTtl(ttl)
 }
@@ -370,6 +373,7 @@ function atItem(error: ConcordError, index: number, what: string): ConcordError 
 }
 
 const PUT_FIELDS = ['key', 'value', 'ttl']
+const ENTRY_FIELDS = [...PUT_FIELDS, 'revision', 'createRevision', 'version']
 const TOUCH_FIELDS = ['key', 'ttl']
 
 /** `checkFields`, which allocates nothing for a valid item: neither its name nor a list of its fields. */
@@ -381,7 +385,8 @@ function checkItemFields(item: object, known: readonly string[], index: number):
 export function checkPutItem(item: PutItem, index: number): { key: Key; value: unknown; ttl: unknown } {
   if (typeof item !== 'object' || item === null || !('key' in item) || !('value' in item))
     throw invalidArgument(`items[${index}]`, item, '{ key, value, ttl? }', NO_DETAILS)
-  checkItemFields(item, PUT_FIELDS, index)
+  // Only a whole entry may have a `revision`: in any other item it was meant as a condition.
+  checkItemFields(item, 'createRevision' in item ? ENTRY_FIELDS : PUT_FIELDS, index)
   return { key: checkKey(item.key), value: item.value, ttl: item.ttl }
 }
 

@@ -9,6 +9,7 @@ import {
   checkTouchItem,
   checkTouchTtl,
   checkTtl,
+  isExpiring,
 } from './call-options.ts'
 import { checkKey } from '../codec/index.ts'
 import { checkBy, checkTxn } from './txn/conditions.ts'
@@ -81,7 +82,7 @@ export const put = storeOperation<Key, unknown>({
   check: ({ ttl }, name) => void [checkTtl(ttl), checkKey(name)],
   run: runPut,
   event: 'api.put',
-  describe: (name, { ttl }, _, { compressed }) => ({ key: name, hasTtl: ttl !== undefined, compressed }),
+  describe: (name, { ttl }, _, { compressed }) => ({ key: name, hasTtl: isExpiring(ttl), compressed }),
 })
 
 export const get = storeOperation<Key>({

@@ -7,7 +7,7 @@ import type { Observer } from '../node/waiters.ts'
 import type { CoreEvent } from '../telemetry.ts'
 import type { FollowedCall } from '../tracing.ts'
 import { type CallEvents, type CallRecord, callRecord, codeOf, revisionIn } from './call-events.ts'
-import type { Call, CopiedOptions } from './call-options.ts'
+import { type Call, type CopiedOptions, isExpiring } from './call-options.ts'
 import type { StoreOperation } from './operation.ts'
 import type { Consistency } from '../api/types.ts'
 
@@ -62,7 +62,7 @@ export class ReportedCall implements Observer {
   checked({ consistency, options }: Call): void {
     this.#options = options
     if (this.#operation.acceptsConsistency) this.record.consistency = consistency
-    if (this.#operation.acceptsTtl) this.record.hasTtl = options.ttl !== undefined
+    if (this.#operation.acceptsTtl) this.record.hasTtl = isExpiring(options.ttl)
   }
 
   done(result: unknown): void {

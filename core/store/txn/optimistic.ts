@@ -247,7 +247,7 @@ class Attempt implements Transaction {
     return checked.map((key) => this.#valueOf(key) as T | undefined)
   }
 
-  put(key: Key, value: Value, options: { readonly ttl?: number | undefined } = {}): void {
+  put(key: Key, value: Value, options: { readonly ttl?: number | null | undefined } = {}): void {
     this.#checkOpen()
     checkKey(key)
     checkFields(options, ['ttl'], 'tx.put', NO_DETAILS)
