@@ -4,7 +4,7 @@
  * call costs four checks.
  */
 import { AbortError, ConcordError, type ErrorCode, type Outcome } from '../errors.ts'
-import type { Caller } from '../api/hook-events.ts'
+import type { Caller, Write } from '../api/hook-events.ts'
 import type { Effect } from '../api/operations.ts'
 import type { ApiEvent } from './operation.ts'
 import type { CoreEvent, Telemetry, TelemetryEvents } from '../telemetry.ts'
@@ -31,7 +31,7 @@ export interface CalledVerb extends Called {
 }
 
 /** Fields that few calls have. */
-type Rare = 'within' | 'target' | 'outcome' | 'records' | 'trace' | 'isPart'
+type Rare = 'within' | 'target' | 'outcome' | 'records' | 'trace' | 'isPart' | 'ttl'
 
 /**
  * Fields that few calls have are added only when they are set, because the time to create a record depends on its size.
@@ -59,6 +59,21 @@ export function callRecord({ name, effect }: Called, caller: Caller, within?: st
   const record = common as CallRecord
   if (within !== undefined) record.within = within
   return record
+}
+
+/** Records the TTL of the checked writes of a call. */
+export function recordTtl(record: CallRecord | undefined, writes: readonly Write[]): void {
+  if (record === undefined) return
+  let firstMs: number | undefined
+  let isSame = true
+  for (const write of writes) {
+    if (write.op === 'delete' || write.ttlMs === undefined) continue
+    firstMs ??= write.ttlMs
+    isSame &&= write.ttlMs === firstMs
+  }
+  if (firstMs === undefined) return
+  record.hasTtl = true
+  record.ttl = isSame ? firstMs / 1000 : undefined
 }
 
 /** A call whose start has been reported. */

@@ -55,6 +55,10 @@ export interface AuditEntry {
   readonly revision?: number
   /** The write set a time to live: its keys may have expired since, which has no entry. */
   readonly has_ttl?: true
+  /** That time to live. Absent if the call set differing ones. */
+  readonly ttl_seconds?: number
+  /** The plugin `compression` has compressed a value of the write. */
+  readonly compressed?: true
   /** Trace id of the W3C trace context. */
   readonly trace_id?: string
   /** Span id of the W3C trace context. */

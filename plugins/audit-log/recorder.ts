@@ -173,7 +173,8 @@ export class Recorder {
   }
 
   /** Most calls are of the same kind as the previous one. */
-  #kindOf({ operation, code, outcome, actor, caller, within, target: named, hasTtl }: Finished): Kind {
+  #kindOf(call: Finished): Kind {
+    const { operation, code, outcome, actor, caller, within, target: named, hasTtl, ttl, compressed } = call
     const last = this.#last
     const target = named === undefined ? undefined : shortened(named)
     if (
@@ -185,11 +186,25 @@ export class Recorder {
       last.within === within &&
       last.target === target &&
       last.outcome === outcome &&
-      last.hasTtl === hasTtl
+      last.hasTtl === hasTtl &&
+      last.ttl === ttl &&
+      last.compressed === compressed
     )
       return last
     this.#bytes += target?.length ?? 0
-    return (this.#last = { operation, code, outcome, user: actor, via: caller, within, target, hasTtl })
+    this.#last = {
+      operation,
+      code,
+      outcome,
+      user: actor,
+      via: caller,
+      within,
+      target,
+      hasTtl,
+      ttl,
+      compressed,
+    }
+    return this.#last
   }
 
   #append(kind: Kind, atMs: number, revision: number, keys: Keys, extra: Extra | undefined): void {

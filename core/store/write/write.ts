@@ -22,6 +22,7 @@ import {
 } from '../../machine/index.ts'
 import { type Observer, observe } from '../../node/waiters.ts'
 import type { Admission, Admitted } from '../admission.ts'
+import { recordTtl } from '../call-events.ts'
 import { type Call, checkTtl, withGrace } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
 import { type BareCommand, type Encode, type PendingCommand, compressed, encodeBare } from './bare-command.ts'
@@ -73,6 +74,7 @@ function proposePut(
   ttlMs: number | undefined,
   observer: Observer | undefined,
 ): Promise<PutResult> {
+  if (ttlMs !== undefined && call.record !== undefined) call.record.ttl = ttlMs / 1000
   const header = headerOf(call, backend.admission.traceOf('put', call))
   const compressor = backend.admission.compressorOf(call)
   const encodeCommand = (writer: Writer): void => {
@@ -103,6 +105,7 @@ export function write<R>(
   reads = NO_ACCESS,
   checkLimits?: () => Promise<never> | undefined,
 ): Promise<R> {
+  recordTtl(call.record, writes)
   const access = backend.admission.hasNoTaps
     ? NO_ACCESS
     : withGuardAccess(accessOf(writes, reads), call.guard)

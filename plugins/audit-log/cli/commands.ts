@@ -100,7 +100,18 @@ const RESULT_WIDTH = 9
 
 /** Formats an entry as one line for a terminal: time, result, what was done, by whom, and where. */
 function entryLine(entry: AuditEntry): string {
-  const { timestamp, operation, result, code, user, via, node, revision, has_ttl: hasTtl } = entry
+  const {
+    timestamp,
+    operation,
+    result,
+    code,
+    user,
+    via,
+    node,
+    revision,
+    has_ttl: hasTtl,
+    ttl_seconds: ttl,
+  } = entry
   const actors = [user, entry.on_behalf_of ?? entry.on_behalf_of_hash].filter((one) => one !== undefined)
   const what = [entry.key, entry.key_hash, entry.keys?.join(','), entry.key_hashes?.join(','), entry.target]
   return escapeLine(
@@ -113,7 +124,8 @@ function entryLine(entry: AuditEntry): string {
       `via ${via ?? entry.within ?? '-'}`,
       `at ${node}`,
       ...(revision === undefined ? [] : [`revision ${revision}`]),
-      ...(hasTtl === undefined ? [] : ['has a ttl']),
+      ...(hasTtl === undefined ? [] : [ttl === undefined ? 'has a ttl' : `has a ttl of ${ttl} s`]),
+      ...(entry.compressed === undefined ? [] : ['compressed']),
     ].join('  '),
   )
 }

@@ -30,6 +30,9 @@ const COLUMNS = [
   'event_id',
   'seq',
   'hash',
+  // New columns go last, because readers may address columns by their position.
+  'ttl_seconds',
+  'compressed',
 ] as const satisfies readonly (keyof AuditEntry)[]
 
 const FORMULA = /^\s*[=+\-@＝＋－＠]/

@@ -19,6 +19,9 @@ export interface Kind {
   readonly target: string | undefined
   /** Whether the call set a time to live. */
   readonly hasTtl?: boolean | undefined
+  /** In seconds. */
+  readonly ttl?: number | undefined
+  readonly compressed?: boolean | undefined
 }
 
 /** Trace context of a call, if a plugin traces calls. */

@@ -57,7 +57,7 @@ export class EntryJson {
   #kind(kind: Kind): string {
     let json = this.#kindJson.get(kind)
     if (json !== undefined) return json
-    const { operation, code, outcome, user, via, within, target, hasTtl } = kind
+    const { operation, code, outcome, user, via, within, target, hasTtl, ttl, compressed } = kind
     const isOk = code === 'OK'
     const fields = {
       result: isOk ? 'ok' : 'error',
@@ -68,8 +68,11 @@ export class EntryJson {
       within,
       target,
     }
-    const ttl = hasTtl === true ? ',"has_ttl":true' : ''
-    json = jsonOf(operation) + optionalFields(fields) + ttl + `,"node":${this.#node}`
+    const ofWrite =
+      (hasTtl === true ? ',"has_ttl":true' : '') +
+      (ttl === undefined ? '' : `,"ttl_seconds":${ttl}`) +
+      (compressed === true ? ',"compressed":true' : '')
+    json = jsonOf(operation) + optionalFields(fields) + ofWrite + `,"node":${this.#node}`
     this.#kindJson.set(kind, json)
     return json
   }
