@@ -3,7 +3,8 @@ import type { JsonSchema, RouteHeader, RouteResponse } from '../../../core/plugi
 
 export const key = {
   type: 'string',
-  description: '1 to 1024 bytes of UTF-8. In a path, `/` is written `%2F`.',
+  description:
+    '1 to 1024 bytes of UTF-8. In a path, `/` may be written `%2F`. It must be if the key ends like a route (`a/ttl`), or has a step that is empty, `.` or `..`.',
 } as const
 
 export const anyJson = {

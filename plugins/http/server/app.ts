@@ -35,6 +35,7 @@ import { Call, mediaType, tokenOf, type CallOwner } from '../routes/route-call.t
 import { partsStream, Streams } from '../routes/streams.ts'
 import { parseBody } from '../routes/value-body.ts'
 import { clientKeyBy, type TokenIdOf } from './client-key.ts'
+import { keySlashEncoder } from './key-paths.ts'
 import type { Listeners } from './listeners.ts'
 import { notFoundIn, urlOf } from './not-found.ts'
 import { addCorsAndRateLimit } from './optional-extras.ts'
@@ -59,8 +60,10 @@ export interface AppOwner extends CallOwner, RefusalOwner {
   sendToLeader(route: Route, token: string | undefined, path: string): Promise<void>
 }
 
-function serverOptions(owner: AppOwner): FastifyServerOptions {
+function serverOptions(owner: AppOwner, offered: readonly OfferedRoute[]): FastifyServerOptions {
+  const encodeKeySlashes = keySlashEncoder(offered)
   return {
+    rewriteUrl: ({ url = '/' }) => encodeKeySlashes(url),
     serverFactory: owner.createServer,
     logger: false,
     bodyLimit: owner.config.bodyBytes,
@@ -76,7 +79,7 @@ function serverOptions(owner: AppOwner): FastifyServerOptions {
 export async function createApp(owner: AppOwner, offered: readonly OfferedRoute[]): Promise<FastifyInstance> {
   const { config, peers } = owner
   checkSchemas(offered)
-  const app = peers.fastify(serverOptions(owner)) as FastifyInstance
+  const app = peers.fastify(serverOptions(owner, offered)) as FastifyInstance
   app.removeAllContentTypeParsers()
   app.addContentTypeParser('application/json', { parseAs: 'buffer' }, (_request, body, done) => {
     done(null, body) // the route parses the body: an empty one is invalid only where JSON is required

@@ -1,6 +1,6 @@
 /**
- * Responds to requests without a route: 405 with the allowed methods, or 404. For the most common mistake, a key with
- * an unencoded slash, the message shows the correct form.
+ * Responds to requests without a route: 405 with the allowed methods, or 404. For a key whose slashes must be encoded (see
+ * key-paths.ts), the message shows the correct form.
  */
 import { API_BASE, ConcordError, type OfferedRoute, type Route, abridge } from '../../../core/plugin.ts'
 import { HttpError } from '../problem.ts'
@@ -85,7 +85,7 @@ function patternsOf(offered: readonly OfferedRoute[]): RoutePattern[] {
   })
 }
 
-const SLASH = `; write a / in a key as %2F (${API_BASE}/kv/app%2Fcolour), or pass the key in the query (${API_BASE}/kv?key=app/colour)`
+const SLASH = `; if the key ends like a route, or has an empty step or one of dots, write every / in it as %2F (${API_BASE}/kv/app%2Fttl), or pass it in the query (${API_BASE}/kv?key=app/ttl)`
 
 /** URL libraries remove the steps `.` and `..` from a path, also when they are percent-encoded. */
 export const DOTS = `; the keys . and .. cannot be written in a path, only in the query: ${API_BASE}/kv?key=..`
@@ -94,10 +94,7 @@ export const DOTS = `; the keys . and .. cannot be written in a path, only in th
 const mayHaveLostDots = (path: string): boolean =>
   [`${API_BASE}/`, `${API_BASE}/touch`, `${API_BASE}/ttl`, `${API_BASE}/kv/touch`].includes(path)
 
-/**
- * A key is a single path segment, so further segments show an unencoded slash. For `/kv/a/ttl`, too, the client may
- * have meant `a%2Fttl`.
- */
+/** A slash that is left was not taken as part of a key. For `/kv/a/ttl`, too, the client may have meant `a%2Fttl`. */
 const hasSlashInKey = (path: string): boolean => {
   const below = `${API_BASE}/kv/`
   return path.startsWith(below) && path.includes('/', below.length)

@@ -247,9 +247,12 @@ export class Server {
     })
   }
 
-  #answer(request: IncomingMessage, response: ServerResponse): void {
-    if (this.#app === undefined) sendNotReady(request, response)
-    else this.#app.routing(request, response)
+  #answer(request: IncomingMessage & { originalUrl?: string }, response: ServerResponse): void {
+    if (this.#app === undefined) return sendNotReady(request, response)
+    // fastify's `rewriteUrl` overwrites the field in which express keeps the whole URL for the application's log.
+    const { originalUrl } = request
+    this.#app.routing(request, response)
+    if (originalUrl !== undefined) request.originalUrl = originalUrl
   }
 
   #openapi(): Record<string, unknown> {

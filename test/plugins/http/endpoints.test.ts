@@ -88,11 +88,6 @@ describe('one key', () => {
     await call('PUT', '/api/v1/kv?key=a/b/touch', json({ value: 2 }))
     assert.equal(await db.get('a/b/touch'), 2)
     assert.equal((await call('DELETE', '/api/v1/kv?key=a/b/touch')).body.data.deleted, true)
-    assert.equal(
-      (await call('PUT', '/api/v1/kv/a/b', json({ value: 1 }))).status,
-      404,
-      'a plain slash is no part of a key',
-    )
   })
 
   test('can be called bulk, like a route, or anything else', async (t) => {
@@ -505,19 +500,19 @@ describe('errors', () => {
     }
   })
 
-  test('for a key with a plain slash say how it is encoded', async (t) => {
+  test('for a key whose slashes must be encoded say how it is encoded', async (t) => {
     const { call, db } = await api(t)
     for (const [method, path, status] of [
-      ['PUT', '/api/v1/kv/app/colour', 404],
+      ['PUT', '/api/v1/kv/app//colour', 404],
       ['GET', '/api/v1/kv/app/', 404],
-      ['POST', '/api/v1/kv/app/colour/touch', 404],
+      ['PUT', '/api/v1/kv/app/colour/touch', 405],
       ['PUT', '/api/v1/kv/app/ttl', 405],
     ] as const) {
       const refused = await call(method, path, method === 'GET' ? {} : json({ value: 1 }))
       assert.equal(refused.status, status, path)
       assert.match(
         refused.body.error.message,
-        /write a \/ in a key as %2F .* or .* in the query .*\?key=/,
+        /write every \/ in it as %2F .* or .* in the query .*\?key=/,
         path,
       )
     }
