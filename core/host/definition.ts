@@ -160,8 +160,9 @@ function checkSlice(plugin: string, slice: unknown): void {
     'prefix',
     'change',
     'check',
+    'storedValues',
   ])
-  const { version, applyVersion, settings, configure, apply, prefix, change, check } = slice
+  const { version, applyVersion, settings, configure, apply, prefix, change, check, storedValues } = slice
   if (!Number.isSafeInteger(version) || (version as number) < 1) {
     throw invalid(plugin, 'slice.version', version, 'a whole number from 1')
   }
@@ -182,6 +183,8 @@ function checkSlice(plugin: string, slice: unknown): void {
     throw invalid(plugin, 'slice.check', check, 'a function')
   if (check !== undefined && change === undefined)
     throw invalid(plugin, 'slice.check', check, 'no `check` in a slice without `change`')
+  if (storedValues !== undefined && typeof storedValues !== 'boolean')
+    throw invalid(plugin, 'slice.storedValues', storedValues, 'a boolean')
   if (prefix === undefined) return
   if (typeof prefix !== 'string') throw invalid(plugin, 'slice.prefix', prefix, 'a prefix of keys')
   if (change === undefined)

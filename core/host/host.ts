@@ -320,10 +320,15 @@ export function slicesOf(
   return definitions.flatMap(
     ({ name, everyMember, slice = everyMember === true ? EMPTY_SLICE : undefined }) => {
       if (slice === undefined) return []
-      const { version, applyVersion, prefix } = slice
+      const { version, applyVersion, prefix, storedValues } = slice
       const change = slice.change?.bind(slice)
       const check = slice.check?.bind(slice)
-      const observer = change && { prefix, change, ...(check && { check }) }
+      const observer = change && {
+        prefix,
+        change,
+        ...(check && { check }),
+        ...(storedValues && { storedValues }),
+      }
       const configure = slice.configure?.bind(slice)
       const optional = { ...(applyVersion && { applyVersion }), ...(configure && { configure }), ...observer }
       return [{ name, version, apply: slice.apply.bind(slice), ...optional }]

@@ -11,6 +11,7 @@ import { ConcordError } from '../errors.ts'
 import type { PackingCompressor } from '../hooks/compressor.ts'
 import { type Hooks, callWrite } from '../hooks/hooks.ts'
 import type { ReadTaps } from '../hooks/read-taps.ts'
+import { TransformedWrites } from './write/transformed-writes.ts'
 import { RightsOrder } from './write/rights-order.ts'
 import type { Access, CallRequest, Write } from '../api/hook-events.ts'
 import type { ReplicatedLog } from '../node/replicated-log.ts'
@@ -62,6 +63,8 @@ export class Admission {
   readonly scratch = new Writer()
   /** A plugin taps `write`. */
   readonly hasWriteHooks: boolean
+  /** Undefined unless plugins tap both `write` and `read`. */
+  readonly #transformed: TransformedWrites | undefined
   /** A plugin taps `trace`. */
   readonly #traces: boolean
   /** A plugin taps `compress`. */
@@ -102,6 +105,7 @@ export class Admission {
     this.compresses = hooks.compress.isUsed()
     this.hasReadHooks = hooks.read.isUsed()
     this.readTaps = hooks.read
+    if (this.hasWriteHooks && this.hasReadHooks) this.#transformed = new TransformedWrites(hooks, machine)
     this.hasNoReadTaps = !hooks.authorize.isUsed() && !hooks.read.isUsed()
     this.hasNoTaps = this.hasNoWriteTaps && this.hasNoReadTaps
   }
@@ -277,7 +281,8 @@ export class Admission {
     request: CallRequest,
     writes: readonly Write[],
   ): readonly Write[] | Promise<readonly Write[]> {
-    const rewritten = callWrite(this.#hooks, { ...request, writes })
+    const given = { ...request, writes }
+    const rewritten = this.#transformed?.callWrite(given) ?? callWrite(this.#hooks, given)
     return rewritten instanceof Promise ? rewritten.then((late) => late.writes) : rewritten.writes
   }
 

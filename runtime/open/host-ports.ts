@@ -4,6 +4,7 @@
  */
 import type { Socket } from 'node:net'
 import type { NodeChangeLog } from '../../core/changes/change-log.ts'
+import type { Hooks } from '../../core/hooks/hooks.ts'
 import { ConcordError } from '../../core/errors.ts'
 import type { HostPorts } from '../../core/host/context.ts'
 import { LazyStore } from '../../core/host/lazy-store.ts'
@@ -28,6 +29,7 @@ import { lockPluginDirectory } from './plugin-directories.ts'
 export interface OpeningNode {
   readonly clock: Clock
   readonly rules: CallRules
+  readonly host: { readonly hooks: Hooks }
   readonly reads: ReadBudget
   readonly storage: NodeStorage | undefined
   readonly log: ManagedLog | undefined
@@ -110,7 +112,7 @@ export function hostPortsOf(
         admit: async (operation, token) =>
           running()[CONTROL].forClients[AUTHORIZE_CALL](operation, ADMIN, hasTokens() ? { token } : {}),
       }),
-    indexes: (plugin) => pluginIndexes(plugin, log),
+    indexes: (plugin) => pluginIndexes(plugin, log, () => opening.host.hooks.read),
     sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,
     confirmEveryMember: (plugin, { timeoutMs, signal }) =>
       log().confirmEveryMember(plugin, checkCall(rules, {}, { timeoutMs, signal }, OPTIONS.call)),

@@ -1,12 +1,34 @@
-/** The indexes of a plugin's slice on this node: lists them, estimates look-ups, and builds them. */
+/** The indexes of a plugin's slice on this node: lists them, estimates look-ups, checks and builds them. */
+import type { CallRequest } from '../../api/hook-events.ts'
+import { quote } from '../../base/quote.ts'
 import { ConcordError } from '../../errors.ts'
+import type { ReadTaps } from '../../hooks/read-taps.ts'
 import { addUse, countKeys, indexOf, indexesOf, memoryUse, indexRanges } from '../../machine/index.ts'
 import { checkFits } from '../../node/memory-quota.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import { IndexAudit, auditOf, maxAuditSteps } from '../../store/scan/index-audit.ts'
+import { isSameIndex } from '../../store/scan/key-scan.ts'
+import { refusedFor } from '../../store/transforms.ts'
 import type { PluginIndexes } from './slice.ts'
 
+/** What the `read` taps are told when no caller reads. */
+const OWN_READ: CallRequest = Object.freeze({
+  operation: 'entries',
+  access: [],
+  options: Object.freeze({}),
+  caller: 'plugin',
+  actor: undefined,
+  credential: undefined,
+  decidedBy: undefined,
+  visible: undefined,
+})
+
 /** @param log throws `NOT_READY` until the node runs. */
-export const pluginIndexes = (plugin: string, log: () => ReplicatedLog): PluginIndexes => ({
+export const pluginIndexes = (
+  plugin: string,
+  log: () => ReplicatedLog,
+  readTaps: () => ReadTaps,
+): PluginIndexes => ({
   list: () => indexesOf(log().machine, plugin),
   count: ({ name, members }, prefix) => {
     const index = indexOf(log().machine, plugin, name)
@@ -22,6 +44,26 @@ export const pluginIndexes = (plugin: string, log: () => ReplicatedLog): PluginI
     const heapBytes = Math.round((users.order.heapBytes * count) / users.count)
     const after = addUse(memoryUse(log().machine), { bytes: heapBytes, heapBytes })
     checkFits('this index', log().status().memory, after, after)
+  },
+  checkValues: async (name, definition) => {
+    const [running, taps] = [log(), readTaps()]
+    if (!taps.concernsPrefix(definition.prefix)) return
+    const index = indexOf(running.machine, plugin, name)
+    const exists = index !== undefined && isSameIndex(definition, index.definition)
+    let audit = exists ? auditOf(index, OWN_READ) : new IndexAudit(definition)
+    const maxSteps = exists ? Math.ceil(maxAuditSteps(running.machine, definition)) : 0
+    for (let steps = 1; ; steps++) {
+      if (running.isStopped) throw new ConcordError('STOPPED', 'this node has stopped')
+      // No write reaches an audit of its own, so that one always ends.
+      if (steps === maxSteps || !audit.holdsFor(OWN_READ)) audit = new IndexAudit(definition)
+      const verdict = audit.step(running.machine, taps, OWN_READ)
+      if (verdict === 'sound') return
+      if (verdict !== 'pending') {
+        const why = `transforms values below ${quote(definition.prefix)}, so the index ${quote(name)} cannot find them by their fields, or keep them unique`
+        throw refusedFor(verdict.plugin, why, { index: name })
+      }
+      await running.pause()
+    }
   },
   build: async (name) => {
     const running = log()

@@ -116,6 +116,13 @@ export interface PluginIndexes {
    */
   checkFits(prefix: string): void
   /**
+   * To be called before an index is created: passes this node's values below its prefix through the `read` taps, in the
+   * background. For an index that exists, only those that have changed since the last call.
+   *
+   * @throws `UNSUPPORTED` - the plugin `details.plugin` transforms an indexed field. `call.scan` does not use such an index.
+   */
+  checkValues(name: string, definition: IndexDefinition): Promise<void>
+  /**
    * Builds the index on this node, in the background; resolves when it is complete. Each node builds its own, and only by
    * this call; until then `call.scan` reads all keys.
    */
@@ -202,6 +209,12 @@ export interface Slice<Command, Result, Settings = unknown, Options = Settings> 
   ): Result
   /** Only changes of users' keys that start with this are passed to `change`; others cost nothing. Default: all. */
   readonly prefix?: string | undefined
+  /**
+   * `change` and `check` get stored values, which another plugin may have encrypted. True: they are right with those, for example
+   * because they only count bytes. Default false: a write below `prefix` whose value a plugin transforms is refused with
+   * `UNSUPPORTED`. Changing it needs no new `version`.
+   */
+  readonly storedValues?: boolean | undefined
   /**
    * Called for every change of the users' keys before it is applied, in order and for all kinds of writes: for derived state,
    * and for rules. Returns the reason why the whole command is refused (the caller gets it as `RULE_BROKEN`), or undefined.

@@ -72,6 +72,8 @@ export class FieldIndex implements Derived {
   readonly #changed = new Map<string, readonly string[]>()
   /** Of the keys that are older than the index, the last one that was processed; undefined once all have been. */
   #bound: string | undefined = ''
+  /** Told of each key of the space that gets a value. It must not change the machine. */
+  onWrite: ((key: string) => void) | undefined
 
   constructor(definition: IndexDefinition) {
     this.definition = definition
@@ -79,11 +81,13 @@ export class FieldIndex implements Derived {
 
   inserted(space: Keyspace, slot: number): void {
     const key = keyAt(space, slot)
+    this.onWrite?.(key)
     if (this.#shouldTrack(key)) this.#track(space, key, NONE)
   }
 
   replacing(space: Keyspace, slot: number, next: Encoded): void {
     const key = keyAt(space, slot)
+    this.onWrite?.(key)
     if (!this.#shouldTrack(key)) return
     const value = encodedAt(space, slot)
     if (!haveSameIndexKeys(value, next, this.definition))

@@ -99,6 +99,26 @@ export function haveSameIndexKeys(a: Encoded, b: Encoded, { paths }: IndexedFiel
   return paths.every((path) => haveSameField(a, b, path))
 }
 
+/** Whether two decoded values have the same index keys, none of them truncated. They need not be storable. */
+export function areIndexedAlike(a: unknown, b: unknown, { paths, multi }: IndexedFields): boolean {
+  const keysOf = (field: unknown): string =>
+    multi && Array.isArray(field)
+      ? field.map((item) => indexKeyOf(item, Infinity)).join('')
+      : indexKeyOf(field, Infinity)
+  return paths.every((path) => keysOf(decodedFieldIn(a, path)) === keysOf(decodedFieldIn(b, path)))
+}
+
+/** Own enumerable properties are the fields of an object, and the items of an array. */
+function decodedFieldIn(value: unknown, path: readonly string[]): unknown {
+  let found = value
+  for (const name of path) {
+    if (typeof found !== 'object' || found === null || isBytes(found)) return undefined
+    if (!Object.prototype.propertyIsEnumerable.call(found, name)) return undefined
+    found = (found as Readonly<Record<string, unknown>>)[name]
+  }
+  return found
+}
+
 /**
  * The index key of one field; undefined: it is missing.
  *

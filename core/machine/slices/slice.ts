@@ -54,6 +54,8 @@ export interface Slice {
   configure?(space: SliceSpace & { readonly indexes: SliceIndexes }, meta: SliceMeta): unknown
   /** `change` only sees the changes of users' keys that start with this. Default: of all. */
   readonly prefix?: string | undefined
+  /** `change` and `check` are right with values that a plugin transforms. `apply` does not depend on it. */
+  readonly storedValues?: boolean | undefined
   /** Sees each change of a user's key before it is made. Returns why the whole command is refused, or undefined. */
   change?(space: DerivedSpace, change: SeenChange, meta: SliceMeta): unknown
   /** Sees each change of a command again, after `change` has accepted all of them. Returns the same as `change`. */

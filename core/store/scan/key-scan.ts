@@ -19,6 +19,7 @@ import {
   startOfLast,
   indexRanges,
 } from '../../machine/index.ts'
+import { auditOf, maxAuditSteps } from './index-audit.ts'
 import { KeyRuns } from './key-runs.ts'
 import type { Backend } from '../operation.ts'
 import { admitRange } from '../read.ts'
@@ -42,6 +43,9 @@ export class KeyScan<T> implements Scan<T> {
   #admitted: Admitted | undefined
   #idle: IdleRelease | undefined
   #pageBytes = 0
+  #auditSteps = 0
+  /** False once the `read` taps rule the index out. */
+  #mayUseIndex = true
   revision: Revision | undefined
   clusterTime: number | undefined
   found: Scan<T>['found']
@@ -138,7 +142,7 @@ export class KeyScan<T> implements Scan<T> {
     const { log, admission, iterators } = this.#parts
     const { prefix, from, after, limit = Infinity } = this.#range
     let index = this.#index()
-    while (index?.catchUp(log.machine.users) === false) {
+    while (index !== undefined && !(index.catchUp(log.machine.users) && this.#audit(index, slice))) {
       await pause()
       index = this.#index()
     }
@@ -155,6 +159,21 @@ export class KeyScan<T> implements Scan<T> {
     } catch (error) {
       view.close()
       throw error
+    }
+  }
+
+  /** Continues the audit of the index until the time is used up. True if this caller sees its fields as they are stored. */
+  #audit(index: FieldIndex, slice: TimeSlice): boolean {
+    const { log, admission } = this.#parts
+    if (!admission.hasReadHooks || !admission.readTaps.concernsPrefix(index.definition.prefix)) return true
+    const { request } = this.#admitted!
+    const audit = auditOf(index, request)
+    for (;;) {
+      const verdict = audit.step(log.machine, admission.readTaps, request)
+      if (verdict === 'sound') return true
+      this.#mayUseIndex =
+        verdict === 'pending' && ++this.#auditSteps < maxAuditSteps(log.machine, index.definition)
+      if (!this.#mayUseIndex || slice.isOver) return false
     }
   }
 
@@ -186,13 +205,13 @@ export class KeyScan<T> implements Scan<T> {
     return start
   }
 
-  /** Undefined if the index does not exist, is not built on this node, or has been replaced. */
+  /** Undefined if the index does not exist, is not built on this node, has been replaced, or has failed its audit. */
   #index(): FieldIndex | undefined {
     const { log, plugin } = this.#parts
     const { index } = this.#range
     const found = index && indexOf(log.machine, plugin, index.name)
     const isCurrent = index?.definition === undefined || isSameIndex(index.definition, found?.definition)
-    return isCurrent && found?.isBuilt === true ? found : undefined
+    return this.#mayUseIndex && isCurrent && found?.isBuilt === true ? found : undefined
   }
 
   #lookUp(index: FieldIndex): FoundEntries | undefined {
@@ -219,7 +238,7 @@ const isInRange = (key: Key, { prefix = '', from = '', to, after }: KeyRange): b
 
 type Indexed = Pick<IndexDefinition, 'prefix' | 'paths' | 'multi'>
 
-const isSameIndex = (one: Indexed, other: Indexed | undefined): boolean =>
+export const isSameIndex = (one: Indexed, other: Indexed | undefined): boolean =>
   other !== undefined &&
   one.prefix === other.prefix &&
   one.multi === other.multi &&

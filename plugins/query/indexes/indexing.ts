@@ -7,6 +7,7 @@ import {
   ConcordError,
   type Context,
   type ErrorCode,
+  type IndexDefinition,
   type OperationCall,
   type Timer,
 } from '../../../core/plugin.ts'
@@ -16,6 +17,8 @@ import { refusedKey, type IndexAnswer, type IndexCommand } from './slice.ts'
 
 /** Interval for finding indexes that another node has declared or left incomplete, in milliseconds. */
 const CHECK_MS = 5000
+/** How long the check of existing values may delay the command that creates an index, in milliseconds. */
+const FIRST_CHECK_MS = 500
 /** Number of keys that one command adds to a unique index. */
 const STEP_KEYS = 1000
 
@@ -31,7 +34,7 @@ export class Indexing {
   /** Indexes that this node is building now, by name. */
   readonly #building = new Map<string, Promise<void>>()
   /**
-   * Why an index does not exist or is not built on this node yet, by name. Reported once in the log, and in the
+   * Why an index does not exist, or cannot be used on this node, by name. Reported once in the log, and in the
    * node's status.
    */
   readonly #missing = new Map<string, string>()
@@ -63,12 +66,15 @@ export class Indexing {
    * Resolves when the index can be used on this node; true if this call has created it.
    *
    * @throws `INVALID_ARGUMENT` - another index has this name. `NOT_UNIQUE` - two keys have the same value; the index
-   *   was removed. `MEMORY_FULL`.
+   *   was removed. `UNSUPPORTED` - a plugin transforms an indexed field. `MEMORY_FULL`.
    */
   async create(by: Requester, input: NewIndex): Promise<boolean> {
     const name = checkName(input.name)
     const definition = readDefinition(input)
-    if (!this.all.list().some((index) => index.name === name)) this.all.checkFits(definition.prefix)
+    if (this.#find(name) === undefined) {
+      this.all.checkFits(definition.prefix)
+      await this.#checkFirstValues(name, definition)
+    }
     const answer = await by.propose({ do: 'create', name, definition })
     if (answer.state === 'other') {
       throw new ConcordError(
@@ -85,7 +91,14 @@ export class Indexing {
     }
     await this.#build(name)
     this.#checkExists(by, name)
-    return answer.state === 'created'
+    if (answer.state !== 'created') return false
+    // For the remaining values, and for writes that this node had not applied at the first check.
+    await this.all.checkValues(name, definition).catch(async (error: unknown) => {
+      // Not as the caller, whose deadline may have passed.
+      if (isTransformed(error)) await this.#ctx.slice.propose({ do: 'drop', name })
+      throw error
+    })
+    return true
   }
 
   async drop(by: Requester, name: string): Promise<boolean> {
@@ -97,6 +110,16 @@ export class Indexing {
     if (answer.state !== 'rebuilt') return false
     await this.#build(name)
     return true
+  }
+
+  /** Refuses most indexes before they exist: until one is dropped again, it refuses the writes of transformed values. */
+  #checkFirstValues(name: string, definition: IndexDefinition): Promise<void> {
+    const { clock } = this.#ctx
+    const checking = this.all.checkValues(name, definition)
+    return new Promise((resolve, reject) => {
+      const timer = clock.after(FIRST_CHECK_MS, resolve)
+      void checking.then(resolve, reject).finally(() => clock.cancel(timer))
+    })
   }
 
   #checkExists(by: Requester, name: string): void {
@@ -148,16 +171,24 @@ export class Indexing {
   }
 
   async #check(): Promise<void> {
+    for (const name of this.#missing.keys())
+      if (this.#find(name) === undefined && !this.#isDeclared(name)) this.#missing.delete(name)
     for (const input of this.#declared) {
       await this.#declare(input).catch((error: unknown) => this.#reportMissing(input.name, error))
     }
-    for (const { name } of this.all.list()) {
-      await this.#build(name).then(
-        () => this.#missing.delete(name),
-        (error: unknown) => this.#reportMissing(name, error),
-      )
+    for (const { name, ...definition } of this.all.list()) {
+      await this.#build(name)
+        .then(() => this.all.checkValues(name, definition))
+        .then(
+          () => this.#missing.delete(name),
+          (error: unknown) => this.#reportMissing(name, error),
+        )
     }
     if (!this.#isClosing) this.#timer = this.#ctx.clock.after(CHECK_MS, () => void this.#check())
+  }
+
+  #isDeclared(name: string): boolean {
+    return [...this.#declared].some((input) => input.name === name)
   }
 
   /** Retried if there is no leader, or if a member does not support indexes yet. */
@@ -169,7 +200,7 @@ export class Indexing {
       )
       this.#declared.delete(input)
     } catch (error) {
-      if (!ConcordError.is(error) || !PERMANENT.has(error.code)) throw error
+      if (!ConcordError.is(error) || !(PERMANENT.has(error.code) || isTransformed(error))) throw error
       this.#declared.delete(input)
       const definition = shownDefinition(readDefinition(input))
       this.#refused.set(input.name, { definition, error })
@@ -198,6 +229,7 @@ export class Indexing {
     const text = error instanceof Error ? error.message : String(error)
     if (this.#isClosing || this.#missing.get(name) === text) return
     this.#missing.set(name, text)
+    if (isTransformed(error)) return this.#ctx.log.error({ index: name }, `an index is not used: ${text}`)
     // A missing leader is temporary. If the plugin is off on a member, an operator has to turn it on.
     const level = ConcordError.is(error) && error.code === 'SLICE_MISSING' ? 'warn' : 'info'
     this.#ctx.log[level]({ index: name }, `an index is not built yet: ${text}`)
@@ -225,6 +257,10 @@ function checkDeclared(declared: readonly NewIndex[]): void {
 
 const notUnique = (keys: string, name: string): string =>
   `indexes.create: ${keys} have the same value, so the index ${JSON.stringify(name)} cannot be unique; it was not created`
+
+/** `UNSUPPORTED` without an index is temporary: a member has yet to be upgraded. */
+const isTransformed = (error: unknown): boolean =>
+  ConcordError.is(error) && error.code === 'UNSUPPORTED' && error.details?.['index'] !== undefined
 
 const PERMANENT: ReadonlySet<ErrorCode> = new Set(['INVALID_ARGUMENT', 'NOT_UNIQUE'])
 

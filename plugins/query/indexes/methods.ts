@@ -26,6 +26,7 @@ export interface IndexMethods {
    * @throws `NOT_UNIQUE` - the index is unique, and two keys have the same value; `details` names them (`key`,
    *   `other`) if the caller may read both. It was not created. `INVALID_ARGUMENT` - another index with this name exists, and stays; or a field is
    *   invalid. `SLICE_MISSING` - a member of the cluster does not support indexes, or has query off.
+   *   `UNSUPPORTED` - the plugin `details.plugin` transforms the field in a value that exists. It was not created.
    */
   create(index: NewIndex & GuardedOptions): Promise<{ readonly created: boolean }>
   /** All indexes known to this node. */

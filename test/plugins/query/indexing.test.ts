@@ -16,7 +16,11 @@ test('create waits for an index that replaces the one being built', async () => 
     onDrain: () => {},
     signal: new AbortController().signal,
     slice: {
-      indexes: { list: () => all, build: () => (building.resolve(), built.promise) },
+      indexes: {
+        list: () => all,
+        build: () => (building.resolve(), built.promise),
+        checkValues: async () => {},
+      },
       propose: async (command: { readonly do: string }) => {
         if (command.do === 'create') return { state: 'created' }
         all = all.map((one) => ({ ...one, isReady: true }))

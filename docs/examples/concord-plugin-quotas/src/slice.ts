@@ -50,6 +50,7 @@ function countMore(space: SliceSpace, name: string, tenant: Tenant): void {
 
 export const slice: Slice<Command, Result, Limits> = {
   version: 1,
+  storedValues: true,
   settings: ({ maxKeys, maxBytes }) => ({ maxKeys, maxBytes }),
 
   apply(space, command) {

@@ -1,0 +1,133 @@
+/**
+ * Checks that the `read` taps leave the fields of an index as they are stored; otherwise a scan must not use the index. Writes
+ * are checked on their own (write/transformed-writes.ts), but other values come from a restore, from a node that did not know
+ * the index yet, or from the time before a plugin was turned on.
+ *
+ * Each value is checked once, and again after it has changed. Taps that look at the caller are checked for each caller.
+ */
+import { inspect } from 'node:util'
+import type { CallRequest } from '../../api/hook-events.ts'
+import type { Key, Revision } from '../../api/types.ts'
+import type { ReadTaps } from '../../hooks/read-taps.ts'
+import {
+  type FieldIndex,
+  type IndexDefinition,
+  type Machine,
+  countKeys,
+  dueAt,
+  find,
+  openAt,
+  openedBytesAt,
+  revisionAt,
+} from '../../machine/index.ts'
+import { areIndexedAlike } from '../../machine/indexes/index-keys.ts'
+import { keysInOrder } from '../../machine/keyspace/keyspace.ts'
+import { OPTIONS } from '../call-options.ts'
+import { tryRead } from '../transforms.ts'
+
+/** Bounds of one step, which takes about a millisecond. */
+const STEP_KEYS = 256
+const STEP_BYTES = 256 * 1024
+/** Beyond this number of changed keys, an audit finds them by their revisions. */
+const MAX_CHANGED = 16_384
+/** Audits of one index, for different callers. */
+const MAX_AUDITS = 32
+
+/** `pending`: further steps are needed. `plugin` transforms an indexed field. */
+type Verdict = 'sound' | 'pending' | { readonly plugin: string }
+
+export class IndexAudit {
+  readonly #definition: IndexDefinition
+  /** The caller for whom the result holds; undefined while no tap has looked at a caller. */
+  #caller: string | undefined
+  /** The keys to check next. One whose field is transformed stays the first. */
+  readonly #waiting = new Set<Key>()
+  /** The last key that the pass over all keys has reached; `''` before the first, undefined after the last. */
+  #cursor: Key | undefined = ''
+  /** All values up to this revision have passed. */
+  #soundUpTo: Revision = -1
+
+  constructor(definition: IndexDefinition) {
+    this.#definition = definition
+  }
+
+  holdsFor(request: CallRequest): boolean {
+    return this.#caller === undefined || this.#caller === callerOf(request)
+  }
+
+  written(key: Key): void {
+    if (!key.startsWith(this.#definition.prefix) || this.#cursor === '') return
+    this.#waiting.add(key)
+    if (this.#waiting.size <= MAX_CHANGED) return
+    this.#waiting.clear()
+    this.#cursor = ''
+  }
+
+  /** Checks some more keys. The audit must hold for the request. */
+  step(machine: Machine, taps: ReadTaps, request: CallRequest): Verdict {
+    const { users, clusterTime } = machine
+    const definition = this.#definition
+    const isSame = (a: unknown, b: unknown): boolean => areIndexedAlike(a, b, definition)
+    if (this.#waiting.size < STEP_KEYS) this.#takeNextKeys(machine)
+    let [keys, bytes] = [0, 0]
+    for (const key of this.#waiting) {
+      if (++keys > STEP_KEYS || bytes > STEP_BYTES) return 'pending'
+      const slot = taps.concernsKey(key) ? find(users, key) : -1
+      if (slot >= 0 && revisionAt(users, slot) > this.#soundUpTo && !dueAt(users, slot, clusterTime)) {
+        bytes += openedBytesAt(users, slot)
+        const record = { key, revision: revisionAt(users, slot), value: openAt(users, slot) }
+        const { transformer, callerDependent } = tryRead(taps, record, request, isSame)
+        if (callerDependent.length > 0) this.#caller ??= callerOf(request)
+        if (transformer !== undefined) return { plugin: transformer }
+      }
+      this.#waiting.delete(key)
+    }
+    if (this.#cursor !== undefined) return 'pending'
+    this.#soundUpTo = machine.revision
+    return 'sound'
+  }
+
+  #takeNextKeys({ users }: Machine): void {
+    const cursor = this.#cursor
+    if (cursor === undefined) return
+    const { prefix } = this.#definition
+    const keys = keysInOrder(users, cursor === '' ? prefix : cursor, cursor === '', STEP_KEYS).filter((key) =>
+      key.startsWith(prefix),
+    )
+    for (const key of keys) this.#waiting.add(key)
+    this.#cursor = keys.length < STEP_KEYS ? undefined : keys.at(-1)
+  }
+}
+
+/**
+ * An audit that has not ended after this many steps is overtaken by writes, or displaced by those for other callers. Reading all keys
+ * is cheaper then.
+ */
+export const maxAuditSteps = ({ users }: Machine, { prefix }: IndexDefinition): number =>
+  (2 * countKeys(users, prefix) + MAX_CHANGED) / STEP_KEYS
+
+/** In the order of their last use. A restore or a snapshot replaces the lists, and with them their audits. */
+const auditsByIndex = new WeakMap<FieldIndex, IndexAudit[]>()
+
+/** The audit of an index that holds for this caller, and that writes keep up to date. */
+export function auditOf(index: FieldIndex, request: CallRequest): IndexAudit {
+  let audits = auditsByIndex.get(index)
+  if (audits === undefined) {
+    const all: IndexAudit[] = (audits = [])
+    auditsByIndex.set(index, all)
+    index.onWrite = (key) => {
+      for (const audit of all) audit.written(key)
+    }
+  }
+  const at = audits.findIndex((audit) => audit.holdsFor(request))
+  const audit = at < 0 ? new IndexAudit(index.definition) : audits.splice(at, 1)[0]!
+  if (audits.push(audit) > MAX_AUDITS) audits.shift()
+  return audit
+}
+
+/** What a tap may know of a caller, as text. `credential` stands for the token, which must not be kept. */
+function callerOf({ actor, caller, credential, operation, options }: CallRequest): string {
+  const ofPlugins = Object.entries(options).filter(([name]) => name !== 'token' && !OPTIONS.entries.has(name))
+  const all = [actor, caller, credential, operation, ofPlugins]
+  return inspect(all, { depth: null, maxArrayLength: null, maxStringLength: null })
+}
