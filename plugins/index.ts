@@ -11,7 +11,7 @@
  * plugin is off, the error of `db.tokens.list()` can name the plugin to turn on. test/core/host/builtins.test.ts
  * compares the lists with the definitions.
  */
-import type { BuiltinPlugins, OperationNames } from '../core/plugin.ts'
+import type { BuiltinPlugin, BuiltinPlugins, OperationNames } from '../core/plugin.ts'
 
 export type { AuditEntry, AuditFilter, AuditReport, AuditStats } from './audit-log/index.ts'
 export type { AuthService } from './auth/index.ts'
@@ -114,6 +114,22 @@ const ofCoordination: OperationNames = {
   'limits.reset': 'promise',
 }
 
+const hasOnly = (value: object, fields: readonly string[]): boolean =>
+  Object.keys(value).every((field) => fields.includes(field))
+
+/** The tickets of locks (coordination/locks/queue.ts), and the instances of services (coordination/registry.ts). */
+const recordsOfCoordination: BuiltinPlugin['records'] = [
+  {
+    prefix: 'locks/',
+    matches: (value) => Number.isInteger(value['permits']) && hasOnly(value, ['permits', 'value']),
+  },
+  {
+    prefix: 'services/',
+    matches: (value, id) =>
+      value['id'] === id && typeof value['address'] === 'string' && hasOnly(value, ['id', 'address', 'meta']),
+  },
+]
+
 const ofQuery: OperationNames = {
   query: 'stream',
   queryPage: 'promise',
@@ -138,6 +154,7 @@ export const builtins: BuiltinPlugins = {
   console: Object.assign(() => import('./console/index.ts'), { isReplaceable: true }),
   coordination: Object.assign(() => import('./coordination/index.ts'), {
     operations: ofCoordination,
+    records: recordsOfCoordination,
     methods: {
       names: ['lock', 'elect', 'leader', 'observeLeader', 'register', 'services', 'limit', 'resetLimit'],
       load: () => import('./coordination/methods.ts'),

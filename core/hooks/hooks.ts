@@ -31,6 +31,7 @@ import {
   wrapWrite,
 } from './taps.ts'
 import { didYouMean } from '../base/hints.ts'
+import { BuiltinRecords } from './builtin-records.ts'
 import { type CompressTap, type PackingCompressor, wrapCompress } from './compressor.ts'
 import { ReadTaps } from './read-taps.ts'
 import type { CallOptions } from '../api/types.ts'
@@ -114,6 +115,8 @@ export interface Hooks {
   /** Called by `callWrite`, and only if `isUsed()`. */
   readonly write: AsyncSeriesWaterfallHook<[request: WriteRequest]>
   readonly read: ReadTaps
+  /** What `write` and `read` taps do not see. */
+  readonly records: BuiltinRecords
   /** Called only if `isUsed()`. */
   readonly trace: SyncBailHook<[call: TracedCall], string | undefined>
   /** Called only if `isUsed()`. */
@@ -128,6 +131,23 @@ export interface Hooks {
 
 /** Calls the `write` taps. Returns without a promise if every tap was synchronous. */
 export function callWrite(hooks: Hooks, request: WriteRequest): WriteRequest | Promise<WriteRequest> {
+  const { writes } = request
+  if (!writes.some(hooks.records.hidesWrite)) return callWriteTaps(hooks, request)
+  const isHidden = writes.map(hooks.records.hidesWrite)
+  const shown = writes.filter((_, at) => !isHidden[at])
+  if (shown.length === 0) return request
+  const merge = (rewritten: WriteRequest): WriteRequest => {
+    let next = 0
+    return {
+      ...request,
+      writes: writes.map((write, at) => (isHidden[at] ? write : rewritten.writes[next++]!)),
+    }
+  }
+  const rewritten = callWriteTaps(hooks, { ...request, writes: shown })
+  return rewritten instanceof Promise ? rewritten.then(merge) : merge(rewritten)
+}
+
+function callWriteTaps(hooks: Hooks, request: WriteRequest): WriteRequest | Promise<WriteRequest> {
   let settled: { readonly error: Error | null; readonly result: WriteRequest | undefined } | undefined
   let wake: (() => void) | undefined
   hooks.write.callAsync(request, (error, result) => {
@@ -143,6 +163,10 @@ export function callWrite(hooks: Hooks, request: WriteRequest): WriteRequest | P
     wake = resolve
   }).then(take)
 }
+
+/** The names of the plugins that tap `write` or `read`, sorted. */
+export const valuePlugins = ({ write, read }: Hooks): string[] =>
+  [...new Set([...write.taps.map(({ name }) => name), ...read.plugins])].sort()
 
 // ------------------------------------------------------------------------------------ taps and their order
 
@@ -162,7 +186,7 @@ export interface HookSet {
   seal(): void
 }
 
-type HookName = keyof Hooks
+type HookName = Exclude<keyof Hooks, 'records'>
 /** A tap with its position among the others. */
 interface PlacedTap extends Tap {
   readonly hook: HookName
@@ -176,6 +200,7 @@ export function createHooks(guard: ObserverGuard): HookSet {
     authorize: new SyncHook<[CallRequest]>(['request']),
     write: new AsyncSeriesWaterfallHook<[WriteRequest]>(['request']),
     read: new ReadTaps(),
+    records: new BuiltinRecords(),
     trace: new SyncBailHook<[TracedCall], string | undefined>(['call']),
     compress: new SyncBailHook<[CallOptions], PackingCompressor | undefined>(['options']),
     applied: new SyncHook<[AppliedBatch]>(['batch']),
@@ -270,11 +295,16 @@ function invalidTap(plugin: string, hook: string, why: string): ConcordError {
   })
 }
 
+function readTapOf({ records }: Hooks, tap: PlacedTap): ReadTap {
+  const call = wrapRead(tap)
+  return (value, request) => (records.hidesRead(value, request) ? undefined : call(value, request))
+}
+
 function insert(hooks: Hooks, tap: PlacedTap, guard: ObserverGuard): void {
   const { plugin, hook } = tap
   if (hook === 'authorize') hooks.authorize.tap(plugin, wrapAuthorize(tap))
   else if (hook === 'write') hooks.write.tapAsync(plugin, wrapWrite(tap))
-  else if (hook === 'read') hooks.read.add({ plugin, prefixes: tap.prefixes, call: wrapRead(tap) })
+  else if (hook === 'read') hooks.read.add({ plugin, prefixes: tap.prefixes, call: readTapOf(hooks, tap) })
   else if (hook === 'trace') hooks.trace.tap(plugin, wrapTrace(tap, guard))
   else if (hook === 'compress') hooks.compress.tap(plugin, wrapCompress(tap, guard))
   else (hooks[hook] as SyncHook<[unknown]>).tap(plugin, wrapObserver(tap, guard))

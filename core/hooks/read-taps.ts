@@ -23,6 +23,10 @@ export class ReadTaps {
     this.#prefixes.push(...tap.prefixes)
   }
 
+  get plugins(): string[] {
+    return this.#taps.map(({ plugin }) => plugin)
+  }
+
   isUsed(): boolean {
     return this.#prefixes.length > 0
   }

@@ -3,6 +3,7 @@
  * `setup` gets is in context-types.ts. `core/plugin.ts` exports all of it to plugins.
  */
 import type { Store } from '../api/store.ts'
+import type { RecordKind } from '../hooks/builtin-records.ts'
 import type { Clock, Entropy } from '../ports.ts'
 import type { Context, Log } from './context-types.ts'
 import type { NeededPackage } from './needed-package.ts'
@@ -145,6 +146,8 @@ export interface BuiltinPlugin {
    * not mention the plugin refuses all calls, which would bypass the tokens. Default: false.
    */
   readonly holdsTokens?: boolean | undefined
+  /** What the plugin keeps among the users' keys. While it is on, `write` and `read` taps do not see these. Default: nothing. */
+  readonly records?: readonly RecordKind[] | undefined
   /** Applications may have used the name before the plugin existed: a plugin in `use` replaces it. Default: false. */
   readonly isReplaceable?: boolean | undefined
 }

@@ -5,6 +5,7 @@
 import { hostname } from 'node:os'
 import { isAbsolute, resolve } from 'node:path'
 import type { Logger } from 'pino'
+import type { RecordKind } from '../../core/hooks/builtin-records.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import type { AnyDefinition } from '../../core/host/definition.ts'
 import {
@@ -63,6 +64,8 @@ export interface ResolvedConfig extends Omit<CoreConfig, 'storage'>, WithStorage
   readonly offPlugins: OffPlugins
   /** The plugin, on or off, whose space holds the cluster's tokens; see `BuiltinPlugin.holdsTokens`. */
   readonly tokenPlugin: string | undefined
+  /** Of the built-in plugins that are on. */
+  readonly records: readonly RecordKind[]
   /** The definition of every plugin that is on. */
   readonly definitions: { readonly [name: string]: AnyDefinition }
   /** The active mode, which selects a section of `env`; undefined for an object that was given without one. */
@@ -140,6 +143,7 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
     logger: given.logger,
     offPlugins: offPluginsIn(gathered),
     tokenPlugin: Object.keys(raw.builtins).find((name) => raw.builtins[name]?.holdsTokens),
+    records: [...definitions.keys()].flatMap((name) => raw.builtins[name]?.records ?? []),
     definitions: Object.freeze(Object.fromEntries(definitions)),
     mode: raw.mode,
     modes: [...parts.modes.keys()],

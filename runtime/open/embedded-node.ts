@@ -19,9 +19,17 @@ import { Kv } from '../../core/store/kv.ts'
 import { OperationCalls } from '../../core/host/operations/operation-calls.ts'
 import type { ReadBudget } from '../../core/store/read-budget.ts'
 import { OpenReaders } from '../../core/store/scan/open-readers.ts'
-import { TokenGuardedLog } from './token-guarded-log.ts'
+import { CatchUpLog } from './catch-up-log.ts'
 import type { NodeLog } from './node-log.ts'
-import { type Machine, activeSlice, createBudget, pluginSpace, stateHash } from '../../core/machine/index.ts'
+import {
+  type Machine,
+  activeSlice,
+  createBudget,
+  find,
+  openAt,
+  pluginSpace,
+  stateHash,
+} from '../../core/machine/index.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import type { Peers } from './node-peers.ts'
@@ -146,6 +154,7 @@ export class OpenNode extends Kv implements Concord {
   readonly #events: CallEvents
   readonly #operations: OperationCalls
   readonly #replicatedLog: ManagedLog
+  readonly #catchUpLog: CatchUpLog | undefined
   readonly #storage: NodeStorage
   readonly #listeners: Listeners<ConcordEvents>
   #resolveClosed!: (closed: Closed) => void
@@ -169,15 +178,17 @@ export class OpenNode extends Kv implements Concord {
     const isOnPostgres = postgresIn(config) !== undefined
     const hasOthers = config.cluster !== undefined || isOnPostgres
     const unguarded = isForgotten && hasOthers ? () => this.#unguarded() : undefined
+    host.hooks.records.declare(config.records, (key) => storedValue(replicatedLog.machine, key))
     const admission = new Admission(
       host.hooks,
       () => replicatedLog.machine,
       config.limits.queueBytes,
       replicatedLog.replay,
     )
+    const mayLackPlugin = unguarded !== undefined || config.cluster !== undefined
+    const catchUpLog = mayLackPlugin ? new CatchUpLog(replicatedLog, unguarded, isOnPostgres) : undefined
     const shared = {
-      log:
-        unguarded === undefined ? replicatedLog : new TokenGuardedLog(replicatedLog, unguarded, isOnPostgres),
+      log: catchUpLog ?? replicatedLog,
       clock: parts.clock,
       admission,
       monitor: new AccessMonitor(parts.clock, admission, unguarded),
@@ -211,6 +222,7 @@ export class OpenNode extends Kv implements Concord {
     this.#events = events
     this.#operations = operations
     this.#replicatedLog = replicatedLog
+    this.#catchUpLog = catchUpLog
     this.#storage = storage
     this.closed = new Promise((resolve) => {
       this.#resolveClosed = resolve
@@ -229,6 +241,7 @@ export class OpenNode extends Kv implements Concord {
       const why = waitsFor === null ? '' : `: this node belongs to no cluster yet, and waits for ${waitsFor}`
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
     }
+    this.#catchUpLog?.caughtUp()
     // The node works without them: the reason is logged, and the leader tries again.
     await this.#replicatedLog.configureSlices(call).catch(() => undefined)
   }
@@ -473,6 +486,11 @@ const currentProblems = ({ isFull, isTailInDoubt }: ManagedLog, isOutOfFiles: bo
   ...(isFull ? [isOutOfFiles ? OUT_OF_FILES : FULL] : []),
   ...(isTailInDoubt ? [IN_DOUBT] : []),
 ]
+
+function storedValue({ users }: Machine, key: string): unknown {
+  const slot = find(users, key)
+  return slot === -1 ? undefined : openAt(users, slot)
+}
 
 const inactivePlugins = ({ definitions }: ResolvedConfig, machine: Machine): string[] =>
   Object.values(definitions)

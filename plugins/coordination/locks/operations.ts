@@ -4,6 +4,7 @@
  */
 import {
   compareKeys,
+  ConcordError,
   invalidArgument,
   operation,
   withDeadline,
@@ -13,6 +14,7 @@ import {
   type MethodOf,
   type OperationCall,
   type Revision,
+  type ScannedRecord,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
 import { checkId, checkValue, MAX_PERMITS } from './input.ts'
@@ -218,6 +220,18 @@ const release = operation({
 
 type Listed = Ticket & Pick<LockCaller, 'ttl'>
 
+function listedIn(record: ScannedRecord): Listed | undefined {
+  try {
+    const entry = record.entry()
+    const ticket = ticketIn(entry)
+    return ticket && { ...ticket, ttl: entry.ttl }
+  } catch (error) {
+    // Taps do not see tickets, so this is a key of the application.
+    if (ConcordError.is(error) && error.details?.['hook'] === 'read') return undefined
+    throw error
+  }
+}
+
 const callerOf = ({ key, token, ttl, value }: Listed): LockCaller => ({
   id: idOf(key),
   token,
@@ -254,10 +268,7 @@ const list = operation({
       name.startsWith(prefix) &&
       (after === undefined || compareKeys(name, after) > 0)
     const pages = call.scan(range, (record): Listed | undefined => {
-      if (!isSelected(nameOf(record.key))) return undefined
-      const entry = record.entry()
-      const ticket = ticketIn(entry)
-      return ticket && { ...ticket, ttl: entry.ttl }
+      return isSelected(nameOf(record.key)) ? listedIn(record) : undefined
     })
     const queues = new Map<string, Queue<Listed>>()
     for await (const page of pages) for (const ticket of page) queueFor(queues, ticket.key).set(ticket)

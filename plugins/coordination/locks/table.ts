@@ -16,6 +16,9 @@ import { LOCKS, nameOf, type Queue, queueFor, type Ticket, ticketIn, type Ticket
 
 type TableContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signal'>
 
+/** A `read` tap that refuses an application's own key below `locks/` must not stop all locks (core/hooks/builtin-records.ts). */
+const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
+
 /** The table needs no values. */
 function bareTicketIn(entry: Parameters<typeof ticketIn>[0]): Ticket | undefined {
   const ticket = ticketIn(entry)
@@ -87,7 +90,7 @@ export class LockTable {
     const { store, signal } = this.#ctx
     const queues = new Map<string, Queue>()
     // An eventual read would hide a holder that is overdue by this node's estimate, although its renewal is in the log.
-    const entries = store.entries({ prefix: LOCKS, consistency: 'strong', signal })
+    const entries = store.entries({ prefix: LOCKS, consistency: 'strong', signal, ...ONLY_RECORDS })
     for await (const entry of entries) {
       const ticket = bareTicketIn(entry)
       if (ticket !== undefined) queueFor(queues, ticket.key).set(ticket)

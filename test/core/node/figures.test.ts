@@ -38,8 +38,7 @@ function attempt(ctx: Pick<Context, 'figures'>): string {
   }
 }
 
-// Without `auth: false`, the first write would wait until the node knows whether the cluster has tokens.
-const config = { use: [gauge], plugins: { auth: false, gauge: true } }
+const config = { use: [gauge], plugins: { gauge: true } }
 
 describe('the figures of a node', () => {
   test('are available as soon as the node runs, and not before', async () => {

@@ -18,6 +18,7 @@ import {
 import { atEnd, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { rejection } from '../../support/outcome.ts'
+import { withWrapping, wraps } from '../../support/wrapping-plugin.ts'
 import { openParty } from './parties.ts'
 
 async function setUp(t: TestContext, base: Config = {}) {
@@ -223,6 +224,17 @@ test('a takeover that fails is logged and repeated, while calls wait', async (t)
   await owner.close()
   await other.put('key', 1)
   assert.match(lines.join('\n'), /cannot take over the shared node/)
+})
+
+test('a party without a plugin that every member needs uses that of the owner, and does not take over', async (t) => {
+  const { party } = await setUp(t)
+  const { log, lines } = recordedLog()
+  const [owner, lacking] = [await party(withWrapping), await party({ log })]
+  assert.equal(await wraps(lacking), true)
+  await owner.close()
+  await until('the takeover has failed', () => lines.some((line) => line.includes('cannot take over')))
+  await party(withWrapping)
+  assert.equal(await wraps(lacking), true)
 })
 
 test('a takeover does not replace deleted data by an empty store', async (t) => {

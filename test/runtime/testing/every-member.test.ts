@@ -74,7 +74,7 @@ test('a restarted member changes its first write, also while another member is d
   assert.equal(await wraps((await cluster.start('n2')).db), true)
 })
 
-for (const auth of [undefined]) {
+for (const auth of [undefined, false]) {
   test(`a member without the plugin neither starts nor joins, and writes nothing (auth: ${auth})`, async () => {
     await using cluster = await testCluster({ config: withWrapping })
     const without = { ...WITHOUT, plugins: auth === undefined ? {} : { auth } }

@@ -1,7 +1,7 @@
 /**
- * The log of a cluster member whose config does not mention auth. Such a node must not bypass the tokens of its cluster, but
- * knows whether there are any only after it has caught up with a leader once. Until then every call waits for that, and is
- * checked again (docs/decisions/0009). `eventual` reads do not wait: they depend only on the state that is applied here.
+ * The log of a cluster member, which knows only after it has caught up with a leader once whether it lacks a plugin: auth for the
+ * cluster's tokens (docs/decisions/0009), or one that every member must run. Until then every call waits for that, so that it
+ * bypasses neither. `eventual` reads do not wait: they depend only on the state that is applied here.
  */
 import { Writer } from '../../core/codec/bytes.ts'
 import { type CommandResult, type Machine, encodeInto } from '../../core/machine/index.ts'
@@ -18,7 +18,7 @@ import {
 import { type Observer, observe } from '../../core/node/waiters.ts'
 import type { Consistency, Member, MemberStatus } from '../../core/api/types.ts'
 
-export class TokenGuardedLog implements ReplicatedLog {
+export class CatchUpLog implements ReplicatedLog {
   readonly #log: ReplicatedLog
   readonly #refusal: () => Error | undefined
   readonly #bytes = new Writer()
@@ -28,10 +28,15 @@ export class TokenGuardedLog implements ReplicatedLog {
    * @param refusal the error for all calls, according to the current state; undefined: they are permitted.
    * @param opensCaughtUp the node catches up before it accepts calls.
    */
-  constructor(log: ReplicatedLog, refusal: () => Error | undefined, opensCaughtUp = false) {
+  constructor(log: ReplicatedLog, refusal: () => Error | undefined = () => undefined, opensCaughtUp = false) {
     this.#hasCaughtUp = opensCaughtUp
     this.#log = log
     this.#refusal = refusal
+  }
+
+  /** The node has caught up without a call of this log. */
+  caughtUp(): void {
+    this.#hasCaughtUp = true
   }
 
   propose<R>(
