@@ -292,7 +292,7 @@ export class Admission {
   }
 
   /** The value of a record, after the `read` taps. */
-  runReadHooks(record: RecordView, request: CallRequest): unknown {
+  runReadHooks(record: Pick<RecordView, 'key' | 'revision' | 'value'>, request: CallRequest): unknown {
     const value = openStored(record.value)
     return this.afterReadHooks(value, record, request)
   }

@@ -15,13 +15,15 @@ import { checkKey } from '../codec/index.ts'
 import { checkBy, checkTxn } from './txn/conditions.ts'
 import { type OpResult, encodeBatch } from '../machine/index.ts'
 import { type Backend, type StoreOperation, storeOperation } from './operation.ts'
-import { entryOf, readAccess, readMany, readOne, valueOf } from './read.ts'
+import { entryOf, readAccess, readMany, readOne, resultValue, valueOf } from './read.ts'
 import { commitJudged, recall, writeIf } from './txn/conditional.ts'
 import { wantsEntries } from './entry-reads.ts'
 import { commitTxn, linearizable, runTxnFunction } from './txn/txn.ts'
+import type { MapResult } from './write/revocable-write.ts'
 import type { Write } from '../api/hook-events.ts'
 import type {
   Consistency,
+  IncrementResult,
   Key,
   PutItem,
   Revision,
@@ -193,7 +195,12 @@ export const keyOperations: readonly StoreOperation[] = [
     run: (backend, call, name) => {
       const { by, ttl } = call.options
       const change = { op: 'increment', key: checkKey(name), by: checkBy(by), ttlMs: checkTtl(ttl) } as const
-      return write(backend, 'increment', [change], call, encodeOne, toIncrement, [readAccess(name)])
+      // The result in the log does not have the revision of `current`.
+      const map: MapResult<IncrementResult> = (done, request) =>
+        toIncrement(done, (value) =>
+          resultValue(backend.admission, { key: name, revision: 0, value }, request),
+        )
+      return write(backend, 'increment', [change], call, encodeOne, map, [readAccess(name)])
     },
     event: 'api.increment',
     describe: ofKey,

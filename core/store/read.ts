@@ -47,7 +47,11 @@ export const readAccess = (key: Key): Access => ({ permission: 'read', key })
 type Convert<R> = (backend: Backend, record: RecordView, clusterTime: number, request: CallRequest) => R
 
 /** The value of a record as its caller gets it: after the read hooks, and in the form that its memory keeps. */
-function resultValue(admission: Admission, record: RecordView, request: CallRequest): unknown {
+export function resultValue(
+  admission: Admission,
+  record: Pick<RecordView, 'key' | 'revision' | 'value'>,
+  request: CallRequest,
+): unknown {
   const memory = memoryIn(request)
   if (memory === undefined) return admission.runReadHooks(record, request)
   if (!admission.tapsKey(record.key)) return memory.keepStored(record.value)

@@ -2,8 +2,7 @@
  * Converts results of the machine to those of the caller: records to entries, stored values to decoded ones,
  * and the outcome of a transaction to that of the call which was implemented by it.
  */
-import type { CallRequest } from '../api/hook-events.ts'
-import { openStored } from '../codec/index.ts'
+import type { Stored } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
 import type {
   BatchDone,
@@ -20,7 +19,6 @@ import type {
   TxnOperationResult,
   TxnResult,
 } from '../api/types.ts'
-import { memoryIn } from './read-memory.ts'
 
 /** Seconds left at a cluster time: more than 0 while the key is visible, null for a key that does not expire. */
 export function secondsLeft(expiresAt: number, clusterTime: number): number | null {
@@ -38,12 +36,12 @@ export function toEntry(record: RecordView, clusterTime: number, value: unknown)
   }
 }
 
-export function toIncrement(result: CommandResult | OpResult, request?: CallRequest): IncrementResult {
+export function toIncrement(
+  result: CommandResult | OpResult,
+  open: (stored: Stored) => unknown,
+): IncrementResult {
   const done = result as IncrementDone
-  if (done.ok) return done
-  const memory = memoryIn(request)
-  const current = memory === undefined ? openStored(done.current) : memory.keepStored(done.current)
-  return { ok: false, reason: done.reason, current }
+  return done.ok ? done : { ok: false, reason: done.reason, current: open(done.current) }
 }
 
 /** The result of a put or delete with one compare; `absentWanted`: the compare required an absent key. */
@@ -62,7 +60,8 @@ export function toTxn(done: TxnDone, entry: (record: RecordView) => Entry): TxnR
   throwIfFailed(done)
   const results = done.results.map((result): TxnOperationResult => {
     if ('entry' in result) return { entry: result.entry === undefined ? undefined : entry(result.entry) }
-    return 'ok' in result ? toIncrement(result) : result
+    // No increment has failed, so none has a stored value.
+    return result as TxnOperationResult
   })
   return { succeeded: done.succeeded, revision: done.revision, results }
 }

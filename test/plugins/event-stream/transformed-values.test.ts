@@ -8,6 +8,7 @@ import { ConcordError, definePlugin, operation, readHooksOf } from '../../../cor
 import { SharedTimeSlice } from '../../../plugins/event-stream/shared-time-slice.ts'
 import { type Config, type Store, type WatchBatch, connect } from '../../../runtime/index.ts'
 import { RecordCache } from '../../../runtime/server/record-cache.ts'
+import { clientOf } from '../../support/endpoint.ts'
 import { apiOf } from '../../support/http-api.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { fails } from '../../support/outcome.ts'
@@ -262,6 +263,21 @@ test('events, lines and long polls over HTTP have transformed values, and end at
   const before = await call('GET', '/api/v1/watch?after=0&wait=1m')
   assert.equal(before.body.data.revision, 1)
   assert.match((await call('GET', '/api/v1/watch?after=1&wait=1m')).text, /PLUGIN_FAILED.*sealing/s)
+})
+
+test('an impossible increment has the transformed value as current', async (t) => {
+  const upper = definePlugin({
+    name: 'upper',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: ({ hooks }) =>
+      hooks.read.tap((value) => (typeof value === 'string' ? value.toUpperCase() : undefined)),
+  })
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir, { use: [upper], plugins: { upper: true } as never })
+  await node.put('k', 'text')
+  for (const db of [node, await clientOf(t, join(dir, 'data'))])
+    assert.deepEqual(await db.increment('k'), { ok: false, reason: 'not-a-number', current: 'TEXT' })
 })
 
 test('a refused value can be reverted', async (t) => {
