@@ -151,7 +151,10 @@ export const builtins: BuiltinPlugins = {
   }),
   backup: Object.assign(() => import('./backup/index.ts'), { operations: ofBackup }),
   compression: Object.assign(() => import('./compression/index.ts'), { callOptions: ['compress'] }),
-  console: Object.assign(() => import('./console/index.ts'), { isReplaceable: true }),
+  console: Object.assign(() => import('./console/index.ts'), {
+    operations: { 'console.keys': 'promise' } satisfies OperationNames,
+    isReplaceable: true,
+  }),
   coordination: Object.assign(() => import('./coordination/index.ts'), {
     operations: ofCoordination,
     records: recordsOfCoordination,

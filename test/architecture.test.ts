@@ -103,10 +103,17 @@ const pluginNames = new Set(found('plugins/*/index.ts').map((path) => path.split
 
 const rules: readonly Rule[] = [
   {
-    name: "the console's page imports only itself, plugins/console/report.ts, Preact and uPlot",
+    name: "the console's page imports only itself, report.ts and keys-api.ts of its plugin, Preact and uPlot",
     holds: inBrowser,
     allows: ({ target }) =>
-      inBrowser(target) || oneOf('plugins/console/report.ts', 'preact', 'preact/hooks', 'uplot')(target),
+      inBrowser(target) ||
+      oneOf(
+        'plugins/console/report.ts',
+        'plugins/console/keys-api.ts',
+        'preact',
+        'preact/hooks',
+        'uplot',
+      )(target),
   },
   {
     name: "a node does not import the console's page",

@@ -144,6 +144,11 @@ export interface AuthService {
   judgeRestore(saved: Iterable<SavedKey>): Promise<EndingToken[]>
   /** Checks a permission in this node's state. @param token the token's text, or its id. */
   can(token: string, permission: Permission, key?: string): Promise<Decision>
+  /**
+   * The prefixes on which the token with this text has a permission, from this node's state, without waiting. `''` stands
+   * for all keys. They may overlap. Empty if no such token exists.
+   */
+  prefixesOf(token: string, permission: Permission): string[]
 }
 
 /** The plugin. `plugins.auth` turns it on by its name; applications need not import it. */
@@ -195,6 +200,10 @@ function serviceOn(ctx: Context, space: PluginSpace, known: KnownTokens): AuthSe
     listRoles: () => roles.list(),
     bootstrap: () => tokens.bootstrap(),
     idOf: (token) => known.find(token)?.id,
+    prefixesOf: (token, permission) =>
+      (known.find(token)?.rulings ?? []).flatMap(({ grant }) =>
+        grant.permissions.includes(permission) ? grant.prefix : [],
+      ),
     hadTokens: () => reads.hadAny(),
     judgeRestore: async (saved) => endingTokens(saved, await reads.records(), known.role),
     can: async (token, permission, key) => {

@@ -1,17 +1,17 @@
 /**
  * A web page for the cluster and its keys, at `/console` of the HTTP API. The page (app/) is a client of that API like
- * any other. The node only serves its files, and reports the figures that it shows.
+ * any other. The node serves its files, reports the figures that it shows, and lists and saves keys for it.
  */
 import { definePlugin, type Context } from '../../core/plugin.ts'
 import { CallHistory } from './call-history.ts'
+import { listNames } from './list-names.ts'
 import type { ConsoleReport } from './report.ts'
+import { rightsIn, rightsRoute } from './rights.ts'
 import { pageRoutes } from './routes.ts'
+import { saveRoute } from './save.ts'
+import { type ConsoleService, serviceOf } from './service.ts'
 
-/** The service behind `db.plugin('console')`. */
-export interface ConsoleService {
-  /** URL of the page, such as `http://127.0.0.1:4000/console`; undefined with `plugins.http.listen: false`. */
-  readonly url: string | undefined
-}
+export type { ConsoleService } from './service.ts'
 
 /** The plugin. `plugins.console` turns it on by its name; applications need not import it. */
 export const consolePlugin = definePlugin({
@@ -19,6 +19,8 @@ export const consolePlugin = definePlugin({
   version: '1.0.0',
   apiVersion: 1,
   enables: ['http', 'event-stream'],
+  after: ['auth'],
+  operations: { 'console.keys': listNames },
   setup(ctx: Context): ConsoleService {
     const http = ctx.plugin('http')
     const history = new CallHistory(ctx.clock)
@@ -27,12 +29,9 @@ export const consolePlugin = definePlugin({
       catchUp()
       return { atMs: ctx.clock.wallMs(), calls: history.samples(), disk: diskOf(ctx) }
     })
-    for (const route of pageRoutes) ctx.routes.add(route)
-    return Object.freeze({
-      get url() {
-        return http.url && `${http.url}/console`
-      },
-    })
+    const rightsOf = rightsIn(ctx)
+    for (const route of [...pageRoutes, rightsRoute(rightsOf), saveRoute]) ctx.routes.add(route)
+    return serviceOf(http, rightsOf)
   },
 })
 

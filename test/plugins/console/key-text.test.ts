@@ -48,6 +48,14 @@ test('keys are ordered by their bytes', () => {
 
 test('keys with invisible characters are quoted', () => {
   assert.deepEqual(['a b', 'a ', 'a\nb', 'a\u202eb'].map(labelOf), ['a b', '"a "', '"a\\nb"', '"a\\u202eb"'])
+  for (const key of ['ä/日本:😀', 'a"b\\']) assert.equal(labelOf(key), key)
+  const hidden = Array.from(
+    '\u200b\u200d\u2060\ufeff\u00ad\u00a0\u200e\u2066\u2028\u0085\u3164\ufe0f\u2800\u{e0041}',
+  )
+  for (const key of [' a', 'a  b', '"a "', ...hidden.map((character) => `a${character}b`)]) {
+    assert.match(labelOf(key), /^"[ -~]+"$/)
+    assert.equal(JSON.parse(labelOf(key)), key)
+  }
 })
 
 test('a diff has exactly the lines that turn one value into the other', () => {

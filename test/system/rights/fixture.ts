@@ -67,6 +67,7 @@ export const configWith = (place = new MemoryPlace(), more: Config['plugins'] = 
       ...Object.fromEntries(pluginsWithOperations.map((name) => [name, true])),
       auth: { embedded: 'trusted' },
       backup: { place: () => place },
+      http: { listen: false },
       ...more,
     },
   }) satisfies Config

@@ -22,7 +22,7 @@ const AUTH = { auth: { embedded: 'trusted' } } as const
 
 /** Revisions, which count the writes to all keys; clocks, random ids, and the resources of the node. */
 const OF_NODE =
-  /^(?:revision|createRevision|clusterTime|wallTime|time|wallMs|ttl|id|node|leader|clusterId|incarnation|memory|audit-log|backup|\w*Index|index)$/
+  /^(?:revision|createRevision|clusterTime|wallTime|time|wallMs|ttl|id|node|leader|clusterId|incarnation|memory|audit-log|backup|console|\w*Index|index)$/
 
 function comparable(name: string, result: unknown): string {
   const isStatus = /status|members/.test(name)

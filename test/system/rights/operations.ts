@@ -104,6 +104,8 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   revert: { needs: on('read', 'write'), args: ({ revision }) => [{ key: KEY, revision }] },
   compactHistory: { ...admin({}), scope: 'log' },
 
+  'console.keys': [example(on('read'), {}), example(on('read'), { search: '1' })],
+
   'limits.take': example(ON_LIMIT, { key: 'app/login', limit: 100, window: 600 }),
   'limits.reset': example(ON_LIMIT, { key: 'app/login' }),
   'locks.enqueue': example(ON_LOCK, { name: 'app/job', id: 'a' }),

@@ -1,13 +1,16 @@
 /** The form that creates, changes and deletes a key. It follows the stored value until the user edits it. */
 import type { VNode } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
+import type { Rights } from '../../keys-api.ts'
 import { Field, Problem } from '../shared/components.tsx'
 import { confirm, notify } from '../shared/dialogs.tsx'
 import { useAction } from '../shared/hooks.ts'
 import { type Session, session } from '../shared/session.ts'
 import { Difference } from './difference.tsx'
 import { ABSENT, deleteEntry, type Entry, writeEntry } from './entry.ts'
-import { type Format, formatOf, FORMATS, guessFormat, jsonOf, labelOf, textOf } from './text.ts'
+import { forbidden, may } from './rights.ts'
+import { Switch } from './switch.tsx'
+import { type Format, formatOf, FORMATS, guessFormat, jsonOf, labelOf, quoted, textOf } from './text.ts'
 
 interface Draft {
   /** The entry at which the edit began. */
@@ -49,26 +52,31 @@ function useDraft(key: string | undefined): [Draft | undefined, (draft: Draft | 
   return [draft, update]
 }
 
+const rowsFor = (text: string): number => Math.max(4, text.split('\n', 18).length)
+
 interface EditorProps {
   readonly name: string
   /** The user is still choosing the name, so `entry` was not read from the store. */
   readonly isNew?: boolean
   readonly entry: Entry
+  readonly rights: Rights
   /** Called after each attempt to write, with the new entry; with undefined after a conflict. */
   readonly onWrite: (entry: Entry | undefined) => void
 }
 
-export function Editor({ name, isNew = false, entry, onWrite }: EditorProps): VNode {
+export function Editor({ name, isNew = false, entry, rights, onWrite }: EditorProps): VNode {
   const [edited, setDraft] = useDraft(isNew ? undefined : name)
   const stored = useMemo(() => draftOf(entry), [entry.revision])
   const draft = edited ?? stored
   const format = draft.format ?? guessFormat(draft.text)
   const edit = (fields: Partial<Draft>): void => setDraft({ ...draft, ...fields })
   const { run, isBusy, error } = useAction()
+  const mayWrite = may(rights, 'write', name)
   const hasTtl = entry.expiresAt !== undefined
   const label = <code>{labelOf(name)}</code>
 
   async function save(base: Entry): Promise<void> {
+    if (!mayWrite) throw forbidden(`write the key ${quoted(name)}`)
     const { text, expiry, seconds } = draft
     const ttl = { keep: 'keep' as const, never: null, after: Number(seconds) }[expiry]
     const written = await writeEntry(name, base, jsonOf(text, format), ttl)
@@ -112,11 +120,36 @@ export function Editor({ name, isNew = false, entry, onWrite }: EditorProps): VN
       await save(draft.base).finally(() => setWriting(false))
     })
   }
+  const deleteButton = entry.revision > 0 && may(rights, 'delete', name) && (
+    <button type="button" class="danger last" aria-disabled={isBusy} onClick={() => run(remove)}>
+      Delete…
+    </button>
+  )
+  // The name of a new key may still become one that the token may write.
+  if (!mayWrite && !isNew) {
+    return (
+      <div class="editor">
+        {entry.revision > 0 && (
+          <Field label="Value">
+            <textarea rows={rowsFor(stored.text)} readOnly value={stored.text} />
+          </Field>
+        )}
+        <Problem error={error} />
+        <div class="toolbar">
+          <span class="muted">The token may not write this key.</span>
+          {deleteButton}
+        </div>
+      </div>
+    )
+  }
   return (
     <form id="editor" class="editor" onSubmit={submit}>
+      {typeof entry.value === 'boolean' && (
+        <Switch name={name} entry={entry} isDisabled={edited !== undefined} onWrite={onWrite} />
+      )}
       <Field label="Value">
         <textarea
-          rows={Math.max(4, draft.text.split('\n', 18).length)}
+          rows={rowsFor(draft.text)}
           spellcheck={false}
           autocapitalize="off"
           readOnly={isWriting}
@@ -185,11 +218,7 @@ export function Editor({ name, isNew = false, entry, onWrite }: EditorProps): VN
         <button type="button" aria-disabled={edited === undefined} onClick={() => setDraft(undefined)}>
           Discard edit
         </button>
-        {entry.revision > 0 && !hasConflict && (
-          <button type="button" class="danger last" aria-disabled={isBusy} onClick={() => run(remove)}>
-            Delete…
-          </button>
-        )}
+        {!hasConflict && deleteButton}
       </div>
     </form>
   )

@@ -1,5 +1,5 @@
 /** Reads and writes one key. Every write is conditional on the revision that the user has seen. */
-import { call, hasCode, type RequestOptions } from '../shared/api.ts'
+import { call, hasCode } from '../shared/api.ts'
 import { duration } from '../shared/format.ts'
 
 export interface Entry {
@@ -13,7 +13,7 @@ export interface Entry {
 
 export const ABSENT: Entry = { value: undefined, revision: 0, expiresAt: undefined }
 
-export const expiryOf = (ttl: number | null | undefined): number | undefined =>
+const expiryOf = (ttl: number | null | undefined): number | undefined =>
   ttl == null ? undefined : Date.now() + ttl * 1000
 
 export const timeLeft = (expiresAt: number): string => duration(Math.max(1000, expiresAt - Date.now()))
@@ -24,27 +24,14 @@ interface Found {
   readonly ttl?: number | null
 }
 
-export async function readEntry(key: string, signal?: AbortSignal): Promise<Entry> {
-  const body = { keys: [key], with_ttl: true }
+/** In the order of the keys. */
+export async function readEntries(keys: readonly string[], signal: AbortSignal): Promise<Entry[]> {
+  const body = { keys, with_ttl: true }
   const found = await call<Record<string, Found>>('POST', 'kv/bulk/get', { body, signal })
-  const { value, revision = 0, ttl } = found[key]!
-  return { value, revision, expiresAt: expiryOf(ttl) }
-}
-
-/** Resolves with the new revision; with undefined if the key does not have `revision`. */
-async function change(
-  method: 'PUT' | 'DELETE',
-  key: string,
-  revision: number,
-  options?: RequestOptions,
-): Promise<number | undefined> {
-  const headers = revision === 0 ? { 'if-none-match': '*' } : { 'if-match': `"${revision}"` }
-  try {
-    return (await call<{ revision: number }>(method, 'kv', { ...options, query: { key }, headers })).revision
-  } catch (error) {
-    if (hasCode(error, 'CONDITION_FAILED')) return undefined
-    throw error
-  }
+  return keys.map((key) => {
+    const { value, revision = 0, ttl } = found[key]!
+    return { value, revision, expiresAt: expiryOf(ttl) }
+  })
 }
 
 /**
@@ -58,19 +45,19 @@ export async function writeEntry(
   json: string,
   ttl: number | null | 'keep',
 ): Promise<Entry | undefined> {
-  const seconds = ttl !== 'keep' ? ttl : base.expiresAt === undefined ? null : await secondsLeft(key)
-  const revision = await change('PUT', key, base.revision, { json: `{"value":${json},"ttl":${seconds}}` })
-  return revision === undefined
-    ? undefined
-    : { value: JSON.parse(json), revision, expiresAt: expiryOf(seconds) }
-}
-
-/** Asks the node, because the browser's clock may have been adjusted since the key was read. */
-async function secondsLeft(key: string): Promise<number> {
-  const { expiresAt = 0 } = await readEntry(key)
-  return Math.max(1, expiresAt - Date.now()) / 1000
+  const fields = JSON.stringify({ key, ifRevision: base.revision, ttl }).slice(1)
+  const saved = await call<Found>('POST', 'console/save', { json: `{"value":${json},${fields}` })
+  if (saved.revision === undefined) return undefined
+  return { value: JSON.parse(json), revision: saved.revision, expiresAt: expiryOf(saved.ttl) }
 }
 
 /** Resolves with false if the key has changed since `base`. */
-export const deleteEntry = async (key: string, base: Entry): Promise<boolean> =>
-  (await change('DELETE', key, base.revision)) !== undefined
+export async function deleteEntry(key: string, base: Entry): Promise<boolean> {
+  try {
+    await call('DELETE', 'kv', { query: { key }, headers: { 'if-match': `"${base.revision}"` } })
+    return true
+  } catch (error) {
+    if (hasCode(error, 'CONDITION_FAILED')) return false
+    throw error
+  }
+}

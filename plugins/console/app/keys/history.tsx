@@ -71,7 +71,8 @@ function Row({ change, previous, actorName, isNewest, target, onRevert }: RowPro
           <Badge>{type ?? 'oldest known value'}</Badge>
         )}{' '}
         <span class="muted">
-          {time !== undefined && <Time at={time} />}{' '}
+          {time !== undefined && <Time at={time} />}
+          {actor !== undefined && ' '}
           {actor !== undefined && (
             <span class="actor" title={actor}>
               by {actorName ?? actor}
@@ -98,10 +99,11 @@ function undoTarget([newest, previous]: readonly Change[], entry: Entry): Change
 interface HistoryProps {
   readonly name: string
   readonly entry: Entry
+  readonly mayRevert: boolean
   readonly onRevert: () => void
 }
 
-export function History({ name, entry, onRevert }: HistoryProps): VNode {
+export function History({ name, entry, mayRevert, onRevert }: HistoryProps): VNode {
   const wanted = useRef(STEP)
   const history = usePaced((signal) => loadHistory(name, wanted.current, signal), [name])
   useEffect(() => history.refresh(), [entry.revision])
@@ -144,7 +146,7 @@ export function History({ name, entry, onRevert }: HistoryProps): VNode {
                 previous={changes[at + 1]}
                 actorName={names?.get(change.actor ?? '')}
                 isNewest={at === 0}
-                target={at === 0 ? undoTarget(changes, entry) : change}
+                target={!mayRevert ? undefined : at === 0 ? undoTarget(changes, entry) : change}
                 onRevert={(target) => run(() => revert(target))}
               />
             ))}

@@ -1,105 +1,83 @@
-/** The keys with a prefix, a page at a time. */
+/** The folders and keys directly below a prefix, page by page, and the way back up. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
-import { envelope } from '../shared/api.ts'
-import { type Column, Empty, Show, Table } from '../shared/components.tsx'
+import { folderEnd, type NameList } from '../../keys-api.ts'
+import { call } from '../shared/api.ts'
+import { Empty, Show } from '../shared/components.tsx'
 import { Pager } from '../shared/pager.tsx'
 import { href } from '../shared/route.ts'
-import { expiryOf, timeLeft } from './entry.ts'
-import { type Feed, useLive } from './live.ts'
-import { compareKeys, labelOf } from './text.ts'
+import { useLive } from './live.ts'
+import { may } from './rights.ts'
+import { type ListProps, loadPreviews, PAGE_ITEMS, type Previews, Rows } from './rows.tsx'
+import { compareKeys, labelOf, quoted } from './text.ts'
 
-const PAGE_KEYS = 25
-const PREVIEW_LENGTH = 200
-
-interface Row {
-  readonly key: string
-  readonly preview: string
-  readonly expiresAt: number | undefined
+/** The folders that the prefix lies in, beginning with `''`. */
+function foldersOf(prefix: string): string[] {
+  const folders: string[] = []
+  for (let end: number | undefined = 0; end !== undefined; end = folderEnd(prefix, end))
+    folders.push(prefix.slice(0, end))
+  return folders
 }
 
-/** Where a page begins: the cursor of the API, and the key before the page. */
-interface Start {
-  readonly cursor: string
-  readonly after: string
+export function Path({ prefix, search }: { readonly prefix: string; readonly search: string }): VNode {
+  const folders = foldersOf(prefix)
+  return (
+    <div class="path" role="navigation" aria-label="Folders">
+      {folders.map((folder, at) => (
+        <a
+          class={at === 0 ? undefined : 'mono'}
+          href={href('keys', { prefix: folder || undefined, search: search || undefined })}
+          aria-current={folder === prefix ? 'location' : undefined}
+        >
+          {at === 0 ? 'All keys' : labelOf(folder.slice(folders[at - 1]!.length))}
+        </a>
+      ))}
+    </div>
+  )
 }
 
-interface Page {
-  readonly rows: readonly Row[]
-  readonly next: Start | undefined
+async function loadPage(
+  prefix: string,
+  after: string | undefined,
+  signal: AbortSignal,
+): Promise<NameList & { readonly previews: Previews }> {
+  const query = { prefix, after, limit: PAGE_ITEMS }
+  const list = await call<NameList>('GET', 'console/keys', { query, signal })
+  return { ...list, previews: await loadPreviews(list.items, signal) }
 }
 
-interface Listing {
-  readonly data: Readonly<Record<string, { readonly value: unknown; readonly ttl: number | null }>>
-  readonly page: { readonly next_cursor: string | null }
-}
-
-async function loadPage(prefix: string, cursor: string | undefined, signal: AbortSignal): Promise<Page> {
-  const query = { prefix, cursor, limit: PAGE_KEYS, with_ttl: true }
-  const { data, page } = await envelope<Listing>('GET', 'kv', { query, signal })
-  const rows = Object.entries(data)
-    .map(([key, { value, ttl }]) => ({
-      key,
-      preview: JSON.stringify(value).slice(0, PREVIEW_LENGTH),
-      expiresAt: expiryOf(ttl),
-    }))
-    // A JavaScript object puts numeric names first.
-    .sort((a, b) => compareKeys(a.key, b.key))
-  return {
-    rows,
-    next: page.next_cursor === null ? undefined : { cursor: page.next_cursor, after: rows.at(-1)!.key },
-  }
-}
-
-export function KeyList({
-  feed,
-  prefix,
-  open,
-}: {
-  readonly feed: Feed
-  readonly prefix: string
-  readonly open: string | undefined
-}): VNode {
-  const [starts, setStarts] = useState<readonly Start[]>([])
-  const { cursor, after = '' } = starts.at(-1) ?? {}
+export function KeyList({ feed, rights, prefix }: ListProps): VNode {
+  const [starts, setStarts] = useState<readonly string[]>([])
+  const after = starts.at(-1)
   const page = useLive(
     feed,
-    (signal) => loadPage(prefix, cursor, signal),
+    (signal) => loadPage(prefix, after, signal),
     (key, { next }) =>
-      compareKeys(key, after) > 0 && (next === undefined || compareKeys(key, next.after) <= 0),
-    [prefix, cursor],
+      compareKeys(key, after ?? '') > 0 &&
+      (next === null || compareKeys(key, next) <= 0 || key.startsWith(next)),
+    [prefix, after, rights.read.join()],
   )
-  const columns: readonly Column<Row>[] = [
-    {
-      title: 'Key',
-      kind: 'wide',
-      cell: ({ key }) => (
-        <a class="mono" href={href('keys', { prefix: prefix || undefined, key })} aria-current={key === open}>
-          {labelOf(key)}
-        </a>
-      ),
-    },
-    { title: 'Value', kind: 'wide', cell: ({ preview }) => <code class="preview muted">{preview}</code> },
-    { title: 'TTL', kind: 'number', cell: ({ expiresAt }) => expiresAt && timeLeft(expiresAt) },
-  ]
+  const folder = foldersOf(prefix).at(-1)!
+  const label = (name: string): string => labelOf(name.slice(folder.length) || name)
   // A deleted key is in no list, so its name is the only way to its history.
-  const mayBeDeleted = /[^/]$/.test(prefix) && !cursor && page.data && page.data.rows[0]?.key !== prefix
-  const none = `No ${cursor ? 'further ' : ''}keys${prefix && ` begin with ${JSON.stringify(prefix)}`}.`
+  const mayBeDeleted = /[^/]$/.test(prefix) && !after && page.data && page.data.items[0]?.name !== prefix
+  const isFolder = folder === prefix && page.data?.items.length !== 0
+  const none = `No ${after ? 'further ' : ''}keys${prefix && ` begin with ${quoted(prefix)}`}.`
   return (
     <>
       <Show of={page} what="keys">
-        {({ rows }) =>
-          rows.length === 0 ? (
+        {({ items, previews }) =>
+          items.length === 0 ? (
             <Empty>{none}</Empty>
           ) : (
-            <Table label="Keys" columns={columns} rows={rows} rowKey={({ key }) => key} />
+            <Rows items={items} previews={previews} rights={rights} label={label} onWrite={page.reload} />
           )
         }
       </Show>
-      {mayBeDeleted && (
+      {mayBeDeleted && !isFolder && may(rights, 'read', prefix) && (
         <a href={href('keys', { prefix, key: prefix })}>History of the key {labelOf(prefix)}</a>
       )}
-      <Pager starts={starts} next={page.data?.next} onChange={setStarts} />
+      <Pager starts={starts} next={page.data?.next ?? undefined} onChange={setStarts} />
     </>
   )
 }

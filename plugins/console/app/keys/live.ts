@@ -65,8 +65,10 @@ export type Feed = Set<(keys?: readonly string[]) => void>
  * Follows the keys with a prefix and the open key in one watch, because a browser has only six connections to a host.
  * Without a watch, it reports each move of the store's revision: a token may list a prefix of which it can read only a
  * part, but not watch it.
+ *
+ * @param mayWatch whether the token may read the key, and all keys with the prefix.
  */
-export function useFeed(prefix: string, key: string | undefined): Feed {
+export function useFeed(prefix: string, key: string | undefined, mayWatch: boolean): Feed {
   const feed = useMemo<Feed>(() => new Set(), [])
   const report = (keys?: readonly string[]): void => feed.forEach((listener) => listener(keys))
   const rate = useMemo(() => ({ since: 0, changes: 0 }), [prefix])
@@ -78,14 +80,15 @@ export function useFeed(prefix: string, key: string | undefined): Feed {
     ],
   }
   const selection = key === undefined || key.startsWith(prefix) ? { prefix } : both
-  const failure = useWatch<Batch>(exceeded === rate ? undefined : selection, ({ changes }, isFirst) => {
+  const isWatching = mayWatch && exceeded !== rate
+  const failure = useWatch<Batch>(isWatching ? selection : undefined, ({ changes }, isFirst) => {
     if (performance.now() - rate.since > 1000) Object.assign(rate, { since: performance.now(), changes: 0 })
     rate.changes += changes.length
     if (rate.changes > MAX_CHANGES_PER_SECOND) setExceeded(rate)
     else report(isFirst ? undefined : changes.map((change) => change.key))
   })
   const revision = useStatus()?.revision
-  const isPolling = failure !== undefined || exceeded === rate
+  const isPolling = failure !== undefined || !isWatching
   useEffect(() => (isPolling ? report() : undefined), [isPolling, revision])
   return feed
 }

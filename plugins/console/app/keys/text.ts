@@ -35,14 +35,18 @@ export function jsonOf(text: string, format: Format): string {
   }
 }
 
-const INVISIBLE = /[\p{Cc}\p{Bidi_Control}]|^\s|\s$/gu
+/** Controls, marks of direction, characters without width, the blank of Braille, and all spaces but the plain one. */
+const INVISIBLE = /(?! )[\p{Cc}\p{Cf}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu
 
-/** Quotes a key that has invisible characters, which would make it look like another key. */
-export function labelOf(key: string): string {
-  if (key.search(INVISIBLE) < 0) return key
-  const escape = (found: string): string => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`
-  return JSON.stringify(key).replace(INVISIBLE, escape)
-}
+const escaped = (found: string): string =>
+  found.replace(/[^]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
+
+/** As a string of JSON, in which every character can be seen. */
+export const quoted = (text: string): string => JSON.stringify(text).replace(INVISIBLE, escaped)
+
+/** Quotes a key that would look like another key: by invisible characters, by its spaces, or by quotes of its own. */
+export const labelOf = (key: string): string =>
+  key.search(INVISIBLE) >= 0 || /^[ "]| $| {2}/.test(key) ? quoted(key) : key
 
 /** The store's order, by bytes of UTF-8, which is the order of code points. */
 export function compareKeys(a: string, b: string): number {

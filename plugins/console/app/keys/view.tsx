@@ -1,26 +1,30 @@
 /** The Keys view: the list, and beside it one key with its history, or the form for a new key. */
 import type { VNode } from 'preact'
-import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { Field, Panel, Show } from '../shared/components.tsx'
+import { useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { grantedWithin, type Rights } from '../../keys-api.ts'
+import { Field, Panel, Problem, Show } from '../shared/components.tsx'
 import { navigate, useRoute } from '../shared/route.ts'
 import { Editor } from './editor.tsx'
-import { ABSENT, type Entry, readEntry, timeLeft } from './entry.ts'
+import { ABSENT, type Entry, readEntries, timeLeft } from './entry.ts'
 import { History } from './history.tsx'
-import { KeyList } from './list.tsx'
+import { KeyList, Path } from './list.tsx'
 import { type Feed, useFeed, useLive } from './live.ts'
-import { labelOf } from './text.ts'
+import { forbidden, may, useRights, writableWithin } from './rights.ts'
+import { SearchResults } from './search.tsx'
+import { labelOf, quoted } from './text.ts'
 
 const TYPING_MS = 200
 
 interface DetailProps {
   readonly name: string
+  readonly rights: Rights
   readonly close: VNode
 }
 
-function OpenKey({ name, close, feed }: DetailProps & { readonly feed: Feed }): VNode {
+function OpenKey({ name, rights, close, feed }: DetailProps & { readonly feed: Feed }): VNode {
   const loaded = useLive(
     feed,
-    (signal) => readEntry(name, signal),
+    async (signal) => (await readEntries([name], signal))[0]!,
     (key) => key === name,
     [name],
   )
@@ -42,18 +46,21 @@ function OpenKey({ name, close, feed }: DetailProps & { readonly feed: Feed }): 
                 {shown.revision === 0 ? 'This key does not exist.' : `Revision ${shown.revision}`}
                 {shown.expiresAt !== undefined && `, expires in ${timeLeft(shown.expiresAt)}`}
               </p>
-              <Editor name={name} entry={shown} onWrite={onWrite} />
+              <Editor name={name} entry={shown} rights={rights} onWrite={onWrite} />
             </>
           )}
         </Show>
       </Panel>
-      {entry && <History name={name} entry={entry} onRevert={onWrite} />}
+      {entry && (
+        <History name={name} entry={entry} mayRevert={may(rights, 'write', name)} onRevert={onWrite} />
+      )}
     </>
   )
 }
 
 function NewKey({
   name: start,
+  rights,
   close,
   onCreate,
 }: DetailProps & { readonly onCreate: (key: string) => void }): VNode {
@@ -71,26 +78,69 @@ function NewKey({
           onInput={({ currentTarget }) => setName(currentTarget.value)}
         />
       </Field>
-      <Editor name={name} isNew entry={ABSENT} onWrite={(entry) => entry && onCreate(name)} />
+      {labelOf(name) !== name && (
+        <p class="notice warn">
+          The exact name is <code>{labelOf(name)}</code>.
+        </p>
+      )}
+      <Editor name={name} isNew entry={ABSENT} rights={rights} onWrite={(entry) => entry && onCreate(name)} />
     </Panel>
   )
 }
 
-export function KeysView(): VNode {
-  const { params } = useRoute()
-  const { prefix = '', key } = params
-  const isNew = key === undefined && params['new'] !== undefined
-  const feed = useFeed(prefix, key)
-  const go = (more: object = {}, replace = false): void =>
-    navigate('keys', { prefix: prefix || undefined, ...more }, { replace })
+interface FilterProps {
+  readonly label: string
+  readonly param: 'prefix' | 'search'
+  readonly placeholder: string
+  /** Called for Enter while the text is already in the URL. */
+  readonly onRepeat?: () => void
+}
 
-  const [typed, setTyped] = useState(prefix)
-  useLayoutEffect(() => setTyped(prefix), [prefix])
-  useEffect(() => {
-    const search = (): void => navigate('keys', { ...params, prefix: typed || undefined }, { replace: true })
-    const timer = typed === prefix ? undefined : setTimeout(search, TYPING_MS)
+/** A field for a parameter of the URL, which follows when the user pauses or presses Enter. */
+function Filter({ label, param, placeholder, onRepeat }: FilterProps): VNode {
+  const { params } = useRoute()
+  const current = params[param] ?? ''
+  const [typed, setTyped] = useState(current)
+  const apply = (): void => navigate('keys', { ...params, [param]: typed || undefined }, { replace: true })
+  useLayoutEffect(() => setTyped(current), [current])
+  useLayoutEffect(() => {
+    const timer = typed === current ? undefined : setTimeout(apply, TYPING_MS)
     return () => clearTimeout(timer)
   }, [typed, params])
+  return (
+    <Field label={label}>
+      <input
+        type="search"
+        class="mono"
+        spellcheck={false}
+        autocapitalize="off"
+        placeholder={placeholder}
+        value={typed}
+        onInput={({ currentTarget }) => setTyped(currentTarget.value)}
+        onKeyDown={({ key }) => key === 'Enter' && (typed === current ? onRepeat?.() : apply())}
+      />
+    </Field>
+  )
+}
+
+export function KeysView(): VNode {
+  return (
+    <Show of={useRights()} what="keys">
+      {(rights) => <Keys rights={rights} />}
+    </Show>
+  )
+}
+
+function Keys({ rights }: { readonly rights: Rights }): VNode {
+  const { params } = useRoute()
+  const { prefix = '', search = '', key } = params
+  const [writable] = writableWithin(rights, prefix)
+  const isNew = key === undefined && params['new'] !== undefined && writable !== undefined
+  const mayOpen = key === undefined || may(rights, 'read', key)
+  const feed = useFeed(prefix, key, mayOpen && may(rights, 'read', prefix))
+  const [searches, setSearches] = useState(0)
+  const go = (more: object = {}, replace = false): void =>
+    navigate('keys', { prefix: prefix || undefined, search: search || undefined, ...more }, { replace })
 
   // The focus moves to what was opened, and back to where it was when that is closed.
   const detail = useRef<HTMLDivElement>(null)
@@ -101,28 +151,47 @@ export function KeysView(): VNode {
     ;(detail.current.querySelector<HTMLElement>('[form=editor]') ?? detail.current).focus()
   }, [key, isNew])
 
+  const list = { feed, rights, prefix }
   const close = <button onClick={() => go()}>Close</button>
   return (
     <div class="keys columns">
-      <Panel title="Keys" actions={<button onClick={() => go({ new: true })}>New key</button>}>
-        <Field label="Prefix">
-          <input
-            type="search"
-            class="mono"
-            spellcheck={false}
-            autocapitalize="off"
-            value={typed}
-            onInput={({ currentTarget }) => setTyped(currentTarget.value)}
+      <Panel
+        title="Keys"
+        actions={writable !== undefined && <button onClick={() => go({ new: true })}>New key</button>}
+      >
+        <div class="toolbar">
+          <Filter
+            label="Search"
+            param="search"
+            placeholder="part of a name"
+            onRepeat={() => setSearches(searches + 1)}
           />
-        </Field>
-        <KeyList key={prefix} feed={feed} prefix={prefix} open={key} />
+          <Filter label="Prefix" param="prefix" placeholder="all keys" />
+        </div>
+        <Path prefix={prefix} search={search} />
+        {grantedWithin(rights.read, prefix).length === 0 ? (
+          <Problem error={forbidden(prefix === '' ? 'read any key' : `read keys below ${quoted(prefix)}`)} />
+        ) : search === '' ? (
+          <KeyList key={prefix} {...list} />
+        ) : (
+          <SearchResults key={JSON.stringify([prefix, search, searches])} {...list} search={search} />
+        )}
       </Panel>
       {(key !== undefined || isNew) && (
         <div class="detail stack" tabIndex={-1} ref={detail}>
           {key === undefined ? (
-            <NewKey name={prefix} close={close} onCreate={(created) => go({ key: created }, true)} />
+            <NewKey
+              name={writable!}
+              rights={rights}
+              close={close}
+              onCreate={(created) => go({ key: created }, true)}
+            />
+          ) : mayOpen ? (
+            <OpenKey key={key} feed={feed} name={key} rights={rights} close={close} />
           ) : (
-            <OpenKey key={key} feed={feed} name={key} close={close} />
+            <Panel title={labelOf(key)} actions={close}>
+              <Problem error={forbidden(`read the key ${quoted(key)}`)} />
+            </Panel>
           )}
         </div>
       )}

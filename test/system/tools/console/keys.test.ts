@@ -32,7 +32,10 @@ async function openKey(page: Page, key: string): Promise<void> {
 }
 
 test('the Keys view', async (t) => {
-  const [{ db, url, token }, open] = await Promise.all([consoleCluster(t), consoleBrowser(t)])
+  const [{ db, url, token }, open] = await Promise.all([
+    consoleCluster(t, { plugins: { 'audit-log': true } }),
+    consoleBrowser(t),
+  ])
   const proxied = await belowPath(t, url)
   const stores = (key: string, text: string): Promise<unknown> =>
     until(`${key} is ${text}`, async () => JSON.stringify(await db.get(key)) === text)
@@ -48,7 +51,7 @@ test('the Keys view', async (t) => {
     await shows(page.getByRole('main'), 'No keys begin with "nothing/".')
     await typeInto(page.getByLabel('Prefix'), 'flags/')
     await page.waitForURL(/prefix=flags/)
-    await shows(keysOf(page), /^flags\/banner flags\/checkout$/)
+    await shows(keysOf(page), /^banner checkout$/)
 
     await press(button(page, 'New key'))
     await typeInto(page.getByRole('textbox', { name: 'Key', exact: true }), key)
@@ -57,13 +60,13 @@ test('the Keys view', async (t) => {
     await shows(page.getByRole('alert'), 'exists already')
     await typeInto(page.getByRole('textbox', { name: 'Key', exact: true }), 'flags/dark')
     await press(button(page, 'Create'))
-    await shows(keysOf(page), 'flags/dark')
+    await shows(keysOf(page), 'dark')
     assert.equal(await db.get('flags/dark'), false)
     await db.delete('flags/dark')
     await shows(keysOf(page), /checkout$/)
     await shows(page.getByRole('main'), 'This key does not exist.')
 
-    await press(keysOf(page).filter({ hasText: key }))
+    await press(keysOf(page).filter({ hasText: 'checkout' }))
     await holds(page, JSON.stringify(flag, null, 2))
     await deploy.put(key, { ...flag, percent: 25 })
     await holds(page, JSON.stringify({ ...flag, percent: 25 }, null, 2))
@@ -186,7 +189,7 @@ test('the Keys view', async (t) => {
         map: new Map([[1, new Set([-0])]]),
         like: { $date: 1 },
       },
-      bytes: [word, new Uint8Array([0, 255])],
+      bytes: [word, new Uint8Array([0, 255]), { nested: Buffer.of(1) }],
       json: `{"${word}": 1}`,
       crlf: `${word}\r\nb\r\n`,
       mixed: `${word}\r\nb\n\0`,
@@ -211,6 +214,24 @@ test('the Keys view', async (t) => {
     assert.equal(await db.ttl('types/json'), null)
   })
 
+  await t.test('a Buffer stays a Buffer through an edit and a revert', async () => {
+    for (const [key, valueWith] of [
+      ['types/buffer', (text: string) => Buffer.from(text)],
+      ['types/nested', (text: string) => ({ list: [Buffer.from(text), Uint8Array.of(1)] })],
+    ] as const) {
+      const { revision } = await db.put(key, valueWith('old'))
+      await openKey(page, key)
+      await valueOf(page).fill((await valueOf(page).inputValue()).replace(btoa('old'), btoa('new')))
+      await button(page, 'Save').click()
+      await until(`${key} is saved`, async () => (await db.getEntry(key))!.revision > revision)
+      assert.deepEqual(await db.get(key), valueWith('new'))
+      await button(page, 'Undo this change…').click()
+      await answer(page, 'Revert')
+      await stores(key, JSON.stringify(valueWith('old')))
+      assert.deepEqual(await db.get(key), valueWith('old'))
+    }
+  })
+
   await t.test('an invalid value is refused, and the edit survives a look at another key', async () => {
     await openKey(page, 'invalid')
     for (const [text, message] of [
@@ -233,7 +254,7 @@ test('the Keys view', async (t) => {
 
   await t.test('unusual keys can be edited, and markup stays text', async () => {
     const markup = '<img src=x onerror=alert(1)>'
-    const keys = ['%2F +&#?', '..', '10', '9', markup, '__proto__', 'a//b']
+    const keys = ['%2F +&#?', '..', '10', '9', markup, '__proto__', 'a\\b']
     await db.putMany(keys.map((key) => ({ key, value: markup })))
     await page.getByLabel('Prefix').fill('')
     await shows(keysOf(page), keys.join(' '))
@@ -264,33 +285,141 @@ test('the Keys view', async (t) => {
     await shows(page.getByRole('main'), 'No keys begin with')
     for (let from = 0; from < 2000; from += 500)
       await db.putMany(Array.from({ length: 500 }, (_, at) => ({ key: user(from + at), value: { at } })))
-    await shows(keysOf(page), /^users\/0000 .* users\/0024$/)
+    await shows(keysOf(page), /^0000 .* 0024$/)
     await db.delete(user(0))
-    await shows(keysOf(page), /^users\/0001 .* users\/0025$/)
+    await shows(keysOf(page), /^0001 .* 0025$/)
     await button(page, 'Next').click()
-    await shows(keysOf(page), /^users\/0026 .* users\/0050$/)
+    await shows(keysOf(page), /^0026 .* 0050$/)
     await db.delete(user(50))
-    await shows(keysOf(page), /users\/0049 users\/0051$/)
+    await shows(keysOf(page), /0049 0051$/)
     await checkAppearance(page, 'keys-list')
     await button(page, 'Previous').click()
-    await shows(keysOf(page), /^users\/0001 /)
+    await shows(keysOf(page), /^0001 /)
   })
 
-  await t.test('a narrow token finds only its keys, and sees them change', async (sub) => {
-    await db.putMany(['shared/a', 'secret/a', 'team/a'].map((key) => ({ key, value: 1 })))
-    const grants = ['shared/', 'team/'].map((prefix) => ({ prefix, permissions: ['read'] as const }))
-    const narrow = await open(sub, { url, token: await token({ name: 'narrow', grants }), view: 'keys' })
-    await shows(keysOf(narrow), /^shared\/a team\/a$/)
-    await db.putMany(['secret/b', 'team/b'].map((key) => ({ key, value: 1 })))
-    await shows(keysOf(narrow), /^shared\/a team\/a team\/b$/)
-    await keysOf(narrow).first().click()
-    await shows(historyOf(narrow), 'Revision')
-    await button(narrow, 'Save').click()
-    await shows(narrow.getByRole('alert'), 'Forbidden. The token may not write the key "shared/a".')
-    await narrow.evaluate('location.hash = "#/keys?prefix=secret/&key=secret/a"')
+  const flag = 'tenants/t512/flags/new-checkout'
+  const search = page.getByLabel('Search')
+  const folders = page.getByRole('navigation', { name: 'Folders' }).getByRole('link')
+
+  await t.test('folders lead down and up, and invisible characters are shown', async () => {
+    await db.put(flag, false, { ttl: 3600 })
+    const others = ['session:1', 'plan', 'plan ', 'plan\u200b', 'flags//odd']
+    await db.putMany(others.map((name) => ({ key: `tenants/t512/${name}`, value: 'gold' })))
+    await folders.first().click()
+    await press(keysOf(page).filter({ hasText: 'tenants/' }))
+    await press(keysOf(page).filter({ hasText: 't512/' }))
+    await shows(keysOf(page), /^flags\/ plan "plan " "plan\\u200b" session:$/)
+    await keysOf(page).filter({ hasText: 'u200b' }).click()
+    await shows(page.getByRole('heading'), '"tenants/t512/plan\\u200b"')
+    await holds(page, 'gold')
+    await button(page, 'Close').click()
+    await checkAppearance(page, 'keys-folders')
+    await keysOf(page).filter({ hasText: 'session:' }).click()
+    await shows(folders, /^All keys tenants\/ t512\/ session:$/)
+    await shows(keysOf(page), /^1$/)
+    await press(folders.filter({ hasText: 'tenants/' }))
+    await shows(keysOf(page), /^t512\/$/)
+    await db.put('tenants/t7/flags/Checkout-v2', true)
+    await shows(keysOf(page), /^t512\/ t7\/$/)
+    await folders.first().click()
+    await shows(folders, /^All keys$/)
+  })
+
+  await t.test('a search has pages, and can be stopped and continued', async () => {
+    await search.fill('ERS/00')
+    await shows(keysOf(page), /^users\/0001 .* users\/0025$/)
+    await button(page, 'Next').click()
+    await shows(keysOf(page), /^users\/0026 .* users\/0051$/)
+
+    // The first step ends early, as in a large store, and the second gets no answer.
+    const steps: (string | null)[] = []
+    await page.route(/console\/keys.*search=1999/, async (route) => {
+      const step = steps.push(new URL(route.request().url()).searchParams.get('after'))
+      if (step !== 2) await route.continue(step === 1 ? { url: `${route.request().url()}&examine=100` } : {})
+    })
+    await search.fill('1999')
+    await shows(page.getByRole('status'), 'Searching: 100 keys so far')
+    await until('the second step is requested', () => steps.length === 2)
+    await Promise.all([
+      page.waitForEvent('requestfailed', (request) => request.url().includes('search=1999')),
+      button(page, 'Stop').click(),
+    ])
+    await shows(page.getByRole('status'), 'Stopped after 100 keys.')
+    await button(page, 'Continue').click()
+    await shows(keysOf(page), /^users\/1999$/)
+    assert.deepEqual(steps, [null, steps[1], steps[1]])
+    await page.unrouteAll()
+    await search.fill('no such name')
+    await shows(page.getByRole('status'), 'No keys contain "no such name".')
+  })
+
+  await t.test('a switch changes a boolean, keeps its TTL, and overwrites no other change', async () => {
+    const switchIn = (region: string): Locator =>
+      page.getByRole('region', { name: region, exact: true }).getByRole('switch', { name: flag })
+    const isReady = (region: string, checked: boolean): Promise<void> =>
+      switchIn(region)
+        .and(page.getByRole('switch', { checked, disabled: false }))
+        .waitFor()
+    await search.fill('checkout')
+    await shows(keysOf(page), `flags/checkout ${flag} tenants/t7/flags/Checkout-v2`)
+    await press(switchIn('Keys'))
+    await stores(flag, 'true')
+    await keysOf(page).filter({ hasText: flag }).click()
+    await isReady(flag, true)
+    await shows(historyOf(page), 'false true')
+    await checkAppearance(page, 'keys-search')
+    await switchIn(flag).click()
+    await isReady('Keys', false)
+    await isReady(flag, false)
+    const { value, ttl } = (await db.getEntry(flag))!
+    assert.ok(value === false && ttl! > 3000 && ttl! < 3600, `${ttl} s`)
+
+    await page.route(/console\/save/, (route) => db.put(flag, false).then(() => route.continue()), {
+      times: 1,
+    })
+    await switchIn(flag).click()
+    await shows(page.locator('.toast'), 'has changed meanwhile, and was not switched')
+    assert.equal(await db.get(flag), false)
+  })
+
+  await t.test('a narrow token finds only its keys, and is offered only what it may do', async (sub) => {
+    for (const value of [false, true])
+      await db.putMany(['shared/on', 'secret/on', 'team/on'].map((key) => ({ key, value })))
+    const grants = [
+      { prefix: 'shared/', permissions: ['read'] },
+      { prefix: 'team/', permissions: ['read', 'write'] },
+    ] as const
+    const { id, token: secret } = await db.tokens.create({ name: 'narrow', grants })
+    const narrow = await open(sub, { url, token: secret, view: 'keys' })
+    const buttons = narrow.getByRole('main').locator('button')
+    await shows(keysOf(narrow), /^shared\/ team\/$/)
+    await narrow.getByLabel('Search').fill('ON')
+    await shows(keysOf(narrow), /^shared\/on team\/on$/)
+
+    await narrow.evaluate('location.hash = "#/keys?prefix=shared/&key=shared/on"')
+    await shows(keysOf(narrow), /^on$/)
+    await shows(historyOf(narrow), 'false true')
+    await holds(narrow, 'true')
+    await shows(buttons, /^Close$/)
+    await checkAppearance(narrow, 'keys-read-only')
+    await narrow.evaluate('location.hash = "#/keys?prefix=team/&key=team/on"')
+    await shows(buttons, /^New key true Close true Save Discard edit Undo this change…/)
+
+    await narrow.evaluate('location.hash = "#/keys?prefix=secret/&key=secret/on"')
     await shows(
       narrow.getByRole('alert'),
-      /Forbidden.* keys below "secret\/".*Forbidden.* the key "secret\/a"/,
+      /Forbidden.* keys below "secret\/".*Forbidden.* the key "secret\/on"/,
     )
+    await narrow.evaluate('location.hash = "#/keys"')
+    await shows(keysOf(narrow), /^shared\/ team\/$/)
+    await db.deleteMany(['shared/on'])
+    await shows(keysOf(narrow), /^team\/$/)
+
+    // The one refusal that the test causes itself shows that the log would have the others.
+    await assert.rejects(db.get('secret/on', { token: secret }), { code: 'FORBIDDEN' })
+    const refused: string[] = []
+    for await (const { user, result, operation } of db.audit.query({}))
+      if (user === `token:${id}` && result === 'error') refused.push(operation)
+    assert.deepEqual(refused, ['get'])
   })
 })

@@ -1,0 +1,89 @@
+/** The table of folders and keys, for a folder and for the results of a search. */
+import type { ComponentChildren, VNode } from 'preact'
+import type { ListedName, Rights } from '../../keys-api.ts'
+import { ApiError } from '../shared/api.ts'
+import { type Column, Problem, Table } from '../shared/components.tsx'
+import { href, useRoute } from '../shared/route.ts'
+import { type Entry, readEntries, timeLeft } from './entry.ts'
+import type { Feed } from './live.ts'
+import { may } from './rights.ts'
+import { Switch } from './switch.tsx'
+
+export const PAGE_ITEMS = 25
+const PREVIEW_LENGTH = 200
+
+/** What both kinds of list get from the view. */
+export interface ListProps {
+  readonly feed: Feed
+  readonly rights: Rights
+  readonly prefix: string
+}
+
+export interface Previews {
+  readonly byKey: ReadonlyMap<string, Entry & { readonly text: string }>
+  /** Why there are none. */
+  readonly error?: Error
+}
+
+/** The names are worth showing even if a plugin refuses to read one of the values. */
+export async function loadPreviews(items: readonly ListedName[], signal: AbortSignal): Promise<Previews> {
+  const keys = items.flatMap(({ name, isFolder }) => (isFolder ? [] : name))
+  try {
+    const entries = keys.length === 0 ? [] : await readEntries(keys, signal)
+    const previews = entries.map((entry) => ({
+      ...entry,
+      text: entry.revision === 0 ? '' : JSON.stringify(entry.value).slice(0, PREVIEW_LENGTH),
+    }))
+    return { byKey: new Map(previews.map((preview, at) => [keys[at]!, preview])) }
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.isTransient) throw error
+    return { byKey: new Map(), error }
+  }
+}
+
+interface RowsProps {
+  readonly items: readonly ListedName[]
+  /** Undefined while they load. */
+  readonly previews: Previews | undefined
+  readonly rights: Rights
+  readonly label: (name: string) => ComponentChildren
+  readonly onWrite: () => void
+}
+
+export function Rows({ items, previews, rights, label, onWrite }: RowsProps): VNode {
+  const { prefix, search, key: open } = useRoute().params
+  const link = ({ name, isFolder }: ListedName): VNode =>
+    isFolder ? (
+      <a class="mono folder" href={href('keys', { prefix: name })}>
+        {label(name)}
+      </a>
+    ) : (
+      <a class="mono" href={href('keys', { prefix, search, key: name })} aria-current={name === open}>
+        {label(name)}
+      </a>
+    )
+  const value = ({ name, isFolder }: ListedName): ComponentChildren => {
+    if (isFolder) return <span class="unseen">Folder</span>
+    const entry = previews?.byKey.get(name)
+    if (entry === undefined) return undefined
+    if (entry.revision === 0) return <em class="muted">no longer exists</em>
+    if (typeof entry.value === 'boolean' && may(rights, 'write', name))
+      return <Switch name={name} entry={entry} onWrite={onWrite} />
+    return <code class="preview muted">{entry.text}</code>
+  }
+  const ttl = ({ name }: ListedName): ComponentChildren => {
+    const expiresAt = previews?.byKey.get(name)?.expiresAt
+    return expiresAt && timeLeft(expiresAt)
+  }
+  const columns: readonly Column<ListedName>[] = [
+    { title: 'Key', kind: 'wide', cell: link },
+    { title: 'Value', kind: 'wide', cell: value },
+    { title: 'TTL', kind: 'number', cell: ttl },
+  ]
+  return (
+    <>
+      <Problem error={previews?.error} />
+      <Table label="Keys" columns={columns} rows={items} rowKey={({ name }) => name} />
+    </>
+  )
+}

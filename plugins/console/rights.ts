@@ -1,0 +1,36 @@
+/** What the caller may do with which keys: the page offers only that, and a listing begins at those keys. */
+import type { Context, Route } from '../../core/plugin.ts'
+import type { Rights } from './keys-api.ts'
+
+/** Only a hint: the store still authorizes each call, and another plugin may refuse more. */
+export type RightsOf = (token: string | undefined) => Rights
+
+export function rightsIn(ctx: Context): RightsOf {
+  const auth = ctx.plugin('auth', { optional: true })
+  return (token) => {
+    const of = (permission: keyof Rights): readonly string[] =>
+      auth === undefined || token === undefined ? [''] : auth.prefixesOf(token, permission)
+    return { read: of('read'), write: of('write'), delete: of('delete') }
+  }
+}
+
+const prefixes = { type: 'array', items: { type: 'string' } }
+
+export const rightsRoute = (rightsOf: RightsOf): Route => ({
+  method: 'GET',
+  path: '/console/rights',
+  tag: 'Console',
+  permission: 'token',
+  summary: 'The prefixes that this token may read, write and delete',
+  responses: {
+    200: {
+      description: 'The prefixes by permission. The empty one stands for all keys.',
+      schema: {
+        type: 'object',
+        properties: { read: prefixes, write: prefixes, delete: prefixes },
+        required: ['read', 'write', 'delete'],
+      },
+    },
+  },
+  handle: ({ token }) => rightsOf(token),
+})
