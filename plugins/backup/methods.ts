@@ -1,4 +1,5 @@
 /** Types of the operations of `db.backup`. */
+import type { CallOptions } from '../../core/plugin.ts'
 
 /** A backup in the result of `list`. */
 export interface BackupInfo {
@@ -81,18 +82,28 @@ export interface RestoreReport {
   readonly revision: number | null
 }
 
+/** Another directory for one call. */
+interface AtPath {
+  /**
+   * A directory on this machine, relative to the working directory, instead of the destination in the config; `create`
+   * makes it. Only on a node that `open` runs without `shared`: any other store rejects with
+   * `INVALID_ARGUMENT`.
+   */
+  readonly path?: string | undefined
+}
+
 export interface BackupMethods {
   /** Creates a backup: a consistent snapshot of all keys of users and plugins, while writes continue. */
-  create(options?: object): Promise<BackupInfo>
+  create(options?: AtPath & CallOptions): Promise<BackupInfo>
   /** All backups, the newest first. */
-  list(options?: object): Promise<readonly BackupInfo[]>
+  list(options?: AtPath & CallOptions): Promise<readonly BackupInfo[]>
   /** Reads a whole backup and checks it. */
-  verify(options: { readonly name: string }): Promise<BackupReport>
+  verify(options: { readonly name: string } & AtPath & CallOptions): Promise<BackupReport>
   /**
    * Replaces the current keys with those of a backup, on all members at one revision. Changes nothing until the whole
    * file has been read and verified.
    */
-  restore(options: RestoreRequest): Promise<RestoreReport>
+  restore(options: RestoreRequest & AtPath & CallOptions): Promise<RestoreReport>
   /** The bytes of a backup file, to store it elsewhere. */
   download(options: { readonly name: string }): AsyncIterable<Uint8Array>
   /**
@@ -116,9 +127,12 @@ export interface BackupMethods {
    * verification count for the rules, and the newest of them is always kept. With `cluster`, the id of another cluster
    * as in the result of `list`, it deletes old backups of that one instead.
    */
-  cleanup(options?: {
-    readonly keepCount?: number | undefined
-    readonly keepDays?: number | undefined
-    readonly cluster?: string | undefined
-  }): Promise<{ readonly removed: readonly string[] }>
+  cleanup(
+    options?: {
+      readonly keepCount?: number | undefined
+      readonly keepDays?: number | undefined
+      readonly cluster?: string | undefined
+    } & AtPath &
+      CallOptions,
+  ): Promise<{ readonly removed: readonly string[] }>
 }

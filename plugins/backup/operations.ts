@@ -10,6 +10,8 @@ const tag = 'Backups'
 /** The duration grows with the number of keys and of backups, so the limit is a day. */
 const timeoutMs = 86_400_000
 const name = { type: 'string', minLength: 1, description: 'name of a backup, as in the list' } as const
+/** Another process must not choose which files the node reads and writes. */
+const path = { type: 'string', minLength: 1, optional: true, isLocal: true } as const
 export const retention = {
   keepCount: { type: 'integer', minimum: 1, optional: true, description: 'number of newest backups to keep' },
   keepDays: {
@@ -42,55 +44,64 @@ export const operations = {
   'backup.create': operation({
     summary: 'create a backup of the whole cluster',
     timeoutMs,
+    input: { path },
     access: admin,
     effect: 'cluster',
+    target: ['path'],
     verb: false, // see cli/commands.ts
     route: { method: 'POST', path: '/backups', tag },
-    run: ({ service, signal, actor }: Call) => service.unreported.create({ signal, actor }),
+    run: async ({ service: { unreported: backups }, signal, actor }: Call, given) =>
+      backups.create({ signal, actor }, false, await backups.at(given.path, signal)),
   }),
   'backup.list': operation({
     summary: 'list the backups, the newest first',
     timeoutMs,
+    input: { path },
     access: admin,
     effect: 'read',
+    target: ['path'],
     verb: false, // see cli/commands.ts
     route: { path: '/backups', tag },
-    run: ({ service }: Call) => service.list(),
+    run: async ({ service: { unreported: backups }, signal }: Call, given) =>
+      backups.list(await backups.at(given.path, signal)),
   }),
   'backup.verify': operation({
     summary: 'read a whole backup, and check it',
     timeoutMs,
-    input: { name },
+    input: { name, path },
     access: admin,
     effect: 'read',
-    target: ['name'],
+    target: ['name', 'path'],
     verb: false, // see cli/commands.ts
     route: { path: '/backups/:name/verify', tag },
-    run: ({ service }: Call, given) => service.verify(given.name),
+    run: async ({ service: { unreported: backups }, signal }: Call, given) =>
+      backups.verify(given.name, await backups.at(given.path, signal)),
   }),
   'backup.restore': operation({
     summary: 'replace the current keys with those of a backup',
     timeoutMs,
-    input: restoreInput,
+    input: { ...restoreInput, path },
     access: admin,
     effect: 'cluster',
     isAdminChange: true,
     strict: true,
-    target: ['name'],
+    target: ['name', 'path'],
     verb: false, // see cli/commands.ts
     route: { method: 'POST', path: '/backups/:name/restore', tag },
-    run: ({ service, store, signal, actor, token }: Call, request) =>
-      service.unreported.restore(request, store, { signal, actor, token }),
+    run: async ({ service: { unreported: backups }, store, signal, actor, token }: Call, given) =>
+      backups.restore(given, store, { signal, actor, token }, await backups.at(given.path, signal)),
   }),
   'backup.cleanup': operation({
     summary: 'delete old backups, by the rules for retention',
     timeoutMs,
-    input: retention,
+    input: { ...retention, path },
     access: admin,
     effect: 'cluster',
+    target: ['path'],
     verb: false, // see cli/commands.ts
     route: { method: 'POST', path: '/backups/cleanup', tag },
-    run: ({ service, signal }: Call, given) => service.unreported.cleanup(given, signal),
+    run: async ({ service: { unreported: backups }, signal }: Call, given) =>
+      backups.cleanup(given, signal, await backups.at(given.path, signal)),
   }),
   'backup.download': operation({
     summary: 'download the file of a backup',

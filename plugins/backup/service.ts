@@ -10,7 +10,7 @@ import type { BackupInfo, BackupReport, RestoreReport, RestoreRequest } from './
 import type { BackupConfig } from './options.ts'
 import { Outcomes } from './outcomes.ts'
 import { PartUploads } from './parts.ts'
-import type { BackupPlace } from './targets/place.ts'
+import { type BackupPlace, placeAt } from './targets/place.ts'
 import { readBackup } from './format/read-file.ts'
 import { checkRequest, Restorer } from './restorer.ts'
 import { type Retention, isManagedBy, selectOld } from './retention.ts'
@@ -37,12 +37,23 @@ interface Download {
   readonly content: AsyncIterable<Uint8Array>
 }
 
+/** Where a call finds and stores its backups: the storage place of the config, or a directory that the call names. */
+interface Destination {
+  readonly place: BackupPlace
+  readonly catalogue: Catalogue
+  readonly writer: Pick<BackupPlace, 'write'>
+}
+
 export interface Cleaned {
   readonly removed: readonly string[]
 }
 
 /** What `db.plugin('backup')` returns. Its calls are reported as calls of the operations, so the audit log has them. */
-export interface BackupService extends Pick<Backups, 'place' | 'list' | 'verify' | 'create' | 'restore'> {
+export interface BackupService extends Pick<Backups, 'place'> {
+  list(): Promise<BackupInfo[]>
+  verify(name: string): Promise<BackupReport>
+  create(by: Caller): Promise<BackupInfo>
+  restore(request: RestoreRequest, store: Store, by: Caller): Promise<RestoreReport>
   contentOf(name: string, by?: Pick<Caller, 'actor'>): Promise<Download>
   receive(
     name: string,
@@ -85,7 +96,7 @@ export class Backups {
   readonly place: BackupPlace
   readonly #keyring: Keyring
   readonly #journal: WriteJournal
-  readonly #catalogue: Catalogue
+  readonly #configured: Destination
   readonly #restorer: Restorer
   readonly outcomes: Outcomes
   /** Uploads in parts. */
@@ -99,7 +110,8 @@ export class Backups {
     this.place = place
     this.#keyring = new Keyring(config)
     this.#journal = new WriteJournal(ctx, place)
-    this.#catalogue = new Catalogue(place, this.#keyring, ctx.clock)
+    const catalogue = new Catalogue(place, this.#keyring, ctx.clock)
+    this.#configured = { place, catalogue, writer: this.#journal }
     this.#restorer = new Restorer(ctx, this.#keyring)
     this.parts = new PartUploads(ctx, (name, content, isTemporary) =>
       this.receive(name, content, ctx.signal, isTemporary),
@@ -121,18 +133,32 @@ export class Backups {
     if (newest !== undefined) this.outcomes.found(newest)
   }
 
-  async list(): Promise<BackupInfo[]> {
-    return (await this.#catalogue.list()).map(({ info }) => info)
+  /**
+   * The destination for the option `path` of one call; without it, that of the config. The journal is not used for a `path`:
+   * its records prove nothing about another directory.
+   *
+   * @param signal of the call.
+   * @throws `INVALID_ARGUMENT` - the path is not that of a directory.
+   */
+  async at(path: string | undefined, signal: AbortSignal): Promise<Destination> {
+    if (path === undefined) return this.#configured
+    const { clock } = this.#ctx
+    const place = await placeAt(path, { clock, signal })
+    return { place, catalogue: new Catalogue(place, this.#keyring, clock), writer: place }
+  }
+
+  async list({ catalogue } = this.#configured): Promise<BackupInfo[]> {
+    return (await catalogue.list()).map(({ info }) => info)
   }
 
   /**
    * @param isTemporary the backup is kept only for one download, and not in the storage place.
    * @throws `CONFLICT` - another backup is running.
    */
-  async create(caller: Caller, isTemporary = false): Promise<BackupInfo> {
+  async create(caller: Caller, isTemporary = false, to = this.#configured): Promise<BackupInfo> {
     try {
       return await withBackupLock(this.#ctx, caller.signal, (signal) =>
-        this.createLocked({ ...caller, signal }, isTemporary),
+        this.createLocked({ ...caller, signal }, isTemporary, to),
       )
     } catch (error) {
       // The caller gets the error; the log is where an alert sends the operator.
@@ -142,11 +168,11 @@ export class Backups {
   }
 
   /** For callers that already hold the backup lock. */
-  async createLocked(caller: Caller, isTemporary = false): Promise<BackupInfo> {
+  async createLocked(caller: Caller, isTemporary = false, to = this.#configured): Promise<BackupInfo> {
     const { clock, log } = this.#ctx
     try {
-      const made = await this.#write(caller, isTemporary)
-      const place = isTemporary ? 'a file of the caller' : this.place.name
+      const made = await this.#write(caller, isTemporary ? this.temporary : to.writer)
+      const place = isTemporary ? 'a file of the caller' : to.place.name
       this.outcomes.made(clock.wallMs())
       log.info({ name: made.name, keys: made.keys, sizeBytes: made.sizeBytes, place }, 'backup created')
       return made
@@ -156,7 +182,7 @@ export class Backups {
     }
   }
 
-  async #write({ signal, progress }: Caller, isTemporary: boolean): Promise<BackupInfo> {
+  async #write({ signal, progress }: Caller, writer: Destination['writer']): Promise<BackupInfo> {
     const { state, clock, node } = this.#ctx
     const { level } = this.#config
     const { cipher, encryption } = (await this.#keyring.newCipher(await this.#scryptClusterId())) ?? {}
@@ -182,7 +208,7 @@ export class Backups {
     const file = backupFile(header, reading, { level, cipher, progress: report })
     const sizeBytes = await this.spool.with(file, signal, async (path) => {
       const { size } = await stat(path)
-      await (isTemporary ? this.temporary : this.#journal).write(name, path, signal)
+      await writer.write(name, path, signal)
       return size
     })
     return {
@@ -215,14 +241,19 @@ export class Backups {
     return undefined
   }
 
-  async verify(name: string): Promise<BackupReport> {
-    const report = await this.#catalogue.verify(await mustFind(this.place, name))
-    this.outcomes.verified(report.isValid)
+  async verify(name: string, from = this.#configured): Promise<BackupReport> {
+    const report = await from.catalogue.verify(await mustFind(from.place, name))
+    if (from === this.#configured) this.outcomes.verified(report.isValid)
     return report
   }
 
   /** See `Restorer.restore`. */
-  async restore(request: RestoreRequest, store: Store, caller: Caller): Promise<RestoreReport> {
+  async restore(
+    request: RestoreRequest,
+    store: Store,
+    caller: Caller,
+    from = this.#configured,
+  ): Promise<RestoreReport> {
     const { name } = request
     checkRequest(request)
     const restoreFrom = async (file: string): Promise<RestoreReport> => {
@@ -230,7 +261,7 @@ export class Backups {
       const report = await this.#restorer.restore(file, request, store, caller)
       return warnings.length === 0 ? report : { ...report, warnings }
     }
-    const uploaded = this.temporary.take(name)
+    const uploaded = from === this.#configured ? this.temporary.take(name) : undefined
     if (uploaded !== undefined) {
       try {
         return await restoreFrom(uploaded.path)
@@ -238,8 +269,8 @@ export class Backups {
         await uploaded.remove()
       }
     }
-    await mustFind(this.place, name)
-    return this.spool.with(this.place.read(name), caller.signal, restoreFrom)
+    await mustFind(from.place, name)
+    return this.spool.with(from.place.read(name), caller.signal, restoreFrom)
   }
 
   /** Only encryption authenticates a backup: any writer to the place can forge one without it. */
@@ -273,14 +304,19 @@ export class Backups {
     return receive(to, name, content, signal)
   }
 
-  async cleanup(given: CleanupRequest = {}, signal: AbortSignal = this.#ctx.signal): Promise<Cleaned> {
+  async cleanup(
+    given: CleanupRequest = {},
+    signal: AbortSignal = this.#ctx.signal,
+    from = this.#configured,
+  ): Promise<Cleaned> {
+    const { place, catalogue } = from
     const { store, clock, log } = this.#ctx
     const isGiven = given.keepCount !== undefined || given.keepDays !== undefined
     const rules = isGiven ? given : this.#config
-    const all = await this.#catalogue.list()
+    const all = await catalogue.list()
     const clusters = [...new Set(all.flatMap(({ info }) => info.cluster ?? []))]
     if (given.cluster !== undefined && !clusters.includes(given.cluster)) {
-      const text = `cluster: found ${quote(given.cluster)}, expected the id of a cluster with backups in ${this.place.name}: ${clusters.join(', ') || 'there is none'}`
+      const text = `cluster: found ${quote(given.cluster)}, expected the id of a cluster with backups in ${place.name}: ${clusters.join(', ') || 'there is none'}`
       throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'cluster' } })
     }
     const cluster = given.cluster ?? (await store.status()).clusterId
@@ -288,13 +324,13 @@ export class Backups {
     if (others.length > 0) log.info({ clusters: others }, 'retention keeps the backups of other clusters')
     const managed = all.filter((listed) => isManagedBy(cluster, listed))
     const nowMs = clock.wallMs()
-    const { names, reports } = await selectOld(this.#catalogue, managed, rules, { nowMs, signal })
+    const { names, reports } = await selectOld(catalogue, managed, rules, { nowMs, signal })
     const damaged = reports.filter(({ isValid }) => !isValid)
     for (const { name, problem } of damaged) log.warn({ name, problem }, 'a backup is damaged')
-    if (reports.length > 0) this.outcomes.verified(damaged.length === 0)
+    if (reports.length > 0 && from === this.#configured) this.outcomes.verified(damaged.length === 0)
     for (const name of names) {
       signal.throwIfAborted()
-      await this.place.remove(name)
+      await place.remove(name)
     }
     if (names.length > 0) log.info({ removed: names }, 'old backups deleted')
     return { removed: names }

@@ -10,7 +10,7 @@ import type { Access } from '../../api/hook-events.ts'
 import { authorizedStream, type Opened, OperationStream } from './operation-stream.ts'
 import type { CalledStore, PluginCalls } from '../../store/plugin-calls.ts'
 import { type Fields, type Operation, targetIn } from './operation.ts'
-import { checkDefined, checkInput, toleratedFields } from './operation-input.ts'
+import { checkDefined, checkInput, refuseLocalFields, toleratedFields } from './operation-input.ts'
 import { acceptsGuard } from './operation-guard.ts'
 import { OpenStreams, StreamSource } from './open-streams.ts'
 import { type CallSignals, RunningCall, RunningCalls } from './running-calls.ts'
@@ -271,6 +271,7 @@ export class OperationCalls implements PluginCalls {
     if (isReported && operation.target !== undefined) record.target = targetIn(operation.target, fields)
     let input: object
     try {
+      if (store.caller !== 'application') refuseLocalFields(name, operation.input ?? {}, fields)
       input = checkInput(name, operation.input ?? {}, fields)
     } catch (error) {
       record.actor = store.actorOf(name, options)

@@ -195,7 +195,10 @@ function checkInputFields(
     const type = field['type'] as Field['type']
     if (!Object.hasOwn(KEYWORDS, type))
       throw invalid(plugin, `${at}.type`, type, Object.keys(KEYWORDS).join(', '))
-    checkFields(plugin, `${at}.`, field, ['type', 'description', 'optional', ...KEYWORDS[type]])
+    checkFields(plugin, `${at}.`, field, ['type', 'description', 'optional', 'isLocal', ...KEYWORDS[type]])
+    const { isLocal, optional } = field
+    if (isLocal !== undefined && (isLocal !== true || optional !== true))
+      throw invalid(plugin, `${at}.isLocal`, isLocal, 'true, for an optional field')
     const { items } = field
     if (type === 'array' && !(isPlainObject(items) && ITEMS.includes(items['type'])))
       throw invalid(plugin, `${at}.items`, items, `{ type } with one of ${ITEMS.join(', ')}`)

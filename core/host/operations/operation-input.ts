@@ -38,6 +38,20 @@ export function checkInput(
   return input
 }
 
+/** For a call that is not the application's own. @throws `INVALID_ARGUMENT` - it has a field with `isLocal`. */
+export function refuseLocalFields(
+  operation: string,
+  fields: Fields,
+  given: Readonly<Record<string, unknown>>,
+): void {
+  for (const name in given) {
+    if (fields[name]?.isLocal !== true) continue
+    const expected =
+      "none, because only the application in the node's own process may give it, and not with `shared`"
+    throw invalidArgument(name, given[name], expected, { prefix: operation })
+  }
+}
+
 /** The fields of a strict operation's input that may be undefined. Undefined: the operation is not strict. */
 export const toleratedFields = ({ strict }: Pick<Operation, 'strict'>): readonly string[] | undefined =>
   typeof strict === 'object' ? strict.except : strict === true ? [] : undefined

@@ -21,6 +21,11 @@ export type Field = {
   readonly description?: string | undefined
   /** The field may be omitted. */
   readonly optional?: true | undefined
+  /**
+   * Only the application in the node's own process may give the field, such as the path of a file. Calls of clients and
+   * plugins that have it reject with `INVALID_ARGUMENT`, and the route and the verb lack it. Needs `optional`.
+   */
+  readonly isLocal?: true | undefined
 } & (
   | {
       readonly type: 'string'
@@ -388,3 +393,7 @@ export function targetIn(
   const found = target.map((name) => fields[name]).filter((field) => typeof field === 'string')
   return found.length === 0 ? undefined : found.join(' ')
 }
+
+/** The fields that callers in other processes may give. */
+export const remoteFields = (fields: Fields = {}): Fields =>
+  Object.fromEntries(Object.entries(fields).filter(([, field]) => field.isLocal !== true))

@@ -11,7 +11,14 @@ import { AbortError, ConcordError } from '../../errors.ts'
 import type { Registered } from '../operations/operation-calls.ts'
 import { GUARD_IN_BODY, GUARD_IN_QUERY, acceptsGuard } from '../operations/operation-guard.ts'
 import { capitalized, schemaOf, toleratedFields } from '../operations/operation-input.ts'
-import { type Field, type Fields, type Operation, isRequired, kebab } from '../operations/operation.ts'
+import {
+  type Field,
+  type Fields,
+  type Operation,
+  isRequired,
+  kebab,
+  remoteFields,
+} from '../operations/operation.ts'
 import type { OperationStream } from '../operations/operation-stream.ts'
 import { type Route, type RouteCall, type RoutePermission, answer } from './routes.ts'
 import { invalidOption } from '../../store/call-options.ts'
@@ -60,7 +67,9 @@ export const routeOf = ({ plugin, name, operation }: Registered): Route | undefi
  * @param name of the operation, such as `tickets.list`.
  */
 export function operationRoute(plugin: string, name: string, operation: Operation): Route {
-  const { input = {}, summary, access, effect, requestId } = operation
+  const { summary, access, effect, requestId } = operation
+  const input = remoteFields(operation.input)
+  const localFields = Object.keys(operation.input ?? {}).filter((field) => !Object.hasOwn(input, field))
   const route = operation.route === false ? {} : (operation.route ?? {})
   const isFlat = Object.values(input).every(({ type }) => type !== 'array' && type !== 'value')
   const { method = effect === 'read' && isFlat ? 'GET' : 'POST', examples, tag = title(plugin) } = route
@@ -89,6 +98,7 @@ export function operationRoute(plugin: string, name: string, operation: Operatio
     permission: access === 'public' ? 'public' : 'store',
     needs: needsOf(access),
     ...(operation.passes && { isUrgent: true }),
+    ...(localFields.length > 0 && { localFields }),
     ...(inPath.size > 0 && { params: partOf(schema, [...inPath]) }),
     query: {
       ...partOf(schema, inQuery, { ...OF_EVERY_CALL, ...guardInQuery }),

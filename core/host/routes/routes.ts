@@ -107,6 +107,12 @@ export interface Route {
   /** Its calls are accepted beyond the server's limit on requests, as for an operation with `passes`. Default: they are not. */
   readonly isUrgent?: true | undefined
   /**
+   * The fields of its operation with `isLocal`. They are refused also in a query or a body that the route would ignore.
+   *
+   * @internal
+   */
+  readonly localFields?: readonly string[] | undefined
+  /**
    * The plugin's operation that `handle` carries out without a call of the store, such as `tickets.list`: the events of
    * calls, and so metrics and the audit log, report each call of the route under this name. The `target` of the operation is
    * taken from the path. Default: only the store calls of `handle` have events.

@@ -6,7 +6,7 @@ import { secondsIn } from '../../base/hints.ts'
 import { parseJson } from '../../codec/tagged-json.ts'
 import type { CommandArgument, CommandCall, CommandOption, PluginCommand } from './plugin-command.ts'
 import type { AnyDefinition } from '../definition.ts'
-import { type Field, type Operation, isRequired, kebab } from '../operations/operation.ts'
+import { type Field, type Operation, isRequired, kebab, remoteFields } from '../operations/operation.ts'
 import { addPluginMethod, callPlugin } from '../../store/store-methods.ts'
 
 /** All verbs of a plugin, in the order of the help: a command that is named like an operation takes its position. */
@@ -35,8 +35,9 @@ const FLAGS: Readonly<Record<Field['type'], CommandOption['type']>> = {
 }
 
 function verbOf(plugin: string, name: string, operation: Operation): PluginCommand | undefined {
-  const { summary, input = {}, verb = {}, stream = false } = operation
+  const { summary, verb = {}, stream = false } = operation
   if (verb === false) return undefined
+  const input = remoteFields(operation.input)
   const fields = Object.entries(input)
   const first = verb.arguments ?? fields.filter(([, field]) => isRequired(field)).map(([field]) => field)
   const placed = first.map((one, at) =>

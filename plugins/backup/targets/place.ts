@@ -1,6 +1,7 @@
 /** Storage places for backups (a directory, a bucket, or a custom one): their interface, and the choice by the config. */
-import { join } from 'node:path'
-import type { Context } from '../../../core/plugin.ts'
+import { stat } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
+import { type Context, invalidArgument } from '../../../core/plugin.ts'
 import { type Lifetime, withTimeouts } from './timeouts.ts'
 import { directoryPlace } from './directory-place.ts'
 import { type BackupConfig, invalidOption } from '../options.ts'
@@ -59,6 +60,19 @@ export async function placeOf(
   const path = directoryOf(ctx.node, config)
   if (path !== undefined) return withTimeouts(directoryPlace(path, ctx.node.verifyDataDir), ctx)
   throw invalidOption('', 'expected dir, s3 or place, since the node has no directory of its own; found none')
+}
+
+/**
+ * The directory that a call names. It need not exist.
+ *
+ * @throws `INVALID_ARGUMENT` - it is a file, or no path.
+ */
+export async function placeAt(path: string, lifetime: Lifetime): Promise<BackupPlace> {
+  const dir = resolve(path)
+  const found = await stat(dir).catch(() => undefined)
+  if (path.includes('\0') || found?.isDirectory() === false)
+    throw invalidArgument('path', path, 'a directory')
+  return withTimeouts(directoryPlace(dir), lifetime)
 }
 
 /** The directory for the backups; undefined if the config selects another kind of place, or the node has none. */

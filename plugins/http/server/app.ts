@@ -144,6 +144,7 @@ function addRoute(app: FastifyInstance, owner: AppOwner, route: Route, { openStr
   const answer = async (request: FastifyRequest, reply: FastifyReply): Promise<unknown> => {
     if (offersEvents && isForEvents(request) && hasReceivedEnd(request)) return reply.code(204).send()
     if (route.hasStream === true) reply.header('connection', 'close')
+    if (route.localFields !== undefined) refuseLocalFields(request, route.localFields)
     const { params, query } = validator.text(request.params, request.query)
     const body = route.hasStream === true ? undefined : bodyOf(route, request)
     if (!isUint8Array(body)) validator.body(body)
@@ -188,6 +189,23 @@ function addRoute(app: FastifyInstance, owner: AppOwner, route: Route, { openStr
 /** @param caller undefined if the route leaves the check to the store, which monitors its own streams. */
 const whileAuthorized = <T>(caller: Authorization | undefined, source: AsyncIterable<T>): AsyncIterable<T> =>
   caller?.whileAuthorized(source) ?? source
+
+function refuseLocalFields({ query, body }: FastifyRequest, names: readonly string[]): void {
+  const given = [query as object, Object(jsonIn(body)) as object]
+  const name = names.find((one) => given.some((fields) => Object.hasOwn(fields, one)))
+  if (name === undefined) return
+  const text = `${name}: expected none, because only the application in the node's own process may give it`
+  throw new HttpError('INVALID_REQUEST', text)
+}
+
+/** Undefined unless the body is JSON: the route decides whether that is an error. */
+function jsonIn(body: unknown): unknown {
+  try {
+    return isUint8Array(body) ? parseBody(body as Buffer) : undefined
+  } catch {
+    return undefined
+  }
+}
 
 /** Parsed JSON, the bytes of a type that the route accepts, or nothing if the route has no body. */
 function bodyOf(route: Route, { headers, body }: FastifyRequest): unknown {
