@@ -49,8 +49,8 @@ test('stats counts the published changes, and the backlog of a stuck subscriber'
   assert.partialDeepStrictEqual(events.stats(), { backlog: 0, published: 5 })
 
   const stuck = Promise.withResolvers<void>()
-  using _stuck = events.subscribe(() => stuck.promise, { prefix: 'jobs/' })
-  using _idle = events.subscribe(() => undefined, { prefix: 'other/' })
+  events.subscribe(() => stuck.promise, { prefix: 'jobs/' })
+  events.subscribe(() => undefined, { prefix: 'other/' })
   for (let job = 0; job < 50; job++) await db.put(`jobs/${job}`, job)
   await until('all jobs but the first wait', () => events.stats().backlog === 49)
   assert.equal(events.stats().published, 55)
