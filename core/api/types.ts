@@ -320,6 +320,8 @@ export interface MemberState {
   readonly version: string
   /** The newest rules for the log that it supports; absent for members that support at most version 4. */
   readonly maxApplyVersion?: number | undefined
+  /** The names of its plugins that tap `write` or `read`. Absent if its version does not report them. */
+  readonly valuePlugins?: readonly string[] | undefined
   /** `compactHistory` has deleted the member's history up to this revision; 0: never. Absent if its version lacks that call. */
   readonly compactedRevision?: Revision | undefined
   /** Equal on every node at the same index. `hash` is empty for a caller that may not read all keys. */

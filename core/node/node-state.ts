@@ -98,6 +98,8 @@ export interface NodeStart {
   readonly wanted?: SettingValues | undefined
   /** The settings that it requests for slices, as JSON text, by their names. */
   readonly sliceSettings?: ReadonlyMap<string, string> | undefined
+  /** See `MemberState.valuePlugins`. */
+  readonly valuePlugins?: readonly string[] | undefined
   /** Where clients reach the plugins of this node, by their names; more may come while it runs. */
   readonly urls?: ReadonlyMap<string, string> | undefined
   /** Return the data that plugins report to the other members, by their names; more may come while it runs. */
@@ -172,6 +174,8 @@ export interface NodeListener {
   disagreed(values: SettingValues, why: string): void
   /** The same for the settings of a plugin's slice. */
   sliceDisagreed?(plugin: string, why: string): void
+  /** A plugin that every member must run cannot become active. */
+  pluginInactive?(plugin: string, why: string): void
   /** The node has failed. Reported once; `stop` must still be called. */
   failed(error: Error): void
 }

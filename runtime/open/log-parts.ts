@@ -12,7 +12,10 @@ import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
 
-export interface LogParts extends Pick<NodeStart, 'slices' | 'sliceSettings' | 'urls' | 'reports'> {
+export interface LogParts extends Pick<
+  NodeStart,
+  'slices' | 'sliceSettings' | 'valuePlugins' | 'urls' | 'reports'
+> {
   readonly id: NodeId
   readonly config: ResolvedConfig
   readonly act: StartAct

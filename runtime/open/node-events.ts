@@ -121,6 +121,8 @@ export function nodeListener({
       log.warn({ configured: values }, `limits of this config are not in effect: ${why}`),
     sliceDisagreed: (plugin, why) =>
       log.warn({ plugin }, `replicated options of plugins.${plugin} are not in effect: ${why}`),
+    pluginInactive: (plugin, why) =>
+      log.warn({ plugin }, `plugins.${plugin} is not active yet, and changes no writes: ${why}`),
     installed: ({ meta: { index }, sizeBytes, durationMs }) => {
       node()?.[CONTROL].stateReplaced()
       const text = hasElections ? 'caught up from a snapshot' : 'caught up by a snapshot'

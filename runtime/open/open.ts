@@ -12,6 +12,7 @@ import type { Sessions } from '../server/sessions.ts'
 import { NodeChangeLog } from '../../core/changes/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { MethodRunner, loadedMethods } from '../../core/host/client-methods.ts'
+import { valuePlugins } from '../../core/hooks/hooks.ts'
 import { PluginHost } from '../../core/host/host.ts'
 import { type NodeLog, createLog } from './node-log.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
@@ -223,6 +224,7 @@ class NodeBuilder {
       changeLog,
       slices: host.slices,
       sliceSettings: host.sliceSettings,
+      valuePlugins: valuePlugins(host.hooks),
       urls: host.urls,
       reports: host.memberReports,
       events: nodeListener({

@@ -77,7 +77,7 @@ function createNode(parts: PostgresParts, start: PostgresStart): OpenedLog {
 }
 
 async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTable): Promise<PostgresStart> {
-  const { config, telemetry, logger, changeLog, slices, sliceSettings, urls, reports } = parts
+  const { config, telemetry, logger, changeLog, slices, sliceSettings, valuePlugins, urls, reports } = parts
   const { loaded, ...tail } = await readState(snapshots, table)
   const { entries, position } = tail
   const machine = loaded?.machine ?? createMachine(slices)
@@ -99,6 +99,7 @@ async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTa
     sliceHistory,
     wanted,
     sliceSettings,
+    valuePlugins,
     urls,
     reports,
   }

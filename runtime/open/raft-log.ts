@@ -59,7 +59,7 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
   if (cut !== undefined)
     logger.warn({ ...cut }, 'removed an incomplete, unacknowledged write from the end of the log')
   const wanted = peers && wantedSettings(config)
-  const { sliceSettings, urls, reports } = parts
+  const { sliceSettings, valuePlugins, urls, reports } = parts
   const start = {
     machine,
     slices,
@@ -68,6 +68,7 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
     sliceHistory,
     wanted,
     sliceSettings,
+    valuePlugins,
     urls,
     reports,
   }

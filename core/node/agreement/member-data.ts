@@ -21,6 +21,8 @@ export function memberStateOf(value: unknown): MemberState {
     Number.isSafeInteger(stateHash.index) &&
     Number.isFinite(found.wallMs) &&
     areTexts(found.urls ?? {}) &&
+    Array.isArray(found.valuePlugins ?? []) &&
+    areTexts(found.valuePlugins ?? []) &&
     typeof (found.reports ?? {}) === 'object' &&
     (found.memory === undefined || MEMORY_LIMITS.every((name) => isSize(found.memory?.[name])))
   if (!isState) throw new MalformedError('expected the state of a member', 0)

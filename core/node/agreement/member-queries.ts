@@ -28,12 +28,13 @@ export class MemberQueries {
   readonly sliceAgreement: SliceAgreement
   readonly #node: NodeState
   readonly #others: OtherMembers
-  readonly #start: Pick<NodeStart, 'urls' | 'reports' | 'wanted' | 'sliceSettings'>
+  readonly #start: Pick<NodeStart, 'urls' | 'reports' | 'wanted' | 'sliceSettings' | 'valuePlugins'>
 
-  constructor(node: NodeState, others: OtherMembers, { urls, reports, wanted, sliceSettings }: NodeStart) {
+  constructor(node: NodeState, others: OtherMembers, start: NodeStart) {
+    const { urls, reports, wanted, sliceSettings, valuePlugins } = start
     this.#node = node
     this.#others = others
-    this.#start = { urls, reports, wanted, sliceSettings }
+    this.#start = { urls, reports, wanted, sliceSettings, valuePlugins }
     this.agreement = new SettingsAgreement(node, others, wanted ?? {})
     this.sliceAgreement = new SliceAgreement(node, others, this.agreement, sliceSettings ?? new Map())
   }
@@ -73,6 +74,7 @@ export class MemberQueries {
       stateHash: hash,
       wallMs,
       urls,
+      valuePlugins: [...(this.#start.valuePlugins ?? [])],
       ...(reports.length > 0 && { reports: Object.fromEntries(reports) }),
       memory: this.#node.memory.own,
     }

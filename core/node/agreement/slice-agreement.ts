@@ -115,15 +115,18 @@ export class SliceAgreement {
 
   /** Every member must run this plugin, and it is not known yet whether they do. */
   #isUndecided(name: string): boolean {
-    if (!needsEveryMember(this.#wanted.get(name)!) || this.#lacked.has(name)) return false
-    return activeSlice(this.#node.machine, name) === undefined && !this.isRetired(name)
+    return this.#isInactive(name) && !this.#lacked.has(name) && !this.isRetired(name)
+  }
+
+  /** Every member must run this plugin, and it is not active. */
+  #isInactive(name: string): boolean {
+    return needsEveryMember(this.#wanted.get(name)!) && activeSlice(this.#node.machine, name) === undefined
   }
 
   /** Throws if a member objects to the first activation of a plugin that every member must run. */
   #checkEveryMember(name: string, found: readonly Objection[]): void {
     const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
-    if (objection === undefined || !needsEveryMember(this.#wanted.get(name)!)) return
-    if (activeSlice(this.#node.machine, name) !== undefined) return
+    if (objection === undefined || !this.#isInactive(name)) return
     const { member, reason, isAnswer } = objection
     if (isAnswer) this.#lacked.add(name)
     const text = `every member has to confirm that it runs the plugin "${name}"; ${member}: ${reason}`
@@ -200,7 +203,9 @@ export class SliceAgreement {
   }
 
   #report(name: string, why: string): void {
-    if (why !== this.#reported.get(name)) this.#node.events.sliceDisagreed?.(name, why)
+    if (why === this.#reported.get(name)) return
+    if (this.#isInactive(name)) this.#node.events.pluginInactive?.(name, why)
+    else this.#node.events.sliceDisagreed?.(name, why)
     this.#reported.set(name, why)
   }
 }

@@ -1,4 +1,5 @@
-/** Runs the checks that plugins add to `concord doctor`. */
+/** Plugins in `concord doctor`: the checks that they add, and whether the members agree on those that see values. */
+import type { MemberStatus } from '../../../core/api/types.ts'
 import { within } from '../../../core/base/deadline.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
@@ -12,6 +13,27 @@ import { withNode } from '../connection.ts'
 const TIMEOUT_MS = 20_000
 
 export const WITH_TOKEN = 'run the same command with --token-file FILE, or set CONCORD_TOKEN'
+
+/** No result for a single member, or if no plugin taps `write` or `read`. */
+export function checkValuePlugins(members: readonly MemberStatus[]): CheckResult[] {
+  const states = members.flatMap(({ name, state }) =>
+    state === null ? [] : { name, plugins: state.valuePlugins },
+  )
+  const all = [...new Set(states.flatMap(({ plugins }) => plugins ?? []))].sort()
+  if (all.length === 0 || states.length < 2) return []
+  const problems = all.flatMap((plugin) => {
+    const lacking = states.filter(({ plugins }) => plugins?.includes(plugin) === false)
+    return lacking.length === 0 ? [] : `${plugin} is not on at ${lacking.map(({ name }) => name).join(', ')}`
+  })
+  const unknown = states.filter(({ plugins }) => plugins === undefined).map(({ name }) => name)
+  if (unknown.length > 0)
+    problems.push(`the version of ${unknown.join(', ')} does not report whether it has ${all.join(', ')}`)
+  const about = { check: 'plugins', expected: 'the same plugins that tap write or read on every member' }
+  const next =
+    'turn them on at every member: one without a plugin serves values as they are stored, and writes them unchanged and unchecked'
+  if (problems.length === 0) return [{ ...about, result: 'ok', found: all.join(', '), next }]
+  return [{ ...about, result: 'warning', found: problems.join('; '), next }]
+}
 
 /** @param isRunning the checks then run on the node, whose user and environment may differ from those of the command. */
 export async function checkPlugins(

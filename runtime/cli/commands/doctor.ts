@@ -15,7 +15,7 @@ import { portProblem } from '../../transport/probe.ts'
 import type { MemberStatus, Status } from '../../../core/api/types.ts'
 import type { CheckResult } from '../../../core/plugin.ts'
 import type { Cli } from '../cli.ts'
-import { WITH_TOKEN, checkPlugins } from './doctor-plugins.ts'
+import { WITH_TOKEN, checkPlugins, checkValuePlugins } from './doctor-plugins.ts'
 import { CliError, COMMAND } from '../failure.ts'
 import { configOfNode, dataDirectory, withNode } from '../connection.ts'
 import { missingPackages } from '../missing-packages.ts'
@@ -228,6 +228,7 @@ function checkMembers({ members, tookMs }: Running): Check[] {
       'run NTP on every machine',
     ),
     checkVersions(members),
+    ...checkValuePlugins(members).map(asCheck),
   ]
 }
 
@@ -239,6 +240,7 @@ function checkProcesses(members: readonly MemberStatus[]): Check[] {
   return [
     checkResult('processes', by(silent.length === 0, 'warning'), found, 'all', next),
     checkVersions(members),
+    ...checkValuePlugins(members).map(asCheck),
   ]
 }
 

@@ -116,7 +116,7 @@ export async function retire(cli: Cli, name: string): Promise<void> {
       )
     } else if (retired) {
       cli.hint(
-        `Its keys are kept. Now turn it off, plugins: { ${JSON.stringify(name)}: false }, and restart each member; until then a command of the plugin adds it to the state again.`,
+        `Its keys are kept. Now turn it off, plugins: { ${JSON.stringify(name)}: false }, and restart each member; until then a command of the plugin adds it to the state again. If it has stored values in another form, such as encrypted, read and write those keys again first.`,
       )
     }
   })

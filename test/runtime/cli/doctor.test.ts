@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { until } from '../../support/until.ts'
 import { open } from '../../../runtime/index.ts'
 import { memoryPlace } from '../../plugins/backup/memory-place.ts'
+import { definePlugin } from '../../../core/plugin.ts'
 import { put } from '../config/project.ts'
 import { createAuthority } from '../../support/certificates.ts'
 import { addresses } from '../../support/local-cluster.ts'
@@ -279,6 +280,28 @@ cliTest('init --plugins writes the config, and prints what the project lacks', a
   assert.match(stderr, / yarn add fastify@5 swagger-ui-dist@5 re2js@2 @opentelemetry\/api@1$/m)
   const { plugins } = JSON.parse((await run(['config', 'print'])).stdout) as { plugins: object }
   assert.deepEqual(Object.keys(plugins), ['http', 'audit-log', 'query', 'otel'])
+})
+
+cliTest('a plugin with a read tap that another member lacks is reported', async (t, inDirectory) => {
+  const [cwd, members] = [await temporary(t), await addresses(['n1', 'n2'])]
+  const configOf = (id: string) => ({
+    node: { id },
+    cluster: { name: 'a', members, listen: members[id]!, secret: 'shared by both of them' },
+    shutdownMs: 100,
+  })
+  const acme = definePlugin({
+    name: 'acme',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: ({ hooks }) => hooks.read.tap(() => undefined),
+  })
+  await writeFile(join(cwd, 'concord.config.json'), JSON.stringify(configOf('n1')))
+  const db = await fileNode(t, cwd, configOf('n1'))
+  await fileNode(t, await temporary(t), { ...configOf('n2'), use: [acme], plugins: { acme: true } as never })
+  await db.ready({ timeoutMs: 60_000 })
+  const { stdout } = await inDirectory(cwd)(['doctor'])
+  const found = (JSON.parse(stdout) as Check[]).find(({ check }) => check === 'plugins')
+  assert.partialDeepStrictEqual(found, { result: 'warning', found: 'acme is not on at n1' })
 })
 
 runAll('doctor', cliTests)

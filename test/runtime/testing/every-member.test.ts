@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { definePlugin } from '../../../core/plugin.ts'
 import type { Config } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+import { addresses } from '../../support/local-cluster.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { withWrapping, wraps } from '../../support/wrapping-plugin.ts'
 
@@ -97,6 +98,41 @@ test('a retired plugin still reads its values, changes no writes, and can be tur
   assert.equal(await db.get('secret/a'), 'unwrapped x')
   for (const node of cluster.nodes) assert.equal(await wraps(node.db), false)
   for (const { name } of cluster.nodes) await restart(cluster, name, WITHOUT)
+})
+
+test('a plugin with a slice of its own is active without a command, and the slice keeps its settings', async (t) => {
+  const plugin = definePlugin({
+    name: 'own',
+    version: '1.0.0',
+    apiVersion: 1,
+    everyMember: true,
+    slice: {
+      version: 2,
+      settings: () => ({ most: 3 }),
+      apply: (_space, _command: null, { settings }) => settings,
+    },
+    setup: (ctx) => ({ settings: () => ctx.slice.propose(null) }),
+  })
+  const [dir, config] = [await temporary(t), { use: [plugin], plugins: { own: true } as never }]
+  await (await fileNode(t, dir, config)).close()
+  await assert.rejects(fileNode(t, dir), { code: 'SLICE_MISSING' })
+  assert.deepEqual(await (await fileNode(t, dir, config)).plugin(plugin).settings(), { most: 3 })
+})
+
+test('a backup is not restored while another member lacks the plugin', async (t) => {
+  const backup = { dir: join(await temporary(t), 'backups') }
+  const having = { ...withWrapping, plugins: { ...withWrapping.plugins, backup } }
+  const source = await fileNode(t, await temporary(t), having)
+  const { name } = await source.backup.create()
+  await source.close()
+  const members = await addresses(['n1', 'n2'])
+  const member = async (id: string, config: Config) => {
+    const cluster = { name: 'a', members, listen: members[id]!, secret: 'shared by both of them' }
+    return fileNode(t, await temporary(t), { ...config, node: { id }, cluster, shutdownMs: 100 })
+  }
+  const [db] = await Promise.all([member('n1', having), member('n2', WITHOUT)])
+  await db.ready({ timeoutMs: 60_000 })
+  await assert.rejects(db.backup.restore({ name }), { code: 'SLICE_MISSING', message: /"wrapping".*n2/ })
 })
 
 test('a backup is restored only into a store that runs the plugin', async (t) => {

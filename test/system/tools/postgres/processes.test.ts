@@ -13,6 +13,7 @@ import { commands } from '../../../support/cli/command.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
+import { withWrapping, wraps } from '../../../support/wrapping-plugin.ts'
 
 const server = await startPostgres({ settings: { fsync: 'off' } })
 after(() => server.close())
@@ -176,6 +177,22 @@ test('a rolling deploy: a slice, and then its next version, wait for the last ol
   await first.close()
   assert.equal(await second.plugin(counter2).count(), 3)
   assert.deepEqual(await names(second), ['second'])
+})
+
+test('a plugin that every member needs changes values after the last process without it has left', async (t) => {
+  const store = newStore(t)
+  const [old, first] = [await store.start('old'), await store.start('first', withWrapping)]
+  assert.equal(await wraps(first), false)
+  assert.equal(await old.get('secret/probe'), 'x')
+  const members = await first.cluster.status()
+  assert.deepEqual(
+    members.map(({ state }) => state?.valuePlugins),
+    [[], ['wrapping']],
+  )
+  await old.close()
+  assert.equal(await wraps(await store.start('second', withWrapping)), true)
+  assert.equal(await wraps(first), true)
+  await assert.rejects(store.start('old'), { code: 'SLICE_MISSING', message: /needs the plugin "wrapping"/ })
 })
 
 test('an old process that starts during the first command of a slice either prevents it, or does not open', async (t) => {
