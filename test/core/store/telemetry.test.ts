@@ -224,13 +224,13 @@ test('the same events go to node:diagnostics_channel, with the name of the node'
 test('cluster.status has the number of keys and their memory', async (t) => {
   const clock = stopSystemClock(t)
   const heard: TelemetryEvents['cluster.status'][] = []
-  const listener = definePlugin({
+  const recording = definePlugin({
     name: 'listener',
     version: '1.0.0',
     apiVersion: 1,
     setup: (ctx) => void ctx.telemetry.on('cluster.status', (event) => heard.push(event)),
   })
-  const db = await memoryNode(t, { use: [listener], plugins: { listener: true } } as never)
+  const db = await memoryNode(t, { use: [recording], plugins: { listener: true } } as never)
   await db.put('a', 'x'.repeat(100_000))
   await clock.advanceUntil('the event is emitted', () => heard.length > 0, 1000)
   const { usedBytes } = (await db.status()).memory

@@ -70,7 +70,7 @@ test('a path is refused from clients, over HTTP, from plugins, and in the owner 
     setup: (ctx) => ({ ctx }),
   })
   const config = { use: [gateway], plugins: { ...plugins, http: { port: 0 }, gateway: true } }
-  const db = await fileNode(t, dir, config as never)
+  const db = await fileNode(t, dir, config)
   const { url, call, document } = apiOf(db)
   const { name } = await db.backup.create()
   const log = { level: 'silent' } as const
