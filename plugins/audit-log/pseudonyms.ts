@@ -30,6 +30,9 @@ const UNCACHED_TEXTS = 16 * CACHED_TEXTS
 /** Maximum length of a cached text, in characters. */
 const CACHED_LENGTH = 128
 
+/** Whether a filter is a pseudonym, or its beginning with at least 8 digits. */
+export const isPseudonym = (text: string): boolean => /^keyed:[0-9a-f]{8,32}$/.test(text)
+
 export class Pseudonyms {
   readonly #key: string
   /** Text -> pseudonym. */

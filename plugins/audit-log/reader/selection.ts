@@ -3,7 +3,7 @@ import { isDate } from 'node:util/types'
 import { ConcordError, dateIn, describe, invalidArgument, quote } from '../../../core/plugin.ts'
 import { type LogFile, dayOf } from '../files.ts'
 import type { AuditEntry, AuditFilter } from '../methods.ts'
-import { PSEUDONYM_KEY, type Pseudonyms } from '../pseudonyms.ts'
+import { PSEUDONYM_KEY, isPseudonym, type Pseudonyms } from '../pseudonyms.ts'
 import { jsonOf } from '../text.ts'
 
 const DAY_MS = 86_400_000
@@ -31,10 +31,11 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
   const from = timeOf('from', filter.from, -8.64e15)
   const to = timeOf('to', filter.to, 8.64e15)
   const { operation, result, user, key } = filter
-  const userHash = user === undefined ? undefined : pseudonyms?.of(user)
-  const keyHash = key === undefined ? undefined : pseudonyms?.of(key)
-  const isOf = (text: string, hash: string | undefined, texts: Texts, hashes: Texts): boolean =>
-    texts.includes(text) || (hash !== undefined && hashes.includes(hash))
+  const userHashes = hashesOf(user, pseudonyms)
+  const keyHashes = hashesOf(key, pseudonyms)
+  const isOf = (text: string, wanted: readonly string[], texts: Texts, hashes: Texts): boolean =>
+    texts.includes(text) ||
+    wanted.some((start) => hashes.some((hash) => typeof hash === 'string' && hash.startsWith(start)))
   /** The filter that could not be applied to pseudonyms. */
   let hidden: 'key' | 'user' | undefined
   const isWanted = (entry: AuditEntry): boolean => {
@@ -44,15 +45,15 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
     if (result !== undefined && entry.result !== result) return false
     const persons = [entry.user, entry.on_behalf_of]
     const isToken = entry.user === `token:${user}`
-    if (user !== undefined && !isToken && !isOf(user, userHash, persons, [entry.on_behalf_of_hash])) {
-      if (userHash === undefined && entry.on_behalf_of_hash !== undefined && !user.startsWith('token:'))
+    if (user !== undefined && !isToken && !isOf(user, userHashes, persons, [entry.on_behalf_of_hash])) {
+      if (userHashes.length === 0 && entry.on_behalf_of_hash !== undefined && !user.startsWith('token:'))
         hidden = 'user'
       return false
     }
     const { keys = [], key_hashes: hashes = [] } = entry
-    if (key === undefined || isOf(key, keyHash, [entry.key, ...keys], [entry.key_hash, ...hashes]))
+    if (key === undefined || isOf(key, keyHashes, [entry.key, ...keys], [entry.key_hash, ...hashes]))
       return true
-    if (keyHash === undefined && (entry.key_hash !== undefined || hashes.length > 0)) hidden = 'key'
+    if (keyHashes.length === 0 && (entry.key_hash !== undefined || hashes.length > 0)) hidden = 'key'
     return false
   }
   // Most lines do not match, and this check avoids parsing them.
@@ -77,6 +78,12 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
 }
 
 type Texts = readonly (string | undefined)[]
+
+/** The beginnings of the pseudonyms that a filter finds: its own pseudonym, and the filter itself if it is one. */
+function hashesOf(text: string | undefined, pseudonyms: Pseudonyms | undefined): string[] {
+  if (text === undefined) return []
+  return [...(pseudonyms ? [pseudonyms.of(text)] : []), ...(isPseudonym(text) ? [text] : [])]
+}
 
 /** @param found a description of the value. The audit log's errors have only the field in their details. */
 export const invalidField = (field: string, found: string, expected: string): ConcordError =>

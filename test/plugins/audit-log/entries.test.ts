@@ -286,6 +286,11 @@ describe('entries', () => {
       assert.equal((await rejection(all(db.audit.export(filter)))).code, 'INVALID_ARGUMENT')
     }
     assert.deepEqual(await all(db.audit.query({ user: 'token:none' })), [])
+    // A pseudonym finds its entries without that file, and so does its beginning.
+    const pseudonym = byKey[1]!.key_hash!
+    for (const key of [pseudonym, pseudonym.slice(0, 'keyed:'.length + 8)])
+      assert.deepEqual(await all(db.audit.query({ key })), byKey)
+    assert.deepEqual(await all(db.audit.query({ user: byUser[0]!.on_behalf_of_hash! })), byUser)
   })
 
   test('stay verifiable but anonymous without the pseudonym key', async (t) => {
