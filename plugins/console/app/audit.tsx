@@ -1,10 +1,12 @@
 /** A search in the audit log of the node. The filters are in the route, so that a search can be linked. */
 import type { VNode } from 'preact'
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks'
+import { labelOf } from './keys/text.ts'
 import { lines } from './shared/api.ts'
 import { Badge, type Column, Field, NeedsPlugin, Panel, Show, Table, Time } from './shared/components.tsx'
-import { count, dateTime, excerpt } from './shared/format.ts'
+import { count, dateTime, duration, excerpt } from './shared/format.ts'
 import { useLoad } from './shared/hooks.ts'
+import { OtherMembers } from './shared/member-links.tsx'
 import { href, navigate, useRoute } from './shared/route.ts'
 import { useStatus } from './shared/status.ts'
 import { useTokenNames } from './shared/token-names.ts'
@@ -15,6 +17,7 @@ const FILTERS = ['key', 'user', 'operation', 'result', 'from', 'to'] as const
 
 type Filter = Readonly<Record<string, string | undefined>>
 type Texts =
+  | 'node'
   | 'code'
   | 'user'
   | 'via'
@@ -33,10 +36,21 @@ interface Entry extends Readonly<Partial<Record<Texts, string>>> {
   readonly keys?: readonly string[]
   readonly key_hashes?: readonly string[]
   readonly revision?: number
+  readonly ttl_seconds?: number
+  readonly compressed?: true
   readonly metadata?: unknown
 }
 
 const pseudonymOf = (hash: string): string => `pseudonym ${hash.replace('keyed:', '').slice(0, 8)}`
+
+const isPseudonym = (text: string | undefined): boolean => /^keyed:[\da-f]{8,32}$/.test(text ?? '')
+
+/** Accepts a pseudonym as the table shows it. */
+const searchTextOf = (typed: string): string => typed.replace(/^\s*pseudonym ([\da-f]{8})\s*$/, 'keyed:$1')
+
+/** Each node has its own pseudonyms, unless their secret was copied. */
+const withoutPseudonyms = (filter: Filter): Filter =>
+  Object.fromEntries(FILTERS.map((name) => [name, isPseudonym(filter[name]) ? undefined : filter[name]]))
 
 const isTime = (name: string): boolean => name === 'from' || name === 'to'
 
@@ -64,7 +78,7 @@ function SearchForm({ filter }: { readonly filter: Filter }): VNode {
     const filled = FILTERS.map(field).filter(({ value }) => value !== '')
     const params = filled.map(({ name, value }) => [
       name,
-      isTime(name) ? new Date(Date.parse(value) + (name === 'to' ? 999 : 0)).toJSON() : value,
+      isTime(name) ? new Date(Date.parse(value) + (name === 'to' ? 999 : 0)).toJSON() : searchTextOf(value),
     ])
     navigate('audit', Object.fromEntries(params))
   }
@@ -72,7 +86,7 @@ function SearchForm({ filter }: { readonly filter: Filter }): VNode {
   return (
     <form class="toolbar" ref={form} onSubmit={submit}>
       <Field label="Key">
-        <input name="key" />
+        <input name="key" placeholder="the whole key" />
       </Field>
       <Field label="Caller">
         <input
@@ -103,26 +117,40 @@ function SearchForm({ filter }: { readonly filter: Filter }): VNode {
   )
 }
 
-/** @param wanted the key that was searched for: an entry that was found names it, if only by its pseudonym. */
+/** @param wanted the key or pseudonym that was searched for: an entry that was found has it, if only as a pseudonym. */
 function subjectOf(entry: Entry, wanted: string | undefined): VNode {
-  const key = wanted ?? entry.key ?? entry.keys?.[0]
-  const pseudonym = entry.key_hash ?? entry.key_hashes?.[0]
+  const hashes = entry.key_hashes ?? (entry.key_hash === undefined ? [] : [entry.key_hash])
+  const found = isPseudonym(wanted) ? hashes.find((hash) => hash.startsWith(wanted!)) : undefined
+  const key = found === undefined ? (wanted ?? entry.key ?? entry.keys?.[0]) : undefined
+  const pseudonym = found ?? hashes[0]
   const others = ((entry.keys ?? entry.key_hashes)?.length ?? 1) - 1
   const details = [others > 0 && `and ${count(others)} more`, entry.target, entry.metadata].filter(Boolean)
   return (
     <>
       {key === undefined ? (
         pseudonym && (
-          <span class="muted" title="The log has no plain keys, but a search by key finds its entries">
+          <a href={href('audit', { key: pseudonym })} title="All entries of this key">
             {pseudonymOf(pseudonym)}
-          </span>
+          </a>
         )
       ) : (
         <a class="mono" href={href('keys', { key })}>
-          {excerpt(key)}
+          {excerpt(labelOf(key))}
         </a>
       )}
       {details.map((detail) => ` ${excerpt(detail)}`)}
+      {entry.ttl_seconds !== undefined && (
+        <>
+          {' '}
+          <Badge>TTL {duration(entry.ttl_seconds * 1000)}</Badge>
+        </>
+      )}
+      {entry.compressed && (
+        <>
+          {' '}
+          <Badge>compressed</Badge>
+        </>
+      )}
     </>
   )
 }
@@ -142,6 +170,7 @@ function Audit(): VNode {
   const names = useTokenNames(found.data?.map(({ user }) => user))
   const columns: Column<Entry>[] = [
     { title: 'Time', cell: ({ timestamp }) => <Time at={timestamp} /> },
+    { title: 'Node', cell: ({ node }) => node },
     {
       title: 'Operation',
       cell: ({ operation, within }) => (
@@ -182,6 +211,7 @@ function Audit(): VNode {
     shown.limit = found.data!.length + PAGE_SIZE
     found.reload()
   }
+  const empty = `No entries match${status ? ` on ${status.node}` : ''}.${filter['key'] ? ' A search finds only a whole key, not a prefix or a part of it.' : ''}`
   return (
     <Panel title="Audit log">
       <SearchForm filter={filter} />
@@ -189,7 +219,8 @@ function Audit(): VNode {
         Each node records the calls that it receives. This search covers only {status?.node ?? 'this node'},
         newest first.
       </p>
-      <Show of={found} what="entries" empty="No entries match.">
+      <OtherMembers label="The same search on other members:" to={href('audit', withoutPseudonyms(filter))} />
+      <Show of={found} what="entries" empty={empty}>
         {(entries) => (
           <>
             <Table label="Entries" columns={columns} rows={entries} rowKey={(_, at) => at} />

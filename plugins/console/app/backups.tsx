@@ -1,6 +1,7 @@
 /** The backups that the node finds: create, verify, download and restore. */
 import type { VNode } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
+import { labelOf } from './keys/text.ts'
 import { call, request } from './shared/api.ts'
 import {
   Badge,
@@ -16,6 +17,8 @@ import {
 import { confirm, notify } from './shared/dialogs.tsx'
 import { bytes, count, dateTime } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
+import { MemberLink, OtherMembers } from './shared/member-links.tsx'
+import { href } from './shared/route.ts'
 import { useStatus } from './shared/status.ts'
 
 const REFRESH_MS = 30_000
@@ -27,6 +30,7 @@ interface Backup {
   readonly sizeBytes: number
   readonly createdAt: string
   readonly keys: number | null
+  readonly node: string | null
   readonly cluster: string | null
   readonly isEncrypted: boolean
   readonly problem: string | null
@@ -72,7 +76,7 @@ async function restore(
           'All keys of the cluster'
         ) : (
           <>
-            The keys that start with <code>{prefix}</code>
+            The keys that start with <code>{labelOf(prefix)}</code>
           </>
         )}{' '}
         are replaced with those of <code>{backup.name}</code>. Changes since then are lost.
@@ -93,6 +97,12 @@ async function restore(
   const { revision } = await call<{ revision: number }>('POST', path, { body, timeoutMs })
   notify(`Restored at revision ${revision}.`)
 }
+
+/** The page cannot tell whether members share a directory: equal paths may be on different machines. */
+const othersLabel = (place = ''): string =>
+  place.startsWith('s3://')
+    ? 'Members with the same bucket list the same backups. Other members:'
+    : 'Members that do not share this place list their own backups. Other members:'
 
 function Backups(): VNode {
   const status = useStatus()
@@ -130,7 +140,17 @@ function Backups(): VNode {
         </>
       ),
     },
-    { title: 'Created', kind: 'wide', cell: ({ createdAt }) => <Time at={createdAt} /> },
+    { title: 'Created', cell: ({ createdAt }) => <Time at={createdAt} /> },
+    {
+      title: 'By node',
+      // A node of another cluster may have the name of a member.
+      cell: ({ node, cluster }) =>
+        node !== null && cluster === status?.cluster.id ? (
+          <MemberLink name={node} to={href('backups')} />
+        ) : (
+          node
+        ),
+    },
     { title: 'Keys', kind: 'number', cell: ({ keys }) => keys !== null && count(keys) },
     { title: 'Size', kind: 'number', cell: ({ sizeBytes }) => bytes(sizeBytes) },
     {
@@ -153,7 +173,7 @@ function Backups(): VNode {
       actions={list.data && button('Create backup', 'Creating a backup…', create, 'primary')}
     >
       <Problem error={error} isSticky />
-      {list.data && (
+      {list.data && (status || isBusy) && (
         <p class="muted" role="status">
           {isBusy ? (
             `${progress} Keep this tab open.`
@@ -171,6 +191,7 @@ function Backups(): VNode {
           )}
         </p>
       )}
+      {list.data && <OtherMembers label={othersLabel(place)} to={href('backups')} />}
       <Show of={list} what="backups" empty="There are no backups.">
         {(backups) => (
           <>

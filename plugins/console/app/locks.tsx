@@ -1,6 +1,7 @@
 /** The holders of locks and elections, and the instances of services. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
+import { labelOf } from './keys/text.ts'
 import { call, envelope } from './shared/api.ts'
 import { type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
@@ -125,7 +126,7 @@ const nameColumn = (title: string, root: string): Column<Lease> => ({
   kind: 'wide',
   cell: ({ name }) => (
     <a class="mono" href={href('keys', { prefix: `${root}/${name}/` })}>
-      {name}
+      {labelOf(name)}
     </a>
   ),
 })
@@ -138,11 +139,11 @@ const EXPIRY: Column<Lease> = {
 
 async function release({ name, id, token }: Holding): Promise<void> {
   const text = `The holder with the fencing token ${token} keeps working until its next renewal, while the next caller may get the lock at once. Only its writes with a guard are refused.`
-  if (!(await confirm({ title: `Release ${name}?`, text, action: 'Release' }))) return
+  if (!(await confirm({ title: `Release ${labelOf(name)}?`, text, action: 'Release' }))) return
   const { released } = await call<{ released: boolean }>('POST', 'locks/release', {
     body: { name, id, fencingToken: token },
   })
-  notify(released ? `Released ${name}.` : 'This holder had already lost or released the lock.')
+  notify(released ? `Released ${labelOf(name)}.` : 'This holder had already lost or released the lock.')
 }
 
 export function LocksView(): VNode {

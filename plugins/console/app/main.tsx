@@ -3,6 +3,7 @@ import { type ComponentType, render, type VNode } from 'preact'
 import { useEffect } from 'preact/hooks'
 import { AuditView } from './audit.tsx'
 import { BackupsView } from './backups.tsx'
+import { alarmOf } from './cluster/health.ts'
 import { ClusterView } from './cluster/view.tsx'
 import { KeysView } from './keys/view.tsx'
 import { LocksView } from './locks.tsx'
@@ -10,15 +11,19 @@ import { call, hasCode } from './shared/api.ts'
 import { Empty, Problem } from './shared/components.tsx'
 import { Dialogs } from './shared/dialogs.tsx'
 import { useLoad } from './shared/hooks.ts'
+import { MembersContext, usePolledMembers } from './shared/members.ts'
 import { href, useRoute } from './shared/route.ts'
 import { session, signOut } from './shared/session.ts'
 import { type NodeStatus, StatusContext } from './shared/status.ts'
 import { SignIn } from './sign-in.tsx'
+import { SecretDialog } from './tokens/secret.tsx'
+import { TokensView } from './tokens/view.tsx'
 
 const VIEWS: readonly { readonly id: string; readonly title: string; readonly View: ComponentType }[] = [
   { id: 'cluster', title: 'Cluster', View: ClusterView },
   { id: 'keys', title: 'Keys', View: KeysView },
   { id: 'locks', title: 'Locks', View: LocksView },
+  { id: 'tokens', title: 'Tokens', View: TokensView },
   { id: 'backups', title: 'Backups', View: BackupsView },
   { id: 'audit', title: 'Audit', View: AuditView },
 ]
@@ -36,6 +41,8 @@ function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
   // A token that may read no key gets no status, but may have other permissions.
   const isForbidden = hasCode(error, 'FORBIDDEN')
   const isDisconnected = hasCode(error, 'DISCONNECTED')
+  const members = usePolledMembers(status, current.View === ClusterView)
+  const alarm = status && !isDisconnected ? alarmOf(status, members.data ?? []) : undefined
   useEffect(() => void (document.title = `${current.title} · Concord`), [current])
   return (
     <StatusContext.Provider value={status}>
@@ -48,9 +55,18 @@ function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
             </a>
           ))}
         </nav>
-        {status && <span class={`served-by ${isDisconnected ? 'bad' : 'good'}`}>{status.node}</span>}
+        {status && (
+          <span class={`served-by ${isDisconnected ? 'bad' : (alarm?.tone ?? 'good')}`}>{status.node}</span>
+        )}
         {hasToken && <button onClick={() => signOut()}>Sign out</button>}
       </header>
+      <aside class="health" aria-label="Health" aria-live="polite">
+        {alarm && (
+          <p class={alarm.tone}>
+            <strong>{alarm.title}</strong> {alarm.text}
+          </p>
+        )}
+      </aside>
       <main>
         <h1 class="unseen">{current.title}</h1>
         {isDisconnected && status ? (
@@ -61,7 +77,9 @@ function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
         ) : (
           <Problem error={isForbidden ? undefined : error} />
         )}
-        {status || isForbidden ? <current.View /> : !error && <Empty>Loading…</Empty>}
+        <MembersContext.Provider value={{ ...members, isDisconnected }}>
+          {status || isForbidden ? <current.View /> : !error && <Empty>Loading…</Empty>}
+        </MembersContext.Provider>
         <Dialogs />
       </main>
     </StatusContext.Provider>
@@ -84,4 +102,10 @@ function App(): VNode {
   )
 }
 
-render(<App />, document.querySelector('#app')!)
+render(
+  <>
+    <App />
+    <SecretDialog />
+  </>,
+  document.querySelector('#app')!,
+)

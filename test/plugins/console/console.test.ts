@@ -3,6 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import { definePlugin } from '../../../core/plugin.ts'
+import { consoleUrlOf } from '../../../plugins/console/app/cluster/console-url.ts'
+import { alarmOf } from '../../../plugins/console/app/cluster/health.ts'
 import { seriesOf } from '../../../plugins/console/app/cluster/series.ts'
 import { CallHistory } from '../../../plugins/console/call-history.ts'
 import { type ConsoleReport, INTERVAL_MS, INTERVALS } from '../../../plugins/console/report.ts'
@@ -142,4 +144,43 @@ test('the charts add up the rates of the members, and take the highest latency',
     medianMs: [null, 3, 1],
     p99Ms: [null, 9, 2],
   })
+})
+
+test('the alarm counts only voters, and a single one raises none', () => {
+  /** A letter per member: a voter or learner that responds (v, l), is silent (V, L), or has stopped (s). */
+  const titleOf = (letters: string, leader: string | null = 'n0/a'): string | undefined => {
+    const members = letters.split('').map((letter, at) => ({
+      name: `n${at}`,
+      role: /l/i.test(letter) ? 'learner' : 'voter',
+      state: /[VL]/.test(letter) ? null : { role: letter === 's' ? 'stopped' : 'follower' },
+    }))
+    return alarmOf({ node: 'n0', waitsFor: null, cluster: { leader }, storage: { kind: 'file' } }, members)
+      ?.title
+  }
+  for (const letters of ['', 'v', 'vL', 'vvv', 'vvvL', 'vvvvV'])
+    assert.equal(titleOf(letters), undefined, letters)
+  for (const letters of ['vv', 'vvV', 'vvs', 'vvVl', 'vvvV', 'vvvVV'])
+    assert.equal(titleOf(letters), 'The cluster tolerates no further failure.', letters)
+  for (const letters of ['vV', 'vVVll', 'vvVV']) assert.equal(titleOf(letters, null), 'No quorum.', letters)
+  for (const letters of ['', 'vvv', 'vvV']) assert.equal(titleOf(letters, null), 'No leader.', letters)
+})
+
+test('a member is linked only at a URL that leads to it', () => {
+  const urlsOf = (pageUrl: string, ...urls: (string | undefined)[]): (string | undefined)[] => {
+    const members = urls.map((http, at) => ({
+      address: `n${at}.example:7000`,
+      state: { urls: { ...(http && { http }) }, reports: { console: {} } },
+    }))
+    return members.map((member) => consoleUrlOf(member, members, pageUrl))
+  }
+  const [remote, local] = ['https://n0.example/console', 'http://localhost:4000/console']
+  assert.deepEqual(urlsOf(remote, 'http://0.0.0.0:4000', 'http://[::]:4000', 'https://a.example/store/'), [
+    'http://n0.example:4000/console',
+    'http://n1.example:4000/console',
+    'https://a.example/store/console',
+  ])
+  assert.deepEqual(urlsOf(local, 'http://127.0.0.1:4001'), ['http://127.0.0.1:4001/console'])
+  const balancer = 'https://store.example'
+  for (const urls of [[undefined], ['file:///console'], ['http://127.0.0.1:4001'], [balancer, balancer]])
+    assert.deepEqual(urlsOf(remote, ...urls).filter(Boolean), [], String(urls))
 })

@@ -2,90 +2,110 @@
 import type { VNode } from 'preact'
 import { useMemo, useRef } from 'preact/hooks'
 import type { ConsoleReport } from '../../report.ts'
-import { call, hasCode } from '../shared/api.ts'
-import { Badge, type Column, Panel, Show, Table } from '../shared/components.tsx'
+import { ApiError } from '../shared/api.ts'
+import { Badge, type Column, Panel, Problem, Show, Table } from '../shared/components.tsx'
 import { bytes, count, duration } from '../shared/format.ts'
-import { useLoad } from '../shared/hooks.ts'
+import { type Member, type MemberState, useMembers } from '../shared/members.ts'
 import { type NodeStatus, useStatus } from '../shared/status.ts'
 import { Chart } from './chart.tsx'
+import { consoleUrlOf } from './console-url.ts'
+import { quorumOf } from './health.ts'
 import { seriesOf } from './series.ts'
 
-interface MemberState {
-  readonly role: string
-  readonly term: number
-  readonly ready: boolean
-  readonly version: string
-  readonly urls?: { readonly http?: string }
-  readonly memory?: { readonly quotaBytes: number; readonly heapQuotaBytes: number }
-  readonly reports?: { readonly console?: ConsoleReport }
-}
-
-interface Member {
-  readonly id: string
-  readonly name: string
-  readonly address: string
-  readonly role: 'voter' | 'learner' | 'process'
-  readonly leader: boolean
-  readonly lag: number | null
-  /** Null if the member does not respond. */
-  readonly state: MemberState | null
-}
-
-/** A node waits up to a second for a silent member, and the page is to show its loss within two. */
-const POLL_MS = 400
-/** On PostgreSQL each request reads a table, whose rows change every five seconds. */
-const POSTGRES_POLL_MS = 2000
-const TIMEOUT_MS = 4000
+const NO_READ = new ApiError({
+  code: 'FORBIDDEN',
+  message: 'this view needs the permission read on any prefix',
+})
 
 export function ClusterView(): VNode {
   const status = useStatus()
+  const loaded = useMembers()
+  const { data, error, isDisconnected } = loaded
   /** By member: its calls stay in the charts while it is down. */
-  const reports = useRef(new Map<string, ConsoleReport>())
-  const load = async (signal: AbortSignal): Promise<Member[]> => {
-    const { members } = await call<{ members: Member[] }>('GET', 'cluster', { signal, timeoutMs: TIMEOUT_MS })
-    const last = reports.current
-    reports.current = new Map()
-    for (const { id, state } of members) {
-      const report = state?.reports?.console ?? last.get(id)
-      if (report !== undefined) reports.current.set(id, report)
+  const last = useRef(new Map<string, ConsoleReport>())
+  const reports = useMemo(() => {
+    const found = new Map<string, ConsoleReport>()
+    for (const { id, state } of data ?? []) {
+      const report = state?.reports?.console ?? last.current.get(id)
+      if (report !== undefined) found.set(id, report)
     }
-    return members
-  }
-  const loaded = useLoad(load, [], status?.storage.kind === 'postgres' ? POSTGRES_POLL_MS : POLL_MS)
-  const isStale = hasCode(loaded.error, 'DISCONNECTED')
+    return (last.current = found)
+  }, [data])
+  if (status === undefined) return <Problem error={NO_READ} />
+  const cluster = (members: readonly Member[], isStale: boolean): VNode => (
+    <Cluster {...{ status, members, isStale, isDisconnected, reports }} />
+  )
+  // The states of the processes are in the database, so the node has none or old ones. The frame says why.
+  if (status.storage.kind === 'postgres' && status.cluster.leader === null)
+    return cluster(listedProcesses(status), true)
   return (
     <Show of={loaded} what="the cluster">
-      {(members) => status && <Cluster {...{ status, members, isStale }} reports={reports.current} />}
+      {(members) => cluster(members, isDisconnected || error !== undefined)}
     </Show>
   )
 }
 
+const listedProcesses = ({ cluster }: NodeStatus): Member[] =>
+  cluster.nodes.map(({ id, name, address }) => ({
+    id,
+    name,
+    address,
+    role: 'process',
+    lag: null,
+    state: null,
+  }))
+
 interface ClusterProps {
   readonly status: NodeStatus
   readonly members: readonly Member[]
-  /** The node that serves the page does not respond, so the state of the others is unknown. */
+  /** The node has not told the current state of the members. */
   readonly isStale: boolean
+  /** The node that serves the page does not respond. */
+  readonly isDisconnected: boolean
+}
+
+type Fact = readonly [name: string, value: string, tone?: 'warn' | 'bad' | undefined]
+
+function leaderFact({ members, isStale }: ClusterProps): Fact {
+  if (isStale) return ['Leader', 'unknown']
+  const leader = leaderOf(members)
+  return leader === undefined ? ['Leader', 'none', 'bad'] : ['Leader', leader.name]
+}
+
+function toleranceFacts({ members, isStale }: ClusterProps): Fact[] {
+  const { voters, spare } = quorumOf(members)
+  if (voters < 2) return []
+  if (isStale) return [['Tolerates', 'unknown']]
+  if (spare < 0) return [['Quorum', 'lost', 'bad']]
+  if (spare === 0) return [['Tolerates', 'no failure', 'warn']]
+  return [['Tolerates', spare === 1 ? '1 failure' : `${spare} failures`]]
 }
 
 function Cluster(props: ClusterProps & { readonly reports: ReadonlyMap<string, ConsoleReport> }): VNode {
   const { status, members, isStale, reports } = props
   const responding = members.filter(({ state }) => state !== null).length
-  const facts = {
-    ...(status.storage.kind === 'postgres'
-      ? { Storage: 'PostgreSQL' }
-      : { Leader: isStale ? 'unknown' : (leaderOf(members)?.name ?? 'none') }),
-    Responding: isStale ? 'unknown' : `${responding} of ${members.length}`,
-    Keys: count(status.storage.size),
-    Revision: count(status.revision),
-  }
+  const facts: Fact[] = [
+    status.storage.kind === 'postgres'
+      ? ['Storage', 'PostgreSQL', status.cluster.leader === null ? 'bad' : undefined]
+      : leaderFact(props),
+    isStale
+      ? ['Responding', 'unknown']
+      : [
+          'Responding',
+          `${responding} of ${members.length}`,
+          responding < members.length ? 'warn' : undefined,
+        ],
+    ...toleranceFacts(props),
+    ['Keys', count(status.storage.size)],
+    ['Revision', count(status.revision)],
+  ]
   return (
     <>
-      {status.waitsFor !== null && <p class="notice warn">This node waits for {status.waitsFor}.</p>}
       <dl class="facts">
-        {Object.entries(facts).map(([name, value]) => (
+        {facts.map(([name, value, tone]) => (
           <div class="panel">
             <dt>{name}</dt>
-            <dd>{value}</dd>
+            <dd class={tone}>{value}</dd>
           </div>
         ))}
       </dl>
@@ -108,11 +128,12 @@ function leaderOf(members: readonly Member[]): Member | undefined {
   return members.find(({ state }) => state?.role === 'leader' && state.term === term)
 }
 
-function columnsOf({ status, members, isStale }: ClusterProps): Column<Member>[] {
+function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): Column<Member>[] {
   const leader = leaderOf(members)
   const stateCell = (member: Member): VNode => {
     const { id, role, state } = member
-    if (isStale ? id === status.id : state === null) return <Badge tone="bad">unreachable</Badge>
+    if (isStale ? isDisconnected && id === status.id : state === null)
+      return <Badge tone="bad">unreachable</Badge>
     if (isStale || state === null) return <Badge>unknown</Badge>
     if (role !== 'process' && member === leader) return <Badge tone="good">leader</Badge>
     if (/candidate/i.test(state.role)) return <Badge tone="warn">candidate</Badge>
@@ -120,7 +141,7 @@ function columnsOf({ status, members, isStale }: ClusterProps): Column<Member>[]
     return <Badge>{role === 'voter' ? 'follower' : role}</Badge>
   }
   const nameCell = (member: Member): VNode => {
-    const url = member.id === status.id ? undefined : consoleOf(member)
+    const url = member.id === status.id ? undefined : consoleUrlOf(member, members, location.href)
     return (
       <>
         <strong>{url === undefined ? member.name : <a href={url}>{member.name}</a>}</strong>
@@ -136,14 +157,6 @@ function columnsOf({ status, members, isStale }: ClusterProps): Column<Member>[]
     { title: 'Memory', kind: 'wide', cell: ({ state }) => memoryCell(status.memory, state?.memory) },
     { title: 'Disk', kind: 'wide', cell: ({ state }) => diskCell(state?.reports?.console?.disk) },
   ]
-}
-
-/** A member that listens on all addresses is reached at the host of its address for peers. */
-function consoleOf({ state, address }: Member): string | undefined {
-  const url = state?.reports?.console && state.urls?.http
-  if (url === undefined || !/^https?:\/\//.test(url)) return undefined
-  const host = address.replace(/:\d+$/, '')
-  return `${url.replace(/(?<=\/\/)(?:0\.0\.0\.0|\[::\])/, () => host)}/console`
 }
 
 /** Shows the quota that is nearer: that of all data, or that of the part on V8's heap. */
@@ -186,7 +199,7 @@ function Charts(props: {
           <Chart
             label="Calls per second"
             times={times}
-            format={(rate) => count(rate < 10 ? Math.round(rate * 10) / 10 : Math.round(rate))}
+            format={(rate) => count(rate < 10 ? Math.round(rate * 100) / 100 : Math.round(rate))}
             lines={[
               { label: 'Reads', tone: 'accent', values: reads },
               { label: 'Writes', tone: 'good', values: writes },

@@ -1,5 +1,5 @@
 /** The client of the HTTP API (docs/http.md). */
-import { session, signOut } from './session.ts'
+import { session, signIn, signOut } from './session.ts'
 
 /** Relative to the script, because a proxy or an application may serve the node below any path. */
 const BASE = new URL('../api/v1/', import.meta.url)
@@ -46,6 +46,8 @@ export interface RequestOptions {
   readonly signal?: AbortSignal | undefined
   /** Maximum time until the response begins. Default 15 s. */
   readonly timeoutMs?: number
+  /** Set by `replaceOwnToken` for its own request, which must not wait for itself. */
+  readonly isReplacement?: boolean
 }
 
 type Method = 'GET' | 'PUT' | 'POST' | 'DELETE'
@@ -64,6 +66,31 @@ function disconnected(method: Method): ApiError {
     retryable: true,
   })
 }
+
+/** The last rotation of the user's own token. `isDone` resolves with true if the session has the new secret. */
+let replacement: { readonly old: string | undefined; readonly isDone: Promise<boolean> } | undefined
+
+/**
+ * Sends a request that gives the user's token a new secret, and signs in with that. Other requests with the old secret
+ * may be refused before the response arrives: they wait for it and are sent again, instead of signing the user out.
+ */
+export function replaceOwnToken<T extends { readonly token: string }>(
+  path: string,
+  body: object,
+): Promise<T> {
+  const old = session.value.token
+  const result = call<T>('POST', path, { body, isReplacement: true })
+  const adopt = ({ token }: T): boolean => {
+    if (session.value.token !== old) return false
+    signIn(token)
+    return true
+  }
+  replacement = { old, isDone: result.then(adopt, () => false) }
+  return result
+}
+
+const isReplaced = async (token: string | undefined): Promise<boolean> =>
+  replacement !== undefined && replacement.old === token && replacement.isDone
 
 /**
  * Resolves with a successful response. If the node refuses the token, the user is signed out.
@@ -95,6 +122,8 @@ export async function request(method: Method, path: string, options: RequestOpti
   if (response.ok) return response
   const { status, statusText } = response
   const found = (await response.json().catch(() => null)) as { readonly error?: ErrorBody } | null
+  if (found?.error?.code === 'UNAUTHORIZED' && options.isReplacement !== true && (await isReplaced(token)))
+    return request(method, path, options)
   if (typeof found?.error?.code === 'string') throw refused(new ApiError(found.error, status), token)
   if (status >= 500) throw disconnected(method)
   throw new ApiError(

@@ -63,7 +63,7 @@ export function useLoad<T>(
         await sleep(waitMs)
       }
     },
-    [subject, round, isPaused],
+    [subject, round, isPaused, everyMs],
   )
   const { data, error } = result.subject === subject ? result : {}
   return { data, error, reload: () => setRound((last) => last + 1) }

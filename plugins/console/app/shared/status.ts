@@ -5,7 +5,12 @@ import { useContext } from 'preact/hooks'
 /** The fields of `GET /status` that the console shows. */
 export interface NodeStatus {
   readonly id: string
-  readonly cluster: { readonly id: string }
+  readonly cluster: {
+    readonly id: string
+    /** Null without a leader, or without contact to PostgreSQL. */
+    readonly leader: string | null
+    readonly nodes: readonly Readonly<Record<'id' | 'name' | 'address', string>>[]
+  }
   readonly node: string
   readonly version: string
   readonly revision: number

@@ -2,11 +2,16 @@
 import { call } from './api.ts'
 import { useLoad } from './hooks.ts'
 
-/** Only an admin may list tokens, and a refusal would be an entry in the audit log. */
-async function loadNames(signal: AbortSignal): Promise<ReadonlyMap<string, string>> {
+/** Asked before a call that only an admin may make, because a refusal would be an entry in the audit log. */
+export async function isAdmin(signal: AbortSignal): Promise<boolean> {
   const query = { permission: 'admin' }
-  const { allowed } = await call<{ allowed: boolean }>('GET', 'can-i', { query, signal })
-  const tokens = allowed ? await call<{ id: string; name: string }[]>('GET', 'tokens', { signal }) : []
+  return (await call<{ allowed: boolean }>('GET', 'can-i', { query, signal })).allowed
+}
+
+async function loadNames(signal: AbortSignal): Promise<ReadonlyMap<string, string>> {
+  const tokens = (await isAdmin(signal))
+    ? await call<{ id: string; name: string }[]>('GET', 'tokens', { signal })
+    : []
   return new Map(tokens.map(({ id, name }) => [`token:${id}`, name]))
 }
 

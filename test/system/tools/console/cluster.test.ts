@@ -6,13 +6,16 @@ import { test } from 'node:test'
 import express from 'express'
 import type { Locator, Page } from 'playwright-core'
 import { open as openStore } from '../../../../runtime/index.ts'
-import { atEnd } from '../../../support/node.ts'
-import { startPostgres } from '../../../support/postgres.ts'
+import { atEnd, temporary } from '../../../support/node.ts'
+import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { ADMIN, spawnedCluster } from './nodes.ts'
 import { checkAppearance, consoleBrowser, press, shows, signIn, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
 
 const facts = (page: Page): Locator => page.locator('.facts')
+const health = (page: Page): Locator => page.locator('aside[aria-label=Health]')
+const goTo = (page: Page, name: string): Promise<void> =>
+  page.getByRole('navigation').getByRole('link', { name }).click()
 const members = (page: Page): Locator => page.getByRole('table', { name: 'Members' })
 const row = (page: Page, name: string): Locator =>
   members(page)
@@ -95,22 +98,75 @@ test('the frame and the Cluster view', async (suite) => {
     for (const page of pages) await shows(facts(page), /Leader n\d Responding 3 of 3/)
   })
 
-  await suite.test("lists the processes on PostgreSQL, mounted in an application's server", async (t) => {
-    const postgres = await startPostgres()
-    atEnd(t, () => postgres.close())
-    const start = async (id: string) => {
-      const plugins = { console: true, http: { listen: false } }
-      const store = await openStore({ node: { id }, storage: { postgres: { url: postgres.url } }, plugins })
-      atEnd(t, () => store.close())
-      return store
-    }
-    const [web] = await Promise.all([start('web'), start('worker')])
-    const server = express().use('/admin', web.plugin('http').handler).listen(0, '127.0.0.1')
-    atEnd(t, async () => server.close().closeAllConnections())
-    await once(server, 'listening')
-    const page = await open(t, { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/admin` })
-    await shows(facts(page), 'Storage PostgreSQL Responding 2 of 2')
-    await shows(row(page, 'worker'), / process /)
-    assert.equal(await page.getByRole('button', { name: 'Sign out' }).count(), 0)
-  })
+  await suite.test(
+    'every view warns of a lost voter and of a lost quorum, also with a narrow token',
+    async (t) => {
+      const reader = await token({ name: 'reader', grants: [{ prefix: 'app/', permissions: ['read'] }] })
+      const page = await open(t, { url, token: reader })
+      await shows(facts(page), 'Responding 3 of 3 Tolerates 1 failure')
+      await shows(health(page), /^$/)
+      const statuses = new Set<number>()
+      page.on(
+        'response',
+        (response) => void (/\/(status|cluster)$/.test(response.url()) && statuses.add(response.status())),
+      )
+      await goTo(page, 'Tokens')
+      await nodes[2]!.kill()
+      const warning = 'The cluster tolerates no further failure. Of 3 voters, n3 does not respond.'
+      for (const view of ['Tokens', 'Keys', 'Locks', 'Backups', 'Audit', 'Cluster']) {
+        await goTo(page, view)
+        await shows(page.getByRole('heading', { level: 1 }), view)
+        await shows(health(page), warning)
+      }
+      await shows(facts(page), 'Responding 2 of 3 Tolerates no failure')
+      await checkAppearance(page, 'no-spare')
+
+      await nodes[1]!.kill()
+      await shows(health(page), 'No quorum. Of 3 voters, n2 and n3 do not respond.')
+      await shows(facts(page), 'Leader none Responding 1 of 3 Quorum lost')
+      await checkAppearance(page, 'no-quorum')
+      await goTo(page, 'Tokens')
+      await shows(health(page), 'No quorum.')
+      await Promise.all(nodes.slice(1).map((node) => node.start()))
+      await shows(health(page), /^$/)
+      assert.ok(!statuses.has(403))
+    },
+  )
+
+  await suite.test(
+    "on PostgreSQL, in an application's server: lists the processes, and warns while the database is away",
+    async (t) => {
+      const postgres = await startPostgres()
+      atEnd(t, () => postgres.close())
+      const proxy = await startProxy(postgres)
+      atEnd(t, () => proxy.close())
+      const start = async (id: string) => {
+        const plugins = { console: true, http: { listen: false }, backup: { dir: await temporary(t) } }
+        const store = await openStore({ node: { id }, storage: { postgres: { url: proxy.url } }, plugins })
+        atEnd(t, () => store.close())
+        return store
+      }
+      const [web] = await Promise.all([start('web'), start('worker')])
+      const server = express().use('/admin', web.plugin('http').handler).listen(0, '127.0.0.1')
+      atEnd(t, async () => server.close().closeAllConnections())
+      await once(server, 'listening')
+      const page = await open(t, { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/admin` })
+      await shows(facts(page), 'Storage PostgreSQL Responding 2 of 2')
+      await shows(row(page, 'worker'), / process /)
+      assert.equal(await page.getByRole('button', { name: 'Sign out' }).count(), 0)
+      await shows(health(page), /^$/)
+      await goTo(page, 'Backups')
+      await shows(page.getByRole('main'), 'Other members: worker (no advertised address).')
+
+      proxy.refuse()
+      await shows(health(page), 'The database is away. web has no contact with PostgreSQL.')
+      await goTo(page, 'Cluster')
+      await shows(facts(page), 'Storage PostgreSQL Responding unknown')
+      await shows(row(page, 'web'), 'unknown')
+      await checkAppearance(page, 'database-away')
+      proxy.restore()
+      await shows(health(page), /^$/)
+      await shows(facts(page), 'Responding 2 of 2')
+    },
+  )
 })

@@ -1,4 +1,4 @@
-// The console's views of locks, services, backups and the audit log: in Chromium, below a path behind nginx.
+// The console's views of locks, services, tokens, backups and the audit log: in Chromium, below a path behind nginx.
 
 import assert from 'node:assert/strict'
 import { readFile, writeFile } from 'node:fs/promises'
@@ -8,7 +8,7 @@ import type { Locator, Page } from 'playwright-core'
 import { memoryNode, temporary } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'
 import { ADMIN, consoleCluster } from './nodes.ts'
-import { checkAppearance, consoleBrowser, press, shows, typeInto } from './page.ts'
+import { checkAppearance, consoleBrowser, press, shows, signIn, typeInto } from './page.ts'
 import { belowPath } from '../nginx.ts'
 
 const MARKUP = '<img src=x onerror=alert(1)>'
@@ -97,7 +97,8 @@ test('the console behind nginx', async (suite) => {
     await press(button(page, 'Create backup'))
     await hasRows(page, 1)
     const { name } = (await db.backup.list())[0]!
-    await shows(rows(page), /^concord_backup_\S+ \d{4}-/)
+    await shows(rows(page), /^concord_backup_\S+ \S+ \S+ n1 /)
+    await shows(main, 'list their own backups. Other members: n2, n3.')
     await press(button(page, 'Verify'))
     await shows(main, `${name} is intact.`)
     const [file] = await Promise.all([page.waitForEvent('download'), press(button(page, 'Download'))])
@@ -132,6 +133,11 @@ test('the console behind nginx', async (suite) => {
     await shows(page.getByRole('alert'), 'Failed.')
     await checkAppearance(page, 'backups')
 
+    await nodes[1]!.db.backup.create()
+    await press(button(damaged, 'Verify'))
+    const creator = rows(page).first().getByRole('link', { name: 'n2' })
+    assert.equal(await creator.getAttribute('href'), `${nodes[1]!.url}/console#/backups`)
+
     const foreign = await memoryNode(suite, { plugins: { backup: { dir } } })
     await foreign.backup.create()
     await press(button(damaged, 'Verify'))
@@ -150,6 +156,11 @@ test('the console behind nginx', async (suite) => {
     await shows(region(own, 'Backups'), /^Backups Forbidden\./)
     await goTo(own, 'Audit')
     await shows(region(own, 'Audit log'), 'Forbidden.')
+    const refused: string[] = []
+    own.on('response', (response) => void (response.ok() || refused.push(response.url())))
+    await goTo(own, 'Tokens')
+    await shows(own.getByRole('main'), 'Only a token with the permission admin')
+    assert.deepEqual(refused, [])
   })
 
   await suite.test('the audit log is searched by key, caller, operation, result and time', async () => {
@@ -162,7 +173,7 @@ test('the console behind nginx', async (suite) => {
       await page.keyboard.press('Enter')
     }
     await goTo(page, 'Audit')
-    await shows(rows(page).first(), /put pseudonym [\da-f]{8} billing FORBIDDEN/)
+    await shows(rows(page).first(), / n1 put pseudonym [\da-f]{8} billing FORBIDDEN/)
     await shows(rows(page).nth(2), /login in audit\.log \{"note":"<img .* for pseudonym [\da-f]{8} ok/)
     await search('Key', 'counter')
     await shows(rows(page).first(), 'put counter via application ok')
@@ -187,7 +198,7 @@ test('the console behind nginx', async (suite) => {
     assert.equal(await page.getByLabel('To', { exact: true }).inputValue(), second)
     await page.getByLabel('To', { exact: true }).fill('2001-01-01T00:00')
     await press(button(page, 'Search'))
-    await shows(main, 'No entries match.')
+    await shows(main, 'No entries match on n1.')
 
     await goTo(page, 'Audit')
     await press(rows(page).first().getByRole('link', { name: 'billing' }))
@@ -200,17 +211,185 @@ test('the console behind nginx', async (suite) => {
     assert.equal(await page.locator('input:invalid').count(), 1)
   })
 
+  await suite.test(
+    'a pseudonym finds the entries of its key, and a search goes on at another member',
+    async (t) => {
+      await db.put('users/ada', 1)
+      await db.putMany(['users/bob', 'users/ada'].map((key) => ({ key, value: 2 })))
+      await nodes[1]!.db.delete('users/ada')
+      await db.touch('users/bob', 600)
+      await goTo(page, 'Audit')
+      await shows(rows(page).first(), 'touch pseudonym')
+      const link = rows(page).nth(2).getByRole('link', { name: 'pseudonym' })
+      const pseudonym = await link.innerText()
+      const both = new RegExp(
+        `^\\S+ \\S+ n1 putMany ${pseudonym} and 1 more .* n1 put ${pseudonym} via application ok \\d+$`,
+      )
+      await link.press('Enter')
+      await shows(rows(page), both)
+      const other = main.getByRole('link', { name: 'n2', exact: true })
+      assert.equal(await other.getAttribute('href'), `${nodes[1]!.url}/console#/audit`)
+      for (const [text, found] of [
+        ['users/', 'No entries match on n1. A search finds only a whole key'],
+        [pseudonym, `putMany ${pseudonym} and 1 more`],
+        ['users/ada', 'putMany users/ada and 1 more'],
+      ] as const) {
+        await page.getByLabel('Key', { exact: true }).fill(text)
+        await page.keyboard.press('Enter')
+        await shows(main, found)
+      }
+      const [base, view] = (await other.getAttribute('href'))!.split('/console#/') as [string, string]
+      const second = await open(t, { url: base, token: ADMIN, view })
+      await shows(rows(second), /^\S+ \S+ n2 delete users\/ada via application ok \d+$/)
+    },
+  )
+
+  const isValid = (token: string): Promise<boolean> =>
+    db
+      .with({ token })
+      .canI({ permission: 'read' })
+      .then(
+        () => true,
+        (error: { code: string }) => (assert.equal(error.code, 'UNAUTHORIZED'), false),
+      )
+  const secretOn = (tab: Page): Promise<string> => tab.getByRole('dialog').locator('.secret').innerText()
+  const done = async (tab: Page): Promise<void> => {
+    await press(button(tab, 'Done'))
+    await tab.getByRole('dialog').waitFor({ state: 'detached' })
+  }
+  /** The buttons of a row do nothing until the previous action has ended. */
+  const ask = (tab: Page, name: string, action: string): Promise<void> =>
+    button(rows(tab).filter({ has: tab.getByText(name, { exact: true }) }), action).click()
+
+  await suite.test('a token is created with roles and grants, rotated and revoked', async () => {
+    await db.roles.create({ name: 'flags', grants: [{ prefix: 'flags/', permissions: ['read', 'write'] }] })
+    await page.context().grantPermissions(['clipboard-read', 'clipboard-write'])
+    await goTo(page, 'Tokens')
+    await shows(rows(page), /^billing \S+ read on locks\/billing .* bootstrap signed in \S+ admin /)
+    await press(button(page, 'New token'))
+    const form = region(page, 'New token')
+    await typeInto(form.getByLabel('Name'), MARKUP)
+    await form.getByLabel('Expires').selectOption('in 1 day')
+    await form.getByLabel('flags read, write on flags/').check()
+    for (const prefix of ['removed/', MARKUP]) {
+      await press(button(form, 'Add grant'))
+      await form.locator('.grant > input:focus').fill(prefix)
+    }
+    await press(button(form, 'Remove').first())
+    await shows(form.locator('.grant'), /^read write delete admin Remove$/)
+    await form.getByLabel('read', { exact: true }).uncheck()
+    await press(button(form, 'Create'))
+    await shows(form.getByRole('alert'), 'Grant 1 has no permission.')
+    await form.getByLabel('delete', { exact: true }).check()
+    await button(form, 'Create').click()
+    await shows(form.getByRole('alert'), 'name: expected a lower-case letter')
+    await checkAppearance(page, 'token-form')
+    await form.getByLabel('Name').fill('deploy')
+    await press(button(form, 'Create'))
+    const secret = await secretOn(page)
+    await press(button(dialog, 'Copy'))
+    await shows(dialog, 'Copied.')
+    assert.equal(await page.evaluate('navigator.clipboard.readText()'), secret)
+    await checkAppearance(page, 'token-secret')
+    await done(page)
+    await shows(rows(page).first(), `flags delete on ${MARKUP}`)
+    const kept = await page.evaluate(
+      'JSON.stringify([sessionStorage, localStorage, document.body.innerHTML])',
+    )
+    assert.ok(!String(kept).includes(secret))
+    const { roles, grants, expiresIn } = (await db.tokens.list()).find(({ name }) => name === 'deploy')!
+    assert.deepEqual([roles, grants], [['flags'], [{ prefix: MARKUP, permissions: ['delete'] }]])
+    assert.ok(expiresIn! > 80_000 && expiresIn! <= 86_400, String(expiresIn))
+    await checkAppearance(page, 'tokens')
+
+    await ask(page, 'deploy', 'Rotate…')
+    await dialog.getByLabel('The old secret ends').selectOption('in 1 hour')
+    await press(button(dialog, 'Rotate'))
+    const second = await secretOn(page)
+    // As on a page that is served without HTTPS.
+    await page.evaluate(
+      `globalThis.board = navigator.clipboard; void Object.defineProperty(navigator, 'clipboard', { value: undefined })`,
+    )
+    await button(dialog, 'Copy').click()
+    await shows(dialog, 'Copied.')
+    assert.equal(await page.evaluate('board.readText()'), second)
+    await done(page)
+    assert.deepEqual([await isValid(secret), await isValid(second)], [true, true])
+    await ask(page, 'deploy', 'Revoke…')
+    await press(button(dialog, 'Revoke'))
+    await shows(main, 'Revoked deploy.')
+    await hasRows(page, 2)
+    assert.deepEqual([await isValid(secret), await isValid(second)], [false, false])
+
+    await ask(page, 'bootstrap', 'Revoke…')
+    await shows(dialog, 'You are signed in with this token')
+    await press(button(dialog, 'Revoke'))
+    await shows(page.getByRole('alert'), 'bootstrap is the last token with the permission admin')
+  })
+
+  await suite.test(
+    'the token that is signed in is rotated without a sign-out, and revoked with one',
+    async (t) => {
+      const old = await cluster.token({ name: 'operator', roles: ['admin'] })
+      const own = await open(t, { url, token: old, view: 'tokens' })
+      await shows(rows(own), /^operator signed in (?!.*signed in)/)
+      // The response is held back until the node has refused a poll with the old secret.
+      await own.route('**/rotate', async (route) => {
+        const refusal = own.waitForResponse((response) => response.status() === 401)
+        const response = await route.fetch()
+        await refusal
+        await route.fulfill({ response })
+      })
+      await ask(own, 'operator', 'Rotate…')
+      await own.getByLabel('The old secret ends').selectOption('at once')
+      await press(button(own, 'Rotate'))
+      const secret = await secretOn(own)
+      await shows(own.getByRole('dialog'), 'This tab is now signed in with it.')
+      await done(own)
+      assert.equal(await isValid(old), false)
+      await own.reload()
+      await ask(own, 'operator', 'Revoke…')
+      await press(button(own, 'Revoke'))
+      await own.getByRole('heading', { name: 'Sign in' }).waitFor()
+      assert.deepEqual([await isValid(secret), await own.evaluate('sessionStorage.length')], [false, 0])
+      await signIn(own, ADMIN)
+      await hasRows(own, 2)
+    },
+  )
+
+  await suite.test('many tokens are shown in pages, and one is found by its secret', async () => {
+    const secrets: string[] = []
+    for (let at = 0; at < 49; at++)
+      secrets.push(await cluster.token({ name: `job-${at}`, roles: ['viewer'] }))
+    await page.reload()
+    await shows(main, '51 tokens')
+    await hasRows(page, 50)
+    await button(page, 'Next').press('Enter')
+    await shows(rows(page), /^bootstrap /)
+    await page.getByRole('searchbox').fill('JOB-4')
+    await shows(main, '10 of 51 tokens')
+    await page.getByRole('searchbox').fill(secrets[7]!)
+    await hasRows(page, 1)
+    await shows(rows(page), /^job-7 /)
+  })
+
   await suite.test('without its plugin, a view shows the line of config', async (t) => {
     const bare = await memoryNode(t, { plugins: { console: true, http: { port: 0 } } })
     const own = await open(t, { url: bare.plugin('http').url!, view: 'locks' })
     for (const [view, plugin] of [
       ['Locks', 'coordination'],
+      ['Tokens', 'auth'],
       ['Backups', 'backup'],
       ['Audit', "'audit-log'"],
     ] as const) {
       await goTo(own, view)
       await shows(own.getByRole('main'), `plugins: { ${plugin}: true }`)
     }
+    assert.equal(
+      await own.getByRole('complementary', { includeHidden: true }).textContent(),
+      '',
+      'a single node is no alarm',
+    )
     await checkAppearance(own, 'plugin-off')
   })
 })

@@ -1,0 +1,194 @@
+/** The tokens of the cluster: list, create, rotate and revoke. */
+import type { VNode } from 'preact'
+import { useMemo, useState } from 'preact/hooks'
+import { call } from '../shared/api.ts'
+import {
+  Badge,
+  type Column,
+  Empty,
+  NeedsPlugin,
+  Panel,
+  Problem,
+  Show,
+  Table,
+  Time,
+} from '../shared/components.tsx'
+import { count } from '../shared/format.ts'
+import { useAction, useLoad } from '../shared/hooks.ts'
+import { Pager } from '../shared/pager.tsx'
+import { isAdmin } from '../shared/token-names.ts'
+import { idIn, isOwn, revoke, rotate } from './actions.tsx'
+import { NewToken } from './form.tsx'
+import { GrantText, type Token } from './rights.tsx'
+
+const PAGE_SIZE = 50
+/** Maximum number of grants that a row shows before it is expanded. */
+const SHOWN_GRANTS = 4
+
+interface Listed extends Token {
+  readonly expiresAtMs: number | null
+}
+
+/** The newest first. The API has no pages, so the list is loaded only when the view opens, and after a change. */
+async function loadTokens(signal: AbortSignal): Promise<Listed[]> {
+  const tokens = await call<Token[]>('GET', 'tokens', { signal })
+  const nowMs = Date.now()
+  return tokens
+    .map((token) => ({
+      ...token,
+      expiresAtMs: token.expiresIn === null ? null : nowMs + token.expiresIn * 1000,
+    }))
+    .sort((a, b) => b.createdAt - a.createdAt)
+}
+
+/** A whole token is found by its id, for the user who has only a leaked secret. */
+function matching(tokens: readonly Listed[], search: string): readonly Listed[] {
+  const part = (idIn(search.trim()) ?? search.trim().replace(/^token:/, '')).toLowerCase()
+  return tokens.filter(({ name, id, roles, grants }) =>
+    [name, id, ...roles, ...grants.map(({ prefix }) => prefix)].some((text) =>
+      text.toLowerCase().includes(part),
+    ),
+  )
+}
+
+function rightsCell({ roles, grants }: Token): VNode {
+  if (roles.length + grants.length === 0) return <span class="muted">none</span>
+  const lines = grants.map((grant) => (
+    <div>
+      <GrantText grant={grant} />
+    </div>
+  ))
+  return (
+    <>
+      {roles.map((role) => (
+        <>{role === 'admin' ? <Badge tone="warn">{role}</Badge> : <Badge>{role}</Badge>} </>
+      ))}
+      {lines.slice(0, SHOWN_GRANTS)}
+      {lines.length > SHOWN_GRANTS && (
+        <details>
+          <summary>{count(lines.length - SHOWN_GRANTS)} more</summary>
+          {lines.slice(SHOWN_GRANTS)}
+        </details>
+      )}
+    </>
+  )
+}
+
+const timeCell = (atMs: number | null, otherwise: string): VNode =>
+  atMs === null ? <span class="muted">{otherwise}</span> : <Time at={atMs} />
+
+function Tokens(): VNode {
+  const list = useLoad(loadTokens, [])
+  const { run, isBusy, error } = useAction()
+  const [isCreating, setCreating] = useState(false)
+  // Not in the route, because it may be a secret.
+  const [search, setSearch] = useState('')
+  const [wantedStarts, setStarts] = useState<readonly number[]>([])
+  const found = useMemo(() => matching(list.data ?? [], search), [list.data, search])
+  // A revocation may have emptied the last page.
+  const starts = wantedStarts.filter((at) => at < found.length)
+  const start = starts.at(-1) ?? 0
+  const end = start + PAGE_SIZE
+  const columns: Column<Listed>[] = [
+    {
+      title: 'Name',
+      kind: 'wide',
+      cell: (token) => (
+        <>
+          <strong>{token.name}</strong> {isOwn(token) && <Badge tone="good">signed in</Badge>}
+          <div class="muted mono">{token.id}</div>
+        </>
+      ),
+    },
+    { title: 'Roles and grants', kind: 'wide', cell: rightsCell },
+    { title: 'Created', cell: ({ createdAt }) => <Time at={createdAt} /> },
+    { title: 'Last used', cell: ({ usedAt }) => timeCell(usedAt, 'not recorded') },
+    { title: 'Expires', cell: ({ expiresAtMs }) => timeCell(expiresAtMs, 'never') },
+    {
+      title: 'Actions',
+      kind: 'actions',
+      cell: (token) => (
+        <>
+          <button aria-disabled={isBusy} onClick={() => run(() => rotate(token, list.reload))}>
+            Rotate…
+          </button>{' '}
+          <button aria-disabled={isBusy} onClick={() => run(() => revoke(token, list.reload))}>
+            Revoke…
+          </button>
+        </>
+      ),
+    },
+  ]
+  const actions = (
+    <>
+      <input
+        type="search"
+        class="token-search"
+        aria-label="Search"
+        placeholder="Name, id, role or prefix"
+        autocomplete="off"
+        spellcheck={false}
+        onInput={({ currentTarget }) => (setSearch(currentTarget.value), setStarts([]))}
+      />
+      <button class="primary" aria-expanded={isCreating} onClick={() => setCreating(true)}>
+        New token
+      </button>
+    </>
+  )
+  return (
+    <>
+      {isCreating && <NewToken onAttempt={list.reload} onClose={() => setCreating(false)} />}
+      <Panel title="Tokens" actions={actions}>
+        <Problem error={error} isSticky />
+        <Show of={list} what="tokens">
+          {(all) =>
+            found.length === 0 ? (
+              <Empty>No tokens match.</Empty>
+            ) : (
+              <>
+                <p class="muted" role="status">
+                  {found.length < all.length && `${count(found.length)} of `}
+                  {all.length === 1 ? '1 token' : `${count(all.length)} tokens, newest first`}.
+                </p>
+                <Table
+                  label="Tokens"
+                  columns={columns}
+                  rows={found.slice(start, end)}
+                  rowKey={({ id }) => id}
+                />
+                <Pager
+                  key={search}
+                  starts={starts}
+                  next={end < found.length ? end : undefined}
+                  onChange={setStarts}
+                />
+              </>
+            )
+          }
+        </Show>
+      </Panel>
+    </>
+  )
+}
+
+function AdminsOnly(): VNode {
+  return (
+    <Show of={useLoad(isAdmin, [])} what="tokens">
+      {(isAllowed) =>
+        isAllowed ? (
+          <Tokens />
+        ) : (
+          <p class="panel empty" role="status">
+            Only a token with the permission admin on all keys can see and change tokens.
+          </p>
+        )
+      }
+    </Show>
+  )
+}
+
+export const TokensView = (): VNode => (
+  <NeedsPlugin name="auth">
+    <AdminsOnly />
+  </NeedsPlugin>
+)
