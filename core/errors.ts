@@ -121,7 +121,7 @@ export const ERROR_CODES = {
   IDENTITY_MISMATCH: never,
   /** The node was removed from its cluster. It can rejoin with an empty directory. */
   NODE_REMOVED: never,
-  /** The data or the call needs a newer version of Concord, the call needs Raft, or the node's config omits the cluster's `auth`. */
+  /** The data or the call needs a newer version of Concord, the call needs Raft, the node's config omits the cluster's `auth`, or a plugin transforms a value that the call needs as it is stored. */
   UNSUPPORTED: never,
 
   // Config and connections

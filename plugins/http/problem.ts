@@ -131,9 +131,13 @@ export function problemOf(error: unknown): Problem | undefined {
   }
   if (!ConcordError.is(error)) return framework(error)
   const { code, message, outcome, retryable, details } = error
-  const status = statusOf(code)
+  const status = isRefusedByPlugin(error) ? 409 : statusOf(code)
   return { status, code, message, outcome, retryable, details, headers: headersFor(status, outcome) }
 }
+
+/** As for a value that a plugin transforms. With 503, clients and proxies would repeat the request. */
+const isRefusedByPlugin = ({ code, details = {} }: ConcordError): boolean =>
+  code === 'UNSUPPORTED' && 'plugin' in details && ('key' in details || 'index' in details)
 
 /** An error from another copy of this package may have a code of a later version. */
 const statusOf = (code: ErrorCode): number => (Object.hasOwn(STATUS, code) ? STATUS[code] : 500)

@@ -36,7 +36,8 @@ export async function sendWithFailover(links: FailoverLinks, request: ClientRequ
       link = await links.link(request)
       return await link.send(request)
     } catch (error) {
-      if (!ConcordError.is(error)) throw isUnknown ? inDoubt(error, request) : error
+      if (!ConcordError.is(error) || isRefusedByPlugin(error))
+        throw isUnknown ? inDoubt(error, request) : error
       if (link !== undefined && UNAVAILABLE.has(error.code)) links.leave(link)
       if (!mayContinue(links, request, error, failures)) throw isUnknown ? inDoubt(error, request) : error
       isUnknown ||= error.outcome === 'unknown'
@@ -68,6 +69,10 @@ function mayContinue(
   if (code === 'UNSUPPORTED') return failures < links.alternatives
   return UNAVAILABLE.has(code) || LOST.has(code)
 }
+
+/** The value is the cause, not the node. Only a node that lacks the plugin, or does not know the index yet, would accept the call. */
+const isRefusedByPlugin = ({ code, details = {} }: ConcordError): boolean =>
+  code === 'UNSUPPORTED' && 'plugin' in details && ('key' in details || 'index' in details)
 
 function pause({ clock }: Links, { deadlineMs, signal }: ClientRequest): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
