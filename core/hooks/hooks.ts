@@ -33,7 +33,7 @@ import {
 import { didYouMean } from '../base/hints.ts'
 import { BuiltinRecords } from './builtin-records.ts'
 import { type CompressTap, type PackingCompressor, wrapCompress } from './compressor.ts'
-import { ReadTaps } from './read-taps.ts'
+import { type PrefixedTap, ReadTaps } from './read-taps.ts'
 import type { CallOptions } from '../api/types.ts'
 
 /** The position of a tap among the others. */
@@ -295,9 +295,10 @@ function invalidTap(plugin: string, hook: string, why: string): ConcordError {
   })
 }
 
-function readTapOf({ records }: Hooks, tap: PlacedTap): ReadTap {
+function readTapOf({ records }: Hooks, tap: PlacedTap): PrefixedTap['call'] {
   const call = wrapRead(tap)
-  return (value, request) => (records.hidesRead(value, request) ? undefined : call(value, request))
+  return (value, request, shown = request) =>
+    records.hidesRead(value, request) ? undefined : call(value, shown)
 }
 
 function insert(hooks: Hooks, tap: PlacedTap, guard: ObserverGuard): void {

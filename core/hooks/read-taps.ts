@@ -9,8 +9,12 @@ export interface PrefixedTap {
   readonly plugin: string
   /** It is called for the keys that start with one of these; `['']` for all keys. */
   readonly prefixes: readonly string[]
-  /** Returns undefined to keep the value. Its errors name the plugin. */
-  readonly call: (value: unknown, request: ReadRequest) => unknown
+  /**
+   * Returns undefined to keep the value. Its errors name the plugin.
+   *
+   * @param shown what the plugin gets in place of `request`.
+   */
+  readonly call: (value: unknown, request: ReadRequest, shown?: ReadRequest) => unknown
 }
 
 export class ReadTaps {

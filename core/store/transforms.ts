@@ -45,21 +45,19 @@ export function tryRead(
   const callerDependent: string[] = []
   const failed: string[] = []
   let plugin = ''
-  const observed = new Proxy<ReadRequest>(
-    { ...request, key, revision, isDryRun: true },
-    {
-      get: (target, field) => {
-        if (CALLER_FIELDS.has(field)) callerDependent.push(plugin)
-        return Reflect.get(target, field)
-      },
+  const trial: ReadRequest = { ...request, key, revision, isDryRun: true }
+  const observed = new Proxy(trial, {
+    get: (target, field) => {
+      if (CALLER_FIELDS.has(field)) callerDependent.push(plugin)
+      return Reflect.get(target, field)
     },
-  )
+  })
   let value = copyArgument(stored)
   let transformer: string | undefined
   for (const tap of taps.tapsOf(key)) {
     plugin = tap.plugin
     try {
-      const returned = tap.call(value, observed)
+      const returned = tap.call(value, trial, observed)
       if (returned !== undefined) value = returned
       // Also if it has returned nothing: it may have changed its argument.
       transformer = isSame(stored, value) ? undefined : (transformer ?? plugin)
