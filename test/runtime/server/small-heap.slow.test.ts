@@ -75,7 +75,11 @@ for (const mode of ['keys', 'hook']) {
     }
     for (const [name, [count, read]] of Object.entries(bursts)) {
       if (mode === 'hook' && !WITH_HOOK.has(name)) continue
-      const burst = Promise.all(Array.from({ length: count }, read))
+      const burst = Promise.all(Array.from({ length: count }, read)).catch(async (error: unknown) => {
+        // A connection ends before the process does: if the node has died, `died` says why.
+        await db.status().catch(() => died)
+        throw error
+      })
       await assert.doesNotReject(Promise.race([burst, died]), name)
     }
 
