@@ -61,7 +61,7 @@ export function toTxn(done: TxnDone, entry: (record: RecordView) => Entry): TxnR
   const results = done.results.map((result): TxnOperationResult => {
     if ('entry' in result) return { entry: result.entry === undefined ? undefined : entry(result.entry) }
     // No increment has failed, so none has a stored value.
-    return result as TxnOperationResult
+    return result
   })
   return { succeeded: done.succeeded, revision: done.revision, results }
 }

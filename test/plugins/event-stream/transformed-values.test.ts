@@ -6,7 +6,7 @@ import { type TestContext, describe, test } from 'node:test'
 import { pino } from 'pino'
 import { ConcordError, definePlugin, operation, readHooksOf } from '../../../core/plugin.ts'
 import { SharedTimeSlice } from '../../../plugins/event-stream/shared-time-slice.ts'
-import { type Config, type Store, type WatchBatch, connect } from '../../../runtime/index.ts'
+import { type Store, type WatchBatch, connect } from '../../../runtime/index.ts'
 import { RecordCache } from '../../../runtime/server/record-cache.ts'
 import { clientOf } from '../../support/endpoint.ts'
 import { apiOf } from '../../support/http-api.ts'
@@ -76,7 +76,7 @@ async function sealedNode(t: TestContext) {
     http: { port: 0 },
     backup: { dir: join(dir, 'backups') },
   }
-  const node = await fileNode(t, dir, { use: [sealing], plugins } as Config)
+  const node = await fileNode(t, dir, { use: [sealing], plugins })
   const storeOf = async (kind: string): Promise<Store> => {
     if (kind === 'open()') return node
     const target = kind === 'a client' ? join(dir, 'data') : node.plugin('http').url!
