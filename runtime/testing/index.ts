@@ -21,7 +21,8 @@ export const testCluster = (options: TestClusterOptions = {}): Promise<TestClust
 
 /**
  * Checks whether a plugin follows the rules of the plugin API, and returns the violations; an empty list if there are none.
- * It opens and closes in-memory nodes with the plugin in this process. Run nothing else in the process meanwhile: every
+ * It opens and closes nodes with the plugin in this process: alone, beside all built-in plugins (in a temporary directory,
+ * with a client and a free port on loopback), and as a simulated cluster. Run nothing else in the process meanwhile: every
  * resource that exists afterwards and did not before counts as left behind. Takes a second or two.
  *
  * @throws `CONFIG_INVALID` - `options` or `config` is invalid.
@@ -33,6 +34,6 @@ export const pluginConformance = <O, S>(
 ): Promise<Finding[]> => conformance(plugin, options, builtins)
 
 export type { ConformanceOptions } from './conformance/index.ts'
-export type { ConformanceRule, Finding } from './conformance/findings.ts'
+export type { ConformanceRule, Finding, Skipped } from './conformance/findings.ts'
 export type { MetricValue } from './metric-value.ts'
 export type { TestCluster, TestClusterOptions, TestNode } from './cluster.ts'

@@ -13,6 +13,10 @@
  * listeners or globals remain after the close. `again`: the plugin can be opened again in the same process. `shared`: two
  * nodes in one process share no state. `slice-total`: `apply` and `change` have a result for every input. `slice-deterministic`: the
  * same commands give the same state and the same results. `slice-snapshot`: they also do so on a state from a snapshot.
+ * `slice-stored-values`: a slice with `storedValues` reads no field of a value. `values`: every `get` gives the same value,
+ * and `read` undoes the wrapping of `write`. `every-member`: a plugin that transforms values declares `everyMember`. `beside`:
+ * every built-in plugin works beside it. `client`: what works in the node's process works through a client. `cluster`: three
+ * nodes agree, also after a restart.
  */
 export type ConformanceRule =
   | 'definition'
@@ -28,6 +32,12 @@ export type ConformanceRule =
   | 'slice-total'
   | 'slice-deterministic'
   | 'slice-snapshot'
+  | 'slice-stored-values'
+  | 'values'
+  | 'every-member'
+  | 'beside'
+  | 'client'
+  | 'cluster'
 
 /** One violation of the plugin API. */
 export interface Finding {
@@ -35,6 +45,14 @@ export interface Finding {
   readonly rule: ConformanceRule
   /** What was found, and what to do. */
   readonly message: string
+}
+
+/** A check that `pluginConformance` could not make. It is no violation. */
+export interface Skipped {
+  /** Which one, such as `beside http` or `on three nodes`. */
+  readonly check: string
+  /** Why, such as a package that is not installed. */
+  readonly reason: string
 }
 
 /** Collects findings, each only once. */

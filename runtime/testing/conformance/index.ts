@@ -8,29 +8,42 @@ import type { Concord } from '../../open/embedded-node.ts'
 import type { BuiltinPlugins, Plugin } from '../../../core/plugin.ts'
 import { didYouMean } from '../../../core/base/hints.ts'
 import type { MetricValue } from '../metric-value.ts'
+import { runBesideBuiltins } from './beside/index.ts'
 import { checkDefinitionRules, checkOptions, checkRoutes, checkVerbs } from './definition.ts'
-import { type Finding, Findings } from './findings.ts'
+import { type Finding, Findings, type Skipped } from './findings.ts'
 import { runLifecycle } from './lifecycle.ts'
-import { checkSliceRules } from './slice.ts'
+import { checkSliceRules, checkStoredValues } from './slice.ts'
+import { recordUsage } from './usage.ts'
 
 /** The options of `pluginConformance`. */
 export interface ConformanceOptions<O, S> {
   /** The plugin's options, as in a config. Default `true`: on, with its defaults. */
   readonly options?: O | undefined
-  /** Further config of the nodes: `use` and `plugins` for plugins that this one requires, `pluginTimeoutMs`. */
+  /**
+   * Further config of the nodes: `use` and `plugins` for plugins that this one requires, `pluginTimeoutMs`.
+   * A built-in plugin that is `false` here is not run beside this one.
+   */
   readonly config?: Omit<Config, 'node' | 'cluster' | 'env' | 'storage'> | undefined
   /**
    * Uses the plugin once, as an application would. Called on each of three nodes, one of which runs while another node is
    * open. An error is a finding. `node.metric` reads the plugin's metrics. Default: only a write and a read of the store.
+   *
+   * Its first 100 puts, commands and calls of the plugin's operations are repeated beside the built-in plugins and in a
+   * cluster, without their options. So let it put keys that the plugin concerns.
    */
   readonly exercise?:
     | ((service: S, db: Concord, node: { readonly metric: MetricValue }) => unknown)
     | undefined
   /** Commands for the slice, in a meaningful order; those that `exercise` proposes are checked as well. */
   readonly commands?: readonly unknown[] | undefined
+  /**
+   * Called for each check that cannot be made, as beside a built-in plugin whose packages are not installed. Default: one
+   * warning of the process lists them.
+   */
+  readonly onSkipped?: ((skipped: Skipped) => void) | undefined
 }
 
-const OPTIONS = ['options', 'config', 'exercise', 'commands']
+const OPTIONS = ['options', 'config', 'exercise', 'commands', 'onSkipped']
 
 /** See `pluginConformance` in runtime/testing/index.ts. @param builtins the plugins that a config may name. */
 export async function conformance<O, S>(
@@ -54,11 +67,26 @@ export async function conformance<O, S>(
   checkVerbs(definition, findings)
   const { log = { level: 'silent' }, ...rest } = config
   const node: Config = { ...rest, log, storage: 'memory' }
-  const first = await runLifecycle(
-    { definition, options: options as object | true, config: node, exercise, builtins },
-    findings,
-  )
+  const life = { definition, options: options as object | true, config: node, exercise, builtins }
+  const { recorded, steps } = recordUsage(definition)
+  const first = await runLifecycle({ ...life, definition: recorded }, findings)
   checkRoutes(first?.routes ?? [], findings)
-  checkSliceRules(definition, [...commands, ...(first?.commands ?? [])], first?.options, findings)
+  const sliceCommands = [...commands, ...(first?.commands ?? [])]
+  checkSliceRules(definition, sliceCommands, first?.options, findings)
+  // A plugin that is broken by itself would fail beside every other one.
+  if (findings.all.length > 0) return findings.all
+  const proposals = definition.slice === undefined ? [] : commands.map((command) => ({ command }))
+  const repeated = [...proposals, ...steps]
+  const { skipped, hasReadTap } = await runBesideBuiltins(life, repeated, findings)
+  // A plugin with a `read` tap knows what it has stored.
+  if (!hasReadTap) checkStoredValues(definition, sliceCommands, first?.options, steps, findings)
+  if (given.onSkipped === undefined) warnOf(definition.name, skipped)
+  else for (const each of skipped) given.onSkipped(each)
   return findings.all
+}
+
+function warnOf(plugin: string, skipped: readonly Skipped[]): void {
+  if (skipped.length === 0) return
+  const lines = skipped.map(({ check, reason }) => `\n  ${check}: ${reason}`)
+  process.emitWarning(`pluginConformance has not checked "${plugin}"${lines.join('')}`, 'ConcordWarning')
 }

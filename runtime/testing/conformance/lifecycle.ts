@@ -158,7 +158,7 @@ async function end({ db, observed }: Node, findings: Findings): Promise<void> {
 const isBuiltin = ({ builtins, definition }: LifecycleTest): boolean =>
   Object.hasOwn(builtins, definition.name)
 
-function configWith(life: LifecycleTest, watched: AnyDefinition): Config {
+export function configWith(life: LifecycleTest, watched: AnyDefinition): Config {
   const { config, definition, options } = life
   return {
     ...config,
@@ -168,7 +168,7 @@ function configWith(life: LifecycleTest, watched: AnyDefinition): Config {
 }
 
 /** The name of a built-in plugin is taken, so the recorded one replaces it. */
-function builtinsWith(life: LifecycleTest, watched: AnyDefinition): BuiltinPlugins {
+export function builtinsWith(life: LifecycleTest, watched: AnyDefinition): BuiltinPlugins {
   const { builtins } = life
   if (!isBuiltin(life)) return builtins
   const load = async (): Promise<object> => ({ default: watched })

@@ -6,6 +6,7 @@ import { inspect, isDeepStrictEqual } from 'node:util'
 import { Writer } from '../../../core/codec/bytes.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
+import { isPlainObject } from '../../../core/host/definition-checks.ts'
 import { slicesOf } from '../../../core/host/host.ts'
 import { wantedSettingsOf } from '../../../core/host/state/wanted-settings.ts'
 import {
@@ -33,6 +34,7 @@ import {
 import type { Entry } from '../../../core/raft/types.ts'
 import { extremeKeys, extremeValues, unexpectedCommands } from './slice-inputs.ts'
 import type { Findings } from './findings.ts'
+import type { Step } from './usage.ts'
 
 const FIRST_DATE = Date.UTC(2001, 0, 1)
 const SECOND_DATE = Date.UTC(2031, 5, 15)
@@ -82,6 +84,59 @@ export function checkSliceRules(
   }
   checkUnexpectedCommands(slice, given, findings)
   checkExtremeWrites(slice, given, findings)
+}
+
+/** Properties that code asks of any object, as `JSON.stringify` and the codec do. */
+const NO_FIELDS: ReadonlySet<string> = new Set(['constructor', 'toJSON', 'then', 'length', 'byteLength'])
+
+/** A stored value may be ciphertext, so a slice that declares `storedValues` must not ask it for a field by name. */
+export function checkStoredValues(
+  definition: AnyDefinition,
+  commands: readonly unknown[],
+  options: object | undefined,
+  steps: readonly Step[],
+  findings: Findings,
+): void {
+  const { slice: declared, name } = definition
+  if (declared?.change === undefined || declared.storedValues !== true) return
+  const fields = new Set<string>()
+  const spied = (value: unknown): unknown => {
+    if (!isPlainObject(value)) return value
+    // Code that lists the fields, to copy or to measure the value, works with any.
+    let isListed = false
+    return new Proxy(value, {
+      ownKeys: (target) => {
+        isListed = true
+        return Reflect.ownKeys(target)
+      },
+      get: (target, field) => {
+        if (typeof field === 'string' && !isListed && !NO_FIELDS.has(field)) fields.add(field)
+        return Reflect.get(target, field) as unknown
+      },
+    })
+  }
+  const change: typeof declared.change = (space, given, ...rest) => {
+    const get = (_: object, field: string | symbol): unknown =>
+      field === 'value' || field === 'previous' ? spied(given[field]) : Reflect.get(given, field)
+    return declared.change!(space, new Proxy<typeof given>({ ...given }, { get }), ...rest)
+  }
+  const [code] = slicesOf([{ ...definition, slice: { ...declared, change } }])
+  const machine = begin({ ...code!, settings: options && wantedSettingsOf(definition, options) })
+  run(machine, commands, FIRST_DATE)
+  const keys = steps.flatMap((step) => ('key' in step ? [step.key] : []))
+  for (const key of new Set([...keys, `${code!.prefix ?? ''}key`])) {
+    try {
+      for (const one of lifeOf(key, { id: 1 })) write(machine, one)
+    } catch (error) {
+      findings.add('slice-total', messageOf(error))
+    }
+  }
+  if (fields.size === 0) return
+  const advice = 'beside a plugin that encrypts values it would find none; remove storedValues'
+  findings.add(
+    'slice-stored-values',
+    `the slice of ${name} reads the fields ${shown([...fields])} of values: ${advice}`,
+  )
 }
 
 /** The result of one command. */

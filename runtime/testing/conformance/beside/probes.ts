@@ -1,0 +1,281 @@
+/** For each built-in plugin: its options in the test, and a short probe of what it promises. */
+import { join } from 'node:path'
+import type { Store } from '../../../../core/api/store.ts'
+import type { Value } from '../../../../core/api/types.ts'
+import { isPlainObject } from '../../../../core/host/definition-checks.ts'
+import { fromJson } from '../../../../core/codec/tagged-json.ts'
+import { ConcordError } from '../../../../core/errors.ts'
+import type { Concord } from '../../../open/embedded-node.ts'
+import { type Checks, expectValue, isSame, naming, shown } from './checks.ts'
+import type { Sample } from './samples.ts'
+
+/** What a probe works with. */
+export interface Bench {
+  /** The node, for the services of its plugins. */
+  readonly node: Concord
+  /** The node or a client of it, with the rights of an admin. */
+  readonly db: Store
+  /** The token of `db`; undefined if `auth` is off. */
+  readonly token: string | undefined
+  readonly samples: readonly Sample[]
+  readonly checks: Checks
+}
+
+export interface Builtin {
+  /** Replaces the options that the test's config has: these could name real ports, directories and services. */
+  readonly options?: (dir: string) => object
+  readonly probe?: (bench: Bench) => Promise<void>
+  /** Its probe needs only the store, so it also runs on a client and on simulated nodes. */
+  readonly isPortable?: true
+}
+
+const NAME = 'conformance'
+const TTL = 600
+
+export const BUILTINS: Readonly<Record<string, Builtin>> = {
+  'event-stream': { probe: probeEventStream, isPortable: true },
+  query: { probe: probeQuery, isPortable: true },
+  coordination: { probe: probeCoordination, isPortable: true },
+  compression: { options: () => ({ threshold: 0 }), probe: probeCompression, isPortable: true },
+  auth: { options: () => ({ embedded: 'trusted' }), probe: probeAuth, isPortable: true },
+  http: { options: () => ({ port: 0, docs: false }), probe: probeHttp },
+  // Its page shows what the routes of `http` return.
+  console: {},
+  'audit-log': { options: (dir) => ({ dir: join(dir, 'audit') }), probe: probeAuditLog },
+  otel: { options: () => ({ exporter: 'none' }), probe: probeOtel },
+  prometheus: { options: () => ({ listen: false, process: false }), probe: probePrometheus },
+  // Last: a restore gives the keys new revisions, and ends their history.
+  backup: { options: (dir) => ({ dir: join(dir, 'backups') }), probe: probeBackup },
+}
+
+// --------------------------------------------------------------------------------------- event-stream
+
+async function probeEventStream(bench: Bench): Promise<void> {
+  for (const sample of bench.samples) {
+    await probeMirror(bench, sample)
+    await probeWatch(bench, sample)
+    await probeHistory(bench, sample)
+  }
+}
+
+async function probeMirror({ db, checks }: Bench, sample: Sample): Promise<void> {
+  const { key } = sample
+  const mirror = await naming(`a mirror of ${shown(key)}`, () => db.mirror({ prefix: key }))
+  try {
+    await sample.expect(db, 'a mirror', () => mirror.get(key))
+    if (!(await sample.write(db, sample.versions[0]!.written, checks))) return
+    await sample.expect(db, 'a change in a mirror', async () => {
+      await mirror.reached(sample.latest.revision)
+      return mirror.get(key)
+    })
+  } finally {
+    await mirror.close()
+  }
+}
+
+async function probeWatch({ db }: Bench, { key, versions, latest }: Sample): Promise<void> {
+  const changes = new Map<number, { value?: unknown; previous?: unknown }>()
+  await naming(`a watch of ${shown(key)}`, async () => {
+    for await (const batch of db.watch({ key, after: versions[0]!.revision - 1, previous: true })) {
+      for (const change of batch.changes) changes.set(change.revision, change)
+      if (batch.revision >= latest.revision) break
+    }
+  })
+  const revisions = [...changes.keys()]
+  for (const { revision, value } of versions) {
+    await expectValue(`a watch of ${shown(key)}`, () => changes.get(revision)?.value, value)
+    const next = changes.get(revisions[revisions.indexOf(revision) + 1] ?? -1)
+    if (next !== undefined)
+      await expectValue(`previous in a watch of ${shown(key)}`, () => next.previous, value)
+  }
+}
+
+async function probeHistory({ db, checks }: Bench, sample: Sample): Promise<void> {
+  const { key, versions } = sample
+  const what = `the history of ${shown(key)}`
+  const { changes } = await naming(what, () => db.history({ key, limit: 5 }))
+  for (const change of changes) {
+    const version = versions.find(({ revision }) => revision === change.revision)
+    if (version !== undefined) await expectValue(what, () => change.value, version.value)
+  }
+  // A plugin that normalises values may do so again.
+  if (!sample.isReadAsWritten) return
+  const { revision, value } = versions[0]!
+  const reverted = await naming(`a revert of ${shown(key)}`, () =>
+    checks.unlessRefused(db.revert({ key, revision })),
+  )
+  if (reverted === undefined) return
+  await sample.note(db, value)
+  await expectValue(`a get after a revert of ${shown(key)}`, () => sample.latest.value, value)
+}
+
+// ---------------------------------------------------------------------------------------------- query
+
+async function probeQuery(bench: Bench): Promise<void> {
+  const { db } = bench
+  for (const sample of bench.samples) {
+    const { key } = sample
+    await sample.expect(
+      db,
+      'a query',
+      async () => (await db.queryPage({ range: [key, key] })).entries[0]?.value,
+    )
+    const field = fieldOf(sample.latest.value)
+    if (field === undefined) continue
+    const isFound = async (): Promise<unknown> => {
+      const { entries } = await db.queryPage({ prefix: key, where: field, limit: 1 })
+      return entries[0]?.key === key ? entries[0].value : undefined
+    }
+    await sample.expect(db, `a query by ${shown(field)}`, isFound)
+    // An index is refused by name where it would see transformed values: at its creation, at a write, or at a query.
+    try {
+      await db.indexes.create({ name: NAME, prefix: key, path: field.path })
+      await sample.expect(db, `a query by an index on ${shown(field.path)}`, isFound)
+    } catch (error) {
+      if (!isRefusedByName(error)) throw error
+    } finally {
+      await db.indexes.drop({ name: NAME }).catch(() => {})
+    }
+  }
+}
+
+const isRefusedByName = (error: unknown): boolean =>
+  ConcordError.is(error) && error.code === 'UNSUPPORTED' && error.details?.['plugin'] !== undefined
+
+/** A condition that the value meets, and that an index supports. */
+function fieldOf(value: unknown): { path: string[]; eq: string | number | boolean } | undefined {
+  const fields: [string[], unknown][] = isPlainObject(value)
+    ? Object.entries(value).map(([name, item]) => [[name], item])
+    : [[[], value]]
+  for (const [path, eq] of fields) {
+    if (typeof eq === 'string' || typeof eq === 'boolean' || Number.isFinite(eq))
+      return { path, eq: eq as string | number | boolean }
+  }
+  return undefined
+}
+
+// --------------------------------------------------------------------------------------- coordination
+
+async function probeCoordination({ db }: Bench): Promise<void> {
+  const lock = await naming('a lock', () => db.lock(NAME, { ttl: TTL, waitMs: 0 }))
+  try {
+    const second = (): Promise<unknown> =>
+      db.lock(NAME, { ttl: TTL, waitMs: 0 }, () => 'the lock').catch(codeIf('LOCK_HELD'))
+    await expectValue('a second caller of a lock', second, 'LOCK_HELD')
+  } finally {
+    await lock[Symbol.asyncDispose]()
+  }
+  await naming('a lock that was released', () => db.lock(NAME, { ttl: TTL, waitMs: 0 }, () => {}))
+
+  const take = async (): Promise<boolean> =>
+    (await db.limit(NAME, { limit: 1, window: 86_400, algorithm: 'token-bucket' })).ok
+  await expectValue('a limit of one call', async () => [await take(), await take()], [true, false])
+  await db.resetLimit(NAME)
+
+  const address = 'conformance:1'
+  const registration = await naming('register', () => db.register(NAME, { address, ttl: TTL }))
+  try {
+    const listed = async (): Promise<unknown> => {
+      const services = await db.services(NAME)
+      try {
+        await services.reached(registration.revision)
+        return services.get(registration.id)?.address
+      } finally {
+        await services.close()
+      }
+    }
+    await expectValue('the address of a registered service', listed, address)
+  } finally {
+    await registration.close()
+  }
+}
+
+const codeIf =
+  (expected: string) =>
+  (error: unknown): string => {
+    if (ConcordError.is(error) && error.code === expected) return expected
+    throw error
+  }
+
+// ----------------------------------------------------------------------------------------- the others
+
+async function probeCompression({ db, samples, checks }: Bench): Promise<void> {
+  for (const sample of samples.filter(({ isReadAsWritten }) => isReadAsWritten)) {
+    const { key, latest } = sample
+    for (const compress of [false, true]) {
+      if ((await checks.unlessRefused(db.put(key, latest.written as Value, { compress }))) === undefined)
+        break
+      await sample.note(db, latest.written)
+      await expectValue(
+        `a get of ${shown(key)} with compress: ${compress}`,
+        () => sample.latest.value,
+        latest.value,
+      )
+    }
+  }
+}
+
+/** Values are not compared: a plugin may give each caller its own. */
+async function probeAuth({ db, samples }: Bench): Promise<void> {
+  const { key, latest } = samples[0]!
+  const grants = [{ prefix: key, permissions: ['read' as const] }]
+  const { id, token } = await naming('tokens.create', () => db.tokens.create({ name: NAME, grants }))
+  await naming(`a get of ${shown(key)} with a token that may read it`, () => db.get(key, { token }))
+  const write = (): Promise<unknown> =>
+    db.put(key, latest.written as Value, { token }).catch(codeIf('FORBIDDEN'))
+  await expectValue('a put with a token that may only read', write, 'FORBIDDEN')
+  await naming('tokens.revoke', () => db.tokens.revoke({ id }))
+  const read = (): Promise<unknown> => db.get(key, { token }).catch(codeIf('UNAUTHORIZED'))
+  await expectValue('a get with a revoked token', read, 'UNAUTHORIZED')
+}
+
+async function probeHttp({ node, db, token, samples, checks }: Bench): Promise<void> {
+  const headers = { connection: 'close', ...(token !== undefined && { authorization: `Bearer ${token}` }) }
+  // A URL cannot have the segments `.` and `..`.
+  for (const sample of samples.filter(({ key }) => !/^\.\.?$/.test(key))) {
+    const response = await fetch(`${node.plugin('http').url!}/api/v1/kv/${encodeURIComponent(sample.key)}`, {
+      headers,
+    })
+    const body = (await response.json()) as { data?: { value?: unknown }; error?: { message: string } }
+    // The plugin may refuse clients. The check on a client decides whether it has meant to.
+    if (!response.ok && checks.taps.refusesClients) continue
+    await sample.expect(db, 'a GET', () => {
+      if (!response.ok) throw new Error(`status ${response.status}: ${body.error?.message}`)
+      return fromJson(body.data?.value)
+    })
+  }
+}
+
+async function probeAuditLog({ db, samples }: Bench): Promise<void> {
+  const { key } = samples[0]!
+  const isLogged = async (): Promise<boolean> =>
+    (await db.audit.query({ key, limit: 1 }).toArray()).length > 0
+  await expectValue(`whether the audit log has the write of ${shown(key)}`, isLogged, true)
+  await expectValue('audit.verify', async () => (await db.audit.verify()).result, 'intact')
+}
+
+async function probeOtel({ node, db, samples }: Bench): Promise<void> {
+  const sample = samples[0]!
+  await sample.expect(db, 'a traced get', () => node.plugin('otel').withSpan(NAME, () => db.get(sample.key)))
+}
+
+async function probePrometheus({ node }: Bench): Promise<void> {
+  const text = await naming('a scrape', () => node.plugin('prometheus').text())
+  const names = [...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name)
+  const twice = names.find((name, at) => names.indexOf(name) !== at)
+  if (twice !== undefined) throw new Error(`a scrape has two metrics of the name ${twice}`)
+}
+
+async function probeBackup({ db, samples, checks }: Bench): Promise<void> {
+  const { name } = await naming('backup.create', () => db.backup.create())
+  await expectValue('the problem of a backup', async () => (await db.backup.verify({ name })).problem, null)
+  for (const { key, versions, latest } of samples) {
+    const other = versions.find(({ written }) => !isSame(written, latest.written))
+    await checks.unlessRefused<unknown>(
+      other === undefined ? db.delete(key) : db.put(key, other.written as Value),
+    )
+  }
+  await naming('backup.restore', () => db.backup.restore({ name, keepTtl: true }))
+  for (const { key, latest } of samples)
+    await expectValue(`a get of ${shown(key)} after a restore`, () => db.get(key), latest.value)
+}

@@ -1,0 +1,72 @@
+/**
+ * Records how `exercise` uses a plugin. A plugin may concern only some keys, and may refuse other values than those of its
+ * application, so later checks repeat these calls instead of inventing their own.
+ */
+import { copyArgument } from '../../../core/codec/copy-argument.ts'
+import type { AnyDefinition } from '../../../core/host/definition.ts'
+import type { Operation } from '../../../core/plugin.ts'
+
+const MAX_STEPS = 100
+
+export interface Put {
+  readonly key: string
+  readonly value: unknown
+}
+
+/** A call of one of the plugin's operations. */
+export interface OperationUse {
+  readonly operation: string
+  readonly input: unknown
+}
+
+/** A command for the plugin's slice. A slice sees no changes before its first one. */
+export interface Proposal {
+  readonly command: unknown
+}
+
+export type Step = Put | OperationUse | Proposal
+
+/** The definition, and the steps that the application has made on the first node with it, including refused ones. */
+export function recordUsage(definition: AnyDefinition): { recorded: AnyDefinition; steps: Step[] } {
+  const steps: Step[] = []
+  let nodes = 0
+  const add = (step: Step): void => {
+    if (nodes === 1 && steps.length < MAX_STEPS) steps.push(copyArgument(step))
+  }
+  const recording = ([name, operation]: [string, Operation]): [string, Operation] => {
+    if (operation.stream === true) return [name, operation]
+    const run: Operation['run'] = (call, input) => {
+      add({ operation: name, input })
+      return operation.run(call, input)
+    }
+    return [name, { ...operation, run }]
+  }
+  const { operations } = definition
+  const recorded: AnyDefinition = {
+    ...definition,
+    ...(operations !== undefined && {
+      operations: Object.fromEntries(Object.entries(operations).map(recording)),
+    }),
+    setup: (ctx, options) => {
+      if (++nodes === 1) {
+        ctx.hooks.write.tap(
+          ({ caller, writes }) => {
+            if (caller !== 'application') return
+            for (const write of writes) if (write.op === 'put') add({ key: write.key, value: write.value })
+          },
+          { stage: Number.MIN_SAFE_INTEGER },
+        )
+      }
+      const slice = Object.create(ctx.slice, {
+        propose: {
+          value: (...[command, given]: Parameters<typeof ctx.slice.propose>) => {
+            add({ command })
+            return ctx.slice.propose(command, given)
+          },
+        },
+      }) as typeof ctx.slice
+      return definition.setup(Object.freeze({ ...ctx, slice }), options)
+    },
+  }
+  return { recorded, steps }
+}
