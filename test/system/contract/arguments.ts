@@ -33,7 +33,8 @@ export function argumentTests(subject: Subject): void {
       ])
       await db.txn(async (tx) => {
         assert.deepEqual([await tx.getMany([key, key]), await tx.get(key)], [[value, value], value])
-        assert.equal(await tx.increment(`${prefix}n`, { by: 2 }), 3)
+        if (subject.isEncrypted) tx.put(`${prefix}n`, 3)
+        else assert.equal(await tx.increment(`${prefix}n`, { by: 2 }), 3)
         tx.put(`${prefix}copy`, value, { ttl: 3600 })
         assert.deepEqual([await tx.get(`${prefix}copy`), await tx.get(`${prefix}copy`)], [value, value])
       })
@@ -69,7 +70,8 @@ export function argumentTests(subject: Subject): void {
     const grants = [{ prefix, permissions: ['read'] }] as const
     await subject.db.roles.create({ name: 'arguments', grants })
     const { token } = await subject.db.tokens.create({ name: 'arguments', roles: ['arguments'], grants })
-    await subject.db.indexes.create({ name: 'arguments', prefix, path: ['a', 'b'] })
+    const indexed = subject.isEncrypted ? 'no keys/' : prefix
+    await subject.db.indexes.create({ name: 'arguments', prefix: indexed, path: ['a', 'b'] })
     const lock = await subject.db.lock('arguments/shared', { ttl: 3600, value })
     t.after(() => Promise.all([lock[Symbol.asyncDispose](), subject.db.indexes.drop({ name: 'arguments' })]))
     const calls: Readonly<Record<string, (db: Store) => Promise<unknown>>> = {

@@ -4,14 +4,17 @@ import { before, describe, test } from 'node:test'
 import type { ConcordError, ErrorCode, Store } from '../../../runtime/index.ts'
 import { fails } from '../../support/outcome.ts'
 import { changesOf, listOf } from './reads.ts'
+import { assertRefused } from './refusals.ts'
 import type { Subject, Surface } from './surfaces.ts'
 import { textOfBytes } from './values.ts'
 
 interface Prepared {
   /** A token that may only read keys below `other/`. */
   narrow: string
-  /** The revision of a batch with 2,009 bytes. */
+  /** The revision of a batch with one value of about 2,000 bytes. */
   large: number
+  /** The size of that batch. */
+  bytes: number
 }
 
 type Failure = readonly [
@@ -105,7 +108,7 @@ const JSON_FAILURES: readonly Failure[] = [
     'a batch above maxBatchBytes',
     (db, { large }) => changesOf(db, { after: large - 1, maxBatchBytes: 1024 }, 1),
     'COMPACTED',
-    ({ large }) => ({ after: large - 1, oldest: large, bytes: 2009, maxBatchBytes: 1024 }),
+    ({ large, bytes }) => ({ after: large - 1, oldest: large, bytes, maxBatchBytes: 1024 }),
   ],
 ]
 
@@ -241,6 +244,9 @@ const FAILURES: readonly Failure[] = [
   ],
 ]
 
+/** These use an index, or `increment`. */
+const REFUSED_IF_ENCRYPTED = ['a duplicate in a unique index', 'an increment of an object in txn']
+
 export function errorTests(subject: Subject, { api }: Surface): void {
   describe('errors', () => {
     const prepared = {} as Prepared
@@ -249,16 +255,24 @@ export function errorTests(subject: Subject, { api }: Surface): void {
       const grants = [{ prefix: 'other/', permissions: ['read'] }] as const
       prepared.narrow = (await direct.tokens.create({ name: 'narrow', grants })).token
       await direct.indexes.create({ name: 'id', prefix: 'errors/user/', path: 'id', unique: true })
-      await direct.put('errors/user/1', { id: 1 })
+      if (!subject.isEncrypted) await direct.put('errors/user/1', { id: 1 })
       await direct.put(key, 1, { requestId: 'used' })
       prepared.large = (await direct.put('errors/large', 'x'.repeat(2005), { compress: false })).revision
+      prepared.bytes = subject.isEncrypted ? subject.storedBytes.get('errors/large')! : 2009
     })
 
     for (const [name, call, code, details] of api === 'full'
       ? [...JSON_FAILURES, ...FAILURES]
       : JSON_FAILURES) {
+      if (subject.isEncrypted && REFUSED_IF_ENCRYPTED.includes(name)) {
+        test(`${name}: UNSUPPORTED`, () => assertRefused(call(subject.db, prepared)))
+        continue
+      }
       test(`${name}: ${code}`, async () => {
         const error = await fails(call(subject.db, prepared))
+        // In the node's process the plugin fails to encode it, and reports the limit of the codec.
+        if (subject.isEncrypted && name === 'a value above the limit of any store')
+          return assert.deepEqual([error.code, error.details?.['key']], [code, key])
         assert.deepEqual(
           [error.code, error.outcome, error.retryable, error.details],
           [code, 'not-applied', false, typeof details === 'function' ? details(prepared) : details],

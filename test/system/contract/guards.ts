@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { Guard, Store } from '../../../runtime/index.ts'
+import { unrefused } from './refusals.ts'
 import type { Subject, Surface } from './surfaces.ts'
 
 type Writes = Readonly<Record<string, (db: Store, options: { readonly guard?: Guard }) => Promise<unknown>>>
@@ -37,7 +38,7 @@ const WRITES: Writes = {
 }
 
 export function guardTests(subject: Subject, { api }: Surface): void {
-  const writes = Object.entries(api === 'full' ? WRITES : JSON_WRITES)
+  const writes = Object.entries(unrefused(subject, api === 'full' ? WRITES : JSON_WRITES))
   const revisionOfKey = async (): Promise<number | undefined> =>
     (await subject.direct.getEntry(key))?.revision
 
@@ -116,7 +117,7 @@ export function guardTests(subject: Subject, { api }: Surface): void {
     test("a guard covers a plugin's own keys and the commands of its slice", async () => {
       const lost = await newGuard()
       const guard = await newGuard()
-      const index = { name: 'guarded', prefix: 'guards/', path: 'a' }
+      const index = { name: 'guarded', prefix: 'guards/indexed/', path: 'a' }
       const role = { name: 'guarded', grants: [] }
       const refusal = { code: 'GUARD_FAILED', outcome: 'not-applied' }
       await assert.rejects(subject.db.indexes.create({ ...index, guard: lost }), refusal)

@@ -1,6 +1,7 @@
 /** The result of every method of the store. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { assertRefused } from './refusals.ts'
 import type { Subject } from './surfaces.ts'
 
 /** @param expected the role of a node, and the number of members. */
@@ -22,9 +23,16 @@ export function methodTests(subject: Subject, expected = { role: 'leader', membe
     assert.equal(typeof (await db.ttl('a')), 'number')
     assert.equal(await db.ttl('none'), undefined)
     assert.deepEqual(await db.touch('a', 7200), { touched: true, revision: await changed() })
-    assert.deepEqual(await db.increment('a', { by: 2 }), { ok: true, value: 3, revision: await changed() })
     await db.put('text', 'no number')
-    assert.deepEqual(await db.increment('text'), { ok: false, reason: 'not-a-number', current: 'no number' })
+    if (subject.isEncrypted) await assertRefused(db.increment('a'))
+    else {
+      assert.deepEqual(await db.increment('a', { by: 2 }), { ok: true, value: 3, revision: await changed() })
+      assert.deepEqual(await db.increment('text'), {
+        ok: false,
+        reason: 'not-a-number',
+        current: 'no number',
+      })
+    }
     assert.deepEqual(await db.putIf('a', 4, { ifRevision: revision }), {
       ok: true,
       revision: await changed(),

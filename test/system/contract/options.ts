@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { Store } from '../../../runtime/index.ts'
 import { changesOf, listOf } from './reads.ts'
+import { unrefused } from './refusals.ts'
 import type { Subject, Surface } from './surfaces.ts'
 
 type Calls = Readonly<Record<string, (db: Store) => Promise<unknown>>>
@@ -53,7 +54,8 @@ export function optionTests(subject: Subject, { api }: Surface): void {
   const isFull = api === 'full'
   const reads = isFull ? READS : JSON_READS
   const puts = isFull ? PUTS : JSON_PUTS
-  const calls = { ...reads, ...puts, ...(isFull && OTHERS) }
+  const others = unrefused(subject, OTHERS)
+  const calls = { ...reads, ...puts, ...(isFull && others) }
   const withDefaults = (defaults: object): Store => subject.db.with(defaults)
 
   /** Runs each call while the key has the value 1. */
@@ -105,7 +107,7 @@ export function optionTests(subject: Subject, { api }: Surface): void {
         await call(db)
         assert.deepEqual(seen('consistency'), ['strong'], name)
       })
-      if (isFull) await each({ ...PUTS, ...OTHERS }, async (call) => void (await call(db)))
+      if (isFull) await each({ ...PUTS, ...others }, async (call) => void (await call(db)))
     })
 
     if (isFull) {
@@ -124,7 +126,8 @@ export function optionTests(subject: Subject, { api }: Surface): void {
         assert.ok(subject.storedBytes.get(key)! > COMPRESSIBLE.length, name)
       })
       await plain.put(key, COMPRESSIBLE, { compress: true })
-      assert.ok(subject.storedBytes.get(key)! < 100)
+      // Ciphertext does not become smaller.
+      assert.equal(subject.storedBytes.get(key)! < 100, !subject.isEncrypted)
     })
 
     if (!isFull) return

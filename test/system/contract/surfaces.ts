@@ -62,7 +62,7 @@ const withoutHttp =
 const urlOf = (node: Concord): string => node.plugin('http').url!
 const timeoutMs = 60_000
 
-const SURFACES: readonly Surface[] = [
+export const SURFACES: readonly Surface[] = [
   { name: 'open()', api: 'full', start: withoutHttp(ofNode((node, { token }) => node.with({ token }))) },
   { name: 'open() with shared, after a takeover', api: 'full', start: withoutHttp(afterTakeover) },
   {
@@ -105,7 +105,10 @@ export interface Observed {
   readonly storedBytes: Map<string, number>
 }
 
-export interface Subject extends Started, Observed {}
+export interface Subject extends Started, Observed {
+  /** Whether the example plugin `encryption` is on for all keys. */
+  readonly isEncrypted: boolean
+}
 
 /** Declares the call option `label`, as a third party's plugin would. */
 const observer = ({ options, storedBytes }: Observed) =>
@@ -136,7 +139,7 @@ export function onEverySurface(
   for (const surface of surfaces) {
     describe(surface.name, () => {
       const observed: Observed = { options: [], storedBytes: new Map() }
-      const subject = { ...observed } as Subject
+      const subject = { ...observed, isEncrypted: 'encryption' in (config.plugins ?? {}) } as Subject
       const endings: (() => Promise<unknown>)[] = []
       before(async () => {
         const dir = await mkdtemp(join(tmpdir(), 'concord-test-'))
@@ -153,8 +156,8 @@ export function onEverySurface(
           log: { level: 'silent' },
           // A call that loses its own timeout outlasts the test.
           timeoutMs: 3_600_000,
-          use: [observer(observed)],
           ...config,
+          use: [observer(observed), ...(config.use ?? [])],
           plugins: { ...plugins, observer: true, ...config.plugins },
         } as Config
         const { db, direct } = await surface.start(whole, dir, (close) => endings.push(close))

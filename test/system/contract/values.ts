@@ -103,7 +103,12 @@ export function valueTests(subject: Subject, surface: Surface): void {
       return check('deep/', { values: wraps.map((wrap) => nested(64, wrap, new Date(0))) })
     })
 
-    test('a value of limits.valueBytes', () => check('large/', { values: [textOfBytes(2 ** 20)] }))
+    test('a value of limits.valueBytes', async () => {
+      // The limit applies to the stored value.
+      if (subject.isEncrypted)
+        await assert.rejects(subject.db.put('large', textOfBytes(2 ** 20)), { code: 'VALUE_TOO_LARGE' })
+      await check('large/', { values: [textOfBytes(2 ** 20 - (subject.isEncrypted ? 100 : 0))] })
+    })
   })
 
   test('a condition can have every value as its operand', async () => {

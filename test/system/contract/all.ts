@@ -1,0 +1,27 @@
+/** All tests of the contract that a surface can run. */
+import { argumentTests } from './arguments.ts'
+import { errorTests } from './errors.ts'
+import { guardTests } from './guards.ts'
+import { historyTests } from './history.ts'
+import { lockTests } from './locks.ts'
+import { methodTests } from './methods.ts'
+import { mirrorTests } from './mirrors.ts'
+import { optionTests } from './options.ts'
+import { refusalTests } from './refusals.ts'
+import { selectionTests } from './selections.ts'
+import { valueTests } from './values.ts'
+import type { Subject, Surface } from './surfaces.ts'
+
+export function contractTests(subject: Subject, surface: Surface): void {
+  if (surface.api === 'full') methodTests(subject)
+  if (surface.api === 'full') mirrorTests(subject)
+  if (surface.api === 'full') lockTests(subject)
+  if (surface.api === 'full') argumentTests(subject)
+  valueTests(subject, surface)
+  optionTests(subject, surface)
+  guardTests(subject, surface)
+  selectionTests(subject)
+  historyTests(subject)
+  errorTests(subject, surface)
+  if (subject.isEncrypted) refusalTests(subject, surface)
+}
