@@ -37,8 +37,9 @@ const TAPS: Readonly<Record<string, (hooks: PluginHooks) => void>> = {
 }
 
 for (const [what, tap] of Object.entries(TAPS)) {
-  test(`locks, elections, services and limits work beside taps that ${what}`, async () => {
-    await using cluster = await testCluster({ nodes: 2, config: configWith(tap) })
+  test(`locks, elections, services and limits work beside taps that ${what}`, async (t) => {
+    const cluster = await testCluster({ nodes: 2, config: configWith(tap) })
+    t.after(() => cluster.close())
     const [one, other] = [cluster.node('n1').db, cluster.node('n2').db]
     const services = await other.services('api')
     const observer = await other.observeLeader('job')
@@ -87,8 +88,9 @@ test('taps see the touch and the delete of another value below these prefixes', 
   await assert.rejects(db.delete('locks/door/front'), { code: 'PLUGIN_FAILED' })
 })
 
-test('a value below locks/ that a read tap refuses stops no lock', async () => {
-  await using cluster = await testCluster({ nodes: 1, config: configWith(TAPS['refuse every read']!) })
+test('a value below locks/ that a read tap refuses stops no lock', async (t) => {
+  const cluster = await testCluster({ nodes: 1, config: configWith(TAPS['refuse every read']!) })
+  t.after(() => cluster.close())
   const { db } = cluster.node('n1')
   await db.put('locks/job/notes', 'own')
   await db.lock('job', { waitMs: 0, value: 'one' })

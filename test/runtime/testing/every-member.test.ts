@@ -33,8 +33,9 @@ test('everyMember must be a boolean', () => {
   assert.throws(() => definePlugin(definition as never), { code: 'PLUGIN_INVALID', message: /everyMember/ })
 })
 
-test('a rolling deploy fails no write, and changes values only after its last member', async () => {
-  await using cluster = await testCluster()
+test('a rolling deploy fails no write, and changes values only after its last member', async (t) => {
+  const cluster = await testCluster()
+  t.after(() => cluster.close())
   for (const name of ['n1', 'n2']) await restart(cluster, name, withWrapping)
   const { db } = cluster.node('n1')
   await db.put('secret/a', 'early')
@@ -50,8 +51,9 @@ test('a rolling deploy fails no write, and changes values only after its last me
   assert.deepEqual(await warnings(cluster, 'n1'), [])
 })
 
-test('a write that the plugin would change is refused while a silent member may have the plugin', async () => {
-  await using cluster = await testCluster()
+test('a write that the plugin would change is refused while a silent member may have the plugin', async (t) => {
+  const cluster = await testCluster()
+  t.after(() => cluster.close())
   await cluster.stop('n3')
   await cluster.stop('n2')
   await cluster.stop('n1')
@@ -68,16 +70,18 @@ test('a write that the plugin would change is refused while a silent member may 
   assert.equal(await wraps(db), true)
 })
 
-test('a restarted member changes its first write, also while another member is down', async () => {
-  await using cluster = await testCluster({ config: withWrapping })
+test('a restarted member changes its first write, also while another member is down', async (t) => {
+  const cluster = await testCluster({ config: withWrapping })
+  t.after(() => cluster.close())
   await cluster.stop('n3')
   cluster.crash('n2', { power: true })
   assert.equal(await wraps((await cluster.start('n2')).db), true)
 })
 
 for (const auth of [undefined, false]) {
-  test(`a member without the plugin neither starts nor joins, and writes nothing (auth: ${auth})`, async () => {
-    await using cluster = await testCluster({ config: withWrapping })
+  test(`a member without the plugin neither starts nor joins, and writes nothing (auth: ${auth})`, async (t) => {
+    const cluster = await testCluster({ config: withWrapping })
+    t.after(() => cluster.close())
     const without = { ...WITHOUT, plugins: auth === undefined ? {} : { auth } }
     await cluster.stop('n3')
     await cluster.leader()
@@ -89,8 +93,9 @@ for (const auth of [undefined, false]) {
   })
 }
 
-test('a retired plugin still reads its values, changes no writes, and can be turned off', async () => {
-  await using cluster = await testCluster({ config: withWrapping })
+test('a retired plugin still reads its values, changes no writes, and can be turned off', async (t) => {
+  const cluster = await testCluster({ config: withWrapping })
+  t.after(() => cluster.close())
   const { db } = cluster.node('n1')
   await db.put('secret/a', 'x')
   assert.equal((await db.cluster.retire('wrapping')).retired, true)
