@@ -4,6 +4,7 @@
  * bypasses neither. `eventual` reads do not wait: they depend only on the state that is applied here.
  */
 import { Writer } from '../../core/codec/bytes.ts'
+import { ConcordError } from '../../core/errors.ts'
 import { type CommandResult, type Machine, encodeInto } from '../../core/machine/index.ts'
 import type { DueKey } from '../../core/node/expiry.ts'
 import type { AdminResult, AdminRequest } from '../../core/node/admin.ts'
@@ -16,27 +17,40 @@ import {
   PostponedProposal,
 } from '../../core/node/replicated-log.ts'
 import { type Observer, observe } from '../../core/node/waiters.ts'
+import { asPromise } from '../../core/store/write/write-order.ts'
 import type { Consistency, Member, MemberStatus } from '../../core/api/types.ts'
 
 export class CatchUpLog implements ReplicatedLog {
   readonly #log: ReplicatedLog
   readonly #refusal: () => Error | undefined
   readonly #bytes = new Writer()
+  readonly #maxBytes: number
+  /** For each write that waits, in the order of the calls: proposes it, or rejects it with the error. */
+  readonly #held = new Set<(error?: Error) => void>()
+  #heldBytes = 0
   #hasCaughtUp: boolean
 
   /**
+   * @param maxBytes of the writes that wait.
    * @param refusal the error for all calls, according to the current state; undefined: they are permitted.
    * @param opensCaughtUp the node catches up before it accepts calls.
    */
-  constructor(log: ReplicatedLog, refusal: () => Error | undefined = () => undefined, opensCaughtUp = false) {
+  constructor(
+    log: ReplicatedLog,
+    maxBytes: number,
+    refusal: () => Error | undefined = () => undefined,
+    opensCaughtUp = false,
+  ) {
     this.#hasCaughtUp = opensCaughtUp
     this.#log = log
+    this.#maxBytes = maxBytes
     this.#refusal = refusal
   }
 
-  /** The node has caught up without a call of this log. */
+  /** Proposes all writes that wait at once: otherwise a new write could pass those whose own read is still pending. */
   caughtUp(): void {
     this.#hasCaughtUp = true
+    for (const release of this.#held) release()
   }
 
   propose<R>(
@@ -61,13 +75,32 @@ export class CatchUpLog implements ReplicatedLog {
     try {
       encodeInto(this.#bytes, encode)
       command = this.#bytes.take()
-      await this.readPoint('leader', 0, deadline)
+      if (this.#held.size > 0 && this.#heldBytes + command.length > this.#maxBytes) throw this.#overloaded()
     } catch (error) {
       if (error instanceof PostponedProposal) return observe(error.instead(), observer) as Promise<R>
       observer?.failed(error)
       throw error
     }
-    return this.#log.propose((writer) => writer.bytes(command), deadline, map, observer)
+    return new Promise((resolve, reject) => {
+      const release = (error = this.#refusal()): void => {
+        if (!this.#held.delete(release)) return
+        this.#heldBytes -= command.length
+        if (error === undefined)
+          return resolve(
+            asPromise(() => this.#log.propose((to) => to.bytes(command), deadline, map, observer)),
+          )
+        observer?.failed(error)
+        reject(error)
+      }
+      this.#held.add(release)
+      this.#heldBytes += command.length
+      this.readPoint('leader', 0, deadline).catch(release)
+    })
+  }
+
+  #overloaded(): ConcordError {
+    const text = `this node has yet to catch up with a leader, and ${this.#heldBytes} bytes of writes wait for that (limits.queueBytes)`
+    return new ConcordError('OVERLOADED', text, { details: { limit: this.#maxBytes } })
   }
 
   canReadNow(consistency: Consistency): boolean {
@@ -76,7 +109,7 @@ export class CatchUpLog implements ReplicatedLog {
 
   async readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
     const point = await this.#log.readPoint(consistency, minRevision, deadline)
-    if (consistency !== 'eventual') this.#hasCaughtUp = true
+    if (consistency !== 'eventual' && !this.#hasCaughtUp) this.caughtUp()
     const refusal = this.#refusal()
     if (refusal !== undefined) throw refusal
     return point

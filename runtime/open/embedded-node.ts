@@ -186,7 +186,9 @@ export class OpenNode extends Kv implements Concord {
       replicatedLog.replay,
     )
     const mayLackPlugin = unguarded !== undefined || config.cluster !== undefined
-    const catchUpLog = mayLackPlugin ? new CatchUpLog(replicatedLog, unguarded, isOnPostgres) : undefined
+    const catchUpLog = mayLackPlugin
+      ? new CatchUpLog(replicatedLog, config.limits.queueBytes, unguarded, isOnPostgres)
+      : undefined
     const shared = {
       log: catchUpLog ?? replicatedLog,
       clock: parts.clock,
