@@ -186,7 +186,9 @@ function checkSlice(plugin: string, slice: unknown): void {
   if (storedValues !== undefined && typeof storedValues !== 'boolean')
     throw invalid(plugin, 'slice.storedValues', storedValues, 'a boolean')
   if (prefix === undefined) return
-  if (typeof prefix !== 'string') throw invalid(plugin, 'slice.prefix', prefix, 'a prefix of keys')
+  const prefixes = [prefix].flat()
+  if (prefixes.length === 0 || prefixes.some((one) => typeof one !== 'string'))
+    throw invalid(plugin, 'slice.prefix', prefix, 'a prefix of keys, or an array of at least one')
   if (change === undefined)
     throw invalid(plugin, 'slice.prefix', prefix, 'no prefix in a slice without `change`')
 }

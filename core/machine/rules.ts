@@ -24,8 +24,8 @@ export interface PredictedChange {
 /** A slice that observes changes. */
 export interface Observer {
   readonly plugin: string
-  /** Prefix of the keys whose changes it observes. */
-  readonly prefix: string
+  /** Whether it gets the changes of this key. */
+  observes(key: string): boolean
   /** Returns the refusal of the change, or undefined. `settle` keeps the writes of the slice, `forget` discards them. */
   foresee(run: Run, change: PredictedChange): Refused | undefined
   /** The same, once all changes of the command have been foreseen. */
@@ -85,12 +85,12 @@ const NONE: readonly DecodedOp[] = []
 
 const isRuled = ({ uniques, observers }: Rules, { key }: DecodedOp): boolean =>
   uniques.some(([, { definition }]) => key.startsWith(definition.prefix)) ||
-  observers.some(({ prefix }) => key.startsWith(prefix))
+  observers.some((observer) => observer.observes(key))
 
 /** Shortcut for most commands: whether this one certainly breaks no rule. */
 function isFree(space: Keyspace, { uniques, observers }: Rules, op: DecodedOp): boolean {
   const { key } = op
-  for (const { prefix } of observers) if (key.startsWith(prefix)) return false
+  for (const observer of observers) if (observer.observes(key)) return false
   if (op.op !== 'put') return op.op !== 'increment'
   const slot = find(space, key)
   for (const [, unique] of uniques) {

@@ -207,8 +207,11 @@ export interface Slice<Command, Result, Settings = unknown, Options = Settings> 
     command: Command,
     meta: SliceMeta<Settings>,
   ): Result
-  /** Only changes of users' keys that start with this are passed to `change`; others cost nothing. Default: all. */
-  readonly prefix?: string | undefined
+  /**
+   * Only changes of users' keys that start with this, or with one of these, are passed to `change`; others cost nothing.
+   * Default: all.
+   */
+  readonly prefix?: string | readonly string[] | undefined
   /**
    * `change` and `check` get stored values, which another plugin may have encrypted. True: they are right with those, for example
    * because they only count bytes. Default false: a write below `prefix` whose value a plugin transforms is refused with

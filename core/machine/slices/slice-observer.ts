@@ -34,7 +34,7 @@ class SliceObserver implements Observer {
   readonly #slice: Slice
   readonly #active: ActiveSlice
   readonly #space: Keyspace
-  readonly prefix: string
+  readonly #prefixes: readonly string[]
   /** Writes that are set aside. Undefined: the key is deleted. */
   readonly #written = new Map<string, { readonly value: Encoded; readonly ttlMs: number } | undefined>()
 
@@ -42,11 +42,16 @@ class SliceObserver implements Observer {
     this.#slice = slice
     this.#active = active
     this.#space = space
-    this.prefix = slice.prefix ?? ''
+    this.#prefixes = [slice.prefix ?? '', ...(slice.morePrefixes ?? [])]
   }
 
   get plugin(): string {
     return this.#slice.name
+  }
+
+  observes(key: string): boolean {
+    for (const prefix of this.#prefixes) if (key.startsWith(prefix)) return true
+    return false
   }
 
   foresee(run: Run, change: PredictedChange): Refused | undefined {
@@ -58,14 +63,14 @@ class SliceObserver implements Observer {
   }
 
   #refusal(run: Run, method: Method, { type, key, previous, next }: PredictedChange): Refused | undefined {
-    if (!key.startsWith(this.prefix)) return undefined
+    if (!this.observes(key)) return undefined
     const why = this.#show(run, method, new Seen(type, key, previous, next))
     if (why instanceof Failed) return why.refusal
     return why === undefined ? undefined : refusal('RULE_BROKEN', { why, key })
   }
 
   expiring(run: Run, key: string, previous: Encoded, revision: number): void {
-    if (!key.startsWith(this.prefix)) return
+    if (!this.observes(key)) return
     if (this.#show(run, 'change', new Seen('expire', key, previous, undefined)) instanceof Failed)
       this.forget()
     else this.#write(run, revision)

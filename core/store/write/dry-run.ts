@@ -172,7 +172,7 @@ const mayBreakRules = ({ rules }: Machine, { ops }: Command & { kind: 'batch' })
   rules !== undefined &&
   ops.some(
     ({ op, key }) =>
-      rules.observers.some(({ prefix }) => key.startsWith(prefix)) ||
+      rules.observers.some((observer) => observer.observes(key)) ||
       (op !== 'delete' && rules.uniques.some(([, { definition }]) => key.startsWith(definition.prefix))),
   )
 

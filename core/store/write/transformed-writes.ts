@@ -67,8 +67,9 @@ export class TransformedWrites {
       const index = id.slice(id.indexOf('/') + 1)
       found.push({ isSame: (a, b) => areIndexedAlike(a, b, definition), details: { index } })
     }
-    for (const { plugin, prefix } of rules?.observers ?? []) {
-      if (key.startsWith(prefix) && slices.get(plugin)?.storedValues !== true)
+    for (const observer of rules?.observers ?? []) {
+      const { plugin } = observer
+      if (observer.observes(key) && slices.get(plugin)?.storedValues !== true)
         found.push({ isSame: deepEqualValues, details: { slice: plugin } })
     }
     return found

@@ -189,14 +189,14 @@ describe('increment', () => {
 })
 
 describe('a slice that sees changes', () => {
-  const observing = (storedValues: unknown): Plugin =>
+  const observing = (storedValues: unknown, prefix: string | string[] = 'user/'): Plugin =>
     definePlugin({
       name: 'observing',
       version: '1.0.0',
       apiVersion: 1,
       slice: {
         version: 1,
-        prefix: 'user/',
+        prefix,
         storedValues: storedValues as boolean,
         settings: () => null,
         apply: () => undefined,
@@ -209,6 +209,15 @@ describe('a slice that sees changes', () => {
     const db = await memoryNode(t, configOf(sealing, observing(undefined)))
     await refused(db.put('user/ada', ADA), { plugin: 'sealing', key: 'user/ada', slice: 'observing' })
     await db.put('other', ADA)
+  })
+
+  test('with several prefixes, concerns the keys below each and no others', async (t) => {
+    const db = await memoryNode(t, configOf(sealing, observing(undefined, ['order/', 'user/'])))
+    for (const key of ['order/1', 'user/ada'])
+      await refused(db.put(key, ADA), { plugin: 'sealing', key, slice: 'observing' })
+    await db.put('other', ADA)
+    for (const prefix of [[], [1 as never]])
+      assert.throws(() => observing(undefined, prefix), /slice\.prefix: .*an array of at least one/)
   })
 
   test('gets them if it has storedValues', async (t) => {

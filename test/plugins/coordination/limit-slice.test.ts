@@ -12,7 +12,7 @@ const ALGORITHMS = ['fixed-window', 'sliding-window', 'token-bucket'] as const
 const DAY_MS = 86_400_000
 
 function limiter(algorithm: LimitAlgorithm, defaults: { limit: number; windowMs: number }) {
-  const log = new Log([{ name: 'coordination', ...slice }])
+  const log = new Log([{ name: 'coordination', ...slice, prefix: undefined }])
   log.one(c.sliceRegister('coordination', 1))
   const start = log.clusterTime
   const send = (command: unknown): unknown => Object(log.one(c.slice(16, 1, command)))['answer']
