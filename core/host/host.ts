@@ -326,7 +326,7 @@ export function slicesOf(definitions: readonly AnyDefinition[]): MachineSlice[] 
     ({ name, everyMember, slice = everyMember === true ? EMPTY_SLICE : undefined }) => {
       if (slice === undefined) return []
       const { version, applyVersion, storedValues } = slice
-      const [prefix, ...morePrefixes] = [slice.prefix].flat()
+      const [prefix, ...morePrefixes] = slice.prefix === undefined ? [] : [slice.prefix].flat()
       const change = slice.change?.bind(slice)
       const check = slice.check?.bind(slice)
       const observer = change && {

@@ -64,7 +64,7 @@ before(() => {
   // prettier-ignore
   ok('npm', [
     ...INSTALL, tarball, 'typescript@7', 'typescript-5@npm:typescript@5.9', 'typescript-5.6@npm:typescript@5.6',
-    '@types/node@24', 'vitest@5', 'esbuild', `node@${OLDEST_NODE}`,
+    '@types/node@24', 'vitest@5', 'esbuild', 'zod@4', `node@${OLDEST_NODE}`,
   ])
   served = join(temp, 'served')
   cpSync(fixtures, served, { recursive: true })
@@ -259,20 +259,30 @@ describe('beside another fastify', BEFORE_RELEASE, () => {
 describe('plugins as packages', () => {
   const tsc = () => join(project, 'node_modules/typescript/bin/tsc')
 
-  /** Tests and packs a plugin's package, and installs its tarball in a new application, whose directory it returns. */
-  function installPacked(dir: string): string {
+  /** Tests and packs plugins' packages, and installs their tarballs in a new application, whose directory it returns. */
+  function installPacked(...dirs: readonly string[]): string {
+    const app = `${dirs[0]}-app`
+    mkdirSync(app)
+    for (const dir of dirs) testAndPack(dir, app)
+    const tarballs = globSync('*.tgz', { cwd: app }).map((packed) => `./${packed}`)
+    writeFileSync(join(app, 'package.json'), '{ "type": "module" }')
+    ok('npm', [...INSTALL, '--offline', '--legacy-peer-deps', ...tarballs], app)
+    return app
+  }
+
+  function testAndPack(dir: string, destination: string): void {
     // The packages of the project stand in for its devDependencies; the project has three compilers.
     mkdirSync(join(dir, 'node_modules/.bin'), { recursive: true })
     symlinkSync(tsc(), bin('tsc', dir))
-    assert.match(ok('npm', ['test'], dir), /pass 2\n/)
+    assert.match(ok('npm', ['test'], dir), /pass [2-9]\n/)
     ok(process.execPath, [tsc()], dir)
-    const app = `${dir}-app`
-    mkdirSync(app)
-    ok('npm', ['pack', '--pack-destination', app], dir)
-    const [packed] = globSync('*.tgz', { cwd: app })
-    writeFileSync(join(app, 'package.json'), '{ "type": "module" }')
-    ok('npm', [...INSTALL, '--offline', '--legacy-peer-deps', `./${packed}`], app)
-    return app
+    ok('npm', ['pack', '--pack-destination', destination], dir)
+  }
+
+  function copyExample(name: string): string {
+    const dir = join(project, `concord-plugin-${name}`)
+    cpSync(join(root, `docs/examples/concord-plugin-${name}`), dir, { recursive: true })
+    return dir
   }
 
   /** Writes the files into an application, and checks their types. */
@@ -308,9 +318,7 @@ describe('plugins as packages', () => {
   })
 
   test('the plugin of the tutorial works as its page says, and its quotas are exact', () => {
-    const dir = join(project, 'concord-plugin-quotas')
-    cpSync(join(root, 'docs/examples/concord-plugin-quotas'), dir, { recursive: true })
-    const app = installPacked(dir)
+    const app = installPacked(copyExample('quotas'))
     const page = readFileSync(join(installed, 'docs/plugins.md'), 'utf8')
     const block = (heading: string) => page.split(`\`\`\`${heading}\n`)[1]!.split('```')[0]!
     compile(app, {
@@ -320,6 +328,20 @@ describe('plugins as packages', () => {
     })
     assert.equal(ok(process.execPath, ['app.ts'], app), block('text'))
     assert.match(ok(process.execPath, ['quotas.test.ts'], app), /pass 6\n/)
+  })
+
+  test('the plugins for encryption and schemas work as their READMEs say, also together', () => {
+    const dirs = ['encryption', 'schemas'].map(copyExample)
+    const app = installPacked(...dirs)
+    const [encryption, schemas] = dirs.map(
+      (dir) => /```ts\n([^]*?)```/.exec(readFileSync(join(dir, 'README.md'), 'utf8'))![1]!,
+    )
+    compile(app, {
+      'encryption.config.ts': encryption!,
+      'schemas.config.ts': schemas!,
+      'examples.test.ts': readFileSync(join(fixtures, 'examples.test.ts'), 'utf8'),
+    })
+    assert.match(ok(process.execPath, ['examples.test.ts'], app), /pass 3\n/)
   })
 })
 

@@ -6,6 +6,7 @@ import {
   quote,
   type ScannedRecord,
   sleep,
+  type Value,
   type Write,
 } from 'concord-kv/plugin'
 import { decrypt, encrypt, keyIdOf } from './envelope.ts'
@@ -54,16 +55,17 @@ async function statusOf({ scan, service }: OperationCall<Service>) {
 
 /** Writes a value again, unless it has changed or expired since it was read. */
 async function rewrite({ store }: OperationCall<Service>, key: string): Promise<boolean> {
-  const entry = await store.getEntry(key, { consistency: 'strong' })
+  const entry = await store.getEntry<Value>(key, { consistency: 'strong' })
   if (entry === undefined) return false
-  const condition = { ifRevision: entry.revision, ttl: entry.ttl ?? undefined }
-  return (await store.putIf(key, entry.value as never, condition)).ok
+  const condition = { ifRevision: entry.revision, ttl: entry.ttl }
+  return (await store.putIf(key, entry.value, condition)).ok
 }
 
 const plugin = definePlugin({
   name: 'encryption',
   version: '0.1.0',
   apiVersion: 1,
+  everyMember: true,
   options,
   slice,
 

@@ -59,7 +59,7 @@ test('every type of value comes back, and what the store refuses is refused', as
     await db.put('secret/a', value)
     assert.deepEqual(await db.get('secret/a'), value)
   }
-  await assert.rejects(db.put('secret/a', new URL('file:///') as never), { code: 'INVALID_VALUE' })
+  await assert.rejects(db.put('secret/a', new URL('file:///')), { code: 'INVALID_VALUE' })
   await assert.rejects(db.increment('secret/n'), {
     code: 'UNSUPPORTED',
     message: /"encryption".*"secret\/n"/,

@@ -29,3 +29,9 @@ test('the rest of that package is what `concord plugin new` writes', () => {
   const { description, concord } = manifest
   assert.deepEqual(manifest, { ...JSON.parse(written['package.json']!), description, concord })
 })
+
+test('the tutorial opens with a hook of ten lines', () => {
+  const [, code] = /^```.*\n([^]*?)\n```$/m.exec(readFileSync(join(docs, 'plugins.md'), 'utf8'))!
+  assert.match(code!, /ctx\.hooks/)
+  assert.equal(code!.split('\n').length, 10)
+})
