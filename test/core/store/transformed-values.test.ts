@@ -237,21 +237,21 @@ describe('values that no write was refused for', () => {
   test('an index over them is refused before it exists', async (t) => {
     const db = await memoryNode(t, configOf(unsealing))
     await db.putMany(OTHERS)
-    const { revision } = await db.put('user/ada', seal(ADA) as never)
+    const { revision } = await db.put('user/ada', seal(ADA))
     await refused(db.indexes.create(EMAIL), { plugin: 'unsealing', index: 'email' })
     assert.deepEqual(await db.indexes.list(), [])
     assert.equal((await db.status()).revision, revision)
   })
 
   test('an index is dropped again if one arrives during its creation', async (t) => {
-    let onRead: (() => void) | undefined
+    let onRead = (): void => undefined
     const db = await memoryNode(
       t,
-      configOf(plugin('unsealing', (hooks) => hooks.read.tap((value) => (onRead?.(), unseal(value))))),
+      configOf(plugin('unsealing', (hooks) => hooks.read.tap((value) => (onRead(), unseal(value))))),
     )
     await db.put('user/1', { email: 'one' })
     let late: Promise<unknown> | undefined
-    onRead = () => void (late ??= db.put('user/ada', seal(ADA) as never))
+    onRead = () => void (late ??= db.put('user/ada', seal(ADA)))
     await refused(db.indexes.create(EMAIL), { plugin: 'unsealing', index: 'email' })
     await late
     assert.deepEqual(await db.indexes.list(), [])
@@ -262,12 +262,12 @@ describe('values that no write was refused for', () => {
     await db.putMany(OTHERS)
     await db.indexes.create(EMAIL)
     assert.deepEqual(await lookUp(db), [0, 'email'])
-    await db.put('user/ada', seal(ADA) as never)
+    await db.put('user/ada', seal(ADA))
     assert.deepEqual(await lookUp(db), [1, null])
     await db.put('user/ada', ADA)
     assert.deepEqual(await lookUp(db), [1, 'email'])
 
-    await db.put('user/ada', seal(ADA) as never)
+    await db.put('user/ada', seal(ADA))
     for (let from = 0; from < 17_000; from += 500)
       await db.putMany(Array.from({ length: 500 }, (_, i) => ({ key: `user/-${from + i}`, value: 0 })))
     assert.deepEqual(await lookUp(db), [1, null])

@@ -8,15 +8,15 @@ export interface Options {
   readonly writeKey?: string | undefined
 }
 
-const prefixes = { type: 'array', items: { type: 'string' }, default: [] }
+const list = { type: 'array', items: { type: 'string' }, default: [] }
 
 export const options = optionsSchema<Partial<Options>, Options>({
   type: 'object',
   additionalProperties: false,
   required: ['keys'],
   properties: {
-    prefixes: { ...prefixes, description: 'Values below these prefixes are encrypted.' },
-    decryptOnly: { ...prefixes, description: 'Values below these are decrypted, but written as plaintext.' },
+    prefixes: { ...list, description: 'Values below these prefixes are encrypted.' },
+    decryptOnly: { ...list, description: 'Values below these are decrypted, but written as plaintext.' },
     keys: {
       type: 'object',
       additionalProperties: { type: 'string', 'x-secret': true },
