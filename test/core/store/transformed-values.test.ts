@@ -5,6 +5,7 @@ import { describe, test } from 'node:test'
 import { type Context, DryRun, type SliceChange, definePlugin } from '../../../core/plugin.ts'
 import { type Concord, type Config, type Store, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { fails } from '../../support/outcome.ts'
 import { until } from '../../support/until.ts'
@@ -154,6 +155,25 @@ describe('writes below an index', () => {
 })
 
 describe('increment', () => {
+  test('its refusal is final: HTTP answers 409, and a client tries no other node', async (t) => {
+    const cluster = await localCluster(t, ['a', 'b'], LONG_TIMEOUT)
+    const start = (name: string, { use, plugins }: Config): Promise<Concord> =>
+      cluster.start(name, { use, plugins: { ...plugins, http: { port: 0 } } })
+    const nodes = await Promise.all([start('a', configOf(sealing)), start('b', configOf())])
+    await Promise.all(nodes.map((db) => db.ready()))
+    const urls = nodes.map((db) => db.plugin('http').url!)
+    const response = await fetch(`${urls[0]}/api/v1/txn`, {
+      method: 'POST',
+      headers: { connection: 'close', 'content-type': 'application/json' },
+      body: JSON.stringify({ success: [{ op: 'increment', key: 'n' }] }),
+    })
+    assert.match(await response.text(), /transforms numbers/)
+    assert.equal(response.status, 409)
+    const client = await connect(urls)
+    atEnd(t, () => client.close())
+    await refused(client.increment('n'), { plugin: 'sealing', key: 'n' })
+  })
+
   test('is refused where a number would be transformed, alone and in transactions', async (t) => {
     const db = await memoryNode(t, configOf(sealing))
     const details = { plugin: 'sealing', key: 'n' }
@@ -244,14 +264,15 @@ describe('values that no write was refused for', () => {
   })
 
   test('an index is dropped again if one arrives during its creation', async (t) => {
-    let onRead = (): void => undefined
-    const db = await memoryNode(
-      t,
-      configOf(plugin('unsealing', (hooks) => hooks.read.tap((value) => (onRead(), unseal(value))))),
-    )
-    await db.put('user/1', { email: 'one' })
     let late: Promise<unknown> | undefined
-    onRead = () => void (late ??= db.put('user/ada', seal(ADA)))
+    const writing = plugin('unsealing', (hooks) =>
+      hooks.read.tap((value) => {
+        late ??= db.put('user/ada', seal(ADA))
+        return unseal(value)
+      }),
+    )
+    const db: Concord = await memoryNode(t, configOf(writing))
+    await db.put('user/1', { email: 'one' })
     await refused(db.indexes.create(EMAIL), { plugin: 'unsealing', index: 'email' })
     await late
     assert.deepEqual(await db.indexes.list(), [])
