@@ -72,7 +72,7 @@ export class PluginHost {
   /** In the order in which they are set up. */
   readonly names: readonly string[]
   /** To be registered with the machine before anything is applied. */
-  readonly slices: readonly MachineSlice[]
+  readonly slices: readonly NamedSlice[]
   /** The settings that the config requests for slices, as JSON text, by plugin. */
   readonly sliceSettings = new Map<string, string>()
   /** Options of the store's calls that belong to plugins: option -> plugin. */
@@ -313,25 +313,18 @@ export class PluginHost {
   }
 }
 
-/** The machine takes the first prefix apart from the others. */
-type MachineSlice = Omit<Slice<unknown, unknown>, 'prefix'> & {
-  readonly name: string
-  readonly prefix?: string | undefined
-  readonly morePrefixes?: readonly string[] | undefined
-}
+type NamedSlice = { readonly name: string } & Slice<unknown, unknown>
 
 /** The slices of plugins for the machine, in their order. */
-export function slicesOf(definitions: readonly AnyDefinition[]): MachineSlice[] {
+export function slicesOf(definitions: readonly AnyDefinition[]): NamedSlice[] {
   return definitions.flatMap(
     ({ name, everyMember, slice = everyMember === true ? EMPTY_SLICE : undefined }) => {
       if (slice === undefined) return []
-      const { version, applyVersion, storedValues } = slice
-      const [prefix, ...morePrefixes] = slice.prefix === undefined ? [] : [slice.prefix].flat()
+      const { version, applyVersion, prefix, storedValues } = slice
       const change = slice.change?.bind(slice)
       const check = slice.check?.bind(slice)
       const observer = change && {
         prefix,
-        morePrefixes,
         change,
         ...(check && { check }),
         ...(storedValues && { storedValues }),

@@ -42,7 +42,7 @@ class SliceObserver implements Observer {
     this.#slice = slice
     this.#active = active
     this.#space = space
-    this.#prefixes = [slice.prefix ?? '', ...(slice.morePrefixes ?? [])]
+    this.#prefixes = [slice.prefix ?? ''].flat()
   }
 
   get plugin(): string {

@@ -52,10 +52,8 @@ export interface Slice {
   apply(space: SliceSpace & { readonly indexes: SliceIndexes }, command: never, meta: SliceMeta): unknown
   /** Called when `meta.settings` take effect. */
   configure?(space: SliceSpace & { readonly indexes: SliceIndexes }, meta: SliceMeta): unknown
-  /** `change` only sees the changes of users' keys that start with this. Default: of all. */
-  readonly prefix?: string | undefined
-  /** It also sees the keys that start with one of these. */
-  readonly morePrefixes?: readonly string[] | undefined
+  /** `change` only sees the changes of users' keys that start with this, or with one of these. Default: of all. */
+  readonly prefix?: string | readonly string[] | undefined
   /** `change` and `check` are right with values that a plugin transforms. `apply` does not depend on it. */
   readonly storedValues?: boolean | undefined
   /** Sees each change of a user's key before it is made. Returns why the whole command is refused, or undefined. */

@@ -86,8 +86,20 @@ export function checkSliceRules(
   checkExtremeWrites(slice, given, findings)
 }
 
-/** Properties that code asks of any object, as `JSON.stringify` and the codec do. */
-const NO_FIELDS: ReadonlySet<string> = new Set(['constructor', 'toJSON', 'then', 'length', 'byteLength'])
+const firstPrefixOf = ({
+  prefix = '',
+}: {
+  readonly prefix?: string | readonly string[] | undefined
+}): string => [prefix].flat()[0]!
+
+/** Properties that code reads from any object, as `JSON.stringify` and the codec do. They do not count as fields. */
+const PROTOCOL_PROPERTIES: ReadonlySet<string> = new Set([
+  'constructor',
+  'toJSON',
+  'then',
+  'length',
+  'byteLength',
+])
 
 /** A stored value may be ciphertext, so a slice that declares `storedValues` must not ask it for a field by name. */
 export function checkStoredValues(
@@ -110,7 +122,7 @@ export function checkStoredValues(
         return Reflect.ownKeys(target)
       },
       get: (target, field) => {
-        if (typeof field === 'string' && !isListed && !NO_FIELDS.has(field)) fields.add(field)
+        if (typeof field === 'string' && !isListed && !PROTOCOL_PROPERTIES.has(field)) fields.add(field)
         return Reflect.get(target, field) as unknown
       },
     })
@@ -124,7 +136,7 @@ export function checkStoredValues(
   const machine = begin({ ...code!, settings: options && wantedSettingsOf(definition, options) })
   run(machine, commands, FIRST_DATE)
   const keys = steps.flatMap((step) => ('key' in step ? [step.key] : []))
-  for (const key of new Set([...keys, `${code!.prefix ?? ''}key`])) {
+  for (const key of new Set([...keys, `${firstPrefixOf(code!)}key`])) {
     try {
       for (const one of lifeOf(key, { id: 1 })) write(machine, one)
     } catch (error) {
@@ -161,7 +173,7 @@ function configureAgain(machine: Machine): Outcome {
   const { name, version, settings } = activeSlice(machine, slice!.name)!
   commit(machine, (writer) => encodeSliceRetire(writer, HEADER, name))
   for (const [at, value] of USERS_VALUES.entries())
-    write(machine, putOf(`${slice!.prefix ?? ''}old/${at}`, value))
+    write(machine, putOf(`${firstPrefixOf(slice!)}old/${at}`, value))
   commit(machine, (writer) => encodeSliceConfigure(writer, HEADER, name, version, settings!.text))
   return { answer: undefined, hash: stateHash(machine) }
 }
@@ -182,7 +194,7 @@ const USERS_VALUES: readonly unknown[] = ['text', 5, null, { name: 'a', list: [1
 function writeAsUser(machine: Machine): unknown {
   const [slice] = machine.slices.values()
   if (slice?.change === undefined) return undefined
-  const key = `${slice.prefix ?? ''}key`
+  const key = `${firstPrefixOf(slice)}key`
   const writes = [...USERS_VALUES.map((value) => putOf(key, value)), deleteOf(key)]
   return writes.map((one) => write(machine, one))
 }
@@ -229,7 +241,7 @@ function write(machine: Machine, { what, encode }: Write): unknown {
 /** Writes every type of value, and then ordinary values at extreme keys. */
 function checkExtremeWrites(slice: Slice, commands: readonly unknown[], findings: Findings): void {
   if (slice.change === undefined) return
-  const prefix = slice.prefix ?? ''
+  const prefix = firstPrefixOf(slice)
   const key = `${prefix}key`
   const increment: Write = {
     what: `an increment of the key ${shown(key)} by a bigint`,
