@@ -172,6 +172,7 @@ export { notingRevision } from './store/scan/view-revision.ts'
 
 // Helpers: keys, values and text
 export { getAsEntry, getManyAsEntries } from './store/entry-reads.ts'
+export { isFromReadTap, isTransformRefusal } from './hooks/tap-errors.ts'
 export { type ReadHooks, readHooksOf } from './store/read-hooks-of.ts'
 export { fromJson, readJson, toJson } from './codec/tagged-json.ts'
 export { compareKeys, deepEqualValues, encodeBody, openCompressed } from './codec/index.ts'

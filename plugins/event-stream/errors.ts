@@ -34,9 +34,3 @@ export function tooManyWatches(caller: string, count: number): ConcordError {
   const text = `watch: the maximum number of open watches on this node is reached for ${caller}: ${count}. Close those that are no longer needed, or raise plugins.event-stream.watchesPerCaller`
   return new ConcordError('OVERLOADED', text, { details: { caller, count } })
 }
-
-/** A `read` tap has refused the value of this revision. Whatever its code, the error concerns only that value. */
-export const isFromReadTap = (
-  error: unknown,
-): error is ConcordError & { readonly details: { readonly revision: Revision } } =>
-  ConcordError.is(error) && error.details?.['hook'] === 'read'

@@ -2,7 +2,13 @@
  * Maps errors to HTTP: a status for every code, the envelope of the API, and the format of RFC 9457 on request. The
  * code is the same on every interface; clients should check it.
  */
-import { ConcordError, type ErrorCode, type Outcome, boundMessage } from '../../core/plugin.ts'
+import {
+  ConcordError,
+  type ErrorCode,
+  type Outcome,
+  boundMessage,
+  isTransformRefusal,
+} from '../../core/plugin.ts'
 
 /** Codes that only the HTTP API uses. */
 export const HTTP_STATUS = {
@@ -131,13 +137,10 @@ export function problemOf(error: unknown): Problem | undefined {
   }
   if (!ConcordError.is(error)) return framework(error)
   const { code, message, outcome, retryable, details } = error
-  const status = isRefusedByPlugin(error) ? 409 : statusOf(code)
+  // With the usual 503 of `UNSUPPORTED`, clients and proxies would repeat the request.
+  const status = isTransformRefusal(error) ? 409 : statusOf(code)
   return { status, code, message, outcome, retryable, details, headers: headersFor(status, outcome) }
 }
-
-/** As for a value that a plugin transforms. With 503, clients and proxies would repeat the request. */
-const isRefusedByPlugin = ({ code, details = {} }: ConcordError): boolean =>
-  code === 'UNSUPPORTED' && 'plugin' in details && ('key' in details || 'index' in details)
 
 /** An error from another copy of this package may have a code of a later version. */
 const statusOf = (code: ErrorCode): number => (Object.hasOwn(STATUS, code) ? STATUS[code] : 500)

@@ -5,6 +5,7 @@
  */
 import { codesOf } from '../../core/base/temporary-errors.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
+import { isTransformRefusal } from '../../core/hooks/tap-errors.ts'
 import { within } from '../../core/base/deadline.ts'
 import type { ClientRequest, Link, Links, Reply } from './request.ts'
 
@@ -36,7 +37,8 @@ export async function sendWithFailover(links: FailoverLinks, request: ClientRequ
       link = await links.link(request)
       return await link.send(request)
     } catch (error) {
-      if (!ConcordError.is(error) || isRefusedByPlugin(error))
+      // Only a node that lacks the plugin, or does not know the index yet, would accept a transformed value.
+      if (!ConcordError.is(error) || isTransformRefusal(error))
         throw isUnknown ? inDoubt(error, request) : error
       if (link !== undefined && UNAVAILABLE.has(error.code)) links.leave(link)
       if (!mayContinue(links, request, error, failures)) throw isUnknown ? inDoubt(error, request) : error
@@ -69,10 +71,6 @@ function mayContinue(
   if (code === 'UNSUPPORTED') return failures < links.alternatives
   return UNAVAILABLE.has(code) || LOST.has(code)
 }
-
-/** The value is the cause, not the node. Only a node that lacks the plugin, or does not know the index yet, would accept the call. */
-const isRefusedByPlugin = ({ code, details = {} }: ConcordError): boolean =>
-  code === 'UNSUPPORTED' && 'plugin' in details && ('key' in details || 'index' in details)
 
 function pause({ clock }: Links, { deadlineMs, signal }: ClientRequest): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()

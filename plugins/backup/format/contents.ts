@@ -7,6 +7,7 @@ import {
   StateParser,
   compareKeys,
   deepEqualValues,
+  isFromReadTap,
 } from '../../../core/plugin.ts'
 import type { Header } from './header.ts'
 import { damaged } from './header.ts'
@@ -110,7 +111,7 @@ function readsAs(entry: Entry, { key, value }: StateRecord, readHooks: ReadHooks
   try {
     return deepEqualValues(entry.value, readHooks({ key, revision: 0, value }))
   } catch (error) {
-    if (ConcordError.is(error) && error.details?.['hook'] === 'read') return false
+    if (isFromReadTap(error)) return false
     throw error
   }
 }

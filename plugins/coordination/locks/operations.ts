@@ -4,7 +4,6 @@
  */
 import {
   compareKeys,
-  ConcordError,
   invalidArgument,
   operation,
   withDeadline,
@@ -15,6 +14,7 @@ import {
   type OperationCall,
   type Revision,
   type ScannedRecord,
+  isFromReadTap,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
 import { checkId, checkValue, MAX_PERMITS } from './input.ts'
@@ -227,7 +227,7 @@ function listedIn(record: ScannedRecord): Listed | undefined {
     return ticket && { ...ticket, ttl: entry.ttl }
   } catch (error) {
     // Taps do not see tickets, so this is a key of the application.
-    if (ConcordError.is(error) && error.details?.['hook'] === 'read') return undefined
+    if (isFromReadTap(error)) return undefined
     throw error
   }
 }

@@ -7,8 +7,8 @@ import {
   operation,
   type OperationCall,
   type Revision,
+  isFromReadTap,
 } from '../../../core/plugin.ts'
-import { isFromReadTap } from '../errors.ts'
 import { ttlAt } from '../selected-reading.ts'
 import { type EventStream, watchingOf } from '../service.ts'
 import { historyText } from './text.ts'

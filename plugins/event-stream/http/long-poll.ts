@@ -9,8 +9,8 @@ import {
   type Clock,
   type ResultMemory,
   type Revision,
+  isFromReadTap,
 } from '../../../core/plugin.ts'
-import { isFromReadTap } from '../errors.ts'
 import type { WatchBatch } from '../methods.ts'
 
 /**
@@ -69,7 +69,7 @@ export async function poll(
     }
   } catch (error) {
     // The node is closing: the client continues at this position at another node.
-    // A value is refused: the next call reports that, and the client would never get the changes before it otherwise.
+    // A tap has refused a value: the client gets the changes before it now, and the error from its next call.
     if (!isStopped(error) && !(isFromReadTap(error) && batches.length > 0)) throw error
   } finally {
     if (!isSnapshot) await stream.return?.()

@@ -15,8 +15,8 @@ import {
   type Timer,
   untraced,
   withDeadline,
+  isFromReadTap,
 } from '../../../core/plugin.ts'
-import { isFromReadTap } from '../errors.ts'
 import type { Watch, WatchBatch } from '../methods.ts'
 import { MirrorContent, newUpdate, type Update } from './content.ts'
 import { checkListener, checkWaitOptions, type MirrorSettings, settingsOf } from './options.ts'

@@ -10,6 +10,7 @@ import {
   type IndexDefinition,
   type OperationCall,
   type Timer,
+  isTransformRefusal,
 } from '../../../core/plugin.ts'
 import type { QueryService } from '../service.ts'
 import { checkName, readDefinition, shownDefinition, type NewIndex } from './definition.ts'
@@ -95,7 +96,7 @@ export class Indexing {
     // For the remaining values, and for writes that this node had not applied at the first check.
     await this.all.checkValues(name, definition).catch(async (error: unknown) => {
       // Not as the caller, whose deadline may have passed.
-      if (isTransformed(error)) await this.#ctx.slice.propose({ do: 'drop', name })
+      if (isTransformRefusal(error)) await this.#ctx.slice.propose({ do: 'drop', name })
       throw error
     })
     return true
@@ -112,7 +113,7 @@ export class Indexing {
     return true
   }
 
-  /** Refuses most indexes before they exist: until one is dropped again, it refuses the writes of transformed values. */
+  /** Checks values before the index exists: from its creation until it is dropped, writes of transformed values are refused. */
   #checkFirstValues(name: string, definition: IndexDefinition): Promise<void> {
     const { clock } = this.#ctx
     const checking = this.all.checkValues(name, definition)
@@ -200,7 +201,7 @@ export class Indexing {
       )
       this.#declared.delete(input)
     } catch (error) {
-      if (!ConcordError.is(error) || !(PERMANENT.has(error.code) || isTransformed(error))) throw error
+      if (!ConcordError.is(error) || !(PERMANENT.has(error.code) || isTransformRefusal(error))) throw error
       this.#declared.delete(input)
       const definition = shownDefinition(readDefinition(input))
       this.#refused.set(input.name, { definition, error })
@@ -229,7 +230,8 @@ export class Indexing {
     const text = error instanceof Error ? error.message : String(error)
     if (this.#isClosing || this.#missing.get(name) === text) return
     this.#missing.set(name, text)
-    if (isTransformed(error)) return this.#ctx.log.error({ index: name }, `an index is not used: ${text}`)
+    if (isTransformRefusal(error))
+      return this.#ctx.log.error({ index: name }, `an index is not used: ${text}`)
     // A missing leader is temporary. If the plugin is off on a member, an operator has to turn it on.
     const level = ConcordError.is(error) && error.code === 'SLICE_MISSING' ? 'warn' : 'info'
     this.#ctx.log[level]({ index: name }, `an index is not built yet: ${text}`)
@@ -257,10 +259,6 @@ function checkDeclared(declared: readonly NewIndex[]): void {
 
 const notUnique = (keys: string, name: string): string =>
   `indexes.create: ${keys} have the same value, so the index ${JSON.stringify(name)} cannot be unique; it was not created`
-
-/** `UNSUPPORTED` without an index is temporary: a member has yet to be upgraded. */
-const isTransformed = (error: unknown): boolean =>
-  ConcordError.is(error) && error.code === 'UNSUPPORTED' && error.details?.['index'] !== undefined
 
 const PERMANENT: ReadonlySet<ErrorCode> = new Set(['INVALID_ARGUMENT', 'NOT_UNIQUE'])
 

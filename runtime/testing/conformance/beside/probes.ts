@@ -5,6 +5,7 @@ import type { Value } from '../../../../core/api/types.ts'
 import { isPlainObject } from '../../../../core/host/definition-checks.ts'
 import { fromJson } from '../../../../core/codec/tagged-json.ts'
 import { ConcordError } from '../../../../core/errors.ts'
+import { isTransformRefusal } from '../../../../core/hooks/tap-errors.ts'
 import type { Concord } from '../../../open/embedded-node.ts'
 import { type Checks, expectValue, isSame, naming, shown } from './checks.ts'
 import type { Sample } from './samples.ts'
@@ -132,15 +133,12 @@ async function probeQuery(bench: Bench): Promise<void> {
       await db.indexes.create({ name: NAME, prefix: key, path: field.path })
       await sample.expect(db, `a query by an index on ${shown(field.path)}`, isFound)
     } catch (error) {
-      if (!isRefusedByName(error)) throw error
+      if (!isTransformRefusal(error)) throw error
     } finally {
       await db.indexes.drop({ name: NAME }).catch(() => {})
     }
   }
 }
-
-const isRefusedByName = (error: unknown): boolean =>
-  ConcordError.is(error) && error.code === 'UNSUPPORTED' && error.details?.['plugin'] !== undefined
 
 /** A condition that the value meets, and that an index supports. */
 function fieldOf(value: unknown): { path: string[]; eq: string | number | boolean } | undefined {

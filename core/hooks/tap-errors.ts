@@ -1,0 +1,18 @@
+/** Recognizes the errors that plugins which change values cause. Both kinds concern a value, not the node that reports them. */
+import { ConcordError } from '../errors.ts'
+
+/** Whether a `read` tap has thrown this error, with any code. `details` has the `key` and the `revision` of the value. */
+export const isFromReadTap = (
+  error: unknown,
+): error is ConcordError & { readonly details: { readonly key: string; readonly revision: number } } =>
+  ConcordError.is(error) && error.details?.['hook'] === 'read'
+
+/**
+ * Whether a call was refused because the plugin `details.plugin` transforms a value that an index, a slice or `increment`
+ * needs as it is stored. Other `UNSUPPORTED` errors may end with an upgrade, or at another node; this one does not.
+ */
+export function isTransformRefusal(error: unknown): boolean {
+  if (!ConcordError.is(error) || error.code !== 'UNSUPPORTED') return false
+  const { details = {} } = error
+  return 'plugin' in details && ('key' in details || 'index' in details)
+}
