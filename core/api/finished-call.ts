@@ -43,7 +43,7 @@ export type FinishedCall = {
   readonly trace?: string | undefined
   /** For the store's own writes that accept a TTL: whether one was given; undefined when the options were refused. */
   readonly hasTtl?: boolean | undefined
-  /** The TTL that its writes or touches set, in seconds. Undefined when they set none, or differing ones. */
+  /** The TTL that its writes or touches set, in seconds. Undefined when they set none, or several different ones. */
   readonly ttl?: number | undefined
   /** Whether a value written by the call was stored compressed. */
   readonly compressed: boolean

@@ -30,7 +30,7 @@ export interface CallRequest {
   readonly options: CallOptions
   /**
    * True if the call only reports what it would change: an operation of a plugin whose input sets `dryRun`, or the writes
-   * that a dry run checks.
+   * that a dry run checks. Also true when the store calls a tap only to detect whether it transforms a value (docs/values.md).
    */
   readonly isDryRun?: boolean | undefined
   /** The caller. Set by the plugin that authenticates it; stored with the command in the log. */

@@ -48,8 +48,8 @@ export interface ChangeSelection {
    */
   readonly needsPrefix?: ((restored: string) => boolean) | undefined
   /**
-   * A reader from which this one takes over. After a compaction, it then gets the time that open readers have to pass the
-   * compacted changes.
+   * A reader from which this one takes over. If the history was compacted after that reader was opened, this one may still
+   * read the compacted changes for as long as that one could.
    */
   readonly continues?: ChangeReading | undefined
   /** Aborts the reading: `next` rejects with `AbortError`. */

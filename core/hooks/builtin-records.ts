@@ -21,7 +21,7 @@ export class BuiltinRecords {
   #kinds: readonly RecordKind[] = []
   #storedValue: (key: Key) => unknown = () => undefined
 
-  /** @param storedValue by this node's state; undefined if the key is absent. */
+  /** @param storedValue returns the value of a key in this node's state; undefined if the key is absent. */
   declare(kinds: readonly RecordKind[], storedValue: (key: Key) => unknown): void {
     this.#kinds = kinds
     this.#storedValue = storedValue
@@ -32,7 +32,7 @@ export class BuiltinRecords {
     return kind !== undefined && (ONLY_RECORDS in options || isRecord(kind, key, value))
   }
 
-  /** A property, for `some` and `map`. */
+  /** An arrow function, so that it can be passed to `some` and `map`. */
   readonly hidesWrite = (write: Write): boolean => {
     const kind = this.#kindAt(write.key)
     if (kind === undefined || write.op === 'increment') return false

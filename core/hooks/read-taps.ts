@@ -19,7 +19,7 @@ export interface PrefixedTap {
 
 export class ReadTaps {
   readonly #taps: PrefixedTap[] = []
-  /** Those of all taps. */
+  /** The prefixes of all taps. */
   readonly #prefixes: string[] = []
 
   add(tap: PrefixedTap): void {

@@ -49,7 +49,7 @@ export function wrapRead(tap: Tap): (value: unknown, request: ReadRequest) => un
   }
 }
 
-/** The caller of a watch or a listing could not tell otherwise which value to repair, or after which revision to continue. */
+/** Adds the key and the revision, so that the caller of a watch or a listing knows which value to repair, and where to continue. */
 function withValueNamed(error: Error, { key, revision }: ReadRequest): Error {
   if (!ConcordError.is(error) || Object.isFrozen(error)) return error
   return Object.assign(error, { details: { ...error.details, hook: 'read', key, revision } })

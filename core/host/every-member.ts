@@ -1,6 +1,6 @@
 /**
- * Plugins that every member must run. Such a plugin has a slice with settings, if only an empty one: that is activated when all
- * members have confirmed it (core/node/agreement/slice-agreement.ts), and then no node starts without it.
+ * Plugins that every member must run. Such a plugin has a slice with settings, which may be empty. The slice is activated when all
+ * members have confirmed it (core/node/agreement/slice-agreement.ts), and from then on no node starts without the plugin.
  *
  * Until then its `write` taps must not change a write, because a member without the plugin would serve the stored value.
  */

@@ -55,7 +55,7 @@ export interface AuditEntry {
   readonly revision?: number
   /** The write set a time to live: its keys may have expired since, which has no entry. */
   readonly has_ttl?: true
-  /** That time to live. Absent if the call set differing ones. */
+  /** The TTL that the call set, in seconds. Absent if it set several different ones. */
   readonly ttl_seconds?: number
   /** The plugin `compression` has compressed a value of the write. */
   readonly compressed?: true

@@ -51,7 +51,7 @@ export const operations = {
     verb: false, // see cli/commands.ts
     route: { method: 'POST', path: '/backups', tag },
     run: async ({ service: { unreported: backups }, signal, actor }: Call, given) =>
-      backups.create({ signal, actor }, false, await backups.at(given.path, signal)),
+      backups.create({ signal, actor }, false, await backups.destinationOf(given.path, signal)),
   }),
   'backup.list': operation({
     summary: 'list the backups, the newest first',
@@ -63,7 +63,7 @@ export const operations = {
     verb: false, // see cli/commands.ts
     route: { path: '/backups', tag },
     run: async ({ service: { unreported: backups }, signal }: Call, given) =>
-      backups.list(await backups.at(given.path, signal)),
+      backups.list(await backups.destinationOf(given.path, signal)),
   }),
   'backup.verify': operation({
     summary: 'read a whole backup, and check it',
@@ -75,7 +75,7 @@ export const operations = {
     verb: false, // see cli/commands.ts
     route: { path: '/backups/:name/verify', tag },
     run: async ({ service: { unreported: backups }, signal }: Call, given) =>
-      backups.verify(given.name, await backups.at(given.path, signal)),
+      backups.verify(given.name, await backups.destinationOf(given.path, signal)),
   }),
   'backup.restore': operation({
     summary: 'replace the current keys with those of a backup',
@@ -89,7 +89,12 @@ export const operations = {
     verb: false, // see cli/commands.ts
     route: { method: 'POST', path: '/backups/:name/restore', tag },
     run: async ({ service: { unreported: backups }, store, signal, actor, token }: Call, given) =>
-      backups.restore(given, store, { signal, actor, token }, await backups.at(given.path, signal)),
+      backups.restore(
+        given,
+        store,
+        { signal, actor, token },
+        await backups.destinationOf(given.path, signal),
+      ),
   }),
   'backup.cleanup': operation({
     summary: 'delete old backups, by the rules for retention',
@@ -101,7 +106,7 @@ export const operations = {
     verb: false, // see cli/commands.ts
     route: { method: 'POST', path: '/backups/cleanup', tag },
     run: async ({ service: { unreported: backups }, signal }: Call, given) =>
-      backups.cleanup(given, signal, await backups.at(given.path, signal)),
+      backups.cleanup(given, signal, await backups.destinationOf(given.path, signal)),
   }),
   'backup.download': operation({
     summary: 'download the file of a backup',

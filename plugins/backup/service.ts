@@ -140,7 +140,7 @@ export class Backups {
    * @param signal of the call.
    * @throws `INVALID_ARGUMENT` - the path is not that of a directory.
    */
-  async at(path: string | undefined, signal: AbortSignal): Promise<Destination> {
+  async destinationOf(path: string | undefined, signal: AbortSignal): Promise<Destination> {
     if (path === undefined) return this.#configured
     const { clock } = this.#ctx
     const place = await placeAt(path, { clock, signal })

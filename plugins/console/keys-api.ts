@@ -21,13 +21,13 @@ export interface NameList {
   readonly examined: number
 }
 
-/** Where the first folder ends that the name has after its first `from` characters; undefined if it has none. */
+/** The position after the first `/` or `:` from the position `from` on; undefined if there is none. */
 export function folderEnd(name: string, from: number): number | undefined {
   const at = name.slice(from).search(/[/:]/)
   return at < 0 ? undefined : from + at + 1
 }
 
-/** Matches the text literally, in any case. */
+/** Matches the text literally, ignoring case. */
 export const searchPattern = (text: string): RegExp =>
   new RegExp(text.replace(/[$()*+.?[\\\]^{|}]/g, '\\$&'), 'iu')
 

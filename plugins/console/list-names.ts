@@ -7,7 +7,7 @@ import {
   type OperationCall,
 } from '../../core/plugin.ts'
 import { folderEnd, grantedWithin, type ListedName, type NameList, searchPattern } from './keys-api.ts'
-import { type ConsoleService, rightsBehind } from './service.ts'
+import { type ConsoleService, rightsOfService } from './service.ts'
 
 type Call = OperationCall<ConsoleService>
 type Start = Pick<KeyRange, 'from' | 'after'>
@@ -26,7 +26,7 @@ export const listNames = operation({
       type: 'string',
       minLength: 1,
       optional: true,
-      description: 'list the keys of all folders that contain this text, in any case',
+      description: 'list the keys of all folders that contain this text, ignoring case',
     },
     after: { type: 'string', optional: true, description: '`next` of the previous result' },
     limit: {
@@ -69,7 +69,7 @@ export const listNames = operation({
       throw invalidArgument('search', search, `at most ${MAX_SEARCH_LENGTH} characters`)
     await call.scan({ prefix, limit: 0 }, () => undefined).opened()
     // A scan hides the keys that the caller may not read, but would take the time to pass them.
-    const ranges = grantedWithin(rightsBehind(call.service)(call.token).read, prefix).sort(compareKeys)
+    const ranges = grantedWithin(rightsOfService(call.service)(call.token).read, prefix).sort(compareKeys)
     return search === undefined
       ? listFolder(call, ranges, { prefix, after, limit })
       : searchNames(call, ranges, { pattern: searchPattern(search), after, limit, examine })
@@ -83,14 +83,14 @@ async function listFolder(
   { prefix, after, limit }: { prefix: string; after: string | undefined; limit: number },
 ): Promise<NameList> {
   const items: ListedName[] = []
-  let start = after === undefined ? {} : startBehind(itemOf(after, prefix))
+  let start = after === undefined ? {} : startAfter(itemOf(after, prefix))
   for (const range of ranges) {
-    while (!isPassed(range, start)) {
+    while (!liesBefore(range, start)) {
       const key = await firstKey(call, { prefix: range, ...start })
       if (key === undefined) break
       if (items.length === limit) return { items, next: items.at(-1)!.name, examined: limit + 1 }
       items.push(itemOf(key, prefix))
-      start = startBehind(items.at(-1)!)
+      start = startAfter(items.at(-1)!)
     }
   }
   return { items, next: null, examined: items.length }
@@ -102,13 +102,13 @@ function itemOf(key: string, prefix: string): ListedName {
 }
 
 /** All keys of `a/` sort before `a0`, which has the character after the separator. */
-function startBehind({ name, isFolder }: ListedName): Start {
+function startAfter({ name, isFolder }: ListedName): Start {
   if (!isFolder) return { after: name }
   return { from: name.slice(0, -1) + String.fromCharCode(name.charCodeAt(name.length - 1) + 1) }
 }
 
 /** Whether all keys with the prefix `range` lie before the start. */
-function isPassed(range: string, { from, after }: Start): boolean {
+function liesBefore(range: string, { from, after }: Start): boolean {
   const bound = from ?? after ?? ''
   return compareKeys(range, bound) < 0 && !bound.startsWith(range)
 }
@@ -138,7 +138,7 @@ async function searchNames(
     return ++examined === examine || items.length === limit ? key : undefined
   }
   for (const prefix of ranges) {
-    if (isPassed(prefix, { after })) continue
+    if (liesBefore(prefix, { after })) continue
     await call.pause()
     for await (const [last] of call.scan({ prefix, after, ...LOCAL, limit: 1 }, visit))
       return { items, next: last!, examined }

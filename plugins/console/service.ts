@@ -19,4 +19,4 @@ export function serviceOf(http: { readonly url: string | undefined }, rightsOf: 
   return service
 }
 
-export const rightsBehind = (service: ConsoleService): RightsOf => rights.get(service)!
+export const rightsOfService = (service: ConsoleService): RightsOf => rights.get(service)!

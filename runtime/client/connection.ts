@@ -26,7 +26,7 @@ import {
   errorOf,
   iteratorIn,
   offeredFor,
-  usesHeld,
+  usesIteratorOrLocks,
 } from '../protocol/messages.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { Outbox } from '../protocol/outbox.ts'
@@ -175,7 +175,7 @@ export class Connection implements Link {
 
   /** The unsent bytes that count against a new request. Those of a burst do not count against the requests that pass it. */
   #bytesBefore({ head }: ClientRequest, window: SendWindow | undefined): number {
-    if (window === undefined) return usesHeld(head.method) ? 0 : this.#outbox.unsentBytes
+    if (window === undefined) return usesIteratorOrLocks(head.method) ? 0 : this.#outbox.unsentBytes
     return window.waitingBytes + (window === this.#urgent ? 0 : this.#outbox.unsentBytes)
   }
 
@@ -189,7 +189,7 @@ export class Connection implements Link {
     const passes = offered?.passes
     if (passes === 'all' || (passes === 'reads' && this.#writes.size === 0)) return this.#urgent
     if (isWrite) return this.#writes
-    return usesHeld(head.method) || offered?.isResumable === true ? undefined : this.#reads
+    return usesIteratorOrLocks(head.method) || offered?.isResumable === true ? undefined : this.#reads
   }
 
   /** @throws like `Outbox.send`. */

@@ -1,5 +1,5 @@
 /**
- * Estimates how soon a backlog of requests can be sent at best. The estimate refuses calls, so it errs on their side: it takes
+ * Estimates how soon a backlog of requests can be sent at best. Calls are refused by this estimate, so it is optimistic: it takes
  * the fastest of several measurements, which a stall does not change, and allows for a node that becomes much faster.
  */
 

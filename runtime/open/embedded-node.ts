@@ -499,7 +499,7 @@ const inactivePlugins = ({ definitions }: ResolvedConfig, machine: Machine): str
     .filter(({ name, everyMember }) => everyMember === true && activeSlice(machine, name) === undefined)
     .map(
       ({ name }) =>
-        `plugins.${name}: it is not active and changes no writes: not every member runs it yet, or it was retired`,
+        `plugins.${name}: it is not active and changes no writes, because not every member runs it yet, or it was retired`,
     )
 
 function storageStatus(config: ResolvedConfig): Status['storage'] {

@@ -140,7 +140,7 @@ export interface Page {
 export const carriesRecords = (method: string): boolean => method === 'operation' || method === 'command'
 
 /** Whether the method reads or frees what the client holds on the node: an iterator, or the locks of a transaction. */
-export const usesHeld = (method: string): boolean =>
+export const usesIteratorOrLocks = (method: string): boolean =>
   method === 'next' || method === 'close' || method === 'leave'
 
 /** What the node has said of the plugin's operation that a request calls; undefined for other requests. */

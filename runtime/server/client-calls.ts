@@ -8,7 +8,7 @@ import {
   type ClientTransaction,
   offeredFor,
   type RequestHead,
-  usesHeld,
+  usesIteratorOrLocks,
 } from '../protocol/messages.ts'
 import { ClientLocks } from './client-locks.ts'
 import type { Push } from './credit.ts'
@@ -69,7 +69,8 @@ export class ClientCalls {
     // It must not pass the first read of its transaction, which would then keep its locks.
     if (head.method === 'leave') return this.#locks.has(head['turn'])
     const passes = offeredFor(head, this.#options.hello)?.passes
-    if (usesHeld(head.method) || passes === 'all' || (passes === 'reads' && !isWriteWaiting)) return true
+    if (usesIteratorOrLocks(head.method) || passes === 'all' || (passes === 'reads' && !isWriteWaiting))
+      return true
     // A commit releases the locks of its transaction.
     const turn = head['turn'] as Partial<ClientTransaction> | null | undefined
     return turn !== undefined && this.#locks.has(turn?.id) && isWrite(head)

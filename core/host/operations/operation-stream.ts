@@ -75,7 +75,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #queued = 0
   /** The reader that waits for a record. */
   #recipient: Recipient | undefined
-  /** It was added to `waiting`. */
+  /** Whether this stream is in `waiting`. */
   #isListed = false
   #opening: Promise<void> | undefined
   /** Set if the source is called only after the opening. */
@@ -89,7 +89,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
   #forgetSignal: (() => void) | undefined
   #records = 0
   /** The last record has values from `read` taps, which may answer each caller differently. */
-  #isCallersOwn = false
+  #isPerCaller = false
   #isOver = false
   /**
    * The error that ended the stream between two calls of `next`: the next call reports it, or the stream would look
@@ -140,7 +140,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   /** See `BufferedIterator`. */
   get contentId(): object | undefined {
-    return this.#isCallersOwn ? undefined : this.#iterator?.contentId
+    return this.#isPerCaller ? undefined : this.#iterator?.contentId
   }
 
   #noteRecord(): void {
@@ -148,7 +148,7 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
     const opened = this.#opened
     // Not for a record without an id: a heartbeat may come between the taps and the record that they ran for.
     if (opened?.takeHasRunTaps !== undefined && this.#iterator?.contentId !== undefined)
-      this.#isCallersOwn = opened.takeHasRunTaps()
+      this.#isPerCaller = opened.takeHasRunTaps()
   }
 
   /** The next record without a promise; undefined when `next` has to be called for it. */

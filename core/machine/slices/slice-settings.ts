@@ -14,8 +14,8 @@ export interface SliceSettings {
 export const MAX_SETTINGS_BYTES = 256 * 1024
 
 /**
- * Ends the text for a plugin that every member must run. As white space it leaves the settings as they are, also for versions of
- * Concord that do not know it, and a backup still shows which plugins its values need.
+ * Appended to the JSON of the settings of a plugin that every member must run, so that a backup shows which plugins its values
+ * need. It is white space, so earlier versions of Concord parse the same settings.
  */
 export const EVERY_MEMBER_MARK = '\n'
 

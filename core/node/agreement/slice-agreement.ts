@@ -23,7 +23,7 @@ export class SliceAgreement {
   readonly #wereActive = new Set<string>()
   /** Slices whose `configure` has failed: another attempt would only repeat the failure on every member. */
   readonly #failed = new Set<string>()
-  /** Inactive plugins that every member must run, and that a member has answered to lack. */
+  /** Inactive plugins that every member must run, and that a member has reported as missing. */
   readonly #lacked = new Set<string>()
   /** The attempt that all waiting writes share. */
   #attempt: Promise<void> | undefined

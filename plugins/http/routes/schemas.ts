@@ -4,7 +4,7 @@ import type { JsonSchema, RouteHeader, RouteResponse } from '../../../core/plugi
 export const key = {
   type: 'string',
   description:
-    '1 to 1024 bytes of UTF-8. In a path, `/` may be written `%2F`. It must be if the key ends like a route (`a/ttl`), or has a step that is empty, `.` or `..`.',
+    '1 to 1024 bytes of UTF-8. In a path, write each `/` as `%2F` if the key ends like a route (`a/ttl`), or has a segment that is empty, `.` or `..`. Otherwise that is optional.',
 } as const
 
 export const anyJson = {

@@ -7,18 +7,19 @@ import { urlOf } from './not-found.ts'
 
 const BELOW = `${API_BASE}/kv/`
 
-/** The steps of a route's path below `/kv`; a parameter begins with a colon. */
+/** The segments of a route's path below `/kv`; a parameter begins with a colon. */
 type Template = readonly string[]
 
-const fits = (template: Template, steps: readonly string[]): boolean =>
-  template.length === steps.length && template.every((step, at) => step[0] === ':' || step === steps[at])
+const fits = (template: Template, segments: readonly string[]): boolean =>
+  template.length === segments.length &&
+  template.every((segment, at) => segment[0] === ':' || segment === segments[at])
 
 /**
- * Empty steps and dots are merged or removed by proxies and URL libraries, or come from an empty variable. A client that has
+ * Empty segments and dots are merged or removed by proxies and URL libraries, or come from an empty variable. A client that has
  * encoded one slash meant the plain ones as the start of a route.
  */
-const isAmbiguous = (step: string): boolean =>
-  step === '' || step === '.' || step === '..' || step.includes('/')
+const isAmbiguous = (segment: string): boolean =>
+  segment === '' || segment === '.' || segment === '..' || segment.includes('/')
 
 /** @returns a function from the URL in a request line to the URL that is routed. */
 export function keySlashEncoder(offered: readonly OfferedRoute[]): (url: string) => string {
@@ -35,21 +36,23 @@ export function keySlashEncoder(offered: readonly OfferedRoute[]): (url: string)
     if (!url.startsWith(BELOW) || !url.includes('/', BELOW.length)) return url
     const [path = ''] = url.split(/[?#]/, 1)
     const written = path.slice(BELOW.length).split('/')
-    const steps = decoded(written)
+    const segments = decoded(written)
     // Whatever the method: `DELETE /kv/a/ttl` is a mistake, and must not delete the key `a/ttl`.
-    if (steps === undefined || templates.some((template) => fits(template, steps))) return url
-    const ending = endings.find((one) => one.length < steps.length && fits(one, steps.slice(-one.length)))
-    const keySteps = steps.length - (ending?.length ?? 0)
-    if (steps.slice(0, keySteps).some(isAmbiguous)) return url
-    const key = written.slice(0, keySteps).join('%2F')
-    return BELOW + [key, ...written.slice(keySteps)].join('/') + url.slice(path.length)
+    if (segments === undefined || templates.some((template) => fits(template, segments))) return url
+    const ending = endings.find(
+      (one) => one.length < segments.length && fits(one, segments.slice(-one.length)),
+    )
+    const keySegments = segments.length - (ending?.length ?? 0)
+    if (segments.slice(0, keySegments).some(isAmbiguous)) return url
+    const key = written.slice(0, keySegments).join('%2F')
+    return BELOW + [key, ...written.slice(keySegments)].join('/') + url.slice(path.length)
   }
 }
 
 /** Undefined for an invalid escape, which the router refuses. */
-function decoded(steps: readonly string[]): string[] | undefined {
+function decoded(segments: readonly string[]): string[] | undefined {
   try {
-    return steps.map(decodeURIComponent)
+    return segments.map(decodeURIComponent)
   } catch {
     return undefined
   }

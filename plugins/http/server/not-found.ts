@@ -85,7 +85,7 @@ function patternsOf(offered: readonly OfferedRoute[]): RoutePattern[] {
   })
 }
 
-const SLASH = `; if the key ends like a route, or has an empty step or one of dots, write every / in it as %2F (${API_BASE}/kv/app%2Fttl), or pass it in the query (${API_BASE}/kv?key=app/ttl)`
+const SLASH = `; if the key ends like a route, or has a segment that is empty, . or .., write every / in it as %2F (${API_BASE}/kv/app%2Fttl), or pass it in the query (${API_BASE}/kv?key=app/ttl)`
 
 /** URL libraries remove the steps `.` and `..` from a path, also when they are percent-encoded. */
 export const DOTS = `; the keys . and .. cannot be written in a path, only in the query: ${API_BASE}/kv?key=..`

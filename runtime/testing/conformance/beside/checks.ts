@@ -86,12 +86,12 @@ export const shown = (value: unknown): string =>
 
 /** Throws if `read` fails, or gives another value. */
 export async function expectValue(what: string, read: () => unknown, expected: unknown): Promise<void> {
-  const found = await naming(what, read)
+  const found = await withDescription(what, read)
   if (!isSame(found, expected)) throw new Error(`${what} gave ${shown(found)}, expected ${shown(expected)}`)
 }
 
 /** Adds to an error what was attempted, and keeps its code and details. */
-export async function naming<T>(what: string, attempt: () => T): Promise<Awaited<T>> {
+export async function withDescription<T>(what: string, attempt: () => T): Promise<Awaited<T>> {
   try {
     return await attempt()
   } catch (cause) {

@@ -7,7 +7,7 @@ import { connectToDirectory } from '../../../connect.ts'
 import type { Concord } from '../../../open/embedded-node.ts'
 import type { OperationUse, Step } from '../usage.ts'
 import { type Checks, Inconclusive, TIMEOUT_MS, expectValue, shown } from './checks.ts'
-import { BUILTINS, type Bench } from './probes.ts'
+import { BUILTINS, type ProbeContext } from './probes.ts'
 import { type Sample, callOperation, checkUnwrapping, writeSamples } from './samples.ts'
 
 export interface NodeRun {
@@ -66,25 +66,29 @@ async function runChecks(run: NodeRun, isForEveryMember: boolean): Promise<boole
   }
 }
 
-async function runProbes(names: readonly string[], bench: Bench, client: Store | undefined): Promise<void> {
-  const { checks } = bench
+async function runProbes(
+  names: readonly string[],
+  context: ProbeContext,
+  client: Store | undefined,
+): Promise<void> {
+  const { checks } = context
   const worksByClient =
-    client !== undefined && (await checks.run('client', 'on a client', () => checkClient(client, bench)))
+    client !== undefined && (await checks.run('client', 'on a client', () => checkClient(client, context)))
   for (const name of names) {
     const { probe, isPortable } = BUILTINS[name]!
     if (probe === undefined) continue
-    const works = await checks.run('beside', `beside ${name}`, () => probe(bench))
+    const works = await checks.run('beside', `beside ${name}`, () => probe(context))
     if (works && worksByClient && isPortable)
-      await checks.run('client', `beside ${name}, on a client`, () => probe({ ...bench, db: client }))
+      await checks.run('client', `beside ${name}, on a client`, () => probe({ ...context, db: client }))
   }
 }
 
 /** Codes of a call that has gone wrong. A plugin that means to refuse clients throws a `ConcordError` of another code. */
-const ACCIDENTS: ReadonlySet<string> = new Set(['PLUGIN_FAILED', 'INVALID_VALUE', 'INTERNAL'])
+const UNINTENDED_CODES: ReadonlySet<string> = new Set(['PLUGIN_FAILED', 'INVALID_VALUE', 'INTERNAL'])
 
 /**
- * Makes the call through the client. False if that fails, and the node's own call does too or the plugin has meant it.
- * Throws if it works only in the node's process.
+ * Makes the call through the client. Returns false if the plugin refuses it on purpose, or if it also fails in the
+ * node's process. Throws if it works only there.
  */
 async function byClient(
   what: string,
@@ -100,7 +104,7 @@ async function byClient(
       () => true,
       () => false,
     )
-    if (!worksInProcess || (ConcordError.is(cause) && !ACCIDENTS.has(cause.code))) return false
+    if (!worksInProcess || (ConcordError.is(cause) && !UNINTENDED_CODES.has(cause.code))) return false
     throw new Error(`${what} works only in the node's process: ${messageOf(cause)}`, { cause })
   }
 }
@@ -110,7 +114,7 @@ const callByClient = (client: Store, db: Store, use: OperationUse, checks: Check
     await byClient(use.operation, (store) => callOperation(store, use), client, db)
   })
 
-async function checkClient(client: Store, { db, samples }: Bench): Promise<void> {
+async function checkClient(client: Store, { db, samples }: ProbeContext): Promise<void> {
   for (const sample of samples) {
     const { key, isReadAsWritten } = sample
     const { written, value } = sample.latest

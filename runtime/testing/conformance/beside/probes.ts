@@ -7,11 +7,11 @@ import { fromJson } from '../../../../core/codec/tagged-json.ts'
 import { ConcordError } from '../../../../core/errors.ts'
 import { isTransformRefusal } from '../../../../core/hooks/tap-errors.ts'
 import type { Concord } from '../../../open/embedded-node.ts'
-import { type Checks, expectValue, isSame, naming, shown } from './checks.ts'
+import { type Checks, expectValue, isSame, withDescription, shown } from './checks.ts'
 import type { Sample } from './samples.ts'
 
 /** What a probe works with. */
-export interface Bench {
+export interface ProbeContext {
   /** The node, for the services of its plugins. */
   readonly node: Concord
   /** The node or a client of it, with the rights of an admin. */
@@ -25,7 +25,7 @@ export interface Bench {
 export interface Builtin {
   /** Replaces the options that the test's config has: these could name real ports, directories and services. */
   readonly options?: (dir: string) => object
-  readonly probe?: (bench: Bench) => Promise<void>
+  readonly probe?: (context: ProbeContext) => Promise<void>
   /** Its probe needs only the store, so it also runs on a client and on simulated nodes. */
   readonly isPortable?: true
 }
@@ -51,17 +51,17 @@ export const BUILTINS: Readonly<Record<string, Builtin>> = {
 
 // --------------------------------------------------------------------------------------- event-stream
 
-async function probeEventStream(bench: Bench): Promise<void> {
-  for (const sample of bench.samples) {
-    await probeMirror(bench, sample)
-    await probeWatch(bench, sample)
-    await probeHistory(bench, sample)
+async function probeEventStream(context: ProbeContext): Promise<void> {
+  for (const sample of context.samples) {
+    await probeMirror(context, sample)
+    await probeWatch(context, sample)
+    await probeHistory(context, sample)
   }
 }
 
-async function probeMirror({ db, checks }: Bench, sample: Sample): Promise<void> {
+async function probeMirror({ db, checks }: ProbeContext, sample: Sample): Promise<void> {
   const { key } = sample
-  const mirror = await naming(`a mirror of ${shown(key)}`, () => db.mirror({ prefix: key }))
+  const mirror = await withDescription(`a mirror of ${shown(key)}`, () => db.mirror({ prefix: key }))
   try {
     await sample.expect(db, 'a mirror', () => mirror.get(key))
     if (!(await sample.write(db, sample.versions[0]!.written, checks))) return
@@ -74,9 +74,9 @@ async function probeMirror({ db, checks }: Bench, sample: Sample): Promise<void>
   }
 }
 
-async function probeWatch({ db }: Bench, { key, versions, latest }: Sample): Promise<void> {
+async function probeWatch({ db }: ProbeContext, { key, versions, latest }: Sample): Promise<void> {
   const changes = new Map<number, { value?: unknown; previous?: unknown }>()
-  await naming(`a watch of ${shown(key)}`, async () => {
+  await withDescription(`a watch of ${shown(key)}`, async () => {
     for await (const batch of db.watch({ key, after: versions[0]!.revision - 1, previous: true })) {
       for (const change of batch.changes) changes.set(change.revision, change)
       if (batch.revision >= latest.revision) break
@@ -91,10 +91,10 @@ async function probeWatch({ db }: Bench, { key, versions, latest }: Sample): Pro
   }
 }
 
-async function probeHistory({ db, checks }: Bench, sample: Sample): Promise<void> {
+async function probeHistory({ db, checks }: ProbeContext, sample: Sample): Promise<void> {
   const { key, versions } = sample
   const what = `the history of ${shown(key)}`
-  const { changes } = await naming(what, () => db.history({ key, limit: 5 }))
+  const { changes } = await withDescription(what, () => db.history({ key, limit: 5 }))
   for (const change of changes) {
     const version = versions.find(({ revision }) => revision === change.revision)
     if (version !== undefined) await expectValue(what, () => change.value, version.value)
@@ -102,7 +102,7 @@ async function probeHistory({ db, checks }: Bench, sample: Sample): Promise<void
   // A plugin that normalises values may do so again.
   if (!sample.isReadAsWritten) return
   const { revision, value } = versions[0]!
-  const reverted = await naming(`a revert of ${shown(key)}`, () =>
+  const reverted = await withDescription(`a revert of ${shown(key)}`, () =>
     checks.unlessRefused(db.revert({ key, revision })),
   )
   if (reverted === undefined) return
@@ -112,9 +112,9 @@ async function probeHistory({ db, checks }: Bench, sample: Sample): Promise<void
 
 // ---------------------------------------------------------------------------------------------- query
 
-async function probeQuery(bench: Bench): Promise<void> {
-  const { db } = bench
-  for (const sample of bench.samples) {
+async function probeQuery(context: ProbeContext): Promise<void> {
+  const { db } = context
+  for (const sample of context.samples) {
     const { key } = sample
     await sample.expect(
       db,
@@ -154,8 +154,8 @@ function fieldOf(value: unknown): { path: string[]; eq: string | number | boolea
 
 // --------------------------------------------------------------------------------------- coordination
 
-async function probeCoordination({ db }: Bench): Promise<void> {
-  const lock = await naming('a lock', () => db.lock(NAME, { ttl: TTL, waitMs: 0 }))
+async function probeCoordination({ db }: ProbeContext): Promise<void> {
+  const lock = await withDescription('a lock', () => db.lock(NAME, { ttl: TTL, waitMs: 0 }))
   try {
     const second = (): Promise<unknown> =>
       db.lock(NAME, { ttl: TTL, waitMs: 0 }, () => 'the lock').catch(codeIf('LOCK_HELD'))
@@ -163,7 +163,7 @@ async function probeCoordination({ db }: Bench): Promise<void> {
   } finally {
     await lock[Symbol.asyncDispose]()
   }
-  await naming('a lock that was released', () => db.lock(NAME, { ttl: TTL, waitMs: 0 }, () => {}))
+  await withDescription('a lock that was released', () => db.lock(NAME, { ttl: TTL, waitMs: 0 }, () => {}))
 
   const take = async (): Promise<boolean> =>
     (await db.limit(NAME, { limit: 1, window: 86_400, algorithm: 'token-bucket' })).ok
@@ -171,7 +171,7 @@ async function probeCoordination({ db }: Bench): Promise<void> {
   await db.resetLimit(NAME)
 
   const address = 'conformance:1'
-  const registration = await naming('register', () => db.register(NAME, { address, ttl: TTL }))
+  const registration = await withDescription('register', () => db.register(NAME, { address, ttl: TTL }))
   try {
     const listed = async (): Promise<unknown> => {
       const services = await db.services(NAME)
@@ -197,7 +197,7 @@ const codeIf =
 
 // ----------------------------------------------------------------------------------------- the others
 
-async function probeCompression({ db, samples, checks }: Bench): Promise<void> {
+async function probeCompression({ db, samples, checks }: ProbeContext): Promise<void> {
   for (const sample of samples.filter(({ isReadAsWritten }) => isReadAsWritten)) {
     const { key, latest } = sample
     for (const compress of [false, true]) {
@@ -214,20 +214,20 @@ async function probeCompression({ db, samples, checks }: Bench): Promise<void> {
 }
 
 /** Values are not compared: a plugin may give each caller its own. */
-async function probeAuth({ db, samples }: Bench): Promise<void> {
+async function probeAuth({ db, samples }: ProbeContext): Promise<void> {
   const { key, latest } = samples[0]!
   const grants = [{ prefix: key, permissions: ['read' as const] }]
-  const { id, token } = await naming('tokens.create', () => db.tokens.create({ name: NAME, grants }))
-  await naming(`a get of ${shown(key)} with a token that may read it`, () => db.get(key, { token }))
+  const { id, token } = await withDescription('tokens.create', () => db.tokens.create({ name: NAME, grants }))
+  await withDescription(`a get of ${shown(key)} with a token that may read it`, () => db.get(key, { token }))
   const write = (): Promise<unknown> =>
     db.put(key, latest.written as Value, { token }).catch(codeIf('FORBIDDEN'))
   await expectValue('a put with a token that may only read', write, 'FORBIDDEN')
-  await naming('tokens.revoke', () => db.tokens.revoke({ id }))
+  await withDescription('tokens.revoke', () => db.tokens.revoke({ id }))
   const read = (): Promise<unknown> => db.get(key, { token }).catch(codeIf('UNAUTHORIZED'))
   await expectValue('a get with a revoked token', read, 'UNAUTHORIZED')
 }
 
-async function probeHttp({ node, db, token, samples, checks }: Bench): Promise<void> {
+async function probeHttp({ node, db, token, samples, checks }: ProbeContext): Promise<void> {
   const headers = { connection: 'close', ...(token !== undefined && { authorization: `Bearer ${token}` }) }
   // A URL cannot have the segments `.` and `..`.
   for (const sample of samples.filter(({ key }) => !/^\.\.?$/.test(key))) {
@@ -244,7 +244,7 @@ async function probeHttp({ node, db, token, samples, checks }: Bench): Promise<v
   }
 }
 
-async function probeAuditLog({ db, samples }: Bench): Promise<void> {
+async function probeAuditLog({ db, samples }: ProbeContext): Promise<void> {
   const { key } = samples[0]!
   const isLogged = async (): Promise<boolean> =>
     (await db.audit.query({ key, limit: 1 }).toArray()).length > 0
@@ -252,20 +252,20 @@ async function probeAuditLog({ db, samples }: Bench): Promise<void> {
   await expectValue('audit.verify', async () => (await db.audit.verify()).result, 'intact')
 }
 
-async function probeOtel({ node, db, samples }: Bench): Promise<void> {
+async function probeOtel({ node, db, samples }: ProbeContext): Promise<void> {
   const sample = samples[0]!
   await sample.expect(db, 'a traced get', () => node.plugin('otel').withSpan(NAME, () => db.get(sample.key)))
 }
 
-async function probePrometheus({ node }: Bench): Promise<void> {
-  const text = await naming('a scrape', () => node.plugin('prometheus').text())
+async function probePrometheus({ node }: ProbeContext): Promise<void> {
+  const text = await withDescription('a scrape', () => node.plugin('prometheus').text())
   const names = [...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name)
   const twice = names.find((name, at) => names.indexOf(name) !== at)
   if (twice !== undefined) throw new Error(`a scrape has two metrics of the name ${twice}`)
 }
 
-async function probeBackup({ db, samples, checks }: Bench): Promise<void> {
-  const { name } = await naming('backup.create', () => db.backup.create())
+async function probeBackup({ db, samples, checks }: ProbeContext): Promise<void> {
+  const { name } = await withDescription('backup.create', () => db.backup.create())
   await expectValue('the problem of a backup', async () => (await db.backup.verify({ name })).problem, null)
   for (const { key, versions, latest } of samples) {
     const other = versions.find(({ written }) => !isSame(written, latest.written))
@@ -273,7 +273,7 @@ async function probeBackup({ db, samples, checks }: Bench): Promise<void> {
       other === undefined ? db.delete(key) : db.put(key, other.written as Value),
     )
   }
-  await naming('backup.restore', () => db.backup.restore({ name, keepTtl: true }))
+  await withDescription('backup.restore', () => db.backup.restore({ name, keepTtl: true }))
   for (const { key, latest } of samples)
     await expectValue(`a get of ${shown(key)} after a restore`, () => db.get(key), latest.value)
 }

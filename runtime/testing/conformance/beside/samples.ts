@@ -3,7 +3,7 @@ import type { Store } from '../../../../core/api/store.ts'
 import type { Value } from '../../../../core/api/types.ts'
 import { isUint8Array } from 'node:util/types'
 import type { OperationUse, Put, Step } from '../usage.ts'
-import { type Checks, Inconclusive, expectValue, isSame, naming, shown } from './checks.ts'
+import { type Checks, Inconclusive, expectValue, isSame, withDescription, shown } from './checks.ts'
 
 const MAX_SAMPLES = 6
 /** Tried at the keys of declared prefixes, and at one other key. The second is large enough to be compressed. */
@@ -47,7 +47,7 @@ export class Sample {
 
   /** Notes the version that another call has written. */
   async note(db: Store, written: unknown): Promise<void> {
-    const entry = await naming(`a get of ${shown(this.key)}`, () => db.getEntry(this.key))
+    const entry = await withDescription(`a get of ${shown(this.key)}`, () => db.getEntry(this.key))
     if (entry === undefined) throw new Inconclusive(`the plugin has removed ${shown(this.key)}`)
     this.versions.push({ revision: entry.revision, written, value: entry.value })
   }

@@ -1,4 +1,4 @@
-/** Wraps the taps of a plugin to learn what they do. The plugin behaves as without it. */
+/** Wraps the taps of a plugin to learn what they do. The wrappers do not change its behaviour. */
 import { isDeepStrictEqual } from 'node:util'
 import { copyArgument } from '../../../../core/codec/copy-argument.ts'
 import type { AnyDefinition } from '../../../../core/host/definition.ts'

@@ -64,8 +64,8 @@ async function runChecks(
   const leader = await cluster.leader()
   const { db } = cluster.nodes.find(({ name }) => name !== leader.name)!
   for (const name of names) {
-    const bench = { node: db, db, token: undefined, samples, checks }
-    await run(`beside ${name}, ${WHERE}`, () => BUILTINS[name]!.probe!(bench))
+    const context = { node: db, db, token: undefined, samples, checks }
+    await run(`beside ${name}, ${WHERE}`, () => BUILTINS[name]!.probe!(context))
   }
 }
 
@@ -86,6 +86,6 @@ async function checkRefusal(cluster: TestCluster, { key, value }: Put, checks: C
   // After a linearizable read, the node has applied all earlier writes.
   await db.ttl(key).catch(() => {})
   if ((await checks.unlessRefused(db.put(key, value as Value))) === undefined) return
-  const advice = 'state that decides on writes belongs into a slice'
+  const advice = 'state that decides on writes belongs in a slice'
   throw new Error(`n2 accepts a put of ${shown(key)} that n1 refuses (${refusal.message}): ${advice}`)
 }
