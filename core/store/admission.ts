@@ -6,11 +6,13 @@ import { WriteOrder } from './write/write-order.ts'
 import { Writer } from '../codec/bytes.ts'
 import type { Call } from './call-options.ts'
 import { MEMORY, memoryIn } from './read-memory.ts'
+import { copyArgument } from '../codec/copy-argument.ts'
 import { openStored } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
 import type { PackingCompressor } from '../hooks/compressor.ts'
 import { type Hooks, callWrite } from '../hooks/hooks.ts'
 import type { ReadTaps } from '../hooks/read-taps.ts'
+import { valueToRewrite } from './write/rewritten-value.ts'
 import { TransformedWrites } from './write/transformed-writes.ts'
 import { RightsOrder } from './write/rights-order.ts'
 import type { Access, CallRequest, Write } from '../api/hook-events.ts'
@@ -23,6 +25,7 @@ import {
   type RecordView,
   USERS,
   find,
+  openAt,
   pluginSpace,
   revisionAt,
   sharedHeader,
@@ -284,6 +287,27 @@ export class Admission {
     const given = { ...request, writes }
     const rewritten = this.#transformed?.callWrite(given) ?? callWrite(this.#hooks, given)
     return rewritten instanceof Promise ? rewritten.then((late) => late.writes) : rewritten.writes
+  }
+
+  /** See `OperationCall.beforeWriteHooks`. */
+  async beforeWriteHooks(
+    {
+      key,
+      revision,
+      value = this.#storedAt(key, revision),
+    }: Pick<RecordView, 'key' | 'revision'> & { readonly value?: unknown },
+    request: CallRequest,
+  ): Promise<unknown> {
+    if (value === undefined || !this.tapsKey(key)) return value
+    // A tap may change its argument.
+    const seen = this.afterReadHooks(copyArgument(value), { key, revision }, request)
+    return valueToRewrite(this.#hooks, { key, revision, value }, seen, request)
+  }
+
+  #storedAt(key: Key, revision: number): unknown {
+    const { users } = this.#machine()
+    const slot = find(users, key)
+    return slot !== -1 && revisionAt(users, slot) === revision ? openAt(users, slot) : undefined
   }
 
   /** Whether a `read` tap concerns this key. */

@@ -107,12 +107,13 @@ export function hostPortsOf(
         clock,
         space: stateOf(plugin),
         log,
+        hooks: () => opening.host.hooks,
         nextId: () => entropy.id(),
         clusterId: () => opening.storage?.identity.clusterId || undefined,
         admit: async (operation, token) =>
           running()[CONTROL].forClients[AUTHORIZE_CALL](operation, ADMIN, hasTokens() ? { token } : {}),
       }),
-    indexes: (plugin) => pluginIndexes(plugin, log, () => opening.host.hooks.read),
+    indexes: (plugin) => pluginIndexes(plugin, log, () => opening.host.hooks),
     sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,
     confirmEveryMember: (plugin, { timeoutMs, signal }) =>
       log().confirmEveryMember(plugin, checkCall(rules, {}, { timeoutMs, signal }, OPTIONS.call)),

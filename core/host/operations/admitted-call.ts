@@ -86,6 +86,7 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
         propose: LAZY,
         mayRead: LAZY,
         afterReadHooks: LAZY,
+        beforeWriteHooks: LAZY,
         token: this.call.options.token,
         actor: this.#admitted?.request.actor,
         requestId: this.call.requestId,
@@ -122,6 +123,8 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
         return store.admission.mayRead.bind(store.admission, call)
       case 'afterReadHooks':
         return this.#afterReadHooks.bind(this)
+      case 'beforeWriteHooks':
+        return this.#beforeWriteHooks.bind(this)
       case 'pause':
         return newPause(clock, this.#admittedMs)
       default:
@@ -221,12 +224,20 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
   }
 
   #afterReadHooks(stored: Parameters<OperationCall['afterReadHooks']>[0]): unknown {
-    const { registered, store, call } = this.#checked
-    const { admission } = store
-    const { request } =
-      this.#admitted ?? admission.admit(registered.name, [{ permission: 'read', key: stored.key }], call)
+    const { admission } = this.#checked.store
+    const request = this.#requestToRead(stored.key)
     this.#hasRunTaps ||= admission.tapsKey(stored.key)
     return admission.afterReadHooks(stored.value, stored, request)
+  }
+
+  async #beforeWriteHooks(stored: Parameters<OperationCall['beforeWriteHooks']>[0]): Promise<unknown> {
+    return this.#checked.store.admission.beforeWriteHooks(stored, this.#requestToRead(stored.key))
+  }
+
+  #requestToRead(key: string): Admitted['request'] {
+    const { registered, store, call } = this.#checked
+    return (this.#admitted ?? store.admission.admit(registered.name, [{ permission: 'read', key }], call))
+      .request
   }
 
   #resultMemory(): ResultMemory {

@@ -120,6 +120,17 @@ export interface OperationCall<Service = unknown, Command = unknown, Result = un
    * @throws `UNAUTHORIZED`, `FORBIDDEN` - the operation declares no permissions, and the caller may not read the key.
    */
   afterReadHooks(stored: { readonly key: Key; readonly revision: Revision; readonly value: unknown }): unknown
+  /**
+   * What to write so that the key has a stored value again: like `afterReadHooks`, but without what taps mask. Never give it to the
+   * caller. Without `value` it takes the current one, and resolves to undefined if that has another revision.
+   *
+   * @throws `UNSUPPORTED` - the mask of the plugin `details.plugin` cannot be left out. The errors of `afterReadHooks`.
+   */
+  beforeWriteHooks(stored: {
+    readonly key: Key
+    readonly revision: Revision
+    readonly value?: unknown
+  }): Promise<unknown>
   /** The caller's token: for services that authorize by it, never for a log. */
   readonly token: string | undefined
   /** The caller, if a plugin identified it. */

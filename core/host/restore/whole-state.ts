@@ -5,6 +5,7 @@
  */
 import { retry, isTransient } from '../../base/retry.ts'
 import { AbortError, ConcordError, refusedAs } from '../../errors.ts'
+import type { Hooks } from '../../hooks/hooks.ts'
 import {
   CONTINUED_REVISIONS_VERSION,
   FACTS,
@@ -29,6 +30,7 @@ import { compactHistory } from '../state/compact-history.ts'
 import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
 import { RestoredSlices } from './restored-slices.ts'
+import { withCheckedValues } from './restored-values.ts'
 import { PART_OVERHEAD_BYTES, Stager } from './stager.ts'
 import type { PluginSpace } from '../context-types.ts'
 import type {
@@ -57,6 +59,7 @@ export interface StatePorts {
   readonly space: PluginSpace
   /** Throws `NOT_READY` until the node runs. */
   readonly log: () => ReplicatedLog
+  readonly hooks: () => Hooks
   readonly nextId: () => string
   readonly clusterId: () => string | undefined
   /**
@@ -143,7 +146,7 @@ export class StateOfCluster implements WholeState {
     const stager = new Stager(space, staged, { clock, partBytes, timeoutMs: partTimeoutMs, signal })
     const slices = new RestoredSlices(log, spaces, (ask) => this.#askAllMembers(signal, ask), prefix)
     try {
-      for await (const chunk of slices.checked(withinQuota(state, log, { prefix, spaces }))) {
+      for await (const chunk of slices.checked(this.#accepted(state, { prefix, spaces }))) {
         await stager.add(chunk)
         progress?.(stager.bytes)
       }
@@ -180,6 +183,12 @@ export class StateOfCluster implements WholeState {
     return compactHistory({ clock, log: log(), admit: admitCaller }, options)
   }
 
+  /** Passes the chunks on, as long as this node can take their keys. */
+  #accepted(state: AsyncIterable<Uint8Array>, scope: CheckOptions): AsyncIterable<Uint8Array> {
+    const log = this.#ports.log()
+    return withCheckedValues(withinQuota(state, log, scope), log, this.#ports.hooks(), scope.prefix)
+  }
+
   async #tryRestore(
     state: AsyncIterable<Uint8Array>,
     { prefix, spaces = {}, clusterTime, elapsedMs, actor, signal }: RestoreOptions,
@@ -188,7 +197,7 @@ export class StateOfCluster implements WholeState {
     const log = this.#ports.log()
     const slices = new RestoredSlices(log, spaces, (ask) => this.#askAllMembers(signal, ask), prefix)
     const trial = await inSteps(log, Trial.of(log.machine))
-    for await (const chunk of slices.checked(withinQuota(state, log, { prefix, spaces }))) {
+    for await (const chunk of slices.checked(this.#accepted(state, { prefix, spaces }))) {
       if (signal?.aborted === true) throw new AbortError(signal.reason, 'not-applied')
       trial.stage(this.#plugin, chunk)
     }

@@ -1,33 +1,20 @@
 /** The indexes of a plugin's slice on this node: lists them, estimates look-ups, checks and builds them. */
-import type { CallRequest } from '../../api/hook-events.ts'
 import { quote } from '../../base/quote.ts'
 import { ConcordError } from '../../errors.ts'
-import type { ReadTaps } from '../../hooks/read-taps.ts'
+import type { Hooks } from '../../hooks/hooks.ts'
 import { addUse, countKeys, indexOf, indexesOf, memoryUse, indexRanges } from '../../machine/index.ts'
 import { checkFits } from '../../node/memory-quota.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { IndexAudit, auditOf, maxAuditSteps } from '../../store/scan/index-audit.ts'
 import { isSameIndex } from '../../store/scan/key-scan.ts'
-import { refusedFor } from '../../store/transforms.ts'
+import { OWN_READ, refusedFor, tapsWrite } from '../../store/transforms.ts'
 import type { PluginIndexes } from './slice.ts'
-
-/** What the `read` taps are told when no caller reads. */
-const OWN_READ: CallRequest = Object.freeze({
-  operation: 'entries',
-  access: [],
-  options: Object.freeze({}),
-  caller: 'plugin',
-  actor: undefined,
-  credential: undefined,
-  decidedBy: undefined,
-  visible: undefined,
-})
 
 /** @param log throws `NOT_READY` until the node runs. */
 export const pluginIndexes = (
   plugin: string,
   log: () => ReplicatedLog,
-  readTaps: () => ReadTaps,
+  hooks: () => Hooks,
 ): PluginIndexes => ({
   list: () => indexesOf(log().machine, plugin),
   count: ({ name, members }, prefix) => {
@@ -46,7 +33,7 @@ export const pluginIndexes = (
     checkFits('this index', log().status().memory, after, after)
   },
   checkValues: async (name, definition) => {
-    const [running, taps] = [log(), readTaps()]
+    const [running, taps] = [log(), hooks().read]
     if (!taps.concernsPrefix(definition.prefix)) return
     const index = indexOf(running.machine, plugin, name)
     const exists = index !== undefined && isSameIndex(definition, index.definition)
@@ -59,6 +46,8 @@ export const pluginIndexes = (
       const verdict = audit.step(running.machine, taps, OWN_READ)
       if (verdict === 'sound') return
       if (verdict !== 'pending') {
+        // A mask: the stored values are the true ones, and a scan finds out whether its caller may use the index.
+        if (verdict.isByCaller && !tapsWrite(hooks(), verdict.plugin)) return
         const why = `transforms values below ${quote(definition.prefix)}, so the index ${quote(name)} cannot find them by their fields, or keep them unique`
         throw refusedFor(verdict.plugin, why, { index: name })
       }

@@ -33,8 +33,8 @@ const MAX_CHANGED = 16_384
 /** Audits of one index, for different callers. */
 const MAX_AUDITS = 32
 
-/** `pending`: further steps are needed. `plugin` transforms an indexed field. */
-type Verdict = 'sound' | 'pending' | { readonly plugin: string }
+/** `pending`: further steps are needed. `plugin` transforms an indexed field; `isByCaller`: perhaps only for some callers. */
+type Verdict = 'sound' | 'pending' | { readonly plugin: string; readonly isByCaller: boolean }
 
 export class IndexAudit {
   readonly #definition: IndexDefinition
@@ -78,7 +78,8 @@ export class IndexAudit {
         const record = { key, revision: revisionAt(users, slot), value: openAt(users, slot) }
         const { transformer, callerDependent } = tryRead(taps, record, request, isSame)
         if (callerDependent.length > 0) this.#caller ??= callerOf(request)
-        if (transformer !== undefined) return { plugin: transformer }
+        if (transformer !== undefined)
+          return { plugin: transformer, isByCaller: callerDependent.includes(transformer) }
       }
       this.#waiting.delete(key)
     }

@@ -1,5 +1,6 @@
 /** The operation `revert`: finds an earlier value of a key, and writes it with `putIf`. */
 import {
+  type ChangeBatch,
   type ConditionalResult,
   ConcordError,
   invalidArgument,
@@ -9,8 +10,9 @@ import {
   type Revision,
   type Value,
 } from '../../../core/plugin.ts'
+import { ttlAt } from '../selected-reading.ts'
 import { type EventStream, watchingOf } from '../service.ts'
-import { PAGE_BYTES, keptChangeOf, revisionOf } from './history.ts'
+import { PAGE_BYTES, revisionOf } from './history.ts'
 import { revertText } from './text.ts'
 import type { HistoryChange } from './types.ts'
 
@@ -94,7 +96,7 @@ async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlie
   const name = JSON.stringify(key)
   const invalid = (expected: string): ConcordError =>
     invalidArgument('revision', revision, expected, { prefix: 'revert' })
-  let change: HistoryChange | undefined
+  let atRevision: ChangeBatch | undefined
   // One block: it has the revision, or the revision is not kept.
   const { missingThrough, restoredAt } = await keyHistory.walk({
     key,
@@ -103,11 +105,16 @@ async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlie
     maxBytes: 1,
     room,
     visit(batch) {
-      if (batch.revision === revision) change = keptChangeOf(call, batch)
+      if (batch.revision === revision) atRevision = batch
       return false
     },
   })
-  if (change?.type === 'put' || change?.type === 'touch') return change
+  const change = atRevision?.changes.at(-1)
+  if (change?.type === 'put' || change?.type === 'touch') {
+    const value = await call.beforeWriteHooks({ key, revision, value: change.value })
+    const ttl = ttlAt(atRevision!.clusterTime, change.expiresAt)
+    return { value: memory.keep(value, change.uncompressedValueBytes), ttl }
+  }
   if (change !== undefined)
     throw invalid(
       `one that has a value: at this one, ${name} ${change.type === 'delete' ? 'was deleted' : 'expired'}`,
@@ -119,7 +126,7 @@ async function valueAt(call: Call, key: Key, revision: Revision): Promise<Earlie
   const through = found ?? changes.range.newest
   const { cutOff } = await keyHistory.walk({ key, through, signal, room, visit: () => true })
   if (cutOff?.previousRevision === revision) {
-    const value = call.afterReadHooks({ key, revision, value: cutOff.previous })
+    const value = await call.beforeWriteHooks({ key, revision, value: cutOff.previous })
     return { value: memory.keep(value, cutOff.uncompressedPreviousBytes) }
   }
   if (missingThrough !== undefined) {
@@ -140,9 +147,12 @@ async function entryOrRevision(
   const { store, memory } = call
   const before = memory.bytes
   const entry = await store.getEntry(key, { consistency: 'eventual', ...memory.options })
-  if (entry?.revision === revision) return entry
-  memory.hold(before - memory.bytes)
-  return entry?.revision
+  const bytes = memory.bytes - before
+  memory.hold(-bytes)
+  if (entry?.revision !== revision) return entry?.revision
+  const value = await call.beforeWriteHooks({ key, revision })
+  // Without a value the key has just changed, and the change log has that change.
+  return value === undefined ? undefined : { value: memory.keep(value, bytes), ttl: entry.ttl }
 }
 
 /** The revision that the key had before the write with the caller's request id; undefined if that is not kept. */

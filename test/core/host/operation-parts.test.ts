@@ -42,7 +42,7 @@ function keeping(result: unknown = new Promise(() => undefined)) {
 }
 
 const PARTS =
-  `service store space propose mayRead afterReadHooks token actor requestId firstResult calledAt signal scan
+  `service store space propose mayRead afterReadHooks beforeWriteHooks token actor requestId firstResult calledAt signal scan
   memory pause`.split(/\s+/)
 
 describe('the call of an operation', () => {

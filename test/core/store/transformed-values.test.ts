@@ -1,7 +1,7 @@
 /** Indexes, increments and slices see stored values. Beside a plugin that transforms values they work, or are refused by its name. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { describe, test } from 'node:test'
+import { type TestContext, describe, test } from 'node:test'
 import { type Context, DryRun, type SliceChange, definePlugin } from '../../../core/plugin.ts'
 import { type Concord, type Config, type Store, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
@@ -73,6 +73,22 @@ async function lookUp(db: Store): Promise<[matches: number, index: string | null
 
 const missingIndexes = async (db: Concord): Promise<Fields> =>
   ((await db.status()).reports['query'] as { missingIndexes: Fields }).missingIndexes
+
+const observing = (storedValues: unknown, prefix: string | string[] = 'user/'): Plugin =>
+  definePlugin({
+    name: 'observing',
+    version: '1.0.0',
+    apiVersion: 1,
+    slice: {
+      version: 1,
+      prefix,
+      storedValues: storedValues as boolean,
+      settings: () => null,
+      apply: () => undefined,
+      change: (_: unknown, { key }: SliceChange) => (key === 'user/root' ? 'is reserved' : undefined),
+    },
+    setup: () => undefined,
+  })
 
 describe('writes below an index', () => {
   test('every kind of write of a transformed value is refused, also through a client', async (t) => {
@@ -209,22 +225,6 @@ describe('increment', () => {
 })
 
 describe('a slice that sees changes', () => {
-  const observing = (storedValues: unknown, prefix: string | string[] = 'user/'): Plugin =>
-    definePlugin({
-      name: 'observing',
-      version: '1.0.0',
-      apiVersion: 1,
-      slice: {
-        version: 1,
-        prefix,
-        storedValues: storedValues as boolean,
-        settings: () => null,
-        apply: () => undefined,
-        change: (_: unknown, { key }: SliceChange) => (key === 'user/root' ? 'is reserved' : undefined),
-      },
-      setup: () => undefined,
-    })
-
   test('refuses transformed values below its prefix', async (t) => {
     const db = await memoryNode(t, configOf(sealing, observing(undefined)))
     await refused(db.put('user/ada', ADA), { plugin: 'sealing', key: 'user/ada', slice: 'observing' })
@@ -349,10 +349,139 @@ describe('values that no write was refused for', () => {
     await db.putMany([...OTHERS, { key: 'user/ada', value: ADA }])
     const { name } = await db.backup.create()
     await db.deleteWhere({ prefix: 'user/' })
-    await db.indexes.create(EMAIL)
+    await db.indexes.create({ ...EMAIL, unique: false })
     assert.equal(await db.count(BY_EMAIL), 0)
     await db.backup.restore({ name, prefix: 'user/' })
     assert.deepEqual(await lookUp(db), [1, null])
+  })
+})
+
+/** Masks the email address for all callers but clients. */
+const mask: Parameters<Hooks['read']['tap']>[0] = (value, { caller }) =>
+  caller === 'client' ? undefined : { ...(value as Fields), email: '***' }
+const masking = plugin('masking', (hooks) => hooks.read.tap(mask))
+
+async function nodeWith(t: TestContext, dir: string, ...use: Plugin[]): Promise<Concord> {
+  const { plugins } = configOf(...use)
+  return fileNode(t, dir, {
+    use,
+    plugins: { ...plugins, 'event-stream': true, backup: { dir: join(dir, 'backups') } },
+  })
+}
+
+async function clientOf(t: TestContext, dir: string): Promise<Store> {
+  const client = await connect(join(dir, 'data'))
+  atEnd(t, () => client.close())
+  return client
+}
+
+describe('a restore of transformed values', () => {
+  test('is refused below a unique index, until that is dropped', async (t) => {
+    const db = await nodeWith(t, await temporary(t), sealing)
+    await db.put('user/ada', ADA)
+    await db.put('user/twin', ADA)
+    const { name } = await db.backup.create()
+    await db.deleteWhere({ prefix: 'user/' })
+    await db.indexes.create(EMAIL)
+    for (const options of [{}, { prefix: 'user/' }, { dryRun: true }])
+      await refused(db.backup.restore({ name, ...options }), {
+        plugin: 'sealing',
+        key: 'user/ada',
+        index: 'email',
+      })
+    assert.equal(await db.count({ prefix: '' }), 0)
+    await db.backup.restore({ name, prefix: 'other/' })
+    await db.indexes.drop({ name: 'email' })
+    await db.backup.restore({ name })
+    assert.deepEqual(await lookUp(db), [2, null])
+  })
+
+  test('is refused below a slice, unless the backup had that slice', async (t) => {
+    const dir = await temporary(t)
+    const before = await nodeWith(t, dir, sealing)
+    await before.put('user/ada', ADA)
+    const { name } = await before.backup.create()
+    await before.close()
+    const db = await nodeWith(t, dir, sealing, observing(undefined))
+    await refused(db.backup.restore({ name }), { plugin: 'sealing', key: 'user/ada', slice: 'observing' })
+    assert.equal((await db.backup.restore({ name: (await db.backup.create()).name })).restored, 1)
+  })
+})
+
+describe('a plugin that looks at the caller', () => {
+  test('leaves unique indexes, slices and restores as they are if it only masks', async (t) => {
+    const db = await nodeWith(t, await temporary(t), masking, observing(undefined))
+    await db.put('user/ada', ADA)
+    const { name } = await db.backup.create()
+    await db.indexes.create(EMAIL)
+    await db.backup.restore({ name, prefix: 'user/' })
+    await fails(db.put('user/twin', ADA), 'NOT_UNIQUE')
+    assert.deepEqual(await lookUp(db), [0, null])
+  })
+
+  test('is not blamed for the changes of another plugin if it only validates', async (t) => {
+    const lower = plugin('lower', (hooks) =>
+      changePuts(hooks, (value) => ({ email: String((value as Fields)['email']).toLowerCase() })),
+    )
+    const guard = plugin('guard', (hooks) => {
+      hooks.write.tap(async ({ actor }) => assert.notEqual(actor, 'guest'))
+      hooks.read.tap((_, { actor }) => assert.notEqual(actor, 'guest'))
+    })
+    const db = await memoryNode(t, configOf(lower, guard, observing(undefined)))
+    await db.indexes.create(EMAIL)
+    await db.put('user/ada', { email: 'ADA@example.org' })
+    await fails(db.put('user/twin', ADA), 'NOT_UNIQUE')
+    assert.equal((await db.increment('visits')).ok, true)
+  })
+})
+
+describe('revert by a caller that gets masked values', () => {
+  for (const use of [[masking], [masking, sealing]]) {
+    test(`writes the true value, beside ${use.map(({ name }) => name).join(' and ')}`, async (t) => {
+      const dir = await temporary(t)
+      const db = await nodeWith(t, dir, ...use)
+      const client = await clientOf(t, dir)
+      const first = await db.put('ada', ADA)
+      await db.put('ada', { email: 'other' })
+      const reverted = await db.revert({ key: 'ada', revision: first.revision })
+      assert.deepEqual(await client.get('ada'), ADA)
+      // Only the key itself has the value now.
+      await db.compactHistory()
+      assert.ok(reverted.ok && (await db.revert({ key: 'ada', revision: reverted.revision })).ok)
+      assert.deepEqual(await client.get('ada'), ADA)
+    })
+  }
+
+  for (const [how, read] of [
+    ['both unseals and masks', (value, request) => mask(unseal(value), request) ?? unseal(value)],
+    ['unseals only for others', (value, { caller }) => (caller === 'client' ? unseal(value) : undefined)],
+  ] satisfies [string, typeof mask][]) {
+    test(`is refused if a tap ${how}`, async (t) => {
+      const secretive = plugin('secretive', (hooks) => {
+        changePuts(hooks, seal)
+        hooks.read.tap(read)
+      })
+      const dir = await temporary(t)
+      const db = await nodeWith(t, dir, secretive)
+      const client = await clientOf(t, dir)
+      const { revision } = await db.put('ada', ADA)
+      await db.put('ada', { email: 'other' })
+      await refused(db.revert({ key: 'ada', revision }), { plugin: 'secretive', key: 'ada' })
+      await client.revert({ key: 'ada', revision })
+      assert.deepEqual(await client.get('ada'), ADA)
+    })
+  }
+
+  test('a plugin that stamps writes and checks readers is no mask', async (t) => {
+    const stamping = plugin('stamping', (hooks) => {
+      changePuts(hooks, (value) => ({ ...(value as Fields), stamp: nonce++ }))
+      hooks.read.tap((_, { actor }) => assert.notEqual(actor, 'guest'))
+    })
+    const db = await nodeWith(t, await temporary(t), stamping)
+    const { revision } = await db.put('ada', ADA)
+    await db.put('ada', { email: 'other' })
+    await db.revert({ key: 'ada', revision })
+    assert.equal((await db.get<Fields>('ada'))?.['email'], ADA.email)
   })
 })
 

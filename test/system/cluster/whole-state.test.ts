@@ -4,6 +4,7 @@ import { type TestContext, suite, test } from 'node:test'
 
 import type { PluginSpace, RestoreDone, RestoreOptions } from '../../../core/plugin.ts'
 import { ConcordError } from '../../../core/errors.ts'
+import { createHooks } from '../../../core/hooks/hooks.ts'
 import { PluginState } from '../../../core/host/state/space.ts'
 import { type StatePorts, StateOfCluster } from '../../../core/host/restore/whole-state.ts'
 import { pluginSpace, scan } from '../../../core/machine/index.ts'
@@ -63,6 +64,7 @@ async function world(
     clock,
     space,
     log: () => raftNode,
+    hooks: () => createHooks({ nowMs: () => 0, failed: () => {}, slow: () => {} }).hooks,
     nextId: () => 'id',
     clusterId: () => 'this',
     admit: () => Promise.reject(new Error('no token was given')),
