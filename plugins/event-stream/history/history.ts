@@ -91,10 +91,21 @@ async function pageOf(
   const { memory } = call
   const changes: HistoryChange[] = []
   let bytes = 0
+  // An old value that a `read` tap refuses, as after the rotation of a key, must not hide the newer changes.
+  const unlessRefused = <T>(read: () => T): T | undefined => {
+    try {
+      return read()
+    } catch (error) {
+      if (changes.length > 0 && isFromReadTap(error) && !error.retryable) return undefined
+      throw error
+    }
+  }
   const visit = (batch: ChangeBatch): boolean => {
     if (changes.length === limit || bytes >= PAGE_BYTES) return false
+    const change = unlessRefused(() => keptChangeOf(call, batch))
+    if (change === undefined) return false
     bytes += batch.changes.at(-1)!.uncompressedValueBytes
-    changes.push(keptChangeOf(call, batch))
+    changes.push(change)
     return true
   }
   const { signal } = call
@@ -114,8 +125,11 @@ async function pageOf(
   }
   if (cutOff !== undefined) {
     const { previousRevision: revision, previous: value } = cutOff
-    const kept = memory.keep(call.afterReadHooks({ key, revision, value }), cutOff.uncompressedPreviousBytes)
-    return { ...page, earliest: { revision, value: kept } }
+    const earliest = unlessRefused(() => ({
+      revision,
+      value: memory.keep(call.afterReadHooks({ key, revision, value }), cutOff.uncompressedPreviousBytes),
+    }))
+    return earliest === undefined ? page : { ...page, earliest }
   }
   if (next !== null || changes.length > 0 || current !== through) return page
   const entry = await call.store.getEntry(key, { consistency: 'eventual', ...memory.options })

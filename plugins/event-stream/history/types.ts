@@ -62,7 +62,7 @@ export interface History<T = unknown> {
   readonly oldest: Revision
   /**
    * On the last page: the value that the key had where retention ends, if it existed then. The time, actor and TTL of
-   * that change are gone, but `db.revert` accepts its revision.
+   * that change are gone, but `db.revert` accepts its revision. Absent after `changes` if a `read` tap refuses the value.
    */
   readonly earliest?: { readonly revision: Revision; readonly value: T }
 }

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
 import { pino } from 'pino'
 import { ConcordError, definePlugin, operation, readHooksOf } from '../../../core/plugin.ts'
+import type { History } from '../../../plugins/event-stream/history/types.ts'
 import { SharedTimeSlice } from '../../../plugins/event-stream/shared-time-slice.ts'
 import { type Store, type WatchBatch, connect } from '../../../runtime/index.ts'
 import { RecordCache } from '../../../runtime/server/record-cache.ts'
@@ -288,6 +289,27 @@ test('a refused value can be reverted', async (t) => {
   await fails(node.history({ key: 's/a' }), 'PLUGIN_FAILED')
   assert.ok((await node.revert({ key: 's/a', revision })).ok)
   assert.equal(node.local.get('s/a'), 'good')
+})
+
+test('a refused value in the history hides neither newer nor older changes', async (t) => {
+  const { node, storeOf, refused } = await sealedNode(t)
+  const key = 's/a'
+  await node.put(key, 'old')
+  const { revision } = await node.put(key, 'lost')
+  await node.put(key, 'new')
+  refused.set('lost', lostKey)
+  const valuesOf = ({ changes }: History) => changes.map(({ value }) => value)
+  for (const db of [node, await storeOf('a client')]) {
+    const page = await db.history({ key })
+    assert.deepEqual(valuesOf(page), ['new'])
+    const error = await fails(db.history({ key, before: page.next! }), 'PLUGIN_FAILED')
+    assert.equal(error.details?.['revision'], revision)
+    assert.deepEqual(valuesOf(await db.history({ key, before: revision })), ['old'])
+  }
+
+  await node.compactHistory({ revision })
+  const last = await node.history({ key })
+  assert.deepEqual([valuesOf(last), last.earliest, last.next], [['new'], undefined, null])
 })
 
 test('the dry run of a restore compares the values that a caller gets', async (t) => {
