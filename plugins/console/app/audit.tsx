@@ -2,6 +2,7 @@
 import type { VNode } from 'preact'
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks'
 import { labelOf } from './keys/text.ts'
+import { AdminsOnly } from './shared/admins-only.tsx'
 import { lines } from './shared/api.ts'
 import { Badge, type Column, Field, NeedsPlugin, Panel, Show, Table, Time } from './shared/components.tsx'
 import { count, dateTime, duration, excerpt } from './shared/format.ts'
@@ -241,6 +242,8 @@ function Audit(): VNode {
 
 export const AuditView = (): VNode => (
   <NeedsPlugin name="audit-log">
-    <Audit />
+    <AdminsOnly what="the audit log">
+      <Audit />
+    </AdminsOnly>
   </NeedsPlugin>
 )

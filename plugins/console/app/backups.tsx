@@ -2,6 +2,7 @@
 import type { VNode } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import { labelOf } from './keys/text.ts'
+import { AdminsOnly } from './shared/admins-only.tsx'
 import { call, request } from './shared/api.ts'
 import {
   Badge,
@@ -213,6 +214,8 @@ function Backups(): VNode {
 
 export const BackupsView = (): VNode => (
   <NeedsPlugin name="backup">
-    <Backups />
+    <AdminsOnly what="backups">
+      <Backups />
+    </AdminsOnly>
   </NeedsPlugin>
 )

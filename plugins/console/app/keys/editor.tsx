@@ -125,6 +125,14 @@ export function Editor({ name, isNew = false, entry, rights, onWrite }: EditorPr
       Delete…
     </button>
   )
+  if (entry.refusal) {
+    return (
+      <div class="editor">
+        <Problem error={error ?? entry.refusal} />
+        {deleteButton && <div class="toolbar">{deleteButton}</div>}
+      </div>
+    )
+  }
   // The name of a new key may still become one that the token may write.
   if (!mayWrite && !isNew) {
     return (

@@ -4,17 +4,17 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { call } from '../shared/api.ts'
 import { Badge, Empty, Panel, Problem, Show, Time } from '../shared/components.tsx'
 import { confirm, notify } from '../shared/dialogs.tsx'
-import { duration } from '../shared/format.ts'
+import { duration, sentence } from '../shared/format.ts'
 import { useAction } from '../shared/hooks.ts'
 import { useTokenNames } from '../shared/token-names.ts'
 import { Difference } from './difference.tsx'
-import type { Entry } from './entry.ts'
+import { type Entry, refusedValueOf } from './entry.ts'
 import { usePaced } from './live.ts'
 import { labelOf } from './text.ts'
 
 const STEP = 10
 
-/** The value at which retention ends has no type and no time. */
+/** The value at which retention ends has no type and no time, and neither has one with a `refusal`. */
 interface Change {
   readonly type?: 'put' | 'touch' | 'delete' | 'expire'
   readonly revision: number
@@ -22,6 +22,8 @@ interface Change {
   readonly value?: unknown
   readonly ttl?: number | null
   readonly actor?: string
+  /** The error of the plugin that refuses to read the value. */
+  readonly refusal?: Error
 }
 
 interface HistoryPage {
@@ -29,6 +31,21 @@ interface HistoryPage {
   readonly next: number | null
   readonly oldest: number
   readonly earliest?: Change
+}
+
+/** A page that would begin with a value which a plugin refuses has only that change. */
+async function loadPage(
+  query: { readonly key: string; readonly before: number | undefined; readonly limit: number },
+  signal: AbortSignal,
+): Promise<HistoryPage> {
+  try {
+    return await call<HistoryPage>('GET', 'history', { query, signal })
+  } catch (error) {
+    const refused = refusedValueOf(error)
+    if (refused === undefined) throw error
+    const { revision, refusal } = refused
+    return { changes: [{ revision, refusal }], next: revision, oldest: 0 }
+  }
 }
 
 /** Loads one change more than is shown, as the base of the last difference. A page of the API may be short. */
@@ -40,7 +57,7 @@ async function loadHistory(
   const changes: Change[] = []
   for (let before: number | undefined; ;) {
     const query = { key, before, limit: Math.min(1000, shown + 1 - changes.length) }
-    const page: HistoryPage = await call('GET', 'history', { query, signal })
+    const page: HistoryPage = await loadPage(query, signal)
     changes.push(...page.changes, ...(page.earliest ? [page.earliest] : []))
     if (page.next === null || changes.length > shown) return { ...page, changes, shown }
     before = page.next
@@ -58,7 +75,7 @@ interface RowProps {
 }
 
 function Row({ change, previous, actorName, isNewest, target, onRevert }: RowProps): VNode {
-  const { type, revision, time, value, ttl, actor } = change
+  const { type, revision, time, value, ttl, actor, refusal } = change
   const [chosen, setOpen] = useState<boolean>()
   const isOpen = chosen ?? isNewest
   return (
@@ -66,7 +83,7 @@ function Row({ change, previous, actorName, isNewest, target, onRevert }: RowPro
       <summary>
         <strong>Revision {revision}</strong>{' '}
         {value === undefined ? (
-          <Badge tone="bad">{type}</Badge>
+          <Badge tone="bad">{refusal ? 'unreadable' : type}</Badge>
         ) : (
           <Badge>{type ?? 'oldest known value'}</Badge>
         )}{' '}
@@ -81,7 +98,12 @@ function Row({ change, previous, actorName, isNewest, target, onRevert }: RowPro
           {ttl != null && `, TTL ${duration(ttl * 1000)}`}
         </span>
       </summary>
-      {isOpen && <Difference before={previous?.value} after={value} />}
+      {isOpen &&
+        (refusal ? (
+          <p class="muted">{sentence(refusal.message)}</p>
+        ) : (
+          <Difference before={previous?.value} after={value} />
+        ))}
       {target?.value !== undefined && (
         <button onClick={() => onRevert(target)}>
           {target === change ? `Revert to revision ${revision}…` : 'Undo this change…'}
@@ -93,7 +115,8 @@ function Row({ change, previous, actorName, isNewest, target, onRevert }: RowPro
 
 /** Undefined while the history lags behind the key: its newest change is then not the one that would be undone. */
 function undoTarget([newest, previous]: readonly Change[], entry: Entry): Change | undefined {
-  return entry.revision === (newest?.value === undefined ? 0 : newest.revision) ? previous : undefined
+  const exists = newest?.value !== undefined || newest?.refusal !== undefined
+  return entry.revision === (exists ? newest.revision : 0) ? previous : undefined
 }
 
 interface HistoryProps {

@@ -2,7 +2,7 @@
 import type { ComponentChildren, VNode } from 'preact'
 import type { ListedName, Rights } from '../../keys-api.ts'
 import { ApiError } from '../shared/api.ts'
-import { type Column, Problem, Table } from '../shared/components.tsx'
+import { Badge, type Column, Problem, Table } from '../shared/components.tsx'
 import { href, useRoute } from '../shared/route.ts'
 import { type Entry, readEntries, timeLeft } from './entry.ts'
 import type { Feed } from './live.ts'
@@ -25,14 +25,14 @@ export interface Previews {
   readonly error?: Error
 }
 
-/** The names are worth showing even if a plugin refuses to read one of the values. */
+/** The names are worth showing even if the values cannot be loaded. */
 export async function loadPreviews(items: readonly ListedName[], signal: AbortSignal): Promise<Previews> {
   const keys = items.flatMap(({ name, isFolder }) => (isFolder ? [] : name))
   try {
-    const entries = keys.length === 0 ? [] : await readEntries(keys, signal)
+    const entries = await readEntries(keys, signal)
     const previews = entries.map((entry) => ({
       ...entry,
-      text: entry.revision === 0 ? '' : JSON.stringify(entry.value).slice(0, PREVIEW_LENGTH),
+      text: entry.value === undefined ? '' : JSON.stringify(entry.value).slice(0, PREVIEW_LENGTH),
     }))
     return { byKey: new Map(previews.map((preview, at) => [keys[at]!, preview])) }
   } catch (error) {
@@ -67,6 +67,7 @@ export function Rows({ items, previews, rights, label, onWrite }: RowsProps): VN
     const entry = previews?.byKey.get(name)
     if (entry === undefined) return undefined
     if (entry.revision === 0) return <em class="muted">no longer exists</em>
+    if (entry.refusal) return <Badge tone="bad">unreadable</Badge>
     if (typeof entry.value === 'boolean' && may(rights, 'write', name))
       return <Switch name={name} entry={entry} onWrite={onWrite} />
     return <code class="preview muted">{entry.text}</code>

@@ -1,6 +1,7 @@
 /** Hooks that load data, follow changes and run the user's actions. A hidden tab neither polls nor watches. */
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { ApiError, hasCode, lines } from './api.ts'
+import { notify } from './dialogs.tsx'
 import { PageState } from './state.ts'
 
 const RETRY_MS = 1000
@@ -128,7 +129,11 @@ export function useAction(): Action {
       .finally(() => (isRunning.current = false))
       .then(
         () => setState({ isBusy: false }),
-        (error: Error) => setState({ isBusy: false, error }),
+        (error: Error) => {
+          // The message of an earlier success would seem to be about this work.
+          notify('')
+          setState({ isBusy: false, error })
+        },
       )
   }
   return { run, isBusy: state.isBusy, error: state.error }

@@ -1,6 +1,7 @@
 /** The tokens of the cluster: list, create, rotate and revoke. */
 import type { VNode } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
+import { AdminsOnly } from '../shared/admins-only.tsx'
 import { call } from '../shared/api.ts'
 import {
   Badge,
@@ -16,7 +17,6 @@ import {
 import { count } from '../shared/format.ts'
 import { useAction, useLoad } from '../shared/hooks.ts'
 import { Pager } from '../shared/pager.tsx'
-import { isAdmin } from '../shared/token-names.ts'
 import { idIn, isOwn, revoke, rotate } from './actions.tsx'
 import { NewToken } from './form.tsx'
 import { GrantText, type Token } from './rights.tsx'
@@ -171,24 +171,10 @@ function Tokens(): VNode {
   )
 }
 
-function AdminsOnly(): VNode {
-  return (
-    <Show of={useLoad(isAdmin, [])} what="tokens">
-      {(isAllowed) =>
-        isAllowed ? (
-          <Tokens />
-        ) : (
-          <p class="panel empty" role="status">
-            Only a token with the permission admin on all keys can see and change tokens.
-          </p>
-        )
-      }
-    </Show>
-  )
-}
-
 export const TokensView = (): VNode => (
   <NeedsPlugin name="auth">
-    <AdminsOnly />
+    <AdminsOnly what="tokens">
+      <Tokens />
+    </AdminsOnly>
   </NeedsPlugin>
 )

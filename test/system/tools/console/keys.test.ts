@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
+import { definePlugin } from '../../../../core/plugin.ts'
 import { until } from '../../../support/until.ts'
 import { ADMIN, consoleCluster } from './nodes.ts'
 import { checkAppearance, consoleBrowser, press, shows, typeInto } from './page.ts'
@@ -31,9 +32,24 @@ async function openKey(page: Page, key: string): Promise<void> {
   await page.getByRole('region', { name: key, exact: true }).getByRole('textbox').waitFor()
 }
 
+/** Refuses to read the value `'lost'`, like a plugin that no longer has the secret for it. */
+const forgetful = definePlugin({
+  name: 'forgetful',
+  version: '1.0.0',
+  apiVersion: 1,
+  setup: (ctx) =>
+    ctx.hooks.read.tap(
+      (value) => {
+        if (value === 'lost') throw new Error('its secret is gone')
+        return value
+      },
+      { prefix: 'vault/' },
+    ),
+})
+
 test('the Keys view', async (t) => {
   const [{ db, url, token }, open] = await Promise.all([
-    consoleCluster(t, { plugins: { 'audit-log': true } }),
+    consoleCluster(t, { use: [forgetful], plugins: { 'audit-log': true, forgetful: true } as never }),
     consoleBrowser(t),
   ])
   const proxied = await belowPath(t, url)
@@ -146,7 +162,7 @@ test('the Keys view', async (t) => {
     assert.match(page.url(), /key=raced$/)
   })
 
-  await t.test('a message stays for its own time, also if the one before was about to end', async (sub) => {
+  await t.test('a message stays for its own time, or until an action fails', async (sub) => {
     await db.put('announced', 0)
     const tab = await open(sub, { url, token: ADMIN, view: 'keys?prefix=none&key=announced' })
     await holds(tab, '0')
@@ -168,6 +184,13 @@ test('the Keys view', async (t) => {
     await tab.clock.fastForward(2000)
     assert.equal(await tab.locator('.toast').textContent(), second)
     await tab.clock.runFor(4000)
+    await shows(tab.locator('.toast'), /^$/)
+
+    // The clock stands still, so only the failure can end this message.
+    await save(3)
+    await valueOf(tab).fill('{')
+    await button(tab, 'Save').click()
+    await shows(tab.getByRole('alert'), 'Failed.')
     await shows(tab.locator('.toast'), /^$/)
   })
 
@@ -380,6 +403,27 @@ test('the Keys view', async (t) => {
     await switchIn(flag).click()
     await shows(page.locator('.toast'), 'has changed meanwhile, and was not switched')
     assert.equal(await db.get(flag), false)
+  })
+
+  await t.test('an unreadable value hides no other, and can be undone or deleted', async (sub) => {
+    for (const value of ['first', 'lost', 'third', 'lost']) await db.put('vault/b', value)
+    await db.putMany(
+      Object.entries({ a: 1, c: 'lost', d: 4 }).map(([name, value]) => ({ key: `vault/${name}`, value })),
+    )
+    const tab = await open(sub, { url, token: ADMIN, view: 'keys?prefix=vault/&key=vault/b' })
+    const list = tab.getByRole('table', { name: 'Keys' })
+    await shows(list, 'a 1 b unreadable c unreadable d 4')
+    await shows(tab.getByRole('region', { name: 'vault/b' }), 'its secret is gone')
+    await shows(historyOf(tab).locator('.badge'), /^unreadable put unreadable put$/)
+    await checkAppearance(tab, 'keys-unreadable')
+    await button(tab, 'Undo this change…').click()
+    await answer(tab, 'Revert')
+    await holds(tab, 'third')
+
+    await keysOf(tab).filter({ hasText: 'c' }).click()
+    await button(tab.getByRole('region', { name: 'vault/c' }), 'Delete…').click()
+    await answer(tab, 'Delete')
+    await shows(list, 'a 1 b "third" d 4')
   })
 
   await t.test('a narrow token finds only its keys, and is offered only what it may do', async (sub) => {

@@ -152,14 +152,12 @@ test('the console behind nginx', async (suite) => {
     await press(button(own, 'Release…').first())
     await press(button(own.getByRole('dialog'), 'Release'))
     await shows(region(own, 'Locks'), 'Forbidden.')
-    await goTo(own, 'Backups')
-    await shows(region(own, 'Backups'), /^Backups Forbidden\./)
-    await goTo(own, 'Audit')
-    await shows(region(own, 'Audit log'), 'Forbidden.')
     const refused: string[] = []
     own.on('response', (response) => void (response.ok() || refused.push(response.url())))
-    await goTo(own, 'Tokens')
-    await shows(own.getByRole('main'), 'Only a token with the permission admin')
+    for (const view of ['Backups', 'Audit', 'Tokens']) {
+      await goTo(own, view)
+      await shows(own.getByRole('main'), RegExp(`^${view} Only a token with the permission admin`))
+    }
     assert.deepEqual(refused, [])
   })
 
