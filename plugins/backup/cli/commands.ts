@@ -106,7 +106,7 @@ export const commands: readonly PluginCommand<BackupService>[] = [
       'key-file': keyFile,
     },
     run: ({ store, options, signal }) =>
-      store.backup.cleanup({ ...standalone.cleanupRequestOf(options), signal } as object),
+      store.backup.cleanup({ ...standalone.cleanupRequestOf(options), signal }),
     runStandalone: standalone.cleanup,
     text: cleanupText,
   },

@@ -96,7 +96,7 @@ export function optionTests(subject: Subject, { api }: Surface): void {
         await call(withDefaults({ timeoutMs: 600_000 }))
         assert.ok(
           seen('timeoutMs').every((ms) => (ms as number) <= 600_000),
-          name,
+          `${name}: ${seen('timeoutMs').map(String).join(', ')}`,
         )
       })
     })

@@ -118,7 +118,10 @@ const observer = ({ options, storedBytes }: Observed) =>
     apiVersion: 1,
     callOptions: ['label'],
     setup({ hooks }) {
-      hooks.authorize.tap((request) => void options.push({ ...request.options }))
+      hooks.authorize.tap((request) => {
+        // A timer repeats the check of every open stream, also of those that other calls have opened.
+        if (request.isRecheck !== true) options.push({ ...request.options })
+      })
       hooks.applied.tap(({ changes }) => {
         for (const { key, valueBytes } of changes) storedBytes.set(key, valueBytes)
       })
