@@ -5,7 +5,7 @@
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { ConcordError, type Context, type StateRecord, type Store, readHooksOf } from '../../core/plugin.ts'
-import { type Difference, differenceOf, usersKeys } from './format/contents.ts'
+import { type Difference, currentKeys, differenceOf, usersKeys } from './format/contents.ts'
 import { type Header, minApplyVersion } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
 import type { RestoreReport, RestoreRequest } from './methods.ts'
@@ -128,13 +128,14 @@ export class Restorer {
     const keep = ({ space, key, value, expiresAt = Infinity }: StateRecord): void => {
       if (space === header.spaces[AUTH] && expiresAt > dueMs) saved.push({ key, value })
     }
-    const current = request.dryRun === true ? store.entries({ prefix }) : none()
+    const pause = (): Promise<void> => new Promise((resolve) => this.#ctx.clock.soon(resolve))
+    const current = request.dryRun === true ? currentKeys(store, prefix, pause) : none()
     // The application may have passed a client of this node.
     const readHooks = readHooksOf(store) ?? readHooksOf(this.#ctx.store)!
     const difference = await differenceOf(
       usersKeys(header, state, tokens === undefined ? undefined : keep),
       current,
-      { prefix, dueMs, readHooks, pause: () => new Promise((resolve) => this.#ctx.clock.soon(resolve)) },
+      { prefix, dueMs, readHooks, pause },
     )
     return tokens === undefined
       ? difference

@@ -1,10 +1,10 @@
 /** Reads the records in a backup, and computes what a restore would change. */
 import {
   ConcordError,
-  type Entry,
   type ReadHooks,
   type StateRecord,
   StateParser,
+  type Store,
   compareKeys,
   deepEqualValues,
   isFromReadTap,
@@ -48,6 +48,33 @@ function* recordsIn(parser: StateParser, chunk: Uint8Array): Generator<StateReco
   }
 }
 
+/** A key of the store. `value` is absent if a `read` tap refuses it. */
+interface CurrentKey {
+  readonly key: string
+  readonly value?: unknown
+}
+
+/** The store's keys below a prefix, in order. A refused value does not end the list: a restore is the way to replace it. */
+export async function* currentKeys(
+  store: Store,
+  prefix: string,
+  pause: () => Promise<void>,
+): AsyncGenerator<CurrentKey, void, undefined> {
+  let after: string | undefined
+  for (;;) {
+    try {
+      // Only the first listing waits for a read point.
+      yield* store.entries({ prefix, ...(after !== undefined && { after, consistency: 'eventual' }) })
+      return
+    } catch (error) {
+      if (!isFromReadTap(error) || !isBefore(after ?? '', error.details.key)) throw error
+      after = error.details.key
+    }
+    yield { key: after }
+    await pause()
+  }
+}
+
 /** How a restore would change the keys. */
 export interface Difference {
   readonly restored: number
@@ -64,7 +91,7 @@ export interface Difference {
  */
 export async function differenceOf(
   saved: AsyncIterable<StateRecord>,
-  standing: AsyncIterable<Entry>,
+  standing: AsyncIterable<CurrentKey>,
   {
     prefix,
     dueMs,
@@ -106,8 +133,9 @@ export async function differenceOf(
   return difference
 }
 
-/** Whether a read would return the same after the restore. It would not if a tap refuses the saved value. */
-function readsAs(entry: Entry, { key, value }: StateRecord, readHooks: ReadHooks): boolean {
+/** Whether a read would return the same after the restore. It would not if a tap refuses either value. */
+function readsAs(entry: CurrentKey, { key, value }: StateRecord, readHooks: ReadHooks): boolean {
+  if (!('value' in entry)) return false
   try {
     return deepEqualValues(entry.value, readHooks({ key, revision: 0, value }))
   } catch (error) {
