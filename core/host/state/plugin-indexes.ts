@@ -5,7 +5,7 @@ import type { Hooks } from '../../hooks/hooks.ts'
 import { addUse, countKeys, indexOf, indexesOf, memoryUse, indexRanges } from '../../machine/index.ts'
 import { checkFits } from '../../node/memory-quota.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
-import { IndexAudit, auditOf, maxAuditSteps } from '../../store/scan/index-audit.ts'
+import { IndexCheck, indexCheckOf, maxCheckSteps } from '../../store/scan/index-check.ts'
 import { isSameIndex } from '../../store/scan/key-scan.ts'
 import { OWN_READ, refusedFor, tapsWrite } from '../../store/transforms.ts'
 import type { PluginIndexes } from './slice.ts'
@@ -37,13 +37,13 @@ export const pluginIndexes = (
     if (!taps.concernsPrefix(definition.prefix)) return
     const index = indexOf(running.machine, plugin, name)
     const exists = index !== undefined && isSameIndex(definition, index.definition)
-    let audit = exists ? auditOf(index, OWN_READ) : new IndexAudit(definition)
-    const maxSteps = exists ? Math.ceil(maxAuditSteps(running.machine, definition)) : 0
+    let check = exists ? indexCheckOf(index, OWN_READ) : new IndexCheck(definition)
+    const maxSteps = exists ? Math.ceil(maxCheckSteps(running.machine, definition)) : 0
     for (let steps = 1; ; steps++) {
       if (running.isStopped) throw new ConcordError('STOPPED', 'this node has stopped')
-      // No write reaches an audit of its own, so that one always ends.
-      if (steps === maxSteps || !audit.holdsFor(OWN_READ)) audit = new IndexAudit(definition)
-      const verdict = audit.step(running.machine, taps, OWN_READ)
+      // No write reaches a check of its own, so that one always ends.
+      if (steps === maxSteps || !check.holdsFor(OWN_READ)) check = new IndexCheck(definition)
+      const verdict = check.step(running.machine, taps, OWN_READ)
       if (verdict === 'sound') return
       if (verdict !== 'pending') {
         // A mask: the stored values are the true ones, and a scan finds out whether its caller may use the index.

@@ -19,7 +19,7 @@ import {
   startOfLast,
   indexRanges,
 } from '../../machine/index.ts'
-import { auditOf, maxAuditSteps } from './index-audit.ts'
+import { indexCheckOf, maxCheckSteps } from './index-check.ts'
 import { KeyRuns } from './key-runs.ts'
 import type { Backend } from '../operation.ts'
 import { admitRange } from '../read.ts'
@@ -43,7 +43,7 @@ export class KeyScan<T> implements Scan<T> {
   #admitted: Admitted | undefined
   #idle: IdleRelease | undefined
   #pageBytes = 0
-  #auditSteps = 0
+  #checkSteps = 0
   /** False once the `read` taps rule the index out. */
   #mayUseIndex = true
   revision: Revision | undefined
@@ -142,7 +142,7 @@ export class KeyScan<T> implements Scan<T> {
     const { log, admission, iterators } = this.#parts
     const { prefix, from, after, limit = Infinity } = this.#range
     let index = this.#index()
-    while (index !== undefined && !(index.catchUp(log.machine.users) && this.#audit(index, slice))) {
+    while (index !== undefined && !(index.catchUp(log.machine.users) && this.#checkIndex(index, slice))) {
       await pause()
       index = this.#index()
     }
@@ -162,17 +162,17 @@ export class KeyScan<T> implements Scan<T> {
     }
   }
 
-  /** Continues the audit of the index until the time is used up. True if this caller sees its fields as they are stored. */
-  #audit(index: FieldIndex, slice: TimeSlice): boolean {
+  /** Continues the check of the index until the time is used up. True if this caller sees its fields as they are stored. */
+  #checkIndex(index: FieldIndex, slice: TimeSlice): boolean {
     const { log, admission } = this.#parts
     if (!admission.hasReadHooks || !admission.readTaps.concernsPrefix(index.definition.prefix)) return true
     const { request } = this.#admitted!
-    const audit = auditOf(index, request)
+    const check = indexCheckOf(index, request)
     for (;;) {
-      const verdict = audit.step(log.machine, admission.readTaps, request)
+      const verdict = check.step(log.machine, admission.readTaps, request)
       if (verdict === 'sound') return true
       this.#mayUseIndex =
-        verdict === 'pending' && ++this.#auditSteps < maxAuditSteps(log.machine, index.definition)
+        verdict === 'pending' && ++this.#checkSteps < maxCheckSteps(log.machine, index.definition)
       if (!this.#mayUseIndex || slice.isOver) return false
     }
   }
@@ -205,7 +205,7 @@ export class KeyScan<T> implements Scan<T> {
     return start
   }
 
-  /** Undefined if the index does not exist, is not built on this node, has been replaced, or has failed its audit. */
+  /** Undefined if the index does not exist, is not built on this node, has been replaced, or has failed its check. */
   #index(): FieldIndex | undefined {
     const { log, plugin } = this.#parts
     const { index } = this.#range

@@ -28,15 +28,15 @@ import { tryRead } from '../transforms.ts'
 /** Bounds of one step, which takes about a millisecond. */
 const STEP_KEYS = 256
 const STEP_BYTES = 256 * 1024
-/** Beyond this number of changed keys, an audit finds them by their revisions. */
+/** Beyond this number of changed keys, a check finds them by their revisions. */
 const MAX_CHANGED = 16_384
-/** Audits of one index, for different callers. */
-const MAX_AUDITS = 32
+/** Checks of one index, for different callers. */
+const MAX_CHECKS = 32
 
 /** `pending`: further steps are needed. `plugin` transforms an indexed field; `isByCaller`: perhaps only for some callers. */
 type Verdict = 'sound' | 'pending' | { readonly plugin: string; readonly isByCaller: boolean }
 
-export class IndexAudit {
+export class IndexCheck {
   readonly #definition: IndexDefinition
   /** The caller for whom the result holds; undefined while no tap has looked at a caller. */
   #caller: string | undefined
@@ -63,7 +63,7 @@ export class IndexAudit {
     this.#cursor = ''
   }
 
-  /** Checks some more keys. The audit must hold for the request. */
+  /** Checks some more keys. The check must hold for the request. */
   step(machine: Machine, taps: ReadTaps, request: CallRequest): Verdict {
     const { users, clusterTime } = machine
     const definition = this.#definition
@@ -101,29 +101,29 @@ export class IndexAudit {
 }
 
 /**
- * An audit that has not ended after this many steps is overtaken by writes, or displaced by those for other callers. Reading all keys
+ * A check that has not ended after this many steps is overtaken by writes, or displaced by those for other callers. Reading all keys
  * is cheaper then.
  */
-export const maxAuditSteps = ({ users }: Machine, { prefix }: IndexDefinition): number =>
+export const maxCheckSteps = ({ users }: Machine, { prefix }: IndexDefinition): number =>
   (2 * countKeys(users, prefix) + MAX_CHANGED) / STEP_KEYS
 
-/** In the order of their last use. A restore or a snapshot replaces the lists, and with them their audits. */
-const auditsByIndex = new WeakMap<FieldIndex, IndexAudit[]>()
+/** In the order of their last use. A restore or a snapshot replaces the lists, and with them their checks. */
+const checksByIndex = new WeakMap<FieldIndex, IndexCheck[]>()
 
-/** The audit of an index that holds for this caller, and that writes keep up to date. */
-export function auditOf(index: FieldIndex, request: CallRequest): IndexAudit {
-  let audits = auditsByIndex.get(index)
-  if (audits === undefined) {
-    const all: IndexAudit[] = (audits = [])
-    auditsByIndex.set(index, all)
+/** The check of an index that holds for this caller, and that writes keep up to date. */
+export function indexCheckOf(index: FieldIndex, request: CallRequest): IndexCheck {
+  let checks = checksByIndex.get(index)
+  if (checks === undefined) {
+    const all: IndexCheck[] = (checks = [])
+    checksByIndex.set(index, all)
     index.onWrite = (key) => {
-      for (const audit of all) audit.written(key)
+      for (const check of all) check.written(key)
     }
   }
-  const at = audits.findIndex((audit) => audit.holdsFor(request))
-  const audit = at < 0 ? new IndexAudit(index.definition) : audits.splice(at, 1)[0]!
-  if (audits.push(audit) > MAX_AUDITS) audits.shift()
-  return audit
+  const at = checks.findIndex((check) => check.holdsFor(request))
+  const check = at < 0 ? new IndexCheck(index.definition) : checks.splice(at, 1)[0]!
+  if (checks.push(check) > MAX_CHECKS) checks.shift()
+  return check
 }
 
 /** What a tap may know of a caller, as text. `credential` stands for the token, which must not be kept. */
