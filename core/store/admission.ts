@@ -66,7 +66,7 @@ export class Admission {
   readonly scratch = new Writer()
   /** A plugin taps `write`. */
   readonly hasWriteHooks: boolean
-  /** Undefined unless plugins tap both `write` and `read`. */
+  /** Undefined unless a plugin taps `read`. */
   readonly #transformed: TransformedWrites | undefined
   /** A plugin taps `trace`. */
   readonly #traces: boolean
@@ -108,7 +108,7 @@ export class Admission {
     this.compresses = hooks.compress.isUsed()
     this.hasReadHooks = hooks.read.isUsed()
     this.readTaps = hooks.read
-    if (this.hasWriteHooks && this.hasReadHooks) this.#transformed = new TransformedWrites(hooks, machine)
+    if (this.hasReadHooks) this.#transformed = new TransformedWrites(hooks, machine)
     this.hasNoReadTaps = !hooks.authorize.isUsed() && !hooks.read.isUsed()
     this.hasNoTaps = this.hasNoWriteTaps && this.hasNoReadTaps
   }
@@ -277,6 +277,12 @@ export class Admission {
   /** How the values of a write are compressed; undefined: they are not. */
   compressorOf({ options }: Call): PackingCompressor | undefined {
     return this.compresses ? this.#hooks.compress.call(options) : undefined
+  }
+
+  /** Whether `runWriteHooks` has to see these writes. A `read` tap alone can rule an increment out. */
+  needsWriteHooks(writes: readonly Write[]): boolean {
+    if (this.hasWriteHooks) return true
+    return this.hasReadHooks && writes.some(({ op, key }) => op === 'increment' && this.tapsKey(key))
   }
 
   /** The writes after the taps of plugins, in the same order; a promise only if a tap is asynchronous. */

@@ -127,7 +127,9 @@ async function checkBatch(
       return { id, hasSkippedRules: false }
     }
     await log.readPoint('leader', 0, call)
-    const rewritten = admission.hasWriteHooks ? admission.runWriteHooks(admitted.request, writes) : writes
+    const rewritten = admission.needsWriteHooks(writes)
+      ? admission.runWriteHooks(admitted.request, writes)
+      : writes
     const writer = new Writer()
     encodeBatch(
       writer,

@@ -30,7 +30,7 @@ export interface Dependent {
   readonly details: { readonly index: string } | { readonly slice: string }
 }
 
-/** For a node that has both `write` and `read` taps. */
+/** For a node that has `read` taps. */
 export class TransformedWrites {
   readonly #hooks: Hooks
   readonly #machine: () => Machine
@@ -84,7 +84,7 @@ export class TransformedWrites {
     })
   }
 
-  /** For a value that the `write` taps have changed. */
+  /** The plugin for which callers would get another value than `stored`, which the `write` taps made of `given`. */
   #transformerOf(
     request: CallRequest,
     key: Key,
@@ -98,12 +98,12 @@ export class TransformedWrites {
     return read.transformer ?? changerAmong(this.#hooks, undecided, { key, value: given }, request, isSame)
   }
 
-  /** No tap sees the sum, so this tries how a number would be stored at that key. */
+  /** No tap sees the sum, so this tries how a number would be stored at that key, and read. */
   #checkIncrement(request: CallRequest, { key, by }: Write & { op: 'increment' }): MaybeLate<void> {
     const readers = this.#hooks.read.tapsOf(key).map(({ plugin }) => plugin)
     const value = typeof by === 'bigint' ? 1n : 1
     const transformer = andThen(tryWrite(this.#hooks, readers, { key, value }, request), (stored) =>
-      stored === value ? undefined : this.#transformerOf(request, key, value, stored, deepEqualValues),
+      this.#transformerOf(request, key, value, stored, deepEqualValues),
     )
     return andThen(transformer, (plugin) => {
       if (plugin === undefined) return

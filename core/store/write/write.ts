@@ -121,7 +121,7 @@ function attempt<R>(backend: Backend, requested: RequestedWrite<R>, call: Call):
   const admitted = mustEnableGuards(log, call.guard)
     ? afterEnablingGuards(backend, admitting, call)
     : admitting
-  const isReady = !admission.hasWriteHooks && !(admitted instanceof Promise)
+  const isReady = !admission.needsWriteHooks(writes) && !(admitted instanceof Promise)
   return isReady && admission.writeOrder.isTurnOf(call.options.token, writes)
     ? propose(backend, admitted, writes, call, encode, map)
     : writeInOrder(backend, operation, admitted, writes, call, encode, map)

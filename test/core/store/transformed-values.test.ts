@@ -171,6 +171,21 @@ describe('writes below an index', () => {
 })
 
 describe('increment', () => {
+  test('is refused where a read tap alone hides numbers, because its result has the sum', async (t) => {
+    const masking = definePlugin({
+      name: 'masking',
+      version: '1.0.0',
+      apiVersion: 1,
+      setup: ({ hooks }) => hooks.read.tap(() => '***', { prefix: 'pay/' }),
+    })
+    const db = await fileNode(t, await temporary(t), { use: [masking], plugins: { masking: true } as never })
+    await db.put('pay/ada', 9000)
+    const details = { plugin: 'masking', key: 'pay/ada' }
+    await refused(db.increment('pay/ada'), details)
+    await refused(db.txn({ success: [{ op: 'increment', key: 'pay/ada' }] }), details)
+    assert.partialDeepStrictEqual(await db.increment('visits'), { ok: true, value: 1 })
+  })
+
   test('its refusal is final: HTTP answers 409, and a client tries no other node', async (t) => {
     const cluster = await localCluster(t, ['a', 'b'], LONG_TIMEOUT)
     const start = (name: string, { use, plugins }: Config): Promise<Concord> =>
