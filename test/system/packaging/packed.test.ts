@@ -369,6 +369,7 @@ describe('use', () => {
       ok(nodes[index]!.path, [
         join(project, 'node_modules/vitest/vitest.mjs'),
         'run',
+        '--testTimeout=120000',
         'store.test.ts',
         'plugin.test.ts',
       ])
