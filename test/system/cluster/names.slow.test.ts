@@ -77,6 +77,8 @@ test('a node without a quorum logs few lines, however long that lasts and howeve
   const [left, ...others] = cluster.nodes
   for (const { name } of others) cluster.crash(name)
   lines.length = 0
+  // Until then it forwards writes to the leader that it knew.
+  await cluster.advance(10_000)
   for (let minute = 0; minute < 2; minute++) {
     for (let call = 0; call < 50; call++)
       await assert.rejects(left!.db.put('a', 1, { timeoutMs: 10 }), { code: 'NO_LEADER' })

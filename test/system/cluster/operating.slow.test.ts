@@ -213,7 +213,7 @@ test(
       void without.closed.then((how) => (error = how.error))
       await until('the node has failed', () => error !== undefined)
     }
-    assert.match(error!.message, /slice biased.*plugins: \{ 'biased': true \}/s)
+    assert.match(error!.message, /needs the plugin "biased".*plugins: \{ 'biased': true \}/s)
     assert.equal(nodeExitCodeOf(error), 2)
     assert.ok(await nodes[0]!.put('on', 1, LONG_TIMEOUT))
   },
