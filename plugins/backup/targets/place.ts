@@ -69,9 +69,11 @@ export async function placeOf(
  */
 export async function placeAt(path: string, lifetime: Lifetime): Promise<BackupPlace> {
   const dir = resolve(path)
-  const found = await stat(dir).catch(() => undefined)
-  if (path.includes('\0') || found?.isDirectory() === false)
-    throw invalidArgument('path', path, 'a directory')
+  const isInvalid = await stat(dir).then(
+    (found) => !found.isDirectory(),
+    ({ code }: NodeJS.ErrnoException) => code === 'ENAMETOOLONG',
+  )
+  if (isInvalid || path.includes('\0')) throw invalidArgument('path', path, 'a directory')
   return withTimeouts(directoryPlace(dir), lifetime)
 }
 
