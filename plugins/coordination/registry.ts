@@ -236,7 +236,7 @@ class LiveRegistration implements Registration {
         void this.#registerAgain()
       },
     })
-    // The first write of a lazy client may wait for the node for longer than the TTL. That is no fault to warn of.
+    // A lazy client may wait longer than the TTL for its node, so a slow first write causes no warning.
     const hasWaited = isFirst && this.#renewal.deadlineMs <= clock.monotonicMs()
   }
 

@@ -79,7 +79,7 @@ export class ClientCalls {
   /** May throw. */
   run({ id, head, abort, memory }: InFlight, values: readonly unknown[]): Promise<Answer> {
     const { node, isLocal, progress, tracer } = this.#options
-    // Like the hello, it describes the node, and is no call of the store.
+    // `progress` describes the node, like the hello, and does not call the store.
     if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
     if (head.method === 'ready' && this.isStandby) return this.#ready(head, abort)
     const options = optionsOf(head, abort, memory)
@@ -129,7 +129,7 @@ function runInTrace(tracer: Tracer | undefined, request: Request): Promise<Answe
   return tracer.within({ traceparent, tracestate: state }, () => method.run(request))
 }
 
-/** False for a request that is no call of the store, and for an unknown method. */
+/** False for a request that does not call the store, and for an unknown method. */
 export function isWrite(head: RequestHead): boolean {
   try {
     return methodOf(head).isWrite(head)

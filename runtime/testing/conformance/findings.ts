@@ -47,7 +47,7 @@ export interface Finding {
   readonly message: string
 }
 
-/** A check that `pluginConformance` could not make. It is no violation. */
+/** A check that `pluginConformance` could not make. It does not count as a violation. */
 export interface Skipped {
   /** Which one, such as `beside http` or `on three nodes`. */
   readonly check: string

@@ -326,7 +326,7 @@ describe('the end of a call', () => {
     const db = await nodeOf(t, {
       aborts: declared({ run: () => caller.abort('enough') }),
       blocks: declared({ run: () => (clock.nowMs += 200) }),
-      rejects: declared({ run: () => Promise.reject(new Error('nobody waits for this')) }),
+      rejects: declared({ run: () => Promise.reject(new Error('no caller awaits this rejection')) }),
     })
     const { signal } = caller
     assert.equal((await rejection(call(db, 'aborts', { signal }))).cause, 'enough')

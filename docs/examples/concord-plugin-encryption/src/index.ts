@@ -155,7 +155,7 @@ const plugin = definePlugin({
   operations: (operation) => ({
     'encryption.status': operation({
       summary: 'Count the values by the key that they are encrypted with',
-      // A count of only some keys would suggest that a key is no longer needed.
+      // A partial count could show an encryption key as unused while values still need it.
       access: [{ permission: 'admin' }, { permission: 'read', prefix: '' }],
       effect: 'read',
       timeoutMs: 3_600_000,

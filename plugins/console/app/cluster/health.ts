@@ -37,7 +37,7 @@ export interface Alarm {
 }
 
 /**
- * Undefined if all is well. A single voter tolerates no failure by design, so it is no alarm.
+ * Undefined if all is well. A cluster with one voter gets no warning: it never tolerates a failure.
  *
  * @param members empty until they are loaded.
  */
