@@ -66,7 +66,7 @@ export { ConcordError, AbortError } from './errors.ts'
 export type { ErrorCode, ErrorOptions, Outcome } from './errors.ts'
 export type * from './api/store.ts'
 export type * from './api/types.ts'
-export { parseGuard } from './store/write/guard.ts'
+export { parseGuard, withoutGuards } from './store/write/guard.ts'
 
 // Contract: hooks
 export type { CompressTap, CompressedBytes, MaybeCompressed, ValueCompressor } from './hooks/compressor.ts'

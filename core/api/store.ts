@@ -68,7 +68,10 @@ export interface StoreDefaults {
   readonly signal?: AbortSignal | undefined
   /** The caller's token, when auth is on. */
   readonly token?: string | undefined
-  /** The guard of every write. Reads ignore it; changes of the cluster, such as a restore, are refused. */
+  /**
+   * A guard of every write, in addition to that of the call and those that the store has already: at most 16 in all. Reads
+   * ignore it; changes of the cluster, such as a restore, are refused.
+   */
   readonly guard?: Guard | undefined
 }
 

@@ -9,6 +9,7 @@
 import { assert, assertNever } from '../base/assert.ts'
 import type { Entry } from '../raft/types.ts'
 import type { Command, DecodedOp, RightsRevision, HashTable, Header } from './commands/command.ts'
+import { listGuards } from './commands/command.ts'
 import { decodeCommands } from './commands/decode.ts'
 import { unlessCompacted } from './compacted.ts'
 import { activateSlice, makeSpace, retireSlice, setSettings } from './facts.ts'
@@ -141,14 +142,18 @@ function applyCommand(run: Run, command: Command): CommandResult {
   return checkGuard(machine, command.header) ?? perform(run, command)
 }
 
-/** The refusal of a command whose guard does not hold. A key that is due stays: a refused command changes nothing. */
+/** The refusal of a command with a guard that does not hold. A key that is due stays: a refused command changes nothing. */
 function checkGuard({ users, clusterTime }: Machine, { guard }: Header): Refused | undefined {
   if (guard === undefined) return undefined
-  const { key, createRevision } = guard
-  const slot = find(users, key)
-  const holds =
-    slot >= 0 && !dueAt(users, slot, clusterTime) && createRevisionAt(users.columns, slot) === createRevision
-  return holds ? undefined : refusal('GUARD_FAILED', { key, createRevision })
+  for (const { key, createRevision } of listGuards(guard)) {
+    const slot = find(users, key)
+    const holds =
+      slot >= 0 &&
+      !dueAt(users, slot, clusterTime) &&
+      createRevisionAt(users.columns, slot) === createRevision
+    if (!holds) return refusal('GUARD_FAILED', { key, createRevision })
+  }
+  return undefined
 }
 
 /** Whether the key that authorized a command is still at the same revision. */

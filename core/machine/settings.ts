@@ -17,12 +17,15 @@ export const GUARD_VERSION = 6
 /** The first apply version in which the keys of a slice may have a TTL. */
 export const SLICE_TTL_VERSION = 6
 
+/** The first apply version in which a command may have several guards. */
+export const SEVERAL_GUARDS_VERSION = 7
+
 /**
  * The newest rules of `apply` that this build supports. Version 2 adds restores, version 3 restores that continue the
  * revisions of another cluster, version 4 Buffers, version 5 restores of the keys of slices that observe changes,
- * version 6 guards, and TTLs in slices.
+ * version 6 guards, and TTLs in slices, version 7 several guards in one command.
  */
-export const APPLY_VERSION = 6
+export const APPLY_VERSION = 7
 
 export interface Settings {
   /** The version of the rules that `apply` follows; raised when every member supports the new one. */

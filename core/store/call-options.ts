@@ -11,13 +11,13 @@ import { checkFields, describe, invalidArgument } from '../base/arguments.ts'
 import type { Caller } from '../api/hook-events.ts'
 import type { StoreDefaults } from '../api/store.ts'
 import type { PluginMethod } from './store-methods.ts'
-import { checkGuard } from './write/guard.ts'
+import type { Guards } from '../machine/index.ts'
+import { checkGuard, combineGuards, NO_GUARD } from './write/guard.ts'
 import { MAX_TTL_SECONDS } from '../base/time.ts'
 import { didYouMeanOption, numberHint, optionElsewhere, secondsIn } from '../base/hints.ts'
 import type {
   Consistency,
   EntriesOptions,
-  Guard,
   IncrementOptions,
   Key,
   PutItem,
@@ -74,8 +74,8 @@ export interface Call {
   readonly ownConsistency?: Consistency | undefined
   readonly minRevision: number
   readonly requestId: string | undefined
-  /** That of the call, or else of its store; reads ignore it. */
-  readonly guard?: Guard | undefined
+  /** Those of the call and of its store; reads ignore them. */
+  readonly guard?: Guards | undefined
   /** Who uses the store. */
   readonly caller: Caller
   /** Distinguishes this call from another with the same request id, if its command does not. */
@@ -173,7 +173,7 @@ function checkGiven(
   const timeoutMs = given.timeoutMs ?? defaults.timeoutMs ?? rules.timeoutMs
   const consistency = given.consistency ?? defaults.consistency ?? rules.consistency
   checkTypes({ timeoutMs, consistency, minRevision, requestId, signal })
-  const guard = guardIn(rules, given.guard) ?? guardIn(rules, defaults.guard)
+  const guard = combineGuards(guardIn(rules, given.guard), guardIn(rules, defaults.guard))
   const merged = defaults === NO_DEFAULTS ? given : mergeOptions(defaults, given)
   const options: CopiedOptions = guard === undefined ? merged : { ...merged, guard }
   const caller = rules.caller ?? 'application'
@@ -205,7 +205,7 @@ export function mergeOptions(defaults: StoreDefaults, given: object | undefined)
 }
 
 /** A plugin may declare a call option `guard` of its own: it gets the values that have no `createRevision`. */
-function guardIn({ pluginOptions }: CallRules, given: unknown): Guard | undefined {
+function guardIn({ pluginOptions }: CallRules, given: unknown): Guards | undefined {
   if (given === undefined) return undefined
   return pluginOptions.has('guard') && !('createRevision' in Object(given)) ? undefined : checkGuard(given)
 }
@@ -296,7 +296,14 @@ export const NO_DETAILS = { details: null } as const
 
 /** The defaults of the store that `with(given)` derives from one with the defaults `current`: copied and checked once. */
 export function checkDefaults(rules: CallRules, current: StoreDefaults, given: StoreDefaults): StoreDefaults {
-  const merged = mergeOptions(current, checkCall(rules, {}, given, OPTIONS.with).options)
+  if ((given?.guard as unknown) === NO_GUARD) {
+    const { guard, ...others } = current
+    return guardIn(rules, guard) === undefined ? current : others
+  }
+  // An unchanged guard keeps its identity, by which `callerKey` compares it.
+  const outer = given?.guard === undefined ? NO_DEFAULTS : { guard: current.guard }
+  const { options } = checkCall(rules, outer, given, OPTIONS.with)
+  const merged = mergeOptions(current, options)
   // The store was made for a caller whose token is missing, and must not count as the application, which may be trusted.
   const isTokenMissing =
     'token' in merged && merged['token'] === undefined && rules.pluginOptions.has('token')

@@ -164,6 +164,10 @@ export class Connection implements Link {
       if (request.deadlineMs <= nowMs) return reject(late(request, 'not-applied'))
       const lost = this.#error ?? this.#closing
       if (lost !== undefined) return reject(lostConnection(request, lost, 'not-applied'))
+      if (request.hasSeveralGuards === true && this.hello.combinesGuards !== true) {
+        const text = `several guards on one write cannot be used: the node (concord-kv ${this.hello.version}) would check only one; upgrade the node`
+        return reject(new ConcordError('UNSUPPORTED', text, { details: { option: 'guard' } }))
+      }
       const window = this.#windowOf(request)
       if (this.#bytesBefore(request, window) > this.hello.frameBytes) {
         return reject(new ConcordError('OVERLOADED', 'too many requests wait for the connection; slow down'))

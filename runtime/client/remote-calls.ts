@@ -6,7 +6,7 @@ import { copyArgument } from '../../core/codec/copy-argument.ts'
 import { type Call, type CallRules, checkCall } from '../../core/store/call-options.ts'
 import { txn } from '../../core/store/key-operations.ts'
 import type { StoreDefaults } from '../../core/api/store.ts'
-import type { TxnRequest, TxnResult } from '../../core/api/types.ts'
+import type { Guard, TxnRequest, TxnResult } from '../../core/api/types.ts'
 import { decodeResult, encodeParams } from '../protocol/call-codec.ts'
 import type { EndpointClient } from './client.ts'
 import type { ClientRequest, Reply } from './request.ts'
@@ -31,6 +31,8 @@ export interface Sending {
   readonly isBound?: boolean | undefined
   /** See `OfferedOperation`. */
   readonly isUrgent?: boolean | undefined
+  /** The field `guard` in the input of a plugin's operation, which the node checks. */
+  readonly inputGuard?: unknown
 }
 
 /** The call of the user that a `txn` belongs to. */
@@ -87,7 +89,16 @@ export class RemoteCalls {
     }
     const values = given.map((value) => client.values.encode(value, carriesRecords(method)))
     const { deadlineMs, signal, requestId } = call
-    const request = { head, values, isWrite, hasRequestId: requestId !== undefined, deadlineMs, signal }
+    const hasSeveralGuards = isWrite && areSeveral(call.guard, sending.inputGuard)
+    const request = {
+      head,
+      values,
+      isWrite,
+      hasRequestId: requestId !== undefined,
+      hasSeveralGuards,
+      deadlineMs,
+      signal,
+    }
     // A burst may have reached the bound, and exceeded it by one request.
     const heldBytes = sending.isUrgent === true ? 2 * this.#heldBytes : this.#heldBytes
     return client.values.holdDuring(values, heldBytes, () => this.#route(request, call, isBound))
@@ -123,6 +134,12 @@ export class RemoteCalls {
   async txnAnswer(sending: Sending): Promise<TxnResult> {
     return decodeResult(txn.result, await this.send(sending)) as TxnResult
   }
+}
+
+function areSeveral(guard: Call['guard'], inputGuard: unknown): boolean {
+  if (guard === undefined) return false
+  const { key, createRevision } = Object(inputGuard ?? guard) as Partial<Guard>
+  return guard.outerGuards !== undefined || key !== guard.key || createRevision !== guard.createRevision
 }
 
 /** Undefined if there are none. */

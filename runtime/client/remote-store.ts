@@ -272,7 +272,15 @@ export class RemoteStore extends StoreMethods implements Remote {
     const fields = { name, effect }
     const isUrgent = passes === 'all'
     return {
-      sending: { method: 'operation', fields, values: [input], call, isWrite: effect !== 'read', isUrgent },
+      sending: {
+        method: 'operation',
+        fields,
+        values: [input],
+        call,
+        isWrite: effect !== 'read',
+        isUrgent,
+        inputGuard: input['guard'],
+      },
       call,
     }
   }

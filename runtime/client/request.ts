@@ -18,6 +18,8 @@ export interface ClientRequest {
   readonly isWrite: boolean
   /** With a request id, a retry is safe. */
   readonly hasRequestId?: boolean | undefined
+  /** Only for a node that has `combinesGuards`. */
+  readonly hasSeveralGuards?: boolean | undefined
   /** By the clock of `Links`; infinite without a deadline. */
   readonly deadlineMs: number
   readonly signal?: AbortSignal | undefined

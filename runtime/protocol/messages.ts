@@ -51,6 +51,8 @@ export interface NodeHello {
    * Transactions of clients use the locks of that node (`ClientTransaction`); absent on nodes of versions without this.
    */
   readonly turns?: boolean | undefined
+  /** The node checks all guards of a write. Absent on nodes of versions that would check only one. */
+  readonly combinesGuards?: boolean | undefined
   /** The largest credit that a request `next` can have. Absent on nodes of versions that do not push pages. */
   readonly creditBytes?: number | undefined
   /** As in `ClientHello`. */

@@ -13,7 +13,7 @@ import type { Kv } from '../../core/store/kv.ts'
 import type { ReadMemory } from '../../core/store/read-memory.ts'
 import { callPlugin, storeOperations } from '../../core/store/store-methods.ts'
 import { dryRun } from '../../core/store/write/dry-run.ts'
-import type { Key, TxnOperation, TxnRequest, TxnResult, Value } from '../../core/api/types.ts'
+import type { GuardedOptions, Key, TxnOperation, TxnRequest, TxnResult, Value } from '../../core/api/types.ts'
 import type { ClientLocks } from './client-locks.ts'
 import { Credit, type Push } from './credit.ts'
 import type { Iterators } from './iterators.ts'
@@ -180,8 +180,11 @@ async function runOperation({
 }: Request): Promise<Answer> {
   const input = record(values[0] ?? {}, 'input')
   // The guard of the call is in the input, that of the client's store in the options.
-  const given = { ...input, ...options, ...(input['guard'] !== undefined && { guard: input['guard'] }) }
-  const result = callPlugin(node, String(head['name']), given)
+  const { guard } = options as GuardedOptions
+  const hasOwnGuard = input['guard'] !== undefined
+  const store = hasOwnGuard && guard !== undefined ? node.with({ guard }) : node
+  const given = { ...input, ...options, ...(hasOwnGuard && { guard: input['guard'] }) }
+  const result = callPlugin(store, String(head['name']), given)
   if (result instanceof OperationStream) {
     const isProbe = head['isProbe'] === true
     await (isProbe ? result.started() : result.opened())

@@ -94,7 +94,14 @@ export class Sessions {
     const session: ClientSession = new ClientSession(socket, {
       node,
       clock,
-      hello: { protocol: PROTOCOL, turns: true, buffers: true, creditBytes: CREDIT_BYTES, ...hello },
+      hello: {
+        protocol: PROTOCOL,
+        turns: true,
+        combinesGuards: true,
+        buffers: true,
+        creditBytes: CREDIT_BYTES,
+        ...hello,
+      },
       progress,
       ready: this.#options.ready,
       requestLimit: this.#requestLimit,

@@ -35,6 +35,8 @@ export interface Listening {
 }
 
 export interface ListeningOptions {
+  /** False: the hello is that of a version that checks one guard. */
+  readonly combinesGuards?: boolean
   readonly config?: Config | undefined
   readonly connections?: number | undefined
   readonly frameBytes?: number | undefined
@@ -69,6 +71,7 @@ export async function listening(t: TestContext, options: ListeningOptions = {}):
       consistency: 'leader',
       callOptions: {},
       operations: options.operations,
+      combinesGuards: options.combinesGuards ?? true,
     },
     progress: () => ({ revision: 0, contactMs: 0 }),
     connections,

@@ -239,7 +239,8 @@ export class OperationCalls implements PluginCalls {
     const stream = new OperationStream(open, ({ error, records }) => {
       this.#streams.delete(record)
       monitoring?.stop()
-      begun?.ended({ error, records })
+      // A signal is a normal way for a caller to end its stream, like `return`.
+      begun?.ended({ error: error instanceof AbortError ? undefined : error, records })
     })
     return stream
   }

@@ -5,6 +5,7 @@
 import { Reader, Writer } from '../../codec/bytes.ts'
 import { type Encoded, type Packed, isCompressible, readEncoded, writeStored } from '../../codec/index.ts'
 import { FLAG, KIND, OP } from './command.ts'
+import { readGuards } from './decode.ts'
 
 /**
  * The strings and containers of at least `leastBytes` that the command at `buffer[from .. to)` stores, in order. For
@@ -100,10 +101,7 @@ function skipHeader(reader: Reader, flags: number): number {
     reader.varint()
   }
   if ((flags & FLAG.fingerprint) !== 0) skipText(reader)
-  if ((flags & FLAG.guard) !== 0) {
-    skipText(reader)
-    reader.varint()
-  }
+  if ((flags & FLAG.guard) !== 0) readGuards(reader)
   return space
 }
 

@@ -63,14 +63,35 @@ export interface Header {
    * (`RIGHTS_CHANGED`).
    */
   readonly rights?: RightsRevision | undefined
-  /**
-   * A key of the users' space, whatever `space` is: unless it exists with this `createRevision` and is not due, the
-   * command is refused (`GUARD_FAILED`). Needs `GUARD_VERSION`.
-   */
-  readonly guard?: { readonly key: string; readonly createRevision: number } | undefined
+  /** Unless each of them holds, the command is refused (`GUARD_FAILED`). Needs `GUARD_VERSION`. */
+  readonly guard?: Guards | undefined
   /** The encoded fields of a header that `sharedHeader` has prepared for many commands. */
   readonly encoded?: Uint8Array | undefined
 }
+
+/** A key of the users' space, whatever the space of the command. It holds while it has this `createRevision` and is not due. */
+interface OneGuard {
+  readonly key: string
+  readonly createRevision: number
+}
+
+/** The guards of a write: its own, and those of the stores through which it was made. */
+export interface Guards extends OneGuard {
+  /** Absent or not empty. Needs `SEVERAL_GUARDS_VERSION`. */
+  readonly outerGuards?: readonly OneGuard[]
+}
+
+/** Most guards of one command. */
+export const MAX_GUARDS = 16
+
+/** In the place of a guard's key, whose length is never 0: a count follows, and that many guards. */
+export const GUARD_LIST = 0
+
+/** The innermost first. */
+export const listGuards = ({ key, createRevision, outerGuards = [] }: Guards): OneGuard[] => [
+  { key, createRevision },
+  ...outerGuards,
+]
 
 /** A key of any space, with the revision of its last change; 0: it is absent. */
 export interface RightsRevision extends Compare {

@@ -7,7 +7,17 @@ import { MalformedError, NewerFormatError, Reader } from '../../codec/bytes.ts'
 import type { Stored } from '../../codec/index.ts'
 import { readEncoded, readStored } from '../../codec/index.ts'
 import type { Command, CommandHeader, Compare, DecodedOp, RightsRevision, HashTable } from './command.ts'
-import { COMMAND_VERSION, FLAG, FLAGS_AT, KIND, KIND_AT, OP } from './command.ts'
+import {
+  COMMAND_VERSION,
+  FLAG,
+  FLAGS_AT,
+  KIND,
+  KIND_AT,
+  OP,
+  GUARD_LIST,
+  type Guards,
+  MAX_GUARDS,
+} from './command.ts'
 import { fold, hashText } from '../keyspace/hash.ts'
 import { checkSettings } from '../settings.ts'
 import { UnknownCommand } from '../unsupported.ts'
@@ -146,11 +156,25 @@ function readHeader(reader: Reader, kind: number, flags: number): CommandHeader 
   const trace = (flags & FLAG.trace) === 0 ? undefined : reader.utf8()
   const rights = (flags & FLAG.rights) === 0 ? undefined : readRights(reader)
   const fingerprint = (flags & FLAG.fingerprint) === 0 ? undefined : reader.utf8()
-  const guard =
-    (flags & FLAG.guard) === 0 ? undefined : { key: readKey(reader), createRevision: reader.varint() }
+  const guard = (flags & FLAG.guard) === 0 ? undefined : readGuards(reader)
   const call = requestId === undefined ? '' : (fingerprint ?? bodyHash(reader, space, kind))
   return { space, actor, requestId, trace, rights, fingerprint, guard, call }
 }
+
+/** Throws `MalformedError`. */
+export function readGuards(reader: Reader): Guards {
+  const from = reader.offset
+  if (reader.varint() !== GUARD_LIST) {
+    reader.offset = from
+    return readGuard(reader)
+  }
+  const count = reader.varint()
+  if (count < 2 || count > MAX_GUARDS)
+    throw new MalformedError(`expected 2 to ${MAX_GUARDS} guards, found ${count}`, from)
+  return { ...readGuard(reader), outerGuards: Array.from({ length: count - 1 }, () => readGuard(reader)) }
+}
+
+const readGuard = (reader: Reader): Guards => ({ key: readKey(reader), createRevision: reader.varint() })
 
 const readRights = (reader: Reader): RightsRevision => ({
   space: reader.varint(),

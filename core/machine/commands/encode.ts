@@ -15,6 +15,9 @@ import {
   KIND,
   OP,
   type Op,
+  GUARD_LIST,
+  type Guards,
+  listGuards,
 } from './command.ts'
 import type { RestorePlan } from '../restore/restore-plan.ts'
 
@@ -257,9 +260,18 @@ function writeFields(writer: Writer, header: Header): void {
   if (trace !== undefined) writer.utf8(trace)
   if (rights !== undefined) writeRights(writer, rights)
   if (fingerprint !== undefined) writer.utf8(fingerprint)
-  if (guard !== undefined) {
-    writer.utf8(guard.key)
-    writer.varint(guard.createRevision)
+  if (guard !== undefined) writeGuards(writer, guard)
+}
+
+function writeGuards(writer: Writer, guards: Guards): void {
+  const all = listGuards(guards)
+  if (all.length > 1) {
+    writer.varint(GUARD_LIST)
+    writer.varint(all.length)
+  }
+  for (const { key, createRevision } of all) {
+    writer.utf8(key)
+    writer.varint(createRevision)
   }
 }
 

@@ -484,7 +484,7 @@ describe('settings', () => {
   })
 
   for (const values of [
-    { applyVersion: 7 },
+    { applyVersion: 8 },
     { valueBytes: 2 ** 25 },
     { batch: 0.5 },
     { auth: 1 },

@@ -20,7 +20,11 @@ const anyHeader = (chance: RandomInteger): Header => ({
   space: pick(chance, [0, 0, 7, 300]),
   actor: pick(chance, [undefined, 'token:a', 'token:b', 'token:é']),
   rights: pick(chance, [undefined, ...[1, 2, 300].map((revision) => ({ space: 9, key: 'epoch', revision }))]),
-  guard: pick(chance, [undefined, ...[1, 300].map((createRevision) => ({ key: 'lock', createRevision }))]),
+  guard: pick(chance, [
+    undefined,
+    ...[1, 300].map((createRevision) => ({ key: 'lock', createRevision })),
+    { key: 'lock', createRevision: 1, outerGuards: [{ key: 'leader', createRevision: 2 }] },
+  ]),
   requestId: chance(8) === 0 ? 'r1' : undefined,
   trace: chance(8) === 0 ? '00-aa-bb-01' : undefined,
 })

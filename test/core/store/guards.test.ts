@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { GUARD_VERSION } from '../../../core/machine/index.ts'
+import { GUARD_VERSION, SEVERAL_GUARDS_VERSION } from '../../../core/machine/index.ts'
 import { encodeObjection } from '../../../core/raft-node/peers/peer-answers.ts'
 import { decodeCall } from '../../../core/raft-node/peers/peer-calls.ts'
 import { atEnd } from '../../support/node.ts'
@@ -48,4 +48,24 @@ test('a guarded write is refused while a member does not support guards', async 
   assert.deepEqual([await settled(leader.db.get('a')), ...versions()], [undefined, 1, 1, 1])
   raftNode.answer = answer
   await settled(leader.db.put('a', 1, { guard }))
+})
+
+test('only a write with different guards needs the apply version for several', async (t) => {
+  const { cluster, leader, settled, versions, guard } = await withLock(t)
+  const other = { key: 'other', createRevision: (await settled(leader.db.put('other', 1))).revision }
+  const db = leader.db.with({ guard })
+  await settled(db.put('a', 1, { guard: { ...guard } }))
+  const { raftNode } = cluster.followers(leader)[0]!
+  const answer = raftNode.answer.bind(raftNode)
+  raftNode.answer = async (question) =>
+    decodeCall(question).kind === 'settings' ? encodeObjection('no such setting') : answer(question)
+  await assert.rejects(settled(db.put('a', 2, { guard: other })), {
+    code: 'UNSUPPORTED',
+    outcome: 'not-applied',
+    message: /^several guards on one write cannot be used in this cluster yet: the version of \S+ does not/,
+  })
+  assert.deepEqual(new Set(versions()), new Set([GUARD_VERSION]))
+  raftNode.answer = answer
+  await settled(db.put('a', 2, { guard: other }))
+  assert.deepEqual(new Set(versions()), new Set([SEVERAL_GUARDS_VERSION]))
 })

@@ -9,6 +9,7 @@ type Writes = Readonly<Record<string, (db: Store, options: { readonly guard?: Gu
 
 const key = 'guards/data/k'
 const LOCK = 'guards/lock: é&'
+const OUTER = 'guards/outer'
 const put = { op: 'put', key, value: 2 } as const
 
 const JSON_WRITES: Writes = {
@@ -43,9 +44,9 @@ export function guardTests(subject: Subject, { api }: Surface): void {
     (await subject.direct.getEntry(key))?.revision
 
   /** Creates the lock's key anew, which voids earlier guards. */
-  async function newGuard(): Promise<Guard> {
-    await subject.direct.delete(LOCK)
-    return { key: LOCK, createRevision: (await subject.direct.put(LOCK, 'holder')).revision }
+  async function newGuard(lock = LOCK): Promise<Guard> {
+    await subject.direct.delete(lock)
+    return { key: lock, createRevision: (await subject.direct.put(lock, 'holder')).revision }
   }
 
   describe('guards', () => {
@@ -71,13 +72,15 @@ export function guardTests(subject: Subject, { api }: Surface): void {
       assert.equal(await revisionOfKey(), revision)
     })
 
-    test('the guard of a call replaces that of its store, and reads ignore it', async () => {
-      const db = subject.db.with({ guard: await newGuard() })
+    test('a call may repeat the guard of its store, and reads ignore it', async () => {
       const guard = await newGuard()
+      const db = subject.db.with({ guard })
       await db.put(key, 5, { guard })
+      assert.equal((await db.deleteWhere({ prefix: key, guard })).deleted, 1)
+      await subject.direct.put(key, 5)
+      await newGuard()
       assert.deepEqual([await db.get(key), await db.getMany([key])], [5, [5]])
       assert.equal((await db.queryPage({ prefix: key })).entries.length, 1)
-      assert.equal((await db.deleteWhere({ prefix: key, guard })).deleted, 1)
     })
 
     test('the retry of an applied write gets its result although the guard is lost', async () => {
@@ -103,6 +106,43 @@ export function guardTests(subject: Subject, { api }: Surface): void {
     })
 
     if (api !== 'full') return
+
+    test('the guards of a call and of its stores all apply', async () => {
+      const lost = await newGuard()
+      const [guard, outer] = [await newGuard(), await newGuard(OUTER)]
+      const { db } = subject
+      const refusal = { code: 'GUARD_FAILED', outcome: 'not-applied', details: lost }
+      for (const [name, write] of writes) {
+        const { revision } = await subject.direct.put(key, 1)
+        await assert.rejects(write(db.with({ guard: lost }), { guard: outer }), refusal, name)
+        await assert.rejects(write(db.with({ guard: outer }), { guard: lost }), refusal, name)
+        await assert.rejects(write(db.with({ guard: lost }).with({ guard: outer }), {}), refusal, name)
+        await write(db.with({ guard: outer }), { guard })
+        assert.notEqual(await revisionOfKey(), revision, name)
+      }
+      const role = { name: 'twice-guarded', grants: [], guard }
+      await assert.rejects(db.with({ guard: lost }).with({ guard: outer }).roles.create(role), refusal)
+      await db.with({ guard: outer }).roles.create(role)
+    })
+
+    test('the caller needs the permission to read the key of each guard', async () => {
+      const [guard, outer] = [await newGuard(), await newGuard(OUTER)]
+      const grants = [key, LOCK].map((prefix) => ({ prefix, permissions: ['read', 'write'] }) as const)
+      const { token } = await subject.direct.tokens.create({ name: 'guards-inner', grants })
+      const db = subject.db.with({ token, guard: outer })
+      await assert.rejects(db.put(key, 2, { guard }), { code: 'FORBIDDEN' })
+    })
+
+    test('a write has at most 16 different guards', async () => {
+      let { db } = subject
+      for (let createRevision = 1; createRevision <= 16; createRevision++)
+        db = db.with({ guard: { key: 'guards/absent', createRevision } })
+      await assert.rejects(db.put(key, 1), { code: 'GUARD_FAILED' })
+      await assert.rejects(db.put(key, 1, { guard: await newGuard() }), {
+        code: 'INVALID_OPTION',
+        message: /^guard: found 17 guards with those of the store, expected at most 16/,
+      })
+    })
 
     test('guard: undefined keeps the guard of the store', async () => {
       const db = subject.db.with({ guard: await newGuard() })
