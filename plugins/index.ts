@@ -121,7 +121,7 @@ const hasOnly = (value: object, fields: readonly string[]): boolean =>
 const recordsOfCoordination: BuiltinPlugin['records'] = [
   {
     prefix: 'locks/',
-    matches: (value) => Number.isInteger(value['permits']) && hasOnly(value, ['permits', 'value']),
+    matches: (value) => Number.isInteger(value['permits']) && hasOnly(value, ['permits', 'value', 'process']),
   },
   {
     prefix: 'services/',

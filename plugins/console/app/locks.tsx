@@ -5,7 +5,7 @@ import { labelOf } from './keys/text.ts'
 import { call, envelope } from './shared/api.ts'
 import { type Column, Empty, NeedsPlugin, Panel, Problem, Show, Table } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
-import { count, duration, excerpt } from './shared/format.ts'
+import { count, dateTime, duration, excerpt } from './shared/format.ts'
 import { useAction, useLoad } from './shared/hooks.ts'
 import { Pager } from './shared/pager.tsx'
 import { href } from './shared/route.ts'
@@ -27,6 +27,7 @@ interface Holder {
   readonly token: number
   readonly ttl: number | null
   readonly value?: unknown
+  readonly process?: { readonly host: string; readonly pid: number; readonly sinceMs: number }
 }
 interface Lock {
   readonly name: string
@@ -151,6 +152,8 @@ export function LocksView(): VNode {
   const locks = (reload: () => void): Column<Holding>[] => [
     nameColumn('Lock', 'locks'),
     { title: 'Holder', kind: 'wide', cell: ({ id, value }) => <code>{excerpt(value ?? id)}</code> },
+    { title: 'Process', cell: ({ process }) => process && `${excerpt(process.host)}, pid ${process.pid}` },
+    { title: 'Asked at', cell: ({ process }) => process && dateTime(process.sinceMs) },
     { title: 'Fencing token', kind: 'number', cell: ({ token }) => token },
     {
       title: 'Permits',

@@ -11,12 +11,16 @@ import {
 import { isRepeatable, Renewal, stamp } from '../renewal.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
 import type { LockRequest } from './input.ts'
+import { enqueueAtAnyVersion } from './older-nodes.ts'
+import { THIS_PROCESS } from './process.ts'
 import { prefixOf, type TicketState } from './queue.ts'
 import type { HeldLock } from './types.ts'
 import { Wakeups } from './wakeups.ts'
 
 export type ClaimContext = Pick<MethodContext, 'store' | 'clock' | 'signal' | 'onClose'> & {
   readonly entropy: Pick<MethodContext['entropy'], 'id'>
+  /** The node waits for a caller in another process, which it cannot describe. */
+  readonly isProxy?: boolean
 }
 
 const ENQUEUE_ATTEMPTS = 3
@@ -119,9 +123,20 @@ export class Claim {
     const { store, clock, signal } = this.#ctx
     const { name, ttl, permits, value, call } = this.#request
     const sent = stamp(clock)
+    const { host, pid } = THIS_PROCESS
+    const process =
+      this.#ctx.isProxy === true ? undefined : { host, pid, sinceMs: Math.floor(clock.wallMs()) }
     for (let attempt = 1; ; attempt++) {
       try {
-        const found = await store.locks.enqueue({ name, id: this.id, ttl, permits, value, ...call })
+        const found = await enqueueAtAnyVersion(this.#ctx, {
+          name,
+          id: this.id,
+          ttl,
+          permits,
+          value,
+          process,
+          ...call,
+        })
         this.#mayExist ||= found.token > 0
         this.token = found.token
         this.permitsFound = found.permits

@@ -18,6 +18,7 @@ import {
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
 import { checkId, checkValue, MAX_PERMITS } from './input.ts'
+import { checkProcess, processIn } from './process.ts'
 import {
   idOf,
   LOCKS,
@@ -67,7 +68,14 @@ const keyOf = (method: string, { name, id }: { readonly name: string; readonly i
 
 const enqueue = operation({
   summary: 'join the queue of a lock, or find an earlier attempt with the same id',
-  input: { name: FIELDS.name, id: FIELDS.id, ttl: FIELDS.ttl, permits: FIELDS.permits, value: FIELDS.value },
+  input: {
+    name: FIELDS.name,
+    id: FIELDS.id,
+    ttl: FIELDS.ttl,
+    permits: FIELDS.permits,
+    value: FIELDS.value,
+    process: { type: 'value', optional: true, description: 'host, pid and sinceMs of the caller' },
+  },
   access: ({ name }) => accessTo('locks.enqueue', name),
   effect: 'write',
   route: false,
@@ -79,6 +87,7 @@ const enqueue = operation({
     const key = keyOf('locks.enqueue', input)
     const ttl = checkTtl('locks.enqueue: ttl', input.ttl)
     const value = checkValue('locks.enqueue', input.value)
+    const process = checkProcess('locks.enqueue', input.process)
     const isFull = (): boolean => {
       const queue = table.queues?.get(name)
       if (queue === undefined) return false
@@ -86,7 +95,7 @@ const enqueue = operation({
       return (ticket ? queue.placeOf(ticket) : queue.tickets.length) - queue.holding >= waitersPerLock
     }
     if (isFull()) return { token: 0, state: 'full', permits }
-    const stored = value === undefined ? { permits } : { permits, value }
+    const stored = { permits, ...(value !== undefined && { value }), ...(process && { process }) }
     const put = await call.store.putIf(key, stored, { ifAbsent: true, ttl })
     const token = put.ok ? put.revision : put.current!.createRevision
     const found = table.stateOf(key, token) ?? (await firstState(call, key, token))
@@ -218,13 +227,13 @@ const release = operation({
   },
 })
 
-type Listed = Ticket & Pick<LockCaller, 'ttl'>
+type Listed = Ticket & Pick<LockCaller, 'ttl' | 'process'>
 
 function listedIn(record: ScannedRecord): Listed | undefined {
   try {
     const entry = record.entry()
     const ticket = ticketIn(entry)
-    return ticket && { ...ticket, ttl: entry.ttl }
+    return ticket && { ...ticket, ttl: entry.ttl, process: processIn((entry.value as Listed).process) }
   } catch (error) {
     // Taps do not see tickets, so this is a key of the application.
     if (isFromReadTap(error)) return undefined
@@ -232,11 +241,12 @@ function listedIn(record: ScannedRecord): Listed | undefined {
   }
 }
 
-const callerOf = ({ key, token, ttl, value }: Listed): LockCaller => ({
+const callerOf = ({ key, token, ttl, value, process }: Listed): LockCaller => ({
   id: idOf(key),
   token,
   ttl,
   ...(value !== undefined && { value }),
+  ...(process && { process }),
 })
 
 const infoOf = (name: string, { tickets, holding }: Queue<Listed>): LockInfo => ({

@@ -111,6 +111,7 @@ async function acquireFor({ clock }: RouteContext, call: RouteCall): Promise<obj
     entropy: { id: randomUUID },
     signal: new AbortController().signal,
     onClose: () => () => {},
+    isProxy: true,
   }
   const claim = await acquire(ctx, request, { onFailed: leave })
   const { token: fencingToken, guard } = claim.lock

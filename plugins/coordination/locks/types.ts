@@ -58,6 +58,16 @@ export interface LockMethod {
   (name: string, options?: LockOptions): Promise<Lock>
 }
 
+/** The process that has asked for a lock, as it describes itself. The node does not verify it. */
+export interface LockProcess {
+  /** The name of its machine or container, from `os.hostname()`. */
+  readonly host: string
+  /** Its process id on that host. */
+  readonly pid: number
+  /** When it joined the queue, in ms since 1970 by its own clock. After a wait, the holding began later. */
+  readonly sinceMs: number
+}
+
 /** A caller that holds a lock or waits for it. */
 export interface LockCaller<T = unknown> {
   /** The last part of its key, `locks/NAME/ID`. */
@@ -68,6 +78,8 @@ export interface LockCaller<T = unknown> {
   readonly ttl: number | null
   /** Its option `value`. */
   readonly value?: T | undefined
+  /** Absent for a caller of `POST /locks/acquire`, and if the caller or its node has a version that lacks it. */
+  readonly process?: LockProcess | undefined
 }
 
 /** A lock, as `db.locks.list()` returns it. */

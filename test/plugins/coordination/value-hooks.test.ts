@@ -52,10 +52,11 @@ for (const [what, tap] of Object.entries(TAPS)) {
     assert.deepEqual([(await other.leader('job'))?.value, observer.leader?.value], ['one', 'one'])
     const instance = { id, address: 'a:1', meta: { zone: 'a' } }
     assert.deepEqual(services.get(id), instance)
+    const { process } = (await cluster.settle(other.locks.list()))[0]!.holders[0]!
     const all = await cluster.settle(other.entries().toArray())
     assert.deepEqual(
       all.map(({ value }) => value),
-      [{ permits: 1, value: 'one' }, instance],
+      [{ permits: 1, value: 'one', process }, instance],
     )
 
     await cluster.settle(Promise.all([lock.release(), registration.close()]))

@@ -58,11 +58,15 @@ cliTest('the command gets the token and the guard, also with --endpoint', async 
     ['job', String(holder.token), `${holder.token}:locks/job/${holder.id}`, url],
   )
   writeFileSync(join(cwd, 'done'), '')
+  const { host, pid } = holder.process!
+  assert.deepEqual({ host, pid }, holder.value)
   const { code, stdout, stderr } = await running
   assert.deepEqual([code, stdout, stderr], [3, '', ''])
   assert.equal(await callers(), undefined)
   const late = await run(['put', 'k', 'v', '--guard', guard], { env: { CONCORD_LOCK_GUARD: guard } })
   assert.match(late.stderr, /^GUARD_FAILED/)
+  await db.lock('job')
+  assert.match((await run(['locks', 'list'])).stdout, new RegExp(`pid\\W+${process.pid}\\W+sinceMs`))
 })
 
 cliTest('a held lock gives 75, unless it has a free permit', async (t, inDirectory) => {

@@ -1,5 +1,6 @@
 /** Locks and elections are the same on every surface that has methods. */
 import assert from 'node:assert/strict'
+import { hostname } from 'node:os'
 import { test } from 'node:test'
 import { until } from '../../support/until.ts'
 import type { Subject } from './surfaces.ts'
@@ -29,6 +30,7 @@ export function lockTests(subject: Subject): void {
   test('an election has a leader that can be read and followed', async () => {
     const { db } = subject
     const observer = await db.observeLeader('contract')
+    const beforeMs = Date.now()
     const elected = Promise.withResolvers<number>()
     const candidacy = await db.elect('contract', {
       ttl,
@@ -36,6 +38,9 @@ export function lockTests(subject: Subject): void {
       onLeader: ({ token }) => elected.resolve(token),
     })
     assert.deepEqual(await db.leader('contract'), { value: 'me', token: await elected.promise })
+    const { host, pid, sinceMs } = (await db.locks.list({ name: 'contract' }))[0]!.holders[0]!.process!
+    assert.deepEqual([host, pid], [hostname(), process.pid])
+    assert.ok(sinceMs >= beforeMs && sinceMs <= Date.now())
     await until('it is seen', () => observer.leader?.value === 'me')
     await candidacy.close()
     assert.equal(await db.leader('contract'), undefined)

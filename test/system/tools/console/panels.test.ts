@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { hostname } from 'node:os'
 import { test } from 'node:test'
 import type { Locator, Page } from 'playwright-core'
 import { memoryNode, temporary } from '../../../support/node.ts'
@@ -45,8 +46,18 @@ test('the console behind nginx', async (suite) => {
     await other.register('search', { address: 'http://127.0.0.1:8080', meta: { zone: MARKUP }, ttl: 600 })
     await other.register('mail', { address: 'mail-1:25', ttl: 600 })
     await other.put('services/notes', 'not an instance')
-    await shows(locks, `billing/run ${MARKUP} ${first.token} 1 of 1 1 `)
-    await shows(locks, /uploads \{"host":"web-1"\} \d+ 1 of 3 0 /)
+    await other.locks.enqueue({
+      name: 'video',
+      id: 'a',
+      ttl: 600,
+      process: { host: MARKUP, pid: 7, sinceMs: 0 },
+    })
+    await other.locks.enqueue({ name: 'without-process', id: 'b', ttl: 600 })
+    await shows(locks, `billing/run ${MARKUP} ${hostname()}, pid ${process.pid} `)
+    await shows(locks, ` ${first.token} 1 of 1 1 `)
+    await shows(locks, /uploads \{"host":"web-1"\} \S+ pid \d+ \S+ \S+ \d+ 1 of 3 0 /)
+    await shows(locks, `video a ${MARKUP}, pid 7 1970-01-01 09:00:00 `)
+    await shows(locks, /without-process b \d+ 1 of 1 0 /)
     await shows(services, `search http://127.0.0.1:8080 {"zone":"${MARKUP}"}`)
     await shows(services, /mail mail-1:25 \d+ min/)
     await hasRows(services, 2)
@@ -61,7 +72,7 @@ test('the console behind nginx', async (suite) => {
     await press(button(dialog, 'Release'))
     await shows(main, 'Released billing/run.')
     const second = await waiting
-    await shows(locks, `worker-2 ${second.token} 1 of 1 0 `)
+    await shows(locks, new RegExp(`worker-2 \\S+ pid \\d+ \\S+ \\S+ ${second.token} 1 of 1 0 `))
 
     // The lock passes on while the question is open.
     await press(button(locks, 'Release…').first())
