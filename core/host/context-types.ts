@@ -11,6 +11,7 @@ import type {
   DeleteResult,
   Entry,
   Key,
+  MemoryStatus,
   PutOptions,
   PutResult,
   ReadOptions,
@@ -49,6 +50,11 @@ export type Log = Logger
 export interface ProposeOptions extends WriteOptions {
   /** The command stores no more than it deletes, so it is accepted at the memory quota, too. Default false. */
   readonly freesMemory?: boolean | undefined
+  /**
+   * The version of the slice that the command needs, from its `baseVersion` (the default) to its `version`. The first such
+   * command asks every member, and rejects with `SLICE_MISSING` if one has older code, or `NOT_READY` if one does not answer.
+   */
+  readonly version?: number | undefined
 }
 
 /** The plugin's own replicated keys, separate from those of the users. */
@@ -81,6 +87,8 @@ export interface PluginSpace {
      * keys with a time to live may expire. For caches of local reads.
      */
     storeRevision(): Revision
+    /** The memory of the plugin's keys as the quota counts it, beside the use and the quotas of the whole store. */
+    memory(): Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'> & { readonly store: MemoryStatus }
     scan<T = unknown>(options?: ScanOptions): Iterable<{ readonly key: Key; readonly value: T }>
   }
 }

@@ -153,6 +153,7 @@ function checkSlice(plugin: string, slice: unknown): void {
   if (!isPlainObject(slice)) throw invalid(plugin, 'slice', slice, '{ version, apply }')
   checkFields(plugin, 'slice.', slice, [
     'version',
+    'baseVersion',
     'applyVersion',
     'settings',
     'configure',
@@ -166,6 +167,13 @@ function checkSlice(plugin: string, slice: unknown): void {
   if (!Number.isSafeInteger(version) || (version as number) < 1) {
     throw invalid(plugin, 'slice.version', version, 'a whole number from 1')
   }
+  const { baseVersion = version } = slice
+  if (
+    !Number.isInteger(baseVersion) ||
+    (baseVersion as number) < 1 ||
+    (baseVersion as number) > (version as number)
+  )
+    throw invalid(plugin, 'slice.baseVersion', baseVersion, 'a whole number from 1 to `version`')
   if (applyVersion !== undefined && checkSettings({ applyVersion: applyVersion as number }) !== undefined) {
     const expected = `a whole number from 1 to ${APPLY_VERSION}; a higher one needs a newer version of Concord`
     throw invalid(plugin, 'slice.applyVersion', applyVersion, expected)

@@ -320,7 +320,7 @@ export function slicesOf(definitions: readonly AnyDefinition[]): NamedSlice[] {
   return definitions.flatMap(
     ({ name, everyMember, slice = everyMember === true ? EMPTY_SLICE : undefined }) => {
       if (slice === undefined) return []
-      const { version, applyVersion, prefix, storedValues } = slice
+      const { version, baseVersion, applyVersion, prefix, storedValues } = slice
       const change = slice.change?.bind(slice)
       const check = slice.check?.bind(slice)
       const observer = change && {
@@ -330,7 +330,12 @@ export function slicesOf(definitions: readonly AnyDefinition[]): NamedSlice[] {
         ...(storedValues && { storedValues }),
       }
       const configure = slice.configure?.bind(slice)
-      const optional = { ...(applyVersion && { applyVersion }), ...(configure && { configure }), ...observer }
+      const optional = {
+        ...(baseVersion && { baseVersion }),
+        ...(applyVersion && { applyVersion }),
+        ...(configure && { configure }),
+        ...observer,
+      }
       return [{ name, version, apply: slice.apply.bind(slice), ...optional }]
     },
   )

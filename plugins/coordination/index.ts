@@ -1,8 +1,8 @@
 /** Locks, leader election, rate limits and service discovery, built on the public plugin contract alone. */
 import { definePlugin, type Context } from '../../core/plugin.ts'
-import { limitOperations } from './limit-operations.ts'
-import { slice } from './limit-slice.ts'
-import type { LimitMethods } from './limit-types.ts'
+import { limitOperations } from './limits/operations.ts'
+import { slice } from './limits/slice.ts'
+import type { LimitMethods } from './limits/types.ts'
 import { lockOperations, type LockOperations } from './locks/operations.ts'
 import { setUpLocks } from './locks/service.ts'
 import type { ElectionMethods, LockMethod } from './locks/types.ts'
@@ -11,7 +11,7 @@ import { methods } from './methods.ts'
 import { options, type CoordinationConfig } from './options.ts'
 import type { RegistryMethods } from './registry.ts'
 
-export type * from './limit-types.ts'
+export type * from './limits/types.ts'
 export type * from './locks/types.ts'
 export type { RegisterOptions, Registration, ServiceInstance, ServicesOptions } from './registry.ts'
 

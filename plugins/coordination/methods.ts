@@ -1,5 +1,5 @@
 /** The methods that run in the caller's process. Clients load this module, so it imports nothing of the node's side. */
-import { limit, resetLimit } from './limit-methods.ts'
+import { limit, resetLimit } from './limits/methods.ts'
 import { elect } from './locks/election.ts'
 import { leader, observeLeader } from './locks/leader.ts'
 import { lock } from './locks/lock.ts'

@@ -40,7 +40,7 @@ export interface OpeningNode {
 
 const ADMIN = [{ permission: 'admin' }] as const
 
-/** @param sliceVersion the version of a plugin's slice; undefined if it has none. */
+/** @param sliceVersion the base version of a plugin's slice; undefined if it has none. */
 export function hostPortsOf(
   opening: OpeningNode,
   description: NodeOfPlugins,

@@ -185,7 +185,7 @@ class NodeBuilder {
       Object.values(config.definitions).map(({ name, methods }) => loadedMethods(name, methods)),
       { clock, entropy: system.entropy, logOf: (plugin) => this.nodeLog.log.child({ plugin }) },
     )
-    for (const { name, version } of this.host.slices) versions.set(name, version)
+    for (const { name, version, baseVersion } of this.host.slices) versions.set(name, baseVersion ?? version)
     for (const [option, plugin] of this.host.callOptions) pluginOptions.set(option, plugin)
   }
 

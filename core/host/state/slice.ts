@@ -152,7 +152,7 @@ export interface ApplyMeta {
   /** The caller that proposed it, if a plugin identified it. */
   readonly actor: string | undefined
   /**
-   * Version of the slice on the node that proposed the command; for `change` the active one. It may be older than
+   * Version of the slice in which the command was proposed; for `change` the active one. It may be older than
    * this code.
    */
   readonly version: number
@@ -179,6 +179,12 @@ export interface Slice<Command, Result, Settings = unknown, Options = Settings> 
    * version and all earlier ones, because logs and snapshots may be older than the program.
    */
   readonly version: number
+  /**
+   * From 1 to `version`, which is the default: the version in which the slice becomes active, and that of its commands. Only
+   * a command that is proposed with a higher `version` raises it. Until then, members with the older code can take part, and
+   * an upgrade can be rolled back. `settings` and `applyVersion` must be those of this version.
+   */
+  readonly baseVersion?: number | undefined
   /**
    * The apply version that the plugin needs: 6 for TTLs in `space`, and for guards. The cluster is raised to it before the slice
    * becomes active, and versions of Concord that lack it refuse the plugin. To add or change it, raise `version`.

@@ -24,6 +24,7 @@ import { copyArgument, copyOptions } from '../../codec/copy-argument.ts'
 import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { checkKey, openStored } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
+import { invalidArgument } from '../../base/arguments.ts'
 import { retireCommand } from '../../base/hints.ts'
 import {
   type CommandResult,
@@ -43,6 +44,8 @@ import {
   encodeSpace,
   encodeTxn,
   find,
+  memoryUseOfSpace,
+  noUse,
   openAt,
   pluginSpace,
   recordAt,
@@ -67,7 +70,7 @@ import type {
 import type { PluginSpace, ProposeOptions } from '../context-types.ts'
 import type { ScanOptions } from './slice.ts'
 
-const PROPOSE_OPTIONS: ReadonlySet<string> = new Set([...OPTIONS.write, 'freesMemory'])
+const PROPOSE_OPTIONS: ReadonlySet<string> = new Set([...OPTIONS.write, 'freesMemory', 'version'])
 
 /** Keys of one step of an asynchronous scan. */
 const SCAN_STEP = 256
@@ -128,6 +131,11 @@ export class PluginState implements PluginSpace {
       get: <T>(key: Key) => this.#valueNow(checkKey(key), this.#eventually()) as T | undefined,
       revision: (key: Key) => this.#revisionNow(checkKey(key), this.#eventually()),
       storeRevision: () => this.#running().machine.revision,
+      memory: () => {
+        const space = this.#keyspace()
+        const { bytes, heapBytes } = space === undefined ? noUse() : memoryUseOfSpace(space)
+        return { usedBytes: bytes, heapUsedBytes: heapBytes, store: this.#running().status().memory }
+      },
       scan: <T>(options?: ScanOptions) => this.#scanNow<T>({ ...options }),
     }
   }
@@ -226,10 +234,10 @@ export class PluginState implements PluginSpace {
   /** Proposes a command to the plugin's slice, which becomes part of the state with its first command. */
   async proposeSlice(given: unknown, options?: ProposeOptions): Promise<unknown> {
     const command = copyArgument(given)
-    const version = this.#sliceVersion
-    if (version === undefined)
+    if (this.#sliceVersion === undefined)
       throw new ConcordError('PLUGIN_INVALID', `plugin "${this.#plugin}" has no slice`)
     const checked = this.#check(options, PROPOSE_OPTIONS)
+    const version = options?.version === undefined ? this.#sliceVersion : this.#checkVersion(options.version)
     const call = options?.freesMemory === true ? { ...checked, freesMemory: true } : checked
     // Awaited even if the slice is active, like the space of a `put`: commands are proposed in the order of their calls.
     const space = await (this.#activeSlice(version) ?? this.#registerSlice(version, call))
@@ -242,6 +250,15 @@ export class PluginState implements PluginSpace {
     } catch (error) {
       throw this.#asRetired(error)
     }
+  }
+
+  #checkVersion(version: number): number {
+    const [lowest, highest] = [this.#sliceVersion!, this.#log().machine.slices.get(this.#plugin)!.version]
+    if (Number.isInteger(version) && version >= lowest && version <= highest) return version
+    throw invalidArgument('version', version, `a version of the slice, from ${lowest} to ${highest}`, {
+      code: 'PLUGIN_INVALID',
+      prefix: `plugin "${this.#plugin}": propose`,
+    })
   }
 
   /** See `OperationCall.firstResult`. */

@@ -47,6 +47,8 @@ export interface Slice {
   readonly name: string
   /** The highest version of state and commands that this code supports; it supports all earlier ones. */
   readonly version: number
+  /** The version in which it becomes active, unless a command needs a higher one. Default: `version`. */
+  readonly baseVersion?: number | undefined
   /** The cluster is raised to this apply version before the slice is activated. */
   readonly applyVersion?: number | undefined
   apply(space: SliceSpace & { readonly indexes: SliceIndexes }, command: never, meta: SliceMeta): unknown

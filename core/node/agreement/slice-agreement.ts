@@ -84,7 +84,8 @@ export class SliceAgreement {
    * @throws `SLICE_MISSING`, `NOT_READY` - a member has other options, or could not be asked. `PLUGIN_FAILED`.
    */
   async activate(name: string, version: number, deadline: CallDeadline): Promise<void> {
-    if (this.#wanted.has(name) && (activeSlice(this.#node.machine, name)?.version ?? 0) < version)
+    const active = activeSlice(this.#node.machine, name)?.version ?? 0
+    if (this.#wanted.has(name) && active < Math.min(version, this.#baseVersionOf(name)))
       await this.#configure(name, true, deadline)
     else if (version > 0) await this.#raiseApplyVersion(name, deadline)
   }
@@ -143,7 +144,7 @@ export class SliceAgreement {
 
   async #configure(name: string, isForCommand: boolean, deadline: CallDeadline): Promise<void> {
     const node = this.#node
-    const { version } = node.machine.slices.get(name)!
+    const version = this.#baseVersionOf(name)
     const settings = this.#wanted.get(name)!
     // First the question that every version of Concord understands, so that the error names a missing plugin.
     const lacking = await this.#others.objections({ kind: 'slice', name, version }, deadline)
@@ -183,11 +184,15 @@ export class SliceAgreement {
     for (const [name, settings] of this.#wanted) {
       const active = activeSlice(machine, name)
       if (active !== undefined) this.#wereActive.add(name)
-      const isInEffect =
-        active?.settings?.text === settings && active.version >= machine.slices.get(name)!.version
+      const isInEffect = active?.settings?.text === settings && active.version >= this.#baseVersionOf(name)
       if (!isInEffect && !this.isRetired(name) && !this.#failed.has(name)) pending.push(name)
     }
     return pending
+  }
+
+  #baseVersionOf(name: string): number {
+    const { version, baseVersion } = this.#node.machine.slices.get(name)!
+    return baseVersion ?? version
   }
 
   isRetired(name: string): boolean {

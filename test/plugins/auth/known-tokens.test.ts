@@ -26,6 +26,7 @@ function space() {
     },
     revision: (key) => at(key)?.revision ?? 0,
     storeRevision: () => revision,
+    memory: () => assert.fail('tokens do not depend on the memory'),
     scan: () => [],
   }
   return {

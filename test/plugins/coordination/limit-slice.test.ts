@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { collectDue } from '../../../core/machine/index.ts'
-import { slice } from '../../../plugins/coordination/limit-slice.ts'
-import type { LimitAlgorithm, LimitResult } from '../../../plugins/coordination/limit-types.ts'
+import { slice } from '../../../plugins/coordination/limits/slice.ts'
+import type { LimitAlgorithm, LimitResult } from '../../../plugins/coordination/limits/types.ts'
 import { c, Log } from '../../support/machine.ts'
 import { pick, seededIntegers } from '../../support/seeds.ts'
 
@@ -159,5 +159,42 @@ for (const algorithm of ALGORITHMS) {
           assert.ok((sum += last.cost) <= allowedIn(last.at - first.at))
       }
     }
+  })
+}
+
+for (const algorithm of ALGORITHMS) {
+  const blocking = () => {
+    const made = limiter(algorithm, { limit: 2, windowMs: 1000 })
+    const { clusterTime: start } = made.log
+    const block = (atMs: number, blockMs: number) => {
+      made.log.clusterTime = start + atMs
+      return Object.values(made.send([algorithm, 'k', 2, 1000, 2, blockMs]) as LimitResult)
+    }
+    return { ...made, block }
+  }
+
+  test(`${algorithm}: a block outlasts the window, and later calls neither extend nor lift it`, () => {
+    const { block, short, take } = blocking()
+    const blockMs = 30 * DAY_MS
+    assert.deepEqual(block(0.4, blockMs), [true, 0, 1000, 2])
+    assert.deepEqual(block(100.7, blockMs), [false, 0, blockMs, 2])
+    assert.equal(take(200, -1).used, 1)
+    assert.deepEqual(short(300, 1, { limit: 100 }), [false, 0, blockMs - 200])
+    assert.deepEqual(block(5100, blockMs), [false, 0, blockMs - 5000, 0])
+    assert.deepEqual(short(blockMs + 99, 0), [false, 0, 1])
+    assert.deepEqual(block(blockMs + 100, blockMs), [true, 0, 1000, 2])
+  })
+
+  test(`${algorithm}: a short block leaves the count as it is`, () => {
+    const { block, take } = blocking()
+    block(0, 50)
+    assert.deepEqual(block(100, 50), [false, 0, 900, 2])
+    assert.deepEqual(take(200), {
+      ok: false,
+      remaining: 0,
+      resetMs: algorithm === 'token-bucket' ? 300 : 800,
+      used: 2,
+    })
+    assert.equal(take(1000, 2).ok, true)
   })
 }

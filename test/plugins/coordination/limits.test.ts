@@ -155,3 +155,24 @@ test('at the memory quota a new counter is an error, and reads and resets contin
   assert.equal((await db.limit(keyOf(0), { ...options, cost: 0 })).used, 1)
   assert.equal(await db.resetLimit(keyOf(0)), true)
 })
+
+test('blockFor refuses a key on every node, through a restart, until its time or a reset', async (t) => {
+  const cluster = await testCluster({ config: { plugins, log: { level: 'silent' } } })
+  t.after(() => cluster.close())
+  const { db, name } = await cluster.leader()
+  const options = { limit: 1, window: 1, blockFor: 20 }
+  for (const key of ['ada', 'bob']) {
+    assert.equal((await db.limit(key, options)).ok, true)
+    assert.deepEqual(await db.limit(key, options), { ok: false, remaining: 0, resetMs: 20_000, used: 1 })
+  }
+  cluster.crash(name)
+  await cluster.advance(3000)
+  await cluster.start(name)
+  await cluster.leader()
+  for (const node of cluster.nodes) assert.equal((await node.db.limit('ada', options)).ok, false)
+  const restarted = cluster.node(name).db
+  await restarted.resetLimit('bob')
+  assert.equal((await restarted.limit('bob', options)).ok, true)
+  await cluster.advance(20_000)
+  assert.equal((await restarted.limit('ada', options)).ok, true)
+})

@@ -174,3 +174,33 @@ test('both kits refuse a plugin that awaits a write in onReady, as open() does o
   assert.deepEqual([finding?.rule, others], ['lifecycle', []])
   assert.match(finding!.message, message)
 })
+
+test('a slice stays in its base version, beside older members, until a command needs a higher one', async (t) => {
+  const inVersion = (versions: { version: number; baseVersion?: number }) =>
+    definePlugin({
+      name: 'growing',
+      version: '1.0.0',
+      apiVersion: 1,
+      slice: { ...versions, settings: () => ({}), apply: (_, __: null, { version }) => version },
+      setup: (ctx) => ({ ask: (version?: number) => ctx.slice.propose(null, { version }) }),
+    })
+  assert.throws(() => inVersion({ version: 2, baseVersion: 3 }), /slice\.baseVersion/)
+  const [older, newer] = [inVersion({ version: 1 }), inVersion({ version: 2, baseVersion: 1 })]
+  const cluster = await testCluster({ config: configOf(true, newer) })
+  t.after(() => cluster.close())
+  const { db, name } = await cluster.leader()
+  const other = cluster.nodes.find((node) => node.name !== name)!.name
+  const runOnOther = async (plugin: Plugin): Promise<void> => {
+    await cluster.stop(other)
+    await (await cluster.start(other, {}, configOf(true, plugin))).db.ready()
+  }
+  const { ask } = db.plugin(newer)
+  assert.equal(await cluster.settle(ask()), 1)
+  await runOnOther(older)
+  await assert.rejects(cluster.settle(ask(2)), { code: 'SLICE_MISSING', message: /has version 1/ })
+  await assert.rejects(ask(3), { code: 'PLUGIN_INVALID', message: /version: found 3/ })
+  assert.equal(await cluster.settle(ask()), 1)
+  await runOnOther(newer)
+  assert.deepEqual([await cluster.settle(ask(2)), await cluster.settle(ask())], [2, 1])
+  assert.equal(await cluster.node(other).db.plugin(newer).ask(2), 2)
+})

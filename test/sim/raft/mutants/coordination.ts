@@ -45,9 +45,9 @@ export const coordinationMutants: readonly Mutant[] = [
     'lock-failover',
   ),
   mutant('L07', 'forgets a counter of a limit in half its time', [
-    'plugins/coordination/limit-slice.ts',
-    'ttlMs: waitMs - fractionMs',
-    'ttlMs: waitMs / 2',
+    'plugins/coordination/limits/slice.ts',
+    'ttlMs: keepMs - fractionMs',
+    'ttlMs: keepMs / 2',
   ]),
   mutant('L08', 'keeps deleted keys in a mirror', [
     'plugins/event-stream/mirror/content.ts',

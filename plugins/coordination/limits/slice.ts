@@ -2,28 +2,34 @@
  * The counters of rate limits, in the replicated state. One command reads a counter, decides, and writes it together with its
  * TTL, so no count is carried into the next window, and every counter has an end.
  */
-import type { Slice, SliceSpace } from '../../core/plugin.ts'
-import { ALGORITHMS, type Algorithm, type Counter } from './limit-algorithms.ts'
-import type { LimitAlgorithm, LimitResult } from './limit-types.ts'
+import type { Slice, SliceSpace } from '../../../core/plugin.ts'
+import { ALGORITHMS, type Algorithm } from './algorithms.ts'
+import { UNUSED, type Stored, counterName, prefixOf, readRecord, toRecord } from './records.ts'
+import type { LimitAlgorithm, LimitResult } from './types.ts'
 
 /** Lists, which take less space in the log and less time to decode than objects. */
 export type LimitCommand = Take | readonly [kind: 'reset', key: string]
-type Take = readonly [kind: LimitAlgorithm, key: string, limit: number, windowMs: number, cost: number]
+type Take = readonly [
+  kind: LimitAlgorithm,
+  key: string,
+  limit: number,
+  windowMs: number,
+  cost: number,
+  blockMs?: number,
+]
 
 /** A `reset` answers whether the key had a counter. */
 export type LimitAnswer = LimitResult | boolean | undefined
 
-/** A counter, after the TTL with which it was written: the TTL that is left shows how much time has passed. */
-type Stored = readonly [ttlMs: number, ...counter: Counter]
+/** The version of the slice that has blocks. A store is raised to it by its first call with `blockFor`. */
+export const BLOCKS_VERSION = 2
 
 /** A map, because each decoded kind is a new string: as the name of a property, it makes V8 discard the optimized code. */
 const BY_KIND: ReadonlyMap<string, Algorithm> = new Map(Object.entries(ALGORITHMS))
 
-/** The length prevents one key from being the prefix of another. */
-const prefixOf = (key: string): string => `${key.length}:${key}`
-
 export const slice: Slice<LimitCommand, LimitAnswer> = {
-  version: 1,
+  version: BLOCKS_VERSION,
+  baseVersion: 1,
   applyVersion: 6,
   // A slice with settings becomes active as soon as all members have it. Limits and guards then need only a quorum.
   settings: () => ({}),
@@ -41,32 +47,40 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
 function take(
   space: SliceSpace,
   algorithm: Algorithm,
-  { 0: kind, 1: key, 2: limit, 3: windowMs, 4: cost }: Take,
+  { 0: kind, 1: key, 2: limit, 3: windowMs, 4: cost, 5: blockMs = 0 }: Take,
   clusterTime: number,
 ): LimitResult {
   const rate = { limit, windowMs }
   // Each algorithm and window has its own counter: callers that disagree on them cannot reset each other's counts.
-  const name = `${prefixOf(key)}${kind[0]}${windowMs}`
+  const name = counterName(key, kind, windowMs)
   // Cluster time has fractions. Deadlines are set to whole milliseconds.
   const fractionMs = clusterTime % 1
   const stored = space.get<Stored>(name)
-  const leftMs = stored === undefined ? 0 : Math.round(space.ttlMs(name)! + fractionMs)
-  let counter =
-    stored === undefined || leftMs === 0 ? [] : algorithm.advance(stored.slice(1), stored[0] - leftMs, rate)
+  const ttlMs = stored === undefined ? 0 : Math.round(space.ttlMs(name)! + fractionMs)
+  const found = stored === undefined || ttlMs === 0 ? UNUSED : readRecord(stored, ttlMs)
+  let counter = found.leftMs === 0 ? [] : algorithm.advance(found.counter, found.elapsedMs, rate)
 
   // A read is answered like a call with the cost 1.
   const wanted = cost === 0 ? 1 : cost
-  const ok = cost < 0 || algorithm.used(counter) <= limit - wanted
+  const fits = cost < 0 || algorithm.used(counter) <= limit - wanted
+  const ok = cost < 0 || (fits && found.blockedMs === 0)
   const isChange = ok && (cost > 0 || (cost < 0 && counter.length > 0))
   if (isChange) counter = algorithm.add(counter, cost, rate)
   const waitMs = algorithm.waitMs(counter, ok ? 0 : limit - wanted, rate)
-  if (isChange && waitMs > 0) space.put(name, [waitMs, ...counter], { ttlMs: waitMs - fractionMs })
-  else if (isChange) space.delete(name)
+  const beginsBlock = !ok && blockMs > 0 && found.blockedMs === 0
+  const blockedMs = beginsBlock ? blockMs : found.blockedMs
+  if (isChange || beginsBlock) {
+    const countsMs = isChange ? waitMs : algorithm.waitMs(counter, 0, rate)
+    const keepMs = Math.max(countsMs, blockedMs)
+    if (keepMs > 0) space.put(name, toRecord(counter, countsMs, blockedMs), { ttlMs: keepMs - fractionMs })
+    else space.delete(name)
+  }
   const used = algorithm.used(counter)
+  const counterResetMs = isChange ? waitMs : Math.min(waitMs, found.leftMs)
   return {
     ok,
-    remaining: Math.max(0, limit - used),
-    resetMs: isChange ? waitMs : Math.min(waitMs, leftMs),
+    remaining: blockedMs > 0 ? 0 : Math.max(0, limit - used),
+    resetMs: fits && !ok ? blockedMs : Math.max(counterResetMs, blockedMs),
     used,
   }
 }

@@ -1,8 +1,8 @@
 /** The operations of rate limits. They check their input, and propose one command of the slice. */
-import { type Access, invalidArgument, operation, type OperationCall } from '../../core/plugin.ts'
-import { checkName } from './input.ts'
-import type { LimitAnswer, LimitCommand } from './limit-slice.ts'
-import type { LimitResult } from './limit-types.ts'
+import { type Access, invalidArgument, operation, type OperationCall } from '../../../core/plugin.ts'
+import { checkName } from '../input.ts'
+import { BLOCKS_VERSION, type LimitAnswer, type LimitCommand } from './slice.ts'
+import type { LimitResult } from './types.ts'
 
 type Call = OperationCall<unknown, LimitCommand, LimitAnswer>
 
@@ -32,6 +32,12 @@ export const limitOperations = {
         default: 1,
         description: 'units to take; 0 only reads, below 0 gives units back',
       },
+      blockFor: {
+        type: 'duration',
+        minimum: 0,
+        optional: true,
+        description: 'if this call is refused, refuse the key for this long',
+      },
     },
     access,
     effect: 'write',
@@ -59,13 +65,17 @@ export const limitOperations = {
       tag,
       examples: [{ summary: 'Five logins a minute', body: { key: 'login/ada', limit: 5, window: 60 } }],
     },
-    run: (call: Call, { key: name, limit, window, algorithm, cost }) => {
+    run: (call: Call, { key: name, limit, window, algorithm, cost, blockFor = 0 }) => {
       checkName('limits.take: key', name)
       if (window < 0.001)
         throw invalidArgument('window', window, 'seconds, from 0.001', { prefix: 'limits.take' })
       if (cost > limit)
         throw invalidArgument('cost', cost, `at most the limit, ${limit}`, { prefix: 'limits.take' })
       const command = [algorithm, name, limit, Math.round(window * 1000), cost] as const
+      if (blockFor > 0 && cost > 0)
+        return call.propose<LimitResult>([...command, Math.max(1, Math.round(blockFor * 1000))], {
+          version: BLOCKS_VERSION,
+        })
       return call.propose<LimitResult>(command, cost > 0 ? undefined : ADDS_NOTHING)
     },
   }),

@@ -1,5 +1,5 @@
 /** The types of rate limits, and the methods that they add to the store. */
-import type { WriteOptions } from '../../core/plugin.ts'
+import type { WriteOptions } from '../../../core/plugin.ts'
 
 /**
  * `fixed-window`: the window begins with its first call. `sliding-window`: no period of the window's length has more than the
@@ -20,13 +20,18 @@ export interface LimitOptions extends WriteOptions {
    * would pass. A negative cost gives units back.
    */
   readonly cost?: number | undefined
+  /**
+   * Seconds, up to 100 years; default 0, for no block. If this call is refused, its counter refuses all calls for that long, also
+   * beyond the end of the window. Calls during a block do not extend it, and a read (`cost: 0`) begins none. `resetLimit` ends it.
+   */
+  readonly blockFor?: number | undefined
 }
 
 /** The decision of a rate limit. */
 export interface LimitResult {
   /** Whether the call is within the limit. If not, nothing was counted. */
   readonly ok: boolean
-  /** Units that are left after this call. */
+  /** Units that are left after this call; 0 during a block. */
   readonly remaining: number
   /** Milliseconds, never negative. If `ok`: until the whole limit is available again. Otherwise: until this cost would pass. */
   readonly resetMs: number
@@ -42,6 +47,7 @@ export interface LimitMethods {
    *
    * @param key 1 to 512 bytes of UTF-8.
    * @throws `INVALID_ARGUMENT` - the key or an option is invalid. `MEMORY_FULL` - the counters have reached the memory quota.
+   *   `SLICE_MISSING`, `NOT_READY` - at the store's first call with `blockFor`, a member is too old for it, or does not answer.
    */
   limit(key: string, options: LimitOptions): Promise<LimitResult>
   /** Forgets all counters of a key. Resolves with whether it had one. */

@@ -1,6 +1,6 @@
 /** `db.limit` and `db.resetLimit`: the operations of rate limits, with the key as their first argument. */
-import { invalidArgument, type MethodContext, type WriteOptions } from '../../core/plugin.ts'
-import type { LimitOptions, LimitResult } from './limit-types.ts'
+import { invalidArgument, type MethodContext, type WriteOptions } from '../../../core/plugin.ts'
+import type { LimitOptions, LimitResult } from './types.ts'
 
 export function limit({ store }: MethodContext, key: string, options: LimitOptions): Promise<LimitResult> {
   if (typeof options !== 'object' || options === null)
