@@ -23,7 +23,8 @@ export type ExpressSessionStore<Base> = Base & Required<Pick<Base, keyof Base & 
 
 /**
  * A store for express-session: `session({ store: sessionStore(session, db), … })`. Sessions are stored in their JSON form,
- * and expire with their cookies. Errors of the store reach the callbacks, and so the application's error handler.
+ * and expire with their cookies. A save of a session that has left the store since it was loaded does nothing. Errors of
+ * the store reach the callbacks, and so the application's error handler.
  *
  * @param library the module `express-session`, whose class `Store` every store has to extend.
  * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
@@ -53,11 +54,13 @@ export function sessionStore<Base extends BaseStore>(
     override createSession(request: never, data: never): object {
       const session: SessionLike = super.createSession(request, data)
       loadedMaxAges.set(session, session.cookie?.originalMaxAge ?? null)
+      const storedId = sessions.storedIdOf(data)
+      if (storedId !== undefined) sessions.markStored(storedId, session)
       return session
     }
 
     get(id: string, callback: Callback<SessionLike | undefined>): void {
-      settle(sessions.live.get(id), callback)
+      settle(sessions.get(id), callback)
     }
 
     set(id: string, session: SessionLike, callback?: Callback): void {
@@ -71,7 +74,10 @@ export function sessionStore<Base extends BaseStore>(
     all(callback: Callback<Record<string, SessionLike>>): void {
       const collect = async (): Promise<Record<string, SessionLike>> => {
         const all = Object.create(null) as Record<string, SessionLike>
-        for await (const [id, session] of sessions.live.entries()) all[id] = session
+        for await (const [id, session] of sessions.live.entries()) {
+          sessions.markStored(id, session)
+          all[id] = session
+        }
         return all
       }
       settle(collect(), callback)

@@ -1,7 +1,14 @@
 /** `concord-kv/adapters/fastify-session`: a store for @fastify/session. */
 import '../../core/base/supported-node.cts'
 import type { StoreSource } from './arguments.ts'
-import { type Callback, type SessionStoreOptions, Sessions, settle } from './sessions.ts'
+import {
+  type Callback,
+  type SessionLike,
+  type SessionStoreOptions,
+  Sessions,
+  isOfRequest,
+  settle,
+} from './sessions.ts'
 
 export type { SessionStoreOptions }
 
@@ -9,10 +16,35 @@ export type { SessionStoreOptions }
 export interface FastifySessionStore {
   /** Passes the JSON form of the session; `undefined` if it is absent or has expired. */
   get<Session>(id: string, callback: Callback<Session>): void
-  /** Stores the JSON form of the session until its cookie ends. */
+  /** Stores the JSON form of the session until its cookie ends. Does nothing if the session has left the store. */
   set(id: string, session: object, callback: Callback): void
   /** Deletes the session. */
   destroy(id: string, callback: Callback): void
+}
+
+/**
+ * The library builds its session objects without the store, and builds new ones in `reload()`, also if the session is gone.
+ * Only the options of the cookie pass from the loaded data to all of them, so these carry the id that was in the store.
+ * `regenerate()` passes them on too, but to a session with another id.
+ */
+const STORED_ID = Symbol('storedId')
+
+type CookieOptions = { [STORED_ID]?: string }
+
+/** The library merges the result of `cookie.toJSON()` into the options. The mark is invisible to other readers of `data`. */
+function markCookie(id: string, data: SessionLike | undefined): SessionLike | undefined {
+  const cookie = data?.cookie
+  if (typeof cookie === 'object' && cookie !== null) {
+    Object.defineProperty(cookie, 'toJSON', { value: (): CookieOptions => ({ ...cookie, [STORED_ID]: id }) })
+  }
+  return data
+}
+
+/** Undefined for plain data. The library has no public way to read the options. */
+function cookieOptionsOf(session: SessionLike): CookieOptions | undefined {
+  if (!isOfRequest(session)) return undefined
+  const key = Object.getOwnPropertySymbols(session).find(({ description }) => description === 'cookieOpts')
+  return key === undefined ? undefined : (Reflect.get(session, key) as CookieOptions | undefined)
 }
 
 /**
@@ -23,10 +55,35 @@ export interface FastifySessionStore {
  */
 export function sessionStore(db: StoreSource, options: SessionStoreOptions = {}): FastifySessionStore {
   const sessions = new Sessions(db, options)
+  /** Set during the callback of `destroy`, where `regenerate()` saves its new session: a generator may repeat the id. */
+  let replacedId: string | undefined
+
+  async function set(id: string, session: SessionLike): Promise<undefined> {
+    const cookieOptions = cookieOptionsOf(session)
+    if (cookieOptions?.[STORED_ID] === id && id !== replacedId) sessions.markStored(id, session)
+    await sessions.set(id, session)
+    if (cookieOptions !== undefined && sessions.storedIdOf(session) === id) cookieOptions[STORED_ID] = id
+  }
+
+  const replacing =
+    (id: string, callback: Callback): Callback =>
+    (...outcome) => {
+      replacedId = id
+      try {
+        return callback(...outcome)
+      } finally {
+        replacedId = undefined
+      }
+    }
+
   return {
     get: <Session>(id: string, callback: Callback<Session>) =>
-      settle(sessions.live.get(id) as Promise<Session>, callback),
-    set: (id, session, callback) => settle(sessions.set(id, session), callback),
-    destroy: (id, callback) => settle(sessions.destroy(id), callback),
+      settle(
+        sessions.get(id).then((data) => markCookie(id, data) as Session),
+        callback,
+      ),
+    set: (id, session, callback) => settle(set(id, session), callback),
+    destroy: (id, callback: Callback | undefined) =>
+      settle(sessions.destroy(id), callback && replacing(id, callback)),
   }
 }

@@ -12,8 +12,9 @@ export interface SessionStoreOptions {
   /** Seconds that a session lives after its last use, if its cookie has no end. More than 0; default 86400. */
   readonly ttl?: number | undefined
   /**
-   * For this many seconds after a session was destroyed, a request that is still running cannot save it again. Default 300.
-   * Pass 0 if your generator of ids can return the id of a destroyed session.
+   * For this many seconds after a session was destroyed, no request can create a session with its id. Default 300. Pass 0 if
+   * your generator of ids can return the id of a destroyed session. A session that was loaded or saved before is never
+   * created again, whatever this option says.
    */
   readonly tombstoneTtl?: number | undefined
 }
@@ -49,12 +50,17 @@ export function settle<T>(work: Promise<T>, callback: Callback<T> | undefined): 
 
 const warn = (error: unknown): void => process.emitWarning(error instanceof Error ? error : String(error))
 
+/** Whether `session` belongs to a request. The application may also pass plain data to a store. */
+export const isOfRequest = (session: SessionLike): boolean => typeof session.save === 'function'
+
 export class Sessions {
   readonly live: Collection<SessionLike>
   readonly #tombstones: Collection<true>
   readonly #db: StoreSource
   readonly #defaultTtl: number
   readonly #tombstoneTtl: number
+  /** The id under which an object was loaded or saved. */
+  readonly #storedIds = new WeakMap<object, string>()
 
   /** @param otherOptions the options that the adapter handles itself. */
   constructor(db: StoreSource, options: SessionStoreOptions, otherOptions: readonly string[] = []) {
@@ -68,12 +74,39 @@ export class Sessions {
     this.#tombstoneTtl = checkSeconds('tombstoneTtl', tombstoneTtl, { allowZero: true })
   }
 
-  /** The session of a request is not saved over a tombstone; plain data, which the application passes itself, is. */
+  async get(id: string): Promise<SessionLike | undefined> {
+    const data = await this.live.get(id)
+    if (data !== undefined) this.markStored(id, data)
+    return data
+  }
+
+  /** From now on, a save of `session` under `id` only updates. */
+  markStored(id: string, session: SessionLike): void {
+    if (typeof session === 'object' && session !== null) this.#storedIds.set(session, id)
+  }
+
+  /** The id under which `session` was loaded or saved; undefined for a new one. */
+  storedIdOf(session: SessionLike): string | undefined {
+    return this.#storedIds.get(session)
+  }
+
+  /**
+   * A session that has been in the store is saved only while it is still there: a logout, an expiry or `clear()` is final.
+   * A new session of a request is not saved over a tombstone; new plain data is. A save that is skipped is no error.
+   */
   async set(id: string, session: SessionLike): Promise<undefined> {
     const write = this.#write(id, toJson(session), this.#ttlOf(session))
-    const isOfRequest = typeof session.save === 'function'
-    const compare = isOfRequest ? [{ key: this.#tombstones.keyOf(id), revision: 0 }] : []
-    await (await this.#db).txn({ compare, success: [write] })
+    const wasStored = this.storedIdOf(session) === id
+    const db = await this.#db
+    if (wasStored) {
+      // A compare can only ask for absence, so the write is the other branch.
+      await db.txn({ compare: [{ key: write.key, revision: 0 }], success: [], failure: [write] })
+    } else if (isOfRequest(session)) {
+      await db.txn({ compare: [{ key: this.#tombstones.keyOf(id), revision: 0 }], success: [write] })
+      if (write.op === 'put') this.markStored(id, session)
+    } else {
+      await db.txn({ success: [write] })
+    }
   }
 
   /**

@@ -25,6 +25,8 @@ interface Data {
   cookie: { maxAge?: number | undefined }
   destroy(callback: () => void): unknown
   regenerate(callback: () => void): unknown
+  reload(callback: () => void): unknown
+  save(callback: (error?: unknown) => void): unknown
 }
 
 type Send = (action: string, cookie: string) => Promise<{ body: string; cookie: string | undefined }>
@@ -33,8 +35,12 @@ type Send = (action: string, cookie: string) => Promise<{ body: string; cookie: 
 class Actions {
   readonly entered = Promise.withResolvers<void>()
   readonly released = Promise.withResolvers<void>()
+  /** The request of the last action with `keep`, which outlives its response as that of a WebSocket does. */
+  kept: { readonly session: Data } | undefined
 
-  async run(action: string, data: Data): Promise<string> {
+  async run(action: string, request: { readonly session: Data }): Promise<string> {
+    const data = request.session
+    if (action.startsWith('keep')) this.kept = request
     if (action.startsWith('slow')) {
       this.entered.resolve()
       await this.released.promise
@@ -42,7 +48,8 @@ class Actions {
     if (action.endsWith('count')) data.count = (data.count ?? 0) + 1
     if (action.startsWith('remember')) data.cookie.maxAge = 1000 * HOUR_MS
     if (action === 'logout') await new Promise<void>((resolve) => void data.destroy(resolve))
-    if (action === 'regenerate') await new Promise<void>((resolve) => void data.regenerate(resolve))
+    if (action.includes('regenerate')) await new Promise<void>((resolve) => void data.regenerate(resolve))
+    if (action.endsWith('regenerate-count')) request.session.count = 1
     return String(data.count ?? 0)
   }
 }
@@ -63,15 +70,18 @@ interface Setup {
   readonly options?: SessionStoreOptions & { readonly touch?: boolean }
   readonly cookie?: { readonly maxAge?: number }
   readonly actions?: Actions
+  /** The id of every session, in place of random ones. */
+  readonly id?: string
 }
 
 async function expressApp(t: TestContext, setup: Setup): Promise<Send> {
   const { db, options, cookie = { maxAge: HOUR_MS }, actions = new Actions() } = setup
   const store: session.Store = db ? expressStore(session, db, options) : new session.MemoryStore()
   const app = express()
-  app.use(session({ store, secret, cookie, resave: false, saveUninitialized: false }))
+  const ids = setup.id === undefined ? {} : { genid: () => setup.id! }
+  app.use(session({ store, secret, cookie, resave: false, saveUninitialized: false, ...ids }))
   app.get('/:action', (request, response, next) => {
-    actions.run(request.params.action, request.session).then((body) => response.send(body), next)
+    actions.run(request.params.action, request).then((body) => response.send(body), next)
   })
   app.use((error: { code: string }, _: unknown, response: express.Response, _next: unknown) => {
     response.status(500).send(error.code)
@@ -94,10 +104,11 @@ async function fastifyApp(t: TestContext, setup: Setup): Promise<Send> {
     secret,
     cookie: { ...cookie, secure: false },
     saveUninitialized: false,
+    ...(setup.id !== undefined && { idGenerator: () => setup.id! }),
   })
   app.setErrorHandler((error: { code: string }) => error.code)
   app.get<{ Params: { action: string } }>('/:action', (request) =>
-    actions.run(request.params.action, request.session),
+    actions.run(request.params.action, request),
   )
   return async (action, sent) => {
     const response = await app.inject({ url: `/${action}`, headers: { cookie: sent } })
@@ -172,6 +183,55 @@ for (const [name, start] of Object.entries({
       })
     }
 
+    test('a late save updates a session, but never creates it again', async (t) => {
+      const clock = stopSystemClock(t)
+      const [db, actions] = [await memoryNode(t), new Actions()]
+      const send = await start(t, { db, actions, options: { tombstoneTtl: 0 } })
+      const reload = () => new Promise<void>((resolve) => void actions.kept!.session.reload(resolve))
+      const save = (count: number) => {
+        const data = Object.assign(actions.kept!.session, { count })
+        data.cookie.maxAge = HOUR_MS
+        return promisify(data.save.bind(data))()
+      }
+      const origins = {
+        loaded: ['count', 'keep'],
+        created: ['keep-count'],
+        regenerated: ['count', 'keep-regenerate-count'],
+      }
+      for (const [origin, steps] of Object.entries(origins)) {
+        for (const end of ['logout', 'regenerate', 'expiry', 'clear']) {
+          for (const reloads of ['never', 'before the end', 'after the end']) {
+            const what = `${origin}, ended by ${end}, reloaded ${reloads}`
+            const visit = browser(send)
+            for (const step of steps) await visit(step)
+            if (reloads === 'before the end') await reload()
+            await save(7)
+            assert.equal(await visit('read'), '7', what)
+            if (end === 'expiry') await clock.advance(2 * HOUR_MS)
+            else if (end === 'clear') await promisify(expressStore(session, db).clear)()
+            else await visit(end)
+            const keys = await keysOf(db)
+            if (reloads === 'after the end') await reload()
+            await save(8)
+            assert.deepEqual(await keysOf(db), keys, what)
+          }
+        }
+      }
+    })
+
+    test('with tombstoneTtl: 0 a new session may have the id of a destroyed one', async (t) => {
+      const db = await memoryNode(t)
+      const visit = browser(await start(t, { db, id: 'same', options: { tombstoneTtl: 0 } }))
+      for (const end of ['logout', 'regenerate']) {
+        await visit('count')
+        await visit(end)
+        await visit('count')
+        assert.equal(await visit('read'), '1', end)
+      }
+      await visit('regenerate')
+      assert.equal((await keysOf(db)).length, 1)
+    })
+
     test('a failure of the store is an error, not a new session', async (t) => {
       const db = await memoryNode(t)
       const visit = browser(await start(t, { db }))
@@ -181,6 +241,23 @@ for (const [name, start] of Object.entries({
     })
   })
 }
+
+test('data that the application has read is not created again, except under another id', async (t) => {
+  const db = await memoryNode(t)
+  for (const store of [expressStore(session, db), sessionStore(db)]) {
+    const call = (method: string, ...args: unknown[]): Promise<unknown> =>
+      promisify(Reflect.get(store, method) as () => void).apply(store, args as [])
+    const data = { user: 'ada', cookie: { originalMaxAge: null } }
+    await call('set', 'a', data)
+    const loaded = await call('get', 'a')
+    assert.deepEqual(loaded, data)
+    await call('destroy', 'a')
+    await call('set', 'a', loaded)
+    await call('set', 'b', loaded)
+    assert.deepEqual([await call('get', 'a'), await call('get', 'b')], [undefined, data])
+    await call('destroy', 'b')
+  }
+})
 
 describe('the store of express-session', () => {
   test('a late touch keeps the data and the lifetime that a parallel request saved', async (t) => {
