@@ -26,13 +26,19 @@ interface Resolution<T> {
   readonly value: T
   readonly reason: string
   readonly variant?: string
+  readonly flagMetadata?: FlagMetadata
 }
 
-/** A flag in the format of the SDK's in-memory provider. */
+type FlagMetadata = Record<string, boolean | string | number>
+type FlagType = 'boolean' | 'string' | 'number' | 'object'
+
+/** A flag in the format of the SDK's in-memory provider, and of the test flags of OpenFeature's specification. */
 interface VariantFlag {
   readonly variants: Readonly<Record<string, unknown>>
-  readonly defaultVariant: string
+  /** Without one, the default in the caller's code applies. */
+  readonly defaultVariant?: string | null
   readonly disabled?: unknown
+  readonly flagMetadata?: unknown
 }
 
 const MAX_TIMEOUT_MS = 2 ** 31 - 1
@@ -233,7 +239,7 @@ class ConcordProvider {
     })
   }
 
-  #resolve<T>(flag: string, fallback: T, type: 'boolean' | 'string' | 'number' | 'object'): Resolution<T> {
+  #resolve<T>(flag: string, fallback: T, type: FlagType): Resolution<T> {
     if (this.#flags === undefined)
       throw evaluationError('PROVIDER_NOT_READY', withReason('the flags are not loaded', this.#failure))
     const fail = (code: string, text: string): Error =>
@@ -241,15 +247,18 @@ class ConcordProvider {
     let value = this.#flags.get(flag)
     if (value === undefined) throw fail('FLAG_NOT_FOUND', `no such key below ${JSON.stringify(this.#prefix)}`)
     let variant: string | undefined
-    if (hasVariants(value)) {
-      if (value.disabled === true) return { value: fallback, reason: 'DISABLED' }
-      variant = value.defaultVariant
+    let details: Pick<Resolution<T>, 'flagMetadata'> | undefined
+    if (hasVariants(value, type)) {
+      details = { flagMetadata: metadataOf(value) }
+      if (value.disabled === true) return { value: fallback, reason: 'DISABLED', ...details }
+      variant = value.defaultVariant ?? undefined
+      if (variant === undefined) return { value: fallback, reason: 'DEFAULT', ...details }
       value = Object.hasOwn(value.variants, variant) ? value.variants[variant] : undefined
       if (value === undefined) throw fail('GENERAL', `it has no variant ${JSON.stringify(variant)}`)
     }
     if (typeof value !== type) throw fail('TYPE_MISMATCH', `found ${typeof value}, expected ${type}`)
     const reason = this.#flags.isStale ? 'STALE' : 'STATIC'
-    return { value: value as T, reason, ...(variant !== undefined && { variant }) }
+    return { value: value as T, reason, ...(variant !== undefined && { variant }), ...details }
   }
 }
 
@@ -264,14 +273,26 @@ const messageOf = (error: unknown): string =>
 const withReason = (text: string, error: unknown): string =>
   error === undefined ? text : `${text}: ${messageOf(error)}`
 
-function hasVariants(value: unknown): value is VariantFlag {
+function hasVariants(value: unknown, type: FlagType): value is VariantFlag {
   const { variants, defaultVariant } = (value ?? {}) as Partial<VariantFlag>
-  return typeof defaultVariant === 'string' && typeof variants === 'object' && variants !== null
+  if (typeof variants !== 'object' || variants === null) return false
+  // An object with only `variants` may be the value of an object flag, but not that of any other type.
+  if (defaultVariant === undefined) return type !== 'object'
+  return defaultVariant === null || typeof defaultVariant === 'string'
+}
+
+/** The specification allows only booleans, strings and numbers, and hooks pass them on to telemetry unchecked. */
+function metadataOf({ flagMetadata }: VariantFlag): FlagMetadata {
+  if (typeof flagMetadata !== 'object' || flagMetadata === null || Array.isArray(flagMetadata)) return {}
+  const isAllowed = ([, value]: [string, unknown]): boolean =>
+    ['boolean', 'string', 'number'].includes(typeof value)
+  return Object.fromEntries(Object.entries(flagMetadata).filter(isAllowed))
 }
 
 /**
  * A provider for @openfeature/server-sdk: `await OpenFeature.setProviderAndWait(flagProvider(db))`. Needs the plugin
- * `event-stream`. The flag `dark` is the key `flags/dark`, which holds its value or `{ variants, defaultVariant, disabled }`.
+ * `event-stream`. The flag `dark` is the key `flags/dark`, which holds its value or
+ * `{ variants, defaultVariant, disabled, flagMetadata }`. `defaultVariant: null` gives the caller's default, with the reason `DEFAULT`.
  * Evaluations read this process's memory and ignore the evaluation context; objects are frozen. After any error of the store,
  * such as a refused token, the provider keeps its last flags with the reason `STALE`, and tries again until it is closed.
  *

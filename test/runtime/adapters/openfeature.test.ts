@@ -63,6 +63,49 @@ for (const seed of seeds(20)) {
   })
 }
 
+test("a flag without a default variant gives the caller's default", async (t) => {
+  stopSystemClock(t)
+  const db = await memoryNode(t, config)
+  const variants = { on: true, off: false }
+  await db.put('flags/null', { variants, defaultVariant: null })
+  await db.put('flags/omitted', { variants })
+  const client = await clientOf(t, flagProvider(db))
+  const defaults = [false, 'default', -1, { isDefault: true }].map((value) => ({
+    value,
+    variant: undefined,
+    reason: 'DEFAULT',
+    errorCode: undefined,
+  }))
+  assert.deepEqual(await evaluateAll(client, 'null'), defaults)
+  const asObject = { ...defaults[3], value: { variants }, reason: 'STATIC' }
+  assert.deepEqual(await evaluateAll(client, 'omitted'), [...defaults.slice(0, 3), asObject])
+})
+
+test('an evaluation has the booleans, strings and numbers of flagMetadata', async (t) => {
+  stopSystemClock(t)
+  const db = await memoryNode(t, config)
+  const allowed = { owner: 'web', version: 2, isTrial: false }
+  const flag = {
+    variants: { on: true },
+    defaultVariant: 'on',
+    flagMetadata: { ...allowed, nested: {}, none: null },
+  }
+  const cases = [
+    [flag, 'STATIC', allowed],
+    [{ ...flag, disabled: true }, 'DISABLED', allowed],
+    [{ ...flag, defaultVariant: null }, 'DEFAULT', allowed],
+    [{ ...flag, flagMetadata: null }, 'STATIC', {}],
+    [{ ...flag, flagMetadata: 'text' }, 'STATIC', {}],
+    [true, 'STATIC', {}],
+  ] as const
+  await db.putMany(cases.map(([value], at) => ({ key: `flags/${at}`, value })))
+  const client = await clientOf(t, flagProvider(db))
+  for (const [at, [, ...expected]] of cases.entries()) {
+    const { reason, flagMetadata } = await client.getBooleanDetails(String(at), false)
+    assert.deepEqual([reason, flagMetadata], expected, `case ${at}`)
+  }
+})
+
 test('the change event names the flags of a transaction when they are readable', async (t) => {
   stopSystemClock(t)
   const db = await memoryNode(t, config)
