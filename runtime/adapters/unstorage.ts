@@ -1,5 +1,9 @@
 /** `concord-kv/adapters/unstorage`: a driver for unstorage, and so for Nitro and Nuxt. */
 import '../../core/base/supported-node.cts'
+import type { Store } from '../../core/api/store.ts'
+import { invalidArgument } from '../../core/base/arguments.ts'
+import { ConcordError } from '../../core/errors.ts'
+import { type Config, connect, open } from '../index.ts'
 import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
 import { Collection, mapInWindows } from './collection.ts'
 
@@ -9,6 +13,28 @@ export interface StorageDriverOptions {
   readonly prefix?: string | undefined
   /** Seconds that an item lives if the call has no `ttl`. Default 0: it does not expire. */
   readonly ttl?: number | undefined
+}
+
+/** Options of the default export. All of them are JSON. Exactly one of `connect` and `open` is required. */
+export interface MountOptions extends StorageDriverOptions {
+  /** The target of `connect()`: a data directory, a URL, or a list of them. The client is lazy, so it may start before its node. */
+  readonly connect?: string | readonly string[] | undefined
+  /** The config of `open()`, or `true` for the config file and `CONCORD_*` of the running process. */
+  readonly open?: Config | true | undefined
+  /** The name of the environment variable that holds the token. Nitro would copy a token itself into the build's output. */
+  readonly tokenEnv?: string | undefined
+  /** With `connect` to `https:`, PEM text: the certificates to trust. */
+  readonly ca?: string | undefined
+  /** The deadline of each call in ms. Default: that of the store. */
+  readonly timeoutMs?: number | undefined
+  /** Ignored. Nitro passes the whole entry of its config, with the name of this module. */
+  readonly driver?: string | undefined
+}
+
+/** A driver of unstorage that has a store of its own. */
+export interface MountedDriver extends StorageDriver {
+  /** Closes the store, and deletes nothing. Later calls reject with `STOPPED`. */
+  dispose(): Promise<void>
 }
 
 /** Options of a write of unstorage. `ttl` is in seconds; with 0 the item does not expire. */
@@ -53,6 +79,97 @@ export interface StorageDriver {
 export function storageDriver(db: StoreSource, options: StorageDriverOptions = {}): StorageDriver {
   checkStore(db)
   checkOptions(options, ['prefix', 'ttl'])
+  return driverOn(db, options)
+}
+
+/**
+ * The driver for a config of Nitro or Nuxt: `{ driver: 'concord-kv/adapters/unstorage', connect: '/var/lib/my-app' }`.
+ * Its first call opens the store, because a build also creates the driver. If that fails, the call rejects with the error of
+ * `open()` or `connect()`, and the next call tries again.
+ *
+ * @throws `INVALID_OPTION` - names the option.
+ */
+export default function mountedDriver(options: MountOptions): MountedDriver {
+  checkMount(options)
+  let opening: Promise<OwnStore> | undefined
+  let isDisposed = false
+  async function store(): Promise<Store> {
+    if (isDisposed)
+      throw new ConcordError('STOPPED', 'the storage was disposed of', { outcome: 'not-applied' })
+    opening ??= openStore(options).catch((error: unknown) => {
+      opening = undefined
+      throw error
+    })
+    return (await opening).view
+  }
+  // oxlint-disable-next-line unicorn/no-thenable -- unlike a promise, it starts when it is awaited, and can fail and recover
+  const onDemand: PromiseLike<Store> = { then: (resolve, reject) => store().then(resolve, reject) }
+  return {
+    ...driverOn(onDemand, options),
+    async dispose() {
+      isDisposed = true
+      // The call that began to open the store reports a failure.
+      await (await opening?.catch(() => undefined))?.close()
+    },
+  }
+}
+
+interface OwnStore {
+  /** The store with the token and the deadline of the options. */
+  readonly view: Store
+  close(): Promise<void>
+}
+
+function checkMount(options: MountOptions): void {
+  checkOptions(options, ['prefix', 'ttl', 'connect', 'open', 'tokenEnv', 'ca', 'driver'], {
+    timeoutMs: { minimum: 1, maximum: 2 ** 31 - 1 },
+  })
+  const { connect: target, open: config, tokenEnv, ca } = options
+  const invalid = (option: string, found: unknown, expected: string): Error =>
+    invalidArgument(option, found, expected, { code: 'INVALID_OPTION' })
+  if ((target === undefined) === (config === undefined)) {
+    const found = target === undefined ? 'neither' : 'both'
+    const hint = 'For a store that is open already, use storageDriver(db)'
+    throw new ConcordError('INVALID_OPTION', `connect, open: found ${found}, expected one of them. ${hint}`)
+  }
+  if (target !== undefined && ![target].flat().every((one) => typeof one === 'string'))
+    throw invalid('connect', target, 'a data directory, a URL, or a list of them')
+  if (config !== undefined && config !== true && (typeof config !== 'object' || config === null))
+    throw invalid('open', config, 'a config, or true')
+  if (tokenEnv !== undefined && (typeof tokenEnv !== 'string' || tokenEnv === ''))
+    throw invalid('tokenEnv', tokenEnv, 'the name of an environment variable')
+  if (ca !== undefined && target === undefined)
+    throw new ConcordError('INVALID_OPTION', 'ca: found it beside open, expected it only with connect')
+}
+
+async function openStore({
+  connect: target,
+  open: config,
+  tokenEnv,
+  ca,
+  timeoutMs,
+}: MountOptions): Promise<OwnStore> {
+  const token = tokenEnv === undefined ? undefined : process.env[tokenEnv]
+  if (tokenEnv !== undefined && !token) {
+    // The name is left out: it may be a token that was put there by mistake.
+    throw new ConcordError(
+      'INVALID_OPTION',
+      'tokenEnv: the environment variable is not set, expected a token in it',
+    )
+  }
+  const db =
+    target === undefined
+      ? await open(config === true ? undefined : config)
+      : await connect(target, { token, ca, timeoutMs, lazy: true })
+  try {
+    return { view: db.with({ token, timeoutMs }), close: () => db.close() }
+  } catch (error) {
+    await db.close()
+    throw error
+  }
+}
+
+function driverOn(db: StoreSource, options: StorageDriverOptions): StorageDriver {
   const items = new Collection(db, checkPrefix(options.prefix ?? 'unstorage/'))
   const defaultTtl = checkSeconds('ttl', options.ttl ?? 0, { allowZero: true })
   const get = async (key: string): Promise<StorageValue> => (await items.get(key)) ?? null

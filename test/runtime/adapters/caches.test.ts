@@ -1,16 +1,17 @@
 /** The adapters for keyv and unstorage, through these libraries. */
 import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, test } from 'node:test'
+import { type TestContext, describe, test } from 'node:test'
 import { Keyv, type KeyvStorageAdapter } from 'keyv'
 import { Keyv as Keyv5, type KeyvStoreAdapter } from 'keyv-5'
 import { type Driver, type Storage, createStorage } from 'unstorage'
 import { keyv5Store, keyvStore } from '../../../runtime/adapters/keyv.ts'
-import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
+import mountedDriver, { type MountOptions, storageDriver } from '../../../runtime/adapters/unstorage.ts'
 import { type Store, open } from '../../../runtime/index.ts'
 import { Stream } from '../../../runtime/testing/prng.ts'
 import { stopSystemClock } from '../../support/clock.ts'
-import { atEnd, memoryNode, temporary } from '../../support/node.ts'
+import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { seeds } from '../../support/seeds.ts'
 import { AWKWARD_NAMES, keysOf } from './support.ts'
 
@@ -157,5 +158,62 @@ describe('unstorage', () => {
     assert.equal(Math.round((await storage.getMeta('own')).ttl!), 500)
     await storage.dispose()
     assert.deepEqual(await keysOf(db), ['unstorage/endless', 'unstorage/own'])
+  })
+})
+
+describe('the default export for unstorage', () => {
+  /** Like Nitro, which passes the JSON form of the whole entry of its config. */
+  function mount(t: TestContext, options: MountOptions): Storage {
+    const entry = JSON.stringify({ driver: 'concord-kv/adapters/unstorage', timeoutMs: 60_000, ...options })
+    const storage = createStorage().mount(
+      'm',
+      mountedDriver(JSON.parse(entry) as MountOptions) satisfies Driver,
+    )
+    atEnd(t, () => storage.dispose())
+    return storage
+  }
+
+  test('opens its node at the first call, tries again after a failure, and closes it on dispose', async (t) => {
+    const dir = join(await temporary(t), 'data')
+    const options = { open: { storage: { dir }, log: { level: 'silent' } } } as const
+    const [first, second] = [mount(t, options), mount(t, options)]
+    await mount(t, options).dispose()
+    assert.equal(existsSync(dir), false)
+    await Promise.all([first.setItem('m:a', 1), first.setItem('m:b', 2)])
+    await assert.rejects(second.getItem('m:a'), { code: 'DIRECTORY_LOCKED' })
+    await first.dispose()
+    await assert.rejects(first.getItem('m:a'), { code: 'STOPPED' })
+    assert.deepEqual(await second.getKeys(), ['m:a', 'm:b'])
+  })
+
+  test('connects before its node has started, with a narrow token from the environment', async (t) => {
+    const dir = await temporary(t)
+    const config = { plugins: { auth: { embedded: 'trusted' } } } as const
+    const storage = mount(t, { connect: join(dir, 'data'), tokenEnv: 'TOKEN_OF_MOUNT', prefix: 'nuxt/' })
+    await assert.rejects(storage.getItem('m:a'), /tokenEnv: the environment variable is not set/)
+    const earlier = await fileNode(t, dir, config)
+    const grants = [{ prefix: 'nuxt/', permissions: ['read', 'write', 'delete'] as const }]
+    process.env['TOKEN_OF_MOUNT'] = (await earlier.plugin('auth').createToken({ name: 'app', grants })).token
+    atEnd(t, async () => delete process.env['TOKEN_OF_MOUNT'])
+    await earlier.close()
+    const [node] = await Promise.all([fileNode(t, dir, config), storage.setItem('m:a', 1)])
+    await storage.dispose()
+    assert.deepEqual(await keysOf(node), ['nuxt/a'])
+  })
+
+  test('refuses bad options when it is created', () => {
+    for (const [options, message] of [
+      [{}, /connect, open: found neither, expected one of them/],
+      [{ connect: './data', open: true }, /found both/],
+      [{ connect: 4000 }, /connect: found 4000, expected a data directory/],
+      [{ open: './data' }, /open: found ".\/data", expected a config, or true/],
+      [{ open: true, ca: 'text' }, /ca: found it beside open/],
+      [{ open: true, tokenEnv: 1 }, /tokenEnv: found 1/],
+      [{ open: true, timeoutMs: 0 }, /timeoutMs: found 0/],
+      [{ open: true, prefix: 'a' }, /prefix: found "a"/],
+      [{ conect: './data' }, /Did you mean "connect"/],
+    ] as const) {
+      assert.throws(() => mountedDriver(options as never), { code: 'INVALID_OPTION', message })
+    }
   })
 })
