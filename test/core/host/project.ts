@@ -27,6 +27,7 @@ export const acmePackage = join(root, 'test/support/fixtures/concord-plugin-acme
 const ENTRIES = {
   '.': 'runtime/index.ts',
   './plugin': 'core/plugin.ts',
+  './adapters/better-auth': 'runtime/adapters/better-auth.ts',
   './adapters/express-rate-limit': 'runtime/adapters/express-rate-limit.ts',
   './adapters/express-session': 'runtime/adapters/express-session.ts',
   './adapters/fastify-session': 'runtime/adapters/fastify-session.ts',

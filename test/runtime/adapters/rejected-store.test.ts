@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
+import { secondaryStorage } from '../../../runtime/adapters/better-auth.ts'
 import { rateLimitStore } from '../../../runtime/adapters/express-rate-limit.ts'
 import { sessionStore as expressSessions } from '../../../runtime/adapters/express-session.ts'
 import { sessionStore as fastifySessions } from '../../../runtime/adapters/fastify-session.ts'
@@ -22,6 +23,10 @@ class LibraryStore {
 
 /** Each creates an adapter, and returns one of its calls. */
 const ADAPTERS: Record<string, (db: Promise<Store>) => () => Promise<unknown>> = {
+  'better-auth': (db) => {
+    const storage = secondaryStorage(db)
+    return () => storage.get('a')
+  },
   'express-rate-limit': (db) => {
     const store = rateLimitStore(db)
     store.init({ windowMs: 1000 })

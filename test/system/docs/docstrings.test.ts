@@ -16,6 +16,7 @@ const ENTRIES = [
   'runtime/index.ts',
   'core/plugin.ts',
   'runtime/testing/index.ts',
+  'runtime/adapters/better-auth.ts',
   'runtime/adapters/express-rate-limit.ts',
   'runtime/adapters/express-session.ts',
   'runtime/adapters/fastify-session.ts',

@@ -1,0 +1,115 @@
+/** `concord-kv/adapters/better-auth`: the secondary storage of better-auth. */
+import '../../core/base/supported-node.cts'
+import type { Store } from '../../core/api/store.ts'
+import { invalidArgument } from '../../core/base/arguments.ts'
+import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import { MAX_KEY_BYTES } from '../../core/codec/keys.ts'
+import { ConcordError } from '../../core/errors.ts'
+import { isTransformRefusal } from '../../core/hooks/tap-errors.ts'
+import { type StoreSource, checkOptions, checkPrefix, checkSeconds, checkStore } from './arguments.ts'
+import { keyPart } from './collection.ts'
+
+/** Options of `secondaryStorage`. */
+export interface SecondaryStorageOptions {
+  /** The beginning of its keys: at most 256 bytes, ending in `/` or `:`. Default `better-auth/`. */
+  readonly prefix?: string | undefined
+}
+
+/** What better-auth takes as `secondaryStorage`. A key is any string. The functions need no `this`. */
+export interface SecondaryStorage {
+  /** The value, or null if the key is absent or has expired. A counter is given as its digits. */
+  readonly get: (key: string) => Promise<string | null>
+  /** Like `get`, and deletes the key. Of all callers in all processes, only one gets the value. */
+  readonly getAndDelete: (key: string) => Promise<string | null>
+  /** Adds 1 atomically, and resolves with the sum. `ttl`, in seconds, applies only if the call creates the counter. */
+  readonly increment: (key: string, ttl: number) => Promise<number>
+  /** `ttl` in seconds; without it the key does not expire. A `ttl` of 0 or less deletes the key. */
+  readonly set: (key: string, value: string, ttl?: number) => Promise<void>
+  /** An absent key is no error. */
+  readonly delete: (key: string) => Promise<void>
+}
+
+/** The library's rate limiter counts under `ADDRESS|PATH`, and never reads these keys. */
+const RATE_LIMIT_KEY = /^(?:[\d.]+|[\da-f]*:[\da-f:.]*|no-trusted-ip)\|\//i
+
+/** Together with the prefix, it fits into the key of a limit. */
+const MAX_LIMIT_KEY_BYTES = 256
+
+const textOf = (value: unknown): string | null =>
+  typeof value === 'number' ? String(value) : ((value as string | undefined) ?? null)
+
+/**
+ * The secondary storage for better-auth: `betterAuth({ secondaryStorage: secondaryStorage(db), … })`. Sessions and
+ * verification values are keys below the prefix. With the plugin `coordination`, the library's rate limiter counts with
+ * `db.limit`, so that its counters cannot take the memory that sessions need. Errors of the store reach the library as they are.
+ *
+ * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
+ */
+export function secondaryStorage(db: StoreSource, options: SecondaryStorageOptions = {}): SecondaryStorage {
+  checkStore(db)
+  checkOptions(options, ['prefix'])
+  const prefix = checkPrefix(options.prefix ?? 'better-auth/')
+  const maxNameBytes = MAX_KEY_BYTES - Buffer.byteLength(prefix)
+  const keyOf = (name: string): string => prefix + keyPart(name, maxNameBytes)
+
+  return {
+    get: async (name) => textOf(await (await db).get(keyOf(name))),
+    getAndDelete: async (name) => textOf(await takeValue(await db, keyOf(name))),
+    async increment(name, ttl) {
+      checkSeconds('ttl', ttl)
+      const store = await db
+      // Other counters stay keys: the library detects replays with them, and passes a different `ttl` each time.
+      const requests = RATE_LIMIT_KEY.test(name)
+        ? await countRequest(store, prefix + keyPart(name, MAX_LIMIT_KEY_BYTES), ttl)
+        : undefined
+      return requests ?? incrementKey(store, keyOf(name), ttl)
+    },
+    async set(name, value, ttl) {
+      const store = await db
+      if (typeof ttl === 'number' && ttl <= 0) await store.delete(keyOf(name))
+      else await store.put(keyOf(name), value, { ttl: (ttl ?? 0) > MAX_TTL_SECONDS ? undefined : ttl })
+    },
+    delete: async (name) => void (await (await db).delete(keyOf(name))),
+  }
+}
+
+/** Reads first, so that a token that does not exist costs no write. */
+async function takeValue(store: Store, key: string): Promise<unknown> {
+  for (;;) {
+    const entry = await store.getEntry(key)
+    if (entry === undefined) return undefined
+    if ((await store.deleteIf(key, { ifRevision: entry.revision })).ok) return entry.value
+  }
+}
+
+/** The requests in the current window, or undefined without the plugin `coordination`. */
+async function countRequest(store: Store, key: string, window: number): Promise<number | undefined> {
+  try {
+    // The library compares the count with its limit, which the storage is not told.
+    const { ok, used } = await store.limit(key, { limit: Number.MAX_SAFE_INTEGER, window })
+    return ok ? Math.max(1, used) : Number.MAX_SAFE_INTEGER
+  } catch (error) {
+    if (ConcordError.is(error) && error.code === 'PLUGIN_NOT_ENABLED') return undefined
+    throw error
+  }
+}
+
+async function incrementKey(store: Store, key: string, ttl: number): Promise<number> {
+  try {
+    const result = await store.increment(key, { ttl })
+    if (result.ok) return result.value
+  } catch (error) {
+    if (!isTransformRefusal(error)) throw error
+  }
+  // The key holds digits that `set` has stored, or a plugin transforms its value.
+  for (;;) {
+    const entry = await store.getEntry(key)
+    const text = textOf(entry?.value) ?? '0'
+    const sum = /^-?\d+$/.test(text) ? Number(text) + 1 : Number.NaN
+    // The value may be a session, so the error does not show it.
+    if (!Number.isSafeInteger(sum))
+      throw invalidArgument('increment: key', 'a key with another value', 'a counter', { described: true })
+    const condition = { ifRevision: entry?.revision ?? 0, ttl: entry === undefined ? ttl : entry.ttl }
+    if ((await store.putIf(key, sum, condition)).ok) return sum
+  }
+}
