@@ -56,6 +56,8 @@ export interface ConnectOptions {
   readonly use?: readonly ClientPlugin[] | undefined
   /** A pino logger for what methods of plugins log, such as a lost lock. Default: warnings and errors go to stderr. */
   readonly logger?: Log | undefined
+  /** How long `close()` waits for a function that runs under a lock, before it releases the lock. In ms, from 0; default 10,000. */
+  readonly shutdownMs?: number | undefined
 }
 
 const OPTIONS: ReadonlySet<string> = new Set([
@@ -66,7 +68,10 @@ const OPTIONS: ReadonlySet<string> = new Set([
   'spreadReads',
   'use',
   'logger',
+  'shutdownMs',
 ] satisfies (keyof ConnectOptions)[])
+const SHUTDOWN_MS = 10_000
+const MAX_SHUTDOWN_MS = 2 ** 31 - 1
 const RULES: CallRules = {
   nowMs: () => systemPorts.clock.monotonicMs(),
   timeoutMs: 5000,
@@ -181,11 +186,20 @@ async function partsForEndpoints(
 /** @param readDialers one for each endpoint of `dialer`, if eventual reads are spread over them. */
 function partsOver(
   dialer: Dialer,
-  { token, timeoutMs = RULES.timeoutMs, use, logger }: ConnectOptions,
+  { token, timeoutMs = RULES.timeoutMs, shutdownMs = SHUTDOWN_MS, use, logger }: ConnectOptions,
   builtins: BuiltinPlugins,
   readDialers: readonly Dialer[] = [],
 ): ClientParts {
-  return { dialer, readDialers, token, timeoutMs, use, builtins, createLog: () => clientLog(logger) }
+  return {
+    dialer,
+    readDialers,
+    token,
+    timeoutMs,
+    shutdownMs,
+    use,
+    builtins,
+    createLog: () => clientLog(logger),
+  }
 }
 
 /** Most clients never log, and do not wait for pino to load. */
@@ -196,8 +210,12 @@ async function clientLog(logger: Log | undefined): Promise<Log> {
 
 /** A copy, checked as the options of a call are. */
 function checkOptions(options: ConnectOptions): ConnectOptions {
-  const { token, timeoutMs, lazy, ca, spreadReads, use, logger } = checkCall(RULES, {}, options, OPTIONS)
-    .options as ConnectOptions
+  const { token, timeoutMs, lazy, ca, spreadReads, use, logger, shutdownMs } = checkCall(
+    RULES,
+    {},
+    options,
+    OPTIONS,
+  ).options as ConnectOptions
   if (lazy !== undefined && typeof lazy !== 'boolean') throw invalidOption('lazy', lazy, 'a boolean')
   if (spreadReads !== undefined && typeof spreadReads !== 'boolean')
     throw invalidOption('spreadReads', spreadReads, 'a boolean')
@@ -212,7 +230,12 @@ function checkOptions(options: ConnectOptions): ConnectOptions {
   checkUse(use)
   if (logger !== undefined && typeof logger?.child !== 'function')
     throw invalidOption('logger', logger, 'a pino logger')
-  return { token, timeoutMs, lazy, ca, spreadReads, use, logger }
+  if (
+    shutdownMs !== undefined &&
+    !(Number.isInteger(shutdownMs) && shutdownMs >= 0 && shutdownMs <= MAX_SHUTDOWN_MS)
+  )
+    throw invalidOption('shutdownMs', shutdownMs, `whole milliseconds from 0 to ${MAX_SHUTDOWN_MS}`)
+  return { token, timeoutMs, lazy, ca, spreadReads, use, logger, shutdownMs }
 }
 
 function checkUse(use: unknown): void {

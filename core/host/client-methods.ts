@@ -16,6 +16,12 @@ import type { ClientMethods, MethodContext } from './contract.ts'
 /** Time limit of all `onClose` functions together: without a leader they must not hold up a shutdown. */
 const CLOSE_MS = 2000
 
+/** The arguments of one call of `onClose`. Neither function rejects. */
+interface Cleanup {
+  readonly run: () => Promise<void>
+  readonly finish: (() => Promise<void>) | undefined
+}
+
 /** The methods of one plugin. */
 export interface MethodSource {
   readonly plugin: string
@@ -27,6 +33,8 @@ export interface MethodSource {
 export interface MethodPorts {
   readonly clock: Clock
   readonly entropy: Entropy
+  /** How long `close` waits for work of the application. */
+  readonly shutdownMs: number
   /** Called once for each plugin whose methods are used. */
   readonly logOf: (plugin: string) => Log | Promise<Log>
 }
@@ -37,7 +45,7 @@ export class MethodRunner {
   readonly #sources = new Map<string, MethodSource>()
   readonly #logs = new Map<string, Log | Promise<Log>>()
   readonly #closing = new AbortController()
-  readonly #onClose = new Set<() => Promise<void>>()
+  readonly #onClose = new Set<Cleanup>()
   #closed: Promise<void> | undefined
 
   /** @throws `PLUGIN_INVALID` - two plugins have a method of the same name. */
@@ -79,12 +87,28 @@ export class MethodRunner {
   close(): Promise<void> | undefined {
     if (this.#closing.signal.aborted) return this.#closed
     // Copied first, because a listener of the signal may remove its function.
-    const functions = [...this.#onClose]
+    const cleanups = [...this.#onClose]
     this.abort()
-    if (functions.length === 0) return undefined
-    const all = Promise.all(functions.map((fn) => fn())).then(() => undefined)
-    this.#closed = withDeadline(this.#ports.clock, CLOSE_MS, all, () => undefined)
+    if (cleanups.length > 0) this.#closed = this.#cleanUp(cleanups)
     return this.#closed
+  }
+
+  /** Each function runs as soon as its own work has ended, so one slow job delays the cleanup of no other. */
+  async #cleanUp(cleanups: readonly Cleanup[]): Promise<void> {
+    const { clock, shutdownMs } = this.#ports
+    const works = cleanups.map(({ finish }) => finish?.())
+    const finished = withDeadline(
+      clock,
+      shutdownMs,
+      Promise.allSettled(works.filter(isThenable)),
+      () => undefined,
+    )
+    const runs = cleanups.map(({ run }, at) => {
+      const work = works[at]
+      return work === undefined ? run() : Promise.race([work, finished]).then(run)
+    })
+    await finished
+    await withDeadline(clock, CLOSE_MS, Promise.all(runs), () => undefined)
   }
 
   async #run(source: MethodSource, name: string, store: Store, given: readonly unknown[]): Promise<unknown> {
@@ -95,16 +119,17 @@ export class MethodRunner {
     const logging = this.#logs.get(source.plugin)!
     const log = isThenable(logging) ? await logging : logging
     signal.throwIfAborted()
-    const onClose: MethodContext['onClose'] = (fn) => {
-      const logged = async (): Promise<void> => {
+    const onClose: MethodContext['onClose'] = (fn, finish) => {
+      const logged = (step: () => unknown) => async (): Promise<void> => {
         try {
-          await fn()
+          await step()
         } catch (error) {
           log.warn({ err: error }, `db.${name} could not clean up while the store closed`)
         }
       }
-      this.#onClose.add(logged)
-      return () => void this.#onClose.delete(logged)
+      const cleanup = { run: logged(fn), finish: finish && logged(finish) }
+      this.#onClose.add(cleanup)
+      return () => void this.#onClose.delete(cleanup)
     }
     // Awaited: to return a promise takes two more steps of the microtask queue.
     return await methods[name]!({ store, clock, entropy, log, signal, onClose }, ...(given as never[]))

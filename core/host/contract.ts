@@ -84,8 +84,11 @@ export interface MethodContext {
    * Runs `fn` in `close()`, after `signal` has aborted and while the store still takes calls. All such functions run at
    * once, and `close()` waits at most 2 s for them; their errors are logged. They do not run when the node fails.
    * Returns a function that removes `fn`.
+   *
+   * @param finish for work of the application that has to end first: `close()` calls it, and runs `fn` when the promise that it
+   *   returns has settled, at the latest after `shutdownMs`.
    */
-  readonly onClose: (fn: () => unknown) => () => void
+  readonly onClose: (fn: () => unknown, finish?: () => unknown) => () => void
 }
 
 /** Functions that run in the caller's process, by name: `hello`, or `tickets.hold` for `db.tickets.hold`. */

@@ -38,7 +38,7 @@ export interface RenewalParts {
   readonly keepAlive: boolean
   /** Sets the TTL again; rejects if it has not. */
   readonly renew: (options: { readonly timeoutMs: number }) => Promise<unknown>
-  /** Called at most once, and never after `stop`. `cause` is the error of the last renewal, if it failed. */
+  /** Called at most once, and not while the renewals are stopped. `cause` is the error of the last renewal, if it failed. */
   readonly onLost: (why: string, cause: unknown) => void
 }
 
@@ -80,12 +80,24 @@ export class Renewal {
     this.#parts.clock.cancel(this.#renewTimer)
   }
 
+  /** Continues after `stop`, from the last renewal that was confirmed. Not after a loss. */
+  resume(): void {
+    this.#isStopped = false
+    this.#confirm(this.#confirmed)
+  }
+
   #confirm(sent: Stamp): void {
     this.#confirmed = sent
     this.#lastError = undefined
     this.#backoff.reset()
     this.#setDeadline(sent.monotonicMs + GIVE_UP_AT * this.#ttlMs)
-    this.#renewTimer = this.#at(sent.monotonicMs + RENEW_AT * this.#ttlMs, () => void this.#renew())
+    this.#renewAt(sent.monotonicMs + RENEW_AT * this.#ttlMs)
+  }
+
+  #renewAt(timeMs: number): void {
+    // After `resume`, a renewal that was in progress finds a timer set.
+    this.#parts.clock.cancel(this.#renewTimer)
+    this.#renewTimer = this.#at(timeMs, () => void this.#renew())
   }
 
   #setDeadline(deadlineMs: number): void {
@@ -115,7 +127,7 @@ export class Renewal {
       if (this.#isStopped) return
       this.#lastError = error
       if (!isRepeatable(error)) return this.#lose(`its renewal was refused: ${(error as Error).message}`)
-      this.#renewTimer = this.#at(clock.monotonicMs() + this.#backoff.next(), () => void this.#renew())
+      this.#renewAt(clock.monotonicMs() + this.#backoff.next())
     }
   }
 

@@ -7,7 +7,10 @@ import { ReadSpread } from './read-spread.ts'
 import { type RemoteMethodsParts, remoteMethods } from './remote-methods.ts'
 import { type Remote, RemoteStore } from './remote-store.ts'
 
-export interface ClientParts extends Pick<RemoteMethodsParts, 'builtins' | 'use' | 'createLog'> {
+export interface ClientParts extends Pick<
+  RemoteMethodsParts,
+  'builtins' | 'use' | 'shutdownMs' | 'createLog'
+> {
   readonly dialer: Dialer
   /** One for each endpoint of `dialer`, if eventual reads are spread over them. */
   readonly readDialers: readonly Dialer[]

@@ -2,6 +2,7 @@
  * The pages of one iterator that have arrived, and that its reader has not taken yet. The node is asked only when the reader
  * waits and no request is open, so the queue holds no more than the credit of one request.
  */
+import { keepsAlive } from '../../core/host/operations/operation-stream.ts'
 import { CREDIT_BYTES, type Answer } from '../protocol/messages.ts'
 import type { Link } from './request.ts'
 
@@ -37,9 +38,10 @@ export class PageQueue {
   async take(iterator: number, deadlineMs: number): Promise<Answer> {
     if (this.#pages.length === 0 && this.#failure === undefined) {
       if (!this.#isAsking) this.#ask(iterator, deadlineMs)
-      this.#link.countWaiting?.(1)
+      const counting = keepsAlive(this.#signal) ? this.#link : undefined
+      counting?.countWaiting?.(1)
       await new Promise<void>((resolve) => (this.#wake = resolve))
-      this.#link.countWaiting?.(-1)
+      counting?.countWaiting?.(-1)
     }
     const page = this.#pages.shift()
     if (page === undefined) throw this.#failure!.error

@@ -10,6 +10,8 @@ import type { NodeHello } from '../protocol/messages.ts'
 export interface RemoteMethodsParts {
   readonly clock: Clock
   readonly entropy: Entropy
+  /** How long `close` waits for functions that run under a lock. */
+  readonly shutdownMs: number
   readonly builtins: BuiltinPlugins
   readonly use?: readonly ClientPlugin[] | undefined
   /** Creates the log, when the first method is called. */
@@ -78,10 +80,10 @@ function knownMethods(
 }
 
 function runnerOf(sources: readonly MethodSource[], parts: RemoteMethodsParts): MethodRunner {
-  const { clock, entropy, createLog } = parts
+  const { clock, entropy, shutdownMs, createLog } = parts
   let log: Promise<Log> | undefined
   const logOf = async (plugin: string): Promise<Log> => (await (log ??= createLog())).child({ plugin })
-  return new MethodRunner(sources, { clock, entropy, logOf })
+  return new MethodRunner(sources, { clock, entropy, shutdownMs, logOf })
 }
 
 function checkedAtCall(source: MethodSource, hello: () => NodeHello): MethodSource {

@@ -67,8 +67,8 @@ export interface Remote extends Store, AsyncDisposable {
    */
   ready(options?: CallOptions): Promise<void>
   /**
-   * Ends what methods of plugins hold, such as mirrors and locks (for at most 2 s). Then calls in flight reject with
-   * `CONNECTION_LOST`, and later ones with `STOPPED`.
+   * Ends what methods of plugins hold, such as mirrors and locks; a function that runs under a lock gets the
+   * `shutdownMs` of `connect` to end. Then calls in flight reject with `CONNECTION_LOST`, and later ones with `STOPPED`.
    */
   close(): Promise<void>
 }

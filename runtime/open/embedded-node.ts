@@ -75,7 +75,7 @@ export interface Concord extends Store, AsyncDisposable {
   /** Resolves when this node has stopped, whatever the reason; never rejects. */
   readonly closed: Promise<Closed>
   /**
-   * Ends what methods of plugins hold, such as mirrors and locks (for at most 2 s).
+   * Ends what methods of plugins hold, such as mirrors and locks; a function that runs under a lock gets `shutdownMs` to end.
    * Finishes the calls in progress (for at most `shutdownMs`), closes the plugins in reverse order, and marks the log as
    * cleanly stopped. Later calls reject with `STOPPED`. May be called again. When it resolves, the data directory can be
    * opened again, unless the disk has not responded for 30 s: then `close` stops waiting, and the directory stays locked

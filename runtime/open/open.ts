@@ -183,7 +183,12 @@ class NodeBuilder {
     })
     this.methods = new MethodRunner(
       Object.values(config.definitions).map(({ name, methods }) => loadedMethods(name, methods)),
-      { clock, entropy: system.entropy, logOf: (plugin) => this.nodeLog.log.child({ plugin }) },
+      {
+        clock,
+        entropy: system.entropy,
+        shutdownMs: config.shutdownMs,
+        logOf: (plugin) => this.nodeLog.log.child({ plugin }),
+      },
     )
     for (const { name, version, baseVersion } of this.host.slices) versions.set(name, baseVersion ?? version)
     for (const [option, plugin] of this.host.callOptions) pluginOptions.set(option, plugin)

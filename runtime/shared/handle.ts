@@ -67,9 +67,9 @@ export interface Shared extends Store, AsyncDisposable {
   /** Resolves when this handle has been closed, or when a node that is not shared has failed; never rejects. */
   readonly closed: Promise<Closed>
   /**
-   * Ends the mirrors, locks and streams of this handle, and finishes its calls in progress (for at most `shutdownMs`). Later
-   * calls reject with `STOPPED`. The last handle of the owner also closes the node, and another process takes over. May be
-   * called again.
+   * Ends the mirrors, locks and streams of this handle, and finishes its calls in progress. Functions that run under a lock get
+   * `shutdownMs` to end, and so do the calls. Later calls reject with `STOPPED`. The last handle of the owner also closes the
+   * node, and another process takes over. May be called again.
    */
   close(): Promise<void>
 }

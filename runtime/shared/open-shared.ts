@@ -59,6 +59,8 @@ export class Handles {
   readonly #joined: Promise<void>
   /** Calls in progress of handles that are closing. */
   readonly #finishing = new Set<Promise<void>>()
+  /** Resolves when the closing handles have released their locks; undefined if none of them had any. */
+  #cleanups: Promise<unknown> | undefined
   #handles = 0
   #isFirst = true
 
@@ -78,21 +80,24 @@ export class Handles {
     try {
       await this.#joined
       if (!isFirst) access.reconfigure?.(config, given)
+      const { shutdownMs } = config
       const methods = remoteMethods(() => access.hello, {
         ...systemPorts,
+        shutdownMs,
         builtins: this.#builtins,
         use: Object.values(config.definitions).filter(({ name }) => config.use.includes(name)),
         createLog: async () => access.log,
       })
-      const { shutdownMs } = config
-      return new SharedHandle({ access, methods, shutdownMs, release: (finished) => this.#release(finished) })
+      const release = (finished: Promise<void>): Promise<void> => this.#release(finished, methods.close())
+      return new SharedHandle({ access, methods, shutdownMs, release })
     } catch (error) {
       await this.#release(Promise.resolve())
       throw error
     }
   }
 
-  async #release(finished: Promise<void>): Promise<void> {
+  async #release(finished: Promise<void>, cleanup?: Promise<void>): Promise<void> {
+    if (cleanup !== undefined) this.#cleanups = this.#cleanups?.then(() => cleanup) ?? cleanup
     if (--this.#handles > 0) {
       this.#finishing.add(finished)
       await finished
@@ -100,6 +105,8 @@ export class Handles {
       return
     }
     this.#onUnused?.()
+    // The owner may close at the same time. Then this process has to take over, or its locks would stay.
+    if (this.#cleanups !== undefined) await this.#cleanups
     this.#access.withdraw?.()
     await Promise.all([finished, ...this.#finishing])
     await this.#access.close()

@@ -49,6 +49,13 @@ export interface Recipient {
  */
 const waiting = new Set<OperationStream>()
 
+/** The signals of the streams on which `unref` was called. */
+const unreferenced = new WeakSet<AbortSignal>()
+
+/** Whether a reader that waits for a record keeps its process alive. @param signal the one that the stream's `open` got. */
+export const keepsAlive = (signal: AbortSignal | undefined): boolean =>
+  signal === undefined || !unreferenced.has(signal)
+
 /** Removes the signal listeners of streams that were dropped between two records. */
 const dropped = new FinalizationRegistry<() => void>((forgetSignal) => forgetSignal())
 
@@ -321,6 +328,11 @@ export class OperationStream implements AsyncIterableIterator<unknown, undefined
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.return()
+  }
+
+  /** From now on, a client whose reader waits for a record of this stream lets its process exit, as a node always does. */
+  unref(): void {
+    unreferenced.add(this.#abort.signal)
   }
 
   /** Ends the stream when the signal aborts. */

@@ -139,7 +139,7 @@ const EXPIRY: Column<Lease> = {
 }
 
 async function release({ name, id, token }: Holding): Promise<void> {
-  const text = `The holder with the fencing token ${token} keeps working until its next renewal, while the next caller may get the lock at once. Only its writes with a guard are refused.`
+  const text = `The holder with the fencing token ${token} is told to stop, but may still be working while the next caller gets the lock. Only its writes with a guard are refused.`
   if (!(await confirm({ title: `Release ${labelOf(name)}?`, text, action: 'Release' }))) return
   const { released } = await call<{ released: boolean }>('POST', 'locks/release', {
     body: { name, id, fencingToken: token },

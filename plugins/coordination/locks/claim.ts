@@ -14,6 +14,7 @@ import type { LockRequest } from './input.ts'
 import { enqueueAtAnyVersion } from './older-nodes.ts'
 import { THIS_PROCESS } from './process.ts'
 import { prefixOf, type TicketState } from './queue.ts'
+import { Removals } from './removals.ts'
 import type { HeldLock } from './types.ts'
 import { Wakeups } from './wakeups.ts'
 
@@ -27,10 +28,16 @@ const ENQUEUE_ATTEMPTS = 3
 
 /** By the signal of a store's handle, which all its views share. */
 const wakeupsByHandle = new WeakMap<AbortSignal, Wakeups>()
+const removalsByHandle = new WeakMap<AbortSignal, Removals>()
 
 function wakeupsOf({ signal, clock }: ClaimContext): Wakeups {
   if (!wakeupsByHandle.has(signal)) wakeupsByHandle.set(signal, new Wakeups(clock))
   return wakeupsByHandle.get(signal)!
+}
+
+function removalsOf({ signal, clock }: ClaimContext): Removals {
+  if (!removalsByHandle.has(signal)) removalsByHandle.set(signal, new Removals(clock, signal))
+  return removalsByHandle.get(signal)!
 }
 
 /** The answer may have been lost while there was time left: the same id finds the ticket again. */
@@ -43,8 +50,10 @@ export class Claim {
   state: TicketState | 'full' = 'waiting'
   /** The permits of the first ticket, when this one joined. */
   permitsFound = 0
-  /** What still runs under the lock: a closing store releases it only after that. */
+  /** What still runs under the lock: a closing store gives it `shutdownMs` before the release. */
   work: Promise<unknown> | undefined
+  /** Called when `close()` begins to wait for `work`. */
+  onClosing: (() => void) | undefined
   /** The release has found the key gone before its TTL could end, so it may have gone while it was in use. */
   wasRemoved = false
   readonly #ctx: ClaimContext
@@ -57,7 +66,10 @@ export class Claim {
   #mayExist = false
   #renewal: Renewal | undefined
   #stopWaiting: (() => void) | undefined
+  #stopWatching: (() => void) | undefined
   #isStopped = false
+  /** The store was closed while the lock was held: the ticket is still good for the rest of `work`. */
+  #isHeldAtClose = false
   #released: Promise<unknown> | undefined
 
   constructor(ctx: ClaimContext, request: LockRequest) {
@@ -66,10 +78,10 @@ export class Claim {
     this.id = request.id ?? ctx.entropy.id()
     this.#key = prefixOf(request.name) + this.id
     ctx.signal.addEventListener('abort', this.#onStoreClosed)
-    this.#removeOnClose = ctx.onClose(async () => {
-      await this.work
-      await this.release()
-    })
+    this.#removeOnClose = ctx.onClose(
+      () => this.release(),
+      () => this.#finishWork(),
+    )
   }
 
   get lock(): HeldLock {
@@ -92,9 +104,10 @@ export class Claim {
 
   /** Resolves when the claim leaves the state `waiting`. */
   wait(): Promise<void> {
-    const { permits, call } = this.#request
-    if (this.state === 'waiting' && !this.#isStopped) {
-      this.#stopWaiting ??= wakeupsOf(this.#ctx).add({
+    const { permits, call, onWait } = this.#request
+    if (this.state === 'waiting' && !this.#isStopped && this.#stopWaiting === undefined) {
+      const onEnd = onWait?.()
+      const remove = wakeupsOf(this.#ctx).add({
         key: this.#key,
         token: this.token,
         permits,
@@ -103,6 +116,11 @@ export class Claim {
         authToken: call.token,
         wake: (state) => this.#setState(state),
       })
+      this.#stopWaiting = () => {
+        this.#stopWaiting = undefined
+        remove()
+        onEnd?.()
+      }
     }
     return this.#decided.promise
   }
@@ -175,9 +193,39 @@ export class Claim {
     this.state = state
     this.#stopWaiting?.()
     this.#decided.resolve()
+    if (state === 'held' && !this.#isStopped) this.#watchForRemoval()
   }
 
-  readonly #onStoreClosed = (): void => this.#lose('the store was closed', this.#ctx.signal.reason)
+  #watchForRemoval(): void {
+    const { store } = this.#ctx
+    const { name, ttl, call } = this.#request
+    this.#stopWatching = removalsOf(this.#ctx).add({
+      key: this.#key,
+      token: this.token,
+      store,
+      authToken: call.token,
+      wake: () => {
+        // Only a renewal lets the node count the loss: to the stream, a removal looks like the holder's own release.
+        store.locks
+          .renew({ name, id: this.id, fencingToken: this.token, ttl, ...call })
+          .catch(() => undefined)
+        this.#lose(KEY_GONE)
+      },
+    })
+  }
+
+  readonly #onStoreClosed = (): void => {
+    this.#isHeldAtClose = this.state === 'held'
+    this.#lose('the store was closed', this.#ctx.signal.reason)
+  }
+
+  /** The renewals go on for as long as `close()` waits, which may be longer than the TTL. */
+  #finishWork(): Promise<unknown> | undefined {
+    this.onClosing?.()
+    if (this.#isHeldAtClose && this.work !== undefined && this.#released === undefined)
+      this.#renewal?.resume()
+    return this.work
+  }
 
   #lose(why: string, cause?: unknown): void {
     if (this.#isStopped) return
@@ -191,6 +239,7 @@ export class Claim {
     this.#isStopped = true
     this.#renewal?.stop()
     this.#stopWaiting?.()
+    this.#stopWatching?.()
     this.#ctx.signal.removeEventListener('abort', this.#onStoreClosed)
   }
 

@@ -15,6 +15,14 @@ import { checkElectOptions, type LockRequest, lockRequest } from './input.ts'
 import { release } from './lock.ts'
 import type { Candidacy, ElectOptions } from './types.ts'
 
+/** The calls of `onLeader` that have not settled, by the signal of a store's handle and the name of the election. */
+const runsByHandle = new WeakMap<AbortSignal, Map<string, Promise<void>>>()
+
+function runsOf({ signal }: MethodContext): Map<string, Promise<void>> {
+  if (!runsByHandle.has(signal)) runsByHandle.set(signal, new Map())
+  return runsByHandle.get(signal)!
+}
+
 export async function elect(
   ctx: MethodContext,
   name: string,
@@ -102,7 +110,13 @@ class Candidate {
     }
     while (!signal.aborted) {
       try {
-        if (await this.#lead(await acquire(this.#ctx, this.#request, hooks))) {
+        const claim = await acquire(this.#ctx, this.#request, hooks)
+        // While another candidacy of this process is still in `onLeader`, the next process is the better leader.
+        const isBusy = runsOf(this.#ctx).has(this.#request.name)
+        if (isBusy) await release(claim)
+        const hasSucceeded = isBusy || (await this.#lead(claim))
+        await this.#untilIdle()
+        if (hasSucceeded) {
           backoff.reset()
           continue
         }
@@ -119,9 +133,20 @@ class Candidate {
     }
   }
 
+  /** Resolves when no `onLeader` of this election runs in this process, or the candidacy is closed. */
+  async #untilIdle(): Promise<void> {
+    const { signal } = this.#closing
+    const run = runsOf(this.#ctx).get(this.#request.name)
+    if (run === undefined || signal.aborted) return
+    const { promise: closed, resolve } = Promise.withResolvers<unknown>()
+    signal.addEventListener('abort', resolve)
+    await Promise.race([run, closed])
+    signal.removeEventListener('abort', resolve)
+  }
+
   /** One leadership, from its start to its end. False if `onLeader` has failed. */
   async #lead(claim: Claim): Promise<boolean> {
-    const { clock } = this.#ctx
+    const { clock, log, signal: closed } = this.#ctx
     const { name, ttl } = this.#request
     const { lock } = claim
     const leadership = new AbortController()
@@ -153,10 +178,19 @@ class Candidate {
         this.#report(error, 'onLeader has failed')
       }
     }
-    claim.work = work()
+    const runs = runsOf(this.#ctx)
+    const run = work().finally(() => runs.delete(name))
+    runs.set(name, run)
+    claim.work = run
     await ended.promise
     for (const signal of signals) signal.removeEventListener('abort', resign)
-    await withDeadline(clock, ttl * 1000, claim.work, () => undefined, { keepAlive: false })
+    const isOverdue = await withDeadline(clock, ttl * 1000, run, () => true, { keepAlive: false })
+    // A closing store gives `onLeader` its `shutdownMs`, and then releases the lock itself.
+    if (isOverdue === true && closed.aborted) return false
+    if (isOverdue === true) {
+      const text = `onLeader has not ended ${ttl} s after its signal aborted; this process does not lead again until it has`
+      log.warn({ election: name }, text)
+    }
     await release(claim)
     return !hasFailed
   }

@@ -56,6 +56,8 @@ export interface LockRequest {
   readonly call: Pick<StoreDefaults, 'timeoutMs' | 'token'>
   /** Default: a random one. */
   readonly id?: string | undefined
+  /** Called when a ticket begins to wait; the function that it returns is called once, when that wait ends. */
+  readonly onWait?: (() => () => void) | undefined
 }
 
 const invalidOption = (method: string, field: string, found: unknown, expected: string): Error =>

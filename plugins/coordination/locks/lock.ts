@@ -4,6 +4,7 @@ import { acquire, keepAlive } from './acquire.ts'
 import type { Claim } from './claim.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
 import { checkLockOptions, lockRequest } from './input.ts'
+import { warnOfLongWait } from './long-waits.ts'
 import type { HeldLock, Lock, LockOptions } from './types.ts'
 
 type Section = (lock: HeldLock) => unknown
@@ -24,11 +25,14 @@ export async function lock(
   if (run !== undefined && typeof run !== 'function') {
     throw invalidArgument('the last argument', run, 'a function', { prefix: 'lock' })
   }
-  const claim = await acquire(ctx, lockRequest('lock', name, options))
+  const request = lockRequest('lock', name, options)
+  const claim = await acquire(ctx, { onWait: () => warnOfLongWait(ctx, request), ...request })
   if (run === undefined) return handleOf(claim)
   const allowExit = keepAlive(ctx.clock)
   const ended = Promise.withResolvers<void>()
   claim.work = ended.promise
+  // A function that never ends must not keep the process alive after `close()`.
+  claim.onClosing = allowExit
   let result: unknown
   try {
     result = await run(claim.lock)

@@ -126,10 +126,11 @@ function firstState({ service, signal }: Call, key: Key, token: Revision): Promi
 type Turns = readonly { readonly key: Key; readonly state: TicketState }[]
 
 const wait = operation({
-  summary: 'report tickets of locks as they stop waiting',
+  summary: 'report tickets of locks as they stop waiting, or are lost',
   input: {
     keys: { type: 'array', items: { type: 'string' }, description: 'the keys of the tickets' },
     fencingTokens: { type: 'array', items: { type: 'integer' }, description: 'their tokens' },
+    untilLost: { type: 'boolean', default: false, description: 'report a ticket only when it is lost' },
   },
   access({ keys, fencingTokens }) {
     const isValid =
@@ -145,22 +146,24 @@ const wait = operation({
   stream: true,
   route: false,
   verb: false,
-  async *run({ service, signal }: Call, { keys, fencingTokens }): AsyncGenerator<Turns> {
+  async *run({ service, signal }: Call, { keys, fencingTokens, untilLost }): AsyncGenerator<Turns> {
     const { table, clock, wakeups } = service.locks
     const waiting = new Map(keys.map((key, at) => [key, fencingTokens[at]!]))
     const turns: Turns[number][] = []
     let woken = Promise.withResolvers<void>()
     const check = (key: Key): void => {
       const state = waiting.has(key) ? table.stateOf(key, waiting.get(key)!) : undefined
-      if (state === undefined || state === 'waiting') return
+      if (state === undefined || state === 'waiting' || (untilLost && state !== 'lost')) return
       waiting.delete(key)
       turns.push({ key, state })
-      wakeups.add(1)
+      if (!untilLost) wakeups.add(1)
       woken.resolve()
     }
     const stops = keys.map((key) => table.listen(key, () => check(key)))
     try {
       for (const key of keys) check(key)
+      // A client that waits for the first record keeps its process alive, which a holder must not.
+      if (untilLost) woken.resolve()
       while (waiting.size > 0 || turns.length > 0) {
         // An empty record shows the client that the node is alive.
         await withDeadline(clock, HEARTBEAT_MS, woken.promise, () => undefined, { signal, keepAlive: false })
@@ -300,13 +303,13 @@ export interface LockOperations {
   /** The locks and elections whose keys the caller may read, in the order of their names. */
   readonly list: MethodOf<typeof list>
   /**
-   * Removes the holder or waiter with this `id`; with `fencingToken`, only if it has that token. A holder learns of it at
-   * its next renewal.
+   * Removes the holder or waiter with this `id`; with `fencingToken`, only if it has that token. The `signal` of a
+   * holder that is connected aborts at once.
    */
   readonly release: MethodOf<typeof release>
   /** Joins the queue under a new `id`; a repetition finds the same place. */
   readonly enqueue: MethodOf<typeof enqueue>
-  /** Reports tickets as they stop waiting, and ends after the last. */
+  /** Reports tickets as they stop waiting (with `untilLost`: as they are lost), and ends after the last. */
   readonly wait: MethodOf<typeof wait>
   /** Sets the TTL of a ticket again, unless its state is `lost`. */
   readonly renew: MethodOf<typeof renew>

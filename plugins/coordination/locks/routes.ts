@@ -5,10 +5,11 @@ import { acquire } from './acquire.ts'
 import type { Claim } from './claim.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
 import { checkId, lockRequest, MAX_WAIT_MS } from './input.ts'
+import { warnOfLongWait } from './long-waits.ts'
 import { FIELDS, renew } from './operations.ts'
 import type { LockOptions } from './types.ts'
 
-type RouteContext = Pick<Context, 'name' | 'clock'>
+type RouteContext = Pick<Context, 'name' | 'clock' | 'log'>
 type AcquireBody = LockOptions & { readonly name: string; readonly id?: string }
 type RenewBody = {
   readonly name: string
@@ -91,7 +92,7 @@ async function renewFor({ store }: RouteCall, input: RenewBody): Promise<number>
   return Math.floor((input.ttl ?? FIELDS.ttl.default) * 1000)
 }
 
-async function acquireFor({ clock }: RouteContext, call: RouteCall): Promise<object> {
+async function acquireFor({ clock, log }: RouteContext, call: RouteCall): Promise<object> {
   const { name, id, value, ttl, permits, waitMs = 0 } = call.body as AcquireBody
   const { store, streamSignal: signal } = call
   const startedMs = clock.monotonicMs()
@@ -113,7 +114,8 @@ async function acquireFor({ clock }: RouteContext, call: RouteCall): Promise<obj
     onClose: () => () => {},
     isProxy: true,
   }
-  const claim = await acquire(ctx, request, { onFailed: leave })
+  const onWait = (): (() => void) => warnOfLongWait({ store, clock, log }, request)
+  const claim = await acquire(ctx, { ...request, onWait }, { onFailed: leave })
   const { token: fencingToken, guard } = claim.lock
   const waitedMs = clock.monotonicMs() - startedMs
   // The holder is to get nearly its whole TTL; a ticket that was found again is of unknown age.

@@ -2,13 +2,23 @@
  * Tells the waiters of one process of their turn. Each stream costs the node memory and heartbeats, so waiters share them, and of each lock
  * only those that can be next are on a stream at all.
  */
-import { Backoff, sleep, untraced, type Clock, type Key, type Store } from '../../../core/plugin.ts'
+import {
+  Backoff,
+  ConcordError,
+  sleep,
+  untraced,
+  type Clock,
+  type Key,
+  type Store,
+} from '../../../core/plugin.ts'
 import { nameOf, type Queue, queueFor, type Ticket, type TicketState } from './queue.ts'
 
 export const TICKETS_PER_STREAM = 256
 export const HEARTBEAT_MS = 5000
+/** A node of an earlier version refuses `untilLost` until it is upgraded. */
+const RETRY_REFUSED_MS = 30_000
 
-export interface Waiter extends Ticket {
+export interface Subscriber extends Pick<Ticket, 'key' | 'token'> {
   readonly store: Store
   /** Equal for stores with the same rights. A stream has its own signal and timeout, so any of them can open it. */
   readonly caller: string
@@ -17,27 +27,35 @@ export interface Waiter extends Ticket {
   readonly wake: (state: TicketState) => void
 }
 
-/** One stream, for waiters with the same rights. */
-class Stream {
-  readonly waiters = new Map<Key, Waiter>()
+type Waiter = Subscriber & Ticket
+
+/** One stream, for waiters or for holders with the same rights. */
+export class TicketStream {
+  readonly subscribers = new Map<Key, Subscriber>()
   readonly #clock: Clock
-  readonly #caller: Pick<Waiter, 'store' | 'caller' | 'authToken'>
+  readonly #caller: Pick<Subscriber, 'store' | 'caller' | 'authToken'>
+  readonly #input: { readonly untilLost?: true }
   #reading = new AbortController()
   #isScheduled = false
 
-  constructor(clock: Clock, { store, caller, authToken }: Waiter) {
+  constructor(
+    clock: Clock,
+    { store, caller, authToken }: Subscriber,
+    input: { readonly untilLost?: true } = {},
+  ) {
     this.#clock = clock
+    this.#input = input
     this.#caller = { store, caller, authToken }
   }
 
-  accepts({ caller, authToken }: Waiter): boolean {
+  accepts({ caller, authToken }: Subscriber): boolean {
     const isSameCaller = caller === this.#caller.caller && authToken === this.#caller.authToken
-    return isSameCaller && this.waiters.size < TICKETS_PER_STREAM
+    return isSameCaller && this.subscribers.size < TICKETS_PER_STREAM
   }
 
-  /** Opens the stream again, once for all waiters that are added together. */
-  add(waiter: Waiter): void {
-    this.waiters.set(waiter.key, waiter)
+  /** Opens the stream again, once for all subscribers that are added together. */
+  add(subscriber: Subscriber): void {
+    this.subscribers.set(subscriber.key, subscriber)
     if (this.#isScheduled) return
     this.#isScheduled = true
     this.#clock.soon(() => {
@@ -55,19 +73,34 @@ class Stream {
   async #read(signal: AbortSignal): Promise<void> {
     const { store, authToken: token } = this.#caller
     const backoff = new Backoff(25, 400)
-    while (!signal.aborted && this.waiters.size > 0) {
-      const keys = [...this.waiters.keys()]
-      const fencingTokens = keys.map((key) => this.waiters.get(key)!.token)
+    while (!signal.aborted && this.subscribers.size > 0) {
+      const keys = [...this.subscribers.keys()]
+      const fencingTokens = keys.map((key) => this.subscribers.get(key)!.token)
+      let isRefused = false
       try {
-        const stream = store.locks.wait({ keys, fencingTokens, token, signal, timeoutMs: 2 * HEARTBEAT_MS })
+        const stream = store.locks.wait({
+          keys,
+          fencingTokens,
+          ...this.#input,
+          token,
+          signal,
+          timeoutMs: 2 * HEARTBEAT_MS,
+        })
+        // The handle of a lock does not keep the process alive; `acquire` does that for waiters.
+        ;(stream as { unref?(): void }).unref?.()
         for await (const turns of stream) {
           backoff.reset()
-          for (const { key, state } of turns) this.waiters.get(key)?.wake(state)
+          for (const { key, state } of turns) this.subscribers.get(key)?.wake(state)
         }
-      } catch {
-        // A failure that lasts also fails the renewals, which report it to each waiter.
+      } catch (error) {
+        // A failure that lasts also fails the renewals, which report it to each subscriber.
+        isRefused =
+          this.#input.untilLost === true && ConcordError.is(error) && error.code === 'INVALID_ARGUMENT'
       }
-      await sleep(this.#clock, backoff.next(), { signal, keepAlive: false }).catch(() => undefined)
+      await sleep(this.#clock, isRefused ? RETRY_REFUSED_MS : backoff.next(), {
+        signal,
+        keepAlive: false,
+      }).catch(() => undefined)
     }
   }
 }
@@ -75,8 +108,8 @@ class Stream {
 export class Wakeups {
   readonly #clock: Clock
   readonly #queues = new Map<string, Queue<Waiter>>()
-  readonly #streams = new Set<Stream>()
-  readonly #streamOf = new Map<Key, Stream>()
+  readonly #streams = new Set<TicketStream>()
+  readonly #streamOf = new Map<Key, TicketStream>()
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -99,7 +132,8 @@ export class Wakeups {
 
   #subscribe(waiter: Waiter): void {
     if (this.#streamOf.has(waiter.key)) return
-    const stream = [...this.#streams].find((one) => one.accepts(waiter)) ?? new Stream(this.#clock, waiter)
+    const stream =
+      [...this.#streams].find((one) => one.accepts(waiter)) ?? new TicketStream(this.#clock, waiter)
     this.#streams.add(stream)
     this.#streamOf.set(waiter.key, stream)
     stream.add(waiter)
@@ -109,8 +143,8 @@ export class Wakeups {
     const stream = this.#streamOf.get(key)
     if (stream === undefined) return
     this.#streamOf.delete(key)
-    stream.waiters.delete(key)
-    if (stream.waiters.size > 0) return
+    stream.subscribers.delete(key)
+    if (stream.subscribers.size > 0) return
     stream.stop()
     this.#streams.delete(stream)
   }

@@ -67,7 +67,7 @@ async function nodeThat(close: NodeStorage['close']) {
     pluginOptions: new Map(),
   }
   const storage = { name: 'n1', log, close } as unknown as NodeStorage
-  const methods = new MethodRunner([], { ...systemPorts, logOf: notUsed })
+  const methods = new MethodRunner([], { ...systemPorts, shutdownMs: SHUTDOWN_MS, logOf: notUsed })
   const reads = new ReadBudget(clock, () => Infinity)
   const node = new OpenNode(
     { config, clock, host, methods, rules, nodeLog, telemetry, peers: undefined, reads },

@@ -120,3 +120,30 @@ test('a leader whose onLeader throws resigns, reports the error, and stands agai
   await leader.db.close()
   assert.deepEqual([signals[1]!.aborted, candidacy.isLeader], [true, false])
 })
+
+test('onLeader does not run again in a process until it has settled, and other processes lead meanwhile', async (t) => {
+  const { cluster, leader, a } = await coordinated(t)
+  const runs: PromiseWithResolvers<void>[] = []
+  const onLeader = (): Promise<void> => {
+    runs.push(Promise.withResolvers())
+    return runs.at(-1)!.promise
+  }
+  const first = await a.db.elect('cron', { ttl: 1, onLeader })
+  await cluster.until(() => runs.length === 1)
+  await leader.db.locks.release({ name: 'cron', id: (await leader.db.locks.list())[0]!.holders[0]!.id })
+  await cluster.advance(4000)
+  assert.deepEqual([runs.length, first.isLeader, await leader.db.leader('cron')], [1, false, undefined])
+  runs[0]!.resolve()
+  await cluster.until(() => runs.length === 2, 100)
+
+  await cluster.settle(first.close())
+  const second = await a.db.elect('cron', { ttl: 1, onLeader })
+  const other = await leader.db.elect('cron', { ttl: 1 })
+  await cluster.until(() => other.isLeader, 100)
+  await cluster.settle(other.close())
+  await cluster.advance(2000)
+  assert.deepEqual([runs.length, second.isLeader], [2, false])
+  runs[1]!.resolve()
+  await cluster.until(() => runs.length === 3, 100)
+  runs[2]!.resolve()
+})

@@ -27,6 +27,14 @@ export function lockTests(subject: Subject): void {
     await assert.rejects(db.put('contract/locked', 0, { guard }), { code: 'GUARD_FAILED' })
   })
 
+  test('a holder hears of its removal long before its next renewal', async () => {
+    const { db, direct } = subject
+    const { guard, signal } = await db.lock('contract/removed', { ttl })
+    await direct.delete(guard.key)
+    await until('its signal aborts', () => signal.aborted)
+    assert.equal(signal.reason.code, 'LOCK_LOST')
+  })
+
   test('an election has a leader that can be read and followed', async () => {
     const { db } = subject
     const observer = await db.observeLeader('contract')

@@ -1,0 +1,100 @@
+// close() and the exit of a process that holds locks, on each kind of store.
+
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { promisify } from 'node:util'
+import { type Config, connect, open, type Store } from '../../../runtime/index.ts'
+import { openParty } from '../../runtime/shared/parties.ts'
+import { atEnd, fileNode, temporary } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+import { track } from './lock-fixture.ts'
+
+type Closable = Store & { close(): Promise<void> }
+
+const ttl = 3600
+const configIn = (dir: string, shutdownMs = 60_000): Config => ({
+  storage: { dir, fsync: 'never' },
+  log: { level: 'silent' },
+  timeoutMs: 60_000,
+  shutdownMs,
+  plugins: { coordination: true },
+})
+
+const KINDS: Readonly<Record<string, (config: Config) => Promise<Closable>>> = {
+  'a node': (config) => open(config),
+  'the owner of a shared node': openParty,
+  'a node on a thread': (config) => open({ ...config, thread: true }),
+}
+
+/** Holds `job` with a function that never ends, and waits for it a second time. */
+async function holdAndWait(db: Store): Promise<void> {
+  void db.lock('job', { ttl }, () => new Promise(() => {}))
+  track(db.lock('job', { ttl }))
+  await until('one holds and one waits', async () => (await db.locks.list())[0]?.waiting === 1)
+}
+
+async function locksLeftIn(dir: string): Promise<unknown[]> {
+  const db = await open(configIn(dir))
+  return await db.locks.list().finally(() => db.close())
+}
+
+for (const [kind, openStore] of Object.entries(KINDS)) {
+  test(`${kind} leaves no lock and no waiter behind, although its job outlasts shutdownMs`, async (t) => {
+    const dir = await temporary(t)
+    const db = await openStore(configIn(dir, 50))
+    atEnd(t, () => db.close())
+    await holdAndWait(db)
+    await db.close()
+    assert.deepEqual(await locksLeftIn(dir), [])
+  })
+}
+
+test('a client releases its locks after its own shutdownMs', async (t) => {
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir, configIn(dir))
+  for (const lazy of [false, true]) {
+    const client = await connect(dir, { lazy, shutdownMs: 50, timeoutMs: 60_000 })
+    await holdAndWait(client)
+    await client.close()
+    assert.deepEqual(await node.locks.list(), [])
+  }
+  for (const shutdownMs of [-1, 0.5, 2 ** 31, '1' as never])
+    await assert.rejects(connect(dir, { shutdownMs }), { code: 'INVALID_OPTION', message: /shutdownMs/ })
+})
+
+test('a closing process takes over from an owner that closes first, so that its job can end', async (t) => {
+  const dir = await temporary(t)
+  const owner = await openParty(configIn(dir))
+  atEnd(t, () => owner.close())
+  const other = await openParty(configIn(dir))
+  atEnd(t, () => other.close())
+  const began = Promise.withResolvers<void>()
+  const job = other.lock('job', { ttl }, async ({ signal, guard }) => {
+    began.resolve()
+    await once(signal, 'abort')
+    await owner.close()
+    await other.put('checkpoint', 17, { guard })
+  })
+  await began.promise
+  await Promise.all([other.close(), assert.rejects(job, { code: 'LOCK_LOST' })])
+  assert.deepEqual(await locksLeftIn(dir), [])
+})
+
+test('the handle of a lock lets a client exit, although it listens for its removal', async (t) => {
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir, configIn(dir))
+  const program = `
+    const { connect } = await import(${JSON.stringify(import.meta.resolve('../../../runtime/index.ts'))})
+    const db = await connect(${JSON.stringify(dir)}, { lazy: true, timeoutMs: 60_000 })
+    const [removed] = await Promise.all(['removed', 'kept'].map((name) => db.lock(name, { ttl: 3600 })))
+    const alive = setInterval(() => {}, 1000)
+    removed.signal.addEventListener('abort', () => clearInterval(alive))
+    await db.delete(removed.guard.key)`
+  await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], { timeout: 60_000 })
+  assert.deepEqual(
+    (await node.locks.list()).map(({ name }) => name),
+    ['kept'],
+  )
+})
