@@ -15,6 +15,7 @@ import {
   type Revision,
   type Timer,
   untraced,
+  withoutGuards,
 } from '../../core/plugin.ts'
 import type { Mirror, MirrorOptions, StandardSchema } from '../event-stream/index.ts'
 import { checkName, checkTtl } from './input.ts'
@@ -261,7 +262,7 @@ class LiveRegistration implements Registration {
   async #remove(): Promise<void> {
     this.#stop()
     try {
-      await this.#ctx.store.delete(this.#parts.key)
+      await withoutGuards(this.#ctx.store).delete(this.#parts.key)
     } catch (error) {
       this.#log.warn({ err: error }, 'an instance could not be removed, and stays listed until its TTL ends')
     }

@@ -4,10 +4,12 @@ import {
   callerKey,
   ConcordError,
   sleep,
+  withoutGuards,
   type Key,
   type MethodContext,
   type Revision,
 } from '../../../core/plugin.ts'
+import { addAbortListener, removeAbortListener } from '../abort-listeners.ts'
 import { isRepeatable, Renewal, stamp } from '../renewal.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
 import type { LockRequest } from './input.ts'
@@ -16,6 +18,7 @@ import { THIS_PROCESS } from './process.ts'
 import { prefixOf, type TicketState } from './queue.ts'
 import { Removals } from './removals.ts'
 import type { HeldLock } from './types.ts'
+import { waiterCallsOf } from './waiter-calls.ts'
 import { Wakeups } from './wakeups.ts'
 
 export type ClaimContext = Pick<MethodContext, 'store' | 'clock' | 'signal' | 'onClose'> & {
@@ -25,6 +28,8 @@ export type ClaimContext = Pick<MethodContext, 'store' | 'clock' | 'signal' | 'o
 }
 
 const ENQUEUE_ATTEMPTS = 3
+/** Without a quorum, the calls before a waiter's release end only by their timeouts, and its caller must not wait for them all. */
+const RELEASE_TURN_MS = 5000
 
 /** By the signal of a store's handle, which all its views share. */
 const wakeupsByHandle = new WeakMap<AbortSignal, Wakeups>()
@@ -67,6 +72,8 @@ export class Claim {
   #renewal: Renewal | undefined
   #stopWaiting: (() => void) | undefined
   #stopWatching: (() => void) | undefined
+  /** Starts the call that waits behind those of other waiters. */
+  #startNow: (() => void) | undefined
   #isStopped = false
   /** The store was closed while the lock was held: the ticket is still good for the rest of `work`. */
   #isHeldAtClose = false
@@ -77,7 +84,7 @@ export class Claim {
     this.#request = request
     this.id = request.id ?? ctx.entropy.id()
     this.#key = prefixOf(request.name) + this.id
-    ctx.signal.addEventListener('abort', this.#onStoreClosed)
+    addAbortListener(ctx.signal, this.#onStoreClosed)
     this.#removeOnClose = ctx.onClose(
       () => this.release(),
       () => this.#finishWork(),
@@ -133,7 +140,7 @@ export class Claim {
 
   /** Removes the ticket. Resolves after the first attempt, with its error if it has failed; repeats it in the background. */
   release(): Promise<unknown> {
-    this.#stop()
+    if (this.#released === undefined) this.#stop()
     return (this.#released ??= new Promise((settled) => void this.#release(settled)))
   }
 
@@ -172,19 +179,32 @@ export class Claim {
       ttl,
       sent,
       keepAlive: false,
-      renew: async (options) => {
-        const { state } = await store.locks.renew({
-          name,
-          id: this.id,
-          fencingToken: this.token,
-          ttl,
-          ...call,
-          ...options,
-        })
-        this.#setState(state)
-      },
+      renew: (options) =>
+        this.#inTurn(async () => {
+          if (this.#isStopped && !this.#isHeldAtClose) return
+          const { state } = await store.locks.renew({
+            name,
+            id: this.id,
+            fencingToken: this.token,
+            ttl,
+            ...call,
+            ...options,
+          })
+          this.#setState(state)
+        }),
       onLost: (why, cause) => this.#lose(why, cause),
     })
+  }
+
+  /** The calls of a holder start at once. */
+  #inTurn<R>(call: () => Promise<R>, maxWaitMs?: number): Promise<R> {
+    if (this.state === 'held' || this.#isHeldAtClose) return call()
+    const { clock, signal } = this.#ctx
+    const { result, startNow } = waiterCallsOf(signal).add(call)
+    this.#startNow = startNow
+    if (startNow === undefined || maxWaitMs === undefined) return result
+    const timer = clock.after(maxWaitMs, startNow, { keepAlive: false })
+    return result.finally(() => clock.cancel(timer))
   }
 
   #setState(state: Claim['state']): void {
@@ -192,6 +212,7 @@ export class Claim {
     if (state === 'waiting' || this.state !== 'waiting') return
     this.state = state
     this.#stopWaiting?.()
+    this.#startNow?.()
     this.#decided.resolve()
     if (state === 'held' && !this.#isStopped) this.#watchForRemoval()
   }
@@ -240,7 +261,8 @@ export class Claim {
     this.#renewal?.stop()
     this.#stopWaiting?.()
     this.#stopWatching?.()
-    this.#ctx.signal.removeEventListener('abort', this.#onStoreClosed)
+    this.#startNow?.()
+    removeAbortListener(this.#ctx.signal, this.#onStoreClosed)
   }
 
   async #release(settled: (error: unknown) => void): Promise<void> {
@@ -253,12 +275,16 @@ export class Claim {
     while (this.#mayExist) {
       try {
         // Its own signal replaces that of the store, which may have aborted.
-        const { released } = await store.locks.release({
-          name,
-          id: this.id,
-          ...call,
-          signal: new AbortController().signal,
-        })
+        const { released } = await this.#inTurn(
+          () =>
+            withoutGuards(store).locks.release({
+              name,
+              id: this.id,
+              ...call,
+              signal: new AbortController().signal,
+            }),
+          RELEASE_TURN_MS,
+        )
         this.wasRemoved = !released && clock.monotonicMs() < (this.#renewal?.deadlineMs ?? 0)
         break
       } catch (error) {

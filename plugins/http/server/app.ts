@@ -179,6 +179,8 @@ function addRoute(app: FastifyInstance, owner: AppOwner, route: Route, { openStr
         ? []
         : [...spans.begin(url), limitRequests(owner, route.isUrgent === true)],
     config: {
+      // With options of its own, a route has its own counters: the requests of waiters must not use up those of a holder.
+      ...(route.isUrgent === true && { rateLimit: {} }),
       hasEvents: offersEvents,
       name: route.permission === 'public' ? undefined : `${route.method} ${route.path}`,
     } satisfies RouteConfig as object,

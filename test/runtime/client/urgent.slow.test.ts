@@ -1,6 +1,7 @@
 // Calls that keep or free something get through, however many other calls wait in the client or on the node.
 
 import assert from 'node:assert/strict'
+import { setMaxListeners } from 'node:events'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { definePlugin, operation } from '../../../core/plugin.ts'
@@ -128,9 +129,11 @@ test('a closing node answers the writes that an urgent request has passed', asyn
   assert.equal((await standby.message(({ id }) => id === 2)).kind, KIND.answer)
 })
 
-for (const limit of ['requests', 'connections']) {
-  test(`the routes of locks renew and release while waiters use all ${limit}`, async (t) => {
-    const { node, url } = await stalling(t, { plugins: { http: { port: 0, [limit]: 2 } } })
+for (const limit of ['requests', 'connections', 'rateLimit']) {
+  test(`the routes of locks renew and release while waiters use up ${limit}`, async (t) => {
+    const { node, url } = await stalling(t, {
+      plugins: { http: { port: 0, [limit]: 3, rateWindowMs: 3_600_000 } },
+    })
     const post = async (step: string, body: object): Promise<number> => {
       const response = await fetch(new URL(`/api/v1/locks/${step}`, url), {
         method: 'POST',
@@ -141,12 +144,46 @@ for (const limit of ['requests', 'connections']) {
       return response.status
     }
     const { token: fencingToken } = await node.locks.enqueue({ name: 'job', id: 'holder', ttl: 600 })
-    const waiters = ['a', 'b'].map((id) => post('acquire', { id, waitMs: 60_000 }))
-    await until('both wait', async () => (await node.locks.list())[0]!.waiting === 2)
-    assert.equal(await post('acquire', {}), 503)
+    const waiters = ['a', 'b', 'c'].map((id) => post('acquire', { id, waitMs: 60_000 }))
+    await until('all wait', async () => (await node.locks.list())[0]!.waiting === 3)
+    assert.equal(await post('acquire', {}), limit === 'rateLimit' ? 429 : 503)
 
     assert.equal(await post('renew', { id: 'holder', fencingToken }), 200)
-    for (const id of ['holder', 'a', 'b']) assert.equal(await post('release', { id }), 200)
-    assert.ok((await Promise.all(waiters)).includes(200))
+    assert.equal(await post('release', { id: 'holder' }), 200)
+    assert.equal(await Promise.race(waiters), 200)
+    for (const id of ['a', 'b', 'c']) await node.locks.release({ name: 'job', id })
+    await Promise.all(waiters)
   })
 }
+
+test("a holder's renewal does not queue behind those of all waiters", async (t) => {
+  const clock = stopSystemClock(t)
+  const dir = await temporary(t)
+  const renewed: string[] = []
+  const recording = definePlugin({
+    name: 'recording',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: (ctx) =>
+      ctx.hooks.authorize.tap(({ operation, access }) => {
+        if (operation === 'locks.renew') renewed.push(Object(access[0]).prefix)
+      }),
+  })
+  const plugins = { coordination: true, recording: true }
+  const node = await fileNode(t, dir, { use: [recording], timeoutMs: 60_000, plugins })
+  const db = await clientOf(t, join(dir, 'data'))
+  await node.locks.enqueue({ name: 'busy', id: 'other', ttl: 3600 })
+  const leaving = new AbortController()
+  setMaxListeners(0, leaving.signal)
+  const waiters = times(600, () => db.lock('busy', { ttl: 30, signal: leaving.signal }).catch(ignore))
+  await until('all wait', async () => (await db.locks.list())[0]!.waiting === 600)
+  // Its renewal is due together with theirs, and last.
+  const holder = await db.lock('held', { ttl: 30 })
+
+  await clock.advance(10_100)
+  await until('all are renewed', () => renewed.length >= 601)
+  assert.ok(renewed.indexOf('locks/held/') <= 256, `it was renewal ${renewed.indexOf('locks/held/')}`)
+  leaving.abort()
+  await Promise.all([...waiters, holder.release()])
+  await until('all have left', async () => (await db.locks.list())[0]!.waiting === 0)
+})

@@ -35,6 +35,20 @@ export function lockTests(subject: Subject): void {
     assert.equal(signal.reason.code, 'LOCK_LOST')
   })
 
+  test('a lock and a registration are removed through a store whose guard has ended', async () => {
+    const { db, direct } = subject
+    const outer = await direct.lock('contract-outer', { ttl })
+    const guarded = db.with({ guard: outer.guard })
+    const inner = await guarded.lock('contract-inner', { ttl })
+    const registration = await guarded.register('contract-guarded', { address: 'here', ttl })
+    await outer.release()
+    await inner.release()
+    await registration.close()
+    assert.deepEqual(await direct.locks.list({ name: 'contract-inner' }), [])
+    assert.equal(await direct.get(`services/contract-guarded/${registration.id}`), undefined)
+    await assert.rejects(guarded.lock('contract-inner', { ttl }), { code: 'GUARD_FAILED' })
+  })
+
   test('an election has a leader that can be read and followed', async () => {
     const { db } = subject
     const observer = await db.observeLeader('contract')

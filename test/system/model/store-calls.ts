@@ -278,6 +278,15 @@ export const STORE_CALLS: Calls = {
     )
   },
 
+  'with two guards'(draw) {
+    const [key, value, outer, guard] = [draw.key(), draw.value(), draw.guard(), draw.guard(draw.key())]
+    return writing(
+      { guard: outer },
+      (db) => db.with({ guard: outer }).put(key, value, { guard }),
+      (model) => model.write({ guard }, () => model.commit([{ op: 'put', key, value }])[0]),
+    )
+  },
+
   'a retry'(draw) {
     const { repeatable } = draw.situation
     return repeatable.at(-1 - draw.below(12)) ?? STORE_CALLS['put']!(draw)
