@@ -168,6 +168,7 @@ export { Listeners } from './base/listeners.ts'
 export { LogThrottle } from './base/log-throttle.ts'
 export { Backoff, TimeSlice, sleep, withDeadline } from './base/time.ts'
 export type { WaitOptions } from './base/time.ts'
+export { Timetable, type TimetableRefusal } from './base/timetable.ts'
 export { notingRevision } from './store/scan/view-revision.ts'
 
 // Helpers: keys, values and text

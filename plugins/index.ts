@@ -41,6 +41,12 @@ export type {
   ObserveLeaderOptions,
   RegisterOptions,
   Registration,
+  RunInfo,
+  RunOutcome,
+  Schedule,
+  ScheduledRun,
+  ScheduleInfo,
+  ScheduleOptions,
   ServiceInstance,
   ServicesOptions,
 } from './coordination/index.ts'
@@ -112,12 +118,17 @@ const ofCoordination: OperationNames = {
   'locks.list': 'promise',
   'limits.take': 'promise',
   'limits.reset': 'promise',
+  'schedules.list': 'promise',
+  'schedules.remove': 'promise',
 }
 
 const hasOnly = (value: object, fields: readonly string[]): boolean =>
   Object.keys(value).every((field) => fields.includes(field))
 
-/** The tickets of locks (coordination/locks/queue.ts), and the instances of services (coordination/registry.ts). */
+/**
+ * The tickets of locks (coordination/locks/queue.ts), the instances of services (coordination/registry.ts), and the keys of
+ * schedules (coordination/schedules/record.ts).
+ */
 const recordsOfCoordination: BuiltinPlugin['records'] = [
   {
     prefix: 'locks/',
@@ -127,6 +138,10 @@ const recordsOfCoordination: BuiltinPlugin['records'] = [
     prefix: 'services/',
     matches: (value, id) =>
       value['id'] === id && typeof value['address'] === 'string' && hasOnly(value, ['id', 'address', 'meta']),
+  },
+  {
+    prefix: 'schedules/',
+    matches: (value, id) => value['scheduleFormat'] === 1 && (id === 'state' || id === 'run'),
   },
 ]
 
@@ -159,7 +174,17 @@ export const builtins: BuiltinPlugins = {
     operations: ofCoordination,
     records: recordsOfCoordination,
     methods: {
-      names: ['lock', 'elect', 'leader', 'observeLeader', 'register', 'services', 'limit', 'resetLimit'],
+      names: [
+        'lock',
+        'elect',
+        'leader',
+        'observeLeader',
+        'register',
+        'services',
+        'limit',
+        'resetLimit',
+        'schedule',
+      ],
       load: () => import('./coordination/methods.ts'),
     },
   }),

@@ -34,7 +34,7 @@ export const backup = definePlugin({
   async setup(ctx: Context, given: BackupConfig): Promise<BackupService> {
     const config = await withKey(given, ctx.log)
     const backups = new Backups(ctx, config, await placeOf(ctx, config))
-    const schedule = config.schedule === undefined ? undefined : new Schedule(ctx, backups, config)
+    const schedule = config.schedule === undefined ? undefined : await Schedule.of(ctx, backups, config)
     ctx.reports(() => {
       const next = schedule?.nextMs
       const planned =

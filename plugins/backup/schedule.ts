@@ -3,8 +3,7 @@
  * fails, another node tries, and later the same one again. So each scheduled time has one backup, whichever nodes are
  * running.
  */
-import { Cron } from 'croner'
-import { ConcordError, type Context, untraced } from '../../core/plugin.ts'
+import { ConcordError, type Context, Timetable, untraced } from '../../core/plugin.ts'
 import { type BackupConfig, invalidOption } from './options.ts'
 import type { Backups } from './service.ts'
 import { withBackupLock } from './lock.ts'
@@ -17,8 +16,6 @@ const POLL_MS = 5000
 const RETRY_MS = 60_000
 /** Number of attempts after the first one: the last is half an hour later. */
 const MAX_RETRIES = 5
-/** Maximum duration of one timer: timers have an upper limit, and the wall clock may be set in the meantime. */
-const MAX_WAIT_MS = 3_600_000
 /** A handled time that is further in the future was stored by a node whose wall clock was wrong, and does not count. */
 const AHEAD_MS = 3_600_000
 /**
@@ -30,7 +27,7 @@ const MAX_SKIPPED = 1000
 export class Schedule {
   readonly #ctx: Context
   readonly #backups: Backups
-  readonly #cron: Cron
+  readonly #timetable: Timetable
   #timer: unknown
   #isOver = false
   /** Number of attempts for the current scheduled time that have failed on this node. */
@@ -38,11 +35,18 @@ export class Schedule {
   /** Number of scheduled times that passed during a run on this node. */
   skipped = 0
 
-  /** @throws `CONFIG_INVALID` */
-  constructor(ctx: Context, backups: Backups, { schedule = '', timeZone }: BackupConfig) {
+  private constructor(ctx: Context, backups: Backups, timetable: Timetable) {
     this.#ctx = ctx
     this.#backups = backups
-    this.#cron = cronOf(schedule, timeZone)
+    this.#timetable = timetable
+  }
+
+  /** @throws `CONFIG_INVALID` */
+  static async of(ctx: Context, backups: Backups, { schedule, timeZone }: BackupConfig): Promise<Schedule> {
+    const timetable = await Timetable.of(schedule, timeZone, (field, problem) =>
+      invalidOption(field === 'cron' ? 'schedule' : field, problem),
+    )
+    return new Schedule(ctx, backups, timetable)
   }
 
   /** Makes up for the last scheduled time if no node was running then. */
@@ -67,27 +71,21 @@ export class Schedule {
   }
 
   #next(afterMs: number): number | undefined {
-    return this.#cron.nextRun(new Date(afterMs))?.getTime()
+    return this.#timetable.next(afterMs)
   }
 
   /** The last scheduled time that has passed without a backup; undefined also if there has never been one. */
   async #missed(): Promise<number | undefined> {
     const done = await this.#ctx.space.get<number>(DONE)
     if (done === undefined) return undefined
-    const [last, count] = this.#lastAfter(done)
-    return count === 0 ? undefined : last
+    return this.#timetable.last(done, this.#ctx.clock.wallMs())
   }
 
   /** The last scheduled time until now, and how many have passed since `fromMs`. */
   #lastAfter(fromMs: number): readonly [lastMs: number, count: number] {
     const nowMs = this.#ctx.clock.wallMs()
-    let last = fromMs
-    let count = 0
-    for (let next = this.#next(last); next !== undefined && next <= nowMs; next = this.#next(last)) {
-      last = next
-      if (++count === MAX_SKIPPED) break
-    }
-    return [last, count]
+    const count = this.#timetable.between(fromMs, nowMs, MAX_SKIPPED).length
+    return [this.#timetable.last(fromMs, nowMs) ?? fromMs, count]
   }
 
   /** Waits for the first scheduled time after `fromMs`; for an earlier one if the wall clock is set back meanwhile. */
@@ -95,10 +93,10 @@ export class Schedule {
     const plannedMs = this.#next(fromMs)
     if (plannedMs === undefined || this.#isOver) return
     const { clock } = this.#ctx
-    const leftMs = plannedMs - clock.wallMs()
+    const waitMs = Timetable.waitMs(plannedMs, clock.wallMs())
     const again = (): void => this.#waitAfter(Math.min(fromMs, clock.wallMs()))
-    const then = leftMs > 0 ? again : () => this.#run(plannedMs)
-    this.#timer = clock.after(Math.min(Math.max(leftMs, 0), MAX_WAIT_MS), then)
+    const then = waitMs > 0 ? again : () => this.#run(plannedMs)
+    this.#timer = clock.after(waitMs, then)
   }
 
   #run(plannedMs: number): void {
@@ -161,32 +159,5 @@ export class Schedule {
     if (skipped > 0)
       this.#ctx.log.warn({ skipped }, 'the backup took longer than the time until the next one')
     return last
-  }
-}
-
-function cronOf(schedule: string, timeZone: string): Cron {
-  if (!isTimeZone(timeZone))
-    throw invalidOption('timeZone', `found ${JSON.stringify(timeZone)}, expected one such as "Europe/Berlin"`)
-  const cron = patternOf(schedule, timeZone)
-  if (typeof cron !== 'string' && cron.nextRun(new Date(0)) !== null) return cron
-  const why = typeof cron === 'string' ? cron : 'there is no such time'
-  const expected = 'expected a cron expression such as "0 3 * * *"'
-  throw invalidOption('schedule', `found ${JSON.stringify(schedule)}, ${expected}: ${why}`)
-}
-
-/** The error as a text if the expression is invalid. */
-function patternOf(schedule: string, timezone: string): Cron | string {
-  try {
-    return new Cron(schedule, { paused: true, timezone })
-  } catch (error) {
-    return (error as Error).message
-  }
-}
-
-function isTimeZone(timeZone: string): boolean {
-  try {
-    return new Intl.DateTimeFormat('en', { timeZone }).resolvedOptions().timeZone !== ''
-  } catch {
-    return false
   }
 }

@@ -1,4 +1,4 @@
-/** Locks, leader election, rate limits and service discovery, built on the public plugin contract alone. */
+/** Locks, leader election, schedules, rate limits and service discovery, built on the public plugin contract alone. */
 import { definePlugin, type Context } from '../../core/plugin.ts'
 import { limitOperations } from './limits/operations.ts'
 import { slice } from './limits/slice.ts'
@@ -10,9 +10,13 @@ import { lockVerb } from './locks/verb.ts'
 import { methods } from './methods.ts'
 import { options, type CoordinationConfig } from './options.ts'
 import type { RegistryMethods } from './registry.ts'
+import { declareScheduleMetrics } from './schedules/metrics.ts'
+import { scheduleOperations, type ScheduleOperations } from './schedules/operations.ts'
+import type { ScheduleMethods } from './schedules/types.ts'
 
 export type * from './limits/types.ts'
 export type * from './locks/types.ts'
+export type * from './schedules/types.ts'
 export type { RegisterOptions, Registration, ServiceInstance, ServicesOptions } from './registry.ts'
 
 /** The plugin. `plugins.coordination` turns it on by its name; applications need not import it. */
@@ -24,9 +28,10 @@ export const coordination = definePlugin({
   enables: ['event-stream'],
   slice,
   setup(ctx: Context, config: CoordinationConfig) {
+    declareScheduleMetrics(ctx)
     return { locks: setUpLocks(ctx, config) }
   },
-  operations: { ...lockOperations, ...limitOperations },
+  operations: { ...lockOperations, ...limitOperations, ...scheduleOperations },
   commands: [lockVerb],
   methods,
 })
@@ -35,8 +40,9 @@ declare module '../../core/plugin.ts' {
   interface PluginRegistry {
     coordination: typeof coordination
   }
-  interface StoreOperations extends ElectionMethods, LimitMethods, RegistryMethods {
+  interface StoreOperations extends ElectionMethods, LimitMethods, RegistryMethods, ScheduleMethods {
     lock: LockMethod
     locks: LockOperations
+    schedules: ScheduleOperations
   }
 }

@@ -4,6 +4,7 @@
  */
 import type { StartAct } from '../open/accept-loss.ts'
 import { type Config, type ResolvedConfig, resolveConfig } from '../config/index.ts'
+import { loadCronParser } from '../../core/base/timetable.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Concord, OpenNode } from '../open/embedded-node.ts'
@@ -69,6 +70,8 @@ export async function foundCluster(
   if (!Number.isSafeInteger(seed)) {
     throw invalidArgument('seed', seed, 'a safe integer', { code: 'INVALID_OPTION', details: null })
   }
+  // Simulated time would run on while the first `db.schedule` imports it, and no seed would replay the run.
+  await loadCronParser()
   const founders = Array.from({ length: nodes }, (_, at) => `n${at + 1}`)
   const cluster = new TestCluster(seed, founders, config, builtins)
   try {

@@ -52,7 +52,7 @@ function sharedSpace() {
 }
 
 /** Nodes of one cluster, with real turns. */
-function nodesAt(
+async function nodesAt(
   start: string,
   { schedule, timeZone = 'UTC', runMs = 0, failures = 0, nodes = 1, space = sharedSpace() }: Planned,
 ) {
@@ -75,7 +75,7 @@ function nodesAt(
     async applyRetention() {},
   } as unknown as Backups
   const config = { schedule, timeZone } as BackupConfig
-  const all = Array.from({ length: nodes }, () => new Schedule(ctx, backups, config))
+  const all = await Promise.all(Array.from({ length: nodes }, () => Schedule.of(ctx, backups, config)))
   for (const one of all) void one.begin()
   return {
     all,
@@ -96,20 +96,26 @@ function nodesAt(
 
 suite('scheduled backups', () => {
   test('are made once a day when clocks skip the planned time', async () => {
-    const { made, pass } = nodesAt('2026-03-28T12:00Z', { schedule: '30 2 * * *', timeZone: 'Europe/Berlin' })
+    const { made, pass } = await nodesAt('2026-03-28T12:00Z', {
+      schedule: '30 2 * * *',
+      timeZone: 'Europe/Berlin',
+    })
     await pass(48 * HOUR)
     // 02:30 does not exist on the 29th: it is made when that time is skipped.
     assert.deepEqual(made, ['2026-03-29T01:00', '2026-03-30T00:30'])
   })
 
   test('are made once a day when the planned time occurs twice', async () => {
-    const { made, pass } = nodesAt('2026-10-24T12:00Z', { schedule: '30 2 * * *', timeZone: 'Europe/Berlin' })
+    const { made, pass } = await nodesAt('2026-10-24T12:00Z', {
+      schedule: '30 2 * * *',
+      timeZone: 'Europe/Berlin',
+    })
     await pass(48 * HOUR)
     assert.deepEqual(made, ['2026-10-25T00:30', '2026-10-26T01:30'])
   })
 
   test('are planned in UTC unless the config says otherwise', async () => {
-    const { made, pass } = nodesAt('2026-03-28T12:00Z', { schedule: '0 3 * * *' })
+    const { made, pass } = await nodesAt('2026-03-28T12:00Z', { schedule: '0 3 * * *' })
     await pass(48 * HOUR)
     assert.deepEqual(made, ['2026-03-29T03:00', '2026-03-30T03:00'])
   })
@@ -117,7 +123,7 @@ suite('scheduled backups', () => {
   test('continue after the wall clock was wrong for a while', async () => {
     const year = 365 * 24 * HOUR
     for (const byMs of [year, -year, 5 * HOUR, -5 * HOUR, HOUR / 2]) {
-      const { made, clock, pass } = nodesAt('2026-06-01T12:30Z', { schedule: '0 3 * * *', nodes: 2 })
+      const { made, clock, pass } = await nodesAt('2026-06-01T12:30Z', { schedule: '0 3 * * *', nodes: 2 })
       clock.wallOffsetMs += byMs
       await pass(26 * HOUR)
       assert.ok(made.length > 0, `${byMs}: ${made.join()}`)
@@ -131,32 +137,32 @@ suite('scheduled backups', () => {
 
   test('are made up for when no node was running at that time', async () => {
     const schedule = '0 3 * * *'
-    const { all, space, pass } = nodesAt('2026-06-01T02:30Z', { schedule })
+    const { all, space, pass } = await nodesAt('2026-06-01T02:30Z', { schedule })
     await pass(HOUR)
     for (const one of all) one.close()
-    const soon = nodesAt('2026-06-02T02:00Z', { schedule, space, nodes: 2 })
+    const soon = await nodesAt('2026-06-02T02:00Z', { schedule, space, nodes: 2 })
     await soon.pass(10 * MINUTE)
     assert.deepEqual(soon.made, [])
     for (const one of soon.all) one.close()
-    const later = nodesAt('2026-06-04T12:00Z', { schedule, space, nodes: 2 })
+    const later = await nodesAt('2026-06-04T12:00Z', { schedule, space, nodes: 2 })
     await later.pass(24 * HOUR)
     assert.deepEqual(later.made, ['2026-06-04T12:01', '2026-06-05T03:00'])
     const { get } = space
     space.get = async () => {
       throw new Error('there is no leader yet')
     }
-    const slow = nodesAt('2026-06-09T12:00Z', { schedule, space })
+    const slow = await nodesAt('2026-06-09T12:00Z', { schedule, space })
     await slow.pass(5 * MINUTE)
     space.get = get
     await slow.pass(5 * MINUTE)
     assert.equal(slow.made.length, 1)
-    const fresh = nodesAt('2026-06-04T12:00Z', { schedule })
+    const fresh = await nodesAt('2026-06-04T12:00Z', { schedule })
     await fresh.pass(HOUR)
     assert.deepEqual(fresh.made, [], 'a new cluster has missed nothing')
   })
 
   test('use one timer, and none after the node has closed', async () => {
-    const { all, clock, pass } = nodesAt('2026-10-24T12:00Z', {
+    const { all, clock, pass } = await nodesAt('2026-10-24T12:00Z', {
       schedule: '0 * * * *',
       timeZone: 'Europe/Berlin',
     })
@@ -169,7 +175,7 @@ suite('scheduled backups', () => {
   })
 
   test('are made by one node of several', async () => {
-    const { made, pass } = nodesAt('2026-01-01T00:30Z', {
+    const { made, pass } = await nodesAt('2026-01-01T00:30Z', {
       schedule: '0 * * * *',
       nodes: 3,
       runMs: 5 * MINUTE,
@@ -179,7 +185,7 @@ suite('scheduled backups', () => {
   })
 
   test('skip planned times during a run that takes longer than the interval, and count them', async () => {
-    const { made, all, pass } = nodesAt('2026-01-01T00:30Z', {
+    const { made, all, pass } = await nodesAt('2026-01-01T00:30Z', {
       ...{ schedule: '0 * * * *', nodes: 2, runMs: 150 * MINUTE },
     })
     await pass(5 * HOUR)
@@ -188,14 +194,14 @@ suite('scheduled backups', () => {
   })
 
   test('are retried after a failure with growing pauses, and at most until the next planned time', async () => {
-    const once = nodesAt('2026-01-01T02:30Z', { schedule: '0 3 * * *', failures: 3 })
+    const once = await nodesAt('2026-01-01T02:30Z', { schedule: '0 3 * * *', failures: 3 })
     await once.pass(24 * HOUR)
     assert.deepEqual(once.failed, ['2026-01-01T03:00', '2026-01-01T03:01', '2026-01-01T03:03'])
     assert.deepEqual(once.made, ['2026-01-01T03:07'])
     await once.pass(HOUR)
     assert.deepEqual(once.made, ['2026-01-01T03:07', '2026-01-02T03:00'], 'and the next one is made in time')
 
-    const never = nodesAt('2026-01-01T02:30Z', { schedule: '0 3 * * *', failures: Infinity })
+    const never = await nodesAt('2026-01-01T02:30Z', { schedule: '0 3 * * *', failures: Infinity })
     await never.pass(24 * HOUR)
     assert.deepEqual(
       never.failed.map((time) => time.slice(11)),
@@ -205,7 +211,7 @@ suite('scheduled backups', () => {
     assert.equal(never.failed.length, 7 + 4, 'each planned time has its own attempts')
     assert.equal(never.clock.pending, 1)
 
-    const often = nodesAt('2026-01-01T00:05Z', { schedule: '*/10 * * * *', failures: 5 })
+    const often = await nodesAt('2026-01-01T00:05Z', { schedule: '*/10 * * * *', failures: 5 })
     await often.pass(20 * MINUTE)
     assert.deepEqual(
       [...often.failed, ...often.made].map((time) => time.slice(11)),
@@ -214,7 +220,7 @@ suite('scheduled backups', () => {
   })
 
   test('are taken over at once by another node when one fails', async () => {
-    const { made, failed, pass } = nodesAt('2026-01-01T02:30Z', {
+    const { made, failed, pass } = await nodesAt('2026-01-01T02:30Z', {
       ...{ schedule: '0 3 * * *', nodes: 2, failures: 1 },
     })
     await pass(2 * HOUR)
@@ -222,12 +228,12 @@ suite('scheduled backups', () => {
     assert.ok(made[0]! <= '2026-01-01T03:01', made[0])
   })
 
-  test('with an invalid schedule or time zone are refused, and the error names it', () => {
+  test('with an invalid schedule or time zone are refused, and the error names it', async () => {
     const wrong = { code: 'CONFIG_INVALID', message: /plugins\.backup\.schedule: found "daily at 3"/ }
-    assert.throws(() => nodesAt('2026-01-01', { schedule: 'daily at 3' }), wrong)
+    await assert.rejects(nodesAt('2026-01-01', { schedule: 'daily at 3' }), wrong)
     const never = { code: 'CONFIG_INVALID', message: /found "0 3 31 2 \*".*no such time/ }
-    assert.throws(() => nodesAt('2026-01-01', { schedule: '0 3 31 2 *' }), never)
+    await assert.rejects(nodesAt('2026-01-01', { schedule: '0 3 31 2 *' }), never)
     const zone = { code: 'CONFIG_INVALID', message: /plugins\.backup\.timeZone: found "Mars\/Olympus"/ }
-    assert.throws(() => nodesAt('2026-01-01', { schedule: '0 3 * * *', timeZone: 'Mars/Olympus' }), zone)
+    await assert.rejects(nodesAt('2026-01-01', { schedule: '0 3 * * *', timeZone: 'Mars/Olympus' }), zone)
   })
 })

@@ -1,0 +1,125 @@
+/**
+ * The metrics of schedules. Jobs may run in clients, which export nothing, so every node reports the records of the whole
+ * cluster. It follows them in the change log from the first time that an exporter asks.
+ */
+import { Backoff, type Context, type Key, sleep, untraced } from '../../../core/plugin.ts'
+import { isRepeatable } from '../renewal.ts'
+import { infoOf, isRecord, nameOf, runKey, SCHEDULES, type ScheduleRecord } from './record.ts'
+import type { ScheduleInfo } from './types.ts'
+
+type MetricsContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signal' | 'metrics'>
+
+/** A `read` tap that refuses an application's own key below the prefix must not stop the metrics. */
+const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
+
+export function declareScheduleMetrics(ctx: MetricsContext): void {
+  const records = new Records(ctx)
+  const gauge = (
+    name: string,
+    help: string,
+    read: (info: ScheduleInfo) => number | null,
+    unit?: string,
+  ): void => {
+    ctx.metrics.gauge({
+      name,
+      help,
+      unit,
+      labels: ['schedule'],
+      collect(set) {
+        for (const info of records.list()) {
+          const value = read(info)
+          if (value !== null) set(value, { schedule: info.name })
+        }
+      },
+    })
+  }
+  const seconds = (ms: number | null): number | null => (ms === null ? null : ms / 1000)
+  gauge(
+    'schedule_next_run_timestamp',
+    'The next planned time of a schedule. It stays in the past if no process runs the schedule.',
+    (info) => seconds(info.nextMs),
+    'seconds',
+  )
+  gauge(
+    'schedule_last_success_timestamp',
+    'When the last run of a schedule with the outcome ok ended.',
+    (info) => seconds(info.lastOkMs),
+    'seconds',
+  )
+  gauge('schedule_waiting', 'Planned times that have passed, and wait for their run.', (info) => info.waiting)
+  ctx.metrics.gauge({
+    name: 'schedule_last_run_timestamp',
+    help: 'When the last run of a schedule started, with its host and outcome.',
+    unit: 'seconds',
+    labels: ['schedule', 'host', 'outcome'],
+    collect(set) {
+      for (const { name, last } of records.list()) {
+        if (last !== null)
+          set(last.startedMs / 1000, { schedule: name, host: last.host, outcome: last.outcome })
+      }
+    },
+  })
+  ctx.metrics.gauge({
+    name: 'schedule_runs',
+    help: 'Runs of a schedule in the cluster by outcome, and skipped planned times, since its record was created.',
+    labels: ['schedule', 'outcome'],
+    maxSeries: 4000,
+    collect(set) {
+      for (const { name, counts } of records.list())
+        for (const [outcome, count] of Object.entries(counts)) set(count, { schedule: name, outcome })
+    },
+  })
+}
+
+class Records {
+  readonly #ctx: MetricsContext
+  /** By key: a record, or undefined for the key of a run. */
+  #values = new Map<Key, ScheduleRecord | undefined>()
+  #isStarted = false
+
+  constructor(ctx: MetricsContext) {
+    this.#ctx = ctx
+  }
+
+  /** Empty until the records are loaded. */
+  *list(): Generator<ScheduleInfo> {
+    if (!this.#isStarted) untraced(() => void this.#follow())
+    this.#isStarted = true
+    for (const [key, record] of this.#values) {
+      const name = nameOf(key)
+      if (name !== undefined && record !== undefined)
+        yield infoOf(name, record, this.#values.has(runKey(name)))
+    }
+  }
+
+  async #follow(): Promise<void> {
+    const { store, changes, clock, log, signal } = this.#ctx
+    const backoff = new Backoff(100, 5000)
+    while (!signal.aborted) {
+      try {
+        const values = new Map<Key, ScheduleRecord | undefined>()
+        const set = (key: Key, value: unknown): void => {
+          if (isRecord(value)) values.set(key, value)
+          else if (key.endsWith('/run')) values.set(key, undefined)
+          else values.delete(key)
+        }
+        const entries = store.entries({ prefix: SCHEDULES, consistency: 'strong', signal, ...ONLY_RECORDS })
+        for await (const { key, value } of entries) set(key, value)
+        this.#values = values
+        for await (const batch of changes.read({ after: entries.revision!, prefix: SCHEDULES, signal })) {
+          for (const change of batch.changes) {
+            if (change.type === 'touch' || !change.key.startsWith(SCHEDULES)) continue
+            if (change.type === 'put') set(change.key, change.value)
+            else values.delete(change.key)
+          }
+          backoff.reset()
+        }
+      } catch (error) {
+        const isExpected =
+          signal.aborted || isRepeatable(error) || (error as { code?: string }).code === 'COMPACTED'
+        if (!isExpected) log.warn({ err: error }, 'cannot read the records of schedules')
+        await sleep(clock, backoff.next(), { signal, keepAlive: false }).catch(() => undefined)
+      }
+    }
+  }
+}

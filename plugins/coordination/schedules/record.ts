@@ -1,0 +1,132 @@
+/**
+ * What the store has of a schedule: its record at `schedules/NAME/state`, and during a run the key `schedules/NAME/run`, which
+ * has a TTL and is the run's guard. A planned time enters `waiting` once, which `noted` ensures, and leaves it once, in the
+ * transaction that creates the run's key.
+ */
+import { ConcordError, type Entry, type Key, type Revision } from '../../../core/plugin.ts'
+import type { RunInfo, ScheduleInfo } from './types.ts'
+
+export const SCHEDULES = 'schedules/'
+const STATE = '/state'
+const MAX_SPANS = 32
+const MAX_LOST = 8
+
+export const stateKey = (name: string): Key => SCHEDULES + name + STATE
+export const runKey = (name: string): Key => `${SCHEDULES}${name}/run`
+
+/** Undefined for a key that is not that of a record. */
+export const nameOf = (key: Key): string | undefined =>
+  (key.endsWith(STATE) && key.slice(SCHEDULES.length, -STATE.length)) || undefined
+
+/** The times from one to the other, both included. */
+export type Span = readonly [fromMs: number, toMs: number]
+
+export interface StoredRun extends RunInfo {
+  /** Random. By it a process recognizes a claim of its own whose answer was lost. */
+  readonly id: string
+}
+
+/** plugins/index.ts recognizes it by `scheduleFormat`, and hides it from the taps that change values. */
+export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' | 'nextMs' | 'lastOkMs'> {
+  readonly scheduleFormat: 1
+  /** The `createRevision` of its key; 0 in the write that creates it. A restore or an import gives the key another. */
+  readonly origin: Revision
+  /**
+   * The times that have been added to `waiting`, in order. One highest time would not do: after a process whose clock is a year
+   * ahead, nothing would run for a year.
+   */
+  readonly noted: readonly Span[]
+  /** Planned times that have not started, oldest first. */
+  readonly waiting: readonly number[]
+  readonly last: StoredRun | null
+  /** The latest runs whose key has expired. A process that never learned of its claim returns the time to `waiting`. */
+  readonly lost: readonly Pick<StoredRun, 'id' | 'plannedMs'>[]
+  readonly counts: ScheduleInfo['counts']
+}
+
+/** The value of the run's key. */
+export interface RunMark {
+  readonly scheduleFormat: 1
+  readonly id: string
+}
+
+const hasFormat = (value: unknown): boolean => (value as Partial<RunMark> | null)?.scheduleFormat === 1
+
+export function isRecord(value: unknown): value is ScheduleRecord {
+  if (!hasFormat(value)) return false
+  const { noted, waiting, lost, counts, last } = value as ScheduleRecord
+  const hasLists = [noted, waiting, lost].every((list) => Array.isArray(list))
+  return hasLists && typeof last === 'object' && typeof counts === 'object' && counts !== null
+}
+
+/** The two keys of a schedule at one revision. */
+export interface Stored {
+  readonly state: Entry<ScheduleRecord> | undefined
+  readonly run: Entry<RunMark> | undefined
+}
+
+/** @throws `INVALID_ARGUMENT` - a key has a value of the application, which a schedule neither overwrites nor deletes. */
+export function storedIn([state, run]: readonly (Entry | undefined)[]): Stored {
+  const foreign = state && !isRecord(state.value) ? state : run && !hasFormat(run.value) ? run : undefined
+  if (foreign === undefined) return { state, run } as Stored
+  const text = `the key ${JSON.stringify(foreign.key)} has a value that no schedule has written; delete it, or choose another name`
+  throw new ConcordError('INVALID_ARGUMENT', text, { details: { key: foreign.key } })
+}
+
+export const isNoted = (spans: readonly Span[], timeMs: number): boolean =>
+  spans.some(([from, to]) => from <= timeMs && timeMs <= to)
+
+/** The union of the spans. Beyond their maximum number it closes the gaps that are smallest for their distance from now. */
+export function joined(spans: readonly Span[], nowMs: number): Span[] {
+  const result: [number, number][] = []
+  for (const [from, to] of spans.toSorted(([a], [b]) => a - b)) {
+    const before = result.at(-1)
+    if (before !== undefined && from <= before[1] + 1) before[1] = Math.max(before[1], to)
+    else result.push([from, to])
+  }
+  while (result.length > MAX_SPANS) {
+    // A gap that reaches from the present to a wrong clock has the weight 1, whichever of the two this clock is.
+    const weights = result.slice(1).map(([end], at) => {
+      const start = result[at]![1]
+      return (end - start) / Math.max(Math.abs(nowMs - start), Math.abs(nowMs - end))
+    })
+    const at = weights.indexOf(Math.min(...weights))
+    result.splice(at, 2, [result[at]![0], result[at + 1]![1]])
+  }
+  return result
+}
+
+export function counted(
+  { counts }: ScheduleRecord,
+  what: keyof ScheduleRecord['counts'],
+  by = 1,
+): ScheduleRecord['counts'] {
+  return { ...counts, [what]: counts[what] + by }
+}
+
+/** Marks the last run as lost if its key is gone. */
+export function withLoss(record: ScheduleRecord, hasRunKey: boolean): ScheduleRecord {
+  const { last } = record
+  if (hasRunKey || last?.outcome !== 'running') return record
+  return {
+    ...record,
+    last: { ...last, outcome: 'lost' },
+    lost: [...record.lost, { id: last.id, plannedMs: last.plannedMs }].slice(-MAX_LOST),
+    counts: counted(record, 'lost'),
+  }
+}
+
+export function infoOf(name: string, record: ScheduleRecord, hasRunKey: boolean): ScheduleInfo {
+  const { cron, timeZone, nextMs, last, lastOkMs, waiting, counts } = withLoss(record, hasRunKey)
+  const withoutId = ({ id: _, ...run }: StoredRun): RunInfo => run
+  return {
+    name,
+    cron,
+    timeZone,
+    nextMs,
+    last: last && withoutId(last),
+    lastOkMs,
+    waiting: waiting.length,
+    counts,
+  }
+}

@@ -1,0 +1,116 @@
+/** One run in its process: calls the job, and renews the run's key until the job has settled. */
+import {
+  ConcordError,
+  type Entry,
+  type Guard,
+  type MethodContext,
+  type Revision,
+  type Store,
+} from '../../../core/plugin.ts'
+import { KEY_GONE } from '../locks/errors.ts'
+import { Renewal, type Stamp } from '../renewal.ts'
+import type { StoredRun } from './record.ts'
+import type { ScheduledRun } from './types.ts'
+
+const MAX_ERROR_LENGTH = 200
+
+export interface RunParts {
+  readonly name: string
+  readonly store: Store
+  readonly clock: MethodContext['clock']
+  /** In seconds. */
+  readonly ttl: number
+  /** When the claim was sent. */
+  readonly sent: Stamp
+  readonly claimed: StoredRun
+  /** The run's key, as the claim has written it. */
+  readonly entry: Entry
+}
+
+export class Run {
+  readonly #parts: RunParts
+  readonly #guard: Guard
+  readonly #aborting = new AbortController()
+  readonly #renewal: Renewal
+  #revision: Revision
+  #loss: ConcordError | undefined
+
+  constructor(parts: RunParts) {
+    const { name, clock, ttl, sent, entry } = parts
+    this.#parts = parts
+    this.#guard = Object.freeze({ key: entry.key, createRevision: entry.createRevision })
+    this.#revision = entry.revision
+    this.#renewal = new Renewal({
+      clock,
+      ttl,
+      sent,
+      keepAlive: false,
+      renew: (options) => this.#renew(options),
+      onLost: (why, cause) => {
+        const text = `the run of the schedule ${JSON.stringify(name)} is lost: ${why}`
+        this.#loss = new ConcordError('LOCK_LOST', text, { cause, details: { name } })
+        this.abort(this.#loss)
+      },
+    })
+  }
+
+  /** The error once the run's key may have expired; looks at the clock. */
+  get loss(): ConcordError | undefined {
+    this.#renewal.check()
+    return this.#loss
+  }
+
+  /** Asks the job to stop. The renewals go on until it has. */
+  abort(reason: unknown): void {
+    this.#aborting.abort(reason)
+  }
+
+  /** Resolves with the ended run. Never rejects. */
+  async perform(job: (run: ScheduledRun) => unknown, report: (error: unknown) => void): Promise<StoredRun> {
+    const { claimed, clock } = this.#parts
+    const { signal } = this.#aborting
+    let result: Pick<StoredRun, 'outcome' | 'error'> = { outcome: 'ok' }
+    try {
+      await job({ plannedAt: new Date(claimed.plannedMs), signal, guard: this.#guard })
+    } catch (error) {
+      result = { outcome: 'failed', error: messageOf(error) }
+      // A job that passes its signal on ends with that signal's reason.
+      const isAbort = signal.aborted && [error, (error as Error | undefined)?.cause].includes(signal.reason)
+      if (!isAbort) report(error)
+    }
+    const { loss } = this
+    this.#renewal.stop()
+    if (loss !== undefined) report(loss)
+    return { ...claimed, ...result, ...(loss && { outcome: 'lost' }), endedMs: Math.floor(clock.wallMs()) }
+  }
+
+  /** It compares revisions: the first `guard` of a cluster needs every member, and a renewal only a quorum. */
+  async #renew(options: { readonly timeoutMs: number }): Promise<void> {
+    const { store, ttl } = this.#parts
+    const { key, createRevision } = this.#guard
+    for (;;) {
+      const { succeeded, results } = await store.txn(
+        {
+          compare: [{ key, revision: this.#revision }],
+          success: [
+            { op: 'touch', key, ttl },
+            { op: 'get', key },
+          ],
+          failure: [{ op: 'get', key }],
+        },
+        options,
+      )
+      const { entry } = results.at(-1) as { readonly entry?: Entry }
+      if (entry?.createRevision !== createRevision) throw new ConcordError('LOCK_LOST', KEY_GONE)
+      // After a renewal whose answer was lost, the key has a revision that this process did not know.
+      this.#revision = entry.revision
+      if (succeeded) return
+    }
+  }
+}
+
+function messageOf(error: unknown): string {
+  const message = typeof error === 'string' ? error : (error as Error | undefined)?.message
+  if (typeof message !== 'string') return 'the job has thrown a value without a message'
+  return message.slice(0, MAX_ERROR_LENGTH).toWellFormed()
+}

@@ -1,0 +1,362 @@
+/**
+ * `db.schedule`. Each process looks at the record when a planned time has come, when its own run has ended, and while the run
+ * of another lasts. It needs only reads and transactions of the store, so it works with nodes of any version.
+ */
+import {
+  AbortError,
+  Backoff,
+  ConcordError,
+  deepEqualValues,
+  type Entry,
+  getManyAsEntries,
+  invalidArgument,
+  type MethodContext,
+  optionsCheck,
+  type Store,
+  Timetable,
+  type TxnOperation,
+  untraced,
+  withDeadline,
+} from '../../../core/plugin.ts'
+import { checkName, checkTtl } from '../input.ts'
+import { isRepeatable, type Stamp, stamp } from '../renewal.ts'
+import { runKey, type Span, stateKey, type Stored, storedIn, type StoredRun } from './record.ts'
+import { Run } from './run.ts'
+import { type Plan, type Step, stepOf } from './step.ts'
+import type { Schedule, ScheduledRun, ScheduleOptions } from './types.ts'
+
+/** Interval between looks while planned times wait for the run of another process, which may close after that run. */
+const WAITING_POLL_MS = 1000
+/** Added to the TTL of another's run, so that its key has expired at the next look. */
+const EXPIRY_MARGIN_MS = 20
+/** A wall clock that gains more than this on the monotonic one has jumped: it was set, or the machine has slept. */
+const JUMP_MS = 60_000
+/** A wall clock that loses more than this was set back. The planned times that it passes again may not have run. */
+const SET_BACK_MS = 1000
+
+type Job = (run: ScheduledRun) => unknown
+
+const checkOptions = optionsCheck({
+  rules: {
+    catchUp: 'boolean',
+    backlog: { minimum: 1, maximum: 1000 },
+    onError: 'function',
+    signal: 'signal',
+  },
+  others: ['timeZone', 'ttl', 'timeoutMs', 'token'],
+})
+
+export async function schedule(
+  ctx: MethodContext,
+  name: string,
+  cron: string,
+  job: Job,
+  options: ScheduleOptions = {},
+): Promise<Schedule> {
+  checkName('schedule: name', name)
+  if (typeof job !== 'function') {
+    const expected = 'a function, as in schedule(name, cron, job, options)'
+    throw invalidArgument('job', job, expected, { prefix: 'schedule' })
+  }
+  checkOptions(options, 'schedule')
+  const { timeZone = 'UTC', catchUp = false, backlog = 100 } = options
+  const ttl = checkTtl('schedule: ttl', options.ttl)
+  const timetable = await Timetable.of(cron, timeZone, (field, problem) => {
+    const [code, details] =
+      field === 'cron'
+        ? (['INVALID_ARGUMENT', { field }] as const)
+        : (['INVALID_OPTION', { option: field }] as const)
+    return new ConcordError(code, `schedule: ${field}: ${problem}`, { details })
+  })
+  ctx.signal.throwIfAborted()
+  if (options.signal?.aborted === true) throw new AbortError(options.signal.reason, 'not-applied')
+  const plan = { cron, timeZone, timetable, catchUp, backlog }
+  const runner = new Runner(ctx, { name, plan, job, ttl, options })
+  await runner.started
+  const close = (): Promise<void> => runner.close()
+  return {
+    name,
+    get nextAt() {
+      return runner.nextAt
+    },
+    close,
+    [Symbol.asyncDispose]: close,
+  }
+}
+
+interface Request {
+  readonly name: string
+  readonly plan: Plan
+  readonly job: Job
+  readonly ttl: number
+  readonly options: ScheduleOptions
+}
+
+class Runner {
+  readonly #ctx: MethodContext
+  readonly #request: Request
+  readonly #store: Store
+  readonly #started = Promise.withResolvers<void>()
+  readonly #done: Promise<void>
+  #woken = Promise.withResolvers<void>()
+  #isStarted = false
+  #isClosed = false
+  #isNew = true
+  #handledMs: number
+  #lastRead: Stamp
+  #noted: readonly Span[] = []
+  #nextId: string
+  /** A claim with `#nextId` has been sent, and may be in the record. */
+  #mayHaveClaimed = false
+  #run: Run | undefined
+  #ended: StoredRun | undefined
+  /** When to look at the record even if no planned time has come, on the monotonic clock. */
+  #lookAtMs = 0
+
+  constructor(ctx: MethodContext, request: Request) {
+    const { timeoutMs, token } = request.options
+    this.#ctx = ctx
+    this.#request = request
+    this.#store = ctx.store.with({
+      consistency: 'strong',
+      ...(timeoutMs !== undefined && { timeoutMs }),
+      ...(token !== undefined && { token }),
+    })
+    this.#lastRead = stamp(ctx.clock)
+    this.#handledMs = Math.floor(this.#lastRead.wallMs)
+    this.#nextId = ctx.entropy.id()
+    this.#done = untraced(() => this.#live())
+  }
+
+  get started(): Promise<void> {
+    return this.#started.promise
+  }
+
+  get nextAt(): Date | undefined {
+    const nextMs = this.#request.plan.timetable.next(this.#ctx.clock.wallMs())
+    return this.#isClosed || nextMs === undefined ? undefined : new Date(nextMs)
+  }
+
+  /** The wait is limited because the job itself may await it. */
+  close(): Promise<void> {
+    this.#stop()
+    return withDeadline(this.#ctx.clock, this.#request.ttl * 1000, this.#done, () => undefined)
+  }
+
+  #stop(cause?: unknown): void {
+    this.#isClosed = true
+    const text = `the schedule ${JSON.stringify(this.#request.name)} has been closed`
+    this.#run?.abort(new ConcordError('STOPPED', text, { cause }))
+    this.#woken.resolve()
+  }
+
+  async #live(): Promise<void> {
+    const signals = [this.#ctx.signal, this.#request.options.signal]
+    const abort = (): void => {
+      const reason: unknown = signals.find((signal) => signal?.aborted)?.reason
+      this.#started.reject(this.#ctx.signal.aborted ? reason : new AbortError(reason, 'not-applied'))
+      this.#stop(reason)
+    }
+    for (const signal of signals) signal?.addEventListener('abort', abort)
+    const removeOnClose = this.#ctx.onClose(() => this.#done)
+    try {
+      await this.#follow()
+      while (this.#run !== undefined) await this.#sleep(Infinity)
+      await this.#leave()
+    } catch (error) {
+      this.#started.reject(error)
+    } finally {
+      this.#isClosed = true
+      for (const signal of signals) signal?.removeEventListener('abort', abort)
+      removeOnClose()
+    }
+  }
+
+  /** Returns when the schedule is closed, or has nothing left to do. Throws if its first look is refused for good. */
+  async #follow(): Promise<void> {
+    const { clock } = this.#ctx
+    const backoff = new Backoff(100, 2000)
+    let isFailing = false
+    while (!this.#isClosed) {
+      const plannedMs = this.#plannedMs()
+      const untilLookMs = this.#lookAtMs - clock.monotonicMs()
+      if (plannedMs === undefined && untilLookMs === Infinity && this.#run === undefined) return
+      const waitMs = Math.min(untilLookMs, Timetable.waitMs(plannedMs ?? Infinity, clock.wallMs()))
+      if (waitMs > 0) {
+        await this.#sleep(waitMs)
+        continue
+      }
+      try {
+        await this.#look()
+        isFailing = false
+        backoff.reset()
+      } catch (error) {
+        // The signal that the store has from `with` ends the schedule, too.
+        if (error instanceof AbortError) this.#stop(error.cause)
+        if (!this.#isStarted && (this.#isClosed || !mayPass(error))) throw error
+        if (this.#isClosed) return
+        if (!isFailing) this.#report(error, 'cannot use the record of the schedule; trying again')
+        isFailing = true
+        this.#lookAtMs = 0
+        this.#start()
+        await this.#sleep(backoff.next())
+      }
+    }
+  }
+
+  /** One attempt to record the end of the last run, and to leave to others what this process will not start. */
+  async #leave(): Promise<void> {
+    const isDue = (this.#plannedMs() ?? Infinity) <= this.#ctx.clock.wallMs()
+    if (this.#ended === undefined && !this.#mayHaveClaimed && !isDue) return
+    // Its own signal replaces that of the store, which may have aborted.
+    await this.#look(this.#store.with({ signal: new AbortController().signal })).catch((err: unknown) => {
+      const fields = { err, schedule: this.#request.name }
+      this.#ctx.log.debug(fields, 'the closed schedule could not update its record')
+    })
+  }
+
+  #start(): void {
+    this.#isStarted = true
+    this.#started.resolve()
+  }
+
+  /** The first planned time that this process has not handled. */
+  #plannedMs(): number | undefined {
+    this.#readClock()
+    return this.#request.plan.timetable.next(this.#handledMs)
+  }
+
+  /** Reads both clocks, and follows a jump of the wall clock. */
+  #readClock(): Stamp {
+    const [before, now] = [this.#lastRead, stamp(this.#ctx.clock)]
+    this.#lastRead = now
+    // The time of the previous reading, by the wall clock as it is set now.
+    const thenMs = Math.floor(now.wallMs - (now.monotonicMs - before.monotonicMs))
+    if (thenMs - before.wallMs > JUMP_MS) {
+      // Only the latest time that it has jumped over: if the clock is wrong, the others are still to come.
+      const lastMs = this.#request.plan.timetable.last(this.#handledMs, thenMs)
+      if (lastMs !== undefined) this.#handledMs = lastMs - 1
+    } else if (thenMs < before.wallMs - SET_BACK_MS) {
+      this.#handledMs = Math.min(this.#handledMs, thenMs)
+    }
+    return now
+  }
+
+  /** Ends early when the schedule is closed, or its run has ended. */
+  async #sleep(delayMs: number): Promise<void> {
+    this.#woken = Promise.withResolvers()
+    if (delayMs === Infinity) await this.#woken.promise
+    else await withDeadline(this.#ctx.clock, delayMs, this.#woken.promise, () => undefined)
+  }
+
+  /** Reads the record, changes it if it is still the same, and starts the run that it has claimed. */
+  async #look(store = this.#store): Promise<void> {
+    const { name, plan, ttl } = this.#request
+    const { clock, log } = this.#ctx
+    let stored = storedIn(await getManyAsEntries(store, [stateKey(name), runKey(name)]))
+    for (;;) {
+      const sent = this.#readClock()
+      const own = {
+        nowMs: Math.floor(sent.wallMs),
+        handledMs: this.#handledMs,
+        isNew: this.#isNew,
+        noted: this.#noted,
+        nextId: this.#nextId,
+        mayStart: !this.#isClosed && this.#run === undefined,
+        ended: this.#ended,
+      }
+      const step = stepOf(plan, own, stored)
+      const written = await this.#write(store, step, stored)
+      stored = written.stored
+      if (!written.succeeded) continue
+      if (step.skipped > 0) {
+        const fields = { schedule: name, skipped: step.skipped, backlog: plan.backlog }
+        log.warn(fields, 'planned times are skipped, because more of them wait than the backlog allows')
+      }
+      this.#isNew = false
+      this.#handledMs = Math.max(this.#handledMs, own.nowMs)
+      this.#noted = step.record.noted
+      if (this.#ended === own.ended) this.#ended = undefined
+      this.#start()
+      const { claimed } = step
+      if (claimed === undefined) return this.#planLook(stored)
+      if (this.#isClosed) continue
+      return this.#perform(
+        new Run({ name, store: this.#store, clock, ttl, sent, claimed, entry: stored.run! }),
+      )
+    }
+  }
+
+  /** Resolves with the keys after the write, or with those that have prevented it. */
+  async #write(store: Store, step: Step, stored: Stored): Promise<{ succeeded: boolean; stored: Stored }> {
+    const { name, ttl } = this.#request
+    const { record, claimed } = step
+    // The first write also deletes the absent key of a run, so that a token that may not do so is refused at once.
+    const releases = step.releases || (this.#isNew && stored.run === undefined)
+    const isSame = stored.state !== undefined && deepEqualValues(record, stored.state.value)
+    if (isSame && !releases && claimed === undefined) return { succeeded: true, stored }
+    const [state, run] = [stateKey(name), runKey(name)]
+    const changes: TxnOperation[] = [{ op: 'put', key: state, value: record }]
+    // Also before a claim: the key must be a new one, or the guard of the previous run would hold again.
+    if (releases) changes.push({ op: 'delete', key: run })
+    if (claimed !== undefined) {
+      changes.push({ op: 'put', key: run, value: { scheduleFormat: 1, id: claimed.id }, ttl })
+      this.#mayHaveClaimed = true
+    }
+    const reads = [state, run].map((key): TxnOperation => ({ op: 'get', key }))
+    // Every claim changes the record, so its revision also shows that no other run has begun.
+    const { succeeded, results } = await store.txn({
+      compare: [{ key: state, revision: stored.state?.revision ?? 0 }],
+      success: [...changes, ...reads],
+      failure: reads,
+    })
+    const entries = results.slice(-2).map((result) => (result as { readonly entry?: Entry }).entry)
+    return { succeeded, stored: storedIn(entries) }
+  }
+
+  /** Plans the look that finds out whether the process of another run has died, or has left planned times waiting. */
+  #planLook({ state, run }: Stored): void {
+    this.#mayHaveClaimed = false
+    const isWaiting = state!.value.waiting.length > 0
+    let delayMs = Infinity
+    if (this.#ended !== undefined || state!.value.origin === 0) delayMs = 0
+    else if (this.#run === undefined && run !== undefined) {
+      delayMs = (run.ttl ?? this.#request.ttl) * 1000 + EXPIRY_MARGIN_MS
+      if (isWaiting) delayMs = Math.min(delayMs, WAITING_POLL_MS)
+    } else if (this.#run === undefined && isWaiting) delayMs = 0
+    this.#lookAtMs = this.#ctx.clock.monotonicMs() + delayMs
+  }
+
+  /** Throws if the claim was confirmed too late to rely on it; the next look then claims the time again. */
+  #perform(run: Run): void {
+    const { clock, entropy } = this.#ctx
+    const { loss } = run
+    if (loss !== undefined) throw loss
+    this.#run = run
+    this.#nextId = entropy.id()
+    this.#mayHaveClaimed = false
+    this.#lookAtMs = Infinity
+    const work = async (): Promise<void> => {
+      // `await db.schedule(…)` returns first, so that the job can use the schedule.
+      await new Promise<void>((resolve) => clock.soon(resolve))
+      this.#ended = await run.perform(this.#request.job, (error) => this.#report(error, 'a run has failed'))
+      this.#run = undefined
+      this.#lookAtMs = 0
+      this.#woken.resolve()
+    }
+    void work()
+  }
+
+  #report(error: unknown, what: string): void {
+    const { log } = this.#ctx
+    const { name, options } = this.#request
+    const { onError = (err) => log.warn({ err, schedule: name }, what) } = options
+    void (async () => onError(error))().catch((err: unknown) =>
+      log.warn({ err, schedule: name }, 'onError has failed'),
+    )
+  }
+}
+
+/** A full store must not keep an application from starting: that application may be the one that makes room. */
+const mayPass = (error: unknown): boolean =>
+  isRepeatable(error) || (ConcordError.is(error) && ['MEMORY_FULL', 'STORAGE_FULL'].includes(error.code))

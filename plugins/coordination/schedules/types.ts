@@ -1,0 +1,107 @@
+/** The public types of schedules. */
+import type { CallOptions, Guard } from '../../../core/plugin.ts'
+
+/** Options of `db.schedule`. */
+export interface ScheduleOptions extends CallOptions {
+  /** The IANA time zone of the cron expression, such as `Europe/Berlin`. Default `UTC`. */
+  readonly timeZone?: string | undefined
+  /** If planned times have passed while no process was up, run the latest of them at once. Default false: skip them. */
+  readonly catchUp?: boolean | undefined
+  /**
+   * How many planned times may wait while a run is in progress or the store is unavailable, 1 to 1000. Beyond that the
+   * oldest are skipped. Default 100.
+   */
+  readonly backlog?: number | undefined
+  /** Seconds after its last renewal at which a run counts as lost, and the next may start; 0.1 to 86,400. Default 10. */
+  readonly ttl?: number | undefined
+  /** Gets the errors of the job, and the first of a series of failures to use the store. Default: they are logged. */
+  readonly onError?: ((error: unknown) => void) | undefined
+  /** Ends the schedule in this process, like `close`. */
+  readonly signal?: AbortSignal | undefined
+  /** Time limit of each call to the store, in ms. Default: that of the store. */
+  readonly timeoutMs?: number | undefined
+}
+
+/** What the job of a schedule is called with. */
+export interface ScheduledRun {
+  /** The planned time that this run is for. It is in the past if the run had to wait. */
+  readonly plannedAt: Date
+  /** Aborts with `LOCK_LOST` when the run could not be renewed, and with `STOPPED` when the schedule or the store closes. */
+  readonly signal: AbortSignal
+  /** For the option `guard` of writes: they are refused with `GUARD_FAILED` once this run has ended or is lost. */
+  readonly guard: Guard
+}
+
+/** A schedule in this process. It keeps the process alive until it is closed, or has no further planned time. */
+export interface Schedule extends AsyncDisposable {
+  /** The name of the schedule. */
+  readonly name: string
+  /** The next planned time by this process's clock; undefined if there is none, or the schedule is closed. */
+  readonly nextAt: Date | undefined
+  /**
+   * Starts no further run in this process, and aborts the signal of its current one. Resolves when that run has ended, or
+   * after the TTL. Other processes go on. Never rejects.
+   */
+  close(): Promise<void>
+}
+
+/** `ok`: the job has returned. `failed`: it has thrown. `lost`: its process has died, or could not renew the run. */
+export type RunOutcome = 'running' | 'ok' | 'failed' | 'lost'
+
+/** A run of a schedule. Times are in ms since 1970 UTC, by the clock of the process that ran it. */
+export interface RunInfo {
+  /** The planned time that it is for. */
+  readonly plannedMs: number
+  /** When it started. */
+  readonly startedMs: number
+  /** When the job returned or threw; absent while it runs, and if its process has died. */
+  readonly endedMs?: number | undefined
+  /** The host name of its process. */
+  readonly host: string
+  /** The id of its process. */
+  readonly pid: number
+  /** How it has ended. */
+  readonly outcome: RunOutcome
+  /** The message of what the job has thrown, cut to 200 characters. */
+  readonly error?: string | undefined
+}
+
+/** A schedule, as `db.schedules.list()` returns it. Times are in ms since 1970 UTC. */
+export interface ScheduleInfo {
+  /** The name of the schedule. */
+  readonly name: string
+  /** The cron expression of the process that last started the schedule or planned a run. */
+  readonly cron: string
+  /** The time zone of that process's expression. */
+  readonly timeZone: string
+  /** The next planned time; null if there is none. It stays in the past once no process runs the schedule. */
+  readonly nextMs: number | null
+  /** The run that started last; null before the first. */
+  readonly last: RunInfo | null
+  /** When the last run with the outcome `ok` ended; null before the first. */
+  readonly lastOkMs: number | null
+  /** The number of planned times that have passed, and wait for their run. */
+  readonly waiting: number
+  /** Runs by outcome since the record was created. `skipped`: planned times that were dropped from a full backlog. */
+  readonly counts: Readonly<Record<'ok' | 'failed' | 'lost' | 'skipped', number>>
+}
+
+/** `db.schedule`. */
+export interface ScheduleMethods {
+  /**
+   * Runs `job` once for each planned time, in one of the processes that have called this with the same `name`. Runs do not
+   * overlap, and a run that fails or is lost is not repeated. Resolves once the schedule is recorded, or the first attempt
+   * has failed for a reason that may pass. Needs the permissions `read`, `write` and `delete` on `schedules/NAME/`.
+   *
+   * @param name 1 to 512 bytes of UTF-8.
+   * @param cron five fields, or six with seconds first, such as `0 3 * * *`; or `@hourly`, `@daily` and the like.
+   * @throws `INVALID_OPTION`, `INVALID_TTL`, `UNAUTHORIZED`, `FORBIDDEN`, `AbortError`. `INVALID_ARGUMENT` - also if a
+   *   key of the schedule holds a value of the application.
+   */
+  schedule(
+    name: string,
+    cron: string,
+    job: (run: ScheduledRun) => unknown,
+    options?: ScheduleOptions,
+  ): Promise<Schedule>
+}

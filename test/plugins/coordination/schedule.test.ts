@@ -1,0 +1,373 @@
+// Schedules on the simulated clock.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { hostname } from 'node:os'
+import { type TestContext, test } from 'node:test'
+import {
+  type Clock,
+  ConcordError,
+  definePlugin,
+  type MethodContext,
+  sleep,
+  type Store,
+  Timetable,
+} from '../../../core/plugin.ts'
+import type { ScheduledRun, ScheduleOptions } from '../../../plugins/coordination/index.ts'
+import { isNoted, joined, type Span } from '../../../plugins/coordination/schedules/record.ts'
+import { schedule } from '../../../plugins/coordination/schedules/runner.ts'
+import type { Config } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { track } from './lock-fixture.ts'
+
+const SECONDLY = '* * * * * *'
+const YEAR_MS = 365 * 86_400_000
+
+/** Gives tests the context of a method, in which they replace the clock or the store. Its taps refuse all that they see. */
+const probe = definePlugin({
+  name: 'probe',
+  version: '1.0.0',
+  apiVersion: 1,
+  setup({ hooks }) {
+    const refuse = (key: string): void => assert.ok(!key.startsWith('schedules/job/'), `a tap saw ${key}`)
+    hooks.write.tap(({ writes }) => writes.forEach(({ key }) => refuse(key)))
+    hooks.read.tap((value, { key }) => (refuse(key), value))
+  },
+  methods: { withContext: (ctx: MethodContext, take: (ctx: MethodContext) => void) => take(ctx) },
+})
+
+/** A cluster whose wall clock is 500 ms past a multiple of ten seconds. `starts` has the planned seconds since then. */
+async function fleet(t: TestContext, nodes = 1, config: Config = {}) {
+  const plugins = { coordination: true, probe: true, ...config.plugins } as never
+  const cluster = await testCluster({ nodes, config: { ...config, use: [probe], plugins } })
+  t.after(() => cluster.close())
+  const leader = await cluster.leader()
+  const [a = leader, b = leader] = cluster.nodes.filter(({ name }) => name !== leader.name)
+  const contextOf = (db: Store): Promise<MethodContext> =>
+    new Promise((take) => void (db as unknown as { withContext(take: unknown): unknown }).withContext(take))
+  const ctx = await contextOf(leader.db)
+  await cluster.advance(10_500 - (ctx.clock.wallMs() % 10_000))
+  const zeroMs = Math.round(ctx.clock.wallMs() / 1000 - 0.5) * 1000
+  const starts: number[] = []
+  const errors: string[] = []
+  let running = 0
+  const note = ({ plannedAt }: ScheduledRun): void => void starts.push((plannedAt.getTime() - zeroMs) / 1000)
+  return {
+    cluster,
+    leader,
+    a,
+    b,
+    ctx,
+    zeroMs,
+    starts,
+    errors,
+    note,
+    onError: (error: unknown) => errors.push((error as ConcordError).code ?? (error as Error).message),
+    info: async () => (await leader.db.schedules.list())[0]!,
+    taking: (ms: number) => async (run: ScheduledRun) => {
+      note(run)
+      if (running++ > 0) errors.push('overlap')
+      await sleep(ctx.clock, ms)
+      running--
+    },
+    /** Schedules in a process whose wall clock is off by `skew.ms`. */
+    skewed(skew: { ms: number }, options?: ScheduleOptions) {
+      const clock: Clock = {
+        monotonicMs: () => ctx.clock.monotonicMs(),
+        wallMs: () => ctx.clock.wallMs() + skew.ms,
+        after: (...given) => ctx.clock.after(...given),
+        soon: (...given) => ctx.clock.soon(...given),
+        cancel: (timer) => ctx.clock.cancel(timer),
+      } as Clock
+      return cluster.settle(schedule({ ...ctx, clock }, 'job', SECONDLY, note, options))
+    },
+  }
+}
+
+const upTo = (last: number, first = 1): number[] =>
+  Array.from({ length: last - first + 1 }, (_, at) => first + at)
+
+test('each planned time runs once in a cluster, and the list and the metrics show it', async (t) => {
+  const { cluster, a, zeroMs, starts, errors, note, onError, info } = await fleet(t, 3)
+  a.metric('concord_coordination_schedule_waiting', { schedule: 'job' })
+  const job = (run: ScheduledRun): void => {
+    note(run)
+    if (starts.length === 3) throw new Error('no paper')
+  }
+  for (const { db } of cluster.nodes) await db.schedule('job', SECONDLY, job, { onError })
+  await cluster.advance(3000)
+  assert.deepEqual([starts, errors], [upTo(3), ['no paper']])
+  const { last, lastOkMs, ...rest } = await info()
+  const counts = { ok: 2, failed: 1, lost: 0, skipped: 0 }
+  const nextMs = zeroMs + 4000
+  assert.deepEqual(rest, { name: 'job', cron: SECONDLY, timeZone: 'UTC', nextMs, waiting: 0, counts })
+  const { startedMs, endedMs, ...run } = last!
+  const where = { host: hostname(), pid: process.pid }
+  assert.deepEqual(run, { plannedMs: zeroMs + 3000, ...where, outcome: 'failed', error: 'no paper' })
+  assert.ok(lastOkMs! < run.plannedMs && run.plannedMs <= startedMs && startedMs <= endedMs!)
+  const metric = (name: string, labels = {}): unknown =>
+    a.metric(`concord_coordination_schedule_${name}`, { schedule: 'job', ...labels })
+  assert.deepEqual(
+    [
+      metric('runs', { outcome: 'ok' }),
+      metric('next_run_timestamp_seconds'),
+      metric('last_success_timestamp_seconds'),
+      metric('last_run_timestamp_seconds', { host: where.host, outcome: 'failed' }),
+    ],
+    [2, nextMs / 1000, lastOkMs! / 1000, startedMs / 1000],
+  )
+})
+
+test('the run of a killed process is lost and not repeated, and the times behind it run late', async (t) => {
+  const { cluster, a, b, starts, note, info } = await fleet(t, 3)
+  await a.db.schedule('job', SECONDLY, (run) => (note(run), new Promise(() => {})), { ttl: 2 })
+  await cluster.advance(700)
+  await b.db.schedule('job', SECONDLY, note)
+  cluster.crash(a.name)
+  await cluster.advance(1300)
+  assert.deepEqual([starts, (await info()).waiting, (await info()).last!.outcome], [[1], 1, 'running'])
+  await cluster.advance(2000)
+  assert.deepEqual([starts, (await info()).counts], [upTo(4), { ok: 3, failed: 0, lost: 1, skipped: 0 }])
+})
+
+test('a runner that is cut off is aborted, its guard fails, and its times run after the outage', async (t) => {
+  const { cluster, a, leader, starts, errors, note, onError, info } = await fleet(t, 3)
+  let first: ScheduledRun | undefined
+  const job = async (run: ScheduledRun): Promise<void> => {
+    note(run)
+    if (first === undefined) await once((first = run).signal, 'abort')
+  }
+  await a.db.schedule('job', SECONDLY, job, { ttl: 1, timeoutMs: 200, onError })
+  await cluster.advance(700)
+  cluster.partition([a.name])
+  await cluster.advance(3300)
+  assert.deepEqual(
+    [starts, first!.signal.reason.code, (await info()).last!.outcome],
+    [[1], 'LOCK_LOST', 'lost'],
+  )
+  await assert.rejects(leader.db.put('late', 1, { guard: first!.guard }), { code: 'GUARD_FAILED' })
+  cluster.heal()
+  await cluster.until(() => starts.length >= 8)
+  console.log(cluster.now, await info())
+  assert.deepEqual([starts.slice(0, 8), errors.length, (await info()).counts.lost], [upTo(8), 2, 1])
+})
+
+test('times that pass during a run wait, and beyond the backlog the oldest are skipped', async (t) => {
+  const { cluster, leader, starts, errors, taking, info } = await fleet(t)
+  for (let n = 0; n < 2; n++) await leader.db.schedule('job', SECONDLY, taking(3200), { backlog: 2, ttl: 1 })
+  await cluster.advance(7400)
+  assert.deepEqual([starts, errors], [[1, 3, 6], []])
+  assert.deepEqual((await info()).counts, { ok: 2, failed: 0, lost: 0, skipped: 3 })
+})
+
+test('the guard of a run fails during the next one, which follows at once', async (t) => {
+  const { cluster, leader, errors, onError, taking, ctx } = await fleet(t)
+  let before: ScheduledRun | undefined
+  const job = async (run: ScheduledRun): Promise<void> => {
+    await ctx.store.put('own', 1, { guard: run.guard })
+    if (before !== undefined) await ctx.store.put('late', 1, { guard: before.guard })
+    await taking(1200)((before = run))
+  }
+  await leader.db.schedule('job', SECONDLY, job, { onError })
+  await cluster.advance(2000)
+  assert.deepEqual(errors, ['GUARD_FAILED'])
+})
+
+for (const catchUp of [false, true]) {
+  test(`times without a process are skipped${catchUp ? ', except the latest with catchUp' : ''}`, async (t) => {
+    const { cluster, leader, starts, note } = await fleet(t)
+    const first = await leader.db.schedule('job', SECONDLY, note, { catchUp })
+    await cluster.advance(1000)
+    await cluster.settle(first.close())
+    await cluster.advance(3000)
+    for (let n = 0; n < 2; n++) await leader.db.schedule('job', SECONDLY, note, { catchUp })
+    await cluster.advance(1000)
+    assert.deepEqual([starts, first.nextAt], [catchUp ? [1, 4, 5] : [1, 5], undefined])
+  })
+}
+
+test('a claim whose answer is lost starts once, whether it was applied or not', async (t) => {
+  for (const [isApplied, silentMs] of [
+    [true, 0],
+    [false, 0],
+    [true, 2500],
+  ] as const) {
+    const { cluster, leader, ctx, starts, note, info } = await fleet(t)
+    let isArmed = false
+    const own = ctx.store.with({})
+    const txn = async (...given: Parameters<Store['txn']>): Promise<unknown> => {
+      if (!isArmed) return own.txn(...given)
+      isArmed = false
+      if (isApplied) await own.txn(...given)
+      await sleep(ctx.clock, silentMs)
+      throw new ConcordError('CONNECTION_LOST', 'no answer', { outcome: 'unknown' })
+    }
+    const store = { txn, getMany: own.getMany.bind(own), with: () => store } as unknown as Store
+    await cluster.settle(schedule({ ...ctx, store }, 'job', SECONDLY, note, { ttl: 1, onError() {} }))
+    await cluster.advance(100)
+    isArmed = true
+    await cluster.advance(600)
+    await leader.db.schedule('job', SECONDLY, note)
+    await cluster.advance(3300)
+    assert.deepEqual(starts, silentMs === 0 ? upTo(4) : [2, 3, 1, 4])
+    assert.deepEqual((await info()).counts, { ok: 4, failed: 0, lost: 0, skipped: 0 })
+  }
+})
+
+test('clocks that differ start no time twice, and one that is far ahead holds nothing up', async (t) => {
+  const { cluster, starts, skewed } = await fleet(t)
+  const ahead = await skewed({ ms: YEAR_MS })
+  await cluster.advance(1000)
+  await cluster.settle(ahead.close())
+  await skewed({ ms: 0 })
+  const slightly = await skewed({ ms: 3000 })
+  await cluster.advance(2000)
+  await cluster.settle(slightly.close())
+  await cluster.advance(5000)
+  assert.deepEqual(
+    starts.toSorted((x, y) => x - y),
+    [...upTo(8, 2), YEAR_MS / 1000 + 1],
+  )
+})
+
+test('a clock that jumps ahead uses up one time, and the schedule goes on when it is set right', async (t) => {
+  const { cluster, starts, skewed } = await fleet(t)
+  const skew = { ms: 0 }
+  await skewed(skew)
+  for (const ms of [0, 3_600_000, 0, -2000, 0]) {
+    skew.ms = ms
+    await cluster.advance(1000)
+  }
+  assert.deepEqual(
+    starts.toSorted((x, y) => x - y),
+    [1, 2, 3, 4, 5, 3601, 3602],
+  )
+})
+
+test('releases that disagree on the expression run the times of both, each once', async (t) => {
+  const { cluster, leader, starts, note } = await fleet(t)
+  for (const cron of ['*/2 * * * * *', '*/5 * * * * *']) await leader.db.schedule('job', cron, note)
+  await cluster.advance(10_000)
+  assert.deepEqual(starts, [2, 4, 5, 6, 8, 10])
+})
+
+test('a record that is brought back from the past repeats neither its waiting nor its missed times', async (t) => {
+  const { cluster, leader, starts, note, taking } = await fleet(t)
+  const key = 'schedules/job/state'
+  const first = await leader.db.schedule('job', SECONDLY, (run) => taking(starts.length > 0 ? 0 : 1800)(run))
+  await cluster.advance(2000)
+  const saved = (await leader.db.get<{ waiting: number[] }>(key))!
+  assert.equal(saved.waiting.length, 1)
+  await cluster.advance(1000)
+  await cluster.settle(first.close())
+  await leader.db.delete(key)
+  await leader.db.put(key, saved)
+  await leader.db.schedule('job', SECONDLY, note, { catchUp: true })
+  await cluster.advance(1000)
+  assert.deepEqual(starts, upTo(4))
+})
+
+test('at the memory quota planned times wait, and run when there is room', async (t) => {
+  const { cluster, leader, starts, errors, note, onError } = await fleet(t, 1, {
+    limits: { memoryBytes: 2 ** 20 },
+  })
+  const keys: string[] = []
+  const fill = async (bytes: number): Promise<void> => {
+    for (;;) await leader.db.put(keys[keys.push(`fill/${keys.length}`) - 1]!, new Uint8Array(bytes))
+  }
+  for (const bytes of [100_000, 5000, 100]) await assert.rejects(fill(bytes), { code: 'MEMORY_FULL' })
+  await leader.db.schedule('job', SECONDLY, note, { onError })
+  await cluster.advance(2000)
+  assert.deepEqual([starts, errors], [[], ['MEMORY_FULL']])
+  await leader.db.deleteMany(keys)
+  await cluster.until(() => starts.length >= 4)
+  assert.deepEqual(starts.slice(0, 4), upTo(4))
+})
+
+test('closing the store aborts a run, records its end, and leaves the waiting times to others', async (t) => {
+  const { cluster, a, b, ctx, starts, errors, note, onError, info } = await fleet(t, 3)
+  const job = async (run: ScheduledRun): Promise<void> => {
+    note(run)
+    await once(run.signal, 'abort')
+    await sleep(ctx.clock, 50)
+    run.signal.throwIfAborted()
+  }
+  await a.db.schedule('job', SECONDLY, job, { onError })
+  await cluster.advance(2000)
+  await cluster.stop(a.name)
+  const { last, waiting } = await info()
+  assert.deepEqual([last!.outcome, last!.error, errors], ['failed', 'the schedule "job" has been closed', []])
+  assert.ok(waiting >= 1)
+  await b.db.schedule('job', SECONDLY, note)
+  await cluster.advance(50)
+  assert.deepEqual(starts.slice(0, 2), [1, 2])
+})
+
+test('a record can be removed, except during a run, and keys of the application are left alone', async (t) => {
+  const { cluster, leader, taking } = await fleet(t)
+  const { db } = leader
+  const running = await db.schedule('job', SECONDLY, taking(800))
+  await cluster.advance(1000)
+  await assert.rejects(db.schedules.remove({ name: 'job' }), { code: 'CONFLICT' })
+  const closing = track(running.close())
+  await cluster.until(() => closing.isDone)
+  await db.put('schedules/own/state', { cron: 'mine' })
+  await assert.rejects(
+    db.schedule('own', SECONDLY, () => {}),
+    { code: 'INVALID_ARGUMENT' },
+  )
+  await assert.rejects(db.schedules.remove({ name: 'own' }), { code: 'INVALID_ARGUMENT' })
+  const removed = [await db.schedules.remove({ name: 'job' }), await db.schedules.remove({ name: 'job' })]
+  assert.deepEqual([removed, await db.schedules.list()], [[{ removed: true }, { removed: false }], []])
+  assert.deepEqual(await db.get('schedules/own/state'), { cron: 'mine' })
+})
+
+test('bad input of a schedule is refused by name', async (t) => {
+  const { db } = (await fleet(t)).leader
+  const job = (): void => {}
+  const cases: [unknown[], string, RegExp][] = [
+    [['', SECONDLY, job], 'INVALID_ARGUMENT', /name: found ""/],
+    [['job', 'nightly', job], 'INVALID_ARGUMENT', /cron: found "nightly", expected a cron expression/],
+    [['job', '0 0 30 2 *', job], 'INVALID_ARGUMENT', /there is no such time/],
+    [['job', SECONDLY, {}, job], 'INVALID_ARGUMENT', /job: found .*a function/],
+    [['job', SECONDLY, job, { timeZone: 'Berlin' }], 'INVALID_OPTION', /timeZone: found "Berlin"/],
+    [['job', SECONDLY, job, { timezone: 'UTC' }], 'INVALID_OPTION', /timeZone/],
+    [['job', SECONDLY, job, { backlog: 0 }], 'INVALID_OPTION', /backlog: found 0/],
+    [['job', SECONDLY, job, { ttl: 0 }], 'INVALID_TTL', /ttl: found 0/],
+  ]
+  for (const [given, code, message] of cases)
+    await assert.rejects(db.schedule(...(given as Parameters<Store['schedule']>)), { code, message })
+  await assert.rejects(db.schedule('job', SECONDLY, job, { signal: AbortSignal.abort() }), {
+    name: 'AbortError',
+  })
+  assert.deepEqual(await db.schedules.list(), [])
+})
+
+test('a timetable follows the changes of daylight saving time as the guide says', async () => {
+  const times = async (cron: string, day: string): Promise<string> => {
+    const timetable = await Timetable.of(cron, 'Europe/Berlin', () => assert.fail())
+    const [fromMs, toMs] = [Date.parse(`${day}T00:00Z`) - 1, Date.parse(`${day}T02:00Z`)]
+    const found = timetable.between(fromMs, toMs, 10)
+    assert.equal(timetable.last(0, toMs), found.at(-1))
+    return found.map((ms) => new Date(ms).toISOString().slice(11, 16)).join(' ')
+  }
+  const [spring, autumn] = ['2027-03-28', '2027-10-31']
+  assert.equal(await times('30 2 * * *', spring), '01:00')
+  assert.equal(await times('30 2 * * *', autumn), '00:30')
+  assert.equal(await times('15 2,3 * * *', spring), '01:15')
+  assert.equal(await times('15 2,3 * * *', autumn), '00:15 01:15')
+  for (const day of [spring, autumn]) {
+    assert.equal(await times('*/30 * * * *', day), '00:00 00:30 01:00 01:30 02:00')
+    assert.equal(await times('0 * * * *', day), '00:00 01:00 02:00')
+  }
+})
+
+test('the spans of a record are bounded, and never bridge the gap to a wrong clock', () => {
+  let spans: Span[] = []
+  for (let at = 0; at < 100; at++) {
+    for (const nowMs of [at * 60_000, YEAR_MS + at * 60_000])
+      spans = joined([...spans, [nowMs, nowMs]], nowMs)
+  }
+  assert.deepEqual([spans.length, isNoted(spans, 100 * 60_000)], [32, false])
+  assert.ok(upTo(99, 0).every((at) => isNoted(spans, at * 60_000)))
+})
