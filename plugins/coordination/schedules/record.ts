@@ -39,6 +39,8 @@ export interface ScheduleRecord extends Pick<ScheduleInfo, 'cron' | 'timeZone' |
   /** Planned times that have not started, oldest first. */
   readonly waiting: readonly number[]
   readonly last: StoredRun | null
+  /** The run before `last`, which takes its place again if the claim of `last` is undone. */
+  readonly previous: StoredRun | null
   /** The latest runs whose key has expired. A process that never learned of its claim returns the time to `waiting`. */
   readonly lost: readonly Pick<StoredRun, 'id' | 'plannedMs'>[]
   readonly counts: ScheduleInfo['counts']

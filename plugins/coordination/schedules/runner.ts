@@ -8,7 +8,6 @@ import {
   ConcordError,
   deepEqualValues,
   type Entry,
-  getManyAsEntries,
   invalidArgument,
   type MethodContext,
   optionsCheck,
@@ -253,7 +252,8 @@ class Runner {
   async #look(store = this.#store): Promise<void> {
     const { name, plan, ttl } = this.#request
     const { clock, log } = this.#ctx
-    let stored = storedIn(await getManyAsEntries(store, [stateKey(name), runKey(name)]))
+    // In this order: if a run begins or ends in between, the record is outdated, and a write that relies on it fails.
+    let stored = storedIn([await store.getEntry(stateKey(name)), await store.getEntry(runKey(name))])
     for (;;) {
       const sent = this.#readClock()
       const own = {

@@ -68,7 +68,7 @@ export function stepOf(plan: Plan, own: Standpoint, { state, run }: Stored): Ste
     pid: THIS_PROCESS.pid,
     outcome: 'running',
   }
-  return { record: { ...record, waiting, last: claimed }, claimed, releases, skipped }
+  return { record: { ...record, waiting, last: claimed, previous: record.last }, claimed, releases, skipped }
 }
 
 function recordIn(plan: Plan, own: Standpoint, state: Stored['state']): ScheduleRecord {
@@ -76,7 +76,7 @@ function recordIn(plan: Plan, own: Standpoint, state: Stored['state']): Schedule
   const planned = { cron, timeZone, nextMs: timetable.next(own.nowMs) ?? null }
   if (state === undefined) {
     const counts = { ok: 0, failed: 0, lost: 0, skipped: 0 }
-    const empty = { waiting: [], last: null, lost: [], lastOkMs: null, counts }
+    const empty = { waiting: [], last: null, previous: null, lost: [], lastOkMs: null, counts }
     return { scheduleFormat: 1, origin: 0, ...planned, noted: own.noted, ...empty }
   }
   const { value, createRevision: origin } = state
@@ -94,7 +94,7 @@ function withoutClaim(record: ScheduleRecord, id: string): ScheduleRecord {
   return {
     ...withoutLoss(record, id),
     waiting: [unused.plannedMs, ...record.waiting],
-    last: record.last?.id === id ? null : record.last,
+    last: record.last?.id === id ? record.previous : record.last,
   }
 }
 

@@ -148,7 +148,6 @@ test('a runner that is cut off is aborted, its guard fails, and its times run af
   await assert.rejects(leader.db.put('late', 1, { guard: first!.guard }), { code: 'GUARD_FAILED' })
   cluster.heal()
   await cluster.until(() => starts.length >= 8)
-  console.log(cluster.now, await info())
   assert.deepEqual([starts.slice(0, 8), errors.length, (await info()).counts.lost], [upTo(8), 2, 1])
 })
 

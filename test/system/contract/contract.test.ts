@@ -6,6 +6,7 @@ import { historyTests } from './history.ts'
 import { lockTests } from './locks.ts'
 import { methodTests } from './methods.ts'
 import { mirrorTests } from './mirrors.ts'
+import { scheduleTests } from './schedules.ts'
 import { ON_THREAD, onEverySurface } from './surfaces.ts'
 
 onEverySurface({}, contractTests)
@@ -17,6 +18,7 @@ onEverySurface(
     methodTests(subject)
     mirrorTests(subject)
     lockTests(subject)
+    scheduleTests(subject)
     argumentTests(subject)
     historyTests(subject)
   },

@@ -52,6 +52,7 @@ const pages = [
   'docs/guides/leader-election.md',
   'docs/guides/locks.md',
   'docs/guides/rate-limits.md',
+  'docs/guides/schedules.md',
   'docs/guides/service-discovery.md',
   'docs/guides/sessions.md',
   'docs/history.md',

@@ -207,6 +207,26 @@ export const HOLDS: Holds = {
     }
   },
 
+  async schedule({ name }, db) {
+    const plan = { cron: '0 0 0 1 1 * 2999', timeZone: 'Asia/Tokyo' }
+    const nextMs = Date.parse('2999-01-01T00:00+09:00')
+    const schedule = await db.schedule(name, plan.cron, () => {}, { timeZone: plan.timeZone })
+    const listed = async () => (await db.schedules.list({ prefix: name })).filter((one) => one.name === name)
+    // The second write of a new schedule stores the revision of the first.
+    const record = () => db.get<{ origin: number }>(`schedules/${name}/state`)
+    await until('the schedule is recorded', async () => Boolean((await record())?.origin))
+    return {
+      async end() {
+        const counts = { ok: 0, failed: 0, lost: 0, skipped: 0 }
+        const info = { name, ...plan, nextMs, last: null, lastOkMs: null, waiting: 0, counts }
+        assertMatches([await listed(), schedule.nextAt], [[info], new Date(nextMs)], 'the schedule')
+        await schedule.close()
+        const found = [await db.schedules.remove({ name }), await listed()]
+        assertMatches(found, [{ removed: true }, []], 'after its removal')
+      },
+    }
+  },
+
   async service({ name }, db) {
     const instances = await db.services(name)
     const registration = await db.register(name, { address: 'a:1', meta: new Date(5), ttl: DAY })

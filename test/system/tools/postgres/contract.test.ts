@@ -6,6 +6,7 @@ import { guardTests } from '../../contract/guards.ts'
 import { lockTests } from '../../contract/locks.ts'
 import { methodTests } from '../../contract/methods.ts'
 import { mirrorTests } from '../../contract/mirrors.ts'
+import { scheduleTests } from '../../contract/schedules.ts'
 import { mutating } from '../../contract/mutating.ts'
 import { optionTests } from '../../contract/options.ts'
 import { selectionTests } from '../../contract/selections.ts'
@@ -40,6 +41,7 @@ for (const route of routesToServer()) {
     methodTests(subject, { role: 'follower', members: 3 })
     mirrorTests(subject)
     lockTests(subject)
+    scheduleTests(subject)
     argumentTests(observed)
     valueTests(subject, surface)
     optionTests(observed, surface)

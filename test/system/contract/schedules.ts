@@ -1,0 +1,33 @@
+/** Schedules are the same on every surface that has methods. */
+import assert from 'node:assert/strict'
+import { hostname } from 'node:os'
+import { test } from 'node:test'
+import type { ScheduledRun } from '../../../runtime/index.ts'
+import { until } from '../../support/until.ts'
+import type { Subject } from './surfaces.ts'
+
+export function scheduleTests(subject: Subject): void {
+  test('a schedule runs a planned time once, guards its writes, and can be listed and removed', async () => {
+    const { db, direct } = subject
+    const runs: ScheduledRun[] = []
+    const job = async (run: ScheduledRun): Promise<void> => {
+      await db.put('contract/scheduled', run.plannedAt, { guard: run.guard })
+      runs.push(run)
+    }
+    const options = { ttl: 3600, timeZone: 'Asia/Tokyo', catchUp: true, backlog: 5 }
+    const both = await Promise.all(
+      [db, db].map((one) => one.schedule('contract', '* * * * * *', job, options)),
+    )
+    await until('it has run', () => runs.length > 0)
+    await Promise.all(both.map((one) => one.close()))
+    const { plannedAt, guard } = runs.at(-1)!
+    assert.equal(new Set(runs.map((run) => run.plannedAt.getTime())).size, runs.length)
+    await assert.rejects(db.put('contract/scheduled', 0, { guard }), { code: 'GUARD_FAILED' })
+    const listed = await db.schedules.list({ prefix: 'contract' })
+    assert.deepEqual(listed, await direct.schedules.list({ prefix: 'contract' }))
+    const { timeZone, counts, last } = listed[0]!
+    assert.deepEqual([timeZone, counts.ok], ['Asia/Tokyo', runs.length])
+    assert.deepEqual([last?.plannedMs, last?.host, last?.outcome], [plannedAt.getTime(), hostname(), 'ok'])
+    assert.deepEqual(await db.schedules.remove({ name: 'contract' }), { removed: true })
+  })
+}
