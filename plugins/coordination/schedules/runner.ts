@@ -16,6 +16,7 @@ import {
   type TxnOperation,
   untraced,
   withDeadline,
+  withoutGuards,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl } from '../input.ts'
 import { isRepeatable, type Stamp, stamp } from '../renewal.ts'
@@ -108,6 +109,8 @@ class Runner {
   /** A claim with `#nextId` has been sent, and may be in the record. */
   #mayHaveClaimed = false
   #run: Run | undefined
+  /** Settles when the latest run has ended. */
+  #work: Promise<void> | undefined
   #ended: StoredRun | undefined
   /** When to look at the record even if no planned time has come, on the monotonic clock. */
   #lookAtMs = 0
@@ -157,7 +160,11 @@ class Runner {
       this.#stop(reason)
     }
     for (const signal of signals) signal?.addEventListener('abort', abort)
-    const removeOnClose = this.#ctx.onClose(() => this.#done)
+    const removeOnClose = this.#ctx.onClose(
+      // A job that outlasts the shutdown keeps its key until the TTL ends: the next run must not start beside it.
+      () => (this.#run === undefined ? this.#done : undefined),
+      () => this.#work,
+    )
     try {
       await this.#follow()
       while (this.#run !== undefined) await this.#sleep(Infinity)
@@ -193,6 +200,10 @@ class Runner {
         // The signal that the store has from `with` ends the schedule, too.
         if (error instanceof AbortError) this.#stop(error.cause)
         if (!this.#isStarted && (this.#isClosed || !mayPass(error))) throw error
+        if (ConcordError.is(error) && error.code === 'GUARD_FAILED') {
+          this.#report(error, 'the schedule is closed, because the guard of its store has ended')
+          this.#stop(error)
+        }
         if (this.#isClosed) return
         if (!isFailing) this.#report(error, 'cannot use the record of the schedule; trying again')
         isFailing = true
@@ -208,10 +219,12 @@ class Runner {
     const isDue = (this.#plannedMs() ?? Infinity) <= this.#ctx.clock.wallMs()
     if (this.#ended === undefined && !this.#mayHaveClaimed && !isDue) return
     // Its own signal replaces that of the store, which may have aborted.
-    await this.#look(this.#store.with({ signal: new AbortController().signal })).catch((err: unknown) => {
-      const fields = { err, schedule: this.#request.name }
-      this.#ctx.log.debug(fields, 'the closed schedule could not update its record')
-    })
+    await this.#look(withoutGuards(this.#store).with({ signal: new AbortController().signal })).catch(
+      (err: unknown) => {
+        const fields = { err, schedule: this.#request.name }
+        this.#ctx.log.debug(fields, 'the closed schedule could not update its record')
+      },
+    )
   }
 
   #start(): void {
@@ -344,7 +357,7 @@ class Runner {
       this.#lookAtMs = 0
       this.#woken.resolve()
     }
-    void work()
+    this.#work = work()
   }
 
   #report(error: unknown, what: string): void {

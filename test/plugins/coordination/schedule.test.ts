@@ -201,7 +201,7 @@ test('a claim whose answer is lost starts once, whether it was applied or not', 
       await sleep(ctx.clock, silentMs)
       throw new ConcordError('CONNECTION_LOST', 'no answer', { outcome: 'unknown' })
     }
-    const store = { txn, getMany: own.getMany.bind(own), with: () => store } as unknown as Store
+    const store = { txn, getEntry: own.getEntry.bind(own), with: () => store } as unknown as Store
     await cluster.settle(schedule({ ...ctx, store }, 'job', SECONDLY, note, { ttl: 1, onError() {} }))
     await cluster.advance(100)
     isArmed = true
@@ -288,7 +288,7 @@ test('closing the store aborts a run, records its end, and leaves the waiting ti
   const job = async (run: ScheduledRun): Promise<void> => {
     note(run)
     await once(run.signal, 'abort')
-    await sleep(ctx.clock, 50)
+    await sleep(ctx.clock, 3000)
     run.signal.throwIfAborted()
   }
   await a.db.schedule('job', SECONDLY, job, { onError })
@@ -300,6 +300,19 @@ test('closing the store aborts a run, records its end, and leaves the waiting ti
   await b.db.schedule('job', SECONDLY, note)
   await cluster.advance(50)
   assert.deepEqual(starts.slice(0, 2), [1, 2])
+})
+
+test('a schedule ends with the guard of its store, and frees its run', async (t) => {
+  const { cluster, leader, starts, errors, onError, taking, info } = await fleet(t)
+  const lock = await leader.db.lock('outer')
+  const guarded = await leader.db
+    .with({ guard: lock.guard })
+    .schedule('job', SECONDLY, taking(800), { onError })
+  await cluster.advance(1000)
+  await cluster.settle(lock.release())
+  await cluster.advance(2000)
+  assert.deepEqual([starts, errors, guarded.nextAt], [[1], ['GUARD_FAILED'], undefined])
+  assert.equal((await info()).last!.outcome, 'ok')
 })
 
 test('a record can be removed, except during a run, and keys of the application are left alone', async (t) => {

@@ -33,6 +33,7 @@ const KEY = 'app/k'
 const NUMBER = 'app/n'
 const ON_LIMIT: readonly Access[] = [{ permission: 'write', prefix: 'limits/app/' }]
 const ON_LOCK = on('read', 'write', 'delete').map((access) => ({ ...access, prefix: 'locks/app/job/' }))
+const ON_SCHEDULE = on('read', 'delete').map((access) => ({ ...access, prefix: 'schedules/app/job/' }))
 const SELECTION = { prefix: 'app/', where: { path: 'group', eq: 'a' } }
 
 /** By the name of the operation. Further examples of one operation follow the first in a list. */
@@ -108,6 +109,8 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
 
   'limits.take': example(ON_LIMIT, { key: 'app/login', limit: 100, window: 600 }),
   'limits.reset': example(ON_LIMIT, { key: 'app/login' }),
+  'schedules.list': example(ON_SCHEDULE.slice(0, 1), { prefix: 'app/job' }),
+  'schedules.remove': example(ON_SCHEDULE, { name: 'app/job' }),
   'locks.enqueue': example(ON_LOCK, { name: 'app/job', id: 'a' }),
   'locks.wait': example(ON_LOCK, { keys: ['locks/app/job/gone'], fencingTokens: [1] }),
   'locks.renew': example(ON_LOCK, { name: 'app/job', id: 'a', fencingToken: 2 ** 40 }),
