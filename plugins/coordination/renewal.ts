@@ -90,7 +90,9 @@ export class Renewal {
     this.#confirmed = sent
     this.#lastError = undefined
     this.#backoff.reset()
-    this.#setDeadline(sent.monotonicMs + GIVE_UP_AT * this.#ttlMs)
+    // The deadline gets its timer when the renewal begins, which most locks never reach.
+    this.#deadlineMs = sent.monotonicMs + GIVE_UP_AT * this.#ttlMs
+    this.#parts.clock.cancel(this.#deadlineTimer)
     this.#renewAt(sent.monotonicMs + RENEW_AT * this.#ttlMs)
   }
 
@@ -117,9 +119,8 @@ export class Renewal {
     const { clock, renew } = this.#parts
     const sent = stamp(clock)
     // Either the machine has slept or its wall clock was set: only a renewal can tell which.
-    if (sent.wallMs - this.#confirmed.wallMs >= GIVE_UP_AT * this.#ttlMs) {
-      this.#setDeadline(Math.min(this.#deadlineMs, sent.monotonicMs + WALL_GRACE_MS))
-    }
+    const isOverByWall = sent.wallMs - this.#confirmed.wallMs >= GIVE_UP_AT * this.#ttlMs
+    this.#setDeadline(Math.min(this.#deadlineMs, isOverByWall ? sent.monotonicMs + WALL_GRACE_MS : Infinity))
     try {
       await renew({ timeoutMs: Math.ceil(this.#timeoutMs) })
       if (!this.#isStopped) this.#confirm(sent)

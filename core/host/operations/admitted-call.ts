@@ -182,10 +182,11 @@ export class AdmittedCall implements WriteAuthority, FieldMaker<OperationCall> {
 
   /** Hooks get these as the options of the calls that `run` makes. */
   #storeDefaults(): StoreDefaults {
-    const { options, signals, call } = this.#checked
+    const { options, signals, call, store } = this.#checked
     const { requestId: _, ...defaults }: Record<string, unknown> = options
     const timeoutMs = this.#timeoutAt(this.#admittedMs)
-    defaults['signal'] = signals.real
+    // Without taps only core sees the signal. To make and abort a real one costs more than a small write.
+    defaults['signal'] = store.admission.hasNoTaps ? signals.light : signals.real
     if (timeoutMs !== undefined) defaults['timeoutMs'] = timeoutMs
     if (call.guard !== undefined) defaults['guard'] = call.guard
     return defaults
