@@ -1,5 +1,5 @@
 /** Waits for a lock, and turns each way of not getting it into its own error. */
-import { AbortError, ConcordError, withDeadline, type Clock } from '../../../core/plugin.ts'
+import { AbortError, ConcordError, withDeadline, type Clock, type Timer } from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
 import { Claim, type ClaimContext } from './claim.ts'
 import { type LockRequest, MAX_WAIT_MS } from './input.ts'
@@ -7,13 +7,22 @@ import { type LockRequest, MAX_WAIT_MS } from './input.ts'
 /** Tickets in a row that may be lost before their creation is confirmed: the TTL is too short for this cluster then. */
 const MAX_EARLY_LOSSES = 3
 
+/** The timer that keeps the process alive, and the number of callers that need it. */
+const keepers = new WeakMap<Clock, { count: number; timer: Timer }>()
+
 /** Keeps the process alive until the returned function is called. */
 export function keepAlive(clock: Clock): () => void {
-  let timer = clock.after(MAX_WAIT_MS, renew, { keepAlive: true })
-  function renew(): void {
-    timer = clock.after(MAX_WAIT_MS, renew, { keepAlive: true })
+  if (!keepers.has(clock)) keepers.set(clock, { count: 0, timer: undefined })
+  const keeper = keepers.get(clock)!
+  const renew = (): void => {
+    keeper.timer = clock.after(MAX_WAIT_MS, renew, { keepAlive: true })
   }
-  return () => clock.cancel(timer)
+  if (keeper.count++ === 0) renew()
+  let isEnded = false
+  return () => {
+    if (!isEnded && --keeper.count === 0) clock.cancel(keeper.timer)
+    isEnded = true
+  }
 }
 
 /** Settles as `work` does, unless the signal aborts first. */
@@ -89,7 +98,7 @@ function refusalOf({ state, permitsFound }: Claim, request: LockRequest, release
   const subject = `the lock ${JSON.stringify(name)}`
   if (state === 'mismatch') {
     const theirs = permitsFound === permits ? 'another number' : permitsFound
-    const text = `permits: found ${permits}, but the holder of ${subject} has ${theirs}; all its callers must agree`
+    const text = `permits: found ${permits}, but the holder of ${subject} has ${theirs}; this node is of an earlier version, at which all callers must agree`
     return new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'permits', name } })
   }
   if (state === 'full') {

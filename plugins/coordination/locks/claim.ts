@@ -15,7 +15,7 @@ import { KEY_GONE, lockLost } from './errors.ts'
 import type { LockRequest } from './input.ts'
 import { enqueueAtAnyVersion } from './older-nodes.ts'
 import { THIS_PROCESS } from './process.ts'
-import { prefixOf, type TicketState } from './queue.ts'
+import { prefixOf, type FirstState } from './queue.ts'
 import { Removals } from './removals.ts'
 import type { HeldLock } from './types.ts'
 import { waiterCallsOf } from './waiter-calls.ts'
@@ -28,6 +28,12 @@ export type ClaimContext = Pick<MethodContext, 'store' | 'clock' | 'signal' | 'o
 }
 
 const ENQUEUE_ATTEMPTS = 3
+
+/** Serves all releases. It keeps no listeners, which it would never call. */
+const NEVER_ABORTS: AbortSignal = Object.assign(new AbortController().signal, {
+  addEventListener: () => {},
+  removeEventListener: () => {},
+})
 /** Without a quorum, the calls before a waiter's release end only by their timeouts, and its caller must not wait for them all. */
 const RELEASE_TURN_MS = 5000
 
@@ -52,7 +58,7 @@ const isInterrupted = (error: unknown): boolean =>
 export class Claim {
   readonly id: string
   token: Revision = 0
-  state: TicketState | 'full' = 'waiting'
+  state: FirstState = 'waiting'
   /** The permits of the first ticket, when this one joined. */
   permitsFound = 0
   /** What still runs under the lock: a closing store gives it `shutdownMs` before the release. */
@@ -146,7 +152,7 @@ export class Claim {
 
   async #enqueue(): Promise<void> {
     const { store, clock, signal } = this.#ctx
-    const { name, ttl, permits, value, call } = this.#request
+    const { name, ttl, permits, value, waitMs, call } = this.#request
     const sent = stamp(clock)
     const { host, pid } = THIS_PROCESS
     const process =
@@ -160,6 +166,7 @@ export class Claim {
           permits,
           value,
           process,
+          isTry: waitMs === 0 || undefined,
           ...call,
         })
         this.#mayExist ||= found.token > 0
@@ -281,7 +288,7 @@ export class Claim {
               name,
               id: this.id,
               ...call,
-              signal: new AbortController().signal,
+              signal: NEVER_ABORTS,
             }),
           RELEASE_TURN_MS,
         )

@@ -4,8 +4,8 @@ import type { LockOperations } from './operations.ts'
 
 type Enqueue = LockOperations['enqueue']
 
-/** A lock works without these fields. */
-const NEWER_FIELDS: readonly unknown[] = ['process']
+/** A lock works without these fields: a try then joins the queue, and leaves it again. */
+const NEWER_FIELDS: readonly unknown[] = ['process', 'isTry']
 /** After this time the fields are sent again: the node may have been upgraded, or the client may use another. */
 const OMIT_MS = 60_000
 

@@ -20,6 +20,7 @@ import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
 import { checkId, checkValue, MAX_PERMITS } from './input.ts'
 import { checkProcess, processIn } from './process.ts'
 import {
+  type FirstState,
   idOf,
   LOCKS,
   nameOf,
@@ -31,12 +32,14 @@ import {
   type TicketState,
 } from './queue.ts'
 import type { LockService } from './service.ts'
+import type { Placed } from './tries.ts'
 import type { LockCaller, LockInfo } from './types.ts'
 import { HEARTBEAT_MS, TICKETS_PER_STREAM } from './wakeups.ts'
 
 type Call = OperationCall<{ readonly locks: LockService }>
 
 const LISTED_WAITERS = 100
+const REFUSED = { token: 0, state: 'refused' } as const
 
 export const FIELDS = {
   name: { type: 'string', minLength: 1, description: 'the name of the lock' },
@@ -75,14 +78,15 @@ const enqueue = operation({
     permits: FIELDS.permits,
     value: FIELDS.value,
     process: { type: 'value', optional: true, description: 'host, pid and sinceMs of the caller' },
+    isTry: { type: 'boolean', optional: true, description: 'take the lock now, or leave no ticket' },
   },
   access: ({ name }) => accessTo('locks.enqueue', name),
   effect: 'write',
   route: false,
   verb: false,
   // Refusals after the write are results: an error would have an unknown outcome.
-  async run(call: Call, input): Promise<{ token: Revision; state: TicketState | 'full'; permits: number }> {
-    const { table, waitersPerLock, requests } = call.service.locks
+  async run(call: Call, input): Promise<{ token: Revision; state: FirstState; permits: number }> {
+    const { table, tries, waitersPerLock, requests } = call.service.locks
     const { name, permits } = input
     const key = keyOf('locks.enqueue', input)
     const ttl = checkTtl('locks.enqueue: ttl', input.ttl)
@@ -94,33 +98,22 @@ const enqueue = operation({
       const ticket = queue.get(key)
       return (ticket ? queue.placeOf(ticket) : queue.tickets.length) - queue.holding >= waitersPerLock
     }
-    if (isFull()) return { token: 0, state: 'full', permits }
+    table.throwIfFailed()
+    if (input.isTry !== true && isFull()) return { token: 0, state: 'full', permits }
     const stored = { permits, ...(value !== undefined && { value }), ...(process && { process }) }
-    const put = await call.store.putIf(key, stored, { ifAbsent: true, ttl })
-    const token = put.ok ? put.revision : put.current!.createRevision
-    const found = table.stateOf(key, token) ?? (await firstState(call, key, token))
+    const place = async (): Promise<Placed> => {
+      const put = await call.store.putIf(key, stored, { ifAbsent: true, ttl })
+      const token = put.ok ? put.revision : put.current!.createRevision
+      const find = (): TicketState | undefined => table.stateOf(key, token)
+      return { token, state: find() ?? (await table.until(key, find, call)) }
+    }
+    const placed = await (input.isTry === true ? tries.take(call, { name, key, permits }, place) : place())
+    const { token, state: found } = placed ?? REFUSED
     const state = found === 'waiting' && isFull() ? 'full' : found
     requests.add(1, { result: state })
     return { token, state, permits: table.queues?.get(name)?.tickets[0]?.permits ?? permits }
   },
 })
-
-/** Waits until the table has reached the creation of the ticket. */
-function firstState({ service, signal }: Call, key: Key, token: Revision): Promise<TicketState> {
-  const { table } = service.locks
-  return new Promise((resolve, reject) => {
-    signal.throwIfAborted()
-    const stop = table.listen(key, () => {
-      const state = table.stateOf(key, token)
-      if (state !== undefined) resolve(state)
-    })
-    // The signal also aborts when the call is over.
-    signal.addEventListener('abort', () => {
-      stop()
-      reject(signal.reason)
-    })
-  })
-}
 
 /** The new states of tickets, by their keys. */
 type Turns = readonly { readonly key: Key; readonly state: TicketState }[]
@@ -254,7 +247,7 @@ const callerOf = ({ key, token, ttl, value, process }: Listed): LockCaller => ({
 
 const infoOf = (name: string, { tickets, holding }: Queue<Listed>): LockInfo => ({
   name,
-  permits: tickets[0]!.permits,
+  permits: tickets[holding - 1]!.permits,
   holders: tickets.slice(0, holding).map(callerOf),
   waiters: tickets.slice(holding, holding + LISTED_WAITERS).map(callerOf),
   waiting: tickets.length - holding,
@@ -307,7 +300,7 @@ export interface LockOperations {
    * holder that is connected aborts at once.
    */
   readonly release: MethodOf<typeof release>
-  /** Joins the queue under a new `id`; a repetition finds the same place. */
+  /** Joins the queue under a new `id`; a repetition finds the same place. With `isTry` it never stays as a waiter. */
   readonly enqueue: MethodOf<typeof enqueue>
   /** Reports tickets as they stop waiting (with `untilLost`: as they are lost), and ends after the last. */
   readonly wait: MethodOf<typeof wait>

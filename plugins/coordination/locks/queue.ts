@@ -18,8 +18,11 @@ export interface Ticket {
   readonly value?: unknown
 }
 
-/** `mismatch`: the first ticket has another number of permits. */
+/** `mismatch` comes only from a node of an earlier version: the first ticket has another number of permits. */
 export type TicketState = 'held' | 'waiting' | 'mismatch' | 'lost'
+
+/** The answer to a new caller. `full`: too many wait already. `refused`: a try has found the lock held. */
+export type FirstState = TicketState | 'full' | 'refused'
 
 /** The ticket in a key below `locks/`; undefined for other keys that an application keeps there. */
 export function ticketIn(entry: {
@@ -48,15 +51,31 @@ export class Queue<T extends Ticket = Ticket> {
   }
 
   /**
-   * How many of the first tickets hold the lock. None holds behind a ticket with other permits: that one could become the
-   * first, and would count differently.
+   * How many of the first tickets hold the lock. A ticket holds if all before it hold, and they are fewer than its own permits;
+   * a holder with one permit stays alone. Earlier versions admit only a part of these: those with the permits of the first.
    */
   get holding(): number {
     if (this.#holding !== undefined) return this.#holding
-    const permits = this.#tickets[0]?.permits ?? 0
     let count = 0
-    while (count < permits && this.#tickets[count]?.permits === permits) count++
+    while (count < this.#tickets.length && count < this.#limitFor(this.#tickets[count]!.permits)) count++
     return (this.#holding = count)
+  }
+
+  /** How many new tickets with these permits would hold the lock at once. */
+  roomFor(permits: number): number {
+    const { length } = this.#tickets
+    return length > this.holding ? 0 : Math.max(0, this.#limitFor(permits) - length)
+  }
+
+  /** Tickets that keep the one with this key waiting, or else a new one, for as long as all of them exist. */
+  blockersOf(permits: number, key?: Key): T[] {
+    const own = key === undefined ? undefined : this.#byKey.get(key)
+    const before = own === undefined ? this.#tickets.length : this.placeOf(own)
+    return this.#tickets.slice(0, Math.min(before, this.#limitFor(permits), this.holding + 1))
+  }
+
+  #limitFor(permits: number): number {
+    return this.#tickets[0]?.permits === 1 ? 1 : permits
   }
 
   get(key: Key): T | undefined {
@@ -92,7 +111,6 @@ export class Queue<T extends Ticket = Ticket> {
   stateOf(key: Key, token: Revision): TicketState {
     const ticket = this.#byKey.get(key)
     if (ticket?.token !== token) return 'lost'
-    if (ticket.permits !== this.#tickets[0]!.permits) return 'mismatch'
     return this.placeOf(ticket) < this.holding ? 'held' : 'waiting'
   }
 }

@@ -4,9 +4,11 @@ import type { CoordinationConfig } from '../options.ts'
 import type { Queue } from './queue.ts'
 import { lockRoutes } from './routes.ts'
 import { LockTable } from './table.ts'
+import { Tries } from './tries.ts'
 
 export interface LockService {
   readonly table: LockTable
+  readonly tries: Tries
   readonly clock: Clock
   readonly waitersPerLock: number
   readonly requests: Counter<'result'>
@@ -41,11 +43,12 @@ export function setUpLocks(ctx: Omit<Context, 'slice'>, { waitersPerLock }: Coor
   )
   return {
     table,
+    tries: new Tries(table),
     clock,
     waitersPerLock,
     requests: metrics.counter({
       name: 'lock_requests',
-      help: 'Callers that this node has queued for a lock, by their first state.',
+      help: 'Callers that have asked this node for a lock, by their first state.',
       labels: ['result'],
     }),
     wakeups: metrics.counter({ name: 'lock_wakeups', help: 'Waiters that this node has woken.' }),

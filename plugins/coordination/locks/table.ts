@@ -22,7 +22,29 @@ const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
 /** The table needs no values. */
 function bareTicketIn(entry: Parameters<typeof ticketIn>[0]): Ticket | undefined {
   const ticket = ticketIn(entry)
-  return ticket && { ...ticket, value: undefined }
+  return ticket && { key: ticket.key, token: ticket.token, permits: ticket.permits }
+}
+
+/** Passes on each batch without a promise in between, so the table usually has a ticket before its write has resolved. */
+async function consume(
+  reading: ReturnType<Context['changes']['read']>,
+  apply: (batch: ChangeBatch) => void,
+): Promise<void> {
+  try {
+    await new Promise<void>((resolve, reject) => {
+      const drain = (): void => {
+        try {
+          for (let batch = reading.take(); batch !== undefined; batch = reading.take()) apply(batch)
+          if (reading.whenMore(drain) === undefined) resolve()
+        } catch (error) {
+          reject(error)
+        }
+      }
+      drain()
+    })
+  } finally {
+    await reading.return?.()
+  }
 }
 
 export class LockTable {
@@ -32,6 +54,8 @@ export class LockTable {
   /** The queues have all changes up to this revision; -1 before they are loaded. */
   #revision = -1
   #isStarted = false
+  /** Why the last attempt to read the queues has failed, if that will not pass by itself. */
+  #failure: unknown
 
   constructor(ctx: TableContext) {
     this.#ctx = ctx
@@ -41,6 +65,46 @@ export class LockTable {
   get queues(): ReadonlyMap<string, Queue> | undefined {
     this.#start()
     return this.#revision < 0 ? undefined : this.#queues
+  }
+
+  /** That of the last change that the table has; -1 before it is loaded. */
+  get revision(): Revision {
+    return this.#revision
+  }
+
+  /** Throws the error that keeps the table from following the store, such as the refusal of an `authorize` tap. */
+  throwIfFailed(): void {
+    if (this.#failure !== undefined) throw this.#failure
+  }
+
+  /**
+   * Resolves with the first result of `find` that is not undefined. It is asked again when the state of the ticket may have
+   * changed.
+   */
+  until<T>(key: Key, find: () => T | undefined, call: { readonly signal: AbortSignal }): Promise<T> {
+    const known = find()
+    if (known !== undefined) return Promise.resolve(known)
+    const { signal } = call
+    return new Promise((resolve, reject) => {
+      signal.throwIfAborted()
+      this.throwIfFailed()
+      const end = (): void => {
+        stop()
+        signal.removeEventListener('abort', onAbort)
+      }
+      const onAbort = (): void => {
+        end()
+        reject(signal.reason)
+      }
+      const stop = this.listen(key, () => {
+        const found = find()
+        if (found === undefined && this.#failure === undefined) return
+        end()
+        if (found === undefined) reject(this.#failure)
+        else resolve(found)
+      })
+      signal.addEventListener('abort', onAbort)
+    })
   }
 
   /** Undefined while the table has not reached the ticket's creation. */
@@ -71,14 +135,18 @@ export class LockTable {
     while (!signal.aborted) {
       try {
         await this.#load()
-        for await (const batch of changes.read({ after: this.#revision, prefix: LOCKS, signal })) {
+        await consume(changes.read({ after: this.#revision, prefix: LOCKS, signal }), (batch) => {
           this.#apply(batch)
           backoff.reset()
-        }
+        })
       } catch (error) {
         const isExpected =
           signal.aborted || isRepeatable(error) || (error as { code?: string }).code === 'COMPACTED'
-        if (!isExpected) log.warn({ err: error }, 'cannot read the queues of locks')
+        this.#failure = isExpected ? undefined : error
+        if (!isExpected) {
+          log.warn({ err: error }, 'cannot read the queues of locks')
+          this.#wakeAll()
+        }
         await sleep(clock, isExpected ? backoff.next() : 5000, { signal, keepAlive: false }).catch(
           () => undefined,
         )
@@ -97,18 +165,18 @@ export class LockTable {
     }
     this.#queues = queues
     this.#revision = entries.revision!
-    for (const key of this.#listeners.keys()) this.#wake(key)
+    this.#failure = undefined
+    this.#wakeAll()
   }
 
   #apply({ revision, changes }: ChangeBatch): void {
     const woken: Key[] = []
-    /** The first ticket of each changed queue, before the batch. */
-    const heads = new Map<Queue, Ticket | undefined>()
+    const changed = new Set<Queue>()
     for (const change of changes) {
       const { key, type } = change
       if (type === 'touch' || !key.startsWith(LOCKS)) continue
       const queue = queueFor(this.#queues, key)
-      if (!heads.has(queue)) heads.set(queue, queue.tickets[0])
+      changed.add(queue)
       const ticket = type === 'put' ? bareTicketIn(change) : undefined
       if (ticket === undefined) queue.delete(key)
       else queue.set(ticket)
@@ -116,11 +184,14 @@ export class LockTable {
       woken.push(key)
     }
     this.#revision = revision
-    for (const [{ tickets, holding }, head] of heads) {
-      const affected = head?.permits === tickets[0]?.permits ? holding : tickets.length
-      for (let at = 0; at < affected; at++) woken.push(tickets[at]!.key)
+    for (const { tickets, holding } of changed) {
+      for (let at = 0; at < holding; at++) woken.push(tickets[at]!.key)
     }
     for (const key of woken) this.#wake(key)
+  }
+
+  #wakeAll(): void {
+    for (const key of this.#listeners.keys()) this.#wake(key)
   }
 
   #wake(key: Key): void {

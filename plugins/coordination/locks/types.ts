@@ -5,9 +5,12 @@ import type { CallOptions, Guard, Revision, Value } from '../../../core/plugin.t
 export interface LockOptions extends CallOptions {
   /** Seconds for which the lock outlives its last renewal, 0.1 to 86,400. Default 10. */
   readonly ttl?: number | undefined
-  /** How long to wait for other holders, in ms, up to 2^31-1; 0 tries once. Default: without a limit. */
+  /** How long to wait for other holders, in ms, up to 2^31-1; 0 takes the lock only if it is free. Default: without a limit. */
   readonly waitMs?: number | undefined
-  /** How many callers may hold the lock at once, 1 to 10,000; the same for all its callers. Default 1. */
+  /**
+   * How many callers may hold the lock at once, 1 to 10,000. Default 1. Callers may disagree: each enters when fewer than its
+   * own number hold the lock, and none beside a holder with 1.
+   */
   readonly permits?: number | undefined
   /** Describes the caller in `db.locks.list()`; at most 4 KiB encoded. */
   readonly value?: Value | undefined
@@ -48,8 +51,8 @@ export interface LockMethod {
    * releases it. Resolves or rejects as the function does. Locks are not reentrant.
    *
    * @throws `LOCK_HELD` - `waitMs` has passed. `LOCK_LOST` - the function has returned, but the lock was lost before.
-   *   `INVALID_ARGUMENT` - the holder has another number of `permits`. `OVERLOADED` - `waitersPerLock` callers wait
-   *   already. `NO_LEADER`, `TIMEOUT` and the other errors of a write: the function was not called.
+   *   `OVERLOADED` - `waitersPerLock` callers wait already. `NO_LEADER`, `TIMEOUT` and the other errors of a write: the
+   *   function was not called.
    */
   <R>(name: string, options: LockOptions | undefined, run: (lock: HeldLock) => R): Promise<Awaited<R>>
   /** The same with default options. */
@@ -86,7 +89,7 @@ export interface LockCaller<T = unknown> {
 export interface LockInfo {
   /** The name of the lock. */
   readonly name: string
-  /** How many callers may hold it at once. */
+  /** How many callers may hold it at once, according to its newest holder. */
   readonly permits: number
   /** At least one, oldest first. */
   readonly holders: readonly LockCaller[]

@@ -354,17 +354,4 @@ describe('a semaphore', () => {
       [true, true, true, false],
     )
   })
-
-  test('tells a caller that disagrees on the permits, and admits none behind it', async (t) => {
-    const { db } = (await coordinated(t, 1)).leader
-    await db.lock('pool', { permits: 3 })
-    await assert.rejects(db.lock('pool'), { code: 'INVALID_ARGUMENT', message: /found 1, but .* has 3/ })
-    assert.equal((await db.locks.enqueue({ name: 'pool', id: 'other' })).state, 'mismatch')
-    const behind = track(db.lock('pool', { permits: 3, waitMs: 1000 }))
-    await assert.rejects(db.lock('pool', { permits: 3, waitMs: 10 }), { code: 'LOCK_HELD' })
-    assert.equal(behind.isDone, false)
-    await db.locks.release({ name: 'pool', id: 'other' })
-    await db.lock('pool', { permits: 3, waitMs: 10 })
-    assert.ok(behind.value)
-  })
 })

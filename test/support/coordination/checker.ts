@@ -24,6 +24,7 @@ const SLACK = { factor: 1.03, ms: 5 }
 
 interface Ticket {
   readonly token: number
+  readonly permits: number
   readonly expiresAt: number
 }
 
@@ -62,13 +63,15 @@ export class CoordinationChecker {
 
 const lockOf = (ticket: string): string => ticket.slice(TICKETS.length, ticket.lastIndexOf('/'))
 
-/** Each fenced key is written by a caller whose ticket exists, is not due, and is among the first of its queue. */
+/** Each fenced key is written by a caller whose ticket exists, is not due, and is among the first of its queue by its own permits. */
 function checkGuards(revisions: readonly Applied[]): void {
   const tickets = new Map<string, Ticket>()
   for (const { revision, clusterTime, changes } of revisions) {
     for (const { type, key, value, createRevision, expiresAt = Infinity } of changes) {
       if (key.startsWith(TICKETS)) {
-        if (type === 'put' || type === 'touch') tickets.set(key, { token: createRevision, expiresAt })
+        const { permits = PERMITS[lockOf(key)] ?? 1 } = (value ?? tickets.get(key) ?? {}) as Partial<Ticket>
+        if (type === 'put' || type === 'touch')
+          tickets.set(key, { token: createRevision, permits, expiresAt })
         else tickets.delete(key)
       } else if (type === 'put') {
         const { ticket, token } = value as FencedValue
@@ -83,7 +86,7 @@ function checkGuards(revisions: readonly Applied[]): void {
           )
         const lock = lockOf(ticket)
         const ahead = [...tickets].filter(([other, each]) => lockOf(other) === lock && each.token < token)
-        if (ahead.length >= (PERMITS[lock] ?? 1))
+        if (ahead.length >= found.permits || ahead.some(([, { permits }]) => permits === 1))
           throw new Violation(
             'a lock is granted in order',
             `${write}, behind ${ahead.map(([other]) => other).join(', ')}`,

@@ -5,7 +5,7 @@ import type { AppliedBatch } from '../../../core/api/hook-events.ts'
 export const FENCED = 'fenced/'
 export const TICKETS = 'locks/'
 
-/** The permits of each lock; other locks have one. */
+/** The most permits that a caller of each lock asks for; other locks have one. */
 export const PERMITS: Readonly<Record<string, number>> = { semaphore: 2 }
 
 export interface Limit {

@@ -43,6 +43,7 @@ export class CoordinationWorkload {
   #mirror: Awaited<ReturnType<Store['mirror']>> | undefined
   readonly #stopped = Promise.withResolvers<void>()
   #isStopped = false
+  #semaphoreCalls = 0
 
   constructor(db: Store, env: Environment) {
     this.#db = db
@@ -85,7 +86,9 @@ export class CoordinationWorkload {
     const { random, ttl } = this.#env
     const waitMs = random.pick([undefined, undefined, undefined, 0, Math.round(this.#ttlsToMs(0.01, 1))])
     const forMs = random.chance(0.15) ? this.#ttlsToMs(1, 2) : this.#ttlsToMs(0.01, 0.3)
-    const released = await this.#db.lock(name, { ttl, waitMs, permits: PERMITS[name] }, async (lock) => {
+    // The callers of the semaphore disagree on its permits.
+    const permits = name === 'semaphore' && ++this.#semaphoreCalls % 4 === 0 ? 1 : PERMITS[name]
+    const released = await this.#db.lock(name, { ttl, waitMs, permits }, async (lock) => {
       await this.#hold(lock, forMs)
       return lock
     })

@@ -13,13 +13,13 @@ const LOCKS = 'plugins/coordination/locks'
 export const coordinationMutants: readonly Mutant[] = [
   mutant('L01', 'ignores guards', [
     'core/machine/apply.ts',
-    'return holds ? undefined :',
-    'return holds || slot < 0 ? undefined :',
+    'if (!holds) return refusal(',
+    'if (!holds && slot >= 0) return refusal(',
   ]),
   mutant('L02', 'accepts the guard of a key that is due', [
     'core/machine/apply.ts',
-    'slot >= 0 && !dueAt(users, slot, clusterTime) && createRevisionAt',
-    'slot >= 0 && createRevisionAt',
+    '      !dueAt(users, slot, clusterTime) &&\n',
+    '',
   ]),
   mutant('L03', 'grants a lock to one caller too many', [
     `${LOCKS}/queue.ts`,
@@ -29,7 +29,7 @@ export const coordinationMutants: readonly Mutant[] = [
   mutant(
     'L04',
     'does not wake the next waiter',
-    [`${LOCKS}/table.ts`, 'at < affected; at++', 'at < affected - 1; at++'],
+    [`${LOCKS}/table.ts`, 'at < holding; at++', 'at < holding - 1; at++'],
     'lock-failover',
   ),
   mutant(
@@ -53,5 +53,15 @@ export const coordinationMutants: readonly Mutant[] = [
     'plugins/event-stream/mirror/content.ts',
     '      update.slots.set(key, slot)',
     '      if (slot !== undefined) update.slots.set(key, slot)',
+  ]),
+  mutant('L09', 'admits a caller beside a holder with one permit', [
+    `${LOCKS}/queue.ts`,
+    'return this.#tickets[0]?.permits === 1 ? 1 : permits',
+    'return permits',
+  ]),
+  mutant('L10', 'admits a caller by the permits of the first holder', [
+    `${LOCKS}/queue.ts`,
+    'this.#limitFor(this.#tickets[count]!.permits)',
+    'this.#limitFor(this.#tickets[0]!.permits)',
   ]),
 ]
