@@ -1,9 +1,9 @@
 import { globSync, readFileSync } from 'node:fs'
 import type { KnipConfig } from 'knip'
 
-/** Commands, types, and packages that are loaded by a computed name. */
+/** Commands, types, peers of NestJS, and packages that are loaded by a computed name. */
 const NEVER_IMPORTED =
-  /^(?:@arethetypeswrong\/cli|publint|knip|oxfmt|oxlint.*|@types\/.*|@opentelemetry\/exporter-.*)$/
+  /^(?:@arethetypeswrong\/cli|publint|knip|oxfmt|oxlint.*|@types\/.*|@opentelemetry\/exporter-.*|@nestjs\/platform-express|cache-manager|reflect-metadata|rxjs)$/
 
 /**
  * Knip reads only the repository's manifest, so it is told to ignore the packages of the other ones. If it then asks to
@@ -22,6 +22,7 @@ export default {
     'scripts/*.ts',
     'test/{sim/raft,system/crash,system/chaos}/main.ts',
     'test/**/*.test.ts',
+    'docs/examples/nestjs/src/*.ts',
     'concord.config.ts',
   ],
   project: ['{core,plugins,runtime,bench,test,scripts}/**/*.{ts,tsx}'],

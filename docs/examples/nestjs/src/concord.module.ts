@@ -1,0 +1,18 @@
+import { Global, Inject, Module, type OnApplicationShutdown } from '@nestjs/common'
+import { type Shared, open } from 'concord-kv'
+
+export const DB = Symbol('concord')
+
+const openStore = (): Promise<Shared> =>
+  open({ shared: true, storage: { dir: './data' }, plugins: { coordination: true } })
+
+@Global()
+@Module({ providers: [{ provide: DB, useFactory: openStore }], exports: [DB] })
+export class ConcordModule implements OnApplicationShutdown {
+  constructor(@Inject(DB) private readonly db: Shared) {}
+
+  /** Nest calls this hook after the last request has ended, and for global modules last. */
+  async onApplicationShutdown(): Promise<void> {
+    await this.db.close()
+  }
+}
