@@ -100,7 +100,7 @@ export class MethodRunner {
     const finished = withDeadline(
       clock,
       shutdownMs,
-      Promise.allSettled(works.filter(isThenable)),
+      Promise.allSettled(works.filter((work) => work !== undefined)),
       () => undefined,
     )
     const runs = cleanups.map(({ run }, at) => {

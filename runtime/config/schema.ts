@@ -574,7 +574,7 @@ export const configSchema = {
     log: { ...log, description: "The node's own log." },
     shutdownMs: {
       type: 'integer',
-      description: '`close()` waits this long for calls in progress, then closes anyway.',
+      description: '`close()` waits this long for functions under a lock, and again for calls in progress.',
       default: 10_000,
       minimum: 0,
       maximum: longestTimerMs,

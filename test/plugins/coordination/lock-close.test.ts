@@ -36,8 +36,8 @@ async function holdAndWait(db: Store): Promise<void> {
 }
 
 async function locksLeftIn(dir: string): Promise<unknown[]> {
-  const db = await open(configIn(dir))
-  return await db.locks.list().finally(() => db.close())
+  await using db = await open(configIn(dir))
+  return await db.locks.list()
 }
 
 for (const [kind, openStore] of Object.entries(KINDS)) {
