@@ -116,6 +116,7 @@ const ofCoordination: OperationNames = {
   'locks.renew': 'promise',
   'locks.release': 'promise',
   'locks.list': 'promise',
+  'serviceInstances.renew': 'promise',
   'limits.take': 'promise',
   'limits.reset': 'promise',
   'schedules.list': 'promise',

@@ -9,6 +9,7 @@ import type { ElectionMethods, LockMethod } from './locks/types.ts'
 import { lockVerb } from './locks/verb.ts'
 import { methods } from './methods.ts'
 import { options, type CoordinationConfig } from './options.ts'
+import { registryOperations, type RegistryOperations } from './registry-operations.ts'
 import type { RegistryMethods } from './registry.ts'
 import { declareScheduleMetrics } from './schedules/metrics.ts'
 import { scheduleOperations, type ScheduleOperations } from './schedules/operations.ts'
@@ -31,7 +32,7 @@ export const coordination = definePlugin({
     declareScheduleMetrics(ctx)
     return { locks: setUpLocks(ctx, config) }
   },
-  operations: { ...lockOperations, ...limitOperations, ...scheduleOperations },
+  operations: { ...lockOperations, ...registryOperations, ...limitOperations, ...scheduleOperations },
   commands: [lockVerb],
   methods,
 })
@@ -43,6 +44,7 @@ declare module '../../core/plugin.ts' {
   interface StoreOperations extends ElectionMethods, LimitMethods, RegistryMethods, ScheduleMethods {
     lock: LockMethod
     locks: LockOperations
+    serviceInstances: RegistryOperations
     schedules: ScheduleOperations
   }
 }

@@ -5,7 +5,7 @@
 import {
   AbortError,
   Backoff,
-  type ConcordError,
+  ConcordError,
   invalidArgument,
   type Key,
   type Log,
@@ -23,6 +23,8 @@ import { Renewal, stamp } from './renewal.ts'
 
 const MAX_ADDRESS_LENGTH = 2048
 const MAX_PAUSE_MS = 5000
+/** How a client, and a node that it has reached later, report that the node's version lacks an operation. */
+const LACKS_OPERATION: ReadonlySet<string> = new Set(['UNSUPPORTED', 'PLUGIN_NOT_ENABLED'])
 
 /** The options of `db.register`. */
 export interface RegisterOptions {
@@ -106,6 +108,7 @@ export async function register(
   const ttl = checkTtl('register: ttl', options.ttl)
   const id = ctx.entropy.id()
   const registration = new LiveRegistration(ctx, {
+    service,
     key: prefix + id,
     instance: { id, address, meta },
     ttl,
@@ -133,7 +136,7 @@ export async function services(
 }
 
 /** With a slash in a name, one service would list the instances of another. */
-function prefixOf(call: string, service: unknown): string {
+export function prefixOf(call: string, service: unknown): string {
   const name = checkName(`${call}: service`, service)
   if (name.includes('/')) throw invalidArgument('service', name, 'a name without "/"', { prefix: call })
   return `services/${name}/`
@@ -153,6 +156,7 @@ const INSTANCE: StandardSchema<ServiceInstance> = {
 }
 
 interface RegistrationParts {
+  readonly service: string
   readonly key: Key
   readonly instance: ServiceInstance
   /** In seconds. */
@@ -171,6 +175,7 @@ class LiveRegistration implements Registration {
   #revision: Revision = 0
   #renewal: Renewal | undefined
   #retryTimer: Timer
+  #hasOlderNode = false
   #isStopped = false
   #closed: Promise<void> | undefined
 
@@ -228,7 +233,7 @@ class LiveRegistration implements Registration {
       sent,
       keepAlive: false,
       renew: async (call) => {
-        const { touched } = await store.touch(key, ttl, call)
+        const { touched } = await this.#touch(call)
         if (!touched) throw new Error('the entry has expired, or was deleted')
       },
       onLost: (why) => {
@@ -239,6 +244,19 @@ class LiveRegistration implements Registration {
     })
     // A lazy client may wait longer than the TTL for its node, so a slow first write causes no warning.
     const hasWaited = isFirst && this.#renewal.deadlineMs <= clock.monotonicMs()
+  }
+
+  async #touch(call: { readonly timeoutMs: number }): Promise<{ readonly touched: boolean }> {
+    const { store } = this.#ctx
+    const { service, key, ttl } = this.#parts
+    if (this.#hasOlderNode) return store.touch(key, ttl, call)
+    try {
+      return await store.serviceInstances.renew({ service, id: this.id, ttl, ...call })
+    } catch (error) {
+      if (!ConcordError.is(error) || !LACKS_OPERATION.has(error.code)) throw error
+      this.#hasOlderNode = true
+      return this.#touch(call)
+    }
   }
 
   async #registerAgain(): Promise<void> {

@@ -48,19 +48,20 @@ const stall = (db: object, load?: string): Promise<string> =>
   (db as unknown as { stall(input: object): Promise<never> }).stall({ load }).catch(({ code }) => code)
 
 for (const kind of ['the socket', 'HTTP']) {
-  test(`a lock is renewed behind a burst of writes, through ${kind}`, async (t) => {
+  test(`a lock and a registration are renewed behind a burst of writes, through ${kind}`, async (t) => {
     const clock = stopSystemClock(t)
     const { node, client } = await stalling(t, { limits: { queueBytes: 16 * 2 ** 20 } })
     const db = await client(kind)
     const burst = new AbortController()
     const write = (): Promise<string> => stall(db.with({ signal: burst.signal }), 'x'.repeat(2 ** 19))
+    await db.register('api', { address: 'here', ttl: 30 })
     await db.lock('job', { ttl: 30 }, async ({ guard, signal }) => {
       // More than the client accepts.
       assert.equal(await times(80, write).at(-1), 'OVERLOADED')
       void times(20, write)
       const { revision } = await node.status()
       await clock.advance(10_100)
-      await until('the lock is renewed', async () => (await node.status()).revision > revision)
+      await until('both are renewed', async () => (await node.status()).revision >= revision + 2)
       assert.ok((await node.get(guard.key)) && !signal.aborted)
       burst.abort()
     })

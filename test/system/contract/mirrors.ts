@@ -46,6 +46,9 @@ export function mirrorTests(subject: Subject): void {
     const removed = new Promise((resolve) => list.on('change', resolve))
     await registration.close()
     await removed
+    assert.deepEqual(await db.serviceInstances.renew({ service: 'contract', id, ttl: 600 }), {
+      touched: false,
+    })
     assert.equal(list.size, 0)
   })
 }

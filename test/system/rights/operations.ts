@@ -115,6 +115,11 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'locks.wait': example(ON_LOCK, { keys: ['locks/app/job/gone'], fencingTokens: [1] }),
   'locks.renew': example(ON_LOCK, { name: 'app/job', id: 'a', fencingToken: 2 ** 40 }),
   'locks.release': example(ON_LOCK, { name: 'app/job', id: 'a' }),
+  'serviceInstances.renew': example([{ permission: 'write', prefix: 'services/app/' }], {
+    service: 'app',
+    id: 'a',
+    ttl: 600,
+  }),
   'locks.list': example(ON_LOCK.slice(0, 1), { name: 'app/job' }),
 
   query: [example(on('read'), SELECTION), example(on('read'), {})],
