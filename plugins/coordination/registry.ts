@@ -249,7 +249,8 @@ class LiveRegistration implements Registration {
   async #touch(call: { readonly timeoutMs: number }): Promise<{ readonly touched: boolean }> {
     const { store } = this.#ctx
     const { service, key, ttl } = this.#parts
-    if (this.#hasOlderNode) return store.touch(key, ttl, call)
+    // A client has only the operations that a node has offered to its process.
+    if (this.#hasOlderNode || store.serviceInstances === undefined) return store.touch(key, ttl, call)
     try {
       return await store.serviceInstances.renew({ service, id: this.id, ttl, ...call })
     } catch (error) {

@@ -1,5 +1,6 @@
 /** Waits for a lock, and turns each way of not getting it into its own error. */
-import { AbortError, ConcordError, withDeadline, type Clock, type Timer } from '../../../core/plugin.ts'
+import { AbortError, ConcordError, type Clock, type Timer } from '../../../core/plugin.ts'
+import { addAbortListener, removeAbortListener } from '../abort-listeners.ts'
 import { isRepeatable } from '../renewal.ts'
 import { Claim, type ClaimContext } from './claim.ts'
 import { type LockRequest, MAX_WAIT_MS } from './input.ts'
@@ -31,8 +32,8 @@ function abortable<R>(work: Promise<R>, signal: AbortSignal | undefined): Promis
   return new Promise((resolve, reject) => {
     const abort = (): void => reject(new AbortError(signal.reason, 'not-applied'))
     if (signal.aborted) abort()
-    signal.addEventListener('abort', abort)
-    void work.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort))
+    addAbortListener(signal, abort)
+    void work.then(resolve, reject).finally(() => removeAbortListener(signal, abort))
   })
 }
 
@@ -88,8 +89,12 @@ async function waitForTurn(
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const leftMs = deadlineMs - clock.monotonicMs()
-  if (leftMs === Infinity) await abortable(claim.wait(), signal)
-  else if (leftMs > 0) await withDeadline(clock, leftMs, claim.wait(), () => undefined, { signal })
+  if (leftMs === Infinity) return abortable(claim.wait(), signal)
+  if (leftMs <= 0) return
+  const ended = Promise.withResolvers<void>()
+  const timer = clock.after(leftMs, ended.resolve)
+  void claim.wait().then(ended.resolve)
+  await abortable(ended.promise, signal).finally(() => clock.cancel(timer))
 }
 
 /** @param releaseError without a quorum the holder may be gone, so that error is the answer. */

@@ -71,19 +71,22 @@ describe('an instance', () => {
     assert.deepEqual(changes, ['+a', '-a', '+a', '-a', '+a', '-a'])
   })
 
-  for (const code of ['UNSUPPORTED', 'PLUGIN_NOT_ENABLED'] as const) {
-    test(`is renewed by touch at an older node, whose error is ${code}`, async (t) => {
+  for (const code of ['UNSUPPORTED', 'PLUGIN_NOT_ENABLED', undefined] as const) {
+    test(`is renewed by touch at an older node: ${code ?? 'its client lacks the method'}`, async (t) => {
       const clock = stopSystemClock(t)
       const db = (await memoryNode(t, { plugins })).with({})
-      const renew = t.mock.fn(() => Promise.reject(new ConcordError(code, 'no such operation')))
-      Object.defineProperty(db, 'serviceInstances', { value: { renew } })
+      const renew = t.mock.fn(() => Promise.reject(new ConcordError(code!, 'no such operation')))
+      Object.defineProperty(db, 'serviceInstances', { value: code && { renew } })
       const registration = await db.register('api', { address: 'a', ttl: 3 })
       const { revision } = registration
       for (const renewals of [1, 2]) {
         await clock.advance(1010)
         await until('it is renewed', async () => (await db.status()).revision === revision + renewals)
       }
-      assert.deepEqual([registration.revision, renew.mock.callCount()], [revision, 1])
+      assert.deepEqual(
+        [registration.revision, renew.mock.callCount()],
+        [revision, code === undefined ? 0 : 1],
+      )
     })
   }
 

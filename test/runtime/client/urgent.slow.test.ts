@@ -1,7 +1,7 @@
 // Calls that keep or free something get through, however many other calls wait in the client or on the node.
 
 import assert from 'node:assert/strict'
-import { setMaxListeners } from 'node:events'
+import { getEventListeners } from 'node:events'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { definePlugin, operation } from '../../../core/plugin.ts'
@@ -166,8 +166,8 @@ test("a holder's renewal does not queue behind those of all waiters", async (t) 
     version: '1.0.0',
     apiVersion: 1,
     setup: (ctx) =>
-      ctx.hooks.authorize.tap(({ operation, access }) => {
-        if (operation === 'locks.renew') renewed.push(Object(access[0]).prefix)
+      ctx.hooks.authorize.tap(({ operation: name, access }) => {
+        if (name === 'locks.renew') renewed.push(Object(access[0]).prefix)
       }),
   })
   const plugins = { coordination: true, recording: true }
@@ -175,11 +175,11 @@ test("a holder's renewal does not queue behind those of all waiters", async (t) 
   const db = await clientOf(t, join(dir, 'data'))
   await node.locks.enqueue({ name: 'busy', id: 'other', ttl: 3600 })
   const leaving = new AbortController()
-  setMaxListeners(0, leaving.signal)
   const waiters = times(600, () => db.lock('busy', { ttl: 30, signal: leaving.signal }).catch(ignore))
   await until('all wait', async () => (await db.locks.list())[0]!.waiting === 600)
   // Its renewal is due together with theirs, and last.
   const holder = await db.lock('held', { ttl: 30 })
+  assert.equal(getEventListeners(leaving.signal, 'abort').length, 1)
 
   await clock.advance(10_100)
   await until('all are renewed', () => renewed.length >= 601)
