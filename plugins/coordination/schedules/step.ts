@@ -14,6 +14,8 @@ import {
 
 /** Limits the work after a long sleep or a jump of the clock: each planned time costs a computation in its time zone. */
 const MAX_COUNTED = 100
+/** If the record's next time is overdue by this much, no process has its expression any more. */
+const ABANDONED_MS = 60_000
 
 export interface Plan {
   readonly cron: string
@@ -126,9 +128,12 @@ function withDueTimes(record: ScheduleRecord, plan: Plan, own: Standpoint): Sche
     if (missed !== undefined) due.unshift(missed)
   }
   const added = due.filter((time) => !isNoted(record.noted, time))
-  // Other steps leave the expression alone: releases that disagree on it would overwrite each other at every look.
-  if (added.length === 0 && !own.isNew) return record
-  const planned = { cron, timeZone, nextMs: timetable.next(nowMs) ?? null }
+  const { nextMs } = record
+  const isSame = cron === record.cron && timeZone === record.timeZone
+  const hasPassed = (byMs: number): boolean => nextMs === null || nextMs <= nowMs - byMs
+  // The expression of the process that started last stays while it is in use: in a deploy that is the new release's.
+  const mayPlan = own.isNew || (isSame ? added.length > 0 || hasPassed(0) : hasPassed(ABANDONED_MS))
+  const planned = mayPlan ? { cron, timeZone, nextMs: timetable.next(nowMs) ?? null } : {}
   if (added.length === 0) return { ...record, ...planned }
   const first = added[0]!
   const before = record.noted.findLast(([, to]) => to < first)?.[1]

@@ -70,9 +70,9 @@ export interface RunInfo {
 export interface ScheduleInfo {
   /** The name of the schedule. */
   readonly name: string
-  /** The cron expression of the process that last started the schedule or planned a run. */
+  /** The cron expression of the process that started the schedule last, or of another once no process has that one. */
   readonly cron: string
-  /** The time zone of that process's expression. */
+  /** The time zone of that expression. */
   readonly timeZone: string
   /** The next planned time; null if there is none. It stays in the past once no process runs the schedule. */
   readonly nextMs: number | null

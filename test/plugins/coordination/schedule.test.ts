@@ -9,6 +9,7 @@ import {
   ConcordError,
   definePlugin,
   type MethodContext,
+  type Permission,
   sleep,
   type Store,
   Timetable,
@@ -244,10 +245,12 @@ test('a clock that jumps ahead uses up one time, and the schedule goes on when i
 })
 
 test('releases that disagree on the expression run the times of both, each once', async (t) => {
-  const { cluster, leader, starts, note } = await fleet(t)
+  const { cluster, leader, zeroMs, starts, note, info } = await fleet(t)
   for (const cron of ['*/2 * * * * *', '*/5 * * * * *']) await leader.db.schedule('job', cron, note)
-  await cluster.advance(10_000)
-  assert.deepEqual(starts, [2, 4, 5, 6, 8, 10])
+  await cluster.advance(12_000)
+  assert.deepEqual(starts, [2, 4, 5, 6, 8, 10, 12])
+  const { cron, nextMs } = await info()
+  assert.deepEqual([cron, nextMs], ['*/5 * * * * *', zeroMs + 15_000])
 })
 
 test('a record that is brought back from the past repeats neither its waiting nor its missed times', async (t) => {
@@ -313,6 +316,23 @@ test('a schedule ends with the guard of its store, and frees its run', async (t)
   await cluster.advance(2000)
   assert.deepEqual([starts, errors, guarded.nextAt], [[1], ['GUARD_FAILED'], undefined])
   assert.equal((await info()).last!.outcome, 'ok')
+})
+
+test('a token for the keys of one schedule is enough, and one that may not delete is refused at once', async (t) => {
+  const { cluster, leader, starts, note } = await fleet(t, 1, { plugins: { auth: { embedded: 'trusted' } } })
+  const { db } = leader
+  const tokenFor = async (...permissions: Permission[]): Promise<string> => {
+    const grants = [{ prefix: 'schedules/job/', permissions }]
+    return (await db.tokens.create({ name: permissions.join('-'), grants })).token
+  }
+  const [token, tooNarrow] = [await tokenFor('read', 'write', 'delete'), await tokenFor('read', 'write')]
+  await assert.rejects(db.schedule('job', SECONDLY, note, { token: tooNarrow }), { code: 'FORBIDDEN' })
+  await assert.rejects(db.schedule('other', SECONDLY, note, { token }), { code: 'FORBIDDEN' })
+  await db.schedule('other', '@yearly', note)
+  await db.schedule('job', SECONDLY, note, { token })
+  await cluster.advance(2000)
+  const listed = (await db.schedules.list({ token })).map(({ name, counts }) => [name, counts.ok])
+  assert.deepEqual([starts, listed], [[1, 2], [['job', 2]]])
 })
 
 test('a record can be removed, except during a run, and keys of the application are left alone', async (t) => {
