@@ -89,7 +89,7 @@ test('a node with plugins loads no ajv unless it serves HTTP', async () => {
     const plugins = { auth: true, coordination: true, prometheus: true, query: true }
     await (await concord.open({ storage: 'memory', plugins })).close()`)
   assert.ok(sources.includes('plugins/auth/index.ts'))
-  assert.deepEqual(matching(packages, /ajv|hdr/), [])
+  assert.deepEqual(matching(packages, /ajv|hdr|croner/), [])
 })
 
 test('a node that serves HTTP loads no schema compiler of fastify', async () => {

@@ -79,7 +79,7 @@ async function fleet(t: TestContext, nodes = 1, config: Config = {}) {
         after: (...given) => ctx.clock.after(...given),
         soon: (...given) => ctx.clock.soon(...given),
         cancel: (timer) => ctx.clock.cancel(timer),
-      } as Clock
+      }
       return cluster.settle(schedule({ ...ctx, clock }, 'job', SECONDLY, note, options))
     },
   }

@@ -160,4 +160,21 @@ cliTest('the command does not outlive a concord that is killed', async (t) => {
   await until('the child has ended', () => hasEnded(pid))
 })
 
+cliTest('schedules are listed with their last run, and removed', async (t, inDirectory) => {
+  const { cwd, db } = await setUp(t)
+  const run = inDirectory(cwd)
+  const failed = Promise.withResolvers<unknown>()
+  const job = (): never => assert.fail('no\npaper')
+  const schedule = await db.schedule('report', '* * * * * *', job, { ttl: 600, onError: failed.resolve })
+  await failed.promise
+  await schedule.close()
+  const { stdout } = await run(['schedules', 'list', '-o', 'table'])
+  assert.match(
+    stdout,
+    /^NAME +CRON .* OUTCOME\nreport +(?:\* ){6} UTC +\S+Z +\S+Z .* failed: no\\\w+paper\n$/,
+  )
+  assert.equal((await run(['schedules', 'remove', 'report'])).code, 0)
+  assert.deepEqual(await db.schedules.list(), [])
+})
+
 runAll('concord lock', cliTests)
