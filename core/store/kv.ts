@@ -81,10 +81,14 @@ export interface KvParts extends Omit<Backend, 'buffers'> {
   readonly refusal: () => Error | undefined
   /** Delays the results of calls that may write. */
   readonly hold?: HoldAnswer | undefined
-  /** For a store that was created for an operation: called when something was written by it, or may have been. */
-  readonly onChange?: (() => void) | undefined
-  /** For a store that was created for an operation: the name of the operation. */
-  readonly within?: string | undefined
+}
+
+/** What distinguishes a store that was created for an operation. */
+interface Scope {
+  /** Called when something was written by the store, or may have been. */
+  readonly onChange: () => void
+  /** The name of the operation. */
+  readonly within: string
 }
 
 function backendOf({ log, clock, admission, monitor, iterators, keyLocks, status }: KvParts): Backend {
@@ -96,7 +100,8 @@ export class Kv extends StoreMethods {
   readonly #log: ReplicatedLog
   readonly #admission: Admission
   readonly #events: CallEvents
-  readonly #onChange: KvParts['onChange']
+  readonly #scope: Scope | undefined
+  readonly #onChange: Scope['onChange'] | undefined
   readonly #backend: Backend
   readonly #defaults: StoreDefaults
   readonly #consistency: Consistency
@@ -107,13 +112,14 @@ export class Kv extends StoreMethods {
   #calledOn: CalledOn | undefined
 
   /** @param backend of another store over the same parts: `with` is called for each request of an application. */
-  constructor(parts: KvParts, defaults = NO_DEFAULTS, backend = backendOf(parts)) {
+  constructor(parts: KvParts, defaults = NO_DEFAULTS, backend = backendOf(parts), scope?: Scope) {
     super()
     this.#parts = parts
     this.#log = parts.log
     this.#admission = parts.admission
     this.#events = parts.events
-    this.#onChange = parts.onChange
+    this.#scope = scope
+    this.#onChange = scope?.onChange
     this.#backend = backend
     this.#defaults = defaults
     this.#consistency = defaults.consistency ?? parts.rules.consistency
@@ -137,7 +143,7 @@ export class Kv extends StoreMethods {
   override with(defaults: StoreDefaults): Kv {
     // Frozen, because plugins may cache what they derive from it.
     const merged = Object.freeze(checkDefaults(this.#parts.rules, this.#defaults, defaults))
-    return new Kv(this.#parts, merged, this.#backend)
+    return new Kv(this.#parts, merged, this.#backend, this.#scope)
   }
 
   /**
@@ -246,7 +252,7 @@ export class Kv extends StoreMethods {
     viewRevision: ViewRevision,
   ): AsyncGenerator<Entry<T>, undefined, undefined> {
     const span = this.#startSpan('entries')
-    const record = callRecord(ENTRIES, this.#caller, this.#parts.within)
+    const record = callRecord(ENTRIES, this.#caller, this.#scope?.within)
     const hasListeners = span !== undefined || this.#events.isWanted()
     const begun = hasListeners ? this.#events.begin(record, span) : undefined
     let records = 0
@@ -280,7 +286,7 @@ export class Kv extends StoreMethods {
   }
 
   #startSpan(operation: string): FollowedCall | undefined {
-    return this.#events.startSpan(operation, this.#caller, this.#parts.within)
+    return this.#events.startSpan(operation, this.#caller, this.#scope?.within)
   }
 
   #call(
@@ -338,7 +344,7 @@ export class Kv extends StoreMethods {
       events: this.#events,
       caller: this.#caller,
       consistency: this.#consistency,
-      within: this.#parts.within,
+      within: this.#scope?.within,
       actorOf: (name, given) => this.#actorOf(name, given),
     }
   }
@@ -363,7 +369,7 @@ export class Kv extends StoreMethods {
   }
 
   [CALLER_KEY](): string {
-    return callerKeyOf(this.#parts, this.#defaults)
+    return callerKeyOf(this.#scope ?? this.#parts, this.#defaults)
   }
 
   override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
@@ -381,10 +387,10 @@ export class Kv extends StoreMethods {
       monitor: this.#parts.monitor,
       scopedStore: (within, defaults, onChange) => {
         const merged = checkDefaults(this.#parts.rules, this.#defaults, defaults)
-        return new Kv({ ...this.#parts, onChange, within }, merged, this.#backend)
+        return new Kv(this.#parts, merged, this.#backend, { onChange, within })
       },
       changed: this.#onChange,
-      within: this.#parts.within,
+      within: this.#scope?.within,
       hold: this.#parts.hold,
       actorOf: (operation, options) => this.#actorOf(operation, options),
       revision: () => this.#log.machine.revision,

@@ -75,6 +75,7 @@ export class Claim {
   readonly #removeOnClose: () => void
   #enqueuing: Promise<unknown> | undefined
   #mayExist = false
+  #loss: ConcordError | undefined
   #renewal: Renewal | undefined
   #stopWaiting: (() => void) | undefined
   #stopWatching: (() => void) | undefined
@@ -99,13 +100,22 @@ export class Claim {
 
   get lock(): HeldLock {
     const guard = Object.freeze({ key: this.#key, createRevision: this.token })
-    return { name: this.#request.name, token: this.token, guard, signal: this.#lost.signal }
+    const lost = this.#lost
+    return {
+      name: this.#request.name,
+      token: this.token,
+      guard,
+      // Node.js makes the signal when it is first read, which is costly for a short lock.
+      get signal() {
+        return lost.signal
+      },
+    }
   }
 
   /** The error once the ticket is lost; looks at the clock. */
   get loss(): ConcordError | undefined {
     this.#renewal?.check()
-    return this.#lost.signal.reason as ConcordError | undefined
+    return this.#loss
   }
 
   /** Joins the queue, and starts the renewals. */
@@ -260,7 +270,8 @@ export class Claim {
     this.#stop()
     this.state = 'lost'
     this.#decided.resolve()
-    this.#lost.abort(lockLost(this.#request.name, why, cause))
+    this.#loss = lockLost(this.#request.name, why, cause)
+    this.#lost.abort(this.#loss)
   }
 
   #stop(): void {

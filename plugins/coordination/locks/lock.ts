@@ -26,7 +26,7 @@ export async function lock(
     throw invalidArgument('the last argument', run, 'a function', { prefix: 'lock' })
   }
   const request = lockRequest('lock', name, options)
-  const claim = await acquire(ctx, { onWait: () => warnOfLongWait(ctx, request), ...request })
+  const claim = await acquire(ctx, Object.assign(request, { onWait: () => warnOfLongWait(ctx, request) }))
   if (run === undefined) return handleOf(claim)
   const allowExit = keepAlive(ctx.clock)
   const ended = Promise.withResolvers<void>()

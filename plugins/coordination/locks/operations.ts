@@ -100,7 +100,9 @@ const enqueue = operation({
     }
     table.throwIfFailed()
     if (input.isTry !== true && isFull()) return { token: 0, state: 'full', permits }
-    const stored = { permits, ...(value !== undefined && { value }), ...(process && { process }) }
+    const stored: Record<string, unknown> = { permits }
+    if (value !== undefined) stored['value'] = value
+    if (process !== undefined) stored['process'] = process
     const place = async (): Promise<Placed> => {
       const put = await call.store.putIf(key, stored, { ifAbsent: true, ttl })
       const token = put.ok ? put.revision : put.current!.createRevision
