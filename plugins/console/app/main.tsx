@@ -7,6 +7,7 @@ import { alarmOf } from './cluster/health.ts'
 import { ClusterView } from './cluster/view.tsx'
 import { KeysView } from './keys/view.tsx'
 import { LocksView } from './locks.tsx'
+import { SchedulesView } from './schedules.tsx'
 import { call, hasCode } from './shared/api.ts'
 import { Empty, Problem } from './shared/components.tsx'
 import { Dialogs } from './shared/dialogs.tsx'
@@ -23,6 +24,7 @@ const VIEWS: readonly { readonly id: string; readonly title: string; readonly Vi
   { id: 'cluster', title: 'Cluster', View: ClusterView },
   { id: 'keys', title: 'Keys', View: KeysView },
   { id: 'locks', title: 'Locks', View: LocksView },
+  { id: 'schedules', title: 'Schedules', View: SchedulesView },
   { id: 'tokens', title: 'Tokens', View: TokensView },
   { id: 'backups', title: 'Backups', View: BackupsView },
   { id: 'audit', title: 'Audit', View: AuditView },

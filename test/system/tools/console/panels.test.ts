@@ -101,6 +101,35 @@ test('the console behind nginx', async (suite) => {
     }
   })
 
+  await suite.test('a schedule shows its last run with host and outcome, and its next', async (t) => {
+    await goTo(page, 'Schedules')
+    await shows(main, 'There are no schedules.')
+    const other = nodes[1]!.db
+    const isFailing = Promise.withResolvers<void>()
+    const fail = () => isFailing.promise.then(() => Promise.reject(new Error(MARKUP)))
+    const [yearly, broken, working] = await Promise.all([
+      other.schedule('new-year', '0 0 1 1 *', () => {}, { timeZone: 'Europe/Berlin' }),
+      other.schedule(MARKUP, '* * * * * *', fail, { ttl: 600, onError() {} }),
+      other.schedule('report', '* * * * * *', () => {}),
+    ])
+    t.after(() => Promise.all([yearly, broken, working].map((schedule) => schedule.close())))
+    const row = (name: string): Locator => rows(page).filter({ hasText: name })
+    await shows(row('new-year'), /^new-year 0 0 1 1 \* Europe\/Berlin never \d{4}-01-01 08:00:00/)
+    await shows(row(MARKUP), `running ${hostname()}, pid ${process.pid}`)
+    await shows(row(MARKUP), /\d+ waiting/)
+    const closing = broken.close()
+    isFailing.resolve()
+    await closing
+    await shows(row(MARKUP), `failed ${MARKUP} ${hostname()}`)
+    await shows(row('report'), /^report .* UTC \d{4}-\S+ \S+ ok .* \d+ ok$/)
+    await checkAppearance(page, 'schedules')
+    await page.clock.setFixedTime(Date.now() + 3_600_000)
+    await shows(row(MARKUP), 'overdue')
+    await page.clock.setSystemTime(Date.now())
+    await page.getByRole('searchbox').fill('rep')
+    await hasRows(page, 1)
+  })
+
   await suite.test('a backup is created, verified, downloaded and restored', async () => {
     await db.putMany(['flags/a', 'flags/b', 'other'].map((key) => ({ key, value: 'old' })))
     await goTo(page, 'Backups')
