@@ -54,11 +54,32 @@ export interface RunMark {
 
 const hasFormat = (value: unknown): boolean => (value as Partial<RunMark> | null)?.scheduleFormat === 1
 
+/** A `Date` can represent it. */
+const isTime = (ms: unknown): boolean => typeof ms === 'number' && Math.abs(ms) <= 8.64e15
+
+function isRun(run: StoredRun | null | undefined): boolean {
+  if (run === null) return true
+  const { plannedMs, startedMs, host, pid, outcome, error = '' } = run ?? ({} as StoredRun)
+  const hasTexts = [host, outcome, error].every((text) => typeof text === 'string')
+  return hasTexts && isTime(plannedMs) && isTime(startedMs) && Number.isInteger(pid)
+}
+
+/** Checks all that listings show: a caller who may write one record must not break the listing of all. */
 export function isRecord(value: unknown): value is ScheduleRecord {
   if (!hasFormat(value)) return false
-  const { noted, waiting, lost, counts, last } = value as ScheduleRecord
+  const { noted, waiting, lost, counts, last, cron, timeZone, nextMs, lastOkMs } = value as ScheduleRecord
   const hasLists = [noted, waiting, lost].every((list) => Array.isArray(list))
-  return hasLists && typeof last === 'object' && typeof counts === 'object' && counts !== null
+  const hasCounts =
+    typeof counts === 'object' && counts !== null && Object.values(counts).every(Number.isInteger)
+  const hasTimes = [nextMs, lastOkMs].every((ms) => ms === null || isTime(ms))
+  return (
+    hasLists &&
+    hasCounts &&
+    hasTimes &&
+    isRun(last) &&
+    typeof cron === 'string' &&
+    typeof timeZone === 'string'
+  )
 }
 
 /** The two keys of a schedule at one revision. */
