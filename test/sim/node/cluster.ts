@@ -11,6 +11,8 @@ import { Simulation } from '../../../runtime/testing/simulation.ts'
 import { MemoryNetwork } from '../../../runtime/transport/memory.ts'
 import { mixText } from '../raft/hash.ts'
 import { CoordinationChecker } from '../../support/coordination/checker.ts'
+import { ScheduleChecker } from '../../support/coordination/schedule-checker.ts'
+import type { ScheduleWorkload } from '../../support/coordination/schedule-workload.ts'
 import type { CoordinationWorkload } from '../../support/coordination/workload.ts'
 import type { WatchChecker } from '../../support/watches/watch-checker.ts'
 import { type Counters, createCounters } from './counters.ts'
@@ -25,6 +27,8 @@ export interface Member {
   node: OpenNode | undefined
   /** The application in its process that uses locks and limits. */
   workload: CoordinationWorkload | undefined
+  /** The application in its process that has a schedule. */
+  scheduled: ScheduleWorkload | undefined
   /** It was removed from the cluster, and is never started again. */
   isGone: boolean
   /** Its disk was replaced, and the cluster has not accepted the new computer yet. */
@@ -50,6 +54,7 @@ export interface SimulatedCluster {
   readonly watchers: WatchChecker[]
   /** Undefined if the plugin `coordination` is off in this run. */
   readonly coordination: CoordinationChecker | undefined
+  readonly schedule: ScheduleChecker
   /**
    * Streams of these applications. Those of killed processes end with the run, because a pending stream is
    * kept until it ends.
@@ -77,6 +82,8 @@ export interface SimulatedCluster {
   badgesFrom: number | undefined
   /** The faults have ended, also those of slow disks. */
   isHealed: boolean
+  /** A process that starts now gets no schedule. */
+  isScheduleOver: boolean
   failure: unknown
   traceHash: number
   readonly trace: ((line: string) => void) | undefined
@@ -117,6 +124,7 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     history: new History(),
     watchers: [],
     coordination: profile.hasCoordination ? new CoordinationChecker() : undefined,
+    schedule: new ScheduleChecker(),
     streams: new Set(),
     counters,
     states: new Map(),
@@ -130,6 +138,7 @@ export function createCluster(plan: Plan, trace?: (line: string) => void): Simul
     sleptMs: 0,
     badgesFrom: undefined,
     isHealed: false,
+    isScheduleOver: false,
     failure: undefined,
     traceHash: 0,
     trace,
@@ -164,6 +173,7 @@ export function addMember(cluster: SimulatedCluster): Member {
     }),
     node: undefined,
     workload: undefined,
+    scheduled: undefined,
     isGone: false,
     isReplaced: false,
     hasBug: false,

@@ -1,7 +1,9 @@
 /** Runs the coordination workload (test/support/coordination) in the process of every node, and checks it at the end. */
 import { ConcordError } from '../../../core/errors.ts'
+import { THIS_PROCESS } from '../../../plugins/coordination/locks/process.ts'
 import type { OpenNode } from '../../../runtime/open/embedded-node.ts'
-import { CoordinationWorkload } from '../../support/coordination/workload.ts'
+import { ScheduleWorkload } from '../../support/coordination/schedule-workload.ts'
+import { CoordinationWorkload, type Environment } from '../../support/coordination/workload.ts'
 import { Violation } from '../raft/invariants.ts'
 import { fail, type Member, running, type SimulatedCluster, streamOf } from './cluster.ts'
 import { passes } from './passing.ts'
@@ -23,9 +25,9 @@ const ENDED: ReadonlySet<string> = new Set([
 export function startWorkload(cluster: SimulatedCluster, member: Member, node: OpenNode): void {
   const { simulation, counters, coordination } = cluster
   const { process } = member.computer
-  if (coordination === undefined || process === undefined || cluster.isHealed) return
+  if (coordination === undefined || process === undefined) return
   const name = `${member.name}.${counters.restarts}`
-  member.workload = new CoordinationWorkload(node, {
+  const env: Environment = {
     name,
     random: streamOf(cluster, `coordination:${name}`),
     ttl: TTL,
@@ -38,7 +40,38 @@ export function startWorkload(cluster: SimulatedCluster, member: Member, node: O
         ConcordError.is(error) && (error.retryable || error.outcome === 'unknown' || ENDED.has(error.code))
       if (!isExplained && process.isAlive) fail(cluster, error)
     },
+  }
+  if (!cluster.isHealed) member.workload = new CoordinationWorkload(node, env)
+  // Also after the repair: some process must start the planned times that still wait.
+  if (cluster.isScheduleOver) return
+  member.scheduled = new ScheduleWorkload(node, {
+    ...env,
+    random: streamOf(cluster, `schedule:${name}`),
+    wallMs: () => process.clock.wallMs(),
+    observe: (observation) => process.isAlive && cluster.schedule.observe(observation),
+    count: (what) => counters[what]++,
   })
+  if (cluster.isHealed) member.scheduled.stop()
+}
+
+/**
+ * Tickets and runs contain the host and the process id, and their length changes the sizes of messages and files. Returns a
+ * function that restores the real ones.
+ */
+export function useFixedProcess(): () => void {
+  const real = { ...THIS_PROCESS }
+  Object.assign(THIS_PROCESS, { host: 'simulated', pid: 1 })
+  return () => void Object.assign(THIS_PROCESS, real)
+}
+
+/** In a repaired cluster, the planned times that are owed start. */
+async function requireOwedRuns(cluster: SimulatedCluster): Promise<void> {
+  const { schedule, counters } = cluster
+  const alive = (): string[] => running(cluster).flatMap(({ scheduled }) => scheduled?.name ?? [])
+  const findMissed = (): Violation | undefined => schedule.findMissed(alive())
+  if (counters['wall-step'] > 0) return
+  if (!(await passes(cluster, END_MS, () => findMissed() === undefined))) throw findMissed()!
+  counters.schedulesCompleted++
 }
 
 /** In a repaired cluster, every waiter gets its turn, every mirror catches up, and no ticket stays. */
@@ -66,13 +99,19 @@ export async function endWorkloads(cluster: SimulatedCluster): Promise<void> {
     if (!(await passes(cluster, END_MS, () => left().length === 0)))
       throw new Violation(invariant, `still pending at ${left().join(', ')}`)
   }
+  for (const { scheduled } of running(cluster)) scheduled?.stop()
   await requireOfAll('no waiter is forgotten', ({ workload }) => workload?.stop())
+  await requireOwedRuns(cluster)
+  cluster.isScheduleOver = true
+  await requireOfAll('a schedule closes', ({ scheduled }) => scheduled?.close())
   await requireOfAll('a mirror catches up', ({ workload }) => workload?.closeMirror())
   await requireOfAll('no ticket outlives its caller', async ({ node }) => {
     if ((await node!.locks.list()).length > 0) throw new ConcordError('LOCK_HELD', 'a ticket is left')
   })
 }
 
-export function checkCoordination({ coordination, counters }: SimulatedCluster): void {
-  coordination?.check(counters.suspend + counters['wall-step'] === 0)
+export function checkCoordination({ coordination, schedule, counters }: SimulatedCluster): void {
+  const hasSoundClocks = counters.suspend + counters['wall-step'] === 0
+  coordination?.check(hasSoundClocks)
+  schedule.check(hasSoundClocks)
 }

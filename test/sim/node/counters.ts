@@ -70,6 +70,10 @@ export function createCounters() {
     limitsAdmitted: 0,
     limitsRefused: 0,
     mirrorsCompared: 0,
+    runsStarted: 0,
+    runsAborted: 0,
+    runGuardsFailed: 0,
+    schedulesCompleted: 0,
   }
 }
 
@@ -130,4 +134,6 @@ export const expected: Partial<Record<Counter, number>> = {
   limitsAdmitted: 150,
   limitsRefused: 200,
   mirrorsCompared: 1200,
+  runsStarted: 80,
+  schedulesCompleted: 5,
 }

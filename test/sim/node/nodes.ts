@@ -69,6 +69,7 @@ export function kill(cluster: SimulatedCluster, member: Member, power = false): 
   log(cluster, `${member.name} ${power ? 'loses power' : 'is killed'}`)
   member.node = undefined
   member.workload = undefined
+  member.scheduled = undefined
   if (power) member.computer.cutPower()
   else member.computer.kill()
 }

@@ -6,6 +6,7 @@ import type { AppliedBatch } from '../../../core/api/hook-events.ts'
 import type { AnyDefinition } from '../../../core/host/definition.ts'
 import { type ChangeLog, type WholeState, definePlugin } from '../../../core/plugin.ts'
 import { observeApplied } from '../../support/coordination/observations.ts'
+import { observeSchedule } from '../../support/coordination/schedule-observations.ts'
 import { Violation } from '../raft/invariants.ts'
 import { isPastItsLife } from './call.ts'
 import { readChanges } from './change-reader.ts'
@@ -70,6 +71,7 @@ function hearOfLeader(
 function hear(cluster: SimulatedCluster, name: string, batch: AppliedBatch): void {
   const { changes, replay, clusterTime } = batch
   if (cluster.coordination) for (const applied of observeApplied(batch)) cluster.coordination.observe(applied)
+  if (cluster.coordination) for (const each of observeSchedule(batch)) cluster.schedule.observe(each)
   if (replay) cluster.counters.replayedBatches++
   for (let at = 0; at < changes.length;) {
     const { revision } = changes[at]!

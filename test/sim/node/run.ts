@@ -2,13 +2,14 @@
  * One run: founds the cluster, executes the plan, then repairs everything and checks that the cluster
  * recovers, and then checks the contents of the disks. The outcome is a record, always the same for one seed.
  */
+import { loadCronParser } from '../../../core/base/timetable.ts'
 import { readDirectory } from '../../../runtime/storage/file/check.ts'
 import { DIRECTORY } from '../../../runtime/testing/computer.ts'
 import { mix } from '../raft/hash.ts'
 import { Violation } from '../raft/invariants.ts'
 import type { Failure, Outcome } from '../raft/simulator.ts'
 import { placeCall } from './clients.ts'
-import { checkCoordination, endWorkloads } from './coordination.ts'
+import { checkCoordination, endWorkloads, useFixedProcess } from './coordination.ts'
 import type { Counters } from './counters.ts'
 import { applyFault, repair } from './faults.ts'
 import { requireAnswers, requireProgress } from './liveness.ts'
@@ -26,8 +27,11 @@ const FOUNDING_MS = 600_000
 
 export async function run(plan: Plan, trace?: (line: string) => void): Promise<Outcome<Counters>> {
   await prepareConfigs(MAX_NODES, plan.profile.nodes)
+  // An import during the run would end at a simulated time that differs from run to run.
+  await loadCronParser()
   const cluster = createCluster(plan, trace)
   const { simulation } = cluster
+  const restoreProcess = useFixedProcess()
   let failure: Failure | undefined
   try {
     await found(cluster)
@@ -48,6 +52,7 @@ export async function run(plan: Plan, trace?: (line: string) => void): Promise<O
       error instanceof Error ? (isViolation ? error.message : (error.stack ?? '')) : String(error)
     failure = { invariant: isViolation ? error.invariant : 'no crash', message, ...at }
   }
+  restoreProcess()
   for (const stream of cluster.streams) void stream.return?.()
   cluster.counters.revisions = cluster.history.top
   cluster.counters.unanswered = cluster.calls.size

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CoordinationChecker } from '../../support/coordination/checker.ts'
 import { LIMITS, type Observation } from '../../support/coordination/observations.ts'
+import { ScheduleChecker } from '../../support/coordination/schedule-checker.ts'
 import { History, type ReportedChange } from './history.ts'
 import { drawPlan } from './plan.ts'
 import { run } from './run.ts'
@@ -64,4 +65,25 @@ test('the checker of coordination refuses overlapping holders, falling tokens an
     check(calls.slice(0, limit))
     assert.throws(() => check(calls), /a limit is never exceeded/)
   }
+})
+
+test('the checker of schedules refuses a second start, and a missed time that no ended application explains', () => {
+  const checker = new ScheduleChecker()
+  const start = (plannedMs: number): void =>
+    checker.observe({ kind: 'started', runner: 'a', plannedMs, isLong: false })
+  const pass = (runner: string, untilMs: number, isAtStop: boolean): void =>
+    checker.observe({ kind: 'passed', runner, sinceMs: 500, untilMs, isAtStop })
+  pass('a', 0, false)
+  pass('a', 3500, true)
+  pass('b', 1000, false)
+  start(1000)
+  start(3000)
+  checker.check(true)
+  assert.equal(checker.findMissed(['b']), undefined)
+  assert.match(checker.findMissed(['a'])!.message, /never claimed: \S+:02\.000Z$/)
+  checker.observe({ kind: 'claimed', plannedMs: 2000 })
+  assert.equal(checker.findMissed(['a']), undefined)
+  assert.match(checker.findMissed(['a', 'b'])!.message, /claimed and not started/)
+  start(3000)
+  assert.throws(() => checker.check(true), /no planned time starts twice/)
 })

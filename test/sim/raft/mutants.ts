@@ -11,6 +11,7 @@ import type { Mutant } from './mutants/mutant.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { olderCopyMutants } from './mutants/older-copy.ts'
 import { otherMutants } from './mutants/others.ts'
+import { scheduleMutants } from './mutants/schedules.ts'
 
 const USAGE = `npm run mutants --
   --only M01,M05    only these mutants
@@ -37,6 +38,7 @@ const wanted = [
   ...nodeMutants,
   ...changeMutants,
   ...coordinationMutants,
+  ...scheduleMutants,
   ...olderCopyMutants,
 ].filter(isWanted)
 

@@ -10,6 +10,7 @@ import { changeMutants } from './mutants/changes.ts'
 import { coordinationMutants } from './mutants/coordination.ts'
 import { coreMutants, nodeMutants } from './mutants/numbered.ts'
 import { otherMutants } from './mutants/others.ts'
+import { scheduleMutants } from './mutants/schedules.ts'
 import { drawPlan } from './plan.ts'
 import { Stream } from '../../../runtime/testing/prng.ts'
 import { run } from './run.ts'
@@ -77,6 +78,7 @@ test('each of the 24 numbered bugs is in the table, and each patch still matches
     ...nodeMutants,
     ...changeMutants,
     ...coordinationMutants,
+    ...scheduleMutants,
   ]) {
     for (const { file, find } of edits) {
       const source = readFileSync(new URL(`../../../${file}`, import.meta.url), 'utf8')

@@ -3,6 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Observation } from '../../../support/coordination/observations.ts'
+import type { ScheduleObservation } from '../../../support/coordination/schedule-observations.ts'
 import { childEnvironment } from '../process.ts'
 import { STOPPED_MS, watchEventLoop } from '../watchdog.ts'
 import type { Command, Orders, Report } from './application.ts'
@@ -25,6 +26,7 @@ export class ApplicationProcess {
     records: string,
     onViolation: (message: string) => void,
     onObservation: (observation: Observation) => void,
+    onSchedule: (observation: ScheduleObservation) => void,
   ) {
     const violation = (message: string): void => onViolation(`${orders.name}: ${message}`)
     const log = openSync(join(records, `${orders.name}.log`), 'a')
@@ -37,6 +39,7 @@ export class ApplicationProcess {
     child.on('message', (report: Report) => {
       if (report.kind === 'counts') this.counts = report.counts
       else if (report.kind === 'observation') onObservation(report.observation)
+      else if (report.kind === 'schedule') onSchedule(report.observation)
       else if (report.kind === 'violation') violation(report.message)
       else if (report.kind === 'ready' || report.kind === 'done') this.#answered.resolve()
     })

@@ -5,6 +5,10 @@
 import { definePlugin } from '../../../../core/plugin.ts'
 import type * as Concord from '../../../../runtime/index.ts'
 import { type Observation, observeApplied } from '../../../support/coordination/observations.ts'
+import {
+  observeSchedule,
+  type ScheduleObservation,
+} from '../../../support/coordination/schedule-observations.ts'
 import { sendHeartbeats } from '../watchdog.ts'
 import { Workload } from './workload.ts'
 
@@ -18,6 +22,8 @@ export interface Orders {
   readonly burstKeys: number
   /** Whether all members have the plugin `coordination`. */
   readonly hasCoordination: boolean
+  /** By how much its wall clock is ahead; negative: behind. */
+  readonly wallOffsetMs: number
 }
 
 export type Command = 'stop writing' | 'check'
@@ -26,25 +32,33 @@ export type Report =
   | { readonly kind: 'ready' | 'done' }
   | { readonly kind: 'counts'; readonly counts: Readonly<Record<string, number>> }
   | { readonly kind: 'observation'; readonly observation: Observation }
+  | { readonly kind: 'schedule'; readonly observation: ScheduleObservation }
   | { readonly kind: 'violation'; readonly message: string }
 
 const START_MS = 120_000
 
-const { name, entry, token, role, isOperator, burstKeys, hasCoordination } = JSON.parse(
+const { name, entry, token, role, isOperator, burstKeys, hasCoordination, wallOffsetMs } = JSON.parse(
   process.argv[2]!,
 ) as Orders
 const say = (report: Report): void => void process.send!(report, () => {})
 const violation = (message: string): void => say({ kind: 'violation', message })
 const observe = (observation: Observation): void => say({ kind: 'observation', observation })
+const reportSchedule = (observation: ScheduleObservation): void => say({ kind: 'schedule', observation })
 process.once('disconnect', () => process.exit(1))
 sendHeartbeats()
+const trueNow = Date.now
+Date.now = () => trueNow() + wallOffsetMs
 
 const { open, connect } = (await import(entry)) as typeof Concord
 const observer = definePlugin({
   name: 'observer',
   version: '1.0.0',
   apiVersion: 1,
-  setup: (ctx) => ctx.hooks.applied.tap((batch) => observeApplied(batch).forEach(observe)),
+  setup: (ctx) =>
+    ctx.hooks.applied.tap((batch) => {
+      observeApplied(batch).forEach(observe)
+      observeSchedule(batch).forEach(reportSchedule)
+    }),
 })
 const withCoordination = (config: Concord.Config): Concord.Config => ({
   ...config,
@@ -71,6 +85,7 @@ const workload = new Workload(db, {
   burstKeys,
   violation,
   observe: hasCoordination ? observe : undefined,
+  observeSchedule: reportSchedule,
 })
 const sayCounts = (): void => say({ kind: 'counts', counts: workload.counts })
 setInterval(sayCounts, 1000)

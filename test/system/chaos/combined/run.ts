@@ -1,6 +1,6 @@
 /**
  * The combined workload: three members with all plugins, each of which is also an application, and clients by
- * socket and by HTTP. Members are killed, paused and restarted in turn, while their metrics are scraped and a collector
+ * socket and by HTTP. Members are killed, paused and restarted in turn, and the runner of a schedule is killed, while their metrics are scraped and a collector
  * receives their spans. With `from`, the cluster begins in that version and is upgraded member by member instead.
  * On PostgreSQL, two of the three members reach the server through PgBouncer, and there is no client by socket.
  */
@@ -14,6 +14,7 @@ import { pathToFileURL } from 'node:url'
 import type { Config } from '../../../../runtime/index.ts'
 import { Stream } from '../../../../runtime/testing/prng.ts'
 import { CoordinationChecker } from '../../../support/coordination/checker.ts'
+import { ScheduleChecker } from '../../../support/coordination/schedule-checker.ts'
 import { startPgBouncer, startPostgres } from '../../../support/postgres.ts'
 import { addresses } from '../../../support/local-cluster.ts'
 import { pause } from '../node-cluster.ts'
@@ -29,6 +30,10 @@ const CALM_MS = 8000
 const PAUSE_MS = 2500
 /** Starting, or the last checks, never take this long unless something hangs. */
 const STEP_MS = 300_000
+/** The wall clock of each process is off by up to this much: several periods of the schedule. */
+const SKEW_MS = 3000
+/** How long the planned times that still wait at the end may take to start. */
+const OWED_RUNS_MS = 60_000
 /** A run in which one of these never happened proves nothing. */
 const REQUIRED = [
   'verified',
@@ -48,6 +53,8 @@ const REQUIRED_OF_COORDINATION = [
   'limitsAdmitted',
   'limitsRefused',
   'mirrorsCompared',
+  'runsStarted',
+  'runnersKilled',
 ]
 
 export interface CombinedPlan {
@@ -120,9 +127,11 @@ async function play(fleet: Fleet, { seed, seconds, from, isOnPostgres, tell }: C
   while (!isOver()) await pause(500)
   if (fleet.violations.length > 0) return
   await fleet.askAll('stop writing')
+  await fleet.requireOwedRuns()
   await fleet.askAll('check')
   await inTime('closing', fleet.endAll('SIGTERM'))
   fleet.coordination?.check(true)
+  fleet.schedule.check(true)
 }
 
 type Fault = readonly [what: string, run: () => Promise<void>]
@@ -130,6 +139,7 @@ type Fault = readonly [what: string, run: () => Promise<void>]
 function* randomFaults(fleet: Fleet, random: Stream): Generator<Fault> {
   for (let n = 0; ; n++) {
     const name = random.pick(MEMBERS)
+    if (n % 3 === 0) yield ['kill the runner of the schedule', () => fleet.killRunner()]
     if (n % 3 === 0) yield [`kill ${name}`, () => fleet.restart(name, 'SIGKILL', THIS_VERSION)]
     else if (n % 3 === 1) yield [`pause ${name}`, () => fleet.pause(name)]
     else yield [`restart ${name}`, () => fleet.restart(name, 'SIGTERM', THIS_VERSION)]
@@ -156,17 +166,23 @@ interface Addresses {
 class Fleet {
   readonly violations: string[] = []
   /** What this process has done or received. */
-  readonly own = { scrapes: 0, exports: 0, faults: 0 }
+  readonly own = { scrapes: 0, exports: 0, faults: 0, runnersKilled: 0 }
   /** Undefined during an upgrade: the earlier version lacks the plugin. */
   readonly coordination: CoordinationChecker | undefined
+  readonly schedule = new ScheduleChecker()
   readonly #dir: string
   readonly #where: Addresses
   readonly #collectorUrl: string
   readonly #burstKeys: number
   readonly #running = new Map<string, ApplicationProcess>()
   readonly #all: ApplicationProcess[] = []
+  /** Of the running processes. An application gets a new name at each start. */
+  readonly #applicationNames = new Map<string, string>()
+  readonly #clocks: Stream
+  #onLongRun: ((name: string) => void) | undefined
 
-  constructor(dir: string, where: Addresses, collectorUrl: string, { burstKeys, from }: CombinedPlan) {
+  constructor(dir: string, where: Addresses, collectorUrl: string, { seed, burstKeys, from }: CombinedPlan) {
+    this.#clocks = new Stream(seed, 'clocks')
     this.coordination = from === undefined ? new CoordinationChecker() : undefined
     this.#burstKeys = burstKeys
     this.#dir = dir
@@ -207,21 +223,48 @@ class Fleet {
       isOperator: name === 'http',
       burstKeys: this.#burstKeys,
       hasCoordination: this.coordination !== undefined,
+      wallOffsetMs: this.coordination ? Math.round(this.#clocks.between(-SKEW_MS, SKEW_MS)) : 0,
     }
     const application = new ApplicationProcess(
       orders,
       this.#dir,
       (message) => this.violations.push(message),
       (observation) => this.coordination?.observe(observation),
+      (observation) => {
+        this.schedule.observe(observation)
+        if (observation.kind === 'started' && observation.isLong) this.#onLongRun?.(name)
+      },
     )
     this.#all.push(application)
     this.#running.set(name, application)
+    this.#applicationNames.set(name, orders.name)
     return inTime(`the start of ${name}`, application.ready)
   }
 
   async restart(name: string, signal: 'SIGKILL' | 'SIGTERM', entry: string): Promise<void> {
     await inTime(`the end of ${name}`, this.#running.get(name)!.end(signal))
     await this.startMember(name, entry)
+  }
+
+  /** Kills the next application that begins a long run of the schedule, and starts it again. */
+  async killRunner(): Promise<void> {
+    const name = await inTime('a long run', new Promise<string>((resolve) => (this.#onLongRun = resolve)))
+    if (MEMBERS.includes(name)) await this.restart(name, 'SIGKILL', THIS_VERSION)
+    else {
+      await this.#running.get(name)!.end('SIGKILL')
+      await this.startClient(name as 'socket' | 'http', THIS_VERSION)
+    }
+    this.own.runnersKilled++
+  }
+
+  /** To be called when all applications have stopped writing. @throws Violation */
+  async requireOwedRuns(): Promise<void> {
+    const findMissed = () => this.schedule.findMissed([...this.#applicationNames.values()])
+    const endMs = performance.now() + OWED_RUNS_MS
+    while (findMissed() !== undefined) {
+      if (performance.now() > endMs) throw findMissed()!
+      await pause(200)
+    }
   }
 
   async pause(name: string): Promise<void> {

@@ -1,6 +1,6 @@
 /**
  * What one application does with one store, all at once: bursts of writes, many filtered watches, queries, a unique
- * index, counters, tokens that end, backups, locks and limits. It checks the results itself. Errors that a fault explains are
+ * index, counters, tokens that end, backups, locks, limits and a schedule. It checks the results itself. Errors that a fault explains are
  * counted; any other is a violation.
  */
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
@@ -8,7 +8,9 @@ import { isDeepStrictEqual } from 'node:util'
 import type { ConcordError, Store } from '../../../../runtime/index.ts'
 import { Stream } from '../../../../runtime/testing/prng.ts'
 import type { Observation } from '../../../support/coordination/observations.ts'
-import { CoordinationWorkload } from '../../../support/coordination/workload.ts'
+import type { ScheduleObservation } from '../../../support/coordination/schedule-observations.ts'
+import { ScheduleWorkload } from '../../../support/coordination/schedule-workload.ts'
+import { CoordinationWorkload, type Environment } from '../../../support/coordination/workload.ts'
 
 /** A burst goes to one group of keys, so that several watches each get more changes at once than the node notes for them. */
 const GROUPS = 2
@@ -48,6 +50,7 @@ export interface WorkloadPlan {
   readonly violation: (message: string) => void
   /** Reports to the checker of locks, limits and mirrors; undefined if the cluster has none of them. */
   readonly observe: ((observation: Observation) => void) | undefined
+  readonly observeSchedule: (observation: ScheduleObservation) => void
 }
 
 interface Burst {
@@ -68,6 +71,7 @@ export class Workload {
   readonly #writers: Promise<void>[]
   readonly #watchers: Promise<void>[]
   readonly #coordination: CoordinationWorkload | undefined
+  readonly #scheduled: ScheduleWorkload | undefined
   /** Of the last burst. */
   #acknowledged: Burst = { round: 0, beganMs: 0, keys: [] }
   readonly #increments = { least: 0, most: 0 }
@@ -88,28 +92,37 @@ export class Workload {
       this.#repeat(this.#watching.signal, 200, () => this.#watch(n)),
     )
     const { name, observe } = plan
-    this.#coordination =
-      observe &&
-      new CoordinationWorkload(db, {
-        name,
-        random: new Stream(process.pid, name),
-        ttl: LOCK_TTL,
-        // The monotonic clock of the machine, which all its processes share.
-        nowMs: () => Number(process.hrtime.bigint()) / 1e6,
-        sleep: (ms) => sleep(ms).then(() => setImmediate()),
-        observe,
+    const env: Environment | undefined = observe && {
+      name,
+      random: new Stream(process.pid, name),
+      ttl: LOCK_TTL,
+      // The monotonic clock of the machine, which all its processes share.
+      nowMs: () => Number(process.hrtime.bigint()) / 1e6,
+      sleep: (ms) => sleep(ms).then(() => setImmediate()),
+      observe,
+      count: (what) => this.#count(what),
+      onError: (error) => this.#failed(error),
+    }
+    this.#coordination = env && new CoordinationWorkload(db, env)
+    this.#scheduled =
+      env &&
+      new ScheduleWorkload(db, {
+        ...env,
+        wallMs: () => Date.now(),
+        observe: plan.observeSchedule,
         count: (what) => this.#count(what),
-        onError: (error) => this.#failed(error),
       })
   }
 
   async stopWriting(): Promise<void> {
     this.#writing.abort()
+    this.#scheduled?.stop()
     await Promise.all([...this.#writers, this.#coordination?.stop()])
   }
 
   /** To be called when no application writes any more, and all members run. */
   async checkAndEnd(): Promise<void> {
+    await this.#scheduled?.close()
     await this.#eventually('the last burst is readable', () => this.#checkBurst().then(() => true))
     await this.#eventually('the counter is readable', async () => {
       const { least, most } = this.#increments

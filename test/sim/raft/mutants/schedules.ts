@@ -1,0 +1,46 @@
+/** Bugs in `db.schedule`. */
+import type { Mutant } from './mutant.ts'
+
+const mutant = (id: string, name: string, [file, find, put]: readonly [string, string, string]): Mutant => ({
+  id,
+  name,
+  needs: 'node',
+  directed: 'coordination',
+  edits: [{ file: `plugins/coordination/schedules/${file}`, find, put }],
+})
+
+export const scheduleMutants: readonly Mutant[] = [
+  mutant('J01', 'claims a run although the record has changed', [
+    'runner.ts',
+    'compare: [{ key: state, revision: stored.state?.revision ?? 0 }],',
+    'compare: [],',
+  ]),
+  mutant('J02', 'runs a planned time again when it passes on a slower clock', [
+    'step.ts',
+    '!isNoted(record.noted, time)',
+    '!record.waiting.includes(time) && time !== record.last?.plannedMs',
+  ]),
+  mutant('J03', 'starts a run during that of another process', ['step.ts', 'if (isBusy || ', 'if (']),
+  mutant('J04', 'skips the planned times that a faster clock has left behind', [
+    'record.ts',
+    'from <= timeMs && timeMs <= to',
+    'timeMs <= to',
+  ]),
+  mutant('J05', 'keeps only the latest planned time that waits', [
+    'step.ts',
+    'all.slice(-backlog)',
+    'all.slice(-1)',
+  ]),
+  mutant('J06', 'repeats the run of a process that has died', [
+    'step.ts',
+    '  if (own.ended !== undefined) record =',
+    `  const dead = run === undefined && record.last?.id !== own.nextId && state?.value.last
+  if (dead && dead.outcome === 'running') record = { ...record, waiting: [dead.plannedMs, ...record.waiting] }
+  if (own.ended !== undefined) record =`,
+  ]),
+  mutant('J07', 'drops a planned time if the answer to its claim is lost', [
+    'step.ts',
+    '[unused.plannedMs, ...record.waiting]',
+    'record.waiting',
+  ]),
+]
