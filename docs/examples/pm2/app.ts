@@ -3,8 +3,7 @@
 import cluster from 'node:cluster'
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { ConcordError, open } from 'concord-kv'
+import { open } from 'concord-kv'
 import { sessionStore } from 'concord-kv/adapters/express-session'
 import express from 'express'
 import session from 'express-session'
@@ -16,7 +15,7 @@ declare module 'express-session' {
   }
 }
 
-const { PORT = '3000', REPORT_MS = '60000', TIMEOUT_MS = '5000', SESSION_SECRET } = process.env
+const { PORT = '3000', REPORT_CRON = '* * * * *', TIMEOUT_MS = '5000', SESSION_SECRET } = process.env
 if (SESSION_SECRET === undefined) throw new Error('SESSION_SECRET is not set')
 
 const db = await open({
@@ -83,29 +82,12 @@ app.get('/tickets/events', async (request, response) => {
   response.end()
 })
 
-/** The lock keeps two workers from reporting at once. The stored report keeps a later one from repeating it. */
-async function report(time: Date): Promise<void> {
-  const key = `reports/${time.toISOString()}`
-  await db.lock('report', { waitMs: 0 }, async ({ guard }) => {
-    if ((await db.get(key)) !== undefined) return
-    await db.put(key, { tickets: (await db.get<number>('tickets')) ?? 0 }, { guard, ttl: 86_400 })
-  })
-}
+// Every worker has the schedule, and one of them runs the job for each planned time.
+const reporting = await db.schedule('report', REPORT_CRON, async ({ plannedAt, guard }) => {
+  const tickets = (await db.get<number>('tickets')) ?? 0
+  await db.put(`reports/${plannedAt.toISOString()}`, { tickets }, { guard, ttl: 86_400 })
+})
 
-async function reportPeriodically(everyMs: number, signal: AbortSignal): Promise<void> {
-  while (!signal.aborted) {
-    const dueMs = (Math.floor(Date.now() / everyMs) + 1) * everyMs
-    try {
-      await sleep(dueMs - Date.now(), undefined, { signal })
-      await report(new Date(dueMs))
-    } catch (error) {
-      const isHeld = ConcordError.is(error) && error.code === 'LOCK_HELD'
-      if (!isHeld && !signal.aborted) console.error('the report failed:', error)
-    }
-  }
-}
-
-const reporting = reportPeriodically(Number(REPORT_MS), stopping.signal)
 const server = app.listen(Number(PORT), '127.0.0.1')
 await once(server, 'listening')
 
@@ -117,7 +99,7 @@ process.send?.('ready')
 /** The store closes last: requests and the job still use it. */
 async function stop(): Promise<void> {
   stopping.abort()
-  await Promise.all([reporting, once(server.close(), 'close')])
+  await Promise.all([reporting.close(), once(server.close(), 'close')])
   await db.close()
   // Returns a connection that pm2 has already sent to this worker. After a plain exit its client would wait for ever.
   if (cluster.worker !== undefined) await once(cluster.worker.disconnect(), 'disconnect')

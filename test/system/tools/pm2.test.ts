@@ -20,6 +20,8 @@ const RELOADS = IS_FULL_RUN ? 10 : 6
 const KILLS = IS_FULL_RUN ? 30 : 10
 /** Between two requests of a client. */
 const PAUSE_MS = 200
+/** The period of the scheduled job. */
+const REPORT_MS = 2000
 /** No call may fail only because the machine is slow. */
 const TIMEOUT_MS = 60_000
 
@@ -170,10 +172,21 @@ async function underLoad(
 const upTo = (last: number): number[] => Array.from({ length: last }, (_, at) => at + 1)
 const sorted = (numbers: readonly number[]): number[] => numbers.toSorted((a, b) => a - b)
 
+/** The planned times between the first report and the last that have none. */
+async function missingReports(db: Store): Promise<string[]> {
+  const reports = await db.entries({ prefix: 'reports/' }).toArray()
+  const times = reports.map(({ key }) => Date.parse(key.slice('reports/'.length)))
+  assert.ok(times.length > 0, 'there is no report')
+  return upTo((times.at(-1)! - times[0]!) / REPORT_MS)
+    .map((period) => times[0]! + period * REPORT_MS)
+    .filter((time) => !times.includes(time))
+    .map((time) => new Date(time).toISOString())
+}
+
 test('an Express application under pm2', { timeout: 540_000 }, async (t) => {
   const pm2 = await installPm2(t, {
     PORT: '0',
-    REPORT_MS: '2000',
+    REPORT_CRON: `*/${REPORT_MS / 1000} * * * * *`,
     SESSION_SECRET: 'only for this test',
     TIMEOUT_MS: String(TIMEOUT_MS),
   })
@@ -225,6 +238,7 @@ test('an Express application under pm2', { timeout: 540_000 }, async (t) => {
     )
     await checkTickets()
     await checkFlag('dark')
+    assert.deepEqual(await site.withStore(missingReports), [])
     assert.doesNotMatch(pm2.log('error'), /Error|"level":(?:50|60|"error"|"fatal")/)
     const takeovers = site.workersThat('runs the node').length - 1
     assert.ok(takeovers >= RELOADS)
@@ -262,7 +276,7 @@ test('an Express application under pm2', { timeout: 540_000 }, async (t) => {
     },
   )
 
-  await t.test('the periodic job still runs, and has never run twice for one time', () =>
+  await t.test('the scheduled job has run once for each time, except in a killed worker', () =>
     site.withStore(async (db) => {
       const reports = async () => {
         const found = []
@@ -275,6 +289,11 @@ test('an Express application under pm2', { timeout: 540_000 }, async (t) => {
       )
       for (const { key, revision, createRevision } of await reports())
         assert.equal(revision, createRevision, key)
+      const missing = await missingReports(db)
+      const { last, counts } = (await db.schedules.list())[0]!
+      assert.ok(site.workersThat('listens').includes(last!.pid))
+      assert.ok(missing.length <= counts.lost + counts.failed, `no report for ${missing.join(', ')}`)
+      assert.ok(counts.lost + counts.failed <= KILLS, JSON.stringify(counts))
     }),
   )
   t.diagnostic(`pm2 and its former workers took ${pm2.cpuSeconds()} CPU seconds`)
