@@ -135,7 +135,10 @@ export const Field = ({ label, children }: Parent & { readonly label: string }):
   </label>
 )
 
-export const Badge = ({ tone, children }: Parent & { readonly tone?: 'good' | 'warn' | 'bad' }): VNode => (
+export const Badge = ({
+  tone,
+  children,
+}: Parent & { readonly tone?: 'good' | 'warn' | 'bad' | undefined }): VNode => (
   <span class={`badge ${tone ?? ''}`}>{children}</span>
 )
 
