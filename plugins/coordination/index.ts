@@ -1,6 +1,7 @@
 /** Locks, leader election, schedules, rate limits and service discovery, built on the public plugin contract alone. */
 import { definePlugin, type Context } from '../../core/plugin.ts'
 import { limitOperations } from './limits/operations.ts'
+import { CounterQuota } from './limits/quota.ts'
 import { slice } from './limits/slice.ts'
 import type { LimitMethods } from './limits/types.ts'
 import { lockOperations, type LockOperations } from './locks/operations.ts'
@@ -30,7 +31,7 @@ export const coordination = definePlugin({
   slice,
   setup(ctx: Context, config: CoordinationConfig) {
     declareScheduleMetrics(ctx)
-    return { locks: setUpLocks(ctx, config) }
+    return { locks: setUpLocks(ctx, config), limits: new CounterQuota(ctx, config) }
   },
   operations: { ...lockOperations, ...registryOperations, ...limitOperations, ...scheduleOperations },
   commands: [lockVerb],

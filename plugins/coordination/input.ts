@@ -6,7 +6,7 @@ export const DEFAULT_TTL = 10
 const MIN_TTL = 0.1
 const MAX_TTL = 86_400
 /** Leaves room in a key for a prefix and an id. */
-const NAME_BYTES = 512
+export const NAME_BYTES = 512
 
 /**
  * @param field the call and its argument, for the message: `lock: name`.

@@ -91,6 +91,6 @@ export function throwIfSliceMissing(name: string, version: number, found: readon
     const text = `plugin "${name}": every member has to confirm version ${version} of the plugin first; ${member}: ${reason}`
     throw new ConcordError('NOT_READY', text, { details })
   }
-  const text = `plugin "${name}": ${member} cannot apply its commands (version ${version}): ${reason}. Turn it on at every node of the store, and call again`
+  const text = `plugin "${name}": ${member} cannot apply its commands (version ${version}): ${reason}. Turn it on at every node of the store, in that version or a later one, and call again`
   throw new ConcordError('SLICE_MISSING', text, { details })
 }

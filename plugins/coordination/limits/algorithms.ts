@@ -17,6 +17,8 @@ export interface Algorithm {
   advance(counter: Counter, elapsedMs: number, rate: Rate): Counter
   /** The whole units that count against the limit. */
   used(counter: Counter): number
+  /** The same `elapsedMs` later, when it has `leftMs` to live: for a listing, which does not know the limit. */
+  usedAfter(counter: Counter, elapsedMs: number, leftMs: number, windowMs: number): number
   /** A negative cost takes units back, at most those that are counted. */
   add(counter: Counter, cost: number, rate: Rate): Counter
   /** The time until at most `units` are used. With 0: until the counter can be forgotten. */
@@ -27,6 +29,7 @@ export interface Algorithm {
 const fixedWindow: Algorithm = {
   advance: (counter, elapsedMs) => [(counter[0] ?? 0) - elapsedMs, counter[1] ?? 0],
   used: (counter) => counter[1] ?? 0,
+  usedAfter: (counter) => counter[1] ?? 0,
   add: (counter, cost, { windowMs }) => [counter[0] ?? windowMs, Math.max(0, (counter[1] ?? 0) + cost)],
   waitMs: (counter) => counter[0] ?? 0,
 }
@@ -48,6 +51,11 @@ const slidingWindow: Algorithm = {
   used(counter) {
     let used = 0
     for (let at = 2; at < counter.length; at += 2) used += counter[at]!
+    return used
+  },
+  usedAfter(counter, elapsedMs) {
+    let used = 0
+    for (let at = 1; at < counter.length; at += 2) if (counter[at]! > elapsedMs) used += counter[at + 1]!
     return used
   },
   add(counter, cost, { limit, windowMs }) {
@@ -93,6 +101,9 @@ const tokenBucket: Algorithm = {
     return left > 0 ? [left, Number(total % BigInt(windowMs))] : []
   },
   used: ([used = 0]) => used,
+  // The missing tokens fall evenly, to 0 at the end of the counter's life.
+  usedAfter: ([used = 0, refilled = 0], elapsedMs, leftMs, windowMs) =>
+    Math.ceil((used - refilled / windowMs) * (leftMs / (elapsedMs + leftMs))),
   add: ([used = 0, refilled = 0], cost) => (used + cost > 0 ? [used + cost, refilled] : []),
   waitMs([used = 0, refilled = 0], units, { limit, windowMs }) {
     if (used <= units) return 0

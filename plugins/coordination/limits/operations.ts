@@ -1,18 +1,21 @@
 /** The operations of rate limits. They check their input, and propose one command of the slice. */
 import { type Access, invalidArgument, operation, type OperationCall } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
-import { BLOCKS_VERSION, type LimitAnswer, type LimitCommand } from './slice.ts'
+import { listCounters, pageText, resetCounters } from './by-prefix.ts'
+import { ADDS_NOTHING, type CounterQuota } from './quota.ts'
+import type { LimitAnswer, LimitCommand } from './slice.ts'
 import type { LimitResult } from './types.ts'
 
-type Call = OperationCall<unknown, LimitCommand, LimitAnswer>
+type Call = OperationCall<{ readonly limits: CounterQuota }, LimitCommand, LimitAnswer>
 
 const tag = 'Rate limits'
 const key = { type: 'string', minLength: 1, description: 'what is limited, such as login/ada' } as const
 const access = (input: { readonly key: string }): readonly Access[] => [
   { permission: 'write', key: `limits/${input.key}` },
 ]
-/** Such a command adds no counter, so it is accepted at the memory quota. */
-const ADDS_NOTHING = { freesMemory: true } as const
+const accessToPrefix =
+  (permission: 'read' | 'write') =>
+  ({ prefix }: { readonly prefix: string }): readonly Access[] => [{ permission, prefix: `limits/${prefix}` }]
 
 export const limitOperations = {
   'limits.take': operation({
@@ -37,6 +40,12 @@ export const limitOperations = {
         minimum: 0,
         optional: true,
         description: 'if this call is refused, refuse the key for this long',
+      },
+      whenFull: {
+        type: 'string',
+        enum: ['error', 'allow', 'refuse'],
+        optional: true,
+        description: 'the answer if a new counter has no room in memory; default: as configured',
       },
     },
     access,
@@ -65,18 +74,16 @@ export const limitOperations = {
       tag,
       examples: [{ summary: 'Five logins a minute', body: { key: 'login/ada', limit: 5, window: 60 } }],
     },
-    run: (call: Call, { key: name, limit, window, algorithm, cost, blockFor = 0 }) => {
+    run: (call: Call, { key: name, limit, window, algorithm, cost, blockFor = 0, whenFull }) => {
       checkName('limits.take: key', name)
       if (window < 0.001)
         throw invalidArgument('window', window, 'seconds, from 0.001', { prefix: 'limits.take' })
       if (cost > limit)
         throw invalidArgument('cost', cost, `at most the limit, ${limit}`, { prefix: 'limits.take' })
       const command = [algorithm, name, limit, Math.round(window * 1000), cost] as const
-      if (blockFor > 0 && cost > 0)
-        return call.propose<LimitResult>([...command, Math.max(1, Math.round(blockFor * 1000))], {
-          version: BLOCKS_VERSION,
-        })
-      return call.propose<LimitResult>(command, cost > 0 ? undefined : ADDS_NOTHING)
+      if (cost <= 0) return call.propose<LimitResult>(command, ADDS_NOTHING)
+      const blockMs = Math.max(1, Math.round(blockFor * 1000))
+      return call.service.limits.take(call, blockFor > 0 ? [...command, blockMs] : command, whenFull)
     },
   }),
 
@@ -97,5 +104,72 @@ export const limitOperations = {
     run: async (call: Call, input) => ({
       reset: await call.propose<boolean>(['reset', checkName('limits.reset: key', input.key)], ADDS_NOTHING),
     }),
+  }),
+
+  'limits.list': operation({
+    summary: 'list the counters of rate limits',
+    input: {
+      prefix: { type: 'string', default: '', description: 'only keys that start with this' },
+      after: { type: 'string', optional: true, description: '`next` of the previous page' },
+      limit: { type: 'integer', minimum: 1, maximum: 1000, default: 100, description: 'counters per page' },
+    },
+    access: accessToPrefix('read'),
+    effect: 'read',
+    isFallback: true,
+    target: ['prefix'],
+    result: {
+      type: 'object',
+      properties: {
+        counters: {
+          type: 'array',
+          description: 'Shorter keys first.',
+          items: {
+            type: 'object',
+            properties: {
+              key: { type: 'string', description: 'What is limited.' },
+              algorithm: { type: 'string', description: 'How calls are counted.' },
+              window: { type: 'number', description: 'The length of the window, in seconds.' },
+              used: { type: 'integer', description: 'Units that are counted.' },
+              resetMs: { type: 'integer', description: 'Milliseconds until the counter ends.' },
+              blockedMs: {
+                type: 'integer',
+                description: 'Milliseconds until its block ends; 0 without one.',
+              },
+            },
+            required: ['key', 'algorithm', 'window', 'used', 'resetMs', 'blockedMs'],
+          },
+        },
+        next: { type: ['string', 'null'], description: '`after` for the next page; null on the last one.' },
+      },
+      required: ['counters', 'next'],
+    },
+    verb: { name: 'limit list', text: pageText },
+    route: { tag, examples: [{ summary: 'The counters of logins', query: { prefix: 'login/' } }] },
+    run: (call: Call, input) => listCounters(call, input),
+  }),
+
+  'limits.resetPrefix': operation({
+    summary: 'forget what rate limits have counted for all keys with a prefix',
+    input: { prefix: { type: 'string', description: 'the beginning of the keys; empty for all' } },
+    access: accessToPrefix('write'),
+    effect: 'write',
+    isFallback: true,
+    target: ['prefix'],
+    timeoutMs: 600_000,
+    result: {
+      type: 'object',
+      properties: { count: { type: 'integer', description: 'Keys that had a counter.' } },
+      required: ['count'],
+    },
+    verb: {
+      name: 'limit reset-prefix',
+      confirm: 'Forget the counts and blocks of all keys with this prefix?',
+    },
+    route: {
+      path: '/limits/reset-prefix',
+      tag,
+      examples: [{ summary: 'After a crawl', body: { prefix: 'ip/' } }],
+    },
+    run: async (call: Call, { prefix }) => ({ count: await resetCounters(call, prefix) }),
   }),
 }

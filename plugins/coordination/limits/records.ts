@@ -1,5 +1,5 @@
 /** The names and values of counters in the plugin's space. Earlier versions read them too, as long as none has a block. */
-import type { Counter } from './algorithms.ts'
+import { ALGORITHMS, type Counter } from './algorithms.ts'
 import type { LimitAlgorithm } from './types.ts'
 
 /**
@@ -27,6 +27,18 @@ export const prefixOf = (key: string): string => `${key.length}:${key}`
 
 export const counterName = (key: string, algorithm: LimitAlgorithm, windowMs: number): string =>
   `${prefixOf(key)}${algorithm[0]}${windowMs}`
+
+const BY_INITIAL = new Map(Object.keys(ALGORITHMS).map((name) => [name[0], name as LimitAlgorithm]))
+
+/** The reverse of `counterName`; undefined for other text. */
+export function parseCounterName(
+  name: string,
+): { key: string; algorithm: LimitAlgorithm; windowMs: number } | undefined {
+  const [, length, key, initial, windowMs] = /^(\d{1,3}):(.+)([a-z])(\d{1,16})$/s.exec(name) ?? []
+  const algorithm = BY_INITIAL.get(initial)
+  if (algorithm === undefined || key!.length !== Number(length) || !key!.isWellFormed()) return undefined
+  return { key: key!, algorithm, windowMs: Number(windowMs) }
+}
 
 /** @param countsMs until the counter can be forgotten. */
 export const toRecord = (counter: Counter, countsMs: number, blockedMs: number): Stored =>

@@ -9,7 +9,7 @@ import type { LimitAlgorithm, LimitResult } from './types.ts'
 
 /** Lists, which take less space in the log and less time to decode than objects. */
 export type LimitCommand = Take | readonly [kind: 'reset', key: string]
-type Take = readonly [
+export type Take = readonly [
   kind: LimitAlgorithm,
   key: string,
   limit: number,

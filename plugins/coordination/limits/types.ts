@@ -1,11 +1,17 @@
 /** The types of rate limits, and the methods that they add to the store. */
-import type { WriteOptions } from '../../../core/plugin.ts'
+import type { CallOptions, WriteOptions } from '../../../core/plugin.ts'
 
 /**
  * `fixed-window`: the window begins with its first call. `sliding-window`: no period of the window's length has more than the
  * limit. `token-bucket`: bursts up to the limit, which is refilled evenly within one window.
  */
 export type LimitAlgorithm = 'fixed-window' | 'sliding-window' | 'token-bucket'
+
+/**
+ * The answer to a call that needs a new counter while the counters have no room in memory. `error`: it rejects with
+ * `MEMORY_FULL`. `allow`: it is answered like the first call of a window. `refuse`: like a call over the limit. It is never counted.
+ */
+export type LimitWhenFull = 'error' | 'allow' | 'refuse'
 
 /** A rate limit, and the cost of one call. Each `algorithm` and `window` of a key has its own counter. */
 export interface LimitOptions extends WriteOptions {
@@ -25,6 +31,8 @@ export interface LimitOptions extends WriteOptions {
    * beyond the end of the window. Calls during a block do not extend it, and a read (`cost: 0`) begins none. `resetLimit` ends it.
    */
   readonly blockFor?: number | undefined
+  /** Default: `plugins.coordination.limitsWhenFull` of the node, which is `error` unless it is set. */
+  readonly whenFull?: LimitWhenFull | undefined
 }
 
 /** The decision of a rate limit. */
@@ -39,6 +47,40 @@ export interface LimitResult {
   readonly used: number
 }
 
+/** One counter in a listing. It does not know its `limit`, which each call brings. */
+export interface LimitCounter {
+  /** As given to `limit`. */
+  readonly key: string
+  /** As given to `limit`. */
+  readonly algorithm: LimitAlgorithm
+  /** In seconds. */
+  readonly window: number
+  /** Units that are counted. For a token bucket it may be too high by what a millisecond refills, rounded up. */
+  readonly used: number
+  /** Milliseconds until the counter ends, with its block. */
+  readonly resetMs: number
+  /** Milliseconds until its block ends; 0 without one. */
+  readonly blockedMs: number
+}
+
+/** The options of `db.limits.list`. */
+export interface LimitListOptions extends CallOptions {
+  /** Only keys that start with this. Default: all. */
+  readonly prefix?: string | undefined
+  /** `next` of the previous page. */
+  readonly after?: string | undefined
+  /** The most counters in the page, 1 to 1000. Default 100. */
+  readonly limit?: number | undefined
+}
+
+/** A page of counters. Several pages are not one consistent view. */
+export interface LimitPage {
+  /** Shorter keys first. */
+  readonly counters: readonly LimitCounter[]
+  /** `after` for the next page; null on the last one. */
+  readonly next: string | null
+}
+
 /** What the plugin `coordination` adds to the store for rate limits. The caller needs `write` for the key `limits/KEY`. */
 export interface LimitMethods {
   /**
@@ -46,17 +88,32 @@ export interface LimitMethods {
    * never `ok: false`.
    *
    * @param key 1 to 512 bytes of UTF-8.
-   * @throws `INVALID_ARGUMENT` - the key or an option is invalid. `MEMORY_FULL` - the counters have reached the memory quota.
+   * @throws `INVALID_ARGUMENT` - the key or an option is invalid. `MEMORY_FULL` - a new counter has no room, and `whenFull` is `error`.
    *   `SLICE_MISSING`, `NOT_READY` - at the store's first call with `blockFor`, a member is too old for it, or does not answer.
    */
   limit(key: string, options: LimitOptions): Promise<LimitResult>
   /** Forgets all counters of a key. Resolves with whether it had one. */
   resetLimit(key: string, options?: WriteOptions): Promise<boolean>
-  /** The same as operations, which are also HTTP routes and commands. */
+  /** The operations, which are also HTTP routes and commands. */
   readonly limits: {
     /** See `limit`. */
     take(input: { readonly key: string } & LimitOptions): Promise<LimitResult>
     /** See `resetLimit`. */
     reset(input: { readonly key: string } & WriteOptions): Promise<{ readonly reset: boolean }>
+    /**
+     * One page of the counters. Needs `read` for the prefix `limits/PREFIX`.
+     *
+     * @throws `INVALID_ARGUMENT`, and the errors of a read.
+     */
+    list(input?: LimitListOptions): Promise<LimitPage>
+    /**
+     * Forgets the counters of all keys that start with `prefix`; `''` is all. `count` is the number of these keys. Needs `write`
+     * for the prefix `limits/PREFIX`. It works in steps, between which other calls go on, and its default timeout is 10 minutes.
+     *
+     * @throws `INVALID_ARGUMENT`, and the errors of a write. Some keys may have been reset then: call it again.
+     */
+    resetPrefix(
+      input: { readonly prefix: string } & Omit<WriteOptions, 'requestId'>,
+    ): Promise<{ readonly count: number }>
   }
 }

@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConcordError } from '../../../runtime/index.ts'
+import type { LimitPage } from '../../../plugins/coordination/index.ts'
+import { ConcordError, type Store } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { memoryNode } from '../../support/node.ts'
 
@@ -143,17 +144,177 @@ test('invalid limits are refused before anything is proposed; the grant follows 
   assert.equal(await db.resetLimit('login/ada', { token }), true)
 })
 
-test('at the memory quota a new counter is an error, and reads and resets continue', async (t) => {
-  const db = await memoryNode(t, { plugins, limits: { memoryBytes: 1 << 20 } })
-  const options = { limit: 1, window: 3600 }
-  const keyOf = (at: number): string => String(at).padEnd(512, 'x')
-  const fill = async (): Promise<void> => {
-    for (let from = 0; from < 5000; from += 100)
-      await Promise.all(Array.from({ length: 100 }, (_, at) => db.limit(keyOf(from + at), options)))
+const HOURLY = { limit: 2, window: 3600 }
+const SMALL = { limits: { memoryBytes: 1 << 20 }, log: { level: 'silent' } } as const
+
+/** Calls with new keys in bursts, until a whole burst finds no room. Returns the number of counters. */
+async function crawl(db: Store, prefix: string, burst = 500): Promise<number> {
+  for (let count = 0, from = 0; from < 20_000; from += burst) {
+    const keys = Array.from({ length: burst }, (_, at) => `${prefix}${from + at}`.padEnd(500, 'x'))
+    const results = await Promise.all(keys.map((key) => db.limit(key, { ...HOURLY, whenFull: 'refuse' })))
+    const admitted = results.filter(({ ok }) => ok).length
+    if (admitted === 0) return count
+    count += admitted
   }
-  await assert.rejects(fill(), { code: 'MEMORY_FULL', outcome: 'not-applied' })
-  assert.equal((await db.limit(keyOf(0), { ...options, cost: 0 })).used, 1)
-  assert.equal(await db.resetLimit(keyOf(0)), true)
+  return assert.fail('the counters have no bound')
+}
+
+/** The crawl leaves room for a short key. */
+const longKey = (name: string): string => name.padEnd(512, '.')
+
+test('a crawl fills only the share of the counters, and known keys are still limited on every node', async (t) => {
+  const cluster = await testCluster({ config: { ...SMALL, plugins } })
+  t.after(() => cluster.close())
+  const leader = await cluster.leader()
+  const follower = cluster.nodes.find(({ name }) => name !== leader.name)!
+  const { db } = follower
+  const [ada, bob] = [longKey('ada'), longKey('bob')]
+  await db.limit(ada, HOURLY)
+  const count = await cluster.settle(crawl(db, 'ip/', 2000))
+  const { usedBytes, quotaBytes } = (await db.status()).memory
+  assert.ok(usedBytes > quotaBytes * 0.24 && usedBytes < quotaBytes * 0.27, `${usedBytes} bytes`)
+  assert.ok(follower.metric('concord_coordination_limit_memory_ratio')! > 0.98)
+  await db.put('session', 'x'.repeat(500_000))
+  assert.equal(await cluster.settle(db.lock('job', () => 'ran')), 'ran')
+
+  assert.equal((await leader.db.limit(ada, HOURLY)).used, 2)
+  assert.equal((await db.limit(ada, { ...HOURLY, whenFull: 'allow' })).ok, false)
+  assert.equal((await db.limit(ada, { ...HOURLY, blockFor: 7200 })).resetMs, 7_200_000)
+
+  const { lastIndex } = await leader.db.status()
+  await assert.rejects(leader.db.limit(bob, HOURLY), {
+    code: 'MEMORY_FULL',
+    outcome: 'not-applied',
+    message: /limitsMemoryShare/,
+  })
+  const resetMs = 3_600_000
+  assert.deepEqual(await leader.db.limit(bob, { ...HOURLY, whenFull: 'allow' }), {
+    ok: true,
+    remaining: 1,
+    resetMs,
+    used: 1,
+  })
+  assert.deepEqual(await leader.db.limit(bob, { ...HOURLY, whenFull: 'refuse' }), {
+    ok: false,
+    remaining: 0,
+    resetMs,
+    used: 2,
+  })
+  assert.equal((await leader.db.status()).lastIndex, lastIndex)
+  for (const result of ['error', 'allow', 'refuse'])
+    assert.equal(leader.metric('concord_coordination_limit_overflows_total', { result }), 1)
+
+  assert.deepEqual(await cluster.settle(db.limits.resetPrefix({ prefix: 'ip/' })), { count })
+  assert.equal((await leader.db.limit(bob, HOURLY)).used, 1)
+})
+
+test('a follower without room counts on a counter that it has not applied yet', async (t) => {
+  const cluster = await testCluster({ config: { ...SMALL, plugins } })
+  t.after(() => cluster.close())
+  const leader = await cluster.leader()
+  const { name } = cluster.nodes.find((node) => node.name !== leader.name)!
+  await cluster.settle(crawl(leader.db, 'ip/'))
+  await leader.db.resetLimit('ip/0'.padEnd(500, 'x'))
+  await cluster.stop(name)
+  const coordination = { limitsMemoryShare: 0.1, limitsWhenFull: 'allow' } as const
+  const { db } = await cluster.start(name, {}, { ...SMALL, plugins: { coordination } })
+  await db.ready()
+  for (let call = 0; call < 3; call++) assert.equal((await db.limit('bob', HOURLY)).used, 1)
+  cluster.partition([name])
+  await leader.db.limit('ada', { ...HOURLY, cost: 2 })
+  cluster.heal()
+  assert.equal((await db.limit('ada', HOURLY)).ok, false)
+})
+
+test('when keys have filled the whole quota, existing counters still count and refuse', async (t) => {
+  const coordination = { limitsMemoryShare: 0.9 }
+  const db = await memoryNode(t, { plugins: { coordination }, limits: { memoryBytes: 4 << 20 } })
+  // More than the reserve that each plugin has at the quota.
+  await Promise.all(Array.from({ length: 2000 }, (_, at) => db.limit(longKey(String(at)), HOURLY)))
+  await db.limit('ada', HOURLY)
+  let keys = 0
+  for (const size of [100_000, 2000, 1])
+    while (await db.put(`k${keys++}`, 'x'.repeat(size)).catch(() => false));
+  assert.equal((await db.limit('ada', HOURLY)).used, 2)
+  assert.equal((await db.limit('ada', HOURLY)).ok, false)
+  await assert.rejects(db.limit(longKey('bob'), HOURLY), {
+    code: 'MEMORY_FULL',
+    outcome: 'not-applied',
+    message: /memory quota exceeded/,
+  })
+  assert.equal((await db.limit(longKey('bob'), { ...HOURLY, whenFull: 'allow' })).ok, true)
+  assert.equal((await db.limit('ada', { ...HOURLY, cost: 0 })).used, 2)
+  assert.equal(await db.resetLimit('ada'), true)
+})
+
+test('a burst on one new key needs room for only one counter', async (t) => {
+  const db = await memoryNode(t, { ...SMALL, plugins })
+  const options = { ...HOURLY, whenFull: 'allow' } as const
+  const results = await Promise.all(Array.from({ length: 1000 }, () => db.limit(longKey('ada'), options)))
+  assert.equal(results.filter(({ ok }) => ok).length, 2)
+})
+
+test('a listing shows what each algorithm counts now, and the blocks', async (t) => {
+  const cluster = await testCluster({ nodes: 1, config: { plugins, log: { level: 'silent' } } })
+  t.after(() => cluster.close())
+  const { db } = await cluster.leader()
+  const takeFromEach = async (cost: number): Promise<void> => {
+    for (const algorithm of ALGORITHMS) await db.limit('k', { limit: 10, window: 10, algorithm, cost })
+  }
+  const listed = async () =>
+    (await db.limits.list()).counters.map(({ key, algorithm, window, used, resetMs, blockedMs }) =>
+      [key, algorithm, window, used, Math.ceil(resetMs / 1000), Math.ceil(blockedMs / 1000)].join(' '),
+    )
+  await takeFromEach(2)
+  await cluster.advance(5000)
+  await takeFromEach(8)
+  await db.limit('k', { limit: 10, window: 10, blockFor: 60 })
+  await cluster.advance(2500)
+  assert.deepEqual(await listed(), [
+    'k fixed-window 10 10 58 58',
+    'k sliding-window 10 10 8 0',
+    'k token-bucket 10 6 6 0',
+  ])
+  await cluster.advance(3000)
+  assert.deepEqual(await listed(), [
+    'k fixed-window 10 0 55 55',
+    'k sliding-window 10 8 5 0',
+    'k token-bucket 10 3 3 0',
+  ])
+})
+
+test('listings and resets by prefix cover keys of all lengths in pages, within the grants of a token', async (t) => {
+  const db = await memoryNode(t, { plugins: { ...plugins, auth: { embedded: 'trusted' } } })
+  const inside = ['ip/', 'ip/😀\nf1', longKey('ip/'), ...Array.from({ length: 300 }, (_, at) => `ip/${at}`)]
+  // The name of the counter of `ip` continues with "f".
+  const outside = ['ip', 'iq/1', 'a/ip/1']
+  for (const window of [600, 3600])
+    await Promise.all([...inside, ...outside].map((key) => db.limit(key, { limit: 1, window })))
+  const grants = [{ prefix: 'limits/ip/', permissions: ['read', 'write'] }] as const
+  const { limits } = db.with({ token: (await db.tokens.create({ name: 'ip', grants })).token })
+
+  const keys: string[] = []
+  for (let after: string | undefined | null; after !== null;) {
+    const page: LimitPage = await limits.list({ prefix: 'ip/', limit: 101, after })
+    assert.equal(page.counters.length, 101)
+    keys.push(...page.counters.map(({ key }) => key))
+    after = page.next
+  }
+  assert.deepEqual(keys.toSorted(), [...inside, ...inside].toSorted())
+  assert.deepEqual(await db.limits.list({ prefix: 'ipf' }), { counters: [], next: null })
+  for (const after of ['1:af1', '4:ip.1f1', '4:iq/0f1']) {
+    const { counters } = await limits.list({ prefix: 'ip/', after })
+    assert.ok(counters.length > 0 && counters.every(({ key }) => key.startsWith('ip/')))
+  }
+  await assert.rejects(limits.list({ prefix: 'ip' }), { code: 'FORBIDDEN' })
+  await assert.rejects(limits.resetPrefix({ prefix: '' }), { code: 'FORBIDDEN' })
+  await assert.rejects(limits.list({ prefix: 'ip/', after: 'ip/1' }), /after: found "ip\/1"/)
+  await assert.rejects(limits.list({ prefix: 'ip/', limit: 1001 }), /limit: found 1001/)
+  await assert.rejects(db.limits.resetPrefix({ prefix: 'x'.repeat(513) }), /prefix: found .* 512 bytes/)
+  await assert.rejects(db.limits.resetPrefix({} as never), { code: 'INVALID_ARGUMENT' })
+
+  assert.deepEqual(await limits.resetPrefix({ prefix: 'ip/' }), { count: inside.length })
+  assert.deepEqual([...new Set((await db.limits.list()).counters.map(({ key }) => key))], outside)
 })
 
 test('blockFor refuses a key on every node, through a restart, until its time or a reset', async (t) => {

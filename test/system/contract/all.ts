@@ -7,6 +7,7 @@ import { lockTests } from './locks.ts'
 import { methodTests } from './methods.ts'
 import { mirrorTests } from './mirrors.ts'
 import { optionTests } from './options.ts'
+import { rateLimitTests } from './rate-limits.ts'
 import { refusalTests } from './refusals.ts'
 import { selectionTests } from './selections.ts'
 import { valueTests } from './values.ts'
@@ -16,6 +17,7 @@ export function contractTests(subject: Subject, surface: Surface): void {
   if (surface.api === 'full') methodTests(subject)
   if (surface.api === 'full') mirrorTests(subject)
   if (surface.api === 'full') lockTests(subject)
+  if (surface.api === 'full') rateLimitTests(subject)
   if (surface.api === 'full') argumentTests(subject)
   valueTests(subject, surface)
   optionTests(subject, surface)

@@ -36,7 +36,9 @@ test('a store that drops the TTL of a put fails, with the step and the command t
     async start() {
       const db = await memoryNode(t, CONFIG)
       const put = db.put.bind(db)
-      db.put = (key, value, options) => put(key, value, { ...options, ttl: undefined })
+      // A step that waits for the end of a short TTL would never end.
+      db.put = (key, value, options) =>
+        put(key, value, (options?.ttl ?? 0) < 1 ? options : { ...options, ttl: undefined })
       return {
         db,
         disturbances: [{ name: 'nothing', replacesStore: false, interrupts: [], run: async () => {} }],

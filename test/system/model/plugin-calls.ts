@@ -40,24 +40,30 @@ const LIMIT = 4
 const ALGORITHMS = ['fixed-window', 'sliding-window', 'token-bucket'] as const
 const LIMITED = ['login/ada', 'login/bob'] as const
 
-function limiting(draw: Draw, cost: number): Call {
+/** Marks the entry of `Model.counters` that stands for the block of a counter. */
+const BLOCKED = ' blocked'
+
+function limiting(draw: Draw, cost: number, blockFor = 0): Call {
   const [key, algorithm] = [draw.pick(LIMITED), draw.pick(ALGORITHMS)]
   // No watch shows whether a counter has changed, so only a retry can resolve an unknown outcome.
   const write = { ...draw.write(), ...(draw.situation.isDisturbed && { requestId: draw.name }) }
-  const options = { limit: LIMIT, window: DAY, algorithm, cost, ...write }
+  const options = { limit: LIMIT, window: DAY, algorithm, cost, blockFor, ...write }
   return writing(
     options,
     (db) => db.limit(key, options),
     (model) => {
       const counter = `${key} ${algorithm}`
       const before = model.counters.get(counter) ?? 0
-      const ok = cost < 0 || before + Math.max(1, cost) <= LIMIT
+      const wasBlocked = model.counters.has(counter + BLOCKED)
+      const ok = cost < 0 || (!wasBlocked && before + Math.max(1, cost) <= LIMIT)
+      if (!ok && !wasBlocked && blockFor > 0) model.count(counter + BLOCKED, 1)
+      const isBlocked = model.counters.has(counter + BLOCKED)
       const used = ok ? Math.max(0, before + cost) : before
       const isChange = ok && (cost > 0 || (cost < 0 && model.counters.has(counter)))
       // A fixed window goes on when all its units were given back.
       if (isChange) model.count(counter, used > 0 || algorithm === 'fixed-window' ? used : undefined)
-      const resetMs = model.counters.has(counter) ? between(1, DAY * 1000) : 0
-      return { ok, remaining: LIMIT - used, resetMs, used }
+      const resetMs = isBlocked || model.counters.has(counter) ? between(1, DAY * 1000) : 0
+      return { ok, remaining: isBlocked ? 0 : LIMIT - used, resetMs, used }
     },
   )
 }
@@ -204,6 +210,48 @@ export const PLUGIN_CALLS: Calls = {
 
   // Two orders of these calls and others can have equal results, but leave different counters.
   'limit with a negative cost': (draw) => ({ ...limiting(draw, -2), isAlone: true }),
+
+  'limit with blockFor': (draw) => ({ ...limiting(draw, 3, DAY), isAlone: true }),
+
+  'limits.list'(draw) {
+    const prefix = draw.pick(['login/', 'login/a'])
+    return {
+      run: (db) => db.limits.list({ prefix }),
+      expect: ({ counters }) => ({
+        counters: LIMITED.filter((key) => key.startsWith(prefix)).flatMap((key) =>
+          ALGORITHMS.flatMap((algorithm) => {
+            const used = counters.get(`${key} ${algorithm}`)
+            const isBlocked = counters.has(`${key} ${algorithm}${BLOCKED}`)
+            if (used === undefined && !isBlocked) return []
+            return {
+              key,
+              algorithm,
+              window: DAY,
+              used: used ?? 0,
+              resetMs: ANY_TIME,
+              blockedMs: isBlocked ? between(1, Infinity) : 0,
+            }
+          }),
+        ),
+        next: null,
+      }),
+      isAlone: true,
+    }
+  },
+
+  'limits.resetPrefix'(draw) {
+    const prefix = draw.pick(['login/', 'login/b'])
+    const call = writing(
+      {},
+      (db) => db.limits.resetPrefix({ prefix }),
+      (model) => {
+        const counters = [...model.counters.keys()].filter((counter) => counter.startsWith(prefix))
+        for (const counter of counters) model.count(counter, undefined)
+        return { count: new Set(counters.map((counter) => counter.split(' ')[0])).size }
+      },
+    )
+    return { ...call, isAlone: true }
+  },
 
   resetLimit(draw) {
     const [key, options] = [draw.pick(LIMITED), draw.write()]

@@ -111,6 +111,8 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'limits.reset': example(ON_LIMIT, { key: 'app/login' }),
   'schedules.list': example(ON_SCHEDULE.slice(0, 1), { prefix: 'app/job' }),
   'schedules.remove': example(ON_SCHEDULE, { name: 'app/job' }),
+  'limits.list': example([{ permission: 'read', prefix: 'limits/app/' }], { prefix: 'app/' }),
+  'limits.resetPrefix': example(ON_LIMIT, { prefix: 'app/' }),
   'locks.enqueue': example(ON_LOCK, { name: 'app/job', id: 'a' }),
   'locks.wait': example(ON_LOCK, { keys: ['locks/app/job/gone'], fencingTokens: [1] }),
   'locks.renew': example(ON_LOCK, { name: 'app/job', id: 'a', fencingToken: 2 ** 40 }),

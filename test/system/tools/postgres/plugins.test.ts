@@ -161,6 +161,15 @@ for (const route of routesToServer()) {
       assert.equal(results.filter(({ ok }) => ok).length, 20)
     })
 
+    test('coordination: a block holds in all processes, until one of them resets its prefix', async () => {
+      const options = { limit: 1, window: 3600, blockFor: 7200 }
+      await a.limit('blocked/ada', options)
+      await b.limit('blocked/ada', options)
+      assert.ok((await c.limits.list({ prefix: 'blocked/' })).counters[0]!.blockedMs > 3_600_000)
+      assert.deepEqual(await a.limits.resetPrefix({ prefix: 'blocked/' }), { count: 1 })
+      assert.equal((await c.limit('blocked/ada', options)).ok, true)
+    })
+
     test('http: every process serves reads and writes, and is ready', async () => {
       for (const [n, { url }] of fleet.entries()) {
         const body = JSON.stringify({ value: n })

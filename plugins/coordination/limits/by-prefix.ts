@@ -1,0 +1,108 @@
+/** Lists and resets the counters whose keys start with a prefix, a page at a time. Needs no command of its own. */
+import {
+  escapeLine,
+  inShell,
+  invalidArgument,
+  type OperationCall,
+  type PluginSpace,
+} from '../../../core/plugin.ts'
+import { NAME_BYTES } from '../input.ts'
+import { ALGORITHMS } from './algorithms.ts'
+import { ADDS_NOTHING } from './quota.ts'
+import { type Stored, parseCounterName, readRecord } from './records.ts'
+import type { LimitAnswer, LimitCommand } from './slice.ts'
+import type { LimitCounter, LimitPage } from './types.ts'
+
+type Call = OperationCall<unknown, LimitCommand, LimitAnswer>
+
+/** Resets that are proposed together: a few milliseconds of work for each member. */
+const RESETS_AT_ONCE = 256
+
+export async function listCounters(
+  { space }: Call,
+  {
+    prefix,
+    after,
+    limit,
+  }: { readonly prefix: string; readonly after?: string | undefined; readonly limit: number },
+): Promise<LimitPage> {
+  checkPrefix('limits.list', prefix)
+  if (after !== undefined && parseCounterName(after) === undefined)
+    throw invalidArgument('after', after, '`next` of the previous page', { prefix: 'limits.list' })
+  await catchUp(space)
+  const names = namesAfter(space, prefix, after, limit + 1)
+  const counters: LimitCounter[] = []
+  for (const name of names.slice(0, limit)) {
+    // Only an entry has the TTL.
+    const entry = await space.getEntry<Stored>(name, { consistency: 'eventual' })
+    if (entry !== undefined) counters.push(describeCounter(name, entry.value, Math.round(entry.ttl! * 1000)))
+  }
+  return { counters, next: names.length > limit ? names[limit - 1]! : null }
+}
+
+/** Resolves with the number of keys that had a counter. */
+export async function resetCounters(call: Call, prefix: string): Promise<number> {
+  checkPrefix('limits.resetPrefix', prefix)
+  await catchUp(call.space)
+  let count = 0
+  let names: string[] = []
+  do {
+    names = namesAfter(call.space, prefix, names.at(-1), RESETS_AT_ONCE)
+    const keys = new Set(names.map((name) => parseCounterName(name)!.key))
+    const found = await Promise.all(
+      [...keys].map((key) => call.propose<boolean>(['reset', key], ADDS_NOTHING)),
+    )
+    count += found.filter(Boolean).length
+    await call.pause()
+  } while (names.length === RESETS_AT_ONCE)
+  return count
+}
+
+/** A page for people. Keys come from outside, so their control characters are escaped. */
+export function pageText({ counters, next }: LimitPage): string {
+  const lines = counters.map(({ key, algorithm, window, used, resetMs, blockedMs }) => {
+    const block = blockedMs > 0 ? `, blocked for ${Math.ceil(blockedMs / 1000)} s` : ''
+    return `${key}  ${used} used (${algorithm}, ${window} s), ends in ${Math.ceil(resetMs / 1000)} s${block}`
+  })
+  if (next !== null) lines.push(`more with --after ${inShell(next)}`)
+  return lines.length === 0 ? 'no counters' : lines.map((line) => escapeLine(line)).join('\n')
+}
+
+function checkPrefix(operation: string, prefix: string): void {
+  if (!prefix.isWellFormed() || Buffer.byteLength(prefix) > NAME_BYTES)
+    throw invalidArgument('prefix', prefix, `a string of at most ${NAME_BYTES} bytes of UTF-8`, {
+      prefix: operation,
+    })
+}
+
+/** After a linearizable read of any key, this node's state has all counters from before the call. */
+const catchUp = (space: PluginSpace): Promise<unknown> => space.get('0', { consistency: 'leader' })
+
+/** A name begins with the length of its key, so a prefix of keys is one range of names for each length. */
+function namesAfter(
+  { local }: PluginSpace,
+  prefix: string,
+  after: string | undefined,
+  limit: number,
+): string[] {
+  const names: string[] = []
+  const lengthOfAfter = after === undefined ? 0 : parseCounterName(after)!.key.length
+  for (
+    let length = Math.max(prefix.length, lengthOfAfter);
+    length <= NAME_BYTES && names.length < limit;
+    length++
+  ) {
+    const range = { prefix: `${length}:${prefix}`, after: length === lengthOfAfter ? after : undefined }
+    for (const { key } of local.scan({ ...range, limit: limit - names.length })) names.push(key)
+  }
+  return names
+}
+
+function describeCounter(name: string, stored: Stored, ttlMs: number): LimitCounter {
+  const { key, algorithm, windowMs } = parseCounterName(name)!
+  const { counter, elapsedMs, leftMs, blockedMs } = readRecord(stored, ttlMs)
+  // The estimate of the cluster's time may be slightly behind that of the last write.
+  const used =
+    leftMs === 0 ? 0 : ALGORITHMS[algorithm].usedAfter(counter, Math.max(0, elapsedMs), leftMs, windowMs)
+  return { key, algorithm, window: windowMs / 1000, used, resetMs: ttlMs, blockedMs }
+}

@@ -1,0 +1,35 @@
+// The verbs and routes of rate limits, on one node.
+
+import assert from 'node:assert/strict'
+import { fileNode, temporary } from '../../support/node.ts'
+import { runAll } from '../../support/cli/command.ts'
+
+runAll('concord limit', [
+  {
+    name: 'a key is blocked, listed in pages and reset by prefix, also over HTTP',
+    async body(t, inDirectory) {
+      const cwd = await temporary(t)
+      const db = await fileNode(t, cwd, { plugins: { coordination: true, http: { port: 0 } } })
+      const run = inDirectory(cwd)
+      for (const key of ['ip/1', 'ip/\u001b2', 'user/1']) await db.limit(key, { limit: 1, window: 3600 })
+      await run(['limit', 'take', 'ip/1', '1', '1h', '--block-for', '2h'])
+      const { stdout } = await run(['limit', 'list', '--prefix', 'ip/', '--limit', '1', '--output', 'table'])
+      assert.match(stdout, /^ip\/1 {2}1 used \(fixed-window, 3600 s\), ends in \d+ s, blocked for 7\d{3} s\n/)
+      const [, after] = /^more with --after (\S+)$/m.exec(stdout)!
+      const rest = await run(['limit', 'list', '--prefix', 'ip/', '--after', after!, '--output', 'table'])
+      assert.match(rest.stdout, /^ip\/\\\w+2 {2}1 used[^\n]*\n$/)
+      assert.equal((await run(['limit', 'reset-prefix', 'ip/', '--yes'])).code, 0)
+
+      const api = `${db.plugin('http').url!}/api/v1/limits`
+      const dataOf = async (response: Promise<Response>) => Object(await (await response).json()).data
+      const { counters } = await dataOf(fetch(`${api}/list`))
+      assert.deepEqual([counters.length, counters[0].key], [1, 'user/1'])
+      const request = {
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: '{"prefix":""}',
+      }
+      assert.deepEqual(await dataOf(fetch(`${api}/reset-prefix`, request)), { count: 1 })
+    },
+  },
+])
