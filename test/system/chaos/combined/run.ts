@@ -248,7 +248,7 @@ class Fleet {
 
   /** Kills the next application that begins a long run of the schedule, and starts it again. */
   async killRunner(): Promise<void> {
-    const name = await inTime('a long run', new Promise<string>((resolve) => (this.#onLongRun = resolve)))
+    const name = await inTime('a long run', new Promise<string>((found) => (this.#onLongRun = found)))
     if (MEMBERS.includes(name)) await this.restart(name, 'SIGKILL', THIS_VERSION)
     else {
       await this.#running.get(name)!.end('SIGKILL')
