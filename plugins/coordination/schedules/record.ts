@@ -141,7 +141,10 @@ export function withLoss(record: ScheduleRecord, hasRunKey: boolean): ScheduleRe
 
 export function infoOf(name: string, record: ScheduleRecord, hasRunKey: boolean): ScheduleInfo {
   const { cron, timeZone, nextMs, last, lastOkMs, waiting, counts } = withLoss(record, hasRunKey)
-  const withoutId = ({ id: _, ...run }: StoredRun): RunInfo => run
+  const withoutId = (stored: StoredRun): RunInfo => {
+    const { id: _, ...run } = stored
+    return run
+  }
   return {
     name,
     cron,
