@@ -52,12 +52,12 @@ export function lockTests(subject: Subject): void {
   test('a refused try leaves no ticket, and each caller keeps to its own permits', async () => {
     const { db, direct } = subject
     const take = (permits: number) => db.lock('contract-pool', { ttl, permits, waitMs: 0 })
-    await using _first = await take(2)
-    await using _second = await take(2)
+    const held = [await take(2), await take(2)]
     await assert.rejects(take(2), { code: 'LOCK_HELD', outcome: 'not-applied' })
-    await using _third = await take(3)
+    held.push(await take(3))
     const [info] = await direct.locks.list({ name: 'contract-pool' })
     assert.deepEqual([info!.holders.length, info!.waiting], [3, 0])
+    for (const lock of held) await lock.release()
   })
 
   test('an election has a leader that can be read and followed', async () => {

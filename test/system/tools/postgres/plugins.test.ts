@@ -142,6 +142,18 @@ for (const route of routesToServer()) {
       )
     })
 
+    test('coordination: of many tries in all processes, as many as the permits get a ticket', async () => {
+      const tries = await times(30, () =>
+        any.lock('tried', { ttl: 600, permits: 2, waitMs: 0 }).then(
+          () => 'held',
+          (error: { code: string }) => error.code,
+        ),
+      )
+      assert.deepEqual(tries.toSorted(), [...Array<string>(28).fill('LOCK_HELD'), 'held', 'held'])
+      const [info] = await any.locks.list({ name: 'tried' })
+      assert.deepEqual([info!.holders.length, info!.waiting], [2, 0])
+    })
+
     test('coordination: the leadership passes to a candidate in another process', async () => {
       const leaders: string[] = []
       const candidate = (db: Store, value: string) =>
