@@ -122,6 +122,7 @@ const ofCoordination: OperationNames = {
   'locks.list': 'promise',
   'serviceInstances.renew': 'promise',
   'limits.take': 'promise',
+  'limits.count': 'promise',
   'limits.reset': 'promise',
   'limits.list': 'promise',
   'limits.resetPrefix': 'promise',

@@ -34,7 +34,7 @@ export async function listCounters(
   const counters: LimitCounter[] = []
   for (const name of names.slice(0, limit)) {
     // Only an entry has the TTL.
-    const entry = await space.getEntry<Stored>(name, { consistency: 'eventual' })
+    const entry = await space.getEntry<Stored | number>(name, { consistency: 'eventual' })
     if (entry !== undefined) counters.push(describeCounter(name, entry.value, Math.round(entry.ttl! * 1000)))
   }
   return { counters, next: names.length > limit ? names[limit - 1]! : null }
@@ -98,9 +98,11 @@ function namesAfter(
   return names
 }
 
-function describeCounter(name: string, stored: Stored, ttlMs: number): LimitCounter {
+function describeCounter(name: string, stored: Stored | number, ttlMs: number): LimitCounter {
   const { key, algorithm, windowMs } = parseCounterName(name)!
-  const { counter, elapsedMs, leftMs, blockedMs } = readRecord(stored, ttlMs)
+  if (algorithm === 'count')
+    return { key, algorithm, window: 0, used: stored as number, resetMs: ttlMs, blockedMs: 0 }
+  const { counter, elapsedMs, leftMs, blockedMs } = readRecord(stored as Stored, ttlMs)
   // The estimate of the cluster's time may be slightly behind that of the last write.
   const used =
     leftMs === 0 ? 0 : ALGORITHMS[algorithm].usedAfter(counter, Math.max(0, elapsedMs), leftMs, windowMs)

@@ -2,9 +2,10 @@
 import { type Access, invalidArgument, operation, type OperationCall } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
 import { listCounters, pageText, resetCounters } from './by-prefix.ts'
+import { mayCreate } from './count.ts'
 import { ADDS_NOTHING, type CounterQuota } from './quota.ts'
-import type { LimitAnswer, LimitCommand } from './slice.ts'
-import type { LimitResult } from './types.ts'
+import { BLOCKS_VERSION, type LimitAnswer, type LimitCommand } from './slice.ts'
+import type { LimitCountResult, LimitResult } from './types.ts'
 
 type Call = OperationCall<{ readonly limits: CounterQuota }, LimitCommand, LimitAnswer>
 
@@ -84,6 +85,58 @@ export const limitOperations = {
       if (cost <= 0) return call.propose<LimitResult>(command, ADDS_NOTHING)
       const blockMs = Math.max(1, Math.round(blockFor * 1000))
       return call.service.limits.take(call, blockFor > 0 ? [...command, blockMs] : command, whenFull)
+    },
+  }),
+
+  'limits.count': operation({
+    summary: 'change or read a counter that has no limit',
+    input: {
+      key,
+      by: { type: 'integer', default: 0, description: 'what to add, or with `set` the new count' },
+      ttl: {
+        type: 'duration',
+        optional: true,
+        description: 'until the counter ends; without it none is created',
+      },
+      mode: {
+        type: 'string',
+        enum: ['add', 'set', 'extend'],
+        default: 'add',
+        description:
+          'whether `ttl` applies only to a new counter, always, or only if it lengthens one that exists',
+      },
+    },
+    access,
+    effect: 'write',
+    requestId: true,
+    target: ['key'],
+    result: {
+      type: 'object',
+      properties: {
+        ok: {
+          type: 'boolean',
+          description: 'False if a new counter had no room, and the node refuses such calls.',
+        },
+        count: { type: 'integer', description: 'The count after this call.' },
+        resetMs: { type: 'integer', description: 'Milliseconds until the counter ends; 0 without one.' },
+        existed: { type: 'boolean', description: 'Whether the key had a counter before this call.' },
+      },
+      required: ['ok', 'count', 'resetMs', 'existed'],
+    },
+    verb: { name: 'limit count', arguments: ['key'] },
+    route: {
+      tag,
+      examples: [{ summary: 'One more within a minute', body: { key: 'mail/ada', by: 1, ttl: 60 } }],
+    },
+    run: (call: Call, { key: name, by, ttl, mode }) => {
+      checkName('limits.count: key', name)
+      if (ttl === undefined ? mode !== 'add' : ttl < 0.001)
+        throw invalidArgument('ttl', ttl, 'seconds, from 0.001', { prefix: 'limits.count' })
+      const command = ['count', name, mode, Math.round((ttl ?? 0) * 1000), by] as const
+      if (!mayCreate(command))
+        return call.propose<LimitCountResult>(command, { ...ADDS_NOTHING, version: BLOCKS_VERSION })
+      // A caller that blocks a key with `set` must learn that the block was not stored.
+      return call.service.limits.take(call, command, mode === 'set' ? 'error' : undefined)
     },
   }),
 

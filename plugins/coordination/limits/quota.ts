@@ -10,16 +10,19 @@ import {
   type OperationCall,
 } from '../../../core/plugin.ts'
 import type { CoordinationConfig } from '../options.ts'
-import { counterName } from './records.ts'
+import type { CountCommand } from './count.ts'
+import { countName, counterName } from './records.ts'
 import { BLOCKS_VERSION, type LimitAnswer, type LimitCommand, type Take } from './slice.ts'
-import type { LimitResult, LimitWhenFull } from './types.ts'
+import type { LimitCountResult, LimitResult, LimitWhenFull } from './types.ts'
 
 type Proposer = Pick<OperationCall<unknown, LimitCommand, LimitAnswer>, 'propose' | 'space'>
+type Counting = Take | CountCommand
+type Counted = LimitResult | LimitCountResult
 type Memory = ReturnType<Context['space']['local']['memory']>
 
 /** Such a command adds no counter, so it is accepted at the memory quota. */
 export const ADDS_NOTHING = { freesMemory: true } as const
-const WITH_BLOCK = { version: BLOCKS_VERSION } as const
+const WITH_VERSION = { version: BLOCKS_VERSION } as const
 
 /** More than a new counter takes, on the heap or in total. */
 const bytesFor = (key: string): number => 192 + 2 * key.length
@@ -67,8 +70,10 @@ export class CounterQuota {
     })
   }
 
-  /** Proposes a call with a positive cost, unless it needs a new counter for which there is no room. */
-  take(call: Proposer, command: Take, whenFull = this.#config.limitsWhenFull): Promise<LimitResult> {
+  /** Proposes a command that may create a counter, unless it needs a new one for which there is no room. */
+  take(call: Proposer, command: Take, whenFull?: LimitWhenFull): Promise<LimitResult>
+  take(call: Proposer, command: CountCommand, whenFull?: LimitWhenFull): Promise<LimitCountResult>
+  take(call: Proposer, command: Counting, whenFull = this.#config.limitsWhenFull): Promise<Counted> {
     const bytes = bytesFor(command[1])
     if (bytes > this.#allowanceBytes) this.#measure()
     if (bytes <= this.#allowanceBytes) {
@@ -102,11 +107,11 @@ export class CounterQuota {
   /** The node may still refuse the command, by the quota of the whole store. */
   #proposeNew(
     call: Proposer,
-    command: Take,
+    command: Counting,
     whenFull: LimitWhenFull,
     onSettled?: () => void,
-  ): Promise<LimitResult> {
-    const proposed = call.propose<LimitResult>(command, hasBlock(command) ? WITH_BLOCK : undefined)
+  ): Promise<Counted> {
+    const proposed = call.propose<Counted>(command, needsVersion(command) ? WITH_VERSION : undefined)
     return (onSettled === undefined ? proposed : proposed.finally(onSettled)).catch((error: unknown) => {
       if (!ConcordError.is(error) || error.code !== 'MEMORY_FULL') throw error
       return this.#withoutRoom(call, command, whenFull, error)
@@ -116,10 +121,10 @@ export class CounterQuota {
   /** @param refusal by the quota of the whole store. */
   async #withoutRoom(
     call: Proposer,
-    command: Take,
+    command: Counting,
     whenFull: LimitWhenFull,
     refusal?: ConcordError,
-  ): Promise<LimitResult> {
+  ): Promise<Counted> {
     this.#allowanceBytes = 0
     // A member that restarts with more memory raises the quota without a new revision.
     this.#measuredAt = -1
@@ -133,6 +138,8 @@ export class CounterQuota {
     if (count > 0)
       this.#ctx.log.warn({ count, whenFull }, `new keys of rate limits are not counted: ${errorOf().message}`)
     if (whenFull === 'error') throw errorOf()
+    if (command[0] === 'count')
+      return { ok: whenFull === 'allow', count: command[4], resetMs: command[3], existed: false }
     const [, , limit, resetMs, cost] = command
     const used = whenFull === 'allow' ? cost : limit
     return { ok: whenFull === 'allow', remaining: limit - used, resetMs, used }
@@ -148,13 +155,14 @@ export class CounterQuota {
   }
 }
 
-const nameOf = (command: Take): string => counterName(command[1], command[0], command[3])
+const nameOf = (command: Counting): string =>
+  command[0] === 'count' ? countName(command[1]) : counterName(command[1], command[0], command[3])
 
-const hasBlock = (command: Take): boolean => command.length > 5
+const needsVersion = (command: Counting): boolean => command.length > 5 || command[0] === 'count'
 
 /** The counter may end before the command is applied; the new one then takes its place. */
-const proposeExisting = (call: Proposer, command: Take): Promise<LimitResult> =>
-  call.propose<LimitResult>(command, hasBlock(command) ? { ...ADDS_NOTHING, ...WITH_BLOCK } : ADDS_NOTHING)
+const proposeExisting = (call: Proposer, command: Counting): Promise<Counted> =>
+  call.propose<Counted>(command, needsVersion(command) ? { ...ADDS_NOTHING, ...WITH_VERSION } : ADDS_NOTHING)
 
 /** Of the fuller of the two quotas. */
 const freeBytesOf = ({ usedBytes, heapUsedBytes, store }: Memory, share: number): number =>

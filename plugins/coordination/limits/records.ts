@@ -1,6 +1,6 @@
 /** The names and values of counters in the plugin's space. Earlier versions read them too, as long as none has a block. */
 import { ALGORITHMS, type Counter } from './algorithms.ts'
-import type { LimitAlgorithm } from './types.ts'
+import type { LimitAlgorithm, LimitCounter } from './types.ts'
 
 /**
  * A counter, after the TTL with which it was written: the TTL that is left shows how much time has passed. A negative first
@@ -28,12 +28,16 @@ export const prefixOf = (key: string): string => `${key.length}:${key}`
 export const counterName = (key: string, algorithm: LimitAlgorithm, windowMs: number): string =>
   `${prefixOf(key)}${algorithm[0]}${windowMs}`
 
-const BY_INITIAL = new Map(Object.keys(ALGORITHMS).map((name) => [name[0], name as LimitAlgorithm]))
+/** Of the counter of `limits.count`, whose value is its number. */
+export const countName = (key: string): string => `${prefixOf(key)}c0`
 
-/** The reverse of `counterName`; undefined for other text. */
+type Kind = LimitCounter['algorithm']
+const BY_INITIAL = new Map([...Object.keys(ALGORITHMS), 'count'].map((name) => [name[0], name as Kind]))
+
+/** The reverse of `counterName` and `countName`; undefined for other text. */
 export function parseCounterName(
   name: string,
-): { key: string; algorithm: LimitAlgorithm; windowMs: number } | undefined {
+): { key: string; algorithm: Kind; windowMs: number } | undefined {
   const [, length, key, initial, windowMs] = /^(\d{1,3}):(.+)([a-z])(\d{1,16})$/s.exec(name) ?? []
   const algorithm = BY_INITIAL.get(initial)
   if (algorithm === undefined || key!.length !== Number(length) || !key!.isWellFormed()) return undefined

@@ -4,11 +4,12 @@
  */
 import type { Slice, SliceSpace } from '../../../core/plugin.ts'
 import { ALGORITHMS, type Algorithm } from './algorithms.ts'
+import { type CountCommand, count } from './count.ts'
 import { UNUSED, type Stored, counterName, prefixOf, readRecord, toRecord } from './records.ts'
-import type { LimitAlgorithm, LimitResult } from './types.ts'
+import type { LimitAlgorithm, LimitCountResult, LimitResult } from './types.ts'
 
 /** Lists, which take less space in the log and less time to decode than objects. */
-export type LimitCommand = Take | readonly [kind: 'reset', key: string]
+export type LimitCommand = Take | CountCommand | readonly [kind: 'reset', key: string]
 export type Take = readonly [
   kind: LimitAlgorithm,
   key: string,
@@ -19,9 +20,9 @@ export type Take = readonly [
 ]
 
 /** A `reset` answers whether the key had a counter. */
-export type LimitAnswer = LimitResult | boolean | undefined
+export type LimitAnswer = LimitResult | LimitCountResult | boolean | undefined
 
-/** The version of the slice that has blocks. A store is raised to it by its first call with `blockFor`. */
+/** The version of the slice that has blocks and `limits.count`. A store is raised to it by its first call that needs one. */
 export const BLOCKS_VERSION = 2
 
 /** A map, because each decoded kind is a new string: as the name of a property, it makes V8 discard the optimized code. */
@@ -37,6 +38,7 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
     if (!Array.isArray(command) || typeof command[1] !== 'string') return undefined
     const known = command as LimitCommand
     if (known[0] === 'reset') return reset(space, known[1])
+    if (known[0] === 'count') return count(space, known, clusterTime)
     // Converted like the name of a property, as members of earlier versions do.
     const kind: unknown = known[0]
     const algorithm = BY_KIND.get(String(kind))

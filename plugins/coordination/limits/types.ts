@@ -47,13 +47,43 @@ export interface LimitResult {
   readonly used: number
 }
 
+/**
+ * `add`: `ttl` applies only if the call creates the counter. `set`: replaces the count and the end. `extend`: adds to a counter
+ * that exists, and makes it last at least `ttl` from now; it creates none.
+ */
+export type LimitCountMode = 'add' | 'set' | 'extend'
+
+/** The input of `db.limits.count`. */
+export interface LimitCountOptions extends WriteOptions {
+  /** 1 to 512 bytes of UTF-8. Its counter is apart from those that `limit` has for the same key. */
+  readonly key: string
+  /** A whole number to add, also a negative one; with `set`, the new count. Default 0. */
+  readonly by?: number | undefined
+  /** Seconds, from 0.001 to 100 years. `set` and `extend` need it. Without it, `add` creates no counter. */
+  readonly ttl?: number | undefined
+  /** Default `add`. */
+  readonly mode?: LimitCountMode | undefined
+}
+
+/** A counter after a call of `db.limits.count`. */
+export interface LimitCountResult {
+  /** False only if a new counter had no room, and `plugins.coordination.limitsWhenFull` is `refuse`. */
+  readonly ok: boolean
+  /** 0 without a counter. It stops at the bounds of safe integers. */
+  readonly count: number
+  /** Milliseconds until the counter ends; 0 without one. */
+  readonly resetMs: number
+  /** Whether the key had a counter before this call. */
+  readonly existed: boolean
+}
+
 /** One counter in a listing. It does not know its `limit`, which each call brings. */
 export interface LimitCounter {
   /** As given to `limit`. */
   readonly key: string
-  /** As given to `limit`. */
-  readonly algorithm: LimitAlgorithm
-  /** In seconds. */
+  /** As given to `limit`; `count` for a counter of `limits.count`. */
+  readonly algorithm: LimitAlgorithm | 'count'
+  /** In seconds; 0 for a counter of `limits.count`. */
   readonly window: number
   /** Units that are counted. For a token bucket it may be too high by what a millisecond refills, rounded up. */
   readonly used: number
@@ -98,6 +128,13 @@ export interface LimitMethods {
   readonly limits: {
     /** See `limit`. */
     take(input: { readonly key: string } & LimitOptions): Promise<LimitResult>
+    /**
+     * Changes or reads a counter that has no limit, in one command: for a library that decides itself, as the adapters' do.
+     *
+     * @throws `INVALID_ARGUMENT`, and the errors of a write. `MEMORY_FULL` - a new counter has no room, and `mode` is `set` or
+     *   `limitsWhenFull` is `error`. `SLICE_MISSING`, `NOT_READY` - at the store's first call, a member is too old, or does not answer.
+     */
+    count(input: LimitCountOptions): Promise<LimitCountResult>
     /** See `resetLimit`. */
     reset(input: { readonly key: string } & WriteOptions): Promise<{ readonly reset: boolean }>
     /**

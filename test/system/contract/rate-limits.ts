@@ -4,6 +4,33 @@ import { test } from 'node:test'
 import type { Subject } from './surfaces.ts'
 
 export function rateLimitTests(subject: Subject): void {
+  test('a counter without a limit is added to, extended, replaced, listed and reset', async () => {
+    const { limits } = subject.db
+    const key = 'counted/a'
+    const absent = { ok: true, count: 0, resetMs: 0, existed: false }
+    assert.deepEqual(await limits.count({ key, mode: 'extend', by: 1, ttl: 3600 }), absent)
+    assert.deepEqual(await limits.count({ key, by: 2, ttl: 3600 }), {
+      ...absent,
+      count: 2,
+      resetMs: 3_600_000,
+    })
+    const added = await limits.count({ key, by: -5, ttl: 7200 })
+    assert.deepEqual([added.count, added.existed, added.resetMs <= 3_600_000], [-3, true, true])
+    assert.equal((await limits.count({ key, mode: 'extend', ttl: 7200 })).resetMs, 7_200_000)
+    assert.ok((await limits.count({ key, mode: 'extend', ttl: 1 })).resetMs > 3_600_000)
+    const by = Number.MAX_SAFE_INTEGER
+    assert.equal((await limits.count({ key, mode: 'set', by, ttl: 1800 })).resetMs, 1_800_000)
+    assert.equal((await limits.count({ key, by: 9 })).count, by)
+    const { counters } = await limits.list({ prefix: 'counted/' })
+    assert.deepEqual(
+      counters.map(({ algorithm, used }) => [algorithm, used]),
+      [['count', by]],
+    )
+    assert.deepEqual(await limits.resetPrefix({ prefix: 'counted/' }), { count: 1 })
+    assert.deepEqual(await limits.count({ key }), absent)
+    await assert.rejects(limits.count({ key, mode: 'set' }), /ttl: found undefined/)
+  })
+
   test('a rate limit blocks a key, lists it, and resets it by prefix', async () => {
     const { db, direct } = subject
     const options = { limit: 1, window: 3600, blockFor: 7200, whenFull: 'refuse' } as const

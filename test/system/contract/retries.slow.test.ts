@@ -78,6 +78,7 @@ const CALLS: Readonly<Record<string, Call>> = {
   'revert ifRevision': (db, { key, revision, options }) =>
     db.revert({ key, revision, ifRevision: revision, ...options }),
   'limits.take': (db, { key, options }) => db.limit(key, { limit: 5, window: 3600, ...options }),
+  'limits.count': (db, { key, options }) => db.limits.count({ key, by: 1, ttl: 3600, ...options }),
   'limits.reset': (db, { key, options }) => db.resetLimit(`${key}/counted`, options),
   'orders.place': (db, { key, options }) => ofOrders(db).place({ key, ...options }),
   'orders.note': (db, { key, options }) => ofOrders(db).note({ key, ...options }),
@@ -100,6 +101,7 @@ const ROUTES: Readonly<Record<string, (attempt: Attempt) => { body?: unknown; he
   'POST /txn': ({ key }) => ({ body: { success: three(key).map((one) => ({ op: 'increment', key: one })) } }),
   'POST /revert': ({ key, revision }) => ({ body: { key, revision } }),
   'POST /limits/take': ({ key }) => ({ body: { key, limit: 5, window: 3600 } }),
+  'POST /limits/count': ({ key }) => ({ body: { key, by: 1, ttl: 3600 } }),
   'POST /limits/reset': ({ key }) => ({ body: { key: `${key}/counted` } }),
   'POST /orders/place': ({ key }) => ({ body: { key } }),
   'POST /orders/note': ({ key }) => ({ body: { key } }),

@@ -213,6 +213,28 @@ export const PLUGIN_CALLS: Calls = {
 
   'limit with blockFor': (draw) => ({ ...limiting(draw, 3, DAY), isAlone: true }),
 
+  'limits.count'(draw) {
+    const [key, mode, by] = [
+      draw.pick(['mail/ada', 'mail/bob']),
+      draw.pick(['add', 'set', 'extend'] as const),
+      draw.below(5) - 1,
+    ]
+    const write = { ...draw.write(), ...(draw.situation.isDisturbed && { requestId: draw.name }) }
+    const call = writing(
+      write,
+      (db) => db.limits.count({ key, mode, by, ttl: DAY, ...write }),
+      (model) => {
+        const before = model.counters.get(`${key} count`)
+        const existed = before !== undefined
+        if (!existed && mode === 'extend') return { ok: true, count: 0, resetMs: 0, existed }
+        const count = (mode === 'set' ? 0 : (before ?? 0)) + by
+        model.count(`${key} count`, count)
+        return { ok: true, count, resetMs: between(1, DAY * 1000), existed }
+      },
+    )
+    return { ...call, isAlone: true }
+  },
+
   'limits.list'(draw) {
     const prefix = draw.pick(['login/', 'login/a'])
     return {

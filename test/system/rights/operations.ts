@@ -108,6 +108,7 @@ const EXAMPLES: Readonly<Record<string, Example | readonly Example[]>> = {
   'console.keys': [example(on('read'), {}), example(on('read'), { search: '1' })],
 
   'limits.take': example(ON_LIMIT, { key: 'app/login', limit: 100, window: 600 }),
+  'limits.count': example(ON_LIMIT, { key: 'app/login', by: 1, ttl: 600 }),
   'limits.reset': example(ON_LIMIT, { key: 'app/login' }),
   'schedules.list': example(ON_SCHEDULE.slice(0, 1), { prefix: 'app/job' }),
   'schedules.remove': example(ON_SCHEDULE, { name: 'app/job' }),
