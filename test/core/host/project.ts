@@ -30,9 +30,11 @@ const ENTRIES = {
   './adapters/better-auth': 'runtime/adapters/better-auth.ts',
   './adapters/express-rate-limit': 'runtime/adapters/express-rate-limit.ts',
   './adapters/express-session': 'runtime/adapters/express-session.ts',
+  './adapters/fastify-rate-limit': 'runtime/adapters/fastify-rate-limit.ts',
   './adapters/fastify-session': 'runtime/adapters/fastify-session.ts',
   './adapters/keyv': 'runtime/adapters/keyv.ts',
   './adapters/openfeature': 'runtime/adapters/openfeature.ts',
+  './adapters/rate-limiter-flexible': 'runtime/adapters/rate-limiter-flexible.ts',
   './adapters/unstorage': 'runtime/adapters/unstorage.ts',
   './testing': 'runtime/testing/index.ts',
 } as const

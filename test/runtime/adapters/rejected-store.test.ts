@@ -2,12 +2,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
+import flexible from 'rate-limiter-flexible'
 import { secondaryStorage } from '../../../runtime/adapters/better-auth.ts'
 import { rateLimitStore } from '../../../runtime/adapters/express-rate-limit.ts'
 import { sessionStore as expressSessions } from '../../../runtime/adapters/express-session.ts'
+import { rateLimitStore as fastifyLimits } from '../../../runtime/adapters/fastify-rate-limit.ts'
 import { sessionStore as fastifySessions } from '../../../runtime/adapters/fastify-session.ts'
 import { keyv5Store, keyvStore } from '../../../runtime/adapters/keyv.ts'
 import { flagProvider } from '../../../runtime/adapters/openfeature.ts'
+import { rateLimiter } from '../../../runtime/adapters/rate-limiter-flexible.ts'
 import { storageDriver } from '../../../runtime/adapters/unstorage.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { settled } from '../../support/clock.ts'
@@ -36,6 +39,10 @@ const ADAPTERS: Record<string, (db: Promise<Store>) => () => Promise<unknown>> =
     const store = expressSessions({ Store: LibraryStore }, db)
     return promisify(store.get.bind(store, 'a'))
   },
+  'fastify-rate-limit': (db) => {
+    const store = new (fastifyLimits(db))({})
+    return promisify((callback: (error?: unknown) => void) => store.read('a', callback))
+  },
   'fastify-session': (db) => {
     const store = fastifySessions(db)
     return promisify((callback: (error?: unknown) => void) => store.get('a', callback))
@@ -51,6 +58,10 @@ const ADAPTERS: Record<string, (db: Promise<Store>) => () => Promise<unknown>> =
   openfeature: (db) => {
     const provider = flagProvider(db)
     return () => provider.initialize()
+  },
+  'rate-limiter-flexible': (db) => {
+    const limiter = rateLimiter(flexible, db, { points: 1, duration: 1 })
+    return () => limiter.consume('a')
   },
   unstorage: (db) => {
     const driver = storageDriver(db)

@@ -4,6 +4,7 @@ import type { AddressInfo } from 'node:net'
 import type { TestContext } from 'node:test'
 import type { Express } from 'express'
 import type { Store } from '../../../runtime/index.ts'
+import { type ManualClock, stopSystemClock } from '../../support/clock.ts'
 import { atEnd } from '../../support/node.ts'
 
 /** Names that are no keys of the store as they are, or that look like the adapters' own keys. */
@@ -20,6 +21,14 @@ export const AWKWARD_NAMES: readonly string[] = [
 
 export async function keysOf(db: Store, prefix = ''): Promise<string[]> {
   return (await db.entries({ prefix }).toArray()).map(({ key }) => key)
+}
+
+/** Like `stopSystemClock`, and the libraries' memory stores follow it, because they read `Date.now`. */
+export function stopAllClocks(t: TestContext): ManualClock {
+  const clock = stopSystemClock(t)
+  const startMs = Date.now()
+  t.mock.method(Date, 'now', () => startMs + clock.nowMs)
+  return clock
 }
 
 /** Serves `app` on a free port until the test ends, and returns its URL. */

@@ -1,0 +1,75 @@
+/**
+ * The counters of one adapter, by name: `db.limits.count` in milliseconds, for any string as a name. They are no keys of the
+ * store, so they stay within the rate limits' share of the memory quota.
+ */
+import { MAX_TTL_SECONDS } from '../../core/base/time.ts'
+import { type StoreSource, checkPrefix, checkStore } from './arguments.ts'
+import { keyPart } from './collection.ts'
+
+export interface Count {
+  /** `REFUSED` if the counter had no room and the node refuses such calls. */
+  readonly count: number
+  /** Infinity for a counter without an end. */
+  readonly leftMs: number
+  readonly isNew: boolean
+}
+
+/** Above every limit. */
+export const REFUSED = Number.MAX_SAFE_INTEGER
+
+/** Together with the prefix, it fits into the key of a limit. */
+const MAX_NAME_BYTES = 256
+
+/** Every counter has an end. One that should have none gets the longest TTL, 100 years, and is recognized by half of that. */
+const ENDLESS_MS = (MAX_TTL_SECONDS * 1000) / 2
+
+export class Counters {
+  readonly #db: StoreSource
+  readonly #prefix: string
+
+  constructor(db: StoreSource, prefix: string) {
+    checkStore(db)
+    this.#db = db
+    this.#prefix = checkPrefix(prefix)
+  }
+
+  /** `ttlMs` applies only to a new counter. */
+  add(name: string, by: number, ttlMs: number): Promise<Count> {
+    return this.#count(name, 'add', by, ttlMs)
+  }
+
+  set(name: string, count: number, ttlMs: number): Promise<Count> {
+    return this.#count(name, 'set', count, ttlMs)
+  }
+
+  /** Makes a counter that exists last at least `ttlMs` from now. */
+  extend(name: string, ttlMs: number): Promise<Count> {
+    return this.#count(name, 'extend', 0, ttlMs)
+  }
+
+  async get(name: string): Promise<Count | undefined> {
+    const found = await this.#count(name, 'add', 0, undefined)
+    return found.isNew ? undefined : found
+  }
+
+  async delete(name: string): Promise<boolean> {
+    return (await this.#db).resetLimit(this.#keyOf(name))
+  }
+
+  async #count(
+    name: string,
+    mode: 'add' | 'set' | 'extend',
+    by: number,
+    ttlMs: number | undefined,
+  ): Promise<Count> {
+    const ttl = ttlMs === undefined ? undefined : Math.min(Math.max(1, ttlMs) / 1000, MAX_TTL_SECONDS)
+    const { ok, count, resetMs, existed } = await (
+      await this.#db
+    ).limits.count({ key: this.#keyOf(name), mode, by, ttl })
+    return { count: ok ? count : REFUSED, leftMs: resetMs > ENDLESS_MS ? Infinity : resetMs, isNew: !existed }
+  }
+
+  #keyOf(name: string): string {
+    return this.#prefix + keyPart(name, MAX_NAME_BYTES)
+  }
+}

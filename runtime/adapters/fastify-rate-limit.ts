@@ -1,0 +1,125 @@
+/** `concord-kv/adapters/fastify-rate-limit`: a store for @fastify/rate-limit. */
+import '../../core/base/supported-node.cts'
+import { invalidArgument } from '../../core/base/arguments.ts'
+import { type StoreSource, checkOptions } from './arguments.ts'
+import { type Count, Counters, REFUSED } from './counters.ts'
+
+/** Options of `rateLimitStore`. */
+export interface RateLimitStoreOptions {
+  /**
+   * The beginning of its counters' keys: at most 256 bytes, ending in `/` or `:`. Default `fastify/`. Applications with the same
+   * prefix share their counts, in all processes.
+   */
+  readonly prefix?: string | undefined
+}
+
+/** The requests of a client in its current window. */
+export interface ClientHits {
+  /** Includes refused requests. */
+  current: number
+  /** Milliseconds until the window ends. */
+  ttl: number
+}
+
+/** Gets the error of the store, or null and the hits. */
+export type HitsCallback = (error: Error | null, hits?: ClientHits) => void
+
+/** The store of one limiter, which only the library calls. */
+export interface RateLimitStore {
+  /** Counts a request. `timeWindow` is in milliseconds. */
+  incr(client: string, callback: HitsCallback, timeWindow: number, max: number): void
+  /** Counts nothing: for `{ increment: false }`. */
+  read(client: string, callback: HitsCallback): void
+  /** The store of a limiter with options of its own. */
+  child(settings: object): RateLimitStore
+}
+
+/** The options of a limiter, as the library has merged them. Its types do not describe them. */
+interface Settings {
+  readonly max?: unknown
+  readonly timeWindow?: unknown
+  readonly continueExceeding?: boolean
+  readonly exponentialBackoff?: boolean
+  readonly routeInfo?: {
+    readonly method?: string | readonly string[]
+    readonly url?: string
+    readonly constraints?: Readonly<Record<string, unknown>>
+  }
+}
+
+/**
+ * The name of a limiter, which is the same in every process. A limiter from `app.rateLimit()` or createRateLimit has no
+ * route, so its numbers name it. The order of creation would not do: it changes with a deploy.
+ */
+function limiterName({ routeInfo, max, timeWindow }: Settings): string {
+  if (routeInfo === undefined) return 'global'
+  const { method, url, constraints = {} } = routeInfo
+  if (url === undefined)
+    return [max, timeWindow].map((value) => (typeof value === 'number' ? value : 'function')).join('-per-')
+  const conditions = Object.entries(constraints).map(([name, value]) => `;${name}=${String(value)}`)
+  return `${String(method)}${url}${conditions.join('')}`.replaceAll('|', '%7C')
+}
+
+/** How long the window lasts after a refused request, or undefined if its end stays. */
+function extensionMs(settings: Settings, timeWindow: number, excess: number): number | undefined {
+  if (settings.continueExceeding) return timeWindow
+  return settings.exponentialBackoff ? timeWindow * 2 ** (excess - 1) : undefined
+}
+
+/**
+ * A store for @fastify/rate-limit: `app.register(rateLimit, { store: rateLimitStore(db), … })`. Needs the plugin `coordination`.
+ * Each request is one write; a refused one is two with `continueExceeding` or `exponentialBackoff`. A failure of the store
+ * is an error, never the status 429: the library's option skipOnError decides whether the request passes.
+ *
+ * @returns a class, which the library instantiates.
+ * @throws `INVALID_ARGUMENT`, `INVALID_OPTION` - names the argument or option.
+ */
+export function rateLimitStore(
+  db: StoreSource,
+  options: RateLimitStoreOptions = {},
+): new (settings: object) => RateLimitStore {
+  checkOptions(options, ['prefix'])
+  const counters = new Counters(db, options.prefix ?? 'fastify/')
+
+  return class ConcordRateLimitStore implements RateLimitStore {
+    readonly #settings: Settings
+    readonly #name: string
+
+    constructor(settings: Settings) {
+      this.#settings = settings
+      this.#name = limiterName(settings)
+    }
+
+    incr(client: string, callback: HitsCallback, timeWindow: number, max: number): void {
+      this.#count(`${this.#name}|${client}`, timeWindow, max).then((hits) => callback(null, hits), callback)
+    }
+
+    read(client: string, callback: HitsCallback): void {
+      counters.get(`${this.#name}|${client}`).then((found) => callback(null, hitsOf(found)), callback)
+    }
+
+    child(settings: Settings): RateLimitStore {
+      return new ConcordRateLimitStore(settings)
+    }
+
+    async #count(key: string, timeWindow: number, max: number): Promise<ClientHits> {
+      if (typeof timeWindow !== 'number' || !(timeWindow >= 0)) {
+        const expected = 'milliseconds, at least 0'
+        throw invalidArgument('timeWindow', timeWindow, expected, { code: 'INVALID_OPTION' })
+      }
+      if (timeWindow === 0) return { current: 1, ttl: 0 }
+      const hits = hitsOf(await counters.add(key, 1, timeWindow))
+      // Such a client has done nothing that deserves a ban.
+      if (hits.current === REFUSED) return { ...hits, current: max + 1 }
+      const excess = hits.current - max
+      const ttlMs =
+        excess > 0 && hits.current > 1 ? extensionMs(this.#settings, timeWindow, excess) : undefined
+      if (ttlMs === undefined) return hits
+      return { current: hits.current, ttl: hitsOf(await counters.extend(key, ttlMs)).ttl }
+    }
+  }
+}
+
+function hitsOf(found: Count | undefined): ClientHits {
+  return { current: found?.count ?? 0, ttl: Math.min(found?.leftMs ?? 0, Number.MAX_SAFE_INTEGER) }
+}

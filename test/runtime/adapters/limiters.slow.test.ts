@@ -1,0 +1,60 @@
+/** The limiters for rate-limiter-flexible and @fastify/rate-limit, in two processes. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import rateLimit from '@fastify/rate-limit'
+import fastify from 'fastify'
+import flexible from 'rate-limiter-flexible'
+import { rateLimitStore } from '../../../runtime/adapters/fastify-rate-limit.ts'
+import { rateLimiter } from '../../../runtime/adapters/rate-limiter-flexible.ts'
+import type { Store } from '../../../runtime/index.ts'
+import { fileNode, temporary } from '../../support/node.ts'
+import { otherProcess } from './other-process.ts'
+
+const LIBRARIES = ['flexible', 'fastify'] as const
+const libraries = { flexible, fastify, rateLimit, rateLimiter, rateLimitStore }
+
+/** Returns a function that tells whether a call passes. The other process runs its source, so it uses only its arguments. */
+async function application(db: Store, use: typeof libraries): Promise<(library: string) => Promise<boolean>> {
+  const limiter = use.rateLimiter(use.flexible, db, { points: 25, duration: 3600, blockDuration: 600 })
+  const app = use.fastify()
+  await app.register(use.rateLimit, { store: use.rateLimitStore(db), continueExceeding: true })
+  app.get('/', { config: { rateLimit: { max: 25, timeWindow: '1 hour' } } }, () => '')
+  await app.ready()
+  return async (library) => {
+    if (library === 'fastify') return (await app.inject('/')).statusCode === 200
+    const outcome: unknown = await limiter.consume('ada').then(
+      () => true,
+      (refusal: unknown) => refusal,
+    )
+    if (outcome instanceof Error) throw outcome
+    return outcome === true
+  }
+}
+
+test('two processes under a narrow token admit exactly the limit of a burst', async (t) => {
+  const dir = await temporary(t)
+  const node = await fileNode(t, dir, { plugins: { coordination: true, auth: true } })
+  const grants = LIBRARIES.map((name) => ({ prefix: `limits/${name}/`, permissions: ['write'] as const }))
+  const { token } = await node.plugin('auth').createToken({ name: 'app', grants })
+  const here = await application(node.with({ token }), libraries)
+  const there = await otherProcess<string, boolean>(
+    t,
+    join(dir, 'data'),
+    token,
+    `
+    return (${String(application)})(db, {
+      flexible: require('rate-limiter-flexible'),
+      fastify: require('fastify'),
+      rateLimit: require('@fastify/rate-limit'),
+      ...require('concord-kv/adapters/rate-limiter-flexible'),
+      ...require('concord-kv/adapters/fastify-rate-limit'),
+    })`,
+  )
+  for (const library of LIBRARIES) {
+    assert.deepEqual([await there(library), await here(library)], [true, true])
+    const burst = await Promise.all(Array.from({ length: 80 }, (_, at) => (at % 4 ? there : here)(library)))
+    assert.equal(burst.filter(Boolean).length, 23, library)
+    assert.deepEqual([await there(library), await here(library)], [false, false])
+  }
+})
