@@ -42,6 +42,7 @@ export type {
   LockCaller,
   LockInfo,
   LockOptions,
+  LockProcess,
   ObserveLeaderOptions,
   RegisterOptions,
   Registration,

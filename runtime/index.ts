@@ -133,6 +133,7 @@ export type {
   LockCaller,
   LockInfo,
   LockOptions,
+  LockProcess,
   Mirror,
   MirrorChange,
   MirrorEvents,
