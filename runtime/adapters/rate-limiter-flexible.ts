@@ -72,7 +72,7 @@ export function rateLimiter<Limiter>(
   db: StoreSource,
   options: RateLimiterOptions,
 ): Limiter {
-  const { RateLimiterRedis, RateLimiterRes } = (library as typeof library | undefined) ?? {}
+  const { RateLimiterRedis, RateLimiterRes } = library ?? {}
   if (typeof RateLimiterRedis !== 'function' || typeof RateLimiterRes !== 'function') {
     const expected = 'the module rate-limiter-flexible, as in rateLimiter(flexible, db, options)'
     throw invalidArgument('library', typeof library, expected, { described: true })
