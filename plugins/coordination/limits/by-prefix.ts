@@ -62,7 +62,8 @@ export async function resetCounters(call: Call, prefix: string): Promise<number>
 export function pageText({ counters, next }: LimitPage): string {
   const lines = counters.map(({ key, algorithm, window, used, resetMs, blockedMs }) => {
     const block = blockedMs > 0 ? `, blocked for ${Math.ceil(blockedMs / 1000)} s` : ''
-    return `${key}  ${used} used (${algorithm}, ${window} s), ends in ${Math.ceil(resetMs / 1000)} s${block}`
+    const kind = algorithm === 'count' ? algorithm : `${algorithm}, ${window} s`
+    return `${key}  ${used} used (${kind}), ends in ${Math.ceil(resetMs / 1000)} s${block}`
   })
   if (next !== null) lines.push(`more with --after ${inShell(next)}`)
   return lines.length === 0 ? 'no counters' : lines.map((line) => escapeLine(line)).join('\n')

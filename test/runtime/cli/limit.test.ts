@@ -18,6 +18,9 @@ runAll('concord limit', [
       const [, after] = /^more with --after (\S+)$/m.exec(stdout)!
       const rest = await run(['limit', 'list', '--prefix', 'ip/', '--after', after!, '--output', 'table'])
       assert.match(rest.stdout, /^ip\/\\\w+2 {2}1 used[^\n]*\n$/)
+      await run(['limit', 'count', 'ip/300', '--by', '2', '--ttl', '1h'])
+      const plain = await run(['limit', 'list', '--prefix', 'ip/300', '--output', 'table'])
+      assert.match(plain.stdout, /^ip\/300 {2}2 used \(count\), ends in \d+ s\n$/)
       assert.equal((await run(['limit', 'reset-prefix', 'ip/', '--yes'])).code, 0)
 
       const api = `${db.plugin('http').url!}/api/v1/limits`
