@@ -45,7 +45,7 @@ export default defineConfig({
     auth: false,
     // db.watch(): committed changes, in order.
     // 'event-stream': true,
-    // db.lock(), db.elect(), db.limit(), db.register(): locks, elections, rate limits, service discovery.
+    // db.lock(), db.elect(), db.schedule(), db.limit(), db.register(): locks, elections, jobs, rate limits, services.
     coordination: false,
     // db.query(): find keys by their values, with indexes.
     query: false,

@@ -67,9 +67,9 @@ export const ERROR_CODES = {
   GUARD_FAILED: never,
 
   // Locks
-  /** Another caller held the lock until `waitMs` had passed. */
+  /** Other callers held the lock, or waited in front, until `waitMs` had passed. */
   LOCK_HELD: later,
-  /** The lock was not renewed in time, or its key was removed. Another caller may hold it now. */
+  /** The lock, or the run of a schedule, was not renewed in time, or its key was removed. Another caller may hold it now. */
   LOCK_LOST: never,
 
   // State of the cluster or node
@@ -87,7 +87,7 @@ export const ERROR_CODES = {
   CONFLICT: later,
   /** The volume has no space, or the process has too many open files. */
   STORAGE_FULL: later,
-  /** The write would exceed the memory quota. Delete keys, or raise `limits.memoryBytes`. */
+  /** The write would exceed the memory quota, or the share of it for rate limits. Delete keys, or raise `limits.memoryBytes`. */
   MEMORY_FULL: later,
   /** The store was closed, or its node has stopped. */
   STOPPED: never,

@@ -21,7 +21,7 @@ TTLs are in seconds; every other duration is in milliseconds. Most methods take 
 
 const PLUGINS = `Plugins add their methods: [\`watch\`](watch.md), [\`mirror\`](guides/feature-flags.md), [\`history\`, \`revert\`](history.md),
 [\`query\`, \`count\`, \`deleteWhere\`, \`indexes\`](query.md), [\`lock\`](guides/locks.md), [\`elect\`](guides/leader-election.md),
-[\`limit\`](guides/rate-limits.md), [\`register\`, \`services\`](guides/service-discovery.md), [\`tokens\`, \`roles\`](auth.md),
+[\`schedule\`](guides/schedules.md), [\`limit\`](guides/rate-limits.md), [\`register\`, \`services\`](guides/service-discovery.md), [\`tokens\`, \`roles\`](auth.md),
 [\`backup\`](backup.md), [\`audit\`](audit.md).
 `
 

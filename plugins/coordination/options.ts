@@ -20,7 +20,7 @@ export interface CoordinationConfig {
 export const options = optionsSchema<CoordinationOptions, CoordinationConfig>({
   title: 'CoordinationOptions',
   type: 'object',
-  description: 'Locks, leader election, rate limits and service discovery.',
+  description: 'Locks, leader election, schedules, rate limits and service discovery.',
   additionalProperties: false,
   properties: {
     waitersPerLock: {

@@ -1,5 +1,5 @@
 /**
- * The counters of one adapter, by name: `db.limits.count` in milliseconds, for any string as a name. They are no keys of the
+ * The counters of one adapter, by name: `db.limits.count` in milliseconds, for any string as a name. They are not keys of the
  * store, so they stay within the rate limits' share of the memory quota.
  */
 import { MAX_TTL_SECONDS } from '../../core/base/time.ts'

@@ -109,7 +109,7 @@ export function rateLimitStore(
       }
       if (timeWindow === 0) return { current: 1, ttl: 0 }
       const hits = hitsOf(await counters.add(key, 1, timeWindow))
-      // Such a client has done nothing that deserves a ban.
+      // The counter had no room. This is the lowest count that is refused: a high one would trigger the option `ban`.
       if (hits.current === REFUSED) return { ...hits, current: max + 1 }
       const excess = hits.current - max
       const ttlMs =

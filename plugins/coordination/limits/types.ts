@@ -55,7 +55,7 @@ export type LimitCountMode = 'add' | 'set' | 'extend'
 
 /** The input of `db.limits.count`. */
 export interface LimitCountOptions extends WriteOptions {
-  /** 1 to 512 bytes of UTF-8. Its counter is apart from those that `limit` has for the same key. */
+  /** 1 to 512 bytes of UTF-8. Its counter is separate from those that `limit` has for the same key. */
   readonly key: string
   /** A whole number to add, also a negative one; with `set`, the new count. Default 0. */
   readonly by?: number | undefined
@@ -77,7 +77,7 @@ export interface LimitCountResult {
   readonly existed: boolean
 }
 
-/** One counter in a listing. It does not know its `limit`, which each call brings. */
+/** One counter in a listing. It has no `limit`: that is an option of each call, and is not stored. */
 export interface LimitCounter {
   /** As given to `limit`. */
   readonly key: string
@@ -129,7 +129,7 @@ export interface LimitMethods {
     /** See `limit`. */
     take(input: { readonly key: string } & LimitOptions): Promise<LimitResult>
     /**
-     * Changes or reads a counter that has no limit, in one command: for a library that decides itself, as the adapters' do.
+     * Changes or reads a counter that has no limit, in one command: for a library that compares counts with its own limits.
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a write. `MEMORY_FULL` - a new counter has no room, and `mode` is `set` or
      *   `limitsWhenFull` is `error`. `SLICE_MISSING`, `NOT_READY` - at the store's first call, a member is too old, or does not answer.

@@ -29,8 +29,8 @@ export interface HeldLock {
   /** For the option `guard` of writes: they are refused with `GUARD_FAILED` once this holding has ended. */
   readonly guard: Guard
   /**
-   * Aborts with `LOCK_LOST` when no renewal was confirmed for 90 % of the TTL, when a renewal is refused, and when the
-   * store closes.
+   * Aborts with `LOCK_LOST` when no renewal was confirmed for 90 % of the TTL, when a renewal is refused, when the
+   * holder's key is removed, and when the store closes.
    */
   readonly signal: AbortSignal
 }

@@ -26,7 +26,7 @@ export interface Plan {
 }
 
 /** What a process knows when it looks at the record. */
-export interface Standpoint {
+export interface ProcessState {
   readonly nowMs: number
   /** The process has handled its planned times until this one. */
   readonly handledMs: number
@@ -51,7 +51,7 @@ export interface Step {
   readonly skipped: number
 }
 
-export function stepOf(plan: Plan, own: Standpoint, { state, run }: Stored): Step {
+export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): Step {
   const releases = run !== undefined && (run.value.id === own.nextId || run.value.id === own.ended?.id)
   const isBusy = run !== undefined && !releases
   let record = withoutClaim(withLoss(recordIn(plan, own, state), isBusy), own.nextId)
@@ -73,7 +73,7 @@ export function stepOf(plan: Plan, own: Standpoint, { state, run }: Stored): Ste
   return { record: { ...record, waiting, last: claimed, previous: record.last }, claimed, releases, skipped }
 }
 
-function recordIn(plan: Plan, own: Standpoint, state: Stored['state']): ScheduleRecord {
+function recordIn(plan: Plan, own: ProcessState, state: Stored['state']): ScheduleRecord {
   const { cron, timeZone, timetable } = plan
   const planned = { cron, timeZone, nextMs: timetable.next(own.nowMs) ?? null }
   if (state === undefined) {
@@ -89,7 +89,7 @@ function recordIn(plan: Plan, own: Standpoint, state: Stored['state']): Schedule
   return { ...value, origin, ...planned, noted, waiting: [] }
 }
 
-/** Undoes a claim under which no job was called. `withLoss` has seen to it that it is in `lost`. */
+/** Undoes a claim under which no job was called. `withLoss` has already added it to `lost`. */
 function withoutClaim(record: ScheduleRecord, id: string): ScheduleRecord {
   const unused = record.lost.find((run) => run.id === id)
   if (unused === undefined) return record
@@ -119,7 +119,7 @@ function withEnd(record: ScheduleRecord, ended: StoredRun): ScheduleRecord {
 }
 
 /** Adds the planned times that have passed on this process's clock, and that no other process has added. */
-function withDueTimes(record: ScheduleRecord, plan: Plan, own: Standpoint): ScheduleRecord {
+function withDueTimes(record: ScheduleRecord, plan: Plan, own: ProcessState): ScheduleRecord {
   const { cron, timeZone, timetable, backlog } = plan
   const { nowMs, handledMs } = own
   const due = latestTimes(timetable, handledMs, nowMs, backlog + MAX_COUNTED)

@@ -162,7 +162,7 @@ async function crawl(db: Store, prefix: string, burst = 500): Promise<number> {
 /** The crawl leaves room for a short key. */
 const longKey = (name: string): string => name.padEnd(512, '.')
 
-test('a crawl fills only the share of the counters, and known keys are still limited on every node', async (t) => {
+test('H98: a crawl fills only the share of the counters, and known keys are still limited on every node', async (t) => {
   const cluster = await testCluster({ config: { ...SMALL, plugins } })
   t.after(() => cluster.close())
   const leader = await cluster.leader()

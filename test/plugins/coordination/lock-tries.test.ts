@@ -66,7 +66,7 @@ describe('a try', () => {
   })
 
   for (const permits of [1, 3]) {
-    test(`in a stream at all nodes is refused only while ${permits} others have the lock`, async (t) => {
+    test(`in a stream at all nodes is refused only while ${permits} others have the lock (H97)`, async (t) => {
       const { cluster } = await coordinated(t)
       const calls: { fromMs: number; toMs: number; hasHeld: boolean }[] = []
       for (let at = 0; at < 150; at++) {
