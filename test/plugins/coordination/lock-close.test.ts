@@ -36,8 +36,8 @@ async function holdAndWait(db: Store): Promise<void> {
 }
 
 async function locksLeftIn(dir: string): Promise<unknown[]> {
-  await using db = await open(configIn(dir))
-  return await db.locks.list()
+  const db = await open(configIn(dir))
+  return db.locks.list().finally(() => db.close())
 }
 
 for (const [kind, openStore] of Object.entries(KINDS)) {
