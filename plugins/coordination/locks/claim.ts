@@ -16,7 +16,7 @@ import type { LockRequest } from './input.ts'
 import { enqueueAtAnyVersion } from './older-nodes.ts'
 import { THIS_PROCESS } from './process.ts'
 import { prefixOf, type FirstState } from './queue.ts'
-import { Removals } from './removals.ts'
+import { removalsOf } from './removals.ts'
 import type { HeldLock } from './types.ts'
 import { waiterCallsOf } from './waiter-calls.ts'
 import { Wakeups } from './wakeups.ts'
@@ -39,16 +39,10 @@ const RELEASE_TURN_MS = 5000
 
 /** By the signal of a store's handle, which all its views share. */
 const wakeupsByHandle = new WeakMap<AbortSignal, Wakeups>()
-const removalsByHandle = new WeakMap<AbortSignal, Removals>()
 
 function wakeupsOf({ signal, clock }: ClaimContext): Wakeups {
   if (!wakeupsByHandle.has(signal)) wakeupsByHandle.set(signal, new Wakeups(clock))
   return wakeupsByHandle.get(signal)!
-}
-
-function removalsOf({ signal, clock }: ClaimContext): Removals {
-  if (!removalsByHandle.has(signal)) removalsByHandle.set(signal, new Removals(clock, signal))
-  return removalsByHandle.get(signal)!
 }
 
 /** The answer may have been lost while there was time left: the same id finds the ticket again. */

@@ -17,6 +17,7 @@ import {
   isFromReadTap,
 } from '../../../core/plugin.ts'
 import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
+import { isRunKey } from '../schedules/record.ts'
 import { checkId, checkValue, MAX_PERMITS } from './input.ts'
 import { checkProcess, processIn } from './process.ts'
 import {
@@ -32,6 +33,7 @@ import {
   type TicketState,
 } from './queue.ts'
 import type { LockService } from './service.ts'
+import type { LockTable } from './table.ts'
 import type { Placed } from './tries.ts'
 import type { LockCaller, LockInfo } from './types.ts'
 import { HEARTBEAT_MS, TICKETS_PER_STREAM } from './wakeups.ts'
@@ -127,13 +129,19 @@ const wait = operation({
     fencingTokens: { type: 'array', items: { type: 'integer' }, description: 'their tokens' },
     untilLost: { type: 'boolean', default: false, description: 'report a ticket only when it is lost' },
   },
-  access({ keys, fencingTokens }) {
+  access({ keys, fencingTokens, untilLost }) {
+    const tickets = keys.filter((key) => !(untilLost && isRunKey(key)))
     const isValid =
       keys.length > 0 &&
       keys.length <= TICKETS_PER_STREAM &&
       keys.length === fencingTokens.length &&
-      keys.every((key) => key.startsWith(LOCKS))
-    if (isValid) return [...new Set(keys.map(nameOf))].flatMap((name) => accessTo('locks.wait', name))
+      tickets.every((key) => key.startsWith(LOCKS))
+    if (isValid) {
+      return [
+        ...[...new Set(tickets.map(nameOf))].flatMap((name) => accessTo('locks.wait', name)),
+        ...keys.filter(isRunKey).map((key): Access => ({ permission: 'read', key })),
+      ]
+    }
     const expected = `1 to ${TICKETS_PER_STREAM} keys below ${LOCKS}, each with a token`
     throw invalidArgument('keys', keys, expected, { prefix: 'locks.wait' })
   },
@@ -142,19 +150,20 @@ const wait = operation({
   route: false,
   verb: false,
   async *run({ service, signal }: Call, { keys, fencingTokens, untilLost }): AsyncGenerator<Turns> {
-    const { table, clock, wakeups } = service.locks
+    const { table, runs, clock, wakeups } = service.locks
+    const tableOf = (key: Key): LockTable => (isRunKey(key) ? runs : table)
     const waiting = new Map(keys.map((key, at) => [key, fencingTokens[at]!]))
     const turns: Turns[number][] = []
     let woken = Promise.withResolvers<void>()
     const check = (key: Key): void => {
-      const state = waiting.has(key) ? table.stateOf(key, waiting.get(key)!) : undefined
+      const state = waiting.has(key) ? tableOf(key).stateOf(key, waiting.get(key)!) : undefined
       if (state === undefined || state === 'waiting' || (untilLost && state !== 'lost')) return
       waiting.delete(key)
       turns.push({ key, state })
       if (!untilLost) wakeups.add(1)
       woken.resolve()
     }
-    const stops = keys.map((key) => table.listen(key, () => check(key)))
+    const stops = keys.map((key) => tableOf(key).listen(key, () => check(key)))
     try {
       for (const key of keys) check(key)
       // A client that waits for the first record keeps its process alive, which a holder must not.

@@ -116,8 +116,11 @@ export class Queue<T extends Ticket = Ticket> {
 }
 
 /** The queue of the ticket's lock, which is added if it is missing. */
-export function queueFor<T extends Ticket>(queues: Map<string, Queue<T>>, key: Key): Queue<T> {
-  const name = nameOf(key)
+export function queueFor<T extends Ticket>(
+  queues: Map<string, Queue<T>>,
+  key: Key,
+  name = nameOf(key),
+): Queue<T> {
   if (!queues.has(name)) queues.set(name, new Queue())
   return queues.get(name)!
 }

@@ -1,8 +1,8 @@
 /**
- * Tells the holders of one process that their tickets were removed. Renewals find that out too, but only a third of the TTL later,
- * while the successor is woken at once.
+ * Tells the holders of one process that their tickets were removed, and the runs of schedules that their keys were.
+ * Renewals find that out too, but only a third of the TTL later, while the successor is woken at once.
  */
-import { callerKey, untraced, type Clock, type Timer } from '../../../core/plugin.ts'
+import { callerKey, untraced, type Clock, type MethodContext, type Timer } from '../../../core/plugin.ts'
 import { type Subscriber, TicketStream } from './wakeups.ts'
 
 /** Most locks are released sooner, and so cost no stream. Holders that are due together open a stream once. */
@@ -13,7 +13,7 @@ const RETRY_WITHOUT_ROOM_MS = 5000
 
 export type Holder = Omit<Subscriber, 'caller'>
 
-export class Removals {
+class Removals {
   readonly #clock: Clock
   /** Holders that are on no stream, with the time from which they are due for one. */
   readonly #pending = new Map<Holder, number>()
@@ -72,4 +72,12 @@ export class Removals {
     stream.stop()
     this.#streams.delete(stream)
   }
+}
+
+/** By the signal of a store's handle, which all its views share. */
+const removalsByHandle = new WeakMap<AbortSignal, Removals>()
+
+export function removalsOf({ signal, clock }: Pick<MethodContext, 'signal' | 'clock'>): Removals {
+  if (!removalsByHandle.has(signal)) removalsByHandle.set(signal, new Removals(clock, signal))
+  return removalsByHandle.get(signal)!
 }

@@ -1,6 +1,7 @@
 /** What the operations of locks share on a node. */
 import type { Clock, Context, Counter } from '../../../core/plugin.ts'
 import type { CoordinationConfig } from '../options.ts'
+import { RUN_TICKETS } from '../schedules/record.ts'
 import type { Queue } from './queue.ts'
 import { lockRoutes } from './routes.ts'
 import { LockTable } from './table.ts'
@@ -8,6 +9,8 @@ import { Tries } from './tries.ts'
 
 export interface LockService {
   readonly table: LockTable
+  /** The keys of the runs of schedules, whose processes hear of a removal as holders do. */
+  readonly runs: LockTable
   readonly tries: Tries
   readonly clock: Clock
   readonly waitersPerLock: number
@@ -43,6 +46,7 @@ export function setUpLocks(ctx: Omit<Context, 'slice'>, { waitersPerLock }: Coor
   )
   return {
     table,
+    runs: new LockTable(ctx, RUN_TICKETS),
     tries: new Tries(table),
     clock,
     waitersPerLock,

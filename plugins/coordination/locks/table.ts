@@ -19,10 +19,26 @@ type TableContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signa
 /** A `read` tap that refuses an application's own key below `locks/` must not stop all locks (core/hooks/builtin-records.ts). */
 const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
 
-/** The table needs no values. */
-function bareTicketIn(entry: Parameters<typeof ticketIn>[0]): Ticket | undefined {
-  const ticket = ticketIn(entry)
-  return ticket && { key: ticket.key, token: ticket.token, permits: ticket.permits }
+/** The keys that a table follows. */
+export interface TicketKind {
+  readonly prefix: string
+  /** For the log. */
+  readonly subject: string
+  /** The name of the key's queue. */
+  readonly nameOf: (key: Key) => string
+  /** Undefined for other keys below the prefix. */
+  readonly ticketIn: typeof ticketIn
+}
+
+const LOCK_TICKETS: TicketKind = {
+  prefix: LOCKS,
+  subject: 'the queues of locks',
+  nameOf,
+  ticketIn(entry) {
+    const ticket = ticketIn(entry)
+    // The table needs no values.
+    return ticket && { key: ticket.key, token: ticket.token, permits: ticket.permits }
+  },
 }
 
 /** Passes on each batch without a promise in between, so the table usually has a ticket before its write has resolved. */
@@ -49,6 +65,7 @@ async function consume(
 
 export class LockTable {
   readonly #ctx: TableContext
+  readonly #kind: TicketKind
   readonly #listeners = new Map<Key, Set<() => void>>()
   #queues = new Map<string, Queue>()
   /** The queues have all changes up to this revision; -1 before they are loaded. */
@@ -57,8 +74,9 @@ export class LockTable {
   /** Why the last attempt to read the queues has failed, if that will not pass by itself. */
   #failure: unknown
 
-  constructor(ctx: TableContext) {
+  constructor(ctx: TableContext, kind = LOCK_TICKETS) {
     this.#ctx = ctx
+    this.#kind = kind
   }
 
   /** By the name of the lock; undefined until the table is loaded. */
@@ -111,7 +129,7 @@ export class LockTable {
   stateOf(key: Key, token: Revision): TicketState | undefined {
     const { queues } = this
     if (queues === undefined || this.#revision < token) return undefined
-    return queues.get(nameOf(key))?.stateOf(key, token) ?? 'lost'
+    return queues.get(this.#kind.nameOf(key))?.stateOf(key, token) ?? 'lost'
   }
 
   /** Calls `listener` when the state of this ticket may have changed, until the returned function is called. */
@@ -131,11 +149,12 @@ export class LockTable {
 
   async #follow(): Promise<void> {
     const { changes, clock, log, signal } = this.#ctx
+    const { prefix, subject } = this.#kind
     const backoff = new Backoff(10, 250)
     while (!signal.aborted) {
       try {
         await this.#load()
-        await consume(changes.read({ after: this.#revision, prefix: LOCKS, signal }), (batch) => {
+        await consume(changes.read({ after: this.#revision, prefix, signal }), (batch) => {
           this.#apply(batch)
           backoff.reset()
         })
@@ -144,7 +163,7 @@ export class LockTable {
           signal.aborted || isRepeatable(error) || (error as { code?: string }).code === 'COMPACTED'
         this.#failure = isExpected ? undefined : error
         if (!isExpected) {
-          log.warn({ err: error }, 'cannot read the queues of locks')
+          log.warn({ err: error }, `cannot read ${subject}`)
           this.#wakeAll()
         }
         await sleep(clock, isExpected ? backoff.next() : 5000, { signal, keepAlive: false }).catch(
@@ -156,12 +175,13 @@ export class LockTable {
 
   async #load(): Promise<void> {
     const { store, signal } = this.#ctx
+    const kind = this.#kind
     const queues = new Map<string, Queue>()
     // An eventual read would hide a holder that is overdue by this node's estimate, although its renewal is in the log.
-    const entries = store.entries({ prefix: LOCKS, consistency: 'strong', signal, ...ONLY_RECORDS })
+    const entries = store.entries({ prefix: kind.prefix, consistency: 'strong', signal, ...ONLY_RECORDS })
     for await (const entry of entries) {
-      const ticket = bareTicketIn(entry)
-      if (ticket !== undefined) queueFor(queues, ticket.key).set(ticket)
+      const ticket = kind.ticketIn(entry)
+      if (ticket !== undefined) queueFor(queues, ticket.key, kind.nameOf(ticket.key)).set(ticket)
     }
     this.#queues = queues
     this.#revision = entries.revision!
@@ -170,17 +190,19 @@ export class LockTable {
   }
 
   #apply({ revision, changes }: ChangeBatch): void {
+    const kind = this.#kind
     const woken: Key[] = []
     const changed = new Set<Queue>()
     for (const change of changes) {
       const { key, type } = change
-      if (type === 'touch' || !key.startsWith(LOCKS)) continue
-      const queue = queueFor(this.#queues, key)
+      if (type === 'touch' || !key.startsWith(kind.prefix)) continue
+      const name = kind.nameOf(key)
+      const queue = queueFor(this.#queues, key, name)
       changed.add(queue)
-      const ticket = type === 'put' ? bareTicketIn(change) : undefined
+      const ticket = type === 'put' ? kind.ticketIn(change) : undefined
       if (ticket === undefined) queue.delete(key)
       else queue.set(ticket)
-      if (queue.tickets.length === 0) this.#queues.delete(nameOf(key))
+      if (queue.tickets.length === 0) this.#queues.delete(name)
       woken.push(key)
     }
     this.#revision = revision

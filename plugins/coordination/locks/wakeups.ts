@@ -48,9 +48,9 @@ export class TicketStream {
     this.#caller = { store, caller, authToken }
   }
 
-  accepts({ caller, authToken }: Subscriber): boolean {
+  accepts({ key, caller, authToken }: Subscriber): boolean {
     const isSameCaller = caller === this.#caller.caller && authToken === this.#caller.authToken
-    return isSameCaller && this.subscribers.size < TICKETS_PER_STREAM
+    return isSameCaller && !this.subscribers.has(key) && this.subscribers.size < TICKETS_PER_STREAM
   }
 
   /** Opens the stream again, once for all subscribers that are added together. */
@@ -74,8 +74,9 @@ export class TicketStream {
     const { store, authToken: token } = this.#caller
     const backoff = new Backoff(25, 400)
     while (!signal.aborted && this.subscribers.size > 0) {
-      const keys = [...this.subscribers.keys()]
-      const fencingTokens = keys.map((key) => this.subscribers.get(key)!.token)
+      const asked = new Map(this.subscribers)
+      const keys = [...asked.keys()]
+      const fencingTokens = keys.map((key) => asked.get(key)!.token)
       let isRefused = false
       try {
         const stream = store.locks.wait({
@@ -90,7 +91,10 @@ export class TicketStream {
         ;(stream as { unref?(): void }).unref?.()
         for await (const turns of stream) {
           backoff.reset()
-          for (const { key, state } of turns) this.subscribers.get(key)?.wake(state)
+          for (const { key, state } of turns) {
+            // The next run of a schedule has the same key, and a late report of the previous one must not end it.
+            if (this.subscribers.get(key) === asked.get(key)) asked.get(key)?.wake(state)
+          }
         }
       } catch (error) {
         // A failure that lasts also fails the renewals, which report it to each subscriber.

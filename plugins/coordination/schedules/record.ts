@@ -4,6 +4,7 @@
  * transaction that creates the run's key.
  */
 import { ConcordError, type Entry, type Key, type Revision } from '../../../core/plugin.ts'
+import type { TicketKind } from '../locks/table.ts'
 import type { RunInfo, ScheduleInfo } from './types.ts'
 
 export const SCHEDULES = 'schedules/'
@@ -13,6 +14,17 @@ const MAX_LOST = 8
 
 export const stateKey = (name: string): Key => SCHEDULES + name + STATE
 export const runKey = (name: string): Key => `${SCHEDULES}${name}/run`
+
+export const isRunKey = (key: Key): boolean => key.startsWith(SCHEDULES) && key.endsWith('/run')
+
+/** The key of a run counts as the only ticket of a queue. */
+export const RUN_TICKETS: TicketKind = {
+  prefix: SCHEDULES,
+  subject: 'the runs of schedules',
+  nameOf: (key) => key,
+  ticketIn: ({ key, createRevision }) =>
+    isRunKey(key) ? { key, token: createRevision, permits: 1 } : undefined,
+}
 
 /** Undefined for a key that is not that of a record. */
 export const nameOf = (key: Key): string | undefined =>

@@ -8,6 +8,7 @@ import {
   type Store,
 } from '../../../core/plugin.ts'
 import { KEY_GONE } from '../locks/errors.ts'
+import { removalsOf } from '../locks/removals.ts'
 import { Renewal, type Stamp } from '../renewal.ts'
 import type { StoredRun } from './record.ts'
 import type { ScheduledRun } from './types.ts'
@@ -18,6 +19,8 @@ export interface RunParts {
   readonly name: string
   readonly store: Store
   readonly clock: MethodContext['clock']
+  /** Aborts when the store closes. */
+  readonly signal: AbortSignal
   /** In seconds. */
   readonly ttl: number
   /** When the claim was sent. */
@@ -34,9 +37,10 @@ export class Run {
   readonly #renewal: Renewal
   #revision: Revision
   #loss: ConcordError | undefined
+  #stopWatching: (() => void) | undefined
 
   constructor(parts: RunParts) {
-    const { name, clock, ttl, sent, entry } = parts
+    const { clock, ttl, sent, entry } = parts
     this.#parts = parts
     this.#guard = Object.freeze({ key: entry.key, createRevision: entry.createRevision })
     this.#revision = entry.revision
@@ -46,11 +50,7 @@ export class Run {
       sent,
       keepAlive: false,
       renew: (options) => this.#renew(options),
-      onLost: (why, cause) => {
-        const text = `the run of the schedule ${JSON.stringify(name)} is lost: ${why}`
-        this.#loss = new ConcordError('LOCK_LOST', text, { cause, details: { name } })
-        this.abort(this.#loss)
-      },
+      onLost: (why, cause) => this.#lose(why, cause),
     })
   }
 
@@ -62,13 +62,19 @@ export class Run {
 
   /** Asks the job to stop. The renewals go on until it has. */
   abort(reason: unknown): void {
+    this.#stopWatching?.()
     this.#aborting.abort(reason)
   }
 
   /** Resolves with the ended run. Never rejects. */
   async perform(job: (run: ScheduledRun) => unknown, report: (error: unknown) => void): Promise<StoredRun> {
-    const { claimed, clock } = this.#parts
+    const { claimed, clock, store } = this.#parts
     const { signal } = this.#aborting
+    if (!signal.aborted) {
+      const { key, createRevision: token } = this.#guard
+      const wake = (): void => this.#lose(KEY_GONE)
+      this.#stopWatching = removalsOf(this.#parts).add({ key, token, store, authToken: undefined, wake })
+    }
     let result: Pick<StoredRun, 'outcome' | 'error'> = { outcome: 'ok' }
     try {
       await job({ plannedAt: new Date(claimed.plannedMs), signal, guard: this.#guard })
@@ -80,8 +86,17 @@ export class Run {
     }
     const { loss } = this
     this.#renewal.stop()
+    this.#stopWatching?.()
     if (loss !== undefined) report(loss)
     return { ...claimed, ...result, ...(loss && { outcome: 'lost' }), endedMs: Math.floor(clock.wallMs()) }
+  }
+
+  #lose(why: string, cause?: unknown): void {
+    const { name } = this.#parts
+    const text = `the run of the schedule ${JSON.stringify(name)} is lost: ${why}`
+    this.#renewal.stop()
+    this.#loss = new ConcordError('LOCK_LOST', text, { cause, details: { name } })
+    this.abort(this.#loss)
   }
 
   /** It compares revisions: the first `guard` of a cluster needs every member, and a renewal only a quorum. */

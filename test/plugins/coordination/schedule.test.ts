@@ -19,6 +19,7 @@ import { isNoted, joined, type Span } from '../../../plugins/coordination/schedu
 import { schedule } from '../../../plugins/coordination/schedules/runner.ts'
 import type { Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
+import { MemoryPlace } from '../../system/rights/fixture.ts'
 import { track } from './lock-fixture.ts'
 
 const SECONDLY = '* * * * * *'
@@ -267,6 +268,28 @@ test('a record that is brought back from the past repeats neither its waiting no
   await leader.db.schedule('job', SECONDLY, note, { catchUp: true })
   await cluster.advance(1000)
   assert.deepEqual(starts, upTo(4))
+})
+
+test('a run hears at once that its key is deleted or restored, also with a token for its keys only', async (t) => {
+  const place = new MemoryPlace()
+  const { cluster, leader, starts, errors, note, onError } = await fleet(t, 1, {
+    plugins: { auth: { embedded: 'trusted' }, backup: { place: () => place } },
+  })
+  const { db } = leader
+  const grants = [{ prefix: 'schedules/job/', permissions: ['read', 'write', 'delete'] as Permission[] }]
+  const { token } = await db.tokens.create({ name: 'job', grants })
+  const job = (run: ScheduledRun): Promise<unknown> => (note(run), once(run.signal, 'abort'))
+  await db.schedule('job', SECONDLY, job, { ttl: 86_400, token, onError })
+  await cluster.advance(2000)
+  await db.delete('schedules/job/run')
+  await cluster.until(() => errors.length > 0, 100)
+  await cluster.advance(1000)
+  assert.deepEqual([starts, errors], [[1, 2], ['LOCK_LOST']])
+  const { backup } = db.with({ timeoutMs: 2e9 })
+  const { name } = await backup.create()
+  await backup.restore({ name })
+  await cluster.until(() => errors.length > 1, 500)
+  assert.deepEqual(errors, ['LOCK_LOST', 'LOCK_LOST'])
 })
 
 test('at the memory quota planned times wait, and run when there is room', async (t) => {
