@@ -34,8 +34,8 @@ const NEVER_ABORTS: AbortSignal = Object.assign(new AbortController().signal, {
   addEventListener: () => {},
   removeEventListener: () => {},
 })
-/** Without a quorum, the calls before a waiter's release end only by their timeouts, and its caller must not wait for them all. */
-const RELEASE_TURN_MS = 5000
+/** Without a quorum, the calls before a waiter's own end only by their timeouts, and its caller must not wait for them all. */
+const TURN_MS = 5000
 
 /** By the signal of a store's handle, which all its views share. */
 const wakeupsByHandle = new WeakMap<AbortSignal, Wakeups>()
@@ -114,7 +114,15 @@ export class Claim {
 
   /** Joins the queue, and starts the renewals. */
   enqueue(): Promise<void> {
-    const enqueuing = this.#enqueue()
+    const { waitMs, call } = this.#request
+    const enqueuing =
+      waitMs === 0
+        ? this.#enqueue()
+        : this.#inTurn(
+            () => this.#enqueue(),
+            Math.min(TURN_MS, waitMs, call.timeoutMs ?? Infinity),
+            'joining',
+          )
     this.#enqueuing = enqueuing.catch(() => undefined)
     return enqueuing
   }
@@ -155,6 +163,7 @@ export class Claim {
   }
 
   async #enqueue(): Promise<void> {
+    if (this.#isStopped) return
     const { store, clock, signal } = this.#ctx
     const { name, ttl, permits, value, waitMs, call } = this.#request
     const sent = stamp(clock)
@@ -208,10 +217,14 @@ export class Claim {
   }
 
   /** The calls of a holder start at once. */
-  #inTurn<R>(call: () => Promise<R>, maxWaitMs?: number): Promise<R> {
+  #inTurn<R>(
+    call: () => Promise<R>,
+    maxWaitMs?: number,
+    stage: 'joining' | 'waiting' = 'waiting',
+  ): Promise<R> {
     if (this.state === 'held' || this.#isHeldAtClose) return call()
     const { clock, signal } = this.#ctx
-    const { result, startNow } = waiterCallsOf(signal).add(call)
+    const { result, startNow } = waiterCallsOf(signal)[stage].add(call)
     this.#startNow = startNow
     if (startNow === undefined || maxWaitMs === undefined) return result
     const timer = clock.after(maxWaitMs, startNow, { keepAlive: false })
@@ -295,7 +308,7 @@ export class Claim {
               ...call,
               signal: NEVER_ABORTS,
             }),
-          RELEASE_TURN_MS,
+          TURN_MS,
         )
         this.wasRemoved = !released && clock.monotonicMs() < (this.#renewal?.deadlineMs ?? 0)
         break

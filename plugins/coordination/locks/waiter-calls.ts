@@ -1,6 +1,7 @@
 /**
  * Limits the renewals and releases that the waiters of one store have in progress. These calls overtake other writes, as
  * those of holders do, so thousands of them would be a queue of their own, in which a holder's renewal comes too late.
+ * It also limits the callers that join a queue at once: thousands of them keep the event loop of a node busy for seconds.
  */
 
 /** Enough for 10,000 waiters with the default TTL, at a round trip of 80 ms. */
@@ -38,10 +39,13 @@ export class WaiterCalls {
   }
 }
 
-const byHandle = new WeakMap<AbortSignal, WaiterCalls>()
+/** Separate, so that a crowd of new callers does not cost earlier waiters their places. */
+type CallsOfHandle = Readonly<Record<'joining' | 'waiting', WaiterCalls>>
+
+const byHandle = new WeakMap<AbortSignal, CallsOfHandle>()
 
 /** @param signal that of a store's handle, which all its views share. */
-export function waiterCallsOf(signal: AbortSignal): WaiterCalls {
-  if (!byHandle.has(signal)) byHandle.set(signal, new WaiterCalls())
+export function waiterCallsOf(signal: AbortSignal): CallsOfHandle {
+  if (!byHandle.has(signal)) byHandle.set(signal, { joining: new WaiterCalls(), waiting: new WaiterCalls() })
   return byHandle.get(signal)!
 }
