@@ -16,6 +16,9 @@ import type { ClientMethods, MethodContext } from './contract.ts'
 /** Time limit of all `onClose` functions together: without a leader they must not hold up a shutdown. */
 const CLOSE_MS = 2000
 
+/** What calls in progress, and the handover of leadership, get at least after a job has used up `shutdownMs`. */
+const MIN_LEFT_MS = 2000
+
 /** The arguments of one call of `onClose`. Neither function rejects. */
 interface Cleanup {
   readonly run: () => Promise<void>
@@ -47,6 +50,8 @@ export class MethodRunner {
   readonly #closing = new AbortController()
   readonly #onClose = new Set<Cleanup>()
   #closed: Promise<void> | undefined
+  /** How long `close` has waited for work of the application. */
+  #waitedMs = 0
 
   /** @throws `PLUGIN_INVALID` - two plugins have a method of the same name. */
   constructor(sources: readonly MethodSource[], ports: MethodPorts) {
@@ -93,9 +98,16 @@ export class MethodRunner {
     return this.#closed
   }
 
+  /** What `close` has left of `shutdownMs` for the calls in progress, in ms. */
+  get shutdownLeftMs(): number {
+    const { shutdownMs } = this.#ports
+    return Math.max(shutdownMs - this.#waitedMs, Math.min(shutdownMs, MIN_LEFT_MS))
+  }
+
   /** Each function runs as soon as its own work has ended, so one slow job delays the cleanup of no other. */
   async #cleanUp(cleanups: readonly Cleanup[]): Promise<void> {
     const { clock, shutdownMs } = this.#ports
+    const startedMs = clock.monotonicMs()
     const works = cleanups.map(({ finish }) => finish?.())
     const finished = withDeadline(
       clock,
@@ -108,6 +120,7 @@ export class MethodRunner {
       return work === undefined ? run() : Promise.race([work, finished]).then(run)
     })
     await finished
+    this.#waitedMs = Math.floor(clock.monotonicMs() - startedMs)
     await withDeadline(clock, CLOSE_MS, Promise.all(runs), () => undefined)
   }
 

@@ -574,7 +574,8 @@ export const configSchema = {
     log: { ...log, description: "The node's own log." },
     shutdownMs: {
       type: 'integer',
-      description: '`close()` waits this long for functions under a lock, and again for calls in progress.',
+      description:
+        '`close()` waits this long for functions under a lock, and what is left of it for calls in progress.',
       default: 10_000,
       minimum: 0,
       maximum: longestTimerMs,

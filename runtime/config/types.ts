@@ -29,7 +29,7 @@ export interface CoreOptions {
   readonly snapshot?: SnapshotOptions | undefined
   readonly log?: LogOptions | undefined
   /**
-   * `close()` waits this long for functions under a lock, and again for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
+   * `close()` waits this long for functions under a lock, and what is left of it for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
    */
   readonly shutdownMs?: number | undefined
   /**
@@ -321,7 +321,7 @@ export interface CoreConfig {
   readonly snapshot: SnapshotConfig
   readonly log: LogConfig
   /**
-   * `close()` waits this long for functions under a lock, and again for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
+   * `close()` waits this long for functions under a lock, and what is left of it for calls in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
    */
   readonly shutdownMs: number
   /**

@@ -76,7 +76,7 @@ export interface Concord extends Store, AsyncDisposable {
   readonly closed: Promise<Closed>
   /**
    * Ends what methods of plugins hold, such as mirrors and locks; a function that runs under a lock gets `shutdownMs` to end.
-   * Finishes the calls in progress (for at most `shutdownMs`), closes the plugins in reverse order, and marks the log as
+   * Finishes the calls in progress (in the rest of that time), closes the plugins in reverse order, and marks the log as
    * cleanly stopped. Later calls reject with `STOPPED`. May be called again. When it resolves, the data directory can be
    * opened again, unless the disk has not responded for 30 s: then `close` stops waiting, and the directory stays locked
    * until the disk responds.
@@ -359,9 +359,9 @@ export class OpenNode extends Kv implements Concord {
   }
 
   async #shutDown(why: Closed): Promise<void> {
-    const { host, nodeLog, config, clock } = this.#parts
+    const { host, nodeLog, methods, clock } = this.#parts
     this.#lastError = why.error
-    this.#parts.methods.abort(why.error)
+    methods.abort(why.error)
     void this.#sessions?.dismissStandbys()
     if (why.error !== undefined) {
       this.#failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
@@ -372,8 +372,8 @@ export class OpenNode extends Kv implements Concord {
     const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
     this.#operations.close(ended, 'others')
     await host.drain().catch(report)
-    await this.#replicatedLog.yieldLeadership(config.shutdownMs / 2).catch(report)
-    await this.#replicatedLog.drain(config.shutdownMs).catch(report)
+    await this.#replicatedLog.yieldLeadership(methods.shutdownLeftMs / 2).catch(report)
+    await this.#replicatedLog.drain(methods.shutdownLeftMs).catch(report)
     this.#operations.close(stopped, 'all')
     host.hooks.stopped.call(why)
     await host.close().catch(report)

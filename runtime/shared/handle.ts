@@ -68,7 +68,7 @@ export interface Shared extends Store, AsyncDisposable {
   readonly closed: Promise<Closed>
   /**
    * Ends the mirrors, locks and streams of this handle, and finishes its calls in progress. Functions that run under a lock get
-   * `shutdownMs` to end, and so do the calls. Later calls reject with `STOPPED`. The last handle of the owner also closes the
+   * `shutdownMs` to end, and the calls the rest of it. Later calls reject with `STOPPED`. The last handle of the owner also closes the
    * node, and another process takes over. May be called again.
    */
   close(): Promise<void>
@@ -98,7 +98,6 @@ export interface HandleParts {
   readonly access: NodeAccess
   readonly methods: MethodRunner
   /** Longest wait for calls in progress when the handle is closed. */
-  readonly shutdownMs: number
   /** Called once, when `close` begins. The handle no longer needs `access` when `finished` has resolved. */
   readonly release: (finished: Promise<void>) => Promise<void>
 }
@@ -153,7 +152,7 @@ class Usage {
   }
 
   async finish(): Promise<void> {
-    const { access, methods, shutdownMs } = this.parts
+    const { access, methods } = this.parts
     const cleanup = methods.close()
     if (cleanup !== undefined) await cleanup
     this.closedClient = new EndpointClient(dialerOf([], 0), systemPorts)
@@ -161,7 +160,7 @@ class Usage {
     this.#endStreams('the store has been closed')
     if (this.#calls === 0) return
     const idle = new Promise<void>((resolve) => (this.#onIdle = resolve))
-    await withDeadline(access.client.clock, shutdownMs, idle, () => undefined)
+    await withDeadline(access.client.clock, methods.shutdownLeftMs, idle, () => undefined)
   }
 }
 

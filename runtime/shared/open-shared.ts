@@ -89,7 +89,7 @@ export class Handles {
         createLog: async () => access.log,
       })
       const release = (finished: Promise<void>): Promise<void> => this.#release(finished, methods.close())
-      return new SharedHandle({ access, methods, shutdownMs, release })
+      return new SharedHandle({ access, methods, release })
     } catch (error) {
       await this.#release(Promise.resolve())
       throw error

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { describe, type TestContext, test } from 'node:test'
 import { pino } from 'pino'
 import { ConcordError, definePlugin } from '../../../core/plugin.ts'
-import type { HeldLock } from '../../../plugins/coordination/index.ts'
+import type { HeldLock, LockInfo } from '../../../plugins/coordination/index.ts'
 import type { Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { MemoryPlace } from '../../system/rights/fixture.ts'
@@ -142,6 +142,17 @@ describe('close()', () => {
     })
   }
 
+  test('has one shutdownMs for a job and for the calls in progress', async (t) => {
+    const { cluster, a } = await coordinated(t)
+    track(a.db.lock('job', { ttl }, () => new Promise(() => {})))
+    await cluster.advance(50)
+    const closing = track(a.db.close())
+    await cluster.advance(9900)
+    cluster.partition([a.name])
+    track(a.db.put('stuck', 1, { timeoutMs: 60_000 }))
+    await cluster.until(() => closing.isDone, 5000)
+  })
+
   test('releases the lock of a job that has not ended after shutdownMs', async (t) => {
     const { cluster, leader, a } = await coordinated(t)
     track(a.db.lock('job', { ttl }, () => new Promise(() => {})))
@@ -151,6 +162,20 @@ describe('close()', () => {
     await leader.db.lock('job', { waitMs: 20_000 })
     assert.equal(Math.round((cluster.now - closedMs) / 1000), 10)
   })
+})
+
+test('a crowd joins a queue in steps and in order, and neither a try nor a caller that gave up waits for it', async (t) => {
+  const { cluster, db } = await singleNode(t, {})
+  const holder = await db.lock('job', { ttl })
+  const givingUp = new AbortController()
+  for (let value = 0; value < 600; value++) track(db.lock('job', { ttl, value }))
+  const last = track(db.lock('job', { ttl, signal: givingUp.signal }))
+  givingUp.abort()
+  const other = await db.lock('other', { ttl, waitMs: 0 })
+  assert.ok(other.token - holder.token < 300, 'the try has passed most of the crowd')
+  await cluster.advance(1000)
+  const [{ waiting, waiters }] = (await db.locks.list({ name: 'job' })) as [LockInfo]
+  assert.deepEqual([waiting, waiters.at(-1)!.value, last.isDone], [600, 99, true])
 })
 
 describe('a long wait', () => {
