@@ -12,7 +12,7 @@ import {
   type Revision,
 } from '../../../core/plugin.ts'
 import { isRepeatable } from '../renewal.ts'
-import { LOCKS, nameOf, type Queue, queueFor, type Ticket, ticketIn, type TicketState } from './queue.ts'
+import { LOCKS, nameOf, type Queue, queueFor, ticketIn, type TicketState } from './queue.ts'
 
 type TableContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signal'>
 
