@@ -8,6 +8,7 @@ import {
   type Key,
   type MethodContext,
   type Revision,
+  type Timer,
 } from '../../../core/plugin.ts'
 import { addAbortListener, removeAbortListener } from '../abort-listeners.ts'
 import { isRepeatable, Renewal, stamp } from '../renewal.ts'
@@ -216,7 +217,12 @@ export class Claim {
     })
   }
 
-  /** The calls of a holder start at once. */
+  /**
+   * The calls of a holder start at once.
+   *
+   * @param maxWaitMs the call starts out of turn if none before it has succeeded for this long. While they succeed it keeps its
+   *   turn: otherwise all calls of a long queue would start together.
+   */
   #inTurn<R>(
     call: () => Promise<R>,
     maxWaitMs?: number,
@@ -224,10 +230,17 @@ export class Claim {
   ): Promise<R> {
     if (this.state === 'held' || this.#isHeldAtClose) return call()
     const { clock, signal } = this.#ctx
-    const { result, startNow } = waiterCallsOf(signal)[stage].add(call)
+    const calls = waiterCallsOf(signal)[stage]
+    const { result, startNow } = calls.add(call)
     this.#startNow = startNow
     if (startNow === undefined || maxWaitMs === undefined) return result
-    const timer = clock.after(maxWaitMs, startNow, { keepAlive: false })
+    let timer: Timer
+    const checkLater = (): void => {
+      const { succeeded } = calls
+      const check = (): void => (calls.succeeded === succeeded ? startNow() : checkLater())
+      timer = clock.after(maxWaitMs, check, { keepAlive: false })
+    }
+    checkLater()
     return result.finally(() => clock.cancel(timer))
   }
 

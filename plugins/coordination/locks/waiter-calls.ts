@@ -17,6 +17,12 @@ export class WaiterCalls {
   /** At most one for each waiter. */
   readonly #queued = new Set<() => void>()
   #inProgress = 0
+  #succeeded = 0
+
+  /** How many calls have succeeded. */
+  get succeeded(): number {
+    return this.#succeeded
+  }
 
   /** Starts `call` when its turn has come. */
   add<R>(call: () => Promise<R>): WaiterCall<R> {
@@ -32,7 +38,9 @@ export class WaiterCalls {
   async #run<R>(call: () => Promise<R>): Promise<R> {
     this.#inProgress++
     try {
-      return await call()
+      const result = await call()
+      this.#succeeded++
+      return result
     } finally {
       if (--this.#inProgress < MAX_IN_PROGRESS) this.#queued.values().next().value?.()
     }

@@ -4,8 +4,9 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, type TestContext, test } from 'node:test'
 import { pino } from 'pino'
-import { ConcordError, definePlugin } from '../../../core/plugin.ts'
+import { ConcordError, definePlugin, type MethodContext, sleep } from '../../../core/plugin.ts'
 import type { HeldLock, LockInfo } from '../../../plugins/coordination/index.ts'
+import { lock as lockIn } from '../../../plugins/coordination/locks/lock.ts'
 import type { Config } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { MemoryPlace } from '../../system/rights/fixture.ts'
@@ -176,6 +177,31 @@ test('a crowd joins a queue in steps and in order, and neither a try nor a calle
   await cluster.advance(1000)
   const [{ waiting, waiters }] = (await db.locks.list({ name: 'job' })) as [LockInfo]
   assert.deepEqual([waiting, waiters.at(-1)!.value, last.isDone], [600, 99, true])
+})
+
+test('a crowd keeps to its steps at a slow node, however long the last caller waits', async (t) => {
+  const joining = { now: 0, most: 0, ended: 0 }
+  const slowLock = (ctx: MethodContext): Promise<unknown> => {
+    const enqueue = async (): Promise<unknown> => {
+      joining.most = Math.max(joining.most, ++joining.now)
+      await sleep(ctx.clock, 3000)
+      joining.now--
+      joining.ended++
+      return { token: 0, state: 'full', permits: 1 }
+    }
+    return lockIn({ ...ctx, store: { locks: { enqueue } } as never }, 'job', { ttl })
+  }
+  const slow = definePlugin({
+    name: 'slow',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup() {},
+    methods: { slowLock },
+  })
+  const { cluster, db } = await singleNode(t, { use: [slow], plugins: { slow: true } as never })
+  for (let at = 0; at < 520; at++) track((db as unknown as { slowLock(): Promise<unknown> }).slowLock())
+  await cluster.advance(10_000)
+  assert.deepEqual(joining, { now: 0, most: 256, ended: 520 })
 })
 
 describe('a long wait', () => {
