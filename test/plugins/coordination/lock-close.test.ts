@@ -37,7 +37,11 @@ async function holdAndWait(db: Store): Promise<void> {
 
 async function locksLeftIn(dir: string): Promise<unknown[]> {
   const db = await open(configIn(dir))
-  return db.locks.list().finally(() => db.close())
+  try {
+    return await db.locks.list()
+  } finally {
+    await db.close()
+  }
 }
 
 for (const [kind, openStore] of Object.entries(KINDS)) {
