@@ -33,6 +33,8 @@ const EXPIRY_MARGIN_MS = 20
 const JUMP_MS = 60_000
 /** A wall clock that loses more than this was set back. The planned times that it passes again may not have run. */
 const SET_BACK_MS = 1000
+/** `Intl` accepts these, but takes BST for Bangladesh, and EST for a zone without daylight saving time. */
+const ZONE_ABBREVIATION = /^(?!utc|gmt)[a-z]{3}$/i
 
 type Job = (run: ScheduledRun) => unknown
 
@@ -61,6 +63,10 @@ export async function schedule(
   checkOptions(options, 'schedule')
   const { timeZone = 'UTC', catchUp = false, backlog = 100 } = options
   const ttl = checkTtl('schedule: ttl', options.ttl)
+  if (typeof timeZone === 'string' && ZONE_ABBREVIATION.test(timeZone)) {
+    const expected = 'a name such as "Europe/Berlin": an abbreviation can mean several zones'
+    throw invalidArgument('timeZone', timeZone, expected, { prefix: 'schedule', code: 'INVALID_OPTION' })
+  }
   const timetable = await Timetable.of(cron, timeZone, (field, problem) => {
     const [code, details] =
       field === 'cron'

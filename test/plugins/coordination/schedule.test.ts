@@ -386,6 +386,7 @@ test('bad input of a schedule is refused by name', async (t) => {
     [['job', '0 0 30 2 *', job], 'INVALID_ARGUMENT', /there is no such time/],
     [['job', SECONDLY, {}, job], 'INVALID_ARGUMENT', /job: found .*a function/],
     [['job', SECONDLY, job, { timeZone: 'Berlin' }], 'INVALID_OPTION', /timeZone: found "Berlin"/],
+    [['job', SECONDLY, job, { timeZone: 'BST' }], 'INVALID_OPTION', /timeZone: found "BST".*abbreviation/],
     [['job', SECONDLY, job, { timezone: 'UTC' }], 'INVALID_OPTION', /timeZone/],
     [['job', SECONDLY, job, { backlog: 0 }], 'INVALID_OPTION', /backlog: found 0/],
     [['job', SECONDLY, job, { ttl: 0 }], 'INVALID_TTL', /ttl: found 0/],
