@@ -19,6 +19,7 @@ import {
 import { checkName, checkTtl, DEFAULT_TTL } from '../input.ts'
 import { isRunKey } from '../schedules/record.ts'
 import { checkId, checkValue, MAX_PERMITS } from './input.ts'
+import { locksText } from './list-text.ts'
 import { checkProcess, processIn } from './process.ts'
 import {
   type FirstState,
@@ -276,6 +277,7 @@ const list = operation({
   effect: 'read',
   result: { type: 'array', items: { type: 'object' } },
   route: { path: '/locks', tag: 'Locks', examples: [{ summary: 'all locks' }] },
+  verb: { text: locksText },
   async run(call: Call, { prefix, name: only, after, limit }): Promise<LockInfo[]> {
     const range = {
       prefix: only === undefined ? LOCKS + prefix : prefixOf(checkName('locks.list: name', only)),

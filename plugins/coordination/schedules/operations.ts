@@ -3,7 +3,6 @@ import {
   compareKeys,
   ConcordError,
   type Entry,
-  escapeLine,
   getManyAsEntries,
   isFromReadTap,
   type MethodOf,
@@ -12,6 +11,7 @@ import {
   type ScannedRecord,
 } from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
+import { tableText, timeText } from '../table-text.ts'
 import { infoOf, isRecord, nameOf, runKey, SCHEDULES, stateKey, storedIn } from './record.ts'
 import type { ScheduleInfo } from './types.ts'
 
@@ -27,31 +27,22 @@ function entryIn(record: ScannedRecord): Entry | undefined {
   }
 }
 
-const timeText = (ms: number | null | undefined): string =>
-  typeof ms === 'number' ? new Date(ms).toISOString().replace('.000', '') : '-'
-
 function tableOf(schedules: readonly ScheduleInfo[]): string {
   if (schedules.length === 0) return 'no schedules'
-  const rows = [
+  return tableText([
     ['NAME', 'CRON', 'TIME ZONE', 'NEXT', 'LAST', 'HOST', 'PID', 'WAITING', 'OUTCOME'],
-    ...schedules.map(({ name, cron, timeZone, nextMs, last, waiting }) =>
-      [
-        name,
-        cron,
-        timeZone,
-        timeText(nextMs),
-        timeText(last?.plannedMs),
-        last?.host ?? '-',
-        last?.pid ?? '-',
-        waiting,
-        last?.error === undefined ? (last?.outcome ?? '-') : `${last.outcome}: ${last.error}`,
-      ].map((cell) => escapeLine(String(cell))),
-    ),
-  ]
-  const widths = rows[0]!.map((_, at) => Math.max(...rows.map((row) => row[at]!.length)))
-  const lineOf = (row: readonly string[]): string =>
-    row.map((cell, at) => cell.padEnd(widths[at]!)).join('  ')
-  return rows.map((row) => lineOf(row).trimEnd()).join('\n')
+    ...schedules.map(({ name, cron, timeZone, nextMs, last, waiting }) => [
+      name,
+      cron,
+      timeZone,
+      timeText(nextMs),
+      timeText(last?.plannedMs),
+      last?.host ?? '-',
+      last?.pid ?? '-',
+      waiting,
+      last?.error === undefined ? (last?.outcome ?? '-') : `${last.outcome}: ${last.error}`,
+    ]),
+  ])
 }
 
 const list = operation({

@@ -67,6 +67,15 @@ cliTest('the command gets the token and the guard, also with --endpoint', async 
   assert.match(late.stderr, /^GUARD_FAILED/)
   await db.lock('job')
   assert.match((await run(['locks', 'list'])).stdout, new RegExp(`pid\\W+${process.pid}\\W+sinceMs`))
+  db.lock('job', { value: { rows: 1n } }).catch(() => undefined)
+  await until('the second caller waits', async () => (await callers())!.waiting === 1)
+  const caller = `\\S+ +\\d+ +\\d+ s +\\S+ +${process.pid} +[\\dT:-]+Z`
+  const rows = [
+    'NAME .* SINCE +VALUE',
+    `job +1 +1 +holds +${caller} +-`,
+    `job +1 +1 +waits +${caller} +{ rows: .*}`,
+  ]
+  assert.match((await run(['locks', 'list', '-o', 'table'])).stdout, new RegExp(`^${rows.join('\n')}\n$`))
 })
 
 cliTest('a held lock gives 75, unless it has a free permit', async (t, inDirectory) => {
