@@ -11,7 +11,7 @@ interface Shared {
 const bySignal = new WeakMap<AbortSignal, Shared>()
 
 /** Like `addEventListener('abort')`. The listener must not throw. */
-export function addAbortListener(signal: AbortSignal, listener: () => void): void {
+export function addSharedListener(signal: AbortSignal, listener: () => void): void {
   if (!bySignal.has(signal)) {
     const listeners = new Set<() => void>()
     bySignal.set(signal, { listeners, notify: () => listeners.forEach((one) => one()) })
@@ -21,7 +21,7 @@ export function addAbortListener(signal: AbortSignal, listener: () => void): voi
   listeners.add(listener)
 }
 
-export function removeAbortListener(signal: AbortSignal, listener: () => void): void {
+export function removeSharedListener(signal: AbortSignal, listener: () => void): void {
   const shared = bySignal.get(signal)
   if (shared?.listeners.delete(listener) === true && shared.listeners.size === 0)
     signal.removeEventListener('abort', shared.notify)

@@ -10,7 +10,7 @@ import {
   type Revision,
   type Timer,
 } from '../../../core/plugin.ts'
-import { addAbortListener, removeAbortListener } from '../abort-listeners.ts'
+import { addSharedListener, removeSharedListener } from '../abort-listeners.ts'
 import { isRepeatable, Renewal, stamp } from '../renewal.ts'
 import { KEY_GONE, lockLost } from './errors.ts'
 import type { LockRequest } from './input.ts'
@@ -86,7 +86,7 @@ export class Claim {
     this.#request = request
     this.id = request.id ?? ctx.entropy.id()
     this.#key = prefixOf(request.name) + this.id
-    addAbortListener(ctx.signal, this.#onStoreClosed)
+    addSharedListener(ctx.signal, this.#onStoreClosed)
     this.#removeOnClose = ctx.onClose(
       () => this.release(),
       () => this.#finishWork(),
@@ -300,7 +300,7 @@ export class Claim {
     this.#stopWaiting?.()
     this.#stopWatching?.()
     this.#startNow?.()
-    removeAbortListener(this.#ctx.signal, this.#onStoreClosed)
+    removeSharedListener(this.#ctx.signal, this.#onStoreClosed)
   }
 
   async #release(settled: (error: unknown) => void): Promise<void> {

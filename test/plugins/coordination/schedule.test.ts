@@ -215,7 +215,7 @@ test('a claim whose answer is lost starts once, whether it was applied or not', 
   }
 })
 
-test('clocks that differ start no time twice, and one that is far ahead holds nothing up', async (t) => {
+test('H99: clocks that differ start no time twice, and one that is far ahead holds nothing up', async (t) => {
   const { cluster, starts, skewed } = await fleet(t)
   const ahead = await skewed({ ms: YEAR_MS })
   await cluster.advance(1000)
