@@ -115,17 +115,26 @@ export class Claim {
 
   /** Joins the queue, and starts the renewals. */
   enqueue(): Promise<void> {
-    const { waitMs, call } = this.#request
-    const enqueuing =
-      waitMs === 0
-        ? this.#enqueue()
-        : this.#inTurn(
-            () => this.#enqueue(),
-            Math.min(TURN_MS, waitMs, call.timeoutMs ?? Infinity),
-            'joining',
-          )
+    const enqueuing = this.#request.waitMs === 0 ? this.#enqueue(true) : this.#enqueueInTurn()
     this.#enqueuing = enqueuing.catch(() => undefined)
     return enqueuing
+  }
+
+  /** A caller whose `waitMs` ends before its turn has come only tries, which costs no write if the lock is held. */
+  #enqueueInTurn(): Promise<void> {
+    const { clock } = this.#ctx
+    const { waitMs, call } = this.#request
+    let isOverdue = false
+    const maxWaitMs = Math.min(TURN_MS, call.timeoutMs ?? Infinity)
+    const result = this.#inTurn(() => this.#enqueue(isOverdue), maxWaitMs, 'joining')
+    const startNow = this.#startNow
+    if (startNow === undefined || waitMs === Infinity) return result
+    const tryNow = (): void => {
+      isOverdue = true
+      startNow()
+    }
+    const timer = clock.after(waitMs, tryNow, { keepAlive: false })
+    return result.finally(() => clock.cancel(timer))
   }
 
   /** Resolves when the claim leaves the state `waiting`. */
@@ -163,10 +172,10 @@ export class Claim {
     return (this.#released ??= new Promise((settled) => void this.#release(settled)))
   }
 
-  async #enqueue(): Promise<void> {
+  async #enqueue(isTry: boolean): Promise<void> {
     if (this.#isStopped) return
     const { store, clock, signal } = this.#ctx
-    const { name, ttl, permits, value, waitMs, call } = this.#request
+    const { name, ttl, permits, value, call } = this.#request
     const sent = stamp(clock)
     const { host, pid } = THIS_PROCESS
     const process =
@@ -180,7 +189,7 @@ export class Claim {
           permits,
           value,
           process,
-          isTry: waitMs === 0 || undefined,
+          isTry: isTry || undefined,
           ...call,
         })
         this.#mayExist ||= found.token > 0

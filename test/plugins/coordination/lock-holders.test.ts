@@ -204,6 +204,32 @@ test('a crowd keeps to its steps at a slow node, however long the last caller wa
   assert.deepEqual(joining, { now: 0, most: 256, ended: 520 })
 })
 
+test('a caller behind a crowd is answered when its waitMs ends, and gets a lock that is free', async (t) => {
+  const slow = definePlugin({
+    name: 'slow',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup() {},
+    methods: {
+      // Takes a place among the callers that join, for this long.
+      slowLock(ctx: MethodContext, ms: number): Promise<unknown> {
+        const enqueue = () => sleep(ctx.clock, ms).then(() => ({ token: 0, state: 'full', permits: 1 }))
+        return lockIn({ ...ctx, store: { locks: { enqueue } } as never }, 'other', { ttl })
+      },
+    },
+  })
+  const { cluster, db } = await singleNode(t, { use: [slow], plugins: { slow: true } as never })
+  await db.lock('held', { ttl })
+  for (let at = 1; at <= 600; at++)
+    track((db as unknown as { slowLock(ms: number): Promise<unknown> }).slowLock(at * 10))
+  const held = track(db.lock('held', { ttl, waitMs: 100 }))
+  const free = track(db.lock('free', { ttl, waitMs: 100 }))
+  await cluster.advance(200)
+  assert.equal((held.error as ConcordError).code, 'LOCK_HELD')
+  assert.deepEqual([free.isDone, free.error], [true, undefined])
+  await cluster.advance(20_000)
+})
+
 describe('a long wait', () => {
   async function logging(t: TestContext) {
     const lines: { lock: string; holders: { id: string; process: { pid: number } }[]; count: number }[] = []
