@@ -2,7 +2,7 @@
  * The tables of the log, and the functions that append to it and read it on the server. They are part of the format:
  * docs/internals/postgres-format.md has the protocol and its reasons. log-table.ts calls them.
  */
-import type { Database } from './database.ts'
+import type { Database } from './connection/database.ts'
 import { OWN_SEARCH_PATH, body } from './quoting.ts'
 
 /** Bounds of one response. It has at least one row, whatever its size. */

@@ -1,6 +1,6 @@
 /** The log of one store, as calls of the functions in log-functions.ts. */
 import { ConcordError } from '../../core/errors.ts'
-import type { Database, QueryOptions } from './database.ts'
+import type { Database, QueryOptions } from './connection/database.ts'
 import { IS_READ_ONLY, checkedArgument, writableArgument } from './log-functions.ts'
 import type { StoreRow } from './schema.ts'
 

@@ -2,7 +2,7 @@
 import type { MemberState } from '../../core/api/types.ts'
 import { memberStateOf } from '../../core/node/agreement/member-data.ts'
 import type { Support, SupportQuestion } from '../../core/node/agreement/support-check.ts'
-import type { Database } from './database.ts'
+import type { Database } from './connection/database.ts'
 import type { StoreRow } from './schema.ts'
 
 export const HEARTBEAT_MS = 5000

@@ -1,6 +1,6 @@
 /** Creates the schema and its stores, and checks their format. docs/internals/postgres-format.md describes the tables. */
 import { ConcordError } from '../../core/errors.ts'
-import type { Database } from './database.ts'
+import type { Database } from './connection/database.ts'
 import { DURABLE, hasOwnFunctions, logFunctions, logTables, writableArgument } from './log-functions.ts'
 import { processTables } from './process-table.ts'
 import { body } from './quoting.ts'

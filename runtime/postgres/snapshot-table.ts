@@ -10,7 +10,7 @@
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import { ConcordError, messageOf } from '../../core/errors.ts'
-import type { Database } from './database.ts'
+import type { Database } from './connection/database.ts'
 import { type Position, START } from './log-table.ts'
 
 /** A snapshot whose writer or pinning reader has been silent for this long is given up. */

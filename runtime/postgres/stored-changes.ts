@@ -8,7 +8,7 @@ import { loadedBlock, storedBlock } from '../../core/changes/restores.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { recordedAfter } from '../../core/machine/index.ts'
 import type { ChangeBlock } from '../../core/ports.ts'
-import type { Database } from './database.ts'
+import type { Database } from './connection/database.ts'
 import { type Position, START } from './log-table.ts'
 import {
   ROW_OVERHEAD_BYTES,

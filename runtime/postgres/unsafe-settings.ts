@@ -1,5 +1,5 @@
 /** Finds settings of the server, the connection and the tables that can lose acknowledged writes, or expose them. */
-import type { Database, QueryOptions } from './database.ts'
+import type { Database, QueryOptions } from './connection/database.ts'
 import { OTHER_READERS, type OtherReader, describeReaders } from './other-readers.ts'
 
 interface ServerFacts {

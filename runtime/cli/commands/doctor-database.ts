@@ -3,7 +3,7 @@ import { messageOf } from '../../../core/errors.ts'
 import type { CheckResult } from '../../../core/plugin.ts'
 import type { PostgresConfig } from '../../config/index.ts'
 import { systemPorts } from '../../system/system-ports.ts'
-import { Database } from '../../postgres/database.ts'
+import { Database } from '../../postgres/connection/database.ts'
 import { findStore, isRenamed } from '../../postgres/schema.ts'
 import { unsafeSettings } from '../../postgres/unsafe-settings.ts'
 

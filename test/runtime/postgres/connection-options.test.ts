@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
-import { adviceFor } from '../../../runtime/postgres/connection-advice.ts'
-import { targetOf } from '../../../runtime/postgres/connection-options.ts'
+import { adviceFor } from '../../../runtime/postgres/connection/advice.ts'
+import { targetOf } from '../../../runtime/postgres/connection/options.ts'
 
 const url = 'postgres://app:secret@db.example.org/app'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Database } from '../../../runtime/postgres/database.ts'
+import type { Database } from '../../../runtime/postgres/connection/database.ts'
 import { unsafeSettings } from '../../../runtime/postgres/unsafe-settings.ts'
 
 const SAFE = { fsync: true, fullPageWrites: true, standbyNames: '', standbys: 0, hasStatementTimeout: false }

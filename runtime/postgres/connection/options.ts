@@ -1,7 +1,7 @@
 /** Turns `storage.postgres` into the options of `pg`. TLS is decided here, so that it does not vary with the version of `pg`. */
 import { readFile } from 'node:fs/promises'
 import type { ConnectionOptions } from 'node:tls'
-import { ConcordError, messageOf } from '../../core/errors.ts'
+import { ConcordError, messageOf } from '../../../core/errors.ts'
 
 export interface DatabaseOptions {
   readonly url: string

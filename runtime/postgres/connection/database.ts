@@ -6,15 +6,15 @@
 import type { Socket } from 'node:net'
 import * as tls from 'node:tls'
 import type pg from 'pg'
-import { formatAddress, isLoopback } from '../../core/base/address.ts'
-import { missingPackage } from '../../core/base/optional-package.ts'
-import { withDeadline } from '../../core/base/time.ts'
-import { ConcordError, messageOf } from '../../core/errors.ts'
-import type { Clock } from '../../core/ports.ts'
+import { formatAddress, isLoopback } from '../../../core/base/address.ts'
+import { missingPackage } from '../../../core/base/optional-package.ts'
+import { withDeadline } from '../../../core/base/time.ts'
+import { ConcordError, messageOf } from '../../../core/errors.ts'
+import type { Clock } from '../../../core/ports.ts'
 import { AbandonedSessions, newTag } from './abandoned-sessions.ts'
-import { adviceFor } from './connection-advice.ts'
-import { type DatabaseOptions, malformedUrl, targetOf } from './connection-options.ts'
-import { OWN_SEARCH_PATH, identifier } from './quoting.ts'
+import { adviceFor } from './advice.ts'
+import { type DatabaseOptions, malformedUrl, targetOf } from './options.ts'
+import { OWN_SEARCH_PATH, identifier } from '../quoting.ts'
 
 export interface QueryOptions {
   /** The statement does not keep the process alive. */
