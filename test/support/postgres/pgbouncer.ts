@@ -10,6 +10,8 @@ export interface PgBouncer extends AsyncDisposable {
   /** Of the role `app`. */
   readonly url: string
   log(): string
+  /** Changes the password of `app`, for clients and for the server. Takes effect soon after. */
+  changePassword(password: string): void
   close(): Promise<void>
 }
 
@@ -20,6 +22,7 @@ export async function startPgBouncer(
 ): Promise<PgBouncer> {
   const [port] = (await freePorts(1)) as [number]
   const daemon = new Daemon('SIGKILL')
+  const writeUsers = (password: string): string => daemon.write('users.txt', `"app" "${password}"\n`)
   // With round robin, consecutive transactions of a client get different sessions, which exposes any session state.
   const config = `[databases]
 app = host=127.0.0.1 port=${target.port}
@@ -29,7 +32,7 @@ listen_addr = 127.0.0.1
 listen_port = ${port}
 unix_socket_dir =
 auth_type = scram-sha-256
-auth_file = ${daemon.write('users.txt', `"app" "${PASSWORD}"\n`)}
+auth_file = ${writeUsers(PASSWORD)}
 pool_mode = transaction
 default_pool_size = ${poolSize}
 max_client_conn = 500
@@ -46,5 +49,16 @@ server_login_retry = 1
     await close()
     throw error
   }
-  return { port, url: urlOf(port), log: () => daemon.log, close, [Symbol.asyncDispose]: close }
+  const changePassword = (password: string): void => {
+    writeUsers(password)
+    process.kill(daemon.pid!, 'SIGHUP')
+  }
+  return {
+    port,
+    url: urlOf(port),
+    log: () => daemon.log,
+    changePassword,
+    close,
+    [Symbol.asyncDispose]: close,
+  }
 }

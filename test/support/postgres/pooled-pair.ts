@@ -4,6 +4,7 @@
  */
 import pg from 'pg'
 import { until } from '../until.ts'
+import { PASSWORD } from './login.ts'
 import { type PgBouncer, startPgBouncer } from './pgbouncer.ts'
 import { type PostgresProxy, startProxy } from './proxy.ts'
 import { type PostgresServer, startPostgres } from './server.ts'
@@ -31,6 +32,7 @@ export class PooledPair {
   gate!: PostgresProxy
   #bouncer!: PgBouncer
   #first: PostgresServer | undefined
+  #password = PASSWORD
 
   async start(): Promise<void> {
     this.primary = this.#first = await startPostgres({ settings: { log_line_prefix: '%m [%p] %e ' } })
@@ -52,18 +54,28 @@ export class PooledPair {
     await this.standby.stopReplication()
   }
 
+  /** Of the role `app`, on the servers and in PgBouncer. Open connections continue. */
+  async changePassword(password: string): Promise<void> {
+    await this.primary.query(`ALTER ROLE app PASSWORD ${pg.escapeLiteral(password)}`)
+    this.#bouncer.changePassword(password)
+    this.#password = password
+  }
+
   /** Resolves when PgBouncer serves from the promoted standby. */
   async failOver(): Promise<void> {
     await this.primary.discard()
     await this.standby.promote()
+    await this.moveAddress()
+  }
+
+  /** The last step of a failover, after the promotion. */
+  async moveAddress(): Promise<void> {
     this.primary = this.standby
     this.address.retarget(this.primary)
     this.address.reset()
     await until('PgBouncer has reconnected', async () => {
-      const client = new pg.Client({ connectionString: this.#bouncer.url, ssl: false }).on(
-        'error',
-        () => undefined,
-      )
+      const connectionString = this.#bouncer.url.replace(PASSWORD, this.#password)
+      const client = new pg.Client({ connectionString, ssl: false }).on('error', () => undefined)
       const answered = client.connect().then(() => client.query('select 1'))
       const result = await answered.catch(() => undefined)
       await client.end()

@@ -65,6 +65,11 @@ export class PostgresProxy implements AsyncDisposable {
     this.#fault = direction
   }
 
+  /** Drops the data of the open connections for ever. New ones work. */
+  silence(): void {
+    for (const connection of this.#connections) connection.dropsRequests = connection.dropsReplies = true
+  }
+
   /** Resets open connections, and each new one. */
   refuse(): void {
     this.#fault = 'refuse'
