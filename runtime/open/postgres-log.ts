@@ -1,5 +1,6 @@
 /** Builds the PostgreSQL implementation of the replicated log: connects, and reads the newest snapshot and the log after it. */
 import { keepAliveDuring } from '../../core/base/deadline.ts'
+import { ConcordError } from '../../core/errors.ts'
 import { type CommittedEntry, RecordedHistory, createMachine } from '../../core/machine/index.ts'
 import { inSteps } from '../../core/node/recovery.ts'
 import type { PostgresConfig } from '../config/index.ts'
@@ -10,7 +11,6 @@ import { Database } from '../postgres/connection/database.ts'
 import { TERM, entryOf, originPrefixOf } from '../postgres/entries.ts'
 import { LogTable, type Position, START } from '../postgres/log-table.ts'
 import { PostgresNode, type PostgresParts, type PostgresStart } from '../postgres/node.ts'
-import { forkedError } from '../postgres/rounds.ts'
 import { openStore } from '../postgres/schema.ts'
 import { type LoadedSnapshot, SharedSnapshots } from '../postgres/shared-snapshots.ts'
 
@@ -115,7 +115,10 @@ async function readState(
     const from = loaded?.position ?? START
     const tail = await readTail(table, from)
     if (typeof tail !== 'string') return { ...tail, loaded }
-    if (tail === 'forked' && hasForked) throw forkedError(from)
+    if (tail === 'forked' && hasForked) {
+      const text = `the database has lost entries twice while this process read its log, the second time after entry ${from.index}: servers were exchanged, or the store was dropped or its schema replaced. Open the store again`
+      throw new ConcordError('DIVERGED', text, { details: { index: from.index } })
+    }
     hasForked ||= tail === 'forked'
   }
 }

@@ -9,7 +9,7 @@ export const TERM = 1
  * A new epoch begins after a crash or a promotion of the server, which may have lost entries. Epochs count seconds, and no
  * store uses this many revisions in a second: so after the skip, no revision or fencing token of a lost entry is issued again.
  */
-const REVISIONS_PER_EPOCH = 1_000_000
+export const REVISIONS_PER_EPOCH = 1_000_000
 
 /** How the origins of a process's entries begin: with the random part of its id, which no other process ever has. */
 export const originPrefixOf = (processId: string): string => `${processId.split('/').at(-1)}.`

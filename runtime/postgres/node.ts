@@ -26,6 +26,7 @@ import { Availability } from './availability.ts'
 import type { Database } from './connection/database.ts'
 import { TERM } from './entries.ts'
 import { LogTable, type Position } from './log-table.ts'
+import { SeenHistory } from './lost-history.ts'
 import { Processes, needsRaft } from './processes.ts'
 import { Reader } from './reader.ts'
 import { type Polling, Rounds } from './rounds.ts'
@@ -103,7 +104,8 @@ export class PostgresNode extends Node implements ManagedLog {
       EXPIRY_DELAY.leastMs + entropy.random() * (EXPIRY_DELAY.mostMs - EXPIRY_DELAY.leastMs)
     this.turns = new Turns(clock, () => this.#turn())
     this.availability = new Availability(logger, database.address)
-    this.rounds = new Rounds(this, new LogTable(database, store), start.position, parts.polling)
+    const seen = new SeenHistory(database, store.id)
+    this.rounds = new Rounds(this, new LogTable(database, store), seen, start.position, parts.polling)
     this.applier = new Applier(this, start)
     this.reader = new Reader(this)
     this.expiry = new Expiry(

@@ -16,6 +16,7 @@ import { skippedBySnapshot } from '../../core/node/waiters.ts'
 import { isTransient } from './availability.ts'
 import { TERM, entryOf, originPrefixOf } from './entries.ts'
 import type { LogRow, LogTable, Position, Round } from './log-table.ts'
+import type { SeenHistory } from './lost-history.ts'
 import type { PostgresNode } from './node.ts'
 
 /** Delays between attempts while the database fails. */
@@ -56,6 +57,7 @@ export class Rounds {
   isReadOnly = false
   readonly #node: PostgresNode
   readonly #table: LogTable
+  readonly #seen: SeenHistory
   readonly #polling: Polling
   readonly #originPrefix: string
   #origins = 0
@@ -76,9 +78,10 @@ export class Rounds {
   #announceAtMs = -Infinity
   #reconnectAtMs = -Infinity
 
-  constructor(node: PostgresNode, table: LogTable, position: Position, polling: Polling) {
+  constructor(node: PostgresNode, table: LogTable, seen: SeenHistory, position: Position, polling: Polling) {
     this.#node = node
     this.#table = table
+    this.#seen = seen
     this.position = position
     this.headIndex = position.index
     this.#originPrefix = originPrefixOf(node.id)
@@ -202,7 +205,10 @@ export class Rounds {
       return reconnects ? this.#failed(outdatedError(this.position)) : this.request()
     }
     node.availability.answered(entry !== undefined)
-    if (round.status === 'forked') throw forkedError(this.position)
+    if (round.status === 'forked') {
+      node.reader.putBack(reads)
+      return this.#forked()
+    }
     if (entry !== undefined && round.placedAt !== undefined) entry.isInDoubt = entry.isDurable = true
     if (round.status !== 'ok') {
       node.reader.putBack(reads)
@@ -247,6 +253,7 @@ export class Rounds {
     this.position = { index, origin, epoch }
     // Not by the index in the answer: a database that loses the entry may put another one there.
     if (origin === this.#pending?.origin) this.#placed(this.#pending, row)
+    this.#seen.note(this.#node.machine)
     this.#node.applier.add(entry, this.#currentAtMs)
   }
 
@@ -281,6 +288,13 @@ export class Rounds {
     this.#pending = undefined
   }
 
+  /** Throws the error that stops the node. If the database fails first, the next round leads here again. */
+  async #forked(): Promise<void> {
+    this.#seen.note(this.#node.machine)
+    const loss = await this.#seen.settleLoss(this.position).catch((error: unknown) => this.#failed(error))
+    if (loss !== undefined) throw loss
+  }
+
   /** The entries that this process lacks have been compacted: the newest snapshot replaces its state. */
   async #reload(): Promise<void> {
     const node = this.#node
@@ -305,8 +319,3 @@ export class Rounds {
 /** Not a fork: the primary may still have the entry. */
 const outdatedError = ({ index }: Position): ConcordError =>
   new ConcordError('STORAGE_FAILED', `the server is read-only and lacks entry ${index}, expected the primary`)
-
-export function forkedError({ index }: Position): ConcordError {
-  const why = `the database no longer has entry ${index}, which this process has read: a standby that was behind was promoted, a backup of the database was restored, or the store was dropped or its schema replaced. Acknowledged writes may be lost. Restart the process to continue with what the database has`
-  return new ConcordError('DIVERGED', why, { details: { index } })
-}

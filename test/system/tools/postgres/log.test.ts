@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { type TestContext, after, test } from 'node:test'
 import { promisify } from 'node:util'
+import type { ConcordError } from '../../../../core/errors.ts'
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import { atEnd } from '../../../support/node.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
@@ -257,5 +258,12 @@ test('after the promotion of a stale standby, nodes that saw lost entries stop, 
   proxy.reset()
   const { reason, error } = await db.closed
   assert.deepEqual([reason, (error as { code?: string }).code], ['failed', 'DIVERGED'])
+  const { details, message } = error as ConcordError
+  assert.equal(details!['reason'], 'history-lost')
+  assert.equal(details!['keptRevision'], kept.revision)
+  assert.match(
+    message,
+    new RegExp(`lost \\d+ entries .* revisions ${kept.revision + 1} to \\d+, written from 20`),
+  )
   await assertSameState(successor, await node(t, 'promotion', standby.url))
 })
