@@ -135,6 +135,14 @@ const postgres = {
       'x-unit': 'milliseconds',
       'x-env': 'CONCORD_STORAGE_POSTGRES_TIMEOUT_MS',
     },
+    onLostHistory: {
+      type: 'string',
+      enum: ['reload', 'stop'],
+      description:
+        'What a process does when the database has lost writes that it has applied, as after an asynchronous failover. `reload`: loads what the database has, and serves again. `stop`: stops with `DIVERGED`.',
+      default: 'reload',
+      'x-env': 'CONCORD_STORAGE_POSTGRES_ON_LOST_HISTORY',
+    },
   },
 } as const satisfies Schema
 

@@ -93,6 +93,10 @@ export interface PostgresOptions {
    * A connection on which the server does not respond for this long is replaced. (default 10000; 100 to 600 000; milliseconds)
    */
   readonly timeoutMs?: number | undefined
+  /**
+   * What a process does when the database has lost writes that it has applied, as after an asynchronous failover. `reload`: loads what the database has, and serves again. `stop`: stops with `DIVERGED`. (default "reload")
+   */
+  readonly onLostHistory?: 'reload' | 'stop' | undefined
 }
 export interface PostgresTlsOptions {
   /**
@@ -385,6 +389,10 @@ export interface PostgresConfig {
    * A connection on which the server does not respond for this long is replaced. (default 10000; 100 to 600 000; milliseconds)
    */
   readonly timeoutMs: number
+  /**
+   * What a process does when the database has lost writes that it has applied, as after an asynchronous failover. `reload`: loads what the database has, and serves again. `stop`: stops with `DIVERGED`. (default "reload")
+   */
+  readonly onLostHistory: 'reload' | 'stop'
 }
 export interface PostgresTlsConfig {
   /**

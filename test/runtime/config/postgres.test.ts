@@ -36,7 +36,14 @@ describe('storage.postgres', () => {
   test('has defaults, no options of a directory, and names the node after its process', async () => {
     const config = await resolveConfig({ storage })
     assert.deepEqual(config.storage, {
-      postgres: { url, schema: 'concord', name: 'default', pollMs: 250, timeoutMs: 10_000 },
+      postgres: {
+        url,
+        schema: 'concord',
+        name: 'default',
+        pollMs: 250,
+        timeoutMs: 10_000,
+        onLostHistory: 'reload',
+      },
     })
     assert.match(config.node.id, new RegExp(`^(?:[A-Za-z0-9][\\w-]*-)?${process.pid}$`))
     assert.deepEqual(config.warnings, [])
