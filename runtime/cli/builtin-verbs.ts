@@ -73,7 +73,9 @@ function addNode(program: Command, run: Run): void {
     .action(run(async () => (await import('./commands/status.ts')).status))
   program
     .command('health')
-    .description('Whether the cluster serves, as an exit code: 0, 5 no node, 7 no leader or no majority.')
+    .description(
+      'Whether the cluster serves, as an exit code: 0, 5 no node, 7 no leader, majority or database.',
+    )
     .option('--live', 'check only whether the node responds')
     .action(run(async () => (await import('./commands/health.ts')).health))
   program

@@ -201,7 +201,7 @@ class ReadNode {
       throw leftOut('the node does not belong to the cluster of this client')
     }
     const { contactMs = 0 } = (await progressOf(link, deadlineMs)) ?? {}
-    if (contactMs > MAX_LAG_MS) throw leftOut('the node is not up to date with a leader')
+    if (contactMs > MAX_LAG_MS) throw leftOut('the node is not up to date with a leader or its database')
     return link
   }
 

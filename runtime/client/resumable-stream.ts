@@ -146,7 +146,7 @@ export class ResumableStream {
         for (const place of page.records) {
           const record = valueIfAny(page.values, place) as ResumableRecord
           if ((record.leaderlessMs ?? 0) >= LEADERLESS_MS && client.alternatives > 1) {
-            this.#outage.note('the node has no leader')
+            this.#outage.note('the node has no contact with a leader or its database')
             return client.leave(reply.from)
           }
           const delivered = this.#take(record)

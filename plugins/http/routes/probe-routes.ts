@@ -18,9 +18,14 @@ export interface NodeHealth {
 
 interface Check {
   readonly name: string
+  /** Also excludes the check, so that one probe fits every kind of storage. */
+  readonly alias?: string
   readonly ok: boolean
   readonly text: string
 }
+
+const isOnPostgres = (known: Status | Error | undefined): boolean =>
+  !(known instanceof Error) && known?.storage.kind === 'postgres'
 
 async function readiness(node: NodeHealth): Promise<Check[]> {
   const known = await node.status().catch((error: unknown) => error as Error)
@@ -33,7 +38,9 @@ async function readiness(node: NodeHealth): Promise<Check[]> {
   return [
     ...checks,
     { name: 'open', ok: true, text: 'the node accepts calls' },
-    { name: 'leader', ok: known?.leader != null, text: 'a leader is known' },
+    isOnPostgres(known)
+      ? { name: 'database', alias: 'leader', ok: known?.leader != null, text: 'the database responds' }
+      : { name: 'leader', ok: known?.leader != null, text: 'a leader is known' },
     {
       name: 'applied',
       ok: known?.ready === true,
@@ -45,7 +52,9 @@ async function readiness(node: NodeHealth): Promise<Check[]> {
 /** The format of Kubernetes: `ok`, or one line per check with `verbose`; excluded checks are skipped. */
 function probeAnswer(checks: readonly Check[], { query }: RouteCall): unknown {
   const excluded = [query['exclude'] ?? []].flat().flatMap((names) => String(names).split(','))
-  const included = checks.filter(({ name }) => !excluded.includes(name))
+  const included = checks.filter(
+    ({ name, alias = name }) => !excluded.includes(name) && !excluded.includes(alias),
+  )
   const failed = included.filter(({ ok }) => !ok)
   const status = failed.length === 0 ? 200 : 503
   const lines = included.map(({ name, ok, text }) => `[${ok ? '+' : '-'}] ${name}: ${text}\n`).join('')
@@ -65,8 +74,9 @@ async function health(node: NodeHealth, now: () => number): Promise<unknown> {
   const known = await node.status().catch((error: unknown) => error as Error)
   const refusal = known instanceof Error ? known : undefined
   const { leader = null, members = [] } = known === undefined || known instanceof Error ? {} : known
+  const lacking = isOnPostgres(known) ? 'no database' : 'no leader'
   const cluster = {
-    status: refusal !== undefined ? 'takes no calls' : leader === null ? 'no leader' : 'ok',
+    status: refusal !== undefined ? 'takes no calls' : leader === null ? lacking : 'ok',
     nodes: members.map(({ name }) => name),
     leader,
   }
@@ -124,9 +134,13 @@ export function probeRoutes(node: NodeHealth, now: () => number): readonly Route
     permission: 'public',
     query: object({}),
     responses: {
-      200: { description: 'A leader is known.', raw: 'application/json', schema: healthSchema },
+      200: {
+        description: 'A leader is known, or PostgreSQL responds.',
+        raw: 'application/json',
+        schema: healthSchema,
+      },
       503: {
-        description: 'No leader is known, or the node is shutting down.',
+        description: 'No leader is known, PostgreSQL does not respond, or the node is shutting down.',
         raw: 'application/json',
         schema: healthSchema,
       },

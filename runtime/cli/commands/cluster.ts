@@ -55,10 +55,12 @@ export async function snapshot(cli: Cli): Promise<void> {
 
 export async function leader(cli: Cli): Promise<void> {
   await withNode(cli, async (node) => {
-    const { leader: id, term } = await node.status()
-    cli.show({ leader: id, term }, () =>
-      id === null ? `no leader is known (term ${term})` : `${id} (term ${term})`,
-    )
+    const { leader: id, term, storage } = await node.status()
+    cli.show({ leader: id, term }, () => {
+      if (storage.kind === 'postgres')
+        return `PostgreSQL orders the writes, and ${id === null ? 'does not respond' : 'responds'}`
+      return id === null ? `no leader is known (term ${term})` : `${id} (term ${term})`
+    })
   })
 }
 

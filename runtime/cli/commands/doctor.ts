@@ -174,8 +174,9 @@ function checkNode(cli: Cli, running: Running | ConcordError | undefined): Check
     const next = running.code === 'UNAUTHORIZED' ? WITH_TOKEN : `${COMMAND} status${cli.again}`
     return [checkResult('node', 'failed', running.message, expected, next)]
   }
-  const { ready, role, term, node, unsafe, lastError, waitsFor, storage } = running.status
-  const part = storage.kind === 'postgres' ? 'on PostgreSQL' : `${role} of term ${term}`
+  const { ready, role, term, node, unsafe, lastError, waitsFor, storage, leader } = running.status
+  const onPostgres = leader === null ? 'the database does not respond' : 'on PostgreSQL'
+  const part = storage.kind === 'postgres' ? onPostgres : `${role} of term ${term}`
   const standing = typeof waitsFor === 'string' ? `waits for ${waitsFor}` : part
   const state = `${node.name}: ${ready ? 'ready' : 'not ready'}, ${standing}`
   const checks = [

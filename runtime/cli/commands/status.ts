@@ -24,7 +24,10 @@ const numberOf = (found: number | null | undefined): string => (found == null ? 
 
 export async function status(cli: Cli, { cluster }: { readonly cluster?: boolean }): Promise<void> {
   if (cluster === true) {
-    return withNode(cli, async (node) => cli.rows(await node.cluster.status(), COLUMNS))
+    const members = await withNode(cli, (node) => node.cluster.status())
+    // Processes on PostgreSQL have no terms.
+    const hasTerms = !members.some(({ role }) => role === 'process')
+    return cli.rows(members, hasTerms ? COLUMNS : COLUMNS.filter(({ title }) => title !== 'TERM'))
   }
   const found = await withNode(cli, (node) => statusOf(node, cli))
   cli.show(found, () => describe(found))

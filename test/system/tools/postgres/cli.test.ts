@@ -79,6 +79,10 @@ test('verbs reach a process of this machine by the config, also after another on
   assert.equal((await run(['put', 'a', '1'])).code, 4)
   assert.equal((await asAdmin(['put', 'a', 'kept'])).code, 0)
   assert.match((await asAdmin(['health', '-o', 'table'])).stdout, /database +responds\ncluster +serves/)
+  assert.match(
+    (await asAdmin(['leader', 'show', '-o', 'table'])).stdout,
+    /^PostgreSQL orders the writes, and responds/,
+  )
   assert.equal((await asAdmin(['backup', 'create'])).code, 0)
   assert.equal((await asAdmin(['put', 'a', 'lost'])).code, 0)
   assert.equal(JSON.parse((await asAdmin(['status'])).stdout).storage.kind, 'postgres')
@@ -202,6 +206,17 @@ test('HTTP redirects to no leader, probes follow the database, and metrics repor
   proxy.refuse()
   await until('the process is not ready', async () => (await status('/readyz')) === 503)
   assert.equal(await status('/livez'), 200)
+  const text = async (path: string): Promise<string> => (await fetch(`${url}${path}`)).text()
+  assert.equal(await text('/readyz'), 'not ready: database, applied\n')
+  assert.doesNotMatch(await text('/readyz?verbose=true'), /leader/)
+  for (const name of ['database', 'leader'])
+    assert.equal(await status(`/readyz?exclude=${name},applied`), 200)
+  assert.match(await text('/health'), /"status":"no database"/)
+  for (const call of [db.get('a', { timeoutMs: 1 }), db.put('a', 2, { timeoutMs: 1 })].map(rejection)) {
+    const { code, message } = await call
+    assert.equal(code, 'NO_LEADER')
+    assert.match(message, /^the database at /)
+  }
   proxy.restore()
   await until('the process is ready again', async () => (await status('/readyz')) === 200)
 })
