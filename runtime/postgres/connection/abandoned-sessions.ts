@@ -29,6 +29,9 @@ const END = `select pg_catalog.pg_terminate_backend(pid) ${LEFT} and (
 /** The comment with which the statements of a new connection begin. */
 export const newTag = (): string => `/* concord ${randomBytes(9).toString('base64url')} */`
 
+/** A tag without the end of its comment, as the searches in `pg_stat_activity` compare it. */
+export const tagInActivity = (tag: string): string => tag.split('*/')[0]!
+
 export class AbandonedSessions {
   readonly #timeoutMs: number
   /** Whether the connection was direct, by its tag without the end of the comment. */
@@ -50,7 +53,7 @@ export class AbandonedSessions {
 
   /** Remembers a connection that has been dropped. */
   add(tag: string, isDirect: boolean): void {
-    this.#connections.set(tag.split('*/')[0]!, isDirect)
+    this.#connections.set(tagInActivity(tag), isDirect)
     this.#dueAtMs = -Infinity
     if (this.#connections.size > MAX_REMEMBERED)
       this.#connections.delete(this.#connections.keys().next().value!)

@@ -14,6 +14,7 @@ import type { Clock } from '../../../core/ports.ts'
 import { AbandonedSessions, newTag } from './abandoned-sessions.ts'
 import { adviceFor } from './advice.ts'
 import { type DatabaseOptions, malformedUrl, targetOf } from './options.ts'
+import { SilenceCheck } from './silence-check.ts'
 import { OWN_SEARCH_PATH, identifier } from '../quoting.ts'
 
 export interface QueryOptions {
@@ -23,6 +24,8 @@ export interface QueryOptions {
   readonly timeoutMs?: number | undefined
   /** The statement and all later ones use a connection that was opened after this call. */
   readonly reconnect?: boolean | undefined
+  /** Its caller repeats the statement without this option, so a slow upload may be mistaken for a lost connection. */
+  readonly isFirstAttempt?: boolean | undefined
 }
 
 /** What the connections to one database have in common. */
@@ -72,6 +75,8 @@ const END_MS = 1000
 const LOCK_TIMEOUT_SHARE = 0.8
 /** The server is silent while it receives a statement: the timeout grows as if this were the speed of the network. */
 const UPLOAD_BYTES_PER_MS = 1000
+/** Before a connection counts as lost, an upload gets the time that it takes on a network this many times slower. */
+const SLOW_NETWORK_FACTOR = 10
 const DISK_FULL = '53100'
 const READ_ONLY = '25006'
 /** SQLSTATEs with which the server or a pooler ends the session. */
@@ -112,6 +117,8 @@ export class Database {
   readonly encryption: Endpoint['encryption']
   /** The server's `lock_timeout` for the statements of this process, in ms. */
   readonly lockTimeoutMs: number
+  /** A connection on which the server does not respond for this long is replaced. */
+  readonly timeoutMs: number
   /** Empty until the first connection is made. */
   serverVersion = ''
   readonly #endpoint: Endpoint
@@ -120,6 +127,7 @@ export class Database {
   readonly #listeners = new Map<string, (payload: string) => void>()
   /** Names of prepared statements, by their text. */
   readonly #names = new Map<string, string>()
+  readonly #silence: SilenceCheck | undefined
   #connection: Connection | undefined
   #isClosed = false
 
@@ -132,8 +140,11 @@ export class Database {
     return new Database(await endpointOf(options, clock))
   }
 
-  private constructor(endpoint: Endpoint) {
+  private constructor(endpoint: Endpoint, checksSilence = true) {
     this.#endpoint = endpoint
+    this.timeoutMs = endpoint.options.timeoutMs
+    if (checksSilence)
+      this.#silence = new SilenceCheck(endpoint.clock, this.timeoutMs, () => new Database(endpoint, false))
     this.schemaName = endpoint.options.schema
     this.schema = identifier(this.schemaName)
     this.address = endpoint.address
@@ -284,7 +295,13 @@ export class Database {
     if (running >= MAX_ABANDONED)
       throw new Error(`${running} earlier sessions of this process still run statements that it has given up`)
     if (!connection.isDirect) return
-    const settings = [SESSION_SETTINGS, `set lock_timeout = ${this.lockTimeoutMs}`, OWN_SEARCH_PATH]
+    const settings = [
+      SESSION_SETTINGS,
+      `set lock_timeout = ${this.lockTimeoutMs}`,
+      // The server stays in its transaction while it cannot send to a frozen process.
+      `set tcp_user_timeout = ${Math.min(this.timeoutMs, 2 ** 31 - 1)}`,
+      OWN_SEARCH_PATH,
+    ]
     const listens = [...this.#listeners.keys()].map((channel) => `listen ${identifier(channel)}`)
     await this.#send(connection, [...settings, ...listens].join('; '))
   }
@@ -298,7 +315,7 @@ export class Database {
     connection: Connection,
     text: string,
     values: readonly unknown[] = [],
-    { timeoutMs = this.#endpoint.options.timeoutMs }: QueryOptions = {},
+    { timeoutMs = this.timeoutMs, isFirstAttempt }: QueryOptions = {},
   ): Promise<Row[]> {
     let uploadMs = 0
     for (const value of values)
@@ -311,6 +328,7 @@ export class Database {
       connection,
       sent,
       timeoutMs + uploadMs,
+      isFirstAttempt === true ? uploadMs : uploadMs * SLOW_NETWORK_FACTOR,
     )
     return [result].flat().at(-1)!.rows as Row[]
   }
@@ -321,8 +339,8 @@ export class Database {
     return this.#names.get(text)
   }
 
-  /** Waits for a response, and drops the connection when no byte has arrived for `timeoutMs`. */
-  #request<R>(connection: Connection, response: Promise<R>, timeoutMs: number): Promise<R> {
+  /** Waits for a response, and drops the connection when no byte has arrived for `timeoutMs`, or none ever will. */
+  #request<R>(connection: Connection, response: Promise<R>, timeoutMs: number, uploadMs = 0): Promise<R> {
     const { clock } = this.#endpoint
     this.#updateRef()
     return new Promise((resolve, reject) => {
@@ -338,7 +356,9 @@ export class Database {
       const arm = (): unknown => clock.after(timeoutMs, () => clock.soon(check))
       const end = (): void => {
         clock.cancel(timer)
-        if (connection.interrupt === fail) connection.interrupt = undefined
+        if (connection.interrupt !== fail) return
+        connection.interrupt = undefined
+        this.#silence?.stop()
       }
       const fail = (error: Error): void => {
         end()
@@ -346,6 +366,14 @@ export class Database {
       }
       let timer = arm()
       connection.interrupt = fail
+      // The first handshake may wake up a suspended server, and its caller does not try again.
+      if (this.serverVersion !== '')
+        this.#silence?.start({
+          tag: connection.tag,
+          uploadMs,
+          bytesRead: () => socketOf(connection).bytesRead,
+          lost: () => this.#drop(connection, new Error('it is silent, while a new connection works')),
+        })
       response.then((value) => {
         end()
         resolve(value)

@@ -70,6 +70,11 @@ export class PostgresProxy implements AsyncDisposable {
     for (const connection of this.#connections) connection.dropsRequests = connection.dropsReplies = true
   }
 
+  /** Reads no more from the server on the open connections, like a client whose process is frozen. */
+  freeze(): void {
+    for (const { sockets } of this.#connections) sockets[1]!.pause()
+  }
+
   /** Resets open connections, and each new one. */
   refuse(): void {
     this.#fault = 'refuse'

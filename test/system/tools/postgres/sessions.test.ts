@@ -1,8 +1,9 @@
 // The sessions that a process occupies on the server while its statements do not end.
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { type TestContext, after, test } from 'node:test'
 import pg from 'pg'
-import { type Concord, open } from '../../../../runtime/index.ts'
+import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import { systemPorts } from '../../../../runtime/system/system-ports.ts'
 import { Database } from '../../../../runtime/postgres/connection/database.ts'
 import { ManualClock } from '../../../support/clock.ts'
@@ -16,8 +17,9 @@ after(() => Promise.all([pooler.close(), server.close()]))
 
 const ROUTES = { directly: server, 'through PgBouncer': pooler }
 
-async function node(t: TestContext, url: string, timeoutMs: number): Promise<Concord> {
+async function node(t: TestContext, url: string, timeoutMs: number, more: Config = {}): Promise<Concord> {
   const config = {
+    ...more,
     log: { level: 'silent' },
     timeoutMs: 60_000,
     storage: { postgres: { url, timeoutMs } },
@@ -44,6 +46,7 @@ const sessions = (condition: string): Promise<{ pid: number; began: string }[]> 
   )
 
 const waiting = (): ReturnType<typeof sessions> => sessions(`wait_event_type = 'Lock'`)
+const sending = (): ReturnType<typeof sessions> => sessions(`wait_event = 'ClientWrite'`)
 
 for (const [route, target] of Object.entries(ROUTES)) {
   // The log is locked inside a function, and the other table before its statement begins.
@@ -73,6 +76,21 @@ for (const [route, target] of Object.entries(ROUTES)) {
     await until('no session waits', async () => (await waiting()).length === 0)
   })
 
+  test(`a connection that the network has lost is replaced long before its timeout, ${route}`, async (t) => {
+    const proxy = await startProxy(target)
+    atEnd(t, () => proxy.close())
+    const db = await node(t, proxy.url, 5000, { plugins: { coordination: true } })
+    const lock = await db.lock(route)
+    // A call that ends before the timeout of the connection shows that the timeout has not replaced it.
+    const soon = { timeoutMs: 4900 }
+    proxy.silence()
+    await db.put('k', route, soon)
+    proxy.silence()
+    assert.equal(await db.get('k', soon), route)
+    assert.equal(lock.signal.aborted, false)
+    await until('the other connections are closed', () => proxy.connections === 1)
+  })
+
   test(`the server ends the round of a process that never returns, ${route}`, async (t) => {
     const proxy = await startProxy(target)
     atEnd(t, () => proxy.close())
@@ -89,6 +107,58 @@ for (const [route, target] of Object.entries(ROUTES)) {
     )
   })
 }
+
+test('a statement at which the server works keeps its connection, and the server is seldom asked', async (t) => {
+  const proxy = await startProxy(server)
+  atEnd(t, () => proxy.close())
+  const clock = new ManualClock()
+  const db = await Database.create({ url: proxy.url, schema: 'concord', timeoutMs: 10_000 }, clock)
+  atEnd(t, () => db.close())
+  await node(t, server.url, 60_000)
+  const release = await lockTable(t, 'stores')
+  const slow = db.query('select from concord.stores')
+  await until('the statement waits', async () => (await waiting()).length > 0)
+  for (let second = 1; second <= 9; second++) {
+    await clock.advance(1000)
+    await until(
+      `the check of second ${second} has ended`,
+      () => proxy.connections === 1 && proxy.accepted > 1,
+    )
+  }
+  await release()
+  await slow
+  assert.ok(proxy.accepted <= 4, `${proxy.accepted} connections`)
+})
+
+test('a process ends the transaction of one that is frozen', async (t) => {
+  const proxy = await startProxy(server)
+  atEnd(t, () => proxy.close())
+  const frozen = await node(t, proxy.url, 600_000)
+  const writer = await node(t, server.url, 60_000)
+  proxy.refuse()
+  // More than the buffers of the sockets hold.
+  for (let count = 0; count < 6; count++) await writer.put('large', randomBytes(1_000_000))
+  proxy.beforeStatement = (text) => void (text.includes('read_log') && proxy.freeze())
+  proxy.restore()
+  await until('the server cannot send', async () => (await sending()).length > 0)
+  await node(t, server.url, 300)
+  await until('the transaction has ended', async () => (await sending()).length === 0)
+  proxy.beforeStatement = undefined
+  proxy.reset()
+  await writer.put('large', 'last')
+  assert.equal(await frozen.get('large'), 'last')
+})
+
+test('the server ends the transaction of a frozen process, if no other one runs', async (t) => {
+  const proxy = await startProxy(server)
+  atEnd(t, () => proxy.close())
+  const db = await Database.create({ url: proxy.url, schema: 'concord', timeoutMs: 500 }, new ManualClock())
+  atEnd(t, () => db.close())
+  const [{ pid }] = (await db.query('select pg_backend_pid() as pid')) as [{ pid: number }]
+  proxy.freeze()
+  db.query(`select repeat('x', 20000000)`).catch(() => undefined)
+  await until('the session has ended', async () => (await sessions(`pid = ${pid}`)).length === 0)
+})
 
 test('the idle session of a connection that the network has lost is ended', async (t) => {
   const proxy = await startProxy(server)
