@@ -64,7 +64,12 @@ export interface ReplicatedLog {
   clusterTimeNow(): number
   /** Waits until this machine may be read, at this level and revision. */
   readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint>
-  /** Expires, with their own changes, keys that are due at the cluster time of a read. */
+  /**
+   * The log confirms reads, but accepts no entries. Reads then hide due keys without expiring them: the cluster time of
+   * their read point is the log's own, so no later entry has an earlier one.
+   */
+  readonly isReadOnly?: boolean | undefined
+  /** Expires, with their own changes, keys that are due at the cluster time of a read; or finds that the log is read-only. */
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void>
   /** Waits for the work of a caller's function or a plugin, but no longer than the caller does. */
   within<R>(work: PromiseLike<R>, deadline: CallDeadline): Promise<R>

@@ -347,7 +347,7 @@ async function expireKeys(
 ): Promise<void> {
   for (;;) {
     const due = dueAmong(backend, keys, clusterTime)
-    if (due.length === 0) return
+    if (due.length === 0 || backend.log.isReadOnly === true) return
     await expire(backend, due, call)
   }
 }
@@ -366,7 +366,7 @@ async function expireAll(backend: Backend, clusterTime: number, call: Call): Pro
   for (;;) {
     // A restore, or a snapshot of the leader, may have replaced the machine in the meantime.
     const { machine } = backend.log
-    if (nextDue(machine) > clusterTime) return
+    if (nextDue(machine) > clusterTime || backend.log.isReadOnly === true) return
     await expire(backend, collectDue(machine, clusterTime, machine.settings.batch), call)
   }
 }

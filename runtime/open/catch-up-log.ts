@@ -138,6 +138,10 @@ export class CatchUpLog implements ReplicatedLog {
     return this.#log.clusterTimeNow()
   }
 
+  get isReadOnly(): boolean | undefined {
+    return this.#log.isReadOnly
+  }
+
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void> {
     return this.#log.expireDue(keys, deadline)
   }

@@ -6,8 +6,8 @@ import type { Database } from './connection/database.ts'
 import { OWN_SEARCH_PATH, body } from './quoting.ts'
 
 /** Bounds of one response. It has at least one row, whatever its size. */
-const READ_ROWS = 1024
-const READ_BYTES = 4 * 1024 * 1024
+export const READ_ROWS = 1024
+export const READ_BYTES = 4 * 1024 * 1024
 
 /** A plan that was cached while the log was short would scan all of it. Without the scans, costs look high enough for JIT. */
 const BY_INDEX = 'set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan'

@@ -1,7 +1,7 @@
 /** The log of one store, as calls of the functions in log-functions.ts. */
 import { ConcordError } from '../../core/errors.ts'
 import type { Database, QueryOptions } from './connection/database.ts'
-import { IS_READ_ONLY, checkedArgument, writableArgument } from './log-functions.ts'
+import { IS_READ_ONLY, READ_BYTES, READ_ROWS, checkedArgument, writableArgument } from './log-functions.ts'
 import type { StoreRow } from './schema.ts'
 
 /** An entry that a process has received. Index and origin identify it, as index and term do in Raft. */
@@ -69,12 +69,32 @@ interface Reply {
   readonly entries: readonly Cells[] | null
 }
 
+/**
+ * What `read_log` would return for its arguments `$1` to `$4` if the epoch were current. No row if the caller lacks entries
+ * that a standby may lack, too. It is no function, because a read-only server could not create one.
+ */
+const readWithoutEpoch = (s: string, store: string): string => `
+  select true as is_read_only, idx as head_idx, cluster_ms + greatest(0, ${s}.now_ms() - wall_ms) as cluster_now,
+    case when exists (select from ${s}.log where store = $1 and idx = $2 and origin = $3) then 'ok'
+      when $2 < (select min(idx) from ${s}.log where store = $1)
+        and $4::int8 = (select max(epoch) from ${s}.epochs where store = $1 and idx <= $2) then 'compacted'
+      else 'forked' end as status,
+    (select pg_catalog.json_agg(
+        pg_catalog.json_build_array(idx, epoch, cluster_ms, wall_ms, origin, pg_catalog.encode(data, 'base64')) order by idx)
+      from (
+        select *, sum(octet_length(data)) over (order by idx rows unbounded preceding) - octet_length(data) as bytes_before
+        from ${s}.log where store = $1 and idx > $2 and idx <= $2 + ${READ_ROWS}) next
+      where bytes_before < ${READ_BYTES}) as entries
+  from (select * from ${s}.log where store = $1::int8 order by idx desc limit 1) head
+  where store = ${store} and not pg_catalog.pg_is_in_recovery()
+    and (idx = $2::int8 and origin = $3::text or pg_catalog.current_setting('synchronous_standby_names') = '')`
+
 export class LogTable {
   readonly #db: Database
   readonly #store: number
   readonly #channel: string
   readonly #read: string
-  readonly #readAtEnd: string
+  readonly #readWithoutEpoch: string
   readonly #append: string
   readonly #beginEpoch: string
 
@@ -86,10 +106,7 @@ export class LogTable {
     const writableId = writableArgument(db, '$1::int8')
     this.#beginEpoch = `call ${db.schema}.begin_epoch(${writableId}, null)`
     this.#read = `select *, ${IS_READ_ONLY} as is_read_only from ${db.schema}.read_log(${id}, $2, $3, $4, null)`
-    this.#readAtEnd = `select 'ok' as status, true as is_read_only, idx as head_idx, null as entries,
-        cluster_ms + greatest(0, ${db.schema}.now_ms() - wall_ms) as cluster_now
-      from (select * from ${db.schema}.log where store = $1::int8 order by idx desc limit 1) head
-      where store = ${id} and idx = $2 and origin = $3 and not pg_catalog.pg_is_in_recovery()`
+    this.#readWithoutEpoch = readWithoutEpoch(db.schema, id)
     this.#append = `call ${db.schema}.append(${writableId}, $2, $3, $4, $5, $6, $7, null, null, null, null, null)`
   }
 
@@ -104,7 +121,7 @@ export class LogTable {
 
   /** Appends an entry, unless it is among those after the position, and then reads. */
   append(after: Position, entry: NewEntry, options?: QueryOptions): Promise<Round> {
-    return this.#round(this.#append, after, entry, options)
+    return this.#round(this.#append, after, entry, { ...options, isFirstAttempt: !entry.isResent })
   }
 
   /** Receives the indexes that processes announce, if the connection can listen. */
@@ -148,8 +165,8 @@ export class LogTable {
   }
 
   /**
-   * A read-only server cannot begin an epoch after its restart. It can still confirm that the caller has all entries;
-   * further ones stay unread, because they may not be on the standbys.
+   * A read-only server cannot begin an epoch after its restart. It can still confirm that the caller has all entries.
+   * Further ones stay unread if commits wait for standbys, which may lack them.
    */
   async #withoutEpoch(
     first: Reply,
@@ -157,9 +174,8 @@ export class LogTable {
     options: QueryOptions | undefined,
   ): Promise<Reply | undefined> {
     if (first.is_read_only !== true) return undefined
-    return (
-      await this.#db.query<Reply>(this.#readAtEnd, [this.#store, after.index, after.origin], options)
-    )[0]
+    const values = [this.#store, after.index, after.origin, after.epoch]
+    return (await this.#db.query<Reply>(this.#readWithoutEpoch, values, options))[0]
   }
 
   async #repeatInNewEpoch(

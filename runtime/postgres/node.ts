@@ -24,6 +24,7 @@ import type { SnapshotMeta } from '../../core/raft/index.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import { Availability } from './availability.ts'
 import type { Database } from './connection/database.ts'
+import { StalledSessions } from './connection/stalled-sessions.ts'
 import { TERM } from './entries.ts'
 import { LogTable, type Position } from './log-table.ts'
 import { SeenHistory } from './lost-history.ts'
@@ -88,6 +89,7 @@ export class PostgresNode extends Node implements ManagedLog {
   readonly isTailInDoubt = false
 
   readonly #logger: Log
+  readonly #stalledSessions: StalledSessions
   readonly #recovered: CommittedEntry[]
   readonly #expiryDelayMs: number
   #checkSettingsAtMs = Infinity
@@ -99,6 +101,7 @@ export class PostgresNode extends Node implements ManagedLog {
     this.database = database
     this.skipsSinceMs = store.createdMs
     this.#logger = logger
+    this.#stalledSessions = new StalledSessions(database)
     this.#recovered = start.entries
     this.#expiryDelayMs =
       EXPIRY_DELAY.leastMs + entropy.random() * (EXPIRY_DELAY.mostMs - EXPIRY_DELAY.leastMs)
@@ -144,6 +147,10 @@ export class PostgresNode extends Node implements ManagedLog {
 
   readPoint(consistency: Consistency, minRevision: number, deadline: CallDeadline): Promise<ReadPoint> {
     return this.reader.point(consistency, minRevision, deadline)
+  }
+
+  get isReadOnly(): boolean {
+    return this.rounds.isReadOnly
   }
 
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void> {
@@ -211,6 +218,7 @@ export class PostgresNode extends Node implements ManagedLog {
     if (isKeyDue && !this.rounds.isReadOnly) this.rounds.request()
     this.processes.tick()
     this.sharedSnapshots.maybeSnapshot()
+    this.#stalledSessions.maybeEnd(nowMs)
     // The last result stays if the check fails.
     if (nowMs >= this.#checkSettingsAtMs) this.checkSettings().catch(() => undefined)
   }

@@ -3,7 +3,7 @@
  * after it began, and for the entries that the database had then.
  */
 import type { Consistency } from '../../core/api/types.ts'
-import { AbortError } from '../../core/errors.ts'
+import { AbortError, ConcordError } from '../../core/errors.ts'
 import { type DueKey, retryExpiry } from '../../core/node/expiry.ts'
 import { type ReadPoint, ReadWaiters } from '../../core/node/read-waiters.ts'
 import type { CallDeadline } from '../../core/node/replicated-log.ts'
@@ -73,9 +73,11 @@ export class Reader {
   }
 
   expireDue(keys: readonly DueKey[], deadline: CallDeadline): Promise<void> {
-    const { ports, expiry } = this.#node
-    const gone = retryExpiry(ports.clock, deadline, () => expiry.gone(keys))
-    return this.#waiters.during(gone, deadline)
+    const { ports, expiry, availability, rounds } = this.#node
+    const gone = retryExpiry(ports.clock, deadline, () => expiry.gone(keys)).catch((error: unknown) => {
+      throw ConcordError.is(error) && error.code === 'NO_LEADER' ? availability.unsentError() : error
+    })
+    return this.#waiters.during(gone, deadline, () => rounds.isReadOnly)
   }
 
   /** The reads for which a round that is sent now is the barrier. They go to `confirm` or `putBack`. */

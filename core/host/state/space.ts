@@ -164,6 +164,7 @@ export class PluginState implements PluginSpace {
     const { clusterTime } = await this.#log().readPoint(call.consistency, call.minRevision, call)
     // Written again in the meantime, the key may be due again.
     while (call.consistency !== 'eventual' && this.#isDue(key, clusterTime)) {
+      if (this.#log().isReadOnly === true) break
       await this.#log().expireDue([{ space: this.#keyspace()!.id, key }], call)
     }
     return this.#entryNow(key, clusterTime) as Entry<T> | undefined

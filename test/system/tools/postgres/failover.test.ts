@@ -142,6 +142,49 @@ test('a read-only server serves default reads, also behind a pooler and after a 
   for (const db of nodes) assert.equal(await db.get('k'), 2)
 })
 
+test('a read-only server hides expired keys, and after its restart serves a process that is behind', async (t) => {
+  const { primary: server } = pair
+  // Standbys could lack the entries that a restarted server has.
+  await server.configure({ synchronous_standby_names: null })
+  const address = await startProxy(server)
+  atEnd(t, () => address.close())
+  const config = { plugins: { coordination: true } }
+  const [writer, behind] = [
+    await node(t, 'due', server.url, config),
+    await node(t, 'due', address.url, config),
+  ]
+  await writer.put('sessions/ada', 1)
+  address.refuse()
+  await writer.put('sessions/bob', 2, { ttl: 3600 })
+  await writer.put('sessions/eve', 3)
+  await server.configure({ default_transaction_read_only: 'on' })
+  atEnd(t, () => server.configure({ default_transaction_read_only: null }))
+  // Cluster time advances by the wall time since the last entry.
+  await server.query(
+    `begin read write;
+    update concord.log set wall_ms = wall_ms - 7200000 where store = (select id from concord.stores where name = 'due');
+    commit`,
+  )
+  const assertServes = async (db: Concord): Promise<void> => {
+    assert.equal(await db.get('sessions/bob'), undefined)
+    const keys: string[] = []
+    for await (const { key } of db.entries({ prefix: 'sessions/' })) keys.push(key)
+    assert.deepEqual(keys, ['sessions/ada', 'sessions/eve'])
+    assert.deepEqual(await db.locks.list(), [])
+  }
+  await assertServes(writer)
+  await server.stop()
+  await server.start()
+  address.restore()
+  for (const db of [writer, behind]) await assertServes(db)
+
+  await server.configure({ default_transaction_read_only: null })
+  await behind.put('other', 1)
+  await until('the key is deleted', async () => (await writer.status()).keys === 3)
+  await assertServes(writer)
+  await Promise.all([writer.close(), behind.close()])
+})
+
 test('reads on a read-only server share their connections, at a limited rate', async (t) => {
   const { primary } = pair
   const address = await startProxy(primary)
