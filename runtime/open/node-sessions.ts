@@ -1,5 +1,6 @@
 /** The sessions of a node's clients, and the data that a client gets when it connects. */
 import { RECORD_BYTES, frameBytes } from '../protocol/frames.ts'
+import type { PluginVersions } from '../protocol/standby.ts'
 import { Sessions } from '../server/sessions.ts'
 import { digestsOf } from '../config/digests.ts'
 import type { ResolvedConfig } from '../config/index.ts'
@@ -33,7 +34,13 @@ export interface SessionsParts {
   readonly contactMs: () => number
   /** Undefined while the node belongs to no cluster. */
   readonly clusterId: () => string | undefined
+  /** See `SuccessionOptions`. */
+  readonly handOver: (() => void) | undefined
 }
+
+/** The slices without which no node starts on this state. */
+const requiredSlices = ({ active }: Machine): PluginVersions =>
+  Object.fromEntries([...active.values()].map(({ name, version }) => [name, version]))
 
 export function sessionsOf(parts: SessionsParts): Sessions {
   const { config, clock, host, log, telemetry, node, machine, contactMs, clusterId } = parts
@@ -79,7 +86,12 @@ export function sessionsOf(parts: SessionsParts): Sessions {
       offPlugins: config.offPlugins,
     },
     progress: () => ({ revision: machine().revision, contactMs: contactMs() }),
-    configDigests: () => digestsOf(config),
+    succession: {
+      plugins: Object.keys(config.definitions),
+      configDigests: () => digestsOf(config),
+      required: () => requiredSlices(machine()),
+      handOver: parts.handOver,
+    },
     // Hooks see the signal in the options of a call. Only those of built-in plugins are known to leave it alone.
     reusesSignals: config.use.length === 0,
     ready: (options) => node.ready(options),

@@ -51,6 +51,8 @@ export interface OpenPorts extends SystemPorts {
   readonly isDiskSimulated?: boolean | undefined
   /** The clock for time limits of plugins, whose files and modules are real even if the time is simulated. */
   readonly stepClock?: Clock | undefined
+  /** Called when a process with more plugins claims the shared node, to close it. By default claims are not granted. */
+  readonly handOver?: (() => void) | undefined
 }
 
 const SYSTEM: OpenPorts = { ...systemPorts, openStorage, openTransport, openEndpoint }
@@ -263,6 +265,7 @@ class NodeBuilder {
       machine: () => log.machine,
       contactMs: () => log.contactMs(),
       clusterId: () => storage.identity.clusterId || undefined,
+      handOver: this.#system.handOver,
     }))
     node[CONTROL].attach(sessions)
     await host.ready()

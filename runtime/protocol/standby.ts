@@ -4,19 +4,34 @@
  */
 import type { ClientHello, NodeHello } from './messages.ts'
 
+/** By the name of a plugin, the version of its slice; 0 if it has none. */
+export type PluginVersions = Readonly<Record<string, number>>
+
+/** Part of the hello of a standby. When its config changes, it sends the request `candidacy` with the new one. */
 export interface Candidacy {
   /** Wall time since which the process has shared the node; the latest takes over. Absent: it does not take over. */
   readonly sinceMs?: number | undefined
+  /** The plugins that are on in its config. Absent in earlier versions, and in a thread that is only a client. */
+  readonly plugins?: PluginVersions | undefined
+  /** The node is to close for this process, if that has all plugins of the node and more. Default false. */
+  readonly claimsNode?: boolean | undefined
 }
 
 export interface StandbyHello extends ClientHello {
   readonly standby?: Candidacy | undefined
 }
 
-export interface HelloToStandby extends NodeHello {
+/** What a node tells a standby about itself, in its hello and in the answer to `candidacy`. */
+export interface NodeTerms {
   /** A hash of each section of the node's config. Absent on nodes of earlier versions. */
   readonly config?: Readonly<Record<string, string>> | undefined
+  /** The plugins without which no node starts on the data. Absent on nodes of earlier versions, which lack `candidacy`. */
+  readonly required?: PluginVersions | undefined
+  /** The node's process can go on as a client, so the node grants claims. Default false. */
+  readonly handsOver?: boolean | undefined
 }
+
+export interface HelloToStandby extends NodeHello, NodeTerms {}
 
 /** The head of `KIND.closing`: the node closes, and starts no further request of this client. */
 export interface ClosingNotice {
@@ -25,3 +40,7 @@ export interface ClosingNotice {
   /** This client takes over at once; the others give it time. */
   readonly isSuccessor: boolean
 }
+
+/** The plugins of `required` that `plugins` lacks, or has in an earlier version. */
+export const unmetPlugins = (plugins: PluginVersions, required: PluginVersions): string[] =>
+  Object.keys(required).filter((name) => !Object.hasOwn(plugins, name) || plugins[name]! < required[name]!)

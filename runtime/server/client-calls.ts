@@ -16,6 +16,7 @@ import { type Iterators, patienceForPlace } from './iterators.ts'
 import { type Request, methodOf } from './methods.ts'
 import type { RequestQueue } from './request-queue.ts'
 import type { ClientSessionOptions } from './session-options.ts'
+import { candidacyIn } from './succession.ts'
 
 /** The methods that return values of the store as they are. Not `command`: a plugin's command needs decoded values. */
 const WITH_VALUES: ReadonlySet<string> = new Set([
@@ -82,6 +83,10 @@ export class ClientCalls {
     // `progress` describes the node, like the hello, and does not call the store.
     if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
     if (head.method === 'ready' && this.isStandby) return this.#ready(head, abort)
+    if (head.method === 'candidacy' && this.isStandby) {
+      const terms = this.#options.admitStandby(candidacyIn(head['candidacy']))
+      return Promise.resolve({ head: terms ?? null, values: [] })
+    }
     const options = optionsOf(head, abort, memory)
     const request = {
       node,

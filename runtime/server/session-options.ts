@@ -5,7 +5,7 @@ import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { NodeHello, NodeProgress } from '../protocol/messages.ts'
-import type { HelloToStandby } from '../protocol/standby.ts'
+import type { Candidacy, NodeTerms } from '../protocol/standby.ts'
 import type { IteratorLimit } from './iterator-limit.ts'
 import type { EndpointNode } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
@@ -29,8 +29,8 @@ export interface ClientSessionOptions {
   readonly answered: TelemetryEvent<TelemetryEvents['request.answered']>
   /** The client came through the node's own socket. */
   readonly isLocal: boolean
-  /** What a standby gets in addition to `hello`; undefined once the node is closing. */
-  readonly standbyHello: () => Partial<HelloToStandby> | undefined
+  /** Records the candidacy of a standby. Returns what it gets in addition to `hello`; undefined once the node is closing. */
+  readonly admitStandby: (candidacy: Candidacy) => NodeTerms | undefined
   readonly iteratorIdleMs?: number | undefined
   /**
    * From answered requests of all clients, for the next ones: creating a signal costs more than a read. Undefined if a hook

@@ -22,6 +22,7 @@ import { Iterators } from './iterators.ts'
 import { releasesSignal } from './methods.ts'
 import { OWN_WAITING_BYTES, RequestQueue } from './request-queue.ts'
 import type { ClientSessionOptions } from './session-options.ts'
+import { candidacyIn } from './succession.ts'
 
 /** Most signals that a node keeps for later requests. */
 const MAX_SPARE_ABORTS = 4096
@@ -242,12 +243,11 @@ export class ClientSession {
       return this.#end(text)
     }
     const isStandby = this.#options.isLocal && typeof standby === 'object' && standby !== null
-    const added = isStandby ? this.#options.standbyHello() : {}
+    const added = isStandby ? this.#options.admitStandby(candidacyIn(standby)) : {}
     if (added === undefined) {
       this.#answers.fail(0, new ConcordError('CANNOT_CONNECT', 'the node is closing'))
       return this.#end(undefined)
     }
-    if (isStandby) this.standby = standby
     this.#calls.isStandby = isStandby
     this.#isKnown = true
     const recordBytes = records === true ? this.#options.hello.recordBytes : undefined

@@ -18,7 +18,7 @@ import type { ClientSessionOptions } from './session-options.ts'
 import { IteratorLimit } from './iterator-limit.ts'
 import { RequestLimit } from './request-limit.ts'
 import { CREDIT_BYTES, type NodeHello, type NodeProgress, failureOf } from '../protocol/messages.ts'
-import type { HelloToStandby } from '../protocol/standby.ts'
+import { Succession, type SuccessionOptions } from './succession.ts'
 
 /** Time for requests in flight when the node stops. */
 const FINISH_MS = 1000
@@ -32,8 +32,7 @@ export interface SessionsOptions {
   /** For the timeouts of silent clients, of idle iterators, and of requests in flight at the end. */
   readonly clock: Clock
   readonly hello: Omit<NodeHello, 'protocol' | 'turns'>
-  /** See `HelloToStandby`. */
-  readonly configDigests?: (() => HelloToStandby['config']) | undefined
+  readonly succession?: SuccessionOptions | undefined
   readonly ready?: ClientSessionOptions['ready']
   readonly progress: () => NodeProgress
   readonly connections: number
@@ -58,12 +57,13 @@ export class Sessions {
   readonly #urgentLimit = new RequestLimit(MAX_IN_FLIGHT)
   readonly #iteratorLimit: IteratorLimit
   readonly #spareAborts: AbortController[] = []
+  readonly #succession: Succession
   #isOpen = true
-  #acceptsStandbys = true
   #warnedAtMs = -Infinity
 
   constructor(options: SessionsOptions) {
     this.#options = options
+    this.#succession = new Succession(options.succession)
     this.#requestLimit = new RequestLimit(options.inFlight ?? MAX_IN_FLIGHT)
     this.#iteratorLimit = new IteratorLimit(options.clock, options.iteratorBytes)
   }
@@ -112,7 +112,10 @@ export class Sessions {
       tracer,
       answered: telemetry.event('request.answered'),
       isLocal,
-      standbyHello: () => (this.#acceptsStandbys ? { config: this.#options.configDigests?.() } : undefined),
+      admitStandby: (candidacy) => {
+        session.standby = candidacy
+        return this.#succession.admit(session, candidacy)
+      },
       iteratorIdleMs,
       spareAborts: reusesSignals === true ? this.#spareAborts : undefined,
       ended: (reason) => {
@@ -125,16 +128,13 @@ export class Sessions {
   }
 
   /**
-   * Tells the processes that share the node that it closes, and which of them takes over: the youngest, because a rolling
-   * restart ends the older ones next.
+   * Tells the processes that share the node that it closes, and which of them takes over.
    *
    * @returns resolves when their writes in flight are answered, or after a time limit; undefined if there are none.
    */
   dismissStandbys(): Promise<unknown> | undefined {
-    this.#acceptsStandbys = false
     const standbys = [...this.#sessions].filter(({ standby }) => standby !== undefined)
-    const sinceMs = ({ standby }: ClientSession): number => standby?.sinceMs ?? 0
-    const successor = standbys.toSorted((a, b) => sinceMs(a) - sinceMs(b)).at(-1)
+    const successor = this.#succession.appoint(standbys)
     const writing = standbys.flatMap((session) => session.dismiss(session === successor) ?? [])
     if (writing.length === 0) return undefined
     return withDeadline(this.#options.clock, FINISH_MS, Promise.all(writing), () => undefined)

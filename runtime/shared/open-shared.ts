@@ -18,8 +18,8 @@ const REGISTRY = Symbol.for(`concord-kv.shared@${VERSION}`)
 export interface JoinableAccess extends NodeAccess {
   /** Resolves when a node answers. Rejects with the errors of `open`. */
   join(): Promise<void>
-  /** The directory was opened again, with this config and this argument of `open`. */
-  reconfigure?(config: ResolvedConfig, given: Config | undefined): void
+  /** The directory was opened again, with this config and this argument of `open`. Rejects like `join`. */
+  reconfigure?(config: ResolvedConfig, given: Config | undefined): Promise<void>
   /** From now on this process does not take over. */
   withdraw?(): void
   /** Disconnects, and closes the node if this process runs it. */
@@ -79,7 +79,7 @@ export class Handles {
     this.#handles++
     try {
       await this.#joined
-      if (!isFirst) access.reconfigure?.(config, given)
+      if (!isFirst) await access.reconfigure?.(config, given)
       const { shutdownMs } = config
       const methods = remoteMethods(() => access.hello, {
         ...systemPorts,

@@ -5,9 +5,9 @@
 import { stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { join } from 'node:path'
-import { Backoff, sleep } from '../../core/base/time.ts'
+import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
-import type { Clock } from '../../core/ports.ts'
+import type { Clock, Timer } from '../../core/ports.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import type { ResolvedConfig } from '../config/index.ts'
@@ -16,9 +16,10 @@ import type { StartAct } from '../open/accept-loss.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { filesIfFree } from '../open/node-files.ts'
 import type { NodeStorage } from '../open/node-storage.ts'
-import { openResolved } from '../open/open.ts'
+import { type OpenPorts, openResolved } from '../open/open.ts'
 import { type SystemPorts, outside } from '../system/system-ports.ts'
 import { foreignOrigin, readEndpointFile } from '../protocol/socket-path.ts'
+import { DirectCalls } from './direct-calls.ts'
 
 /** The pause between two attempts to connect is a tenth of the time without a node, within these bounds. */
 const MIN_POLL_MS = 10
@@ -31,6 +32,10 @@ const FIRST_FAILURE_PAUSE_MS = 200
 const MAX_FAILURE_PAUSE_MS = 10_000
 /** A node that has run for this long resets that pause. */
 const STABLE_MS = 60_000
+/** After a failed start a process claims no node for this long: two such processes would otherwise take turns for ever. */
+const CLAIM_PAUSE_MS = 60_000
+/** After a handover the process stays alive for at most this long without a node, in case it has to take the node back. */
+const STAND_BY_MS = 30_000
 
 /** The pause after a run that has failed. It grows while runs fail early. */
 export class FailurePause {
@@ -65,6 +70,10 @@ export interface OwnershipParts extends SystemPorts {
   readonly hasSeenNode?: boolean | undefined
   /** Time that an appointed successor has for locking the directory, before this process tries. Default 300. */
   readonly successorMs?: number | undefined
+  /** The process exists to run the node. It takes over before others with as many plugins, and never hands over. Default false. */
+  readonly isDedicated?: boolean | undefined
+  /** Called when a takeover has failed. Returns true if it has restored an earlier config, and reports the error itself. */
+  readonly onFailedTakeover: (cause: unknown) => boolean
 }
 
 export class Ownership {
@@ -72,6 +81,7 @@ export class Ownership {
   node: OpenNode | undefined
   /** Why no node could be reached or opened at the last attempt. */
   obstacle: ConcordError | undefined
+  readonly directCalls = new DirectCalls()
   readonly #parts: OwnershipParts
   readonly #failurePause: FailurePause
   #opening: Promise<void> | undefined
@@ -79,7 +89,11 @@ export class Ownership {
   #isWithdrawn = false
   #defersToSuccessor = false
   #lockAtMs = -Infinity
+  #claimAtMs = -Infinity
   #withoutNodeSinceMs: number | undefined
+  /** The node that is closing for another process. */
+  #handedOver: OpenNode | undefined
+  #keepAlive: Timer | undefined
 
   constructor(parts: OwnershipParts) {
     this.#parts = parts
@@ -94,6 +108,21 @@ export class Ownership {
   /** Whether this process would take over. */
   get isCandidate(): boolean {
     return this.node === undefined && !this.#isWithdrawn
+  }
+
+  /** The node, while this process runs it and is not handing it over. */
+  get keptNode(): OpenNode | undefined {
+    return this.node === this.#handedOver ? undefined : this.node
+  }
+
+  /** Whether this process would ask a node that lacks one of its plugins to close. */
+  get mayClaim(): boolean {
+    return !this.#isWithdrawn && this.#parts.clock.monotonicMs() >= this.#claimAtMs
+  }
+
+  /** The config has changed, so earlier failures say nothing about the next start. */
+  forgetFailures(): void {
+    this.#claimAtMs = -Infinity
   }
 
   /**
@@ -133,11 +162,12 @@ export class Ownership {
     this.#defersToSuccessor = false
     this.#withoutNodeSinceMs = this.obstacle = undefined
     this.#lockAtMs = -Infinity
+    this.#parts.clock.cancel(this.#keepAlive)
   }
 
-  /** The node closes, and has appointed another process. */
-  deferToSuccessor(): void {
-    this.#defersToSuccessor = true
+  /** @param defers whether another process goes first when the current node has ended. */
+  deferToSuccessor(defers: boolean): void {
+    this.#defersToSuccessor = defers
   }
 
   /** From now on this process does not take over. */
@@ -150,10 +180,12 @@ export class Ownership {
     this.withdraw()
     await this.#opening?.catch(() => undefined)
     await this.node?.close()
+    this.#parts.clock.cancel(this.#keepAlive)
   }
 
   async #tryToOpen(): Promise<void> {
-    const { clock, entropy, dir, log } = this.#parts
+    const { clock, entropy, dir, log, isDedicated } = this.#parts
+    const handOver = isDedicated === true ? undefined : () => void outside(() => this.#handOver())
     try {
       if (this.#hasSeenNode) await checkHasData(dir)
       const config = this.#parts.config()
@@ -162,10 +194,12 @@ export class Ownership {
         this.obstacle = storage
         // Processes that ask at the same moment may refuse each other.
         this.#lockAtMs = clock.monotonicMs() + LOCK_RETRY_MS * (0.5 + entropy.random())
-      } else this.#own(await openOn(storage, config, this.#hasSeenNode ? {} : this.#parts.act))
+      } else this.#own(await openOn(storage, config, handOver, this.#hasSeenNode ? {} : this.#parts.act))
     } catch (cause) {
       if (!this.#hasSeenNode) throw cause
+      if (this.#parts.onFailedTakeover(cause)) return
       this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
+      this.#claimAtMs = clock.monotonicMs() + CLAIM_PAUSE_MS
       log.error({ err: cause }, 'this process cannot take over the shared node, and will try again')
       const text = `no process runs the shared node, and this one cannot take over: ${messageOf(cause)}`
       throw new ConcordError('CANNOT_CONNECT', text, { cause, details: { dir } })
@@ -178,8 +212,25 @@ export class Ownership {
     this.node = node
     void node.closed.then(() => {
       this.node = undefined
-      this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
+      if (node === this.#handedOver) this.#handedOver = undefined
+      else this.#lockAtMs = clock.monotonicMs() + this.#failurePause.next()
     })
+  }
+
+  /** New calls of this process go through its client from now on, like those of the others. Never rejects. */
+  async #handOver(): Promise<void> {
+    const { clock, log, config } = this.#parts
+    // The socket is open before the start has ended.
+    await this.#opening?.catch(() => undefined)
+    const { node } = this
+    if (node === undefined) return
+    log.info('this process hands the shared node over, for a config with more plugins')
+    this.#handedOver = node
+    this.#defersToSuccessor = true
+    clock.cancel(this.#keepAlive)
+    this.#keepAlive = clock.after(STAND_BY_MS, () => undefined, { keepAlive: true })
+    await withDeadline(clock, config().shutdownMs, this.directCalls.idle(), () => undefined)
+    await node.close()
   }
 }
 
@@ -200,14 +251,19 @@ async function checkHasData(dir: string): Promise<void> {
 }
 
 /** Opens a node on storage that is locked already, so that a process which loses the election builds none. */
-async function openOn(storage: NodeStorage, config: ResolvedConfig, act: StartAct): Promise<OpenNode> {
-  let isHandedOver = false
+async function openOn(
+  storage: NodeStorage,
+  config: ResolvedConfig,
+  handOver: OpenPorts['handOver'],
+  act: StartAct,
+): Promise<OpenNode> {
+  let isTaken = false
   const openStorage = async (): Promise<NodeStorage> => {
-    isHandedOver = true
+    isTaken = true
     return storage
   }
-  const node = await openResolved(config, { openStorage }, act).catch(async (error: unknown) => {
-    if (!isHandedOver) await storage.close(false)
+  const node = await openResolved(config, { openStorage, handOver }, act).catch(async (error: unknown) => {
+    if (!isTaken) await storage.close(false)
     throw error
   })
   if (node[CONTROL].socketPath !== undefined) return node

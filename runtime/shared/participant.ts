@@ -1,21 +1,29 @@
 /** One process among those that share a node: its connection to the node, and its candidacy for running it. */
+import { isDeepStrictEqual } from 'node:util'
+import { sleep } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { EndpointClient, type Standby } from '../client/client.ts'
+import { LOST, sendWithFailover } from '../client/failover.ts'
 import { type ConfigDigests, differences, digestsOf } from '../config/digests.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { preloadPackages } from '../config/packages/unmet.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { type NodeLog, createLog } from '../open/node-log.ts'
-import type { HelloToStandby } from '../protocol/standby.ts'
+import type { Candidacy, HelloToStandby, NodeTerms, PluginVersions } from '../protocol/standby.ts'
+import type { DirectCalls } from './direct-calls.ts'
 import type { NodeAccess } from './handle.ts'
 import { Ownership, type OwnershipParts } from './ownership.ts'
+import { onlyOnNode, pluginVersionsOf, unfitForData, unservedPlugins } from './plugin-fit.ts'
 
 /** How long `open` waits at least for a node that another process is recovering or closing. */
 export const JOIN_MS = 30_000
+/** The pause before a node that is closing is asked again. */
+const CLOSING_POLL_MS = 20
 
-export interface ParticipantOptions extends Omit<OwnershipParts, 'dir' | 'log' | 'config'> {
-  /** The process exists to run the node, so it takes over before all others. Default false. */
-  readonly isDedicated?: boolean | undefined
+export interface ParticipantOptions extends Omit<
+  OwnershipParts,
+  'dir' | 'log' | 'config' | 'onFailedTakeover'
+> {
   /** It never runs the node, and does not compare configs: another thread of this process does both. Default false. */
   readonly isClientOnly?: boolean | undefined
 }
@@ -28,9 +36,15 @@ export class Participant implements NodeAccess {
   readonly #nodeLog: NodeLog
   readonly #ownership: Ownership
   readonly #ownerListeners = new Set<(node: OpenNode) => void>()
-  readonly #isClientOnly: boolean
-  #config: ResolvedConfig
-  #digests: ConfigDigests
+  readonly #options: ParticipantOptions
+  readonly #sinceMs: number
+  #config!: ResolvedConfig
+  #digests!: ConfigDigests
+  #plugins!: PluginVersions
+  /** Resolves when the last `reconfigure` has ended. */
+  #reconfigured: Promise<unknown> = Promise.resolve()
+  /** Defined while a new config is on trial. Restores the previous one. */
+  #endTrial: ((cause: unknown) => void) | undefined
   /** The differences between the configs that were logged last. */
   #differing = ''
   /** The node of this process that the client was last connected to. */
@@ -39,18 +53,27 @@ export class Participant implements NodeAccess {
   constructor(config: ResolvedConfig, options: ParticipantOptions) {
     const { clock, entropy, isDedicated = false } = options
     const dir = (this.#dir = directoryOf(config))
-    this.#config = config
-    this.#digests = digestsOf(config)
+    this.#options = options
+    this.#use(config)
     this.#nodeLog = createLog({ node: config.node.id, ...config.log, logger: config.logger })
-    const ownership = new Ownership({ ...options, dir, log: this.log, config: () => this.#config })
+    const ownership = new Ownership({
+      ...options,
+      dir,
+      log: this.log,
+      config: () => this.#config,
+      onFailedTakeover: (cause) => {
+        const endTrial = this.#endTrial
+        endTrial?.(cause)
+        return endTrial !== undefined
+      },
+    })
     this.#ownership = ownership
-    this.#isClientOnly = options.isClientOnly === true
-    if (this.#isClientOnly) ownership.withdraw()
-    const sinceMs = isDedicated ? Infinity : clock.wallMs()
+    if (options.isClientOnly === true) ownership.withdraw()
+    this.#sinceMs = isDedicated ? Infinity : clock.wallMs()
     const standby: Standby = {
-      hello: () => (ownership.isCandidate ? { sinceMs } : {}),
+      hello: () => this.#candidacy(),
       connected: (hello) => this.#connected(hello),
-      closing: ({ isSuccessor }) => (isSuccessor ? undefined : ownership.deferToSuccessor()),
+      closing: ({ isSuccessor }) => ownership.deferToSuccessor(!isSuccessor),
       beforeRetry: async (error, signal) => {
         if (!ConcordError.is(error) || error.code !== 'CANNOT_CONNECT' || !error.retryable) throw error
         await ownership.pause(signal)
@@ -67,7 +90,11 @@ export class Participant implements NodeAccess {
   }
 
   get node(): OpenNode | undefined {
-    return this.#announced === this.#ownership.node ? this.#announced : undefined
+    return this.#announced === this.#ownership.keptNode ? this.#announced : undefined
+  }
+
+  get directCalls(): DirectCalls {
+    return this.#ownership.directCalls
   }
 
   get owned(): OpenNode | undefined {
@@ -75,18 +102,33 @@ export class Participant implements NodeAccess {
   }
 
   /**
-   * Resolves when a node answers, in this process or in another one.
+   * Resolves when a node with the plugins of this process answers, in this process or in another one.
    *
    * @throws the errors of `open`. `DIRECTORY_LOCKED`, `CANNOT_CONNECT` - the process that has the directory does not answer.
+   *   `SLICE_MISSING`, `PLUGIN_NOT_ENABLED` - the plugins of this process do not fit the data, or the node.
    */
   async join(): Promise<void> {
+    const { isClientOnly, hasSeenNode } = this.#options
+    // Loading them takes longer than the rest of a takeover.
+    if (isClientOnly !== true) await preloadPackages(this.#config)
+    await this.#untilAnswered((waitMs) => this.client.hello(waitMs))
+    // A thread that has been started again has no caller to refuse.
+    if (isClientOnly !== true && hasSeenNode !== true) this.#checkFit(this.hello)
+  }
+
+  /** Resolves when the client is connected to the node that runs now, even if it had not yet read that the previous one closed. */
+  async catchUp(): Promise<void> {
+    const request = { head: { method: 'progress' }, values: [], isWrite: false }
+    await this.#untilAnswered((waitMs) =>
+      sendWithFailover(this.client, { ...request, deadlineMs: this.client.nowMs() + waitMs }),
+    )
+  }
+
+  async #untilAnswered<R>(ask: (waitMs: number) => Promise<R>): Promise<R> {
     const waitMs = Math.max(JOIN_MS, this.#config.timeoutMs)
     for (;;) {
       try {
-        await this.client.hello(waitMs)
-        if (this.#isClientOnly) return
-        // Loading them takes longer than the rest of a takeover.
-        return await preloadPackages(this.#config)
+        return await ask(waitMs)
       } catch (error) {
         if (!ConcordError.is(error) || error.code !== 'CANNOT_CONNECT' || !error.retryable) throw error
         // The own recovery may take any time, as in `open`.
@@ -104,11 +146,80 @@ export class Participant implements NodeAccess {
     return new ConcordError(code, text, { details: { dir: this.#dir, ...details } })
   }
 
-  /** Uses this config for the next takeover: a hot reload has opened the directory again. */
-  reconfigure(config: ResolvedConfig): void {
+  /**
+   * Uses this config from now on: a hot reload has opened the directory again. Its plugins are treated like those of a process
+   * that joins, and the rest applies at the next takeover.
+   *
+   * @throws like `join`; the previous config then stays.
+   */
+  reconfigure(config: ResolvedConfig): Promise<void> {
+    const done = this.#reconfigured.then(async () => {
+      if (isDeepStrictEqual(pluginVersionsOf(config), this.#plugins)) this.#use(config)
+      else await this.#tryPlugins(config)
+      this.#compareConfigs()
+    })
+    this.#reconfigured = done.catch(() => undefined)
+    return done
+  }
+
+  async #tryPlugins(config: ResolvedConfig): Promise<void> {
+    await preloadPackages(config)
+    const previous = this.#config
+    const failures: unknown[] = []
+    const endTrial = (cause: unknown): void => {
+      failures.push(cause)
+      this.#endTrial = undefined
+      this.#use(previous)
+    }
+    this.#endTrial = endTrial
+    this.#use(config)
+    this.#ownership.forgetFailures()
+    try {
+      const terms = await this.#sendCandidacy()
+      if (failures.length === 0) this.#checkFit(terms)
+      this.#endTrial = undefined
+    } catch (error) {
+      endTrial(error)
+      // Without a connection, the next hello has the candidacy.
+      if (this.client.isConnected) await this.#sendCandidacy().catch(() => undefined)
+    }
+    if (failures.length > 0) throw failures[0]
+  }
+
+  /** Resolves with the terms of a node that stays: if the current one grants the claim, those of its successor. */
+  async #sendCandidacy(): Promise<NodeTerms> {
+    for (;;) {
+      await this.#untilAnswered((waitMs) => this.client.hello(waitMs))
+      if (this.hello.required === undefined) return this.hello
+      const head = { method: 'candidacy', candidacy: this.#candidacy() }
+      const request = { head, values: [], isWrite: false, deadlineMs: this.client.nowMs() + JOIN_MS }
+      // Never repeated as it is: at the next node it could claim for a config whose start has failed since.
+      const reply = await (await this.client.link(request)).send(request).catch((error: unknown) => {
+        if (!ConcordError.is(error) || !LOST.has(error.code)) throw error
+      })
+      if (reply?.head) return reply.head as NodeTerms
+      await sleep(this.client.clock, CLOSING_POLL_MS, { keepAlive: true })
+    }
+  }
+
+  #use(config: ResolvedConfig): void {
     this.#config = config
     this.#digests = digestsOf(config)
-    this.#compareConfigs()
+    this.#plugins = pluginVersionsOf(config)
+  }
+
+  #candidacy(): Candidacy {
+    if (this.#options.isClientOnly === true) return {}
+    const { isCandidate, mayClaim } = this.#ownership
+    return { ...(isCandidate && { sinceMs: this.#sinceMs }), plugins: this.#plugins, claimsNode: mayClaim }
+  }
+
+  #checkFit(terms: NodeTerms): void {
+    // A dedicated process makes no calls, so it can wait for its turn.
+    const refusal =
+      unfitForData(this.#plugins, terms, this.#dir) ??
+      (this.#options.isDedicated === true ? undefined : unservedPlugins(this.#plugins, terms, this.#dir))
+    if (refusal !== undefined) throw refusal
   }
 
   onOwner(listener: (node: OpenNode) => void): () => void {
@@ -134,6 +245,8 @@ export class Participant implements NodeAccess {
     const isTakeover = this.hello !== undefined
     this.hello = hello
     this.#ownership.connected()
+    // If the owner crashes, it appoints nobody. A process that has all its plugins should then get the lock.
+    this.#ownership.deferToSuccessor(node === undefined && onlyOnNode(this.#plugins, hello).length > 0)
     this.#compareConfigs()
     if (node === this.#announced) return
     this.#announced = node
@@ -143,7 +256,7 @@ export class Participant implements NodeAccess {
   }
 
   #compareConfigs(): void {
-    if (this.#isClientOnly) return
+    if (this.#options.isClientOnly === true) return
     const ofNode = this.hello.config
     const differing = ofNode === undefined ? '' : differences(ofNode, this.#digests).join(', ')
     if (differing !== '' && differing !== this.#differing) {

@@ -30,6 +30,8 @@ export type FromThread =
   | { readonly kind: 'nodeClosed'; readonly closed: SentClosed }
   /** A node answers: in this thread, or with `shared` in another process. */
   | { readonly kind: 'started' }
+  /** The answer to each `reconfigure`, in their order. */
+  | { readonly kind: 'reconfigured'; readonly error: SentError | undefined }
   /** Since `nodeOpened` or `started`, the thread has run out of work that would keep a process alive. */
   | { readonly kind: 'idle' }
   /** The last message. */
@@ -62,13 +64,13 @@ export const encodeClosed = ({
   error?: unknown
 }): SentClosed => ({
   reason,
-  error: error === undefined ? undefined : encodeError(error, MAX_CAUSES),
+  error: error === undefined ? undefined : encodeError(error),
 })
 
 export const decodeClosed = ({ reason, error }: SentClosed): Closed =>
   error === undefined ? { reason } : { reason, error: decodeError(error) }
 
-function encodeError(error: unknown, causesLeft: number): SentError {
+export function encodeError(error: unknown, causesLeft = MAX_CAUSES): SentError {
   const { name, stack, code, cause } = Object(error) as Record<string, unknown>
   return {
     name: textOf(name) ?? 'Error',
@@ -82,7 +84,7 @@ function encodeError(error: unknown, causesLeft: number): SentError {
   }
 }
 
-function decodeError({ name, message, stack, code, facts, cause }: SentError): Error {
+export function decodeError({ name, message, stack, code, facts, cause }: SentError): Error {
   const options = cause === undefined ? {} : { cause: decodeError(cause) }
   const error =
     facts === undefined

@@ -7,8 +7,9 @@ import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { OwnedNode } from '../shared/handle.ts'
+import type { ConfigSource } from './config-source.ts'
 import { ForwardedNode } from './forwarded-node.ts'
-import { type FromThread, type ThreadStart, type ToThread, decodeClosed } from './messages.ts'
+import { type FromThread, type ThreadStart, type ToThread, decodeClosed, decodeError } from './messages.ts'
 
 /** Longest wait for the exit of a thread whose node has closed. It cannot exit while the disk does not respond. */
 const EXIT_MS = 1000
@@ -30,6 +31,8 @@ export class NodeThread {
   readonly #started = Promise.withResolvers<void>()
   readonly #ended = Promise.withResolvers<Closed>()
   readonly #exited = Promise.withResolvers<void>()
+  /** The calls of `reconfigure` that wait for their answers, oldest first. */
+  readonly #reconfiguring: PromiseWithResolvers<void>[] = []
   #isClosing = false
 
   /** @throws `UNSUPPORTED` - no thread can be started. */
@@ -63,6 +66,16 @@ export class NodeThread {
     this.#worker.postMessage(message, message.kind === 'connect' ? [message.port] : [])
   }
 
+  /** Rejects with the errors of `open`. Resolves if the thread ends first. */
+  async reconfigure(source: ConfigSource): Promise<void> {
+    if (this.result !== undefined) return
+    const answer = Promise.withResolvers<void>()
+    this.#reconfiguring.push(answer)
+    this.#worker.ref()
+    this.post({ kind: 'reconfigure', source })
+    await answer.promise
+  }
+
   /** Closes the node, if this thread runs it, and ends the thread. Never rejects. */
   async close(): Promise<void> {
     this.#isClosing = true
@@ -85,8 +98,12 @@ export class NodeThread {
         return this.#endNode(decodeClosed(message.closed))
       case 'started':
         return this.#started.resolve()
+      case 'reconfigured': {
+        const answer = this.#reconfiguring.shift()
+        return message.error === undefined ? answer?.resolve() : answer?.reject(decodeError(message.error))
+      }
       case 'idle':
-        if (!this.#isClosing) this.#worker.unref()
+        if (!this.#isClosing && this.#reconfiguring.length === 0) this.#worker.unref()
         return
       case 'ended':
         return this.#end(decodeClosed(message.closed))
@@ -103,6 +120,7 @@ export class NodeThread {
     this.result = closed
     this.#endNode(closed)
     this.#started.reject(closed.error)
+    for (const answer of this.#reconfiguring.splice(0)) answer.resolve()
     this.#ended.resolve(closed)
   }
 }

@@ -61,9 +61,11 @@ export class ThreadParticipant implements JoinableAccess {
     await this.#participant.join()
   }
 
-  reconfigure(config: ResolvedConfig, given: Config | undefined): void {
-    this.#source = sourceOf(config, given)
-    this.#thread.post({ kind: 'reconfigure', source: this.#source })
+  async reconfigure(config: ResolvedConfig, given: Config | undefined): Promise<void> {
+    const source = sourceOf(config, given)
+    await this.#thread.reconfigure(source)
+    this.#source = source
+    await this.#participant.catchUp()
   }
 
   withdraw(): void {

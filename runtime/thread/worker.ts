@@ -8,13 +8,14 @@ import type { OpenNode } from '../open/embedded-node.ts'
 import { openResolved } from '../open/open.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { Participant } from '../shared/participant.ts'
-import { configFrom } from './config-source.ts'
+import { type ConfigSource, configFrom } from './config-source.ts'
 import {
   type ForwardedEvent,
   type FromThread,
   type ThreadStart,
   type ToThread,
   encodeClosed,
+  encodeError,
 } from './messages.ts'
 import { socketOver } from './port-socket.ts'
 
@@ -70,11 +71,18 @@ async function runShared(config: ResolvedConfig): Promise<Handler> {
     await participant.close()
     throw error
   })
-  const report = (err: unknown): void =>
-    participant.log.error({ err }, "the node's thread cannot load the new config, and keeps the previous one")
+  let reconfigured = Promise.resolve()
+  const reconfigure = async (next: ConfigSource): Promise<void> => {
+    try {
+      await participant.reconfigure(await configFrom(next, builtins))
+      post({ kind: 'reconfigured', error: undefined })
+    } catch (error) {
+      post({ kind: 'reconfigured', error: encodeError(error) })
+    }
+    reportWhenIdle()
+  }
   return (message) => {
-    if (message.kind === 'reconfigure')
-      configFrom(message.source, builtins).then((next) => participant.reconfigure(next), report)
+    if (message.kind === 'reconfigure') reconfigured = reconfigured.then(() => reconfigure(message.source))
     else if (message.kind === 'withdraw') participant.withdraw()
     else if (message.kind === 'close') void participant.close().then(() => end({ reason: 'closed' }))
   }

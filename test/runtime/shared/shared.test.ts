@@ -190,16 +190,15 @@ test('with auth on, calls need a token in every party, also after a takeover', a
   assert.equal((await rejection(other.get('key'))).code, 'UNAUTHORIZED')
 })
 
-test("differing configs are logged, and a takeover brings the new owner's plugins", async (t) => {
+test("differing configs are logged, and a new owner's plugins reach every party", async (t) => {
   const { party } = await setUp(t)
   const { log, lines } = recordedLog()
-  const [owner, other] = [await party(), await party({ log })]
+  await party()
+  const other = await party({ log })
   assert.deepEqual(lines, [])
-  const upgraded = await party({ log, plugins: { query: true }, limits: { connections: 9 } })
+  const upgraded = await party({ plugins: { query: true }, limits: { connections: 9 } })
+  await other.put('key', 1)
   assert.match(lines.join('\n'), /differs from this one in limits, plugins\.query\./)
-  assert.equal((await rejection(upgraded.count({}))).code, 'PLUGIN_NOT_ENABLED')
-  await owner.close()
-  await Promise.all([other.put('key', 1), upgraded.ready()])
   assert.deepEqual([await other.count({}), await upgraded.count({})], [1, 1])
   // A function would work in the owner alone.
   for (const db of [other, upgraded])
@@ -226,15 +225,14 @@ test('a takeover that fails is logged and repeated, while calls wait', async (t)
   assert.match(lines.join('\n'), /cannot take over the shared node/)
 })
 
-test('a party without a plugin that every member needs uses that of the owner, and does not take over', async (t) => {
+test('a party without a plugin that every member needs is refused while the owner runs', async (t) => {
   const { party } = await setUp(t)
-  const { log, lines } = recordedLog()
-  const [owner, lacking] = [await party(withWrapping), await party({ log })]
-  assert.equal(await wraps(lacking), true)
-  await owner.close()
-  await until('the takeover has failed', () => lines.some((line) => line.includes('cannot take over')))
-  await party(withWrapping)
-  assert.equal(await wraps(lacking), true)
+  const owner = await party(withWrapping)
+  assert.equal(await wraps(owner), true)
+  const error = await rejection(party())
+  assert.equal(error.code, 'SLICE_MISSING')
+  assert.match(error.message, /could never take over.*Turn it on.*plugin retire/)
+  assert.deepEqual([owner.isOwner, await wraps(owner)], [true, true])
 })
 
 test('a takeover does not replace deleted data by an empty store', async (t) => {

@@ -1,0 +1,61 @@
+/** Compares the plugins of a process with those of the shared node and of its data, and says what to do if they do not fit. */
+import { retireCommand } from '../../core/base/hints.ts'
+import { ConcordError } from '../../core/errors.ts'
+import { slicesOf } from '../../core/host/host.ts'
+import type { ResolvedConfig } from '../config/index.ts'
+import { type NodeTerms, type PluginVersions, unmetPlugins } from '../protocol/standby.ts'
+
+const SECTION = 'plugins.'
+
+export function pluginVersionsOf({ definitions }: ResolvedConfig): PluginVersions {
+  const slices = new Map(slicesOf(Object.values(definitions)).map(({ name, version }) => [name, version]))
+  return Object.fromEntries(Object.keys(definitions).map((name) => [name, slices.get(name) ?? 0]))
+}
+
+const pluginsOfNode = ({ config = {} }: NodeTerms): string[] =>
+  Object.keys(config)
+    .filter((section) => section.startsWith(SECTION))
+    .map((section) => section.slice(SECTION.length))
+
+/** The plugins that the node has on, and `plugins` lacks. */
+export const onlyOnNode = (plugins: PluginVersions, terms: NodeTerms): string[] =>
+  pluginsOfNode(terms).filter((name) => !Object.hasOwn(plugins, name))
+
+/** The error for a process that could never take over. */
+export function unfitForData(
+  plugins: PluginVersions,
+  { required = {} }: NodeTerms,
+  dir: string,
+): ConcordError | undefined {
+  const [name] = unmetPlugins(plugins, required)
+  if (name === undefined) return undefined
+  const text = `this process could never take over the shared node: the data needs the plugin "${name}" (version ${required[name]} of its data), and this config has it off, or in an earlier version. Turn it on, in that version or a later one: plugins: { '${name}': true }. To remove the plugin, stop using it, run "${retireCommand(name, dir)}" while the node still runs, and start this process again`
+  return new ConcordError('SLICE_MISSING', text, { details: { plugin: name, dir } })
+}
+
+/** The error for a process whose plugins the node lacks, although it has claimed the node. */
+export function unservedPlugins(
+  plugins: PluginVersions,
+  terms: NodeTerms,
+  dir: string,
+): ConcordError | undefined {
+  if (terms.config === undefined) return undefined
+  const ofNode = pluginsOfNode(terms)
+  const lacking = Object.keys(plugins).filter((name) => !ofNode.includes(name))
+  if (lacking.length === 0) return undefined
+  const text = `this config turns on ${listed(lacking)}, which the shared node runs without, and this process cannot take the node over: ${obstacleOf(plugins, terms)}`
+  return new ConcordError('PLUGIN_NOT_ENABLED', text, {
+    details: { plugin: lacking[0], plugins: lacking, dir },
+  })
+}
+
+function obstacleOf(plugins: PluginVersions, terms: NodeTerms): string {
+  const restart = 'stop all processes that have opened the directory, and start them with the new config'
+  if (terms.required === undefined)
+    return `its owner has an earlier version of concord-kv, which cannot hand it over. Deploy this version with the previous plugins first, or ${restart}`
+  if (terms.handsOver !== true)
+    return 'it runs in "concord start", or in a process without shared: true. Restart that process with the new config first'
+  return `the other processes would lose ${listed(onlyOnNode(plugins, terms))}. Keep that on here, and turn it off in a later release, or ${restart}`
+}
+
+const listed = (names: readonly string[]): string => names.map((name) => SECTION + name).join(', ')
