@@ -150,8 +150,12 @@ export interface AppliedBatch {
 
 /** The events of this node, for `ctx.on` and `db.on`. */
 export interface NodeEvents {
-  /** The node has recovered and takes part in the cluster. */
-  started: { readonly appliedIndex: number; readonly revision: Revision }
+  /** The node has recovered and takes part in the cluster. `restartedAfter` is the failure of the node that it replaces. */
+  started: {
+    readonly appliedIndex: number
+    readonly revision: Revision
+    readonly restartedAfter?: Error | undefined
+  }
   /** `leader` is an id as in `Status.leader`. Emitted when the leader or the term changes. */
   leader: { readonly leader: string | null; readonly term: number; readonly isSelf: boolean }
   /** The event loop was blocked for this long. */

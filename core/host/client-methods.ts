@@ -8,6 +8,7 @@ import { isThenable } from '../base/guards.ts'
 import { withDeadline } from '../base/time.ts'
 import { copyArgument } from '../codec/copy-argument.ts'
 import { ConcordError } from '../errors.ts'
+import { stoppedError } from '../node/state-errors.ts'
 import type { Clock, Entropy } from '../ports.ts'
 import { addPluginMethod } from '../store/store-methods.ts'
 import type { Log } from './context-types.ts'
@@ -85,7 +86,9 @@ export class MethodRunner {
 
   /** Aborts the signal of all methods, without running their `onClose` functions. */
   abort(cause?: unknown): void {
-    this.#closing.abort(new ConcordError('STOPPED', 'the store has been closed', { cause }))
+    this.#closing.abort(
+      cause === undefined ? new ConcordError('STOPPED', 'the store has been closed') : stoppedError(cause),
+    )
   }
 
   /** Aborts the signal, then runs the `onClose` functions. Undefined if there is nothing to wait for. Never rejects. */

@@ -16,7 +16,7 @@ import type { EntryId, Index, Term } from '../raft/index.ts'
 import { CommandSlabs } from './command-slabs.ts'
 import type { NodeState } from './node-state.ts'
 import { type CallDeadline, PostponedProposal } from './replicated-log.ts'
-import { stoppedError } from './state-errors.ts'
+import { failureText, stoppedError } from './state-errors.ts'
 import {
   type Awaiting,
   type Observer,
@@ -147,10 +147,12 @@ function abortBy(signal: AbortSignal, proposals: Proposals, waiter: Waiter): voi
 
 /** Rejects the callers of all commands, because the node stops. */
 export function failProposals(proposals: Proposals, cause: Error): void {
+  const why = failureText(cause)
+  const text = `the node stopped while the write was under way; it may have happened${why && `. The node has stopped${why}`}`
   proposals.failAll(
     () => stoppedError(cause),
     (hasRequestId) =>
-      new ConcordError('STOPPED', 'the node stopped while the write was under way; it may have happened', {
+      new ConcordError('STOPPED', text, {
         outcome: 'unknown',
         retryable: hasRequestId,
         cause,

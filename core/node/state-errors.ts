@@ -41,6 +41,18 @@ export function unusableStateError(error: unknown, where: string, dataDir?: stri
 const adviceFor = (plugin: string, dataDir: string | undefined): string =>
   `Turn the plugin on, in that version or a later one: plugins: { '${plugin}': true }. To remove the plugin, start the node with it, run "${retireCommand(plugin, dataDir)}", and turn it off. If it has been retired already, one start with the plugin is enough: the node then removes it from its own files`
 
-/** For calls that a node refuses because it has stopped, or is about to. */
-export const stoppedError = (cause: Error | undefined): ConcordError =>
-  new ConcordError('STOPPED', 'this node has stopped', { cause })
+/**
+ * For calls that a node refuses because it has stopped, or is about to. The message and `details.reason` repeat the failure,
+ * because `cause` reaches neither a client nor most logs.
+ */
+export function stoppedError(cause: unknown): ConcordError {
+  const reason = ConcordError.is(cause) ? cause.details?.['reason'] : undefined
+  const details = reason === undefined ? undefined : { reason }
+  return new ConcordError('STOPPED', `this node has stopped${failureText(cause)}`, { cause, details })
+}
+
+/** Empty for a node that was closed. The message of an unexpected error may contain anything, so it stays in the log. */
+export function failureText(cause: unknown): string {
+  if (!ConcordError.is(cause)) return cause === undefined ? '' : ' with an unexpected error: see its log'
+  return cause.code === 'STOPPED' ? '' : ` with ${cause.code}: ${cause.message}`
+}

@@ -32,6 +32,7 @@ import {
 } from '../../core/machine/index.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
+import { stoppedError } from '../../core/node/state-errors.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
@@ -324,7 +325,8 @@ export class OpenNode extends Kv implements Concord {
 
   #refusal(): Error | undefined {
     if (this.#stopping === undefined) return this.#unguarded()
-    return new ConcordError('STOPPED', 'this node is closed or closing', { cause: this.#lastError })
+    if (this.#lastError !== undefined) return stoppedError(this.#lastError)
+    return new ConcordError('STOPPED', 'this node is closed or closing')
   }
 
   /**
@@ -368,7 +370,7 @@ export class OpenNode extends Kv implements Concord {
     }
     if (why.error !== undefined) nodeLog.log.fatal({ err: why.error }, 'the node has failed and stops')
     const report = (error: unknown): void => nodeLog.log.error({ err: error }, 'while stopping')
-    const stopped = new ConcordError('STOPPED', 'this node has stopped', { cause: this.#lastError })
+    const stopped = stoppedError(this.#lastError)
     const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
     this.#operations.close(ended, 'others')
     await host.drain().catch(report)

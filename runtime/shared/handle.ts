@@ -21,6 +21,7 @@ import { describe } from '../../core/base/arguments.ts'
 import type { Listeners } from '../../core/base/listeners.ts'
 import { withDeadline } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { stoppedError } from '../../core/node/state-errors.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { OperationStream } from '../../core/host/operations/operation-stream.ts'
@@ -144,11 +145,11 @@ class Usage {
   /** Ends what would wait for the next node. The client reports the outcomes of calls. */
   abort(cause: Error | undefined): void {
     this.parts.methods.abort(cause)
-    this.#endStreams('this node has stopped', cause)
+    this.#endStreams(stoppedError(cause))
   }
 
-  #endStreams(message: string, cause?: Error): void {
-    for (const ref of this.#streams) ref.deref()?.end(new ConcordError('STOPPED', message, { cause }))
+  #endStreams(error: ConcordError): void {
+    for (const ref of this.#streams) ref.deref()?.end(error)
   }
 
   async finish(): Promise<void> {
@@ -157,7 +158,7 @@ class Usage {
     if (cleanup !== undefined) await cleanup
     this.closedClient = new EndpointClient(dialerOf([], 0), systemPorts)
     void this.closedClient.close()
-    this.#endStreams('the store has been closed')
+    this.#endStreams(new ConcordError('STOPPED', 'the store has been closed'))
     if (this.#calls === 0) return
     const idle = new Promise<void>((resolve) => (this.#onIdle = resolve))
     await withDeadline(access.client.clock, methods.shutdownLeftMs, idle, () => undefined)

@@ -4,6 +4,7 @@ import { MessageChannel } from 'node:worker_threads'
 import type { Closed } from '../../core/api/types.ts'
 import { sleep } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { stoppedError } from '../../core/node/state-errors.ts'
 import { EndpointClient, type Standby } from '../client/client.ts'
 import type { Config, ResolvedConfig } from '../config/index.ts'
 import type { StartAct } from '../open/accept-loss.ts'
@@ -84,8 +85,7 @@ export class ThreadAccess implements JoinableAccess {
 
   #dial(): Socket {
     const { result } = this.#thread
-    if (result !== undefined)
-      throw new ConcordError('STOPPED', 'this node has stopped', { cause: result.error })
+    if (result !== undefined) throw stoppedError(result.error)
     const { port1, port2 } = new MessageChannel()
     this.#thread.post({ kind: 'connect', port: port2 })
     return socketOver(port1)

@@ -30,6 +30,10 @@ test('the status of a node contains its last fatal error, also after a clean sto
   void first.closed.then((how) => (closed = how))
   await assert.rejects((first.plugin('odd' as never) as { go(): Promise<unknown> }).go(), { code: 'STOPPED' })
   await until('the node has closed', () => closed !== undefined)
+  const refusal = { code: 'STOPPED', message: /^this node has stopped with CORRUPTED: .*a damaged value/ }
+  await assert.rejects(first.get('k'), refusal)
+  await assert.rejects(first.put('k', 1), refusal)
+  assert.throws(() => first.local.get('k'), refusal)
 
   isBroken = false
   for (const how of ['after the failure', 'and after a clean stop']) {

@@ -48,6 +48,8 @@ test('the thread loads the config file with its plugins; its crash ends calls, s
   assert.equal((await stream)!.code, 'STOPPED')
   assert.equal(((await read) as Failure).outcome, 'not-applied')
   await assert.rejects(db.put('key', 2), { code: 'STOPPED', outcome: 'not-applied', cause: error })
+  for (const refusal of [await stream, await db.get('key').catch((refused: Error) => refused)])
+    assert.ok((refusal as Error).message.endsWith(error!.message), (refusal as Error).message)
 })
 
 test('an error of open keeps its code, message and details', async (t) => {
