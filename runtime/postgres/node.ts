@@ -241,6 +241,7 @@ export class PostgresNode extends Node implements ManagedLog {
     const id = this.availability.isAvailable && this.applier.hasCaughtUp ? LEADER : null
     if (id === this.leader.id) return
     this.leader.id = id
+    if (id === null) this.processes.disconnected()
     if (id !== null && this.leader.changes++ > 0) this.serverChanged()
     this.events.leadership({ role: 'follower', term: TERM, leader: id, established: false })
   }

@@ -3,13 +3,23 @@ import type { MemberState } from '../../core/api/types.ts'
 import { memberStateOf } from '../../core/node/agreement/member-data.ts'
 import type { Support, SupportQuestion } from '../../core/node/agreement/support-check.ts'
 import type { Database } from './connection/database.ts'
+import {
+  type ListedProcess,
+  type Liveness,
+  SUMMARY,
+  Summaries,
+  type SummaryRow,
+  checkedBrief,
+} from './process-summary.ts'
 import type { StoreRow } from './schema.ts'
 
 export const HEARTBEAT_MS = 5000
 /** A process has missed two heartbeats. */
 export const SILENT_MS = 12_000
-/** A process is removed by another one that has reached the database for this long, while it has not. */
+/** A process is removed after this silence, at the earliest. */
 export const REMOVE_MS = 20_000
+/** The least time from the notice that a process is silent until its removal. After an outage, the living return in it. */
+export const NOTICE_MS = 2500
 
 /** No index covers a column that a heartbeat changes, and pages have free space: the server reuses it without a vacuum. */
 export const processTables = (schema: string): string => `
@@ -34,6 +44,7 @@ export interface Place {
   readonly boot: string
 }
 
+/** The summary (process-summary.ts) relies on the order of the fields in its text, and on `memory` ending the state. */
 export interface Report {
   readonly place: Place
   /** The settings of its slices are digests. */
@@ -44,8 +55,7 @@ export interface Report {
   readonly announced: readonly SupportQuestion[]
 }
 
-export interface ProcessRow {
-  readonly id: string
+export interface ProcessRow extends ListedProcess {
   /** Time since its last heartbeat. */
   readonly ageMs: number
   /** The time of that heartbeat, by the server's clock. */
@@ -56,6 +66,7 @@ export interface ProcessRow {
 
 interface StoredRow {
   readonly id: string
+  readonly liveness: Liveness
   readonly age_ms: number
   readonly seen_ms: number
   readonly report: string
@@ -65,51 +76,108 @@ interface StoredRow {
 const ASYNCHRONOUS = `set_config('synchronous_commit', 'off', true)`
 const BACKGROUND = { background: true }
 
+/**
+ * A query for the time, and for whether this server has served the store for long enough that every living process has
+ * sent it a heartbeat. A restart, a promotion and a restore each begin an epoch. It has begun by the time of its oldest
+ * entry, and by the time at which the store's age in seconds was its number.
+ */
+const serverOf = (s: string): string => `
+  select ms, exists (
+    select from ${s}.stores s, ${s}.current_epoch c,
+      (select epoch, idx from ${s}.epochs where store = $1 order by epoch desc limit 1) e
+    where s.id = $1 and c.store = $1 and c.writer = c.xmin and c.server_start = pg_postmaster_start_time()
+      and ms - ${REMOVE_MS} > least(s.created_ms + 1000 * e.epoch,
+        (select wall_ms from ${s}.log l where l.store = $1 and l.idx >= e.idx order by l.idx limit 1))) as is_settled
+  from ${s}.now_ms() ms`
+
+/** Of the row `p`, by `server`. */
+const LIVENESS = `case
+  when ms - p.seen_ms <= ${SILENT_MS} then 'live'
+  when ms - p.seen_ms > ${REMOVE_MS} and is_settled and p.since_ms <= ms + ${NOTICE_MS} then 'overdue'
+  else 'silent' end`
+
+/**
+ * Writes the row `$3`, removes those of dead processes, and summarizes the rest as they were before.
+ *
+ * After an outage all rows are old, and the first process to return must not take the others for dead. So silence counts
+ * only while the database is known to have been within reach, in one of two ways:
+ *
+ * - This process has had an unbroken series of heartbeats, which began at its `since_ms`.
+ * - Some process has given notice: it has set `since_ms` of the silent row to the time from which any process may remove
+ *   it. The next heartbeat of that row begins a new series, and so withdraws the notice. A process that has seen the
+ *   outage (`$5`) gives the others the full time.
+ */
+const heartbeatOf = (s: string): string => `
+  with server as materialized (${serverOf(s)}
+  ), own as (
+    insert into ${s}.processes as p
+    select $1::int8, $3::text, ms, ms, ms, $4::text from server, ${ASYNCHRONOUS}
+    on conflict (store, id) do update set seen_ms = excluded.seen_ms, report = excluded.report, since_ms =
+      case when excluded.seen_ms - p.seen_ms between 0 and ${SILENT_MS} then p.since_ms else excluded.seen_ms end
+    returning since_ms
+  ), silent as materialized (
+    select id, least(ms - own.since_ms, abs(ms - p.seen_ms)) > ${REMOVE_MS}
+        or (not $5 and p.since_ms > p.seen_ms and p.since_ms <= ms and ${LIVENESS} = 'overdue') as is_dead,
+      ms - p.seen_ms > ${SILENT_MS} and ($5 or p.since_ms <= p.seen_ms) as needs_notice
+    from ${s}.processes p, own, server where store = $1 and id <> $3 and abs(ms - p.seen_ms) > ${SILENT_MS}
+    for update of p skip locked
+  ), dead as (
+    delete from ${s}.processes where store = $1 and id in (select id from silent where is_dead) returning id
+  ), notified as (
+    update ${s}.processes set since_ms = ms + case when $5 then ${REMOVE_MS} else ${NOTICE_MS} end from server
+    where store = $1 and id in (select id from silent where needs_notice and is_dead is not true)
+  ), listed as (
+    select id, started_ms, case when id = $3 then 'live' else ${LIVENESS} end as liveness, report
+    from ${s}.processes p, server where store = $1 and id not in (select id from dead)
+  ), ${SUMMARY}`
+
 export class ProcessTable {
   readonly #database: Database
   readonly #store: number
+  readonly #summaries = new Summaries()
 
   constructor(database: Database, store: StoreRow) {
     this.#database = database
     this.#store = store.id
   }
 
-  /** All rows, the oldest process first. */
-  read(): Promise<ProcessRow[]> {
+  /** All rows with their whole reports, the oldest process first. */
+  async read(): Promise<ProcessRow[]> {
     const { schema } = this.#database
-    return this.#rows(
-      `select id, ${schema}.now_ms() - seen_ms as age_ms, seen_ms, report from ${schema}.processes
+    const rows = await this.#database.query<StoredRow>(
+      `with server as materialized (${serverOf(schema)})
+       select id, ${LIVENESS} as liveness, ms - seen_ms as age_ms, seen_ms, report from ${schema}.processes p, server
        where store = $1 order by started_ms, id`,
+      [this.#store],
+      BACKGROUND,
+    )
+    return rows.map(({ id, liveness, age_ms, seen_ms, report }) => ({
+      id,
+      liveness,
+      ageMs: Math.max(0, age_ms),
+      seenMs: seen_ms,
+      ...parseReport(report),
+    }))
+  }
+
+  /** All processes, the oldest first. Must not overlap with another call of `list` or `beat`. */
+  list(): Promise<ListedProcess[]> {
+    const { schema } = this.#database
+    return this.#summary(
+      `with server as materialized (${serverOf(schema)}), listed as (
+         select id, started_ms, ${LIVENESS} as liveness, report from ${schema}.processes p, server where store = $1
+       ), ${SUMMARY}`,
       [],
     )
   }
 
   /**
-   * Writes the row of a process, removes those of dead ones, and returns the rest as they were before.
+   * Sends a heartbeat, and resolves like `list`, without the processes that it has removed.
    *
-   * `since_ms` is the start of an unbroken series of heartbeats. Silence counts only from then on: after an outage all
-   * rows are old, and the first process to return must not take the others for dead.
+   * @param isAfterOutage this process has tried in vain to reach the database since its last heartbeat.
    */
-  beat(id: string, report: Report): Promise<ProcessRow[]> {
-    const { schema } = this.#database
-    return this.#rows(
-      `with own as (
-         insert into ${schema}.processes as p
-         select $1::int8, $2::text, ms, ms, ms, $3::text from ${schema}.now_ms() ms, ${ASYNCHRONOUS}
-         on conflict (store, id) do update set seen_ms = excluded.seen_ms, report = excluded.report, since_ms =
-           case when excluded.seen_ms - p.seen_ms between 0 and ${SILENT_MS} then p.since_ms else excluded.seen_ms end
-         returning since_ms, seen_ms
-       ), dead as (
-         delete from ${schema}.processes where store = $1 and id in (
-           select id from ${schema}.processes p, own
-           where store = $1 and id <> $2 and least(own.seen_ms - own.since_ms, abs(own.seen_ms - p.seen_ms)) > ${REMOVE_MS}
-           for update of p skip locked)
-         returning id
-       )
-       select id, case when id = $2 then 0 else own.seen_ms - p.seen_ms end as age_ms, p.seen_ms, report
-       from ${schema}.processes p, own where store = $1 and id not in (select id from dead) order by started_ms, id`,
-      [id, JSON.stringify(report)],
-    )
+  beat(id: string, report: Report, isAfterOutage: boolean): Promise<ListedProcess[]> {
+    return this.#summary(heartbeatOf(this.#database.schema), [id, JSON.stringify(report), isAfterOutage])
   }
 
   /** Deletes rows, except those with a later heartbeat than `seenMs`: their processes are alive after all. */
@@ -123,28 +191,20 @@ export class ProcessTable {
     )
   }
 
-  async #rows(text: string, values: readonly unknown[]): Promise<ProcessRow[]> {
-    const rows = await this.#database.query<StoredRow>(text, [this.#store, ...values], BACKGROUND)
-    return rows.map(({ id, age_ms, seen_ms, report }) => ({
-      id,
-      ageMs: Math.max(0, age_ms),
-      seenMs: seen_ms,
-      report: reportOf(report),
-    }))
+  async #summary(text: string, values: readonly unknown[]): Promise<ListedProcess[]> {
+    const all = [this.#store, this.#summaries.digest, ...values]
+    const [row] = await this.#database.query<SummaryRow>(text, all, BACKGROUND)
+    return this.#summaries.expand(row!)
   }
 }
 
-function reportOf(text: string): Report | undefined {
+function parseReport(text: string): Pick<ProcessRow, 'report' | 'brief'> {
+  const unreadable = { report: undefined, brief: undefined }
   try {
     const report = JSON.parse(text) as Report
-    const { place, support, state, hashes, announced } = report
-    memberStateOf(state)
-    const isReport =
-      typeof place.host === 'string' &&
-      [support.bounds, support.settings].every((record) => typeof record === 'object') &&
-      [support.slices, hashes, announced, ...hashes].every((list) => Array.isArray(list))
-    return isReport ? report : undefined
+    const brief = checkedBrief({ ...report, memory: memberStateOf(report.state).memory })
+    return Array.isArray(report.announced) ? { report, brief } : unreadable
   } catch {
-    return undefined
+    return unreadable
   }
 }

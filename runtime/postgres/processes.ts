@@ -27,7 +27,8 @@ import type { CallDeadline } from '../../core/node/replicated-log.ts'
 import { bootId, isSameBoot } from '../system/boot.ts'
 import { isRunning, pidNamespace } from '../system/pids.ts'
 import type { Database } from './connection/database.ts'
-import { HEARTBEAT_MS, ProcessTable, REMOVE_MS, SILENT_MS } from './process-table.ts'
+import type { ListedProcess } from './process-summary.ts'
+import { HEARTBEAT_MS, NOTICE_MS, ProcessTable, REMOVE_MS, SILENT_MS } from './process-table.ts'
 import type { Place, ProcessRow, Report } from './process-table.ts'
 import type { StoreRow } from './schema.ts'
 import { StateHashes } from './state-hashes.ts'
@@ -40,9 +41,17 @@ const COMPARE_MS = 3000
 const ANSWER_MS = 1000
 /** The time from the confirmation of a slice or a setting until it is in the log, at most. */
 const ANNOUNCED_MS = 5000
-const JOIN_POLL_MS = 100
+/** Between two readings, while a process waits for a change in the table. */
+const POLL_MS = 100
 /** A process that starts removes rows of this age at once. */
 const ABANDONED_MS = 600_000
+
+/** What a reading of the table must include. */
+interface Needs {
+  readonly heartbeat?: true
+  /** The whole reports, whose size grows with the number of processes. */
+  readonly rows?: true
+}
 
 export class Processes implements OtherMembers {
   readonly queries: MemberQueries
@@ -66,12 +75,18 @@ export class Processes implements OtherMembers {
   /** With the time at which each ends. */
   readonly #announced = new Map<SupportQuestion, number>()
   #phase: 'new' | 'joining' | 'joined' | 'left' = 'new'
-  #others: readonly ProcessRow[] = []
-  #readAtMs = 0
+  #others: readonly ListedProcess[] = []
+  /** Those of the others, from the last reading that included them. */
+  #rows: readonly ProcessRow[] = []
+  #rowsAtMs = 0
   /** The reading that began last, and the one that waits for it. */
   #reading: Promise<unknown> = Promise.resolve()
   #nextReading: Promise<void> | undefined
-  #mustBeat = false
+  #needs: Needs = {}
+  /** Since when this process has tried in vain to reach the database. */
+  #awaySinceMs = Infinity
+  /** The database has returned after an outage, and has had no heartbeat since. */
+  #hasSeenOutage = false
   #beatAtMs = -Infinity
   #oftenUntilMs = -Infinity
   #upkeepAtMs = -Infinity
@@ -102,14 +117,14 @@ export class Processes implements OtherMembers {
 
   async #join(deadline: CallDeadline): Promise<void> {
     this.#phase = 'joining'
-    await this.#refreshBy(deadline, true)
+    await this.#refreshBy(deadline, { heartbeat: true })
     // Both sides write first and read then (see `objections`), so at least one of them sees the other.
     for (;;) {
-      await this.#refreshBy(deadline, false)
-      const mustWait = this.#others.some((row) => this.#announcesUnsupported(row))
+      await this.#refreshBy(deadline, { rows: true })
+      const mustWait = this.#rows.some((row) => this.#announcesUnsupported(row))
       await this.#node.readPoint('strong', 0, deadline)
       if (!mustWait) break
-      await sleep(this.#clock, JOIN_POLL_MS)
+      await sleep(this.#clock, POLL_MS)
     }
     await this.#agree(deadline)
     if (this.#phase === 'joining') this.#phase = 'joined'
@@ -130,7 +145,7 @@ export class Processes implements OtherMembers {
     if (nowMs < this.#upkeepAtMs + intervalMs) return
     this.#upkeepAtMs = nowMs
     this.#isInUpkeep = true
-    void this.#refresh(true)
+    void this.#refresh({ heartbeat: true })
       .then(
         () => this.#agree({ deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }),
         () => this.#beatOftenFor(0),
@@ -140,8 +155,14 @@ export class Processes implements OtherMembers {
       .finally(() => (this.#isInUpkeep = false))
   }
 
+  disconnected(): void {
+    this.#awaySinceMs = this.#node.nowMs()
+  }
+
   /** The server may have lost the last heartbeat. */
   reconnected(): void {
+    this.#hasSeenOutage = this.#isAfterOutage
+    this.#awaySinceMs = Infinity
     this.#upkeepAtMs = -Infinity
   }
 
@@ -151,6 +172,11 @@ export class Processes implements OtherMembers {
     this.#phase = 'left'
     const own = { id: this.#node.id, seenMs: Infinity }
     if (hasRow) await this.#waitBriefly(this.#table.remove([own]), { deadlineMs: Infinity })
+  }
+
+  /** A gap in the heartbeats is no proof: this process may have been frozen, and have lost its connection meanwhile. */
+  get #isAfterOutage(): boolean {
+    return this.#hasSeenOutage || this.#node.nowMs() - this.#awaySinceMs > HEARTBEAT_MS
   }
 
   #beatOftenFor(forMs: number): void {
@@ -169,15 +195,15 @@ export class Processes implements OtherMembers {
   // ------------------------------------------------------------------------------------- questions
 
   async readMembers(deadline: CallDeadline): Promise<Member[]> {
-    await this.#waitBriefly(this.#refresh(false), deadline)
+    await this.#waitBriefly(this.#refresh(), deadline)
     return [...this.members]
   }
 
   async statuses(own: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
-    await this.#waitBriefly(this.#refresh(false), deadline)
-    const sinceReadMs = this.#node.nowMs() - this.#readAtMs
+    await this.#waitBriefly(this.#refresh({ rows: true }), deadline)
+    const sinceReadMs = this.#node.nowMs() - this.#rowsAtMs
     const states = new Map([[this.#node.id, own]])
-    for (const { id, report, ageMs } of this.#others) {
+    for (const { id, report, ageMs } of this.#rows) {
       if (report === undefined || ageMs + sinceReadMs > SILENT_MS) continue
       states.set(id, { ...report.state, wallMs: Math.round(report.state.wallMs + ageMs + sinceReadMs) })
     }
@@ -192,10 +218,11 @@ export class Processes implements OtherMembers {
   async objections(question: Question, deadline: CallDeadline): Promise<Objection[]> {
     if (question.kind === 'retired') {
       // All processes share the snapshot that drops the slice. The heartbeat keeps new ones from configuring it again.
-      await this.#waitBriefly(this.#refresh(true), deadline)
+      await this.#waitBriefly(this.#refresh({ heartbeat: true }), deadline)
       return []
     }
-    await this.#refreshBy(deadline, false)
+    await this.#refreshBy(deadline)
+    await this.#awaitRemovals(question, deadline)
     const found = this.#objectionsTo(question)
     if (found.length > 0 && question.kind === 'sliceSettings')
       this.#withdraw((other) => other.kind === 'slice' && other.name === question.name)
@@ -203,21 +230,35 @@ export class Processes implements OtherMembers {
     // A process that registers after the next reading finds the announcement, and waits for its outcome.
     this.#announced.set(question, this.#node.nowMs() + ANNOUNCED_MS)
     this.#beatOftenFor(ANNOUNCED_MS)
-    await this.#refreshBy(deadline, true)
-    await this.#refreshBy(deadline, false)
+    await this.#refreshBy(deadline, { heartbeat: true })
+    await this.#refreshBy(deadline)
     const late = this.#objectionsTo(question)
     if (late.length > 0) this.#announced.delete(question)
     return late
   }
 
-  #objectionsTo(question: SupportQuestion): Objection[] {
+  /** Waits out the notice if only overdue processes object: this process may be the only one, and end after its call. */
+  async #awaitRemovals(question: SupportQuestion, deadline: CallDeadline): Promise<void> {
+    const endMs = Math.min(this.#node.nowMs() + NOTICE_MS + 2 * SOON_MS, deadline.deadlineMs - ANSWER_MS / 2)
+    const isWorthWaiting = (): boolean => {
+      const awaited = this.#others.filter(({ liveness }) => liveness === 'overdue')
+      const count = this.#objectionsTo(question, awaited).length
+      return count > 0 && count === this.#objectionsTo(question).length
+    }
+    while (isWorthWaiting() && this.#node.nowMs() < endMs) {
+      await sleep(this.#clock, POLL_MS, { signal: deadline.signal })
+      await this.#refreshBy(deadline)
+    }
+  }
+
+  #objectionsTo(question: SupportQuestion, processes = this.#others): Objection[] {
     const asked =
       question.kind === 'sliceSettings' ? { ...question, settings: digest(question.settings) } : question
-    return this.#others.flatMap(({ id, ageMs, report }) => {
+    return processes.flatMap(({ id, liveness, brief }) => {
       const why =
-        report === undefined ? 'this version cannot read its report' : objectionTo(report.support, asked)
+        brief === undefined ? 'this version cannot read its report' : objectionTo(brief.support, asked)
       if (why === '') return []
-      const isAnswer = ageMs <= SILENT_MS
+      const isAnswer = liveness === 'live'
       const silent = `${why}; it is silent, and is removed from the members within ${REMOVE_MS / 1000} s`
       return { member: this.#labelOf(id), reason: isAnswer ? why : silent, isAnswer }
     })
@@ -266,9 +307,9 @@ export class Processes implements OtherMembers {
   }
 
   /** @throws `NOT_READY` - the database has not answered by the deadline. `STOPPED`, `AbortError`. */
-  async #refreshBy(deadline: CallDeadline, mustBeat: boolean): Promise<void> {
+  async #refreshBy(deadline: CallDeadline, needs?: Needs): Promise<void> {
     const late = (): Error => new Error('the database has not answered in time')
-    const attempt = (): Promise<void> => within(this.#clock, deadline, this.#refresh(mustBeat), late)
+    const attempt = (): Promise<void> => within(this.#clock, deadline, this.#refresh(needs), late)
     const mayRetry = (): boolean => this.#node.refusal === undefined && deadline.signal?.aborted !== true
     try {
       await retry(this.#clock, deadline, attempt, mayRetry)
@@ -279,8 +320,8 @@ export class Processes implements OtherMembers {
   }
 
   /** Resolves after a reading of the table that began after this call. Concurrent calls share one. */
-  #refresh(mustBeat: boolean): Promise<void> {
-    this.#mustBeat ||= mustBeat
+  #refresh(needs: Needs = {}): Promise<void> {
+    this.#needs = { ...this.#needs, ...needs }
     if (this.#nextReading === undefined) {
       this.#nextReading = this.#reading.then(() => {
         this.#nextReading = undefined
@@ -295,16 +336,34 @@ export class Processes implements OtherMembers {
     const { id } = this.#node
     const nowMs = this.#node.nowMs()
     const isListed = this.#phase === 'joining' || this.#phase === 'joined'
-    const beats = isListed && (this.#mustBeat || nowMs - this.#beatAtMs >= SOON_MS)
-    this.#mustBeat = false
-    if (beats) this.#beatAtMs = nowMs
-    const all = await (beats ? this.#table.beat(id, this.#report(nowMs)) : this.#table.read())
-    const ended = all.filter((row) => row.id !== id && this.#hasEnded(row))
+    const { heartbeat = false, rows = false } = this.#needs
+    this.#needs = {}
+    let listed: readonly ListedProcess[] | undefined
+    if (isListed && (heartbeat || nowMs - this.#beatAtMs >= SOON_MS)) listed = await this.#beat(nowMs)
+    else if (!rows) listed = await this.#table.list()
+    const needsRow = (each: ListedProcess): boolean =>
+      each.id !== id && (each.brief === undefined || this.#hasEnded(each))
+    if (listed === undefined || rows || listed.some(needsRow)) await this.#readRows()
+    else this.#update(listed)
+  }
+
+  async #beat(nowMs: number): Promise<ListedProcess[]> {
+    const isAfterOutage = this.#isAfterOutage
+    this.#beatAtMs = nowMs
+    const listed = await this.#table.beat(this.#node.id, this.#report(nowMs), isAfterOutage)
+    if (isAfterOutage) this.#hasSeenOutage = false
+    return listed
+  }
+
+  async #readRows(): Promise<void> {
+    const { id } = this.#node
+    const all = await this.#table.read()
+    const isAbandoned = ({ ageMs }: ProcessRow): boolean => this.#phase === 'joining' && ageMs > ABANDONED_MS
+    const ended = all.filter((row) => row.id !== id && (isAbandoned(row) || this.#hasEnded(row)))
     const rows = all.filter((row) => !ended.includes(row))
-    this.#readAtMs = this.#node.nowMs()
-    this.#others = rows.filter((row) => row.id !== id)
-    this.#updateMembers(rows)
-    this.#compareHashes()
+    this.#rowsAtMs = this.#node.nowMs()
+    this.#rows = rows.filter((row) => row.id !== id)
+    this.#update(rows)
     if (ended.length > 0) await this.#table.remove(ended)
   }
 
@@ -326,31 +385,32 @@ export class Processes implements OtherMembers {
   }
 
   /** Spares a restarted process the wait for the removal of its predecessor. */
-  #hasEnded({ ageMs, report }: ProcessRow): boolean {
-    if (this.#phase === 'joining' && ageMs > ABANDONED_MS) return true
-    if (report?.place.machine !== this.#place.machine) return false
-    return !isRunning(report.place.pid) && isSameBoot(report.place.boot, bootId(this.#clock))
+  #hasEnded({ brief }: ListedProcess): boolean {
+    if (brief?.place.machine !== this.#place.machine) return false
+    return !isRunning(brief.place.pid) && isSameBoot(brief.place.boot, bootId(this.#clock))
   }
 
-  #updateMembers(rows: readonly ProcessRow[]): void {
+  #update(listed: readonly ListedProcess[]): void {
     const self = this.#node.id
-    const members = rows.map(({ id, report }) => memberOf(id, report?.place))
-    if (rows.length === this.#others.length) members.push(memberOf(self, this.#place))
+    this.#others = listed.filter(({ id }) => id !== self)
+    const members = listed.map(({ id, brief }) => memberOf(id, brief?.place))
+    if (listed.length === this.#others.length) members.push(memberOf(self, this.#place))
     this.members = members
-    this.isFirst = (rows.find(({ id, ageMs }) => id === self || ageMs <= SILENT_MS)?.id ?? self) === self
+    this.isFirst =
+      (listed.find(({ id, liveness }) => id === self || liveness === 'live')?.id ?? self) === self
     this.#node.memory.setOthers(
-      this.#others.flatMap(({ id, report }) => {
-        const limits = report?.state.memory
-        return limits === undefined ? [] : { name: nameOf(id), limits }
-      }),
+      this.#others.flatMap(({ id, brief }) =>
+        brief?.memory === undefined ? [] : { name: nameOf(id), limits: brief.memory },
+      ),
     )
+    this.#compareHashes()
   }
 
   #compareHashes(): void {
     const node = this.#node
     if (node.refusal !== undefined) return
-    const others = this.#others.flatMap(({ id, ageMs, report }) =>
-      report === undefined || ageMs > SILENT_MS ? [] : { id, hashes: report.hashes },
+    const others = this.#others.flatMap(({ id, liveness, brief }) =>
+      brief === undefined || liveness !== 'live' ? [] : { id, hashes: brief.hashes },
     )
     try {
       const { isInDoubt, found } = this.#hashes.compare(others)

@@ -24,10 +24,13 @@ export function memberStateOf(value: unknown): MemberState {
     Array.isArray(found.valuePlugins ?? []) &&
     areTexts(found.valuePlugins ?? []) &&
     typeof (found.reports ?? {}) === 'object' &&
-    (found.memory === undefined || MEMORY_LIMITS.every((name) => isSize(found.memory?.[name])))
+    (found.memory === undefined || isMemoryLimits(found.memory))
   if (!isState) throw new MalformedError('expected the state of a member', 0)
   return found
 }
+
+export const isMemoryLimits = (limits: MemberState['memory']): boolean =>
+  MEMORY_LIMITS.every((name) => isSize(limits?.[name]))
 
 const isSize = (bytes: unknown): boolean => Number.isSafeInteger(bytes) && (bytes as number) > 0
 

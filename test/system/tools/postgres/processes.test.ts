@@ -1,6 +1,8 @@
 /** The processes of a store on PostgreSQL: who is listed, rolling deploys, settings, the memory quota and state hashes. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer } from 'node:net'
 import { hostname } from 'node:os'
 import { dirname } from 'node:path'
 import { type TestContext, after, test } from 'node:test'
@@ -8,10 +10,10 @@ import { type SliceSpace, definePlugin, optionsSchema } from '../../../../core/p
 import { CONTROL } from '../../../../core/store/internal.ts'
 import { type Concord, type Config, open } from '../../../../runtime/index.ts'
 import type { OpenNode } from '../../../../runtime/open/embedded-node.ts'
-import type { Report } from '../../../../runtime/postgres/process-table.ts'
+import { HEARTBEAT_MS, REMOVE_MS, type Report } from '../../../../runtime/postgres/process-table.ts'
 import { commands } from '../../../support/cli/command.ts'
 import { atEnd, temporary } from '../../../support/node.ts'
-import { startPostgres } from '../../../support/postgres.ts'
+import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
 import { withWrapping, wraps } from '../../../support/wrapping-plugin.ts'
 
@@ -26,8 +28,8 @@ function newStore(t: TestContext) {
   const name = `store${++stores}`
   const ofStore = `store = (select id from concord.stores where name = '${name}')`
   return {
-    async start(id: string, config: Config = {}): Promise<Concord> {
-      const storage = { postgres: { url: server.url, name, pollMs: 20 } }
+    async start(id: string, config: Config = {}, postgres: object = {}): Promise<Concord> {
+      const storage = { postgres: { url: server.url, name, pollMs: 20, ...postgres } }
       const db = await open({ storage, node: { id }, log: { level: 'silent' }, timeoutMs: 60_000, ...config })
       atEnd(t, () => db.close())
       return db
@@ -37,11 +39,14 @@ function newStore(t: TestContext) {
       server.query(`update concord.processes set ${assignments} where ${ofStore} and id like $1`, [
         `${id}/%`,
       ]),
+    /** Makes it seem that the server has served the store for a minute longer. */
+    age: () =>
+      server.query(`update concord.stores set created_ms = created_ms - 60000 where name = '${name}'`),
     remove: (id: string) =>
       server.query(`delete from concord.processes where ${ofStore} and id like $1`, [`${id}/%`]),
     async row(id: string) {
-      const [row] = await server.query<{ seen_ms: number; report: string }>(
-        `select seen_ms, report from concord.processes where ${ofStore} and id like $1`,
+      const [row] = await server.query<{ seen_ms: number; since_ms: number; report: string }>(
+        `select seen_ms, since_ms, report from concord.processes where ${ofStore} and id like $1`,
         [`${id}/%`],
       )
       return row
@@ -100,6 +105,20 @@ const withStep = (step: number): Config => ({
 const codeOf = (error: unknown): unknown => (error as { code?: string } | undefined)?.code
 const names = async (db: Concord): Promise<string[]> => (await db.cluster.members()).map(({ name }) => name)
 const withoutSlices = ({ support }: Report): object => ({ support: { ...support, slices: [] } })
+
+/** Forwards to the server, and counts the bytes of its answers. */
+async function countingRelay(t: TestContext): Promise<{ readonly url: string; bytes: number }> {
+  const listener = createServer((client) => {
+    const upstream = connect(server.port, '127.0.0.1').on('data', (data) => (relay.bytes += data.length))
+    client.pipe(upstream).pipe(client)
+    for (const socket of [client, upstream]) socket.on('error', () => undefined)
+  })
+  await once(listener.listen(0, '127.0.0.1'), 'listening')
+  atEnd(t, async () => void listener.close())
+  const { port } = listener.address() as AddressInfo
+  const relay = { url: server.url.replace(`:${server.port}/`, `:${port}/`), bytes: 0 }
+  return relay
+}
 
 test('a process is a member from open() until close(), also beside one with the same node.id', async (t) => {
   const store = newStore(t)
@@ -256,6 +275,106 @@ test('a silent process is removed only by one that has reached the database mean
   await store.set('new', 'since_ms = since_ms - 21000')
   await until('it is removed', async () => (await names(db)).length === 1)
   assert.equal(await db.plugin(counter).count(), 1)
+})
+
+test('a process that has just started removes a silent one, and its first call waits for that', async (t) => {
+  const store = newStore(t)
+  const first = await store.start('first')
+  await store.leaveRow('old', 'first', 35_000)
+  await first.close()
+  await store.set('old', 'since_ms = 0')
+  await store.age()
+  const db = await store.start('job', withCounter(counter))
+  assert.deepEqual(await names(db), ['old', 'job'])
+  assert.equal(await db.plugin(counter).count(), 1)
+  assert.deepEqual(await names(db), ['job'])
+})
+
+test('a notice to a silent process outlives the process that gave it, and a heartbeat withdraws it', async (t) => {
+  const store = newStore(t)
+  const living = await store.start('living')
+  await store.age()
+  await store.leaveRow('old', 'living', 35_000)
+  await (await store.start('job')).close()
+  const noticed = (await store.row('old'))!
+  assert.ok(noticed.since_ms > noticed.seen_ms)
+
+  const expiredNotice = 'seen_ms = concord.now_ms() - 35000, since_ms = concord.now_ms() - 1'
+  await store.set('living', expiredNotice)
+  await until('the notice is withdrawn', async () => {
+    await names(living)
+    const { since_ms, seen_ms } = (await store.row('living'))!
+    return since_ms <= seen_ms
+  })
+  await store.set('old', expiredNotice)
+  assert.deepEqual(await names(await store.start('next')), ['living', 'next'])
+})
+
+test('a notice from before a restart of the database removes no process', async (t) => {
+  const store = newStore(t)
+  const first = await store.start('first')
+  await store.age()
+  await store.leaveRow('slow', 'first', -60_000)
+  await first.close()
+  await store.set('slow', 'seen_ms = concord.now_ms() - 35000, since_ms = concord.now_ms() - 10000')
+  await server.stop()
+  await server.start()
+  assert.deepEqual(await names(await store.start('job')), ['slow', 'job'])
+})
+
+test('a process that has seen an outage gives the silent ones 20 s to return', async (t) => {
+  const store = newStore(t)
+  const proxy = await startProxy(server)
+  atEnd(t, () => proxy.close())
+  const db = await store.start('witness', {}, { url: proxy.url })
+  await store.age()
+  proxy.refuse()
+  await until('the database is away', async () => (await db.status()).leader === null)
+  const awayAtMs = performance.now()
+  await store.leaveRow('slow', 'witness', 35_000)
+  await store.set('slow', 'since_ms = concord.now_ms()')
+  const { since_ms: before } = (await store.row('slow'))!
+  await until('it has missed a heartbeat', () => performance.now() - awayAtMs > HEARTBEAT_MS)
+  proxy.restore()
+  await until('the notice is extended', async () => (await store.row('slow'))!.since_ms > before + REMOVE_MS)
+  assert.deepEqual(await names(db), ['slow', 'witness'])
+})
+
+test('what an idle process receives does not grow with the number of processes', async (t) => {
+  const store = newStore(t)
+  const relay = await countingRelay(t)
+  const db = await store.start('a', {}, { url: relay.url, pollMs: 10_000 })
+  /** Lists the members until that has included a heartbeat, and returns the largest answer. */
+  const largestAnswer = async (): Promise<number> => {
+    const { seen_ms: before } = (await store.row('a'))!
+    let largest = 0
+    let counted = relay.bytes
+    await until('a heartbeat', async () => {
+      const hasBeaten = (await store.row('a'))!.seen_ms > before
+      await names(db)
+      largest = Math.max(largest, relay.bytes - counted)
+      counted = relay.bytes
+      return hasBeaten
+    })
+    return largest
+  }
+  const others = 100
+  await store.leaveRow('other', 'a', -60_000)
+  await server.query(`insert into concord.processes select store, 'other/' || generate_series(1, ${others - 1}),
+    started_ms, since_ms, seen_ms, report from concord.processes where id = 'other/0'`)
+  await until('all are listed', async () => (await names(db)).length === others + 1)
+  const bytes = await largestAnswer()
+  // Room for a poll and a second reading; the ids of the processes alone would not fit.
+  assert.ok(bytes < 12 * others, `an answer has ${bytes} B`)
+})
+
+test('a process is understood although the report of its plugin resembles the fields around it', async (t) => {
+  const store = newStore(t)
+  const db = await store.start('a', withCounter(counter))
+  const reports = { odd: { a: 1, support: {}, state: {}, memory: { quotaBytes: 1 }, hashes: [[0, 'x']] } }
+  await store.leaveRow('odd', 'a', -60_000, ({ state }) => ({ state: { reports, ...state } }))
+  assert.equal(await db.plugin(counter).count(), 1)
+  assert.ok((await db.status()).memory.quotaBytes > 1)
 })
 
 test('a starting process removes abandoned rows, and those of ended processes of its machine', async (t) => {
