@@ -14,7 +14,7 @@ import { FIRST_PLUGIN_SPACE } from './machine.ts'
 import { DEFAULT_SETTINGS, type Settings, changeSettings } from './settings.ts'
 import { observeChanges } from './slices/slice-observer.ts'
 import { parseSettings } from './slices/slice-settings.ts'
-import { requireSlice } from './slices/slice.ts'
+import { codeOf } from './slices/slice.ts'
 import { UnsupportedByThisNode } from './unsupported.ts'
 
 const SETTING = 'setting/'
@@ -35,17 +35,19 @@ export function setSettings(
     setFact(machine, SETTING + name, settings[name as keyof Settings], revision)
 }
 
-/** Creates the space of a plugin, at `revision`. */
+/** Creates the space of a plugin, at `revision`. Throws `UnsupportedByThisNode` if it marks a slice as used that this node lacks. */
 export function makeSpace(machine: Machine, name: string, revision: number): Keyspace {
   const id = FIRST_PLUGIN_SPACE + machine.spaceIds.size
   setFact(machine, SPACE + name, id, revision)
-  return addSpace(machine, name, id)
+  const space = addSpace(machine, name, id)
+  for (const active of machine.active.values()) codeOf(machine, active)
+  return space
 }
 
 /** Throws `UnsupportedByThisNode` when this node lacks the slice; then nothing has changed. */
 export function activateSlice(machine: Machine, space: number, slice: ActiveSlice, revision: number): void {
   const { name, version, settings } = slice
-  requireSlice(machine, name, version)
+  codeOf(machine, slice)
   machine.active.set(space, slice)
   setFact(machine, SLICE + name, version, revision)
   if (settings !== undefined) setFact(machine, SLICE_SETTINGS + name, settings.text, revision)
@@ -107,10 +109,11 @@ function restoreSlice(machine: Machine, key: string, version: Stored): void {
   const name = key.slice(SLICE.length)
   const space = machine.spaceIds.get(name)
   if (typeof version !== 'number' || space === undefined) throw malformed(key)
-  requireSlice(machine, name, version)
   const slot = find(machine.facts, SLICE_SETTINGS + name)
   const settings = slot < 0 ? {} : { settings: parseSettings(String(openAt(machine.facts, slot))) }
-  machine.active.set(space, { name, version, ...settings })
+  const slice = { name, version, ...settings }
+  codeOf(machine, slice)
+  machine.active.set(space, slice)
 }
 
 function addSpace(machine: Machine, name: string, id: number): Keyspace {

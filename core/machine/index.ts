@@ -50,6 +50,7 @@ export {
   activeSlice,
   collectDue,
   createMachine,
+  isPluginSpace,
   memoryOf,
   nextDue,
   pluginSpace,
@@ -95,6 +96,14 @@ export type { SliceFailure, SliceHistory } from './slices/slice-failure.ts'
 export { RecordedHistory, type SliceRecord, encodeSliceRecord } from './slices/slice-records.ts'
 export { EVERY_MEMBER_MARK, MAX_SETTINGS_BYTES, needsEveryMember } from './slices/slice-settings.ts'
 export type { SliceSpace } from './slices/slice-space.ts'
+export {
+  ONLY_COMMANDS_MARK,
+  isUnused,
+  requiredSlices,
+  unmarkedSlice,
+  runsOnlyCommands,
+  usedSpaceOf,
+} from './slices/unused-slices.ts'
 export { StateParser, type StateRecord } from './snapshot/state-parser.ts'
 export { snapshotLoader } from './snapshot/loader.ts'
 export { snapshotSource } from './snapshot/source.ts'

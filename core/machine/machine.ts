@@ -57,8 +57,12 @@ export interface Machine {
   rules: Rules | undefined
   /** The code of slices that this node has, by name. Not replicated. */
   readonly slices: ReadonlyMap<string, Slice>
+  /** The results of `unmarkedSlice` that this node has, by name. Not replicated. */
+  readonly unmarked: ReadonlyMap<string, Slice>
   /** Index of the last entry that retired a slice; 0 if none has since the state was loaded. Not replicated. */
   retiredIndex: number
+  /** The slices that have run a command since the state was loaded. Not replicated. */
+  readonly calledSlices: Set<string>
 }
 
 /** An empty machine at index 0. `slices`: the code of all slices that this node has. */
@@ -82,10 +86,15 @@ export function createMachine(slices: readonly Slice[] = []): Machine {
     active: new Map(),
     indexes: new Map(),
     rules: undefined,
-    slices: new Map(slices.map((slice) => [slice.name, slice])),
+    slices: byName(slices.filter((slice) => slice.unmarkedSettings === undefined)),
+    unmarked: byName(slices.filter((slice) => slice.unmarkedSettings !== undefined)),
     retiredIndex: 0,
+    calledSlices: new Set(),
   }
 }
+
+const byName = (slices: readonly Slice[]): Map<string, Slice> =>
+  new Map(slices.map((slice) => [slice.name, slice]))
 
 /** Returns the space of the users' keys or of a plugin, or undefined if it does not exist. */
 export function spaceOf(machine: Machine, id: number): Keyspace | undefined {
@@ -105,6 +114,9 @@ export function pluginSpace(machine: Machine, name: string): Keyspace | undefine
   const id = machine.spaceIds.get(name)
   return id === undefined ? undefined : machine.spaces.get(id)
 }
+
+/** False for the named spaces that core keeps for itself, such as `$history`. */
+export const isPluginSpace = (name: string): boolean => !name.startsWith('$')
 
 /** Undefined unless the slice of this plugin is part of the state. */
 export function activeSlice(machine: Machine, name: string): ActiveSlice | undefined {

@@ -2,7 +2,7 @@
  * The figures of a node, for metrics. They are read on request, from what the node keeps anyway: only a few
  * totals are counted for them, without a request to any other member.
  */
-import { HISTORY_SPACE, memoryOf } from '../machine/index.ts'
+import { isPluginSpace, memoryOf } from '../machine/index.ts'
 import type { PeerStats } from '../ports.ts'
 import type { NodeId } from '../raft/index.ts'
 import type { NodeState } from './node-state.ts'
@@ -182,7 +182,7 @@ export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures 
       keys: machine.users.count,
       pluginKeys: Object.fromEntries(
         [...machine.spaceIds]
-          .filter(([name]) => name !== HISTORY_SPACE)
+          .filter(([name]) => isPluginSpace(name))
           .map(([plugin, id]) => [plugin, machine.spaces.get(id)?.count ?? 0]),
       ),
       ...memoryOf(machine),

@@ -8,7 +8,7 @@ import { VERSION } from '../../core/base/version.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { toleratedFields } from '../../core/host/operations/operation-input.ts'
 import type { PluginHost } from '../../core/host/host.ts'
-import type { Machine } from '../../core/machine/index.ts'
+import { type Machine, requiredSlices } from '../../core/machine/index.ts'
 import type { Clock } from '../../core/ports.ts'
 import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
@@ -38,9 +38,8 @@ export interface SessionsParts {
   readonly handOver: (() => void) | undefined
 }
 
-/** The slices without which no node starts on this state. */
-const requiredSlices = ({ active }: Machine): PluginVersions =>
-  Object.fromEntries([...active.values()].map(({ name, version }) => [name, version]))
+const requiredPlugins = (machine: Machine): PluginVersions =>
+  Object.fromEntries(requiredSlices(machine).map(({ name, version }) => [name, version]))
 
 export function sessionsOf(parts: SessionsParts): Sessions {
   const { config, clock, host, log, telemetry, node, machine, contactMs, clusterId } = parts
@@ -89,7 +88,7 @@ export function sessionsOf(parts: SessionsParts): Sessions {
     succession: {
       plugins: Object.keys(config.definitions),
       configDigests: () => digestsOf(config),
-      required: () => requiredSlices(machine()),
+      required: () => requiredPlugins(machine()),
       handOver: parts.handOver,
     },
     // Hooks see the signal in the options of a call. Only those of built-in plugins are known to leave it alone.

@@ -16,6 +16,7 @@ import { IN_DOUBT, isInDoubt } from './accept-loss.ts'
 import { agreeOnSettings, differing, wantedSettings } from './agreed-settings.ts'
 import { type LogParts, type OpenedLog, nodeLimits } from './log-parts.ts'
 import type { Peers } from './node-peers.ts'
+import { withUnmarked } from './unmarked-slices.ts'
 
 /** Bytes that are applied before other work runs: a millisecond or two of small commands. */
 const READY_BYTES = 64 * 1024
@@ -32,7 +33,7 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
   const promisedMs = await rememberPromise(identity, config.raft.leaseMs)
   const consensus = { ...raftConfig(config, id, promisedMs, entropy), cacheBytes: cacheBytesOf(parts) }
   const ports = { clock, log: storage.log, snapshots: storage.snapshots, dataDir, changeLog }
-  const recovered = await recover(beginning(founding), slices, ports)
+  const recovered = await recover(beginning(founding), withUnmarked(slices), ports)
   const { machine, hardState, snapshot, entries, loaded, cut } = recovered
   const last = entries.at(-1) ?? snapshot
   const tailInDoubt = await isInDoubt(storage, parts.act, logger, last.term)
@@ -62,7 +63,7 @@ export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
   const { sliceSettings, valuePlugins, urls, reports } = parts
   const start = {
     machine,
-    slices,
+    slices: withUnmarked(slices),
     recoveredIndex: last.index,
     recoveredTerm: last.term,
     sliceHistory,

@@ -12,7 +12,7 @@ import { keepAliveDuring, within } from '../../core/base/deadline.ts'
 import { retry } from '../../core/base/retry.ts'
 import { type Clock, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
-import { type Settings, activeSlice, checkSettings, stateHash } from '../../core/machine/index.ts'
+import { type Settings, activeSlice, checkSettings, isUnused, stateHash } from '../../core/machine/index.ts'
 import type { AdminRequest } from '../../core/node/admin.ts'
 import { MemberQueries } from '../../core/node/agreement/member-queries.ts'
 import { objectionTo } from '../../core/node/agreement/support-check.ts'
@@ -271,9 +271,10 @@ export class Processes implements OtherMembers {
       return Object.entries(question.values).some(
         ([name, value]) => machine.settings[name as keyof Settings] !== value,
       )
-    return (
-      question.kind === 'slice' && (activeSlice(machine, question.name)?.version ?? -1) < question.version
-    )
+    if (question.kind !== 'slice') return false
+    const active = activeSlice(machine, question.name)
+    if (active === undefined || active.version < question.version) return true
+    return question.isFirstUse === true && isUnused(machine, active)
   }
 
   /** Ends announcements, from the next heartbeat on. */

@@ -16,7 +16,15 @@ import { definePlugin, fromJson, readJson } from '../../core/plugin.ts'
 import { builtins } from '../../plugins/index.ts'
 import { type Examined, examine } from '../../runtime/cli/offline/examine.ts'
 import { resolveConfig } from '../../runtime/config/index.ts'
-import type { Concord, Config, Entry, Store, TxnRequest, Value } from '../../runtime/index.ts'
+import {
+  type Concord,
+  type Config,
+  type Entry,
+  type Store,
+  type TxnRequest,
+  type Value,
+  open,
+} from '../../runtime/index.ts'
 import { openResolved } from '../../runtime/open/open.ts'
 import { systemPorts } from '../../runtime/system/system-ports.ts'
 import { LONG_TIMEOUT, localCluster } from '../support/local-cluster.ts'
@@ -301,6 +309,18 @@ test('rate limits keep their counts', async (t) => {
   assert.equal((await db.limit('snapshot', LIMIT)).ok, false)
   const retry = await db.limit('snapshot', { ...LIMIT, cost: 10, requestId: 'golden-limit' })
   assert.equal(retry.ok, true)
+})
+
+test('coordination can be turned off, unless it has counted a limit', async (t) => {
+  const openWithout = async (directory: string): Promise<Concord> => {
+    const dir = await temporary(t)
+    unpack(`${directory}/data`, dir)
+    const db = await open({ storage: { dir, segmentBytes: 1024 * 1024 }, log: { level: 'silent' } })
+    atEnd(t, () => db.close())
+    return db
+  }
+  assert.equal(await (await openWithout('coordination-unused')).get('greeting'), 'hello')
+  await assert.rejects(openWithout('coordination'), { code: 'SLICE_MISSING' })
 })
 
 test('keys keep their history from before and after the snapshot', async (t) => {

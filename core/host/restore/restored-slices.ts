@@ -22,7 +22,7 @@ export class RestoredSlices {
   readonly #spaces: Readonly<Record<string, number>>
   readonly #askAllMembers: AskAllMembers
   readonly #prefix: string | undefined
-  readonly #saved = new SavedSlices()
+  readonly #saved: SavedSlices
   /** Slices that are not active here, or only in an older version. */
   readonly #missing = new Map<string, number>()
 
@@ -34,6 +34,7 @@ export class RestoredSlices {
     prefix?: string,
   ) {
     this.#log = log
+    this.#saved = new SavedSlices(log.machine)
     this.#spaces = spaces
     this.#askAllMembers = askAllMembers
     this.#prefix = prefix

@@ -1,22 +1,48 @@
 /** The slices and indexes in a saved state, read from its first records, and which of them a restore leaves out. */
 import { ConcordError } from '../../errors.ts'
-import { type IndexDefinition, type Machine, StateParser, needsEveryMember } from '../../machine/index.ts'
+import {
+  type IndexDefinition,
+  type Machine,
+  StateParser,
+  needsEveryMember,
+  runsOnlyCommands,
+  usedSpaceOf,
+} from '../../machine/index.ts'
 import { deepEqualValues } from '../../codec/index.ts'
 import type { LeftOut } from './whole-state-types.ts'
 
 const SLICE = 'slice/'
 const SLICE_SETTINGS = 'slice-settings/'
+const SPACE = 'space/'
 const INDEX = 'index/'
 
 export class SavedSlices {
-  /** By name. */
-  readonly versions = new Map<string, number>()
-  /** The plugins that every member had to run: the values may be unreadable without them. */
-  readonly ofEveryMember: string[] = []
+  readonly #machine: Pick<Machine, 'unmarked'>
+  readonly #versions = new Map<string, number>()
+  readonly #settings = new Map<string, string>()
+  readonly #spaces = new Set<string>()
   /** By `SLICE/NAME`. */
   readonly indexes = new Map<string, IndexDefinition>()
   /** Undefined once all of them are known. */
   #parser: StateParser | undefined = new StateParser()
+
+  constructor(machine: Pick<Machine, 'unmarked'>) {
+    // Not the machine itself, which a restore replaces.
+    this.#machine = { unmarked: machine.unmarked }
+  }
+
+  /** By name. An unused slice is left out: a restore loses nothing without its plugin. */
+  get versions(): ReadonlyMap<string, number> {
+    const isUsed = ([name, version]: [string, number]): boolean =>
+      this.#spaces.has(usedSpaceOf(name)) ||
+      !runsOnlyCommands(this.#machine, name, version, this.#settings.get(name))
+    return new Map([...this.#versions].filter(isUsed))
+  }
+
+  /** The plugins that every member had to run: the values may be unreadable without them. */
+  get ofEveryMember(): string[] {
+    return [...this.#settings].filter(([, text]) => needsEveryMember(text)).map(([name]) => name)
+  }
 
   /** Whether all of them are known. */
   get isComplete(): boolean {
@@ -31,9 +57,10 @@ export class SavedSlices {
         // Facts precede all keys.
         if (record.space !== 'facts') return void (this.#parser = undefined)
         const { key, value } = record
-        if (key.startsWith(SLICE)) this.versions.set(key.slice(SLICE.length), Number(value))
-        if (key.startsWith(SLICE_SETTINGS) && needsEveryMember(String(value)))
-          this.ofEveryMember.push(key.slice(SLICE_SETTINGS.length))
+        if (key.startsWith(SLICE)) this.#versions.set(key.slice(SLICE.length), Number(value))
+        if (key.startsWith(SLICE_SETTINGS))
+          this.#settings.set(key.slice(SLICE_SETTINGS.length), String(value))
+        if (key.startsWith(SPACE)) this.#spaces.add(key.slice(SPACE.length))
         if (key.startsWith(INDEX)) this.indexes.set(key.slice(INDEX.length), Object(value) as IndexDefinition)
       }
     } catch (error) {

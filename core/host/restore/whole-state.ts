@@ -9,7 +9,7 @@ import type { Hooks } from '../../hooks/hooks.ts'
 import {
   CONTINUED_REVISIONS_VERSION,
   FACTS,
-  HISTORY_SPACE,
+  isPluginSpace,
   type Machine,
   RESTORED_OBSERVERS_VERSION,
   RESTORE_VERSION,
@@ -122,7 +122,7 @@ export class StateOfCluster implements WholeState {
     const { machine } = log
     const { spaces = {}, prefix = '' } = options
     revisionToContinue(options, machine, this.#ports)
-    const saved = new SavedSlices()
+    const saved = new SavedSlices(machine)
     for await (const chunk of withinQuota(state, log, { prefix, spaces })) saved.see(chunk)
     checkSliceVersions(saved, machine, spaces)
     return { leftOut: leftOutOf(saved, machine, { spaces, prefix }) }
@@ -251,7 +251,7 @@ export class StateOfCluster implements WholeState {
 
 /** A restore must not bring a compacted history back. Backups of earlier versions have its space like any other. */
 const restorable = (spaces: readonly (readonly [name: string, id: number])[]): Record<string, number> =>
-  Object.fromEntries(spaces.filter(([name]) => name !== HISTORY_SPACE))
+  Object.fromEntries(spaces.filter(([name]) => isPluginSpace(name)))
 
 /** Wraps the error of a restore that may still be applied. */
 class UnknownOutcome extends Error {

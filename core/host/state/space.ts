@@ -47,6 +47,7 @@ import {
   memoryUseOfSpace,
   noUse,
   openAt,
+  isUnused,
   pluginSpace,
   recordAt,
   revisionAt,
@@ -294,15 +295,20 @@ export class PluginState implements PluginSpace {
     return done.space
   }
 
-  /** The id of the space, if its slice is active at this version or above. */
+  /** The id of the space, if its slice is active at this version or above, and every member needs it. */
   #activeSlice(version: number): number | undefined {
+    const { machine } = this.#log()
     const space = this.#keyspace()
-    const active = space === undefined ? undefined : this.#log().machine.active.get(space.id)
-    return active !== undefined && active.version >= version ? space?.id : undefined
+    const active = space === undefined ? undefined : machine.active.get(space.id)
+    return active !== undefined && active.version >= version && !isUnused(machine, active)
+      ? space?.id
+      : undefined
   }
 
   async #registerSlice(version: number, call: Call): Promise<number> {
     await this.#log().confirmSlice(this.#plugin, version, call)
+    const known = this.#activeSlice(version)
+    if (known !== undefined) return known
     const done = await this.#propose<SpaceDone>(call, (writer, origin) =>
       encodeSliceRegister(writer, { space: USERS, ...origin }, this.#plugin, version),
     )

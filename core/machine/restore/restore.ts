@@ -99,12 +99,13 @@ export function* restoring(
 export function* copied(machine: Machine): Generator<void, Machine> {
   const source = snapshotSource(machine)
   try {
-    const loader = snapshotLoader([...machine.slices.values()])
+    const loader = snapshotLoader([...machine.slices.values(), ...machine.unmarked.values()])
     for (let chunk = source.next(COPY_BYTES); chunk !== undefined; chunk = source.next(COPY_BYTES)) {
       loader.push(chunk)
       yield
     }
-    return Object.assign(loader.finish(), { retiredIndex: machine.retiredIndex })
+    const { retiredIndex, calledSlices } = machine
+    return Object.assign(loader.finish(), { retiredIndex, calledSlices })
   } finally {
     source.close()
   }

@@ -1,6 +1,7 @@
 /**
  * Slices: deterministic commands of plugins over their own space. The code is local; its name and version are
- * replicated. A node that lacks the code, or has an older version, stops instead of continuing without it.
+ * replicated. A node that lacks the code, or has an older version, stops instead of continuing without it, unless the slice
+ * is unused (unused-slices.ts).
  *
  * A command in which the slice throws is undone and refused (slice-failure.ts). So is one from which it returns before
  * it has finished: its later effects would be outside of the log, and different on every node.
@@ -27,6 +28,7 @@ import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from
 import { OwnKeys, type SliceSpace, checkValue, usersKeys } from './slice-space.ts'
 import { Undo } from './undo.ts'
 import { UnsupportedByThisNode } from '../unsupported.ts'
+import { isUnused } from './unused-slices.ts'
 import type { Run } from '../write.ts'
 
 /** Everything that a command may know of its environment; the same on every node. */
@@ -51,6 +53,8 @@ export interface Slice {
   readonly baseVersion?: number | undefined
   /** The cluster is raised to this apply version before the slice is activated. */
   readonly applyVersion?: number | undefined
+  /** Set by `unmarkedSlice`, whose result has no code. */
+  readonly unmarkedSettings?: string | undefined
   apply(space: SliceSpace & { readonly indexes: SliceIndexes }, command: never, meta: SliceMeta): unknown
   /** Called when `meta.settings` take effect. */
   configure?(space: SliceSpace & { readonly indexes: SliceIndexes }, meta: SliceMeta): unknown
@@ -102,6 +106,12 @@ export function requireSlice(machine: Machine, name: string, version: number): S
   })
 }
 
+/** Like `requireSlice`, but undefined if this node does not have the slice, and can do without it. */
+export function codeOf(machine: Machine, active: ActiveSlice): Slice | undefined {
+  if (!machine.slices.has(active.name) && isUnused(machine, active)) return undefined
+  return requireSlice(machine, active.name, active.version)
+}
+
 /** Runs one command of an active slice. All its changes have one revision. */
 export function runSlice(
   run: Run,
@@ -110,6 +120,7 @@ export function runSlice(
   command: Command & { readonly kind: 'slice' },
 ): SliceDone | Refused {
   const slice = requireSlice(run.machine, active.name, Math.max(active.version, command.version))
+  run.machine.calledSlices.add(active.name)
   const meta = metaOf(run, active, command.version)
   const given = openStored(command.body) as never
   return runOrUndo(run, space, active.name, 'apply', (own) => slice.apply(own, given, meta))
@@ -117,8 +128,8 @@ export function runSlice(
 
 /** Calls the slice's `configure`, if it has one, with the settings of `active`. Returns the refusal if it fails. */
 export function runConfigure(run: Run, space: Keyspace, active: ActiveSlice): Refused | undefined {
-  const slice = requireSlice(run.machine, active.name, active.version)
-  if (slice.configure === undefined) return undefined
+  const slice = codeOf(run.machine, active)
+  if (slice?.configure === undefined) return undefined
   const meta = metaOf(run, active, active.version)
   const done = runOrUndo(run, space, active.name, 'configure', (own) => slice.configure!(own, meta))
   return 'refused' in done ? done : undefined

@@ -2,7 +2,7 @@
  * Asks the members for what the log alone does not show: whether all support a setting or a slice, and the status of
  * each.
  */
-import { compactedRevision, stateHash } from '../../machine/index.ts'
+import { activeSlice, compactedRevision, stateHash } from '../../machine/index.ts'
 import { APPLY_VERSION, SETTING_BOUNDS } from '../../machine/settings.ts'
 import type { MemberState, MemberStatus } from '../../api/types.ts'
 import { retry } from '../../base/retry.ts'
@@ -87,9 +87,14 @@ export class MemberQueries {
   async confirmSlice(name: string, version: number, deadline: CallDeadline): Promise<void> {
     // Before the cluster is founded this node knows no members, so none could object.
     await this.#node.readPoint('strong', 0, deadline)
-    const call = { kind: 'slice', name, version } as const
-    throwIfSliceMissing(name, version, await this.#others.objections(call, deadline))
-    await this.sliceAgreement.activate(name, version, deadline)
+    const active = activeSlice(this.#node.machine, name)
+    // An active slice that has settings was confirmed by all members. Its first use must not need more than a quorum.
+    if (active?.settings === undefined || active.version < version || version === 0) {
+      const call = { kind: 'slice', name, version } as const
+      throwIfSliceMissing(name, version, await this.#others.objections(call, deadline))
+      await this.sliceAgreement.activate(name, version, deadline)
+    }
+    if (version > 0) await this.sliceAgreement.markUsed(name, deadline)
   }
 
   async confirmApplyVersion(applyVersion: number, deadline: CallDeadline): Promise<void> {

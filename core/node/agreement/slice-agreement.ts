@@ -3,16 +3,32 @@
  * requests the same. The command that carries them also activates the slice, which therefore never runs without them.
  *
  * A plugin that every member must run is activated in the same way (core/host/every-member.ts).
+ *
+ * Members can turn an active slice off again while it is unused (core/machine/slices/unused-slices.ts). So they are asked once
+ * more before its first command.
  */
-import { retry } from '../../base/retry.ts'
+import { within } from '../../base/deadline.ts'
+import { isTransient, retry } from '../../base/retry.ts'
 import { ConcordError, messageOf } from '../../errors.ts'
-import { USERS, activeSlice, encodeSliceConfigure, needsEveryMember } from '../../machine/index.ts'
+import {
+  ONLY_COMMANDS_MARK,
+  USERS,
+  activeSlice,
+  encodeSliceConfigure,
+  encodeSpace,
+  isUnused,
+  needsEveryMember,
+  runsOnlyCommands,
+  usedSpaceOf,
+} from '../../machine/index.ts'
 import type { NodeState } from '../node-state.ts'
 import type { CallDeadline } from '../replicated-log.ts'
 import { ROUND_MS, type SettingsAgreement } from './agreement.ts'
 import { type Objection, type OtherMembers, throwIfSliceMissing } from './support-check.ts'
 
 const NOT_YET = 'the cluster uses other values until every member has the same'
+/** For one attempt to mark a slice as used. Calls that have time left make another one. */
+const FIRST_USE_MS = 5000
 
 export class SliceAgreement {
   readonly #node: NodeState
@@ -27,6 +43,8 @@ export class SliceAgreement {
   readonly #lacked = new Set<string>()
   /** The attempt that all waiting writes share. */
   #attempt: Promise<void> | undefined
+  /** The attempt that the first commands of a slice share, by slice. */
+  readonly #firstUses = new Map<string, Promise<void>>()
   /** The last reason that was reported, by slice. */
   readonly #reported = new Map<string, string>()
   #askedAtMs = -Infinity
@@ -88,6 +106,51 @@ export class SliceAgreement {
     if (this.#wanted.has(name) && active < Math.min(version, this.#baseVersionOf(name)))
       await this.#configure(name, true, deadline)
     else if (version > 0) await this.#raiseApplyVersion(name, deadline)
+  }
+
+  /**
+   * Ends the time in which members can do without an active slice. Does nothing for one that they need already.
+   *
+   * @throws `SLICE_MISSING` - a member has turned the plugin off. `NOT_READY`, `TIMEOUT`.
+   */
+  async markUsed(name: string, deadline: CallDeadline): Promise<void> {
+    const node = this.#node
+    const attempt = async (): Promise<void> => {
+      const active = activeSlice(node.machine, name)
+      if (active === undefined || !isUnused(node.machine, active)) return
+      if (!this.#firstUses.has(name)) {
+        const marking = this.#askAndMarkUsed(name, active.version)
+        this.#firstUses.set(
+          name,
+          marking.finally(() => this.#firstUses.delete(name)),
+        )
+      }
+      await within(node.ports.clock, deadline, this.#firstUses.get(name)!)
+    }
+    await retry(
+      node.ports.clock,
+      deadline,
+      attempt,
+      (error) => node.refusal === undefined && isTransient(error),
+    )
+  }
+
+  async #askAndMarkUsed(name: string, version: number): Promise<void> {
+    const node = this.#node
+    const deadline = { deadlineMs: node.nowMs() + FIRST_USE_MS }
+    const question = { kind: 'slice', name, version, isFirstUse: true } as const
+    throwIfSliceMissing(name, version, await this.#others.objections(question, deadline))
+    await node
+      .proposeInternal(
+        (writer) => encodeSpace(writer, { space: USERS }, usedSpaceOf(name)),
+        deadline.deadlineMs - node.nowMs(),
+      )
+      .catch((cause: unknown) => {
+        // Whatever has become of the mark, the caller's own command was not proposed.
+        if (!ConcordError.is(cause) || cause.outcome !== 'unknown') throw cause
+        const text = `plugin "${name}": its first use could not be recorded: ${cause.message}`
+        throw new ConcordError('NOT_READY', text, { cause, details: { plugin: name } })
+      })
   }
 
   /** See `ManagedLog.confirmEveryMember`. */
@@ -158,15 +221,18 @@ export class SliceAgreement {
     const objection = found.find(({ isAnswer }) => isAnswer) ?? found[0]
     if (objection !== undefined) {
       const { member, reason, isAnswer } = objection
-      const text = `plugin "${name}": every member has to confirm its replicated options; ${member}: ${reason}`
-      throw new ConcordError(isAnswer ? 'SLICE_MISSING' : 'NOT_READY', text, {
+      const why = `plugin "${name}": every member has to confirm its replicated options; ${member}: ${reason}`
+      throw new ConcordError(isAnswer ? 'SLICE_MISSING' : 'NOT_READY', why, {
         details: { plugin: name, version, member },
       })
     }
     await this.#raiseApplyVersion(name, deadline)
+    // Without the mark, an active slice may have been used under a version of Concord that does not record that.
+    const active = activeSlice(node.machine, name)
+    const text = active === undefined || isUnused(node.machine, active) ? this.#marked(name) : settings
     try {
       await node.proposeInternal(
-        (writer) => encodeSliceConfigure(writer, { space: USERS }, name, version, settings),
+        (writer) => encodeSliceConfigure(writer, { space: USERS }, name, version, text),
         deadline.deadlineMs - node.nowMs(),
       )
     } catch (error) {
@@ -177,6 +243,17 @@ export class SliceAgreement {
     this.#reported.delete(name)
   }
 
+  /** The wanted settings, marked if the slice's code runs only for commands. Members compare them without the mark. */
+  #marked(name: string): string {
+    const slice = this.#node.machine.slices.get(name)!
+    const settings = this.#wanted.get(name)!
+    if (slice.change !== undefined || slice.configure !== undefined || needsEveryMember(settings))
+      return settings
+    return runsOnlyCommands(this.#node.machine, name, this.#baseVersionOf(name), settings)
+      ? settings
+      : settings + ONLY_COMMANDS_MARK
+  }
+
   /** The slices for which this node's config requests other settings, or a newer version, than the state has. */
   #pending(): string[] {
     const { machine } = this.#node
@@ -184,7 +261,9 @@ export class SliceAgreement {
     for (const [name, settings] of this.#wanted) {
       const active = activeSlice(machine, name)
       if (active !== undefined) this.#wereActive.add(name)
-      const isInEffect = active?.settings?.text === settings && active.version >= this.#baseVersionOf(name)
+      const text = active?.settings?.text
+      const isInEffect =
+        (text === settings || text === this.#marked(name)) && active!.version >= this.#baseVersionOf(name)
       if (!isInEffect && !this.isRetired(name) && !this.#failed.has(name)) pending.push(name)
     }
     return pending

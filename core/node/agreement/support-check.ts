@@ -12,8 +12,11 @@ import type { SettingValues } from './member-data.ts'
 export type SupportQuestion =
   /** Whether the member supports these settings, and has them in its config. */
   | { readonly kind: 'settings'; readonly values: SettingValues }
-  /** Whether the member has this slice, at this version or above. */
-  | { readonly kind: 'slice'; readonly name: string; readonly version: number }
+  /**
+   * Whether the member has this slice, at this version or above. `isFirstUse`: the slice is active but unused, so all members
+   * have had it, and some may have turned it off since.
+   */
+  | { readonly kind: 'slice'; readonly name: string; readonly version: number; readonly isFirstUse?: true }
   /**
    * Whether the config of the member requests these settings for a slice. `isForCommand`: a command waits for them, which
    * also brings a retired slice back.

@@ -49,7 +49,18 @@ export class PeerQueries implements OtherMembers {
         ),
       ),
     )
-    return all.filter(({ reason }) => reason !== '')
+    const isFirstUse = question.kind === 'slice' && question.isFirstUse === true
+    const silent = others.filter((_, at) => !all[at]!.isAnswer).map(([id]) => id)
+    // A silent member has had the plugin. If it returns without it, it stops, and the quorum that has answered goes on.
+    const ignoresSilent = isFirstUse && this.#hasQuorumWithout(silent)
+    return all.filter(({ reason, isAnswer }) => reason !== '' && (isAnswer || !ignoresSilent))
+  }
+
+  #hasQuorumWithout(ids: readonly NodeId[]): boolean {
+    const { voters, outgoing } = this.#node.membership
+    const hasMajority = (half: readonly NodeId[]): boolean =>
+      2 * half.filter((id) => !ids.includes(id)).length > half.length
+    return hasMajority(voters) && (outgoing.length === 0 || hasMajority(outgoing))
   }
 
   /**

@@ -33,6 +33,7 @@ export const slice: Slice<LimitCommand, LimitAnswer> = {
   baseVersion: 1,
   applyVersion: 6,
   // A slice with settings becomes active as soon as all members have it. Limits and guards then need only a quorum.
+  // runtime/open/unmarked-slices.ts relies on these settings, and on version 1 having no `change` or `configure`.
   settings: () => ({}),
   apply(space, command, { clusterTime }) {
     if (!Array.isArray(command) || typeof command[1] !== 'string') return undefined

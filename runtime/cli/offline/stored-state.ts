@@ -21,6 +21,7 @@ import {
   snapshotLoader,
   stateHash,
 } from '../../../core/machine/index.ts'
+import { withUnmarked } from '../../open/unmarked-slices.ts'
 import { unusableStateError } from '../../../core/node/state-errors.ts'
 import type { Entry } from '../../../core/raft/index.ts'
 import { nodeDisk } from '../../storage/file/disk.ts'
@@ -75,7 +76,8 @@ export async function loadState(
   const problems = await undecodable(entries, log)
   let machine: Machine
   try {
-    machine = snapshot === undefined ? createMachine(slices) : await load(snapshot.path, slices)
+    const known = withUnmarked(slices)
+    machine = snapshot === undefined ? createMachine(known) : await load(snapshot.path, known)
   } catch (error) {
     const where = snapshot!.path
     const needs = needOf(error, where)

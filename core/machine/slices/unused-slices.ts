@@ -1,0 +1,51 @@
+/**
+ * Slices that are active, but that a node can do without. Settings activate a slice before its first command. If it has neither
+ * `change` nor `configure`, none of its code runs until then, so a node without that code arrives at the same state.
+ *
+ * The state shows both conditions, in ways that earlier versions of Concord carry along unchanged: a mark in the text of the
+ * settings, and an empty space that is created before the first command (core/node/agreement/slice-agreement.ts). Safety does
+ * not depend on that space, which those versions do not create: a node stops at any command whose code it lacks.
+ */
+import { assert } from '../../base/assert.ts'
+import type { ActiveSlice, Machine } from '../machine.ts'
+import type { Slice } from './slice.ts'
+
+/** Appended to the settings of a slice whose code runs only for its commands. It is white space, like `EVERY_MEMBER_MARK`. */
+export const ONLY_COMMANDS_MARK = ' '
+
+/** The space whose existence says that a slice has been used. No plugin can have this name. */
+export const usedSpaceOf = (slice: string): string => `$used/${slice}`
+
+/**
+ * Declares that the slice `name` runs only for commands while it has this version and these settings, although they lack the
+ * mark: earlier versions of Concord have written them. To be passed to a machine among its slices, whether or not it has the code.
+ */
+export const unmarkedSlice = (name: string, version: number, unmarkedSettings: string): Slice => ({
+  name,
+  version,
+  unmarkedSettings,
+  apply: () => assert(false, 'a declaration is not among the slices of a machine'),
+})
+
+/** Whether a slice with this version and this text of its settings has neither `change` nor `configure`. */
+export function runsOnlyCommands(
+  { unmarked }: Pick<Machine, 'unmarked'>,
+  name: string,
+  version: number,
+  settings = '',
+): boolean {
+  if (settings.endsWith(ONLY_COMMANDS_MARK)) return true
+  const declared = unmarked.get(name)
+  return declared?.version === version && declared.unmarkedSettings === settings
+}
+
+/** Whether a node may lack the code of this active slice. */
+export function isUnused(machine: Machine, { name, version, settings }: ActiveSlice): boolean {
+  return runsOnlyCommands(machine, name, version, settings?.text) && !machine.spaceIds.has(usedSpaceOf(name))
+}
+
+/** The slices without which no node starts from the snapshot and the log that led to this state. */
+export const requiredSlices = (machine: Machine): ActiveSlice[] =>
+  [...machine.active.values()].filter(
+    (slice) => !isUnused(machine, slice) || machine.calledSlices.has(slice.name),
+  )
