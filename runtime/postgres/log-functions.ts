@@ -137,7 +137,7 @@ const openStore = (s: string): string => `
     random_id text := gen_random_uuid();
   begin
     ${READ_COMMITTED} ${DURABLE}
-    insert into ${s}.stores values (('x' || md5(random_id))::bit(52)::int8, p_name, random_id, created)
+    insert into ${s}.stores values (('x' || encode(sha256(convert_to(random_id, 'UTF8')), 'hex'))::bit(52)::int8, p_name, random_id, created)
       on conflict (name) do nothing returning id into p_store;
     if found then
       insert into ${s}.log values (p_store, 0, 0, 0, created, '', '');

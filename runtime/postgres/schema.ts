@@ -32,14 +32,41 @@ const PARTS: readonly ((schema: string) => string)[] = [logTables, snapshotTable
 export async function openStore(db: Database, name: string): Promise<StoreRow> {
   if (!(await hasTables(db))) await createTables(db)
   const format = await checkFormat(db)
-  if (await isRenamed(db)) await replaceFunctions(db, format)
-  await db.query(`call ${db.schema}.open_store(${writableArgument(db, '$1::text')})`, [name])
+  if (await isRenamed(db)) await adoptNewName(db, format)
+  await registerStore(db, name)
   const store = await readStore(db, name)
   if (store !== undefined) return store
   throw new ConcordError(
     'STORAGE_FAILED',
     `the store ${JSON.stringify(name)} was deleted while it was opened`,
   )
+}
+
+/** Creates the store if it is missing. */
+async function registerStore(db: Database, name: string): Promise<void> {
+  const call = (): Promise<unknown> =>
+    db.query(`call ${db.schema}.open_store(${writableArgument(db, '$1::text')})`, [name])
+  try {
+    await call()
+  } catch (error) {
+    // In schemas of earlier versions the procedure calls `md5()`, which a server in FIPS mode refuses.
+    if ((error as ConcordError).code !== 'STORAGE_FAILED' || (await hasMd5(db))) throw error
+    if (await replaceFunctions(db)) await call()
+    else if ((await readStore(db, name)) === undefined) {
+      const text = `${placeOf(db)} creates stores with md5(), which this server refuses. Open a store once as the role that owns its functions`
+      throw new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied', cause: error })
+    }
+  }
+}
+
+async function hasMd5(db: Database): Promise<boolean> {
+  try {
+    await db.query(`select pg_catalog.md5('')`)
+    return true
+  } catch (error) {
+    if ((error as ConcordError).code === 'STORAGE_FAILED') return false
+    throw error
+  }
 }
 
 /** Like `openStore`, but creates nothing. */
@@ -95,22 +122,33 @@ export async function isRenamed(db: Database): Promise<boolean> {
   return !row!.own
 }
 
-/** Writes the functions for the schema's present name. Their owner and grants stay, and other versions call them as before. */
-async function replaceFunctions(db: Database, format: number): Promise<void> {
-  const { schema } = db
+async function adoptNewName(db: Database, format: number): Promise<void> {
   if (format > FORMAT) throw newerFormatError(`${placeOf(db)} has been renamed, and`, format)
+  if (await replaceFunctions(db)) return
+  const text = `${placeOf(db)} has been renamed, and its functions still use the tables under the old name: this role may not replace them. Open the store once as the role that owns them`
+  const details = { sqlState: INSUFFICIENT_PRIVILEGE }
+  throw new ConcordError('STORAGE_FAILED', text, { outcome: 'not-applied', details })
+}
+
+/**
+ * Writes this version's functions, for the schema's present name. Their owner and grants stay, and other versions call them
+ * as before. Resolves with false if the role may not.
+ */
+async function replaceFunctions(db: Database): Promise<boolean> {
+  const { schema } = db
   const replacement = `begin
     perform pg_advisory_xact_lock(${CREATION_LOCK});
     if exists (select from ${schema}.concord_format where version > ${FORMAT}) then return; end if;
     ${DURABLE}
     execute ${body(logFunctions(schema, 'create or replace'))};
   end`
-  await runBlock(db, replacement).catch((error: ConcordError) => {
-    const { code, message, details } = error
-    if (details?.['sqlState'] !== INSUFFICIENT_PRIVILEGE) throw error
-    const text = `${placeOf(db)} has been renamed, and its functions still use the tables under the old name: ${message}. Open the store once as the role that owns them`
-    throw new ConcordError(code, text, { outcome: 'not-applied', details })
-  })
+  try {
+    await runBlock(db, replacement)
+    return true
+  } catch (error) {
+    if ((error as ConcordError).details?.['sqlState'] === INSUFFICIENT_PRIVILEGE) return false
+    throw error
+  }
 }
 
 /** Runs PL/pgSQL as one transaction, whose statements see what was committed while it waited for a lock. */

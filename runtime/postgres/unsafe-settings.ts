@@ -1,4 +1,5 @@
 /** Finds settings of the server, the connection and the tables that can lose acknowledged writes, or expose them. */
+import { ConcordError } from '../../core/errors.ts'
 import type { Database, QueryOptions } from './connection/database.ts'
 import { OTHER_READERS, type OtherReader, describeReaders } from './other-readers.ts'
 
@@ -6,40 +7,60 @@ interface ServerFacts {
   readonly fsync: boolean
   readonly fullPageWrites: boolean
   readonly standbyNames: string
-  readonly standbys: number
   readonly hasStatementTimeout: boolean
-  readonly readers: readonly OtherReader[] | null
 }
 
-/**
- * Needs no privilege: every role sees the rows of `pg_stat_replication`, though not their details. Logical replication
- * is connected to a database, and a standby is not. A slot reveals a standby that is disconnected now.
- */
-const FACTS = `select
+const SETTINGS = `select
   current_setting('fsync')::bool as fsync,
   current_setting('full_page_writes')::bool as "fullPageWrites",
   current_setting('synchronous_standby_names') as "standbyNames",
-  current_setting('statement_timeout') <> '0' as "hasStatementTimeout",
-  greatest(
-    (select count(*) from pg_stat_replication r join pg_stat_activity a using (pid)
-      where a.datid is null and r.application_name <> 'pg_basebackup'),
-    (select count(*) from pg_replication_slots where slot_type = 'physical' and not temporary)) as standbys,
-  (${OTHER_READERS}) as readers`
+  current_setting('statement_timeout') <> '0' as "hasStatementTimeout"`
+
+/**
+ * By default every role sees the rows of `pg_stat_replication`, though not their details. Logical replication is connected
+ * to a database, and a standby is not. A slot reveals a standby that is disconnected now.
+ */
+const STANDBYS = `select greatest(
+  (select count(*) from pg_stat_replication r join pg_stat_activity a using (pid)
+    where a.datid is null and r.application_name <> 'pg_basebackup'),
+  (select count(*) from pg_replication_slots where slot_type = 'physical' and not temporary)) as standbys`
+
+const READERS = `select (${OTHER_READERS}) as readers`
 
 /**
  * Sentences for `status().unsafe` and `concord doctor`. `synchronous_commit` is not among them: appends override it.
+ * A hardened server may refuse a check; a sentence then says so, and the other checks still run.
  *
- * @throws like `Database.query`.
+ * @throws like `Database.query`, except for errors of the server.
  */
 export async function unsafeSettings(db: Database, options?: QueryOptions): Promise<string[]> {
-  const [facts] = await db.query<ServerFacts>(FACTS, [db.schemaName], options)
-  return [...ofServer(facts!), ...ofConnection(db), ...describeReaders(facts!.readers ?? [], db.schema)].map(
-    (text) => `storage.postgres: ${text}`,
+  const refusals: string[] = []
+  const ask = async <Row>(subject: string, text: string, values: string[] = []): Promise<Row | undefined> => {
+    try {
+      return (await db.query<Row>(text, values, options))[0]
+    } catch (error) {
+      if (!ConcordError.is(error) || error.code !== 'STORAGE_FAILED') throw error
+      refusals.push(`cannot check ${subject}: ${error.message}`)
+      return undefined
+    }
+  }
+  const facts = await ask<ServerFacts>("the server's settings", SETTINGS)
+  const replication = await ask<{ standbys: number }>(
+    'whether the server has asynchronous standbys',
+    STANDBYS,
   )
+  const access = await ask<{ readers: OtherReader[] | null }>('which roles can read the tables', READERS, [
+    db.schemaName,
+  ])
+  return [
+    ...(facts === undefined ? [] : ofServer(facts, replication?.standbys ?? 0)),
+    ...ofConnection(db),
+    ...describeReaders(access?.readers ?? [], db.schema),
+    ...refusals,
+  ].map((text) => `storage.postgres: ${text}`)
 }
 
-function* ofServer(facts: ServerFacts): Generator<string> {
-  const { standbys } = facts
+function* ofServer(facts: ServerFacts, standbys: number): Generator<string> {
   const awaited = awaitedStandbys(facts.standbyNames)
   if (!facts.fsync) yield 'the server has fsync off: a power failure can lose acknowledged writes'
   if (!facts.fullPageWrites)

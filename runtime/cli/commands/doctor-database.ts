@@ -14,14 +14,14 @@ const SLOW_MS = 20
 const BUSY_SHARE = 0.8
 
 interface Server {
-  readonly connections: number
-  readonly maxConnections: number
   readonly mayCreate: boolean
 }
 
+const CONNECTIONS = `select
+  (select sum(numbackends)::int4 from pg_catalog.pg_stat_database) as used,
+  current_setting('max_connections')::int4 as max`
+
 const SERVER = `select
-  (select sum(numbackends)::int4 from pg_catalog.pg_stat_database) as connections,
-  current_setting('max_connections')::int4 as "maxConnections",
   coalesce(
     (select has_schema_privilege(oid, 'create') from pg_catalog.pg_namespace where nspname = $1),
     has_database_privilege(current_database(), 'create')
@@ -40,7 +40,7 @@ export async function checkDatabase(postgres: PostgresConfig): Promise<CheckResu
     return [
       { ...reachable, result: 'ok', found: `PostgreSQL ${database.serverVersion} at ${database.address}` },
       await checkStore(database, postgres, server),
-      checkConnections(server),
+      await checkConnections(database),
       await checkRoundTrip(database),
       ...(await unsafeSettings(database)).map((found) => ({
         check: 'safety',
@@ -87,13 +87,21 @@ async function checkStore(
   }
 }
 
-const checkConnections = ({ connections, maxConnections }: Server): CheckResult => ({
-  check: 'connections',
-  result: connections <= maxConnections * BUSY_SHARE ? 'ok' : 'warning',
-  found: `${connections} of ${maxConnections} in use`,
-  expected: `at most ${BUSY_SHARE * 100} % of max_connections`,
-  next: 'raise max_connections, or connect through a pooler',
-})
+async function checkConnections(database: Database): Promise<CheckResult> {
+  const about = { check: 'connections', expected: `at most ${BUSY_SHARE * 100} % of max_connections` }
+  try {
+    const { used, max } = (await database.query<{ used: number; max: number }>(CONNECTIONS))[0]!
+    return {
+      ...about,
+      result: used <= max * BUSY_SHARE ? 'ok' : 'warning',
+      found: `${used} of ${max} in use`,
+      next: 'raise max_connections, or connect through a pooler',
+    }
+  } catch (error) {
+    const found = `cannot count them: ${messageOf(error)}`
+    return { ...about, result: 'warning', found, next: 'let the role read pg_stat_database' }
+  }
+}
 
 async function checkRoundTrip(database: Database): Promise<CheckResult> {
   const { clock } = systemPorts

@@ -68,14 +68,16 @@ export class AbandonedSessions {
     this.#dueAtMs = nowMs + this.#timeoutMs
     const all = [...this.#connections.keys()]
     const tags = [all, all.filter((tag) => this.#connections.get(tag))]
-    const found = await send<{ tag: string; state: string }>(`select tag, state ${LEFT}`, tags)
+    const search = send<{ tag: string; state: string }>(`select tag, state ${LEFT}`, tags)
+    const found = await search.catch(unlessForbidden)
     for (const tag of all) if (!found.some((session) => session.tag === tag)) this.#connections.delete(tag)
     if (found.length > 0) await send(END, [...tags, this.#timeoutMs]).catch(unlessForbidden)
     return found.filter(({ state }) => state === 'active').length
   }
 }
 
-/** An administrator can revoke the right to call `pg_terminate_backend`. */
-function unlessForbidden(error: unknown): void {
+/** An administrator can revoke the right to read `pg_stat_activity`, or to call `pg_terminate_backend`. */
+function unlessForbidden(error: unknown): never[] {
   if ((error as { code?: string }).code !== '42501') throw error
+  return []
 }

@@ -26,7 +26,14 @@ async function node(t: TestContext, schema: string, url = server.url): Promise<C
 
 /** What `concord doctor` warns of, apart from the speed of the machine. */
 async function warnings(schema: string, url = server.url): Promise<string> {
-  const results = await checkDatabase({ url, schema, name: 'default', pollMs: 250, timeoutMs: 60_000 })
+  const results = await checkDatabase({
+    url,
+    schema,
+    name: 'default',
+    pollMs: 250,
+    timeoutMs: 60_000,
+    onLostHistory: 'stop',
+  })
   const found = results.filter(({ check, result }) => result !== 'ok' && check !== 'round trip')
   return found.map((each) => each.found).join('\n')
 }
@@ -142,5 +149,43 @@ describe('tables that other roles can read', () => {
     assert.equal(await unsafe(t, 'grouped', NARROW_URL), '')
     await server.query('create role analyst login in role writers')
     assert.match(await unsafe(t, 'grouped', NARROW_URL), /other roles \(analyst, writers\) can read/)
+  })
+})
+
+describe('a hardened server', () => {
+  test('without md5() opens new schemas, and those of an earlier version with any role', async (t) => {
+    const dump = readFileSync(new URL('../../../golden/postgres-coordination.sql.gz', import.meta.url))
+    await server.query(`set role app; ${gunzipSync(dump).toString()}`)
+    atEnd(t, () => server.query('drop schema concord cascade'))
+    await grantUse('concord')
+    await server.query(`alter function pg_catalog.md5(text) rename to md5_disabled;
+      create function pg_catalog.md5(text) returns text language plpgsql as $$begin raise 'disabled for FIPS'; end$$`)
+    atEnd(t, () =>
+      server.query(
+        'drop function pg_catalog.md5(text); alter function pg_catalog.md5_disabled(text) rename to md5',
+      ),
+    )
+    await (await node(t, 'fips')).put('k', 1)
+    assert.equal(await (await node(t, 'concord', NARROW_URL)).get('count'), 4)
+
+    const another = () =>
+      open({ log: { level: 'silent' }, storage: { postgres: { url: NARROW_URL, name: 'new' } } })
+    await assert.rejects(another(), /md5\(\), which this server refuses\. Open a store once as the role/)
+    assert.equal(await (await node(t, 'concord')).get('count'), 4)
+    await (await another()).close()
+  })
+
+  test('that hides its catalogs causes warnings, and the store works', async (t) => {
+    const views = 'pg_stat_replication, pg_stat_activity, pg_stat_database, pg_roles'
+    await server.query(`revoke select on ${views} from public`)
+    atEnd(t, () => server.query(`grant select on ${views} to public`))
+    await server.configure({ full_page_writes: 'off' })
+    atEnd(t, () => server.configure({ full_page_writes: null }))
+    const db = await node(t, 'hidden')
+    const expected = /full_page_writes off.*cannot check whether .* standbys.*cannot check which roles/s
+    assert.match((await db.status()).unsafe.join('\n'), expected)
+    assert.match(await warnings('hidden'), /^cannot count them: .*permission denied.*full_page_writes off/s)
+    await server.resetConnections()
+    await db.put('k', 1)
   })
 })
