@@ -201,13 +201,13 @@ const rules: readonly Rule[] = [
   },
   {
     name:
-      'only runtime/transport/, runtime/discovery/, runtime/postgres/connection/database.ts and runtime/client/dial-http.ts reach other machines; runtime/client/, ' +
+      'only runtime/transport/, runtime/discovery/, runtime/postgres/connection/ and runtime/client/dial-http.ts reach other machines; runtime/client/, ' +
       'runtime/server/, runtime/system/local-socket.ts, runtime/connect.ts, runtime/dev/ and the lock of runtime/storage/ use sockets of this one',
     holds: (file) => inRuntime(file) && !peers(file),
     allows: ({ target, typeOnly }, file) =>
       typeOnly ||
       !network.has(target.replace(/^node:/, '')) ||
-      (file === 'runtime/postgres/connection/database.ts' && target === 'node:tls') ||
+      (under('runtime/postgres/connection')(file) && target === 'node:tls') ||
       (file === 'runtime/client/dial-http.ts' && (target === 'node:http' || target === 'node:https')) ||
       (target === 'node:net' &&
         (under('runtime/client', 'runtime/server', 'runtime/dev')(file) ||

@@ -1,6 +1,7 @@
 /** The type of a config as it is written, and `defineConfig`. */
 import type { Logger } from 'pino'
 import type { OptionsOf, PluginName, PluginsConfig, UseConfig } from '../../core/plugin.ts'
+import type { PasswordFunction } from './password.ts'
 import type { ClusterOptions, CoreOptions, LogOptions, PostgresOptions, StorageOptions } from './types.ts'
 
 /** Without any plugin names, the mapped type would accept anything. */
@@ -17,13 +18,19 @@ export interface LogConfigOptions extends LogOptions {
   readonly logger?: Logger | undefined
 }
 
+/** Options of PostgreSQL in a config that is written in code. */
+export interface PostgresConfigOptions extends Part<Omit<PostgresOptions, 'password'>> {
+  /** Replaces the password of `url`: a string, or a function that is called for each new connection. Not with `passwordFile`. */
+  readonly password?: string | PasswordFunction | undefined
+}
+
 /** Options of the storage in a config that is written in code. */
 export interface StorageConfigOptions extends Omit<StorageOptions, 'postgres'> {
   /**
    * Keeps the log and the snapshots in PostgreSQL instead of a directory: see docs/postgres.md. Needs the package `pg`. `url` is
    * required, here or in `CONCORD_STORAGE_POSTGRES_URL`.
    */
-  readonly postgres?: Part<PostgresOptions> | undefined
+  readonly postgres?: PostgresConfigOptions | undefined
 }
 
 /**

@@ -29,7 +29,8 @@ export function digestsOf(config: ResolvedConfig): ConfigDigests {
 function comparableStorage(config: ResolvedConfig): object {
   const postgres = postgresIn(config)
   // Clients get the digests, and could test guesses of the password against them.
-  if (postgres !== undefined) return { ...postgres, url: describeStore(postgres) }
+  if (postgres !== undefined)
+    return { ...postgres, url: describeStore(postgres), password: undefined, passwordFile: undefined }
   const files = filesIn(config)
   // Different paths may lead to the same directory.
   return files === undefined ? {} : { ...files, dir: '' }

@@ -43,6 +43,7 @@ import { warningsOfMode } from './validate/modes.ts'
 import { oddPath } from './validate/odd-paths.ts'
 import { problemsOfPostgres, unusedWithPostgres } from './validate/postgres-checks.ts'
 import { distinct, invalid, placeOf, type Problem } from './validate/problems.ts'
+import { withoutPasswordFunction } from './password.ts'
 import { loopbackAddressOf } from './peer-address.ts'
 import { configSchema } from './schema.ts'
 import { isConnectionString, type WithStorage } from './storage.ts'
@@ -114,7 +115,7 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
   const { values, sources } = mergeLayers(layers)
   const plugins: Record<string, Tree | false> = Object.fromEntries(gathered.off.map((name) => [name, false]))
   const given = loggerIn(values, sources)
-  const core = coreOf(values)
+  const core = withoutPasswordFunction(coreOf(values))
   const problems = [...gathered.problems, ...validateCore(core, sources, gathered.names), ...given.problems]
   problems.push(...problemsOfPromises(core, sources))
   for (const [name, definition] of definitions) {
@@ -275,7 +276,7 @@ function problemsOfOtherModes({ parts, names, known }: Gathered, mode: string | 
       { layer: 'config', values: parts.base },
       { layer: `env.${other}`, values: section },
     ])
-    problems.push(...validatePartial(coreOf(merged.values), merged.sources, names))
+    problems.push(...validatePartial(withoutPasswordFunction(coreOf(merged.values)), merged.sources, names))
     problems.push(...loggerIn(merged.values, merged.sources).problems)
     problems.push(...problemsOfSwitches(pluginsIn(merged, names), known))
   }

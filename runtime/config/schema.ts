@@ -95,6 +95,22 @@ const postgres = {
       'x-secret': true,
       'x-env': 'CONCORD_STORAGE_POSTGRES_URL',
     },
+    password: {
+      type: 'string',
+      description:
+        'Replaces the password of `url`. In code also a function, which may be async and is called for each new connection.',
+      minLength: 1,
+      'x-secret': true,
+      'x-env': 'CONCORD_STORAGE_POSTGRES_PASSWORD',
+    },
+    passwordFile: {
+      type: 'string',
+      description:
+        'A file with the password, which is read for each new connection; line ends after it are ignored. Not with `password`.',
+      minLength: 1,
+      'x-path': true,
+      'x-env': 'CONCORD_STORAGE_POSTGRES_PASSWORD_FILE',
+    },
     schema: {
       type: 'string',
       description: 'The schema of the tables, at most 63 bytes. It is created if it does not exist.',

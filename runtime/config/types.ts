@@ -74,6 +74,14 @@ export interface PostgresOptions {
    */
   readonly url: string
   /**
+   * Replaces the password of `url`. In code also a function, which may be async and is called for each new connection.
+   */
+  readonly password?: string | undefined
+  /**
+   * A file with the password, which is read for each new connection; line ends after it are ignored. Not with `password`.
+   */
+  readonly passwordFile?: string | undefined
+  /**
    * The schema of the tables, at most 63 bytes. It is created if it does not exist. (default "concord")
    */
   readonly schema?: string | undefined
@@ -369,6 +377,14 @@ export interface PostgresConfig {
    * The primary server, or a pooler in front of it: `postgres://user:password@host:5432/database`. Keeps the log and the snapshots there instead of in `dir`.
    */
   readonly url: string
+  /**
+   * Replaces the password of `url`. In code also a function, which may be async and is called for each new connection.
+   */
+  readonly password?: string | undefined
+  /**
+   * A file with the password, which is read for each new connection; line ends after it are ignored. Not with `password`.
+   */
+  readonly passwordFile?: string | undefined
   /**
    * The schema of the tables, at most 63 bytes. It is created if it does not exist. (default "concord")
    */

@@ -105,10 +105,7 @@ const MOVED: Readonly<Record<string, string>> = {
   'storage.postgres.connectionString': 'storage.postgres.url',
   'storage.postgres.ssl': 'storage.postgres.tls',
   ...Object.fromEntries(
-    ['host', 'port', 'user', 'password', 'database'].map((name) => [
-      `storage.postgres.${name}`,
-      'storage.postgres.url',
-    ]),
+    ['host', 'port', 'user', 'database'].map((name) => [`storage.postgres.${name}`, 'storage.postgres.url']),
   ),
   nodeId: 'node.id',
   'node.name': 'node.id',

@@ -17,10 +17,14 @@ export function problemsOfPostgres(
 ): Problem[] {
   const postgres = postgresIn(config)
   if (postgres === undefined) return []
-  const { url, schema, tls, pollMs } = postgres
+  const { url, schema, tls, pollMs, password, passwordFile } = postgres
   const staleMs = valueAt(plugins, ['auth', 'staleMs']) as number | undefined
   const messages: Record<string, string | false | undefined> = {
     'storage.postgres.url': problemOfUrl(url),
+    'storage.postgres.passwordFile':
+      password !== undefined &&
+      passwordFile !== undefined &&
+      'expected either password or passwordFile, found both',
     'storage.postgres.schema': problemOfSchema(schema),
     'storage.postgres.tls':
       typeof tls === 'object' &&
@@ -53,6 +57,8 @@ function problemOfUrl(url: string): string | undefined {
     return `${expected}, found a line end after it. Remove it from the secret, or save the env file with Unix line ends`
   if (isQuoted(url) || url !== url.trim()) return `${expected}, found quotes or spaces around it`
   if (!/^postgres(?:ql)?:\/\//.test(url)) return `${expected}, found a text that begins otherwise`
+  if (/^[^/]*\/\/(?:[^/?#]*@)?[^/?#@]*,[^@]*$/.test(url))
+    return `${expected}, found several hosts. Name one host: an address that leads to the primary`
   const parsed = parsePostgresUrl(url)
   // A / ? or # in the password ends the host early: the rest would be taken for the database, and be printed.
   const isWhole =

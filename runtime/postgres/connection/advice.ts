@@ -1,14 +1,32 @@
 /** What to do about a connection that has failed. The messages of Node.js and the server name the cause, but no option of Concord. */
+import type { PasswordSource } from './password.ts'
 
 /** Codes of OpenSSL for a certificate that no trusted authority has signed. */
 const UNTRUSTED = /SELF_SIGNED|^UNABLE_TO_(?:GET_ISSUER_CERT|VERIFY_LEAF_SIGNATURE)/
 const TOO_MANY_CONNECTIONS = '53300'
 const NOT_IN_HBA_CONF = '28000'
 
-/** Text to append to the message of the error; empty if there is no advice. */
-export function adviceFor(error: unknown): string {
-  const advice = nextStep(error as { code?: string; message?: string })
+/** Of the server, also with PAM or LDAP, and of PgBouncer. Only the first has a code of its own. */
+const INVALID_PASSWORD = '28P01'
+const LOGIN_FAILED = /(?:password|SASL|PAM|LDAP) authentication failed/
+
+/**
+ * Text to append to the message of the error; empty if there is no advice.
+ *
+ * @param password its source, if the config names one.
+ */
+export function adviceFor(error: unknown, password?: PasswordSource): string {
+  const facts = error as { code?: string; message?: string }
+  const isRefused = facts.code === INVALID_PASSWORD || LOGIN_FAILED.test(facts.message ?? '')
+  const advice = isRefused ? refusedPassword(password) : nextStep(facts)
   return advice === undefined ? '' : `. ${advice}`
+}
+
+function refusedPassword(source: PasswordSource | undefined): string {
+  const refused = `The password${source === undefined ? '' : ` from ${source.name}`} was refused`
+  return source?.canChange === true
+    ? `${refused}; each new connection takes it from there again`
+    : `${refused}. If it changes while the process runs, set storage.postgres.passwordFile, or a function as storage.postgres.password`
 }
 
 function nextStep({ code = '', message = '' }: { code?: string; message?: string }): string | undefined {

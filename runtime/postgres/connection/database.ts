@@ -4,16 +4,13 @@
  * client, and so to the password.
  */
 import type { Socket } from 'node:net'
-import * as tls from 'node:tls'
 import type pg from 'pg'
-import { formatAddress, isLoopback } from '../../../core/base/address.ts'
-import { missingPackage } from '../../../core/base/optional-package.ts'
 import { withDeadline } from '../../../core/base/time.ts'
-import { ConcordError, messageOf } from '../../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import type { Clock } from '../../../core/ports.ts'
 import { AbandonedSessions, newTag } from './abandoned-sessions.ts'
-import { adviceFor } from './advice.ts'
-import { type DatabaseOptions, malformedUrl, targetOf } from './options.ts'
+import { type Attempt, Connector } from './connector.ts'
+import type { DatabaseOptions } from './options.ts'
 import { SilenceCheck } from './silence-check.ts'
 import { OWN_SEARCH_PATH, identifier } from '../quoting.ts'
 
@@ -32,12 +29,8 @@ export interface QueryOptions {
 interface Endpoint {
   readonly options: DatabaseOptions
   readonly clock: Clock
-  readonly address: string
-  readonly isLocal: boolean
-  readonly encryption: 'none' | 'unverified' | 'verified'
+  readonly connector: Connector
   readonly abandoned: AbandonedSessions
-  newClient(): pg.Client
-  redact(text: string): string
 }
 
 interface Connection {
@@ -91,6 +84,8 @@ const GREETING = `select pg_backend_pid() as pid, pg_is_in_recovery() as standby
  */
 const SESSION_SETTINGS =
   'set statement_timeout = 0; set tcp_keepalives_idle = 60; set tcp_keepalives_interval = 10; set tcp_keepalives_count = 6'
+/** From PostgreSQL 17 on. It would end that wait, too, and the session with it. */
+const NO_TRANSACTION_TIMEOUT = 'set transaction_timeout = 0'
 
 /** By the OID of the type. The application may have changed the parsers of `pg`. */
 const PARSERS: Readonly<Record<number, (text: string) => unknown>> = {
@@ -114,7 +109,7 @@ export class Database {
   readonly address: string
   /** The server is reached by loopback or a Unix socket. */
   readonly isLocal: boolean
-  readonly encryption: Endpoint['encryption']
+  readonly encryption: Connector['encryption']
   /** The server's `lock_timeout` for the statements of this process, in ms. */
   readonly lockTimeoutMs: number
   /** A connection on which the server does not respond for this long is replaced. */
@@ -137,7 +132,10 @@ export class Database {
    * @throws `CONFIG_INVALID`, `PLUGIN_FAILED` - `pg` is not installed.
    */
   static async create(options: DatabaseOptions, clock: Clock): Promise<Database> {
-    return new Database(await endpointOf(options, clock))
+    const connector = await Connector.create(options, {
+      getTypeParser: (oid: number) => PARSERS[oid] ?? String,
+    })
+    return new Database({ options, clock, connector, abandoned: new AbandonedSessions(options.timeoutMs) })
   }
 
   private constructor(endpoint: Endpoint, checksSilence = true) {
@@ -147,9 +145,9 @@ export class Database {
       this.#silence = new SilenceCheck(endpoint.clock, this.timeoutMs, () => new Database(endpoint, false))
     this.schemaName = endpoint.options.schema
     this.schema = identifier(this.schemaName)
-    this.address = endpoint.address
-    this.isLocal = endpoint.isLocal
-    this.encryption = endpoint.encryption
+    this.address = endpoint.connector.address
+    this.isLocal = endpoint.connector.isLocal
+    this.encryption = endpoint.connector.encryption
     this.lockTimeoutMs = Math.min(Math.ceil(endpoint.options.timeoutMs * LOCK_TIMEOUT_SHARE), 2 ** 31 - 1)
   }
 
@@ -244,16 +242,17 @@ export class Database {
 
   /** If it fails, all queued statements are rejected: each would otherwise wait for a timeout of its own. */
   async #open(): Promise<Connection | undefined> {
+    const attempt = this.#endpoint.connector.newAttempt()
     try {
       if (this.#isClosed) throw new Error('closed')
-      const connection = this.#newConnection()
-      await this.#request(connection, connection.client.connect(), this.#endpoint.options.timeoutMs)
+      const connection = this.#newConnection(attempt)
+      await this.#request(connection, attempt.connect(), this.#endpoint.options.timeoutMs)
       await this.#prepareSession(connection)
       connection.isReady = true
       return connection
     } catch (error) {
       if (this.#connection !== undefined) this.#drop(this.#connection, error)
-      const text = `cannot connect to PostgreSQL at ${this.address}: ${this.#describe(error)}${adviceFor(error)}`
+      const text = `cannot connect to PostgreSQL at ${this.address}: ${attempt.explain(error)}`
       const failure = this.#isClosed
         ? this.#closed('not-applied')
         : new ConcordError('CANNOT_CONNECT', text, { details: detailsOf(error) })
@@ -262,8 +261,7 @@ export class Database {
     }
   }
 
-  #newConnection(): Connection {
-    const client = this.#endpoint.newClient()
+  #newConnection({ client }: Attempt): Connection {
     const connection: Connection = {
       client,
       tag: newTag(),
@@ -302,6 +300,7 @@ export class Database {
       `set tcp_user_timeout = ${Math.min(this.timeoutMs, 2 ** 31 - 1)}`,
       OWN_SEARCH_PATH,
     ]
+    if (Number.parseInt(version) >= 17) settings.push(NO_TRANSACTION_TIMEOUT)
     const listens = [...this.#listeners.keys()].map((channel) => `listen ${identifier(channel)}`)
     await this.#send(connection, [...settings, ...listens].join('; '))
   }
@@ -425,55 +424,7 @@ export class Database {
   }
 
   #describe(error: unknown): string {
-    // For a name with several addresses, Node.js reports an AggregateError without a message.
-    const { errors = [error] } = error as { errors?: unknown[] }
-    const text = errors.map(messageOf).join('; ')
-    if (text.includes('client password must be'))
-      return 'the server asks for a password, and the URL has none'
-    return this.#endpoint.redact(text)
-  }
-}
-
-async function endpointOf(options: DatabaseOptions, clock: Clock): Promise<Endpoint> {
-  const { Client } = await loadDriver()
-  const { connectionString, ssl } = await targetOf(options)
-  const config: pg.ClientConfig = {
-    connectionString,
-    fallback_application_name: 'concord',
-    types: { getTypeParser: (oid: number) => PARSERS[oid] ?? String },
-  }
-  let parsed: pg.Client
-  try {
-    parsed = new Client({ ...config, ssl: false })
-  } catch {
-    throw malformedUrl()
-  }
-  const { port, database = '', user, password } = parsed
-  const host = parsed.host.replace(/^\[|\]$/g, '')
-  const address = `${formatAddress(host, port)}/${database}`
-  // `pg` checks the certificate of an IP address against "localhost", and overwrites `servername` for other hosts.
-  const name = (ssl && ssl.servername) || host
-  const checkServerIdentity = (_: string, certificate: tls.PeerCertificate): Error | undefined =>
-    tls.checkServerIdentity(name, certificate)
-  // Replacing a password that is also the name of the user or the database would reveal it.
-  const isSecret = typeof password === 'string' && !`${user}@${address}`.includes(password)
-  return {
-    options,
-    clock,
-    address,
-    isLocal: host.startsWith('/') || isLoopback(host),
-    encryption: ssl === false ? 'none' : ssl.rejectUnauthorized === true ? 'verified' : 'unverified',
-    abandoned: new AbandonedSessions(options.timeoutMs),
-    newClient: () => new Client({ ...config, ssl: ssl && { checkServerIdentity, ...ssl } }),
-    redact: (text) => (isSecret ? text.replaceAll(password, '***') : text),
-  }
-}
-
-async function loadDriver(): Promise<typeof pg> {
-  try {
-    return (await import('pg')).default
-  } catch (error) {
-    throw missingPackage(error, 'storage.postgres', 'pg')
+    return this.#endpoint.connector.describe(error)
   }
 }
 
