@@ -201,16 +201,26 @@ export class SharedSnapshots {
     if (nowMs - this.#lookedMs >= (this.#isDue ? LOOK_MS.due : LOOK_MS.idle)) void this.#takeIfDue()
   }
 
-  /** Resolves when a snapshot, of any process, covers all that this one has applied. */
+  /** Resolves when a snapshot, of any process, covers all that this one has applied. Outlasts one lost connection. */
   async take(): Promise<{ readonly index: number; readonly revision: number }> {
     const node = this.#node
     const { appliedIndex } = node.machine
     const isWanted = (): boolean => this.index < appliedIndex
+    let lostConnections = 0
+    const unlessFirstLoss = (error: ConcordError): void => {
+      const { cause } = error
+      // With an SQLSTATE, the server has ended the session or refused the write.
+      const isLoss =
+        ConcordError.is(cause) &&
+        cause.code === 'CONNECTION_LOST' &&
+        cause.details?.['sqlState'] === undefined
+      if (!isLoss || ++lostConnections > 1) throw error
+    }
     for (;;) {
       if (node.commandRefusal !== undefined) throw node.commandRefusal
       if (node.snapshots.inDoubt)
         throw new ConcordError('NOT_READY', 'no snapshot: the processes have different states')
-      await this.#work(isWanted)
+      await this.#work(isWanted).catch(unlessFirstLoss)
       if (!isWanted()) return { index: this.index, revision: this.#newest.revision }
       await sleep(this.#parts.clock, LOOK_MS.due)
     }

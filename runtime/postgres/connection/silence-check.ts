@@ -13,8 +13,8 @@ const PATIENCE_SHARE = 0.1
 const LEAST_PATIENCE_MS = 500
 /** Time for a response that was on its way when the server was asked. */
 const GRACE_MS = 250
-/** After a check that has found no fault, the next one waits this many times the patience. */
-const PAUSE_FACTOR = 3
+/** The pause after a check that has found no fault, in multiples of the patience. It doubles while the server stays slow. */
+const PAUSE = { least: 2, most: 32 } as const
 
 /**
  * Behind a pooler this statement queues behind the one in question, which has therefore begun. Without `track_activities`
@@ -52,6 +52,7 @@ export class SilenceCheck {
   #timer: unknown
   #second: SecondConnection | undefined
   #notBeforeMs = -Infinity
+  #pause: number = PAUSE.least
 
   /** @param newConnection returns a connection that has no check of its own. */
   constructor(clock: Clock, timeoutMs: number, newConnection: () => SecondConnection) {
@@ -87,7 +88,7 @@ export class SilenceCheck {
     const patienceMs = this.#patienceMs
     const isSilent = (): boolean => this.#request === request && request.bytesRead() === bytesRead
     if (isSilent() && clock.monotonicMs() >= this.#notBeforeMs) {
-      this.#notBeforeMs = clock.monotonicMs() + PAUSE_FACTOR * patienceMs
+      this.#beginPause(clock.monotonicMs())
       if (await this.#isServerIdle(request)) {
         await sleep(clock, GRACE_MS, { keepAlive: false })
         await new Promise<void>((resolve) => clock.soon(resolve))
@@ -98,6 +99,12 @@ export class SilenceCheck {
       }
     }
     if (this.#request === request) this.#arm(request, patienceMs)
+  }
+
+  #beginPause(nowMs: number): void {
+    const isStillSlow = nowMs < this.#notBeforeMs + this.#pause * this.#patienceMs
+    this.#pause = isStillSlow ? Math.min(2 * this.#pause, PAUSE.most) : PAUSE.least
+    this.#notBeforeMs = nowMs + this.#pause * this.#patienceMs
   }
 
   /** False if the server cannot be asked: a new connection would then be of no use either. */

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, after, test } from 'node:test'
 import pg from 'pg'
-import { type Concord, type Config, open } from '../../../../runtime/index.ts'
+import { type Concord, open } from '../../../../runtime/index.ts'
 import { systemPorts } from '../../../../runtime/system/system-ports.ts'
 import { Database } from '../../../../runtime/postgres/connection/database.ts'
 import { ManualClock } from '../../../support/clock.ts'
@@ -17,9 +17,8 @@ after(() => Promise.all([pooler.close(), server.close()]))
 
 const ROUTES = { directly: server, 'through PgBouncer': pooler }
 
-async function node(t: TestContext, url: string, timeoutMs: number, more: Config = {}): Promise<Concord> {
+async function node(t: TestContext, url: string, timeoutMs: number): Promise<Concord> {
   const config = {
-    ...more,
     log: { level: 'silent' },
     timeoutMs: 60_000,
     storage: { postgres: { url, timeoutMs } },
@@ -79,7 +78,15 @@ for (const [route, target] of Object.entries(ROUTES)) {
   test(`a connection that the network has lost is replaced long before its timeout, ${route}`, async (t) => {
     const proxy = await startProxy(target)
     atEnd(t, () => proxy.close())
-    const db = await node(t, proxy.url, 5000, { plugins: { coordination: true } })
+    // A store of its own: the others do not have the plugin.
+    const storage = { postgres: { url: proxy.url, name: 'locks', timeoutMs: 5000 } }
+    const db = await open({
+      storage,
+      log: { level: 'silent' },
+      timeoutMs: 60_000,
+      plugins: { coordination: true },
+    })
+    atEnd(t, () => db.close())
     const lock = await db.lock(route)
     // A call that ends before the timeout of the connection shows that the timeout has not replaced it.
     const soon = { timeoutMs: 4900 }
@@ -107,6 +114,21 @@ for (const [route, target] of Object.entries(ROUTES)) {
     )
   })
 }
+
+test('a snapshot outlasts the loss of its connection', async (t) => {
+  const proxy = await startProxy(server)
+  atEnd(t, () => proxy.close())
+  const db = await node(t, proxy.url, 5000)
+  await db.put('k', 'in the snapshot')
+  const { revision } = await db.status()
+  proxy.beforeStatement = (text) => {
+    if (!text.includes(`set state = 'complete'`)) return undefined
+    proxy.beforeStatement = undefined
+    return void proxy.silence()
+  }
+  assert.ok((await db.cluster.snapshot()).revision >= revision)
+  assert.equal(proxy.beforeStatement, undefined)
+})
 
 test('a statement at which the server works keeps its connection, and the server is seldom asked', async (t) => {
   const proxy = await startProxy(server)
