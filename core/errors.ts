@@ -111,7 +111,7 @@ export const ERROR_CODES = {
   // Files and identity
   /** A data file or a backup is damaged. `concord fsck` checks a data directory. */
   CORRUPTED: never,
-  /** The node's state differs from the majority's, or the leader lacks writes that it has committed: keep its data, and start it on an empty directory. On PostgreSQL, also: the database has lost writes; restart the process. */
+  /** The node's state differs from the majority's, or the leader lacks writes that it has committed: keep its data, and start it on an empty directory. On PostgreSQL, also: the database has lost writes, or the store. */
   DIVERGED: never,
   /** A disk, or the storage for backups, failed. A node whose own files fail stops. */
   STORAGE_FAILED: unknown,

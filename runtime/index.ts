@@ -16,7 +16,8 @@ import type { Remote } from './client/remote-store.ts'
  * directory, its `env` section for NODE_ENV, and `CONCORD_*`. With one it uses exactly that object.
  *
  * Resolves when the node has recovered its data and its plugins are set up. It installs no signal handlers and never ends
- * the process: after a fatal error the node stops, and every call rejects with `STOPPED`.
+ * the process: after a fatal error the node stops, and every call rejects with `STOPPED`. If PostgreSQL has lost
+ * writes, the node starts again behind the same `db`: see the event `restart`.
  *
  * With `shared: true`, any number of processes may open the directory: one runs the node, and another takes over when that one
  * ends. With `thread: true`, the node runs on a worker thread, where a busy application does not delay it. With either
@@ -55,8 +56,8 @@ async function openByConfig(config: Parameters<typeof configToOpen>[0], act: Sta
     const { openShared } = await import('./shared/open-shared.ts')
     return openShared(resolved, config, act, builtins)
   }
-  const { openResolved } = await import('./open/open.ts')
-  return openResolved(resolved, {}, act)
+  const { openNode } = await import('./open/restart/restarting-handle.ts')
+  return openNode(resolved, act)
 }
 
 /**

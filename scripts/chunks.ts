@@ -33,7 +33,7 @@ export const CHUNKS: readonly Chunk[] = [
   named('log', 'runtime/open/node-log.ts'),
   inPlace('runtime/config/packages/unmet.ts'),
   named('raft', 'core/raft/index.ts'),
-  named('node', 'runtime/open/open.ts'),
+  named('node', 'runtime/open/restart/'),
   named('file-storage', 'runtime/open/node-files.ts'),
   named('shared', 'runtime/shared/open-shared.ts'),
   inPlace('runtime/thread/node-thread.ts'),
@@ -57,7 +57,7 @@ export const INNER_ENTRIES: readonly string[] = [
  * awaits `open()` at its top level.
  */
 export const ON_DEMAND: readonly string[] = [
-  'runtime/open/open.ts',
+  'runtime/open/restart/restarting-handle.ts',
   'runtime/open/node-files.ts',
   'runtime/shared/open-shared.ts',
   'runtime/thread/open-on-thread.ts',

@@ -50,6 +50,7 @@ export class MethodRunner {
   readonly #logs = new Map<string, Log | Promise<Log>>()
   readonly #closing = new AbortController()
   readonly #onClose = new Set<Cleanup>()
+  readonly #onRestart = new Set<(cause: Error) => void>()
   #closed: Promise<void> | undefined
   /** How long `close` has waited for work of the application. */
   #waitedMs = 0
@@ -89,6 +90,11 @@ export class MethodRunner {
     this.#closing.abort(
       cause === undefined ? new ConcordError('STOPPED', 'the store has been closed') : stoppedError(cause),
     )
+  }
+
+  /** Tells the methods that their node has failed, and that another one follows. */
+  restarting(cause: Error): void {
+    for (const fn of Array.from(this.#onRestart)) if (this.#onRestart.has(fn)) fn(cause)
   }
 
   /** Aborts the signal, then runs the `onClose` functions. Undefined if there is nothing to wait for. Never rejects. */
@@ -147,8 +153,19 @@ export class MethodRunner {
       this.#onClose.add(cleanup)
       return () => void this.#onClose.delete(cleanup)
     }
+    const onRestart: MethodContext['onRestart'] = (fn) => {
+      const logged = (cause: Error): void =>
+        void (async () => fn(cause))().catch((err: unknown) =>
+          log.warn({ err }, `db.${name} could not follow the restart of the node`),
+        )
+      this.#onRestart.add(logged)
+      return () => void this.#onRestart.delete(logged)
+    }
     // Awaited: to return a promise takes two more steps of the microtask queue.
-    return await methods[name]!({ store, clock, entropy, log, signal, onClose }, ...(given as never[]))
+    return await methods[name]!(
+      { store, clock, entropy, log, signal, onClose, onRestart },
+      ...(given as never[]),
+    )
   }
 }
 

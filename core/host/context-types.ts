@@ -125,6 +125,11 @@ export interface NodeOfPlugins {
   readonly verifyDataDir?: (() => Promise<void>) | undefined
   /** True in `testCluster`: time is simulated, and work in other threads would make runs differ. */
   readonly isSimulated?: boolean | undefined
+  /**
+   * How often a node has failed before this one behind the same `db`, by reason; `setup` runs for each of them. Absent or empty if the
+   * node cannot start again.
+   */
+  readonly restarts?: Readonly<Record<string, number>> | undefined
 }
 
 /** A directory that only one plugin of one node writes: see `Context.lockDirectory`. */

@@ -89,6 +89,12 @@ export interface MethodContext {
    *   returns has settled, at the latest after `shutdownMs`.
    */
   readonly onClose: (fn: () => unknown, finish?: () => unknown) => () => void
+  /**
+   * Calls `fn` with the reason when the node has failed and starts again behind this store. What the method has written or read
+   * may be undone, and its streams end; `signal` does not abort. Never called in a client of `connect`. Returns a function
+   * that removes `fn`.
+   */
+  readonly onRestart: (fn: (cause: Error) => void) => () => void
 }
 
 /** Functions that run in the caller's process, by name: `hello`, or `tickets.hold` for `db.tickets.hold`. */

@@ -232,6 +232,7 @@ class LiveRegistration implements Registration {
       ttl,
       sent,
       keepAlive: false,
+      onRestart: this.#ctx.onRestart,
       renew: async (call) => {
         const { touched } = await this.#touch(call)
         if (!touched) throw new Error('the entry has expired, or was deleted')

@@ -2,7 +2,14 @@
  * Keeps a key with a TTL alive, and tells by the caller's own clock when it may have expired. The TTL begins when the
  * leader stamps a write, which is after the write was sent: counting from the sending errs on the safe side.
  */
-import { Backoff, ConcordError, untraced, type Clock, type Timer } from '../../core/plugin.ts'
+import {
+  Backoff,
+  ConcordError,
+  untraced,
+  type Clock,
+  type MethodContext,
+  type Timer,
+} from '../../core/plugin.ts'
 
 const RENEW_AT = 1 / 3
 /** The rest of the TTL is the margin for clock drift, and the holder's time to stop. */
@@ -38,6 +45,8 @@ export interface RenewalParts {
   readonly keepAlive: boolean
   /** Sets the TTL again; rejects if it has not. */
   readonly renew: (options: { readonly timeoutMs: number }) => Promise<unknown>
+  /** After a restart the store may lack renewals that it has confirmed, so the key counts as lost. */
+  readonly onRestart?: MethodContext['onRestart'] | undefined
   /** Called at most once, and not while the renewals are stopped. `cause` is the error of the last renewal, if it failed. */
   readonly onLost: (why: string, cause: unknown) => void
 }
@@ -53,6 +62,7 @@ export class Renewal {
   #renewTimer: Timer
   #lastError: unknown
   #isStopped = false
+  #stopListening: (() => void) | undefined
 
   constructor(parts: RenewalParts) {
     this.#parts = parts
@@ -60,7 +70,7 @@ export class Renewal {
     this.#backoff = new Backoff(Math.min(25, this.#ttlMs / 20), Math.min(500, this.#ttlMs / 20))
     this.#startedMs = parts.clock.monotonicMs()
     this.#confirmed = parts.sent
-    this.#confirm(parts.sent)
+    this.resume()
   }
 
   /** Until when the key certainly has not expired, on the monotonic clock. */
@@ -76,6 +86,8 @@ export class Renewal {
   /** A renewal in progress is ignored from now on. */
   stop(): void {
     this.#isStopped = true
+    this.#stopListening?.()
+    this.#stopListening = undefined
     this.#parts.clock.cancel(this.#deadlineTimer)
     this.#parts.clock.cancel(this.#renewTimer)
   }
@@ -83,6 +95,11 @@ export class Renewal {
   /** Continues after `stop`, from the last renewal that was confirmed. Not after a loss. */
   resume(): void {
     this.#isStopped = false
+    this.#stopListening ??= this.#parts.onRestart?.((cause) => {
+      this.stop()
+      const text = `the node starts again: ${cause.message}`
+      this.#parts.onLost(text, new ConcordError('NOT_READY', text, { cause }))
+    })
     this.#confirm(this.#confirmed)
   }
 

@@ -132,7 +132,10 @@ function subscribe(store: Store, fn: (batch: WatchBatch) => unknown, options?: W
     }
   }
   const ended = run().catch((error: unknown) => {
-    const isEnd = options?.signal?.aborted === true || (ConcordError.is(error) && error.code === 'STOPPED')
+    // The store may go on after a failure that has a reason, and a quiet end would leave the subscriber with stale data.
+    const isClosed =
+      ConcordError.is(error) && error.code === 'STOPPED' && error.details?.['reason'] === undefined
+    const isEnd = options?.signal?.aborted === true || isClosed
     if (!isEnd) throw error
   })
   const unsubscribe = (): void => void watch.return?.()

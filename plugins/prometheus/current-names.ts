@@ -164,6 +164,11 @@ export const node = {
     'concord_state_divergences_total',
     'State comparisons in which not all voters had the same state at the same index.',
   ),
+  restarts: counter(
+    'concord_node_restarts_total',
+    'How often the node has failed and started again within its process.',
+    'reason',
+  ),
   pluginFailures: counter(
     'concord_plugin_failures_total',
     'Errors thrown by the slice, hooks, listeners and lifecycle steps of a plugin.',

@@ -28,6 +28,8 @@ export interface Sources {
   }
   /** Names of the plugins that are on. */
   readonly plugins: readonly string[]
+  /** By reason. */
+  readonly restarts: Readonly<Record<string, number>>
   readonly about: { readonly version: string; readonly nodeId: string; readonly clusterId: string }
 }
 
@@ -174,10 +176,12 @@ function writeStore(page: Page, { figures, events, watches, clients }: Sources):
   page.family(store.historyLeft).add(watches.historyLeft)
 }
 
-function writeNode(page: Page, { eventLoop, events, plugins, about }: Sources): void {
+function writeNode(page: Page, { eventLoop, events, plugins, restarts, about }: Sources): void {
   page.family(node.eventLoop).quantiles(eventLoop)
   page.family(node.stalls).add(events.stalls)
   page.family(node.divergences).add(events.divergences)
+  page.family(node.restarts)
+  for (const [reason, count] of Object.entries(restarts)) page.add(count, labelled(['reason'], [reason]))
   page.family(node.pluginFailures)
   for (const plugin of plugins) {
     page.add(events.pluginFailures.get(plugin) ?? 0, labelled(['plugin'], [plugin]))

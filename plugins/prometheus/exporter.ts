@@ -96,6 +96,7 @@ export class Exporter {
       eventLoop: this.#eventLoop.quantiles,
       watches: this.#watches ? { ...this.#watches.stats(), ...this.#watches.figures() } : NO_WATCHES,
       plugins,
+      restarts: this.#ctx.node.restarts ?? {},
       about: { version, clusterId, nodeId: this.#ctx.node.id },
     }
     const page = new Page(format)

@@ -18,6 +18,10 @@ export const postgresIn = ({ storage }: WithStorage): PostgresConfig | undefined
 export const storageKindOf = (config: WithStorage): 'file' | 'memory' | 'postgres' =>
   config.storage === 'memory' ? 'memory' : postgresIn(config) === undefined ? 'file' : 'postgres'
 
+/** The values of `details.reason` of the failures after which a node starts again behind the same `db`. */
+export const restartReasons = (config: WithStorage): readonly string[] =>
+  postgresIn(config)?.onLostHistory === 'reload' ? ['history-lost'] : []
+
 /** The longest time between two polls with which an idle process never refuses a token for lack of contact. */
 export function longestPollMs(
   plugins: Readonly<Record<string, Readonly<Record<string, unknown>> | false>>,

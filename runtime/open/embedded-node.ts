@@ -34,6 +34,7 @@ import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
 import { stoppedError } from '../../core/node/state-errors.ts'
 import type { Peers } from './node-peers.ts'
+import type { NodeRun } from './node-run.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
@@ -53,6 +54,11 @@ import { CONTROL } from '../../core/store/internal.ts'
 export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
   /** A leader is known, and this node has caught up with what was committed when it started. */
   ready: { readonly revision: number }
+  /**
+   * The node has failed, and starts again behind this `db`. Locks and watches end; calls wait for the next node within their
+   * deadlines, and then reject with `NOT_READY`. `reason` is `history-lost`: PostgreSQL has lost writes, which `error` describes.
+   */
+  restart: { readonly reason: string; readonly error: Error }
 }
 
 /** A node in this process, and the store on it. */
@@ -73,7 +79,7 @@ export interface Concord extends Store, AsyncDisposable {
    * listener for `ready` is called in a microtask. Returns a function that removes the listener.
    */
   on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void
-  /** Resolves when this node has stopped, whatever the reason; never rejects. */
+  /** Resolves when this node has stopped and does not start again, whatever the reason; never rejects. */
   readonly closed: Promise<Closed>
   /**
    * Ends what methods of plugins hold, such as mirrors and locks; a function that runs under a lock gets `shutdownMs` to end.
@@ -95,11 +101,13 @@ export interface NodeParts {
   readonly reads: ReadBudget
   readonly nodeLog: NodeLog
   readonly telemetry: Telemetry
+  /** Undefined unless the node can start again. */
+  readonly run?: NodeRun | undefined
   /** The connections to other nodes; undefined for a single node. */
   readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
 }
 
-const EVENTS: readonly (keyof ConcordEvents)[] = ['leader', 'ready', 'stall', 'stopped']
+const EVENTS: readonly (keyof ConcordEvents)[] = ['leader', 'ready', 'restart', 'stall', 'stopped']
 
 /** Checks the arguments of `on`. */
 export function checkListener(event: keyof ConcordEvents, fn: unknown): void {
@@ -130,6 +138,12 @@ export interface NodeControl {
   readonly appliedRevision: number
   /** The socket at which other processes reach this node. */
   readonly socketPath: string | undefined
+  readonly clusterId: string
+  /** For the options of calls. */
+  readonly rules: CallRules
+  readonly telemetry: Telemetry
+  /** Like `close`, and closes the methods of a handle together with the node's own. */
+  closeWith(methods: MethodRunner | undefined): Promise<void>
   /** Adds the sessions of clients, which close with the node. */
   attach(sessions: Sessions): void
   /** Adds the endpoint, which closes with the node, before its directory is released. */
@@ -168,6 +182,7 @@ export class OpenNode extends Kv implements Concord {
   #hasLoggedUnguarded = false
   #endpoint: Endpoint | undefined
   #sessions: Sessions | undefined
+  #handleMethods: MethodRunner | undefined
 
   constructor(parts: NodeParts, replicatedLog: ManagedLog, storage: NodeStorage, id: string) {
     const { config, host, rules } = parts
@@ -264,7 +279,11 @@ export class OpenNode extends Kv implements Concord {
     const stop = (): Promise<void> => this.#control.stop({ reason: 'closed' })
     // Before the node refuses calls: an operation of a plugin may consist of several.
     const dismiss = (): Promise<void> => this.#sessions?.dismissStandbys()?.then(stop) ?? stop()
-    return (this.#closing ??= this.#parts.methods.close()?.then(dismiss) ?? dismiss())
+    if (this.#closing !== undefined) return this.#closing
+    const cleanups = [this.#handleMethods?.close(), this.#parts.methods.close()].filter(
+      (one) => one !== undefined,
+    )
+    return (this.#closing = cleanups.length === 0 ? dismiss() : Promise.all(cleanups).then(dismiss))
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -293,6 +312,19 @@ export class OpenNode extends Kv implements Concord {
       },
       get socketPath() {
         return node.#endpoint?.path
+      },
+      get clusterId() {
+        return node.#storage.identity.clusterId
+      },
+      get rules() {
+        return node.#parts.rules
+      },
+      get telemetry() {
+        return node.#parts.telemetry
+      },
+      closeWith(methods) {
+        node.#handleMethods = methods
+        return node.close()
       },
       attach(sessions) {
         node.#sessions = sessions
@@ -368,14 +400,17 @@ export class OpenNode extends Kv implements Concord {
     if (why.error !== undefined) {
       this.#failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
     }
-    if (why.error !== undefined) nodeLog.log.fatal({ err: why.error }, 'the node has failed and stops')
+    const isReported = this.#parts.run?.stopping(this, why) === true
+    if (why.error !== undefined && !isReported)
+      nodeLog.log.fatal({ err: why.error }, 'the node has failed and stops')
     const report = (error: unknown): void => nodeLog.log.error({ err: error }, 'while stopping')
     const stopped = stoppedError(this.#lastError)
     const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
     this.#operations.close(ended, 'others')
     await host.drain().catch(report)
-    await this.#replicatedLog.yieldLeadership(methods.shutdownLeftMs / 2).catch(report)
-    await this.#replicatedLog.drain(methods.shutdownLeftMs).catch(report)
+    const leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
+    await this.#replicatedLog.yieldLeadership(leftMs / 2).catch(report)
+    await this.#replicatedLog.drain(leftMs).catch(report)
     this.#operations.close(stopped, 'all')
     host.hooks.stopped.call(why)
     await host.close().catch(report)

@@ -10,6 +10,7 @@ import type { ResolvedConfig } from '../config/index.ts'
 import type { StartAct } from './accept-loss.ts'
 import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
 import type { Peers } from './node-peers.ts'
+import type { NodeRun } from './node-run.ts'
 import type { NodeStorage } from './node-storage.ts'
 
 export interface LogParts extends Pick<
@@ -29,6 +30,8 @@ export interface LogParts extends Pick<
   readonly peers: Peers | undefined
   readonly changeLog: NodeChangeLog | undefined
   readonly events: NodeListener
+  /** Undefined unless the node can start again. */
+  readonly run: NodeRun | undefined
 }
 
 export interface OpenedLog {

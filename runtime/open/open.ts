@@ -26,6 +26,7 @@ import {
   peersOf,
 } from './node-peers.ts'
 import { ReadRoom, memoryOfProcess } from './memory-limits.ts'
+import type { NodeRun } from './node-run.ts'
 import { sessionsOf } from './node-sessions.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { OpenNode } from './embedded-node.ts'
@@ -45,6 +46,8 @@ import { type SystemPorts, outside, systemPorts } from '../system/system-ports.t
 export interface OpenPorts extends SystemPorts {
   readonly openStorage: OpenStorage
   readonly openTransport: OpenTransport
+  /** Given if another node is opened when this one fails. */
+  readonly run?: NodeRun | undefined
   /** Opens the socket for other processes; undefined in a simulation, which has none. */
   readonly openEndpoint: typeof openEndpoint | undefined
   /** `storage.dir` is on a simulated disk, to which plugins cannot write. Default false. */
@@ -106,6 +109,7 @@ class NodeBuilder {
   readonly methods: MethodRunner
   readonly rules: CallRules
   readonly reads: ReadBudget
+  readonly run: NodeRun | undefined
   readonly #readRoom: ReadRoom
   readonly #system: OpenPorts
   readonly #act: StartAct
@@ -124,13 +128,16 @@ class NodeBuilder {
     const { clock } = system
     this.clock = clock
     this.telemetry = createTelemetry(node.id)
-    this.nodeLog = createLog({
-      node: node.id,
-      level: log.level,
-      format: log.format,
-      logger,
-      about: () => this.telemetry.tracer?.logFields(),
-    })
+    this.run = system.run
+    this.nodeLog =
+      system.run?.nodeLog ??
+      createLog({
+        node: node.id,
+        level: log.level,
+        format: log.format,
+        logger,
+        about: () => this.telemetry.tracer?.logFields(),
+      })
     const usedBytes = (): number => (this.log === undefined ? 0 : memoryUse(this.log.machine).bytes)
     this.#readRoom = new ReadRoom(config, memoryOfProcess(), usedBytes)
     this.reads = new ReadBudget(clock, () => {
@@ -174,6 +181,7 @@ class NodeBuilder {
           },
           verifyDataDir: async () => this.storage?.verify?.(),
           isSimulated: system.isDiskSimulated === true,
+          restarts: system.run?.restarts,
         },
         system.entropy,
         (plugin) => versions.get(plugin),
@@ -234,6 +242,7 @@ class NodeBuilder {
       valuePlugins: valuePlugins(host.hooks),
       urls: host.urls,
       reports: host.memberReports,
+      run: this.run,
       events: nodeListener({
         id,
         hooks: host.hooks,
@@ -247,12 +256,17 @@ class NodeBuilder {
     })
     const log = (this.log = opened.log)
     const node = (this.node = new OpenNode(this, log, storage, id))
+    this.run?.created(node)
     if (config.cluster !== undefined) recordClusterName(identity, config.cluster.name, node)
     await opened.listen?.()
     log.start()
     emitStatus(log, clock, telemetry, node.closed)
-    await opened.join()
-    host.hooks.started.call({ appliedIndex: log.machine.appliedIndex, revision: log.machine.revision })
+    await this.#join(opened, node)
+    host.hooks.started.call({
+      appliedIndex: log.machine.appliedIndex,
+      revision: log.machine.revision,
+      ...(this.run?.after && { restartedAfter: this.run.after }),
+    })
     const sessions = (this.sessions = sessionsOf({
       config,
       clock,
@@ -281,6 +295,20 @@ class NodeBuilder {
         )
     })
     return node
+  }
+
+  /** The only step of the start that may wait without a limit. */
+  async #join(opened: OpenedLog, node: OpenNode): Promise<void> {
+    const signal = this.run?.signal
+    const giveUp = (): void => void node.close()
+    signal?.throwIfAborted()
+    signal?.addEventListener('abort', giveUp)
+    try {
+      await opened.join()
+    } finally {
+      signal?.removeEventListener('abort', giveUp)
+    }
+    signal?.throwIfAborted()
   }
 
   async #openPeers(storage: NodeStorage): Promise<Peers | undefined> {

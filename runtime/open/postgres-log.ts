@@ -11,7 +11,7 @@ import { Database } from '../postgres/connection/database.ts'
 import { TERM, entryOf, originPrefixOf } from '../postgres/entries.ts'
 import { LogTable, type Position, START } from '../postgres/log-table.ts'
 import { PostgresNode, type PostgresParts, type PostgresStart } from '../postgres/node.ts'
-import { openStore } from '../postgres/schema.ts'
+import { findStore, openStore } from '../postgres/schema.ts'
 import { type LoadedSnapshot, SharedSnapshots } from '../postgres/shared-snapshots.ts'
 
 /** For the steps of the start that follow the replay. */
@@ -31,9 +31,13 @@ interface Tail {
  * @throws `CANNOT_CONNECT`, `STORAGE_FAILED` and others of the database: a start does not wait for it.
  */
 export async function openPostgresLog(parts: LogParts, options: PostgresConfig): Promise<OpenedLog> {
-  const { id, config, clock, entropy, telemetry, logger, storage, changeLog, slices, events } = parts
+  const { id, config, clock, entropy, telemetry, logger, storage, changeLog, slices, events, run } = parts
   const database = await Database.create(options, clock)
+  const giveUp = (): void => void database.close()
+  run?.signal.addEventListener('abort', giveUp)
   try {
+    run?.signal.throwIfAborted()
+    if (run?.clusterId !== undefined) await checkSameStore(database, options.name, run.clusterId)
     const store = await openStore(database, options.name)
     await storage.identity.update({ clusterId: store.clusterId })
     const sharedSnapshots = new SharedSnapshots({
@@ -58,7 +62,22 @@ export async function openPostgresLog(parts: LogParts, options: PostgresConfig):
   } catch (error) {
     await database.end()
     throw error
+  } finally {
+    run?.signal.removeEventListener('abort', giveUp)
   }
+}
+
+/** A node that starts again must not create an empty store, which would lack the tokens, and disturb a restore in progress. */
+async function checkSameStore(database: Database, name: string, expected: string): Promise<void> {
+  const found = (await findStore(database, name))?.clusterId
+  if (found === expected) return
+  const store = `the store ${JSON.stringify(name)} at ${database.address}`
+  if (found === undefined) {
+    const text = `${store} no longer exists. Restore it, or restart the process for an empty store`
+    throw new ConcordError('STORAGE_FAILED', text)
+  }
+  const text = `${store} has been replaced: found the cluster ${found}, expected ${expected}. Restart the process to use it`
+  throw new ConcordError('IDENTITY_MISMATCH', text, { details: { found, expected } })
 }
 
 /** Apart from `openPostgresLog`, so that its closures do not keep the first machine in memory. */

@@ -37,7 +37,7 @@ import { sendWithFailover } from '../client/failover.ts'
 import { rulesOf } from '../client/remote-calls.ts'
 import { RemoteStore } from '../client/remote-store.ts'
 import { type StreamInput, beginsAtCall } from '../client/stream-position.ts'
-import { type Concord, type OpenNode, nodeListeners } from '../open/embedded-node.ts'
+import { type Concord, type ConcordEvents, type OpenNode, nodeListeners } from '../open/embedded-node.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 
@@ -65,6 +65,8 @@ export interface Shared extends Store, AsyncDisposable {
    * Returns a function that removes the listener.
    */
   on(event: 'owner', fn: (node: OwnedNode) => void): () => void
+  /** Calls `fn` when the node of this process has failed, and starts again: see `ConcordEvents`. */
+  on(event: 'restart', fn: (event: ConcordEvents['restart']) => void): () => void
   /** Resolves when this handle has been closed, or when a node that is not shared has failed; never rejects. */
   readonly closed: Promise<Closed>
   /**
@@ -73,6 +75,10 @@ export interface Shared extends Store, AsyncDisposable {
    * node, and another process takes over. May be called again.
    */
   close(): Promise<void>
+}
+
+interface HandleEvents extends Pick<ConcordEvents, 'restart'> {
+  owner: OwnedNode
 }
 
 type Elsewhere = 'shared' | 'thread'
@@ -268,7 +274,7 @@ class SharedStore extends StoreMethods {
 export class SharedHandle extends SharedStore implements Shared {
   readonly #usage: Usage
   readonly #closed = Promise.withResolvers<Closed>()
-  readonly #listeners: Listeners<{ owner: OwnedNode }>
+  readonly #listeners: Listeners<HandleEvents>
   readonly #stopListening: () => void
   #closing: Promise<void> | undefined
 
@@ -277,7 +283,15 @@ export class SharedHandle extends SharedStore implements Shared {
     super(usage, {})
     this.#usage = usage
     this.#listeners = nodeListeners(parts.access.log)
-    this.#stopListening = parts.access.onOwner((node) => this.#listeners.emitLater('owner', node))
+    const stopOwner = parts.access.onOwner((node) => this.#listeners.emitLater('owner', node))
+    const stopRestarts = parts.access.owned?.on('restart', (event) => {
+      parts.methods.restarting(event.error)
+      this.#listeners.emit('restart', event)
+    })
+    this.#stopListening = () => {
+      stopOwner()
+      stopRestarts?.()
+    }
     void parts.access.ended?.then((closed) => {
       if (closed.reason === 'closed') return
       usage.abort(closed.error)
@@ -314,14 +328,15 @@ export class SharedHandle extends SharedStore implements Shared {
     })
   }
 
-  on(event: 'owner', fn: (node: OwnedNode) => void): () => void {
-    if (event !== 'owner' || typeof fn !== 'function') {
-      const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" and a function. With ${this.#usage.parts.access.option}: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
+  on<E extends keyof HandleEvents>(event: E, fn: (event: HandleEvents[E]) => void): () => void {
+    if ((event !== 'owner' && event !== 'restart') || typeof fn !== 'function') {
+      const text = `db.on: found ${describe(event)} and ${describe(fn)}, expected "owner" or "restart", and a function. With ${this.#usage.parts.access.option}: true, only the owner has the events of the node: db.on('owner', (node) => node.on(event, fn))`
       throw new ConcordError('INVALID_ARGUMENT', text)
     }
     if (this.#closing !== undefined) return () => undefined
     // A copy for each registration, so that each can be removed alone.
-    return this.#listeners.add(event, (node) => fn(node), this.#usage.parts.access.owned)
+    const missed = event === 'owner' ? this.#usage.parts.access.owned : undefined
+    return this.#listeners.add(event, (payload) => fn(payload), missed as HandleEvents[E] | undefined)
   }
 
   close(): Promise<void> {

@@ -5,15 +5,16 @@
 import { stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { join } from 'node:path'
-import { Backoff, sleep, withDeadline } from '../../core/base/time.ts'
+import { sleep, withDeadline } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
-import type { Clock, Timer } from '../../core/ports.ts'
+import type { Timer } from '../../core/ports.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { dialPath, ignoreFailedWrites } from '../system/local-socket.ts'
 import type { StartAct } from '../open/accept-loss.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
+import { FailurePause } from '../open/failure-pause.ts'
 import { filesIfFree } from '../open/node-files.ts'
 import type { NodeStorage } from '../open/node-storage.ts'
 import { type OpenPorts, openResolved } from '../open/open.ts'
@@ -27,37 +28,10 @@ const MAX_POLL_MS = 250
 /** A refused attempt to lock costs some synchronous file calls, so it is repeated less often. */
 const LOCK_RETRY_MS = 50
 const SUCCESSOR_MS = 300
-/** After this process has failed to run the node, the others go first. */
-const FIRST_FAILURE_PAUSE_MS = 200
-const MAX_FAILURE_PAUSE_MS = 10_000
-/** A node that has run for this long resets that pause. */
-const STABLE_MS = 60_000
 /** After a failed start a process claims no node for this long: two such processes would otherwise take turns for ever. */
 const CLAIM_PAUSE_MS = 60_000
 /** After a handover the process stays alive for at most this long without a node, in case it has to take the node back. */
 const STAND_BY_MS = 30_000
-
-/** The pause after a run that has failed. It grows while runs fail early. */
-export class FailurePause {
-  readonly #clock: Clock
-  readonly #backoff = new Backoff(FIRST_FAILURE_PAUSE_MS, MAX_FAILURE_PAUSE_MS)
-  #startedAtMs = Infinity
-
-  constructor(clock: Clock) {
-    this.#clock = clock
-  }
-
-  started(): void {
-    this.#startedAtMs = this.#clock.monotonicMs()
-  }
-
-  /** In milliseconds. */
-  next(): number {
-    if (this.#clock.monotonicMs() - this.#startedAtMs >= STABLE_MS) this.#backoff.reset()
-    this.#startedAtMs = Infinity
-    return this.#backoff.next()
-  }
-}
 
 export interface OwnershipParts extends SystemPorts {
   readonly dir: string

@@ -20,13 +20,14 @@ export type ToThread =
   | { readonly kind: 'withdraw' }
   | { readonly kind: 'close' }
 
-/** `stopped` is derived from the message `nodeClosed`, or from the end of the thread. */
-export type ForwardedEvent = Exclude<keyof ConcordEvents, 'stopped'>
+/** `restart` has a message of its own, for its error. `stopped` is derived from the message `nodeClosed`, or from the end of the thread. */
+export type ForwardedEvent = Exclude<keyof ConcordEvents, 'restart' | 'stopped'>
 
 export type FromThread =
   /** The thread runs the node from now on. */
   | { readonly kind: 'nodeOpened' }
   | { readonly kind: 'event'; readonly event: ForwardedEvent; readonly payload: object }
+  | { readonly kind: 'restart'; readonly reason: string; readonly error: SentError }
   | { readonly kind: 'nodeClosed'; readonly closed: SentClosed }
   /** A node answers: in this thread, or with `shared` in another process. */
   | { readonly kind: 'started' }

@@ -94,6 +94,8 @@ export class NodeThread {
         return this.#onNode(this.node.owned)
       case 'event':
         return this.node?.emit(message.event, message.payload)
+      case 'restart':
+        return this.node?.emit('restart', { reason: message.reason, error: decodeError(message.error) })
       case 'nodeClosed':
         return this.#endNode(decodeClosed(message.closed))
       case 'started':

@@ -7,6 +7,7 @@ import { ConcordError } from '../../core/errors.ts'
 import { stoppedError } from '../../core/node/state-errors.ts'
 import { EndpointClient, type Standby } from '../client/client.ts'
 import type { Config, ResolvedConfig } from '../config/index.ts'
+import { restartReasons } from '../config/storage.ts'
 import type { StartAct } from '../open/accept-loss.ts'
 import { type NodeLog, createLog } from '../open/node-log.ts'
 import { outside, systemPorts } from '../system/system-ports.ts'
@@ -21,10 +22,12 @@ import { socketOver } from './port-socket.ts'
 /** The pause before a node that has refused the connection is asked again. */
 const RETRY_MS = 20
 
-/** It connects as a standby, for `ready` and for exact outcomes when the node stops. But this node has no successor. */
+/** It connects as a standby, for `ready` and for exact outcomes when the node stops. The node has a successor only if it can start again. */
 class ThreadClient extends EndpointClient {
+  hasSuccessor = (): boolean => false
+
   override get awaitsTakeover(): boolean {
-    return false
+    return this.hasSuccessor()
   }
 }
 
@@ -52,7 +55,8 @@ export class ThreadAccess implements JoinableAccess {
     }
     const dial = async (): Promise<Socket> => outside(() => this.#dial())
     const dialer = { alternatives: 1, endsInSilence: false, dial, moveOn: () => undefined, standby }
-    this.client = new ThreadClient(dialer, systemPorts)
+    const client = (this.client = new ThreadClient(dialer, systemPorts))
+    if (restartReasons(config).length > 0) client.hasSuccessor = () => this.#thread.result === undefined
   }
 
   get log(): NodeLog['log'] {
@@ -67,7 +71,7 @@ export class ThreadAccess implements JoinableAccess {
     return this.#thread.ended
   }
 
-  /** The only node runs before there is a handle. */
+  /** The owner is announced before there is a handle, and stays the same when its node starts again. */
   onOwner(): () => void {
     return () => undefined
   }

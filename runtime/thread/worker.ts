@@ -4,8 +4,8 @@ import type { Closed } from '../../core/api/types.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import { builtins } from '../../plugins/index.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import type { OpenNode } from '../open/embedded-node.ts'
-import { openResolved } from '../open/open.ts'
+import type { Concord } from '../open/embedded-node.ts'
+import { Restarter } from '../open/restart/restarter.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { Participant } from '../shared/participant.ts'
 import { type ConfigSource, configFrom } from './config-source.ts'
@@ -45,9 +45,10 @@ process.on('beforeExit', () => {
   post({ kind: 'idle' })
 })
 
-function announce(node: OpenNode): void {
+function announce(node: Pick<Concord, 'on' | 'closed'>): void {
   post({ kind: 'nodeOpened' })
   for (const event of FORWARDED) node.on(event, (payload) => post({ kind: 'event', event, payload }))
+  node.on('restart', ({ reason, error }) => post({ kind: 'restart', reason, error: encodeError(error) }))
   void node.closed.then((closed) => post({ kind: 'nodeClosed', closed: encodeClosed(closed) }))
   reportWhenIdle()
 }
@@ -55,12 +56,21 @@ function announce(node: OpenNode): void {
 type Handler = (message: ToThread) => void
 
 async function runAlone(config: ResolvedConfig): Promise<Handler> {
-  const node = await openResolved(config, {}, act)
-  announce(node)
-  void node.closed.then(end)
+  const nodes = await Restarter.open(config, act)
+  announce(nodes)
+  void nodes.closed.then(end)
+  /** The application opens one connection at a time, and waits for the hello of the next node. */
+  const ports: MessagePort[] = []
+  const accept = (): void => {
+    if (nodes.obstacle !== undefined) return
+    for (const port of ports.splice(0)) nodes.node[CONTROL].acceptApplication(socketOver(port))
+  }
+  nodes.onChange(accept)
   return (message) => {
-    if (message.kind === 'connect') node[CONTROL].acceptApplication(socketOver(message.port))
-    else if (message.kind === 'close') void node.close()
+    if (message.kind === 'connect') {
+      ports.push(message.port)
+      accept()
+    } else if (message.kind === 'close') void nodes.close()
   }
 }
 

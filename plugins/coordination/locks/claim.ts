@@ -24,6 +24,8 @@ import { Wakeups } from './wakeups.ts'
 
 export type ClaimContext = Pick<MethodContext, 'store' | 'clock' | 'signal' | 'onClose'> & {
   readonly entropy: Pick<MethodContext['entropy'], 'id'>
+  /** Absent on the node's side, which ends with the node. */
+  readonly onRestart?: MethodContext['onRestart']
   /** The node waits for a caller in another process, which it cannot describe. */
   readonly isProxy?: boolean
 }
@@ -209,6 +211,7 @@ export class Claim {
       ttl,
       sent,
       keepAlive: false,
+      onRestart: this.#ctx.onRestart,
       renew: (options) =>
         this.#inTurn(async () => {
           if (this.#isStopped && !this.#isHeldAtClose) return

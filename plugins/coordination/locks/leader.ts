@@ -1,11 +1,20 @@
 /** `db.leader` and `db.observeLeader`: who holds the lock of an election. */
-import { AbortError, type CallOptions, type MethodContext } from '../../../core/plugin.ts'
+import {
+  AbortError,
+  type CallOptions,
+  ConcordError,
+  type MethodContext,
+  sleep,
+} from '../../../core/plugin.ts'
 import { checkName } from '../input.ts'
+import { isRepeatable } from '../renewal.ts'
 import { checkLeaderOptions, checkObserverOptions } from './input.ts'
 import { nameOf, prefixOf, Queue, ticketIn } from './queue.ts'
 import type { Leader, LeaderObserver, ObserveLeaderOptions } from './types.ts'
 
 const HEARTBEAT_MS = 1000
+/** The pause before a watch is opened at a node that starts again. */
+const REOPEN_MS = 100
 
 const leaderOf = (
   first: { readonly value?: unknown; readonly token: number } | undefined,
@@ -44,10 +53,39 @@ export async function observeLeader(
     notify('onChange', onChange, state)
     loaded.resolve()
   }
+  /** Aborts when the observer is closed, or the node starts again. */
+  let watching = new AbortController()
+  closing.signal.addEventListener('abort', () => watching.abort(closing.signal.reason))
   const follow = async (): Promise<void> => {
+    let hasRestarted = false
+    const forget = ctx.onRestart(() => {
+      hasRestarted = true
+      watching.abort()
+    })
+    try {
+      for (;;) {
+        try {
+          return await followWatch()
+        } catch (error) {
+          const isWaiting = hasRestarted && state !== undefined && isRepeatable(error)
+          // In a client, which is not told of a restart, the watch ends because its history is gone.
+          const isUndone =
+            watching.signal.aborted || (ConcordError.is(error) && error.code === 'REVISION_UNKNOWN')
+          if (closing.signal.aborted || !(isUndone || isWaiting)) throw error
+          if (state !== undefined) update(state.leader, true)
+        }
+        await sleep(ctx.clock, REOPEN_MS, { signal: closing.signal, keepAlive: false })
+        watching = new AbortController()
+        closing.signal.throwIfAborted()
+      }
+    } finally {
+      forget()
+    }
+  }
+  const followWatch = async (): Promise<void> => {
     let queue = new Queue()
     let isLoading = true
-    const watch = { ...call, prefix, snapshot: true, heartbeatMs: HEARTBEAT_MS, signal: closing.signal }
+    const watch = { ...call, prefix, snapshot: true, heartbeatMs: HEARTBEAT_MS, signal: watching.signal }
     for await (const { changes, snapshot, leaderlessMs = 0, disconnectedMs = 0 } of ctx.store.watch(watch)) {
       if (snapshot === 'begin') queue = new Queue()
       if (snapshot !== undefined) isLoading = snapshot !== 'end'

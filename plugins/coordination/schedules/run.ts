@@ -21,6 +21,7 @@ export interface RunParts {
   readonly clock: MethodContext['clock']
   /** Aborts when the store closes. */
   readonly signal: AbortSignal
+  readonly onRestart: MethodContext['onRestart']
   /** In seconds. */
   readonly ttl: number
   /** When the claim was sent. */
@@ -49,6 +50,7 @@ export class Run {
       ttl,
       sent,
       keepAlive: false,
+      onRestart: parts.onRestart,
       renew: (options) => this.#renew(options),
       onLost: (why, cause) => this.#lose(why, cause),
     })

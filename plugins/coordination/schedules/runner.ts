@@ -270,7 +270,7 @@ class Runner {
   /** Reads the record, changes it if it is still the same, and starts the run that it has claimed. */
   async #look(store = this.#store): Promise<void> {
     const { name, plan, ttl } = this.#request
-    const { clock, log, signal } = this.#ctx
+    const { clock, log, signal, onRestart } = this.#ctx
     // In this order: if a run begins or ends in between, the record is outdated, and a write that relies on it fails.
     let stored = storedIn([await store.getEntry(stateKey(name)), await store.getEntry(runKey(name))])
     for (;;) {
@@ -301,7 +301,17 @@ class Runner {
       if (claimed === undefined) return this.#planLook(stored)
       if (this.#isClosed) continue
       return this.#perform(
-        new Run({ name, store: this.#store, clock, signal, ttl, sent, claimed, entry: stored.run! }),
+        new Run({
+          name,
+          store: this.#store,
+          clock,
+          signal,
+          onRestart,
+          ttl,
+          sent,
+          claimed,
+          entry: stored.run!,
+        }),
       )
     }
   }

@@ -11,10 +11,9 @@ import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { type ResolvedConfig, filesIn, postgresIn, withOperatorLog } from '../../config/index.ts'
 import type { StartAct } from '../../open/accept-loss.ts'
 import { memoryOfProcess, type ProcessMemory } from '../../open/memory-limits.ts'
-import { openResolved } from '../../open/open.ts'
+import { type NodeHandle, openNode } from '../../open/restart/restarting-handle.ts'
 import type { LogConfig } from '../../config/types.ts'
 import { isTextOnStderr } from '../../open/node-log.ts'
-import type { OpenNode } from '../../open/embedded-node.ts'
 import type { Closed } from '../../../core/api/types.ts'
 import { VERSION } from '../../../core/base/version.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
@@ -28,7 +27,7 @@ import { facts } from '../text.ts'
 import { openDedicated } from '../../shared/dedicated.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 
-type Closable = Pick<OpenNode, 'close'>
+type Closable = Pick<NodeHandle, 'close'>
 type Place = Pick<Where, 'dir' | 'isOnPostgres'>
 
 /** Ends the process; returns only after a failure to start, or when it is stopped while it stands by. */
@@ -81,8 +80,10 @@ export async function start(cli: Cli, act: StartAct): Promise<number> {
   }
 }
 
-const openOrStandBy: typeof openDedicated = (config, act, onStandby) =>
-  config.shared ? openDedicated(config, act, onStandby) : openResolved(config, {}, act)
+const openOrStandBy = (
+  ...[config, act, onStandby]: Parameters<typeof openDedicated>
+): Promise<NodeHandle | undefined> =>
+  config.shared ? openDedicated(config, act, onStandby) : openNode(config, act)
 
 /** An error about required packages, with the optional ones added: one install is to be enough. */
 function withAllPackages(error: unknown, config: ResolvedConfig): unknown {
@@ -122,7 +123,7 @@ function stopper(note: Note, node: Promise<Closable>): (why: string, signal?: nu
 }
 
 /** A node in a cluster may take a while; its log says what it waits for. */
-async function whenReady(node: OpenNode): Promise<undefined> {
+async function whenReady(node: NodeHandle): Promise<undefined> {
   const { promise, resolve } = Promise.withResolvers<undefined>()
   node.on('ready', () => resolve(undefined))
   return promise
@@ -141,7 +142,7 @@ function printNotOpen(error: unknown): void {
 
 const NO_HTTP = { url: undefined, docsUrl: undefined }
 
-async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugins']): Promise<void> {
+async function announce(cli: Cli, node: NodeHandle, plugins: ResolvedConfig['plugins']): Promise<void> {
   const { node: self, storage, keys } = await node[CONTROL].forPlugins.status()
   const socket = node[CONTROL].socketPath
   const { url, docsUrl } = isOn(plugins['http']) ? node.plugin('http') : NO_HTTP
@@ -185,7 +186,7 @@ async function announce(cli: Cli, node: OpenNode, plugins: ResolvedConfig['plugi
 }
 
 /** When the node cannot tell now, the user is not advised to create the first token. */
-const hadTokensIn = (node: OpenNode): Promise<boolean> =>
+const hadTokensIn = (node: NodeHandle): Promise<boolean> =>
   node
     .plugin('auth')
     .hadTokens()

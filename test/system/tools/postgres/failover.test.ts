@@ -75,8 +75,8 @@ test('a process that fell behind does not load a snapshot of another history', a
   pair.gate.beforeStatement = (text) =>
     text.includes('as newest') ? (replaced ??= replaceHistory()) : replaced
   atEnd(t, async () => (pair.gate.beforeStatement = undefined))
-  await assert.rejects(behind.get('lost'))
-  assert.equal(((await behind.closed).error as { code?: string }).code, 'DIVERGED')
+  await assert.rejects(behind.get('lost'), { code: 'NOT_READY', message: /the database has lost/ })
+  assert.deepEqual(await behind.getMany(['lost', 'new']), [undefined, 4])
 })
 
 test('compacted history is erased again on the next server, and later changes stay', async (t) => {

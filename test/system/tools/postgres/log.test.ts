@@ -16,7 +16,7 @@ after(() => server.close())
 const BRIEFLY = { timeoutMs: 100 }
 
 async function node(t: TestContext, name: string, url = server.url, config: Config = {}): Promise<Concord> {
-  const storage = { postgres: { url, name } }
+  const storage = { postgres: { url, name, onLostHistory: 'stop' } } as const
   const db = await open({ log: { level: 'silent' }, timeoutMs: 60_000, storage, ...config })
   atEnd(t, () => db.close())
   return db

@@ -1,0 +1,246 @@
+/**
+ * Runs one node after the other in this thread. When a node fails for a reason that a new start resolves, it is closed, and
+ * the next one is opened with the same config. An error names that reason in `details.reason`.
+ */
+import type { Closed } from '../../../core/api/types.ts'
+import type { Listeners } from '../../../core/base/listeners.ts'
+import { sleep } from '../../../core/base/time.ts'
+import { ConcordError, type ErrorCode, messageOf } from '../../../core/errors.ts'
+import type { MethodRunner } from '../../../core/host/client-methods.ts'
+import type { Log } from '../../../core/host/context-types.ts'
+import type { Timer } from '../../../core/ports.ts'
+import { CONTROL } from '../../../core/store/internal.ts'
+import type { ResolvedConfig } from '../../config/index.ts'
+import { restartReasons } from '../../config/storage.ts'
+import { outside, systemPorts } from '../../system/system-ports.ts'
+import type { StartAct } from '../accept-loss.ts'
+import { type ConcordEvents, type OpenNode, checkListener, nodeListeners } from '../embedded-node.ts'
+import { FailurePause } from '../failure-pause.ts'
+import { type NodeLog, createLog } from '../node-log.ts'
+import type { NodeRun } from '../node-run.ts'
+import { openResolved } from '../open.ts'
+
+/** The data needs another program or config, so further attempts would only hide that from the operator. */
+const FINAL: ReadonlySet<ErrorCode> = new Set(['SLICE_MISSING', 'UNSUPPORTED', 'IDENTITY_MISMATCH'])
+const LONGEST_TIMER_MS = 2 ** 31 - 1
+
+const { clock, entropy } = systemPorts
+
+export class Restarter {
+  /** The node that takes calls, or the last one that did. */
+  node!: OpenNode
+  /** Why there is no node at the moment, while the next one is expected. */
+  obstacle: Error | undefined
+  /** Set when the last node has failed, or no next one will be opened. */
+  result: Closed | undefined
+  readonly config: ResolvedConfig
+  readonly #nodeLog: NodeLog
+  readonly #listeners: Listeners<ConcordEvents>
+  readonly #restarts: Record<string, number>
+  readonly #pause = new FailurePause(clock)
+  readonly #closing = new AbortController()
+  readonly #closed = Promise.withResolvers<Closed>()
+  /** It may still be starting. */
+  #newest: OpenNode | undefined
+  /** Why `#newest` has stopped before its start was complete. */
+  #earlyStop: Closed | undefined
+  #leader: ConcordEvents['leader'] | undefined
+  #wasReady = false
+  #onChange: (() => void) | undefined
+  #keepAlive: Timer
+  #cleanup: Promise<void> | undefined
+
+  private constructor(config: ResolvedConfig) {
+    this.config = config
+    const about = () => this.#newest?.[CONTROL].telemetry.tracer?.logFields()
+    this.#nodeLog = createLog({ node: config.node.id, ...config.log, logger: config.logger, about })
+    this.#listeners = nodeListeners(this.log)
+    this.#restarts = Object.fromEntries(restartReasons(config).map((reason) => [reason, 0]))
+  }
+
+  /** Opens the first node, which is not tried again. @throws the errors of `open`. */
+  static async open(config: ResolvedConfig, act: StartAct): Promise<Restarter> {
+    const restarter = new Restarter(config)
+    restarter.#adopt(await restarter.#open(config, act))
+    return restarter
+  }
+
+  get log(): Log {
+    return this.#nodeLog.log
+  }
+
+  /** Resolves when the last node has stopped; never rejects. */
+  get closed(): Promise<Closed> {
+    return this.#closed.promise
+  }
+
+  /** Sets the function that is called, before any listener, when `node`, `obstacle` or `result` has changed. */
+  onChange(fn: () => void): void {
+    this.#onChange = fn
+  }
+
+  /** Like that of a node. `ready` and `stopped` occur once, not for each node. */
+  on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
+    checkListener(event, fn)
+    const missed =
+      event === 'ready' && this.#wasReady ? { revision: this.node[CONTROL].appliedRevision } : undefined
+    return this.#listeners.add(event, fn, missed as ConcordEvents[E] | undefined)
+  }
+
+  /**
+   * Closes the node, or gives up the start of the next one. Never rejects.
+   *
+   * @param methods closed like the node's own, while it still takes calls.
+   */
+  async close(methods?: MethodRunner): Promise<void> {
+    if (!this.#closing.signal.aborted) {
+      this.#closing.abort()
+      if (this.obstacle !== undefined) {
+        this.#holdProcess()
+        this.#cleanup = methods?.close()
+        this.#end({ reason: 'closed' })
+      } else if (this.result === undefined) void this.node[CONTROL].closeWith(methods)
+    }
+    await Promise.all([this.closed, this.#cleanup])
+  }
+
+  #open(config: ResolvedConfig, act: StartAct, after?: Error): Promise<OpenNode> {
+    this.#earlyStop = undefined
+    const run: NodeRun = {
+      nodeLog: this.#nodeLog,
+      restarts: { ...this.#restarts },
+      clusterId: (this.node as OpenNode | undefined)?.[CONTROL].clusterId,
+      after,
+      signal: this.#closing.signal,
+      created: (node) => this.#listenTo(node),
+      stopping: (node, why) => this.#stopping(node, why),
+    }
+    return openResolved(config, { run }, act)
+  }
+
+  #listenTo(node: OpenNode): void {
+    this.#newest = node
+    node.on('leader', (event) => this.#listeners.emit('leader', (this.#leader = event)))
+    node.on('stall', (event) => this.#listeners.emit('stall', event))
+    node.on('ready', (event) => {
+      if (this.#wasReady) return
+      this.#wasReady = true
+      this.#listeners.emit('ready', event)
+    })
+  }
+
+  #adopt(node: OpenNode): void {
+    this.node = node
+    this.#pause.started()
+    if (this.#earlyStop !== undefined) return void this.#stopping(node, this.#earlyStop)
+    this.obstacle = undefined
+    this.#onChange?.()
+  }
+
+  #stopping(node: OpenNode, why: Closed): boolean {
+    const { error } = why
+    if (node !== this.node) {
+      this.#earlyStop = why
+      return this.obstacle !== undefined
+    }
+    const reason = ConcordError.is(error) ? error.details?.['reason'] : undefined
+    const isRestarted = typeof reason === 'string' && Object.hasOwn(this.#restarts, reason)
+    if (!isRestarted || this.#closing.signal.aborted) {
+      this.#end(why)
+      void node.closed.then(() => this.#finish())
+      return false
+    }
+    this.obstacle = error!
+    this.#restarts[reason]!++
+    this.log.error({ err: error, reason }, `the node starts again: ${error!.message}`)
+    const ports = this.#ports()
+    // Its servers have kept the process alive, and will again.
+    if (ports.size > 0) this.#holdProcess()
+    // The failed node releases its ports and connections first.
+    void outside(() => node.closed.then(() => this.#restart(error!, ports)))
+    this.#onChange?.()
+    this.#listeners.emitLater('restart', { reason, error: error! })
+    if (this.#leader !== undefined && this.#leader.leader !== null)
+      this.#listeners.emitLater('leader', (this.#leader = { ...this.#leader, leader: null, isSelf: false }))
+    return true
+  }
+
+  /** Never rejects. */
+  async #restart(after: Error, ports: ReadonlyMap<string, number>): Promise<void> {
+    const { signal } = this.#closing
+    let config = withPorts(this.config, ports)
+    while (this.result === undefined) {
+      try {
+        // With jitter, because all processes of a store may have failed together.
+        await sleep(clock, this.#pause.next() * (0.5 + entropy.random() / 2), { signal, keepAlive: false })
+        const node = await this.#open(config, {}, after)
+        if (this.result !== undefined) await node.close()
+        else if (this.#earlyStop !== undefined) throw this.#earlyStop.error
+        else {
+          this.#releaseProcess()
+          this.log.info({ revision: node[CONTROL].appliedRevision }, 'the node has started again')
+          return this.#adopt(node)
+        }
+      } catch (thrown) {
+        await this.#newest?.closed
+        if (this.result !== undefined) break
+        const error = thrown instanceof Error ? thrown : new Error(messageOf(thrown))
+        const code = ConcordError.is(error) ? error.code : undefined
+        if (code !== undefined && FINAL.has(code)) {
+          this.log.fatal({ err: error }, 'the node cannot start again, and stops')
+          this.#end({ reason: 'failed', error })
+          break
+        }
+        // Another socket may have been given such a port meanwhile.
+        if (code === 'PLUGIN_FAILED') config = this.config
+        this.obstacle = error
+        this.log.error({ err: error }, 'the node cannot start yet, and will try again')
+      }
+    }
+    this.#finish()
+  }
+
+  /** The ports on which built-in plugins of the node listen, by plugin. */
+  #ports(): Map<string, number> {
+    const { plugins, use } = this.config
+    const ports = new Map<string, number>()
+    for (const [name, options] of Object.entries(plugins)) {
+      if (options === false || options['port'] === undefined || use.includes(name)) continue
+      const { url } = Object(this.node.plugin(name as never)) as { readonly url?: unknown }
+      if (typeof url === 'string') ports.set(name, Number(URL.parse(url)?.port))
+    }
+    return ports
+  }
+
+  #end(result: Closed): void {
+    this.obstacle = undefined
+    this.result = result
+    this.#onChange?.()
+  }
+
+  #finish(): void {
+    this.#releaseProcess()
+    this.#listeners.emit('stopped', this.result!)
+    this.#nodeLog.flush()
+    this.#closed.resolve(this.result!)
+  }
+
+  #holdProcess(): void {
+    this.#keepAlive ??= clock.after(LONGEST_TIMER_MS, () => undefined, { keepAlive: true })
+  }
+
+  #releaseProcess(): void {
+    clock.cancel(this.#keepAlive)
+    this.#keepAlive = undefined
+  }
+}
+
+/** Replaces each port 0 by the one that the system has chosen, which clients know. */
+function withPorts(config: ResolvedConfig, ports: ReadonlyMap<string, number>): ResolvedConfig {
+  const plugins = { ...config.plugins }
+  for (const [name, port] of ports) {
+    const options = plugins[name]
+    if (options && options['port'] === 0) plugins[name] = { ...options, port }
+  }
+  return { ...config, plugins }
+}

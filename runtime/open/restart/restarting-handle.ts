@@ -1,0 +1,379 @@
+/**
+ * What `open` returns for a node in this thread that can start again. It offers all that the node does, and passes each call to the
+ * node of the moment. What the application holds belongs to the handle: stores of `with`, listeners, and the methods of plugins.
+ */
+import type { LocalReads, Store, StoreDefaults } from '../../../core/api/store.ts'
+import type {
+  CallOptions,
+  Closed,
+  Entries,
+  EntriesOptions,
+  Entry,
+  Key,
+  PutOptions,
+  PutResult,
+  ReadOptions,
+  Value,
+} from '../../../core/api/types.ts'
+import { copyArgument, copyOptions } from '../../../core/codec/copy-argument.ts'
+import { ConcordError } from '../../../core/errors.ts'
+import { MethodRunner, loadedMethods } from '../../../core/host/client-methods.ts'
+import { OperationStream } from '../../../core/host/operations/operation-stream.ts'
+import { stoppedError } from '../../../core/node/state-errors.ts'
+import type { Plugin, PluginName, ServiceOf } from '../../../core/plugin.ts'
+import {
+  type Call,
+  NO_DEFAULTS,
+  OPTIONS,
+  checkCall,
+  checkDefaults,
+} from '../../../core/store/call-options.ts'
+import { callerKeyOf } from '../../../core/store/caller-key.ts'
+import {
+  CALLER_KEY,
+  CONTROL,
+  INVOKE,
+  INVOKE_METHOD,
+  INVOKE_PLUGIN,
+  READ_HOOKS,
+} from '../../../core/store/internal.ts'
+import { get, getEntry, put } from '../../../core/store/key-operations.ts'
+import type { Kv } from '../../../core/store/kv.ts'
+import type { StoreOperation } from '../../../core/store/operation.ts'
+import type { ReadHooks } from '../../../core/store/read-hooks-of.ts'
+import { ViewEntries } from '../../../core/store/scan/view-revision.ts'
+import { type PluginMethod, StoreMethods } from '../../../core/store/store-methods.ts'
+import type { ResolvedConfig } from '../../config/index.ts'
+import { restartReasons } from '../../config/storage.ts'
+import { systemPorts } from '../../system/system-ports.ts'
+import type { StartAct } from '../accept-loss.ts'
+import type { Concord, ConcordEvents, NodeControl, OpenNode } from '../embedded-node.ts'
+import { openResolved } from '../open.ts'
+import { Restarter } from './restarter.ts'
+import { WaitingCalls } from './waiting-calls.ts'
+
+/** A node, or the handle of one that can start again. */
+export type NodeHandle = Concord & Pick<OpenNode, typeof CONTROL>
+
+/** Opens a node in this thread. Only one that can start again gets a handle, which costs each call a promise. */
+export async function openNode(config: ResolvedConfig, act: StartAct): Promise<NodeHandle> {
+  if (restartReasons(config).length === 0) return openResolved(config, {}, act)
+  return new RestartingHandle(new Usage(await Restarter.open(config, act)))
+}
+
+/** What a handle has in common with the stores that `with` derives from it. */
+class Usage {
+  readonly restarter: Restarter
+  readonly methods: MethodRunner
+  readonly waiting: WaitingCalls
+  /** The stores of the present node. Not fields of the derived stores, because an unused one would keep its node in memory. */
+  stores = new WeakMap<RestartingStore, Kv>()
+  /** The failures after which another node was to follow. */
+  readonly #causes = new WeakSet<object>()
+
+  constructor(restarter: Restarter) {
+    const { definitions, shutdownMs, limits } = restarter.config
+    this.restarter = restarter
+    this.methods = new MethodRunner(
+      Object.values(definitions).map(({ name, methods }) => loadedMethods(name, methods)),
+      { ...systemPorts, shutdownMs, logOf: (plugin) => restarter.log.child({ plugin }) },
+    )
+    this.waiting = new WaitingCalls(systemPorts.clock, limits.queueBytes, () => notReady(restarter.obstacle!))
+    restarter.onChange(() => this.#changed())
+    this.#changed()
+  }
+
+  #changed(): void {
+    const { obstacle, result } = this.restarter
+    this.stores = new WeakMap()
+    if (obstacle !== undefined) {
+      this.#causes.add(obstacle)
+      return this.methods.restarting(obstacle)
+    }
+    if (result !== undefined) this.methods.abort(result.error)
+    this.waiting.release()
+  }
+
+  /** `STOPPED` tells a caller to give up, which is wrong if another node follows, and misleading if that one could not start. */
+  readonly rethrow = (error: unknown): never => {
+    if (!ConcordError.is(error) || error.code !== 'STOPPED' || !this.#causes.has(error.cause as object))
+      throw error
+    const { result } = this.restarter
+    const { outcome, retryable } = error
+    const cause = error.cause as Error
+    if (outcome === 'unknown') {
+      const text = `the node started again while the call was under way; it may have taken effect: ${cause.message}`
+      throw new ConcordError('CONNECTION_LOST', text, { outcome, retryable, cause })
+    }
+    if (result === undefined) throw notReady(cause)
+    if (result.error === undefined) throw new ConcordError('STOPPED', 'this node is closed or closing')
+    throw stoppedError(result.error)
+  }
+}
+
+const notReady = (cause: Error): ConcordError =>
+  new ConcordError('NOT_READY', `the node is starting again: ${cause.message}`, { cause })
+
+class RestartingStore extends StoreMethods {
+  readonly #usage: Usage
+  readonly #restarter: Restarter
+  readonly #defaults: StoreDefaults
+  #local: LocalReads | undefined
+
+  constructor(usage: Usage, defaults: StoreDefaults) {
+    super()
+    this.#usage = usage
+    this.#restarter = usage.restarter
+    this.#defaults = defaults
+  }
+
+  /** On the node of the moment. While the next one starts, on the stopped one. */
+  get #store(): Kv {
+    const { node } = this.#restarter
+    if (this.#defaults === NO_DEFAULTS) return node
+    const { stores } = this.#usage
+    let store = stores.get(this)
+    if (store === undefined) stores.set(this, (store = node.with(this.#defaults)))
+    return store
+  }
+
+  get #mustWait(): boolean {
+    return this.#restarter.obstacle !== undefined
+  }
+
+  #check(options: unknown, allowed: ReadonlySet<string>): Call {
+    return checkCall(
+      this.#restarter.node[CONTROL].rules,
+      this.#defaults,
+      options as object | undefined,
+      allowed,
+    )
+  }
+
+  override with(defaults: StoreDefaults): Store {
+    const { rules } = this.#restarter.node[CONTROL]
+    return new RestartingStore(this.#usage, checkDefaults(rules, this.#defaults, defaults))
+  }
+
+  get local(): LocalReads {
+    const read = (method: keyof LocalReads) => (key: Key) => {
+      try {
+        return this.#store.local[method](key)
+      } catch (error) {
+        return this.#usage.rethrow(error)
+      }
+    }
+    return (this.#local ??= { get: read('get'), getEntry: read('getEntry') } as LocalReads)
+  }
+
+  override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
+    if (this.#mustWait) return this.#invokeLater(get, [key, options]) as never
+    return this.#read(this.#store.get<T>(key, options), options)
+  }
+
+  override getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
+    if (this.#mustWait) return this.#invokeLater(getEntry, [key, options]) as never
+    return this.#read(this.#store.getEntry<T>(key, options), options)
+  }
+
+  /** A read from memory has ended already, and would be slowed noticeably by another promise. */
+  #read<R>(result: Promise<R>, options: ReadOptions | undefined): Promise<R> {
+    const consistency =
+      options?.consistency ?? this.#defaults.consistency ?? this.#restarter.config.reads.consistency
+    const isOver =
+      consistency === 'eventual' && options?.minRevision === undefined && this.#restarter.result === undefined
+    return isOver ? result : result.catch(this.#usage.rethrow)
+  }
+
+  override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
+    if (this.#mustWait) return this.#invokeLater(put, [key, value, options]) as never
+    return this.#store.put(key, value, options).catch(this.#usage.rethrow)
+  }
+
+  override [INVOKE](
+    operation: StoreOperation,
+    first?: unknown,
+    second?: unknown,
+    third?: unknown,
+  ): Promise<unknown> {
+    if (this.#mustWait) return this.#invokeLater(operation, [first, second, third])
+    return this.#store[INVOKE](operation, first, second, third).catch(this.#usage.rethrow)
+  }
+
+  async #invokeLater(operation: StoreOperation, given: readonly unknown[]): Promise<unknown> {
+    const params = given.slice(0, operation.arity).map(copyArgument)
+    const options = copyOptions(given[operation.arity]) as object | undefined
+    return this.#usage.waiting.add(this.#check(options, operation.options), params, (timeoutMs) =>
+      this[INVOKE](operation, ...params, { ...options, timeoutMs }),
+    )
+  }
+
+  override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
+    const copy = copyOptions(options)
+    const { rethrow, waiting } = this.#usage
+    const now = (): Entries<T> => this.#store.entries<T>(copy)
+    const open = (): Entries<T> | Promise<Entries<T>> =>
+      this.#mustWait ? waiting.add(this.#check(copy, OPTIONS.entries), copy, now) : now()
+    // Like that of a node, it begins with its first `next`.
+    return new ViewEntries<T>(async function* (view): AsyncGenerator<Entry<T>, undefined, undefined> {
+      try {
+        const opening = open()
+        const entries = opening instanceof Promise ? await opening : opening
+        for await (const entry of entries) {
+          view.revision = entries.revision
+          yield entry
+        }
+        view.revision = entries.revision
+        return undefined
+      } catch (error) {
+        return rethrow(error)
+      }
+    })
+  }
+
+  /** A stream ends with its node, and with that node's reason: it must not continue in another history. */
+  override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
+    if (this.#mustWait) {
+      const input = copyOptions(given)
+      return method.isStream ? this.#streamLater(name, method, input) : this.#resultLater(name, method, input)
+    }
+    const result = this.#store[INVOKE_PLUGIN](name, method, given)
+    return result instanceof Promise ? result.catch(this.#usage.rethrow) : result
+  }
+
+  /** The other fields are input, which only the node can check. */
+  #callOf(input: unknown): Call {
+    const { timeoutMs, signal } = Object(input) as CallOptions
+    return this.#check({ timeoutMs, signal }, OPTIONS.call)
+  }
+
+  /** A call without a timeout of its own then gets the whole default of its operation, which may be a day. */
+  async #resultLater(name: string, method: PluginMethod, input: unknown): Promise<unknown> {
+    const call = this.#callOf(input)
+    const hasTimeout = (call.options.timeoutMs ?? this.#defaults.timeoutMs) !== undefined
+    const isTimed =
+      hasTimeout && (input === undefined || (typeof input === 'object' && !Array.isArray(input)))
+    return this.#usage.waiting.add(call, input, (timeoutMs) =>
+      this[INVOKE_PLUGIN](name, method, isTimed ? { ...input, timeoutMs } : input),
+    )
+  }
+
+  /** Waits from the call on, so that a watch begins before the writes that follow it. */
+  #streamLater(name: string, method: PluginMethod, input: unknown): OperationStream {
+    const ended = new AbortController()
+    const stream = new OperationStream(
+      async () => {
+        const records = await opening
+        return { source: async () => sourceOf(records) }
+      },
+      () => ended.abort(),
+    )
+    const open = async (): Promise<OperationStream> => {
+      const { deadlineMs, signal } = this.#callOf(input)
+      stream.endWith(signal)
+      const invoke = () => this[INVOKE_PLUGIN](name, method, input) as OperationStream
+      return this.#usage.waiting.add({ deadlineMs, signal: ended.signal }, input, invoke)
+    }
+    const opening = open()
+    // The first `next` reports the error, if it is called.
+    opening.catch(() => undefined)
+    return stream
+  }
+
+  override [INVOKE_METHOD](name: string, given: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#usage.methods.call(name, this, given)
+  }
+
+  [READ_HOOKS](): ReadHooks {
+    return (stored) => this.#store[READ_HOOKS]()(stored)
+  }
+
+  [CALLER_KEY](): string {
+    return callerKeyOf(this.#usage, this.#defaults)
+  }
+}
+
+class RestartingHandle extends RestartingStore implements NodeHandle {
+  readonly #usage: Usage
+  readonly #services = new Map<unknown, object>()
+
+  constructor(usage: Usage) {
+    super(usage, NO_DEFAULTS)
+    this.#usage = usage
+  }
+
+  get closed(): Promise<Closed> {
+    return this.#usage.restarter.closed
+  }
+
+  get [CONTROL](): NodeControl {
+    return this.#usage.restarter.node[CONTROL]
+  }
+
+  async ready(options?: CallOptions): Promise<void> {
+    const { restarter, waiting, rethrow } = this.#usage
+    if (restarter.obstacle === undefined) return restarter.node.ready(options).catch(rethrow)
+    const copy = copyOptions(options)
+    const call = checkCall(this[CONTROL].rules, NO_DEFAULTS, copy, OPTIONS.call)
+    return waiting.add(call, undefined, (timeoutMs) => this.ready({ ...copy, timeoutMs }))
+  }
+
+  /** The service of a plugin of the application keeps its identity: that plugin knows of each `setup`. */
+  plugin<R extends PluginName | Plugin>(ref: R): ServiceOf<R> {
+    const { restarter } = this.#usage
+    const service = restarter.node.plugin(ref)
+    const name = typeof ref === 'string' ? ref : ref.name
+    if (typeof service !== 'object' || service === null || restarter.config.use.includes(name)) return service
+    if (!this.#services.has(name)) this.#services.set(name, followService(restarter, name))
+    return this.#services.get(name) as ServiceOf<R>
+  }
+
+  on<E extends keyof ConcordEvents>(event: E, fn: (event: ConcordEvents[E]) => void): () => void {
+    return this.#usage.restarter.on(event, fn)
+  }
+
+  close(): Promise<void> {
+    return this.#usage.restarter.close(this.#usage.methods)
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+}
+
+/** The service of the node of the moment, also for a caller that keeps it, or one of its functions. */
+function followService(restarter: Restarter, name: string): object {
+  const service = (): Record<PropertyKey, unknown> => restarter.node.plugin(name as never)
+  const functions = new Map<PropertyKey, unknown>()
+  const read = (key: PropertyKey): unknown => {
+    if (typeof service()[key] !== 'function' || key in Object.prototype) return service()[key]
+    if (!functions.has(key)) {
+      const call = (...given: unknown[]): unknown => Reflect.apply(service()[key] as never, service(), given)
+      functions.set(key, call)
+    }
+    return functions.get(key)
+  }
+  return new Proxy(
+    {},
+    {
+      get: (_, key) => read(key),
+      has: (_, key) => key in service(),
+      ownKeys: () => Reflect.ownKeys(service()),
+      getOwnPropertyDescriptor(_, key) {
+        const own = Reflect.getOwnPropertyDescriptor(service(), key)
+        return own && { value: read(key), enumerable: own.enumerable === true, configurable: true }
+      },
+    },
+  )
+}
+
+function sourceOf(records: OperationStream): AsyncIterable<unknown> {
+  const iterator = {
+    next: () => records.next(),
+    return: () => records.return(),
+    get viewRevision() {
+      return records.revision
+    },
+  }
+  return { [Symbol.asyncIterator]: () => iterator }
+}
