@@ -31,6 +31,8 @@ export interface ReplicatedLog {
   readonly machine: Machine
   /** Every call is refused from now on. */
   readonly isStopped: boolean
+  /** Why it has stopped. */
+  readonly stopCause?: Error | undefined
   /**
    * For a log that skips revisions after a failure of its storage: from this time on (ms since 1970 UTC), it skips at most
    * 1000 for each ms that passes.

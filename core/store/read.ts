@@ -9,6 +9,7 @@ import type { Consistency, Entry, Key } from '../api/types.ts'
 import { TimeSlice } from '../base/time.ts'
 import { checkKey, openStored, storedBytes, uncompressedBytes } from '../codec/index.ts'
 import { ConcordError } from '../errors.ts'
+import { stoppedError } from '../node/state-errors.ts'
 import {
   type RecordView,
   USERS,
@@ -207,7 +208,7 @@ export function localReads(backend: Backend, check: () => Call, isRefused: () =>
   const getEntry = (key: Key): Entry | undefined => {
     checkKey(key)
     const call = check()
-    if (log.isStopped) throw new ConcordError('STOPPED', 'this node has stopped')
+    if (log.isStopped) throw stoppedError(log.stopCause)
     const now = log.clusterTimeNow()
     const { request } = admission.admit('get', [readAccess(key)], call)
     const record = liveRecord(backend, key, now)

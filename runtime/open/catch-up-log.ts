@@ -130,6 +130,10 @@ export class CatchUpLog implements ReplicatedLog {
     return this.#log.isStopped
   }
 
+  get stopCause(): Error | undefined {
+    return this.#log.stopCause
+  }
+
   nowMs(): number {
     return this.#log.nowMs()
   }

@@ -1,6 +1,6 @@
 /** The indexes of a plugin's slice on this node: lists them, estimates look-ups, checks and builds them. */
 import { quote } from '../../base/quote.ts'
-import { ConcordError } from '../../errors.ts'
+import { stoppedError } from '../../node/state-errors.ts'
 import type { Hooks } from '../../hooks/hooks.ts'
 import { addUse, countKeys, indexOf, indexesOf, memoryUse, indexRanges } from '../../machine/index.ts'
 import { checkFits } from '../../node/memory-quota.ts'
@@ -40,7 +40,7 @@ export const pluginIndexes = (
     let check = exists ? indexCheckOf(index, OWN_READ) : new IndexCheck(definition)
     const maxSteps = exists ? Math.ceil(maxCheckSteps(running.machine, definition)) : 0
     for (let steps = 1; ; steps++) {
-      if (running.isStopped) throw new ConcordError('STOPPED', 'this node has stopped')
+      if (running.isStopped) throw stoppedError(running.stopCause)
       // No write reaches a check of its own, so that one always ends.
       if (steps === maxSteps || !check.holdsFor(OWN_READ)) check = new IndexCheck(definition)
       const verdict = check.step(running.machine, taps, OWN_READ)
@@ -58,7 +58,7 @@ export const pluginIndexes = (
     const running = log()
     // Looked up again after each step: the index may have been dropped or replaced.
     for (;;) {
-      if (running.isStopped) throw new ConcordError('STOPPED', 'this node has stopped')
+      if (running.isStopped) throw stoppedError(running.stopCause)
       const index = indexOf(running.machine, plugin, name)
       if (index === undefined || index.isBuilt) return
       index.catchUp(running.machine.users)
