@@ -158,10 +158,10 @@ export class NodeChangeLog implements ChangeLog {
   /** The entry has been applied. */
   applied(entry: CommittedEntry, revision: number): void {
     const { skippedRevisions = 0 } = entry
-    if (skippedRevisions > 0)
-      this.#skips = [...this.#skips, [this.#revision, this.#revision + skippedRevisions] as const].slice(
-        -MAX_SKIPS,
-      )
+    if (skippedRevisions > 0) {
+      this.noteSkip(this.#revision, this.#revision + skippedRevisions)
+      this.close()
+    }
     this.#revision = revision
     const recorder = this.#recorder
     const isRecorded = entry.index > this.#recordedIndex
@@ -173,10 +173,21 @@ export class NodeChangeLog implements ChangeLog {
     if (recorder.isTooLarge) return this.#startOver({ ...entry, revision })
     const before = open.sizeBytes
     open.grow(recorder.writer, entry, revision)
+    // The skip gets a block of its own, by which a node that has not applied this entry recognizes it.
+    if (skippedRevisions > 0) this.close()
     if (open.sizeBytes === before) return
     this.#blocks.grew(open.sizeBytes - before)
     this.#wake()
     if (open.sizeBytes >= BLOCK_BYTES) this.close()
+  }
+
+  /** The revisions strictly between these were skipped. Readers that are at one of them end. */
+  noteSkip(before: number, after: number): void {
+    this.#skips = [...this.#skips, [before, after] as const].slice(-MAX_SKIPS)
+  }
+
+  #refuseSkipped(after: number): void {
+    for (const [from, to] of this.#skips) if (from < after && after < to) throw lost(after, this.#revision)
   }
 
   /** A leader's snapshot has replaced the machine: this node has not seen the changes up to it. */
@@ -355,7 +366,7 @@ export class NodeChangeLog implements ChangeLog {
   read(selection: ChangeSelection): ChangeReader {
     const { after } = selection
     checkRevision('after', after)
-    if (this.#skips.some(([from, to]) => from < after && after < to)) throw lost(after, this.#revision)
+    this.#refuseSkipped(after)
     return new ChangeReader(this, selection)
   }
 
@@ -411,13 +422,14 @@ export class NodeChangeLog implements ChangeLog {
 
   /**
    * The block that contains the next changes after a revision; undefined when no later entry has been applied, or
-   * while that block is being fetched. Throws `COMPACTED` and `STOPPED`.
+   * while that block is being fetched. Throws `COMPACTED`, `REVISION_UNKNOWN` and `STOPPED`.
    *
    * @param isCompacted the reader may not get these changes, even if they are still here.
    */
   find(after: number, isCompacted: boolean): Block | undefined {
     if (this.#failure !== undefined) throw this.#failure
     if (isCompacted) throw compacted(after, this.range.oldest)
+    this.#refuseSkipped(after)
     const block = this.#blocks.endingAfter(after)
     if (block === undefined || block.after <= after) return block
     if (block !== this.gap?.next) throw compacted(after, block.after)

@@ -3,7 +3,7 @@
  * the store's revisions continue above the lost ones.
  */
 import { ConcordError } from '../../core/errors.ts'
-import type { Machine } from '../../core/machine/index.ts'
+import type { CommittedEntry, Machine } from '../../core/machine/index.ts'
 import type { Database } from './connection/database.ts'
 import { REVISIONS_PER_EPOCH } from './entries.ts'
 import { DURABLE, checkedArgument } from './log-functions.ts'
@@ -12,6 +12,7 @@ import { body } from './quoting.ts'
 
 /** With this many marks, every second one of the older half is dropped. */
 const MAX_MARKS = 2048
+const MAX_STRETCHES = 256
 /** Other processes may have applied this many more revisions of the lost history than this one. */
 const UNSEEN_REVISIONS = REVISIONS_PER_EPOCH / 2
 
@@ -28,6 +29,19 @@ interface Epoch {
   readonly index: number
 }
 
+/** The first and the last entry of an epoch that this process has received. */
+interface Stretch {
+  readonly epoch: number
+  readonly first: number
+  last: number
+}
+
+interface Start {
+  readonly machine: Machine
+  readonly entries: readonly CommittedEntry[]
+  readonly position: Position
+}
+
 const BEGINNING: Mark = { index: 0, revision: 0, wallTime: 0 }
 
 /** Remembers the revisions and times of applied entries: of all recent ones, and of fewer the older they are. */
@@ -35,13 +49,29 @@ export class SeenHistory {
   readonly #db: Database
   readonly #store: number
   #marks: Mark[] = [BEGINNING]
+  readonly #stretches: Stretch[] = []
 
-  constructor(db: Database, store: number) {
+  /** @param start the state that the process has loaded, the entries after it, and the position of the last one. */
+  constructor(db: Database, store: number, { machine, entries, position }: Start) {
     this.#db = db
     this.#store = store
+    const epochsIn = ({ skippedRevisions = 0 }: CommittedEntry): number =>
+      skippedRevisions / REVISIONS_PER_EPOCH
+    let epoch = entries.reduce((later, entry) => later - epochsIn(entry), position.epoch)
+    this.received({ index: machine.appliedIndex, epoch })
+    for (const entry of entries) this.received({ index: entry.index, epoch: (epoch += epochsIn(entry)) })
+    this.applied(machine)
   }
 
-  note({ appliedIndex: index, revision, wallTime }: Machine): void {
+  /** Called for each entry, and for the position of a loaded snapshot. */
+  received({ index, epoch }: Omit<Position, 'origin'>): void {
+    const stretch = this.#stretches.at(-1)
+    if (stretch?.epoch === epoch) stretch.last = index
+    else if (this.#stretches.push({ epoch, first: index, last: index }) > MAX_STRETCHES)
+      this.#stretches.shift()
+  }
+
+  applied({ appliedIndex: index, revision, wallTime }: Machine): void {
     if (index === this.#marks.at(-1)!.index) return
     this.#marks.push({ index, revision, wallTime })
     if (this.#marks.length === MAX_MARKS)
@@ -57,7 +87,7 @@ export class SeenHistory {
   async settleLoss(position: Position): Promise<ConcordError> {
     const epochs = await this.#epochs()
     if (epochs.length === 0) return replacedError(position)
-    const firstIndex = firstLostIndex(epochs, position)
+    const firstIndex = this.#firstLostIndex(epochs, position)
     const kept = this.#marks.findLast(({ index }) => index < firstIndex)!
     const last = this.#marks.at(-1)!
     const keptEpoch = epochs.findLast(({ index }) => index <= kept.index)!.epoch
@@ -73,6 +103,19 @@ export class SeenHistory {
       fromMs: first.wallTime,
       untilMs: last.wallTime,
     })
+  }
+
+  /**
+   * A server begins an epoch before it answers, so the histories part at the first epoch that contradicts what this process
+   * has received. If it knows too little for that, because it has loaded a snapshot, the latest one is assumed.
+   */
+  #firstLostIndex(epochs: readonly Epoch[], position: Position): number {
+    const begun = epochs.filter(({ index }) => index <= position.index)
+    const isForeign = ({ epoch, index }: Epoch): boolean => {
+      const own = this.#stretches.find(({ last }) => last >= index)!
+      return own.first < index || (own.first === index ? own.epoch !== epoch : own.epoch < epoch)
+    }
+    return Math.max(1, (begun.find(isForeign) ?? begun.at(-1)!).index)
   }
 
   /** Oldest first. None if the store is gone, or the schema is another one. */
@@ -114,15 +157,6 @@ export class SeenHistory {
       end`
     await db.query(`do ${body(block)}`, [], { background: true })
   }
-}
-
-/**
- * The server begins an epoch before it answers, so an epoch begins where the histories part. That one is later than the
- * epoch of `position`, unless the lost history has begun one too, in the same second or by a clock that was ahead.
- */
-function firstLostIndex(epochs: readonly Epoch[], position: Position): number {
-  const begun = epochs.filter(({ index }) => index <= position.index)
-  return Math.max(1, (begun.find(({ epoch }) => epoch > position.epoch) ?? begun.at(-1)!).index)
 }
 
 /** The `details` of the error, besides `reason`. If much was lost, `keptRevision` and `fromMs` may be too low. */

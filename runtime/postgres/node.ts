@@ -107,7 +107,7 @@ export class PostgresNode extends Node implements ManagedLog {
       EXPIRY_DELAY.leastMs + entropy.random() * (EXPIRY_DELAY.mostMs - EXPIRY_DELAY.leastMs)
     this.turns = new Turns(clock, () => this.#turn())
     this.availability = new Availability(logger, database.address)
-    const seen = new SeenHistory(database, store.id)
+    const seen = new SeenHistory(database, store.id, start)
     this.rounds = new Rounds(this, new LogTable(database, store), seen, start.position, parts.polling)
     this.applier = new Applier(this, start)
     this.reader = new Reader(this)

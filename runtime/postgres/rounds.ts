@@ -251,9 +251,10 @@ export class Rounds {
     const entry = entryOf(row, this.position)
     if (epoch !== this.position.epoch) this.#node.serverChanged()
     this.position = { index, origin, epoch }
+    this.#seen.received(this.position)
     // Not by the index in the answer: a database that loses the entry may put another one there.
     if (origin === this.#pending?.origin) this.#placed(this.#pending, row)
-    this.#seen.note(this.#node.machine)
+    this.#seen.applied(this.#node.machine)
     this.#node.applier.add(entry, this.#currentAtMs)
   }
 
@@ -290,7 +291,7 @@ export class Rounds {
 
   /** Throws the error that stops the node. If the database fails first, the next round leads here again. */
   async #forked(): Promise<void> {
-    this.#seen.note(this.#node.machine)
+    this.#seen.applied(this.#node.machine)
     const loss = await this.#seen.settleLoss(this.position).catch((error: unknown) => this.#failed(error))
     if (loss !== undefined) throw loss
   }
@@ -310,6 +311,7 @@ export class Rounds {
     // The next round tells what the present server has.
     if (loaded === undefined || node.isStopped) return
     this.position = loaded.position
+    this.#seen.received(this.position)
     this.headIndex = Math.max(this.headIndex, loaded.position.index)
     node.applier.install(loaded.meta, loaded)
     node.reader.advance()

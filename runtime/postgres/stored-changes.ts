@@ -9,6 +9,7 @@ import { ConcordError } from '../../core/errors.ts'
 import { recordedAfter } from '../../core/machine/index.ts'
 import type { ChangeBlock } from '../../core/ports.ts'
 import type { Database } from './connection/database.ts'
+import { REVISIONS_PER_EPOCH } from './entries.ts'
 import { type Position, START } from './log-table.ts'
 import {
   ROW_OVERHEAD_BYTES,
@@ -144,6 +145,8 @@ export class StoredChanges {
       const found = await this.#blockWith(gap.through, seen)
       // A reload has made another gap meanwhile.
       if (changeLog.gap !== gap) continue
+      if (found !== undefined && isSkip(found.block))
+        changeLog.noteSkip(found.block.after, found.block.revision)
       if (found === undefined) changeLog.giveUpGap()
       else await changeLog.fill(gap, found.block, found.bytes)
     }
@@ -169,6 +172,10 @@ export class StoredChanges {
     return loaded.after < revision ? { block: loaded, bytes } : undefined
   }
 }
+
+/** The block of an entry that begins an epoch. */
+const isSkip = ({ after, revision, sizeBytes }: ChangeBlock): boolean =>
+  sizeBytes === 0 && (revision - after) % REVISIONS_PER_EPOCH === 0
 
 function unlessCorrupted(error: unknown): undefined {
   if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error
