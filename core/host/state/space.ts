@@ -24,6 +24,7 @@ import { copyArgument, copyOptions } from '../../codec/copy-argument.ts'
 import { MAX_VALUE_BYTES } from '../../codec/format.ts'
 import { checkKey, openStored } from '../../codec/index.ts'
 import { ConcordError } from '../../errors.ts'
+import { stoppedError } from '../../node/state-errors.ts'
 import { invalidArgument } from '../../base/arguments.ts'
 import { retireCommand } from '../../base/hints.ts'
 import {
@@ -353,7 +354,7 @@ export class PluginState implements PluginSpace {
 
   #running(): ReplicatedLog {
     const log = this.#log()
-    if (log.isStopped) throw new ConcordError('STOPPED', 'this node has stopped')
+    if (log.isStopped) throw stoppedError(log.stopCause)
     return log
   }
 
