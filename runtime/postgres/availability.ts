@@ -11,6 +11,8 @@ import { notInTime } from '../../core/node/waiters.ts'
 const OVERDUE_MS = 3000
 /** A single failure, such as a connection that was reset, is not an outage. */
 const FAILURES_OF_OUTAGE = 2
+/** Bounds the log of one outage: a message of the application's password function may differ each time. */
+const MAX_LOGGED_CAUSES = 8
 /** The database is not a node: it has no leader to lose, and is unavailable only if no connection can be made. */
 export const TRANSIENT = codesOf(['connectionLost', 'storageUnavailable'], {
   except: ['LEADERSHIP_LOST'],
@@ -33,6 +35,8 @@ export class Availability {
   /** Why the last append has failed; undefined if it has not. */
   #appendError: ConcordError | undefined
   #isOutageLogged = false
+  /** The messages that the log of this outage has. */
+  readonly #loggedCauses = new Set<string>()
 
   /** @param address of the database, without credentials. */
   constructor(logger: Log, address: string) {
@@ -55,6 +59,7 @@ export class Availability {
     this.#askedAtMs = Infinity
     this.#failures = 0
     this.#error = undefined
+    if (this.#isOutageLogged) this.#loggedCauses.clear()
     this.#isOutageLogged = false
     this.isAvailable = true
   }
@@ -76,10 +81,21 @@ export class Availability {
 
   #beginOutage(): void {
     this.isAvailable = false
-    if (this.#isOutageLogged) return
+    if (this.#isOutageLogged) return this.#logNewCause()
     this.#isOutageLogged = true
+    if (this.#error !== undefined) this.#loggedCauses.add(this.#error.message)
     const text = `the database is unavailable: writes and consistent reads wait for it${because(this.#error)}`
     this.#logger.warn({ database: this.#address }, text)
+  }
+
+  /** What keeps an outage going may not be what began it: after its restart, a server refuses a password that has expired. */
+  #logNewCause(): void {
+    const error = this.#error
+    const logged = this.#loggedCauses
+    if (error?.code !== 'CANNOT_CONNECT' || logged.has(error.message) || logged.size >= MAX_LOGGED_CAUSES)
+      return
+    logged.add(error.message)
+    this.#logger.warn({ database: this.#address }, `the database is still unavailable${because(error)}`)
   }
 
   /** For a read, or a write that was never sent. */

@@ -29,6 +29,17 @@ test('one failed round is no outage; further ones are one outage, which is logge
   ])
 })
 
+test('each new reason for failing to connect is logged once, up to a limit for each outage', () => {
+  const { availability, lines } = available()
+  for (let outage = 0; outage < 2; outage++) {
+    for (let round = 0; round < 40; round++)
+      availability.failed(new ConcordError('CANNOT_CONNECT', `reason ${round >> 1}`), false)
+    assert.deepEqual([lines.length, lines[1]], [8, 'the database is still unavailable (reason 1)'])
+    availability.answered(false)
+    lines.length = 0
+  }
+})
+
 test('a round without an answer is an outage after 3 s', () => {
   const { availability } = available()
   availability.asked(1000)
