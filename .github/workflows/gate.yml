@@ -35,4 +35,6 @@ jobs:
           persist-credentials: false
       # The runner's user owns the checkout, and git refuses the repository of another user.
       - run: chown -R "$(id -u):$(id -g)" .
+      - if: inputs.release
+        uses: mamba-org/setup-micromamba@v2
       - run: .ci/run ${{ inputs.release && '--release' || '' }}

@@ -21,8 +21,13 @@ while read -r line; do pid=$line; done
 if [ -n "$pid" ] && kill -s "$2" "$pid"; then sleep 2; fi
 rm -rf "$1"`
 
-/** The path of a program. Debian keeps these outside the PATH; of several versions of PostgreSQL the newest is used. */
+/**
+ * The path of a program. Debian keeps these outside the PATH; of several versions of PostgreSQL the newest is used, unless
+ * the variable POSTGRES_BIN names the directory of another.
+ */
 export function locate(program: string): string {
+  const chosen = process.env['POSTGRES_BIN']
+  if (chosen && program !== 'pgbouncer') return join(chosen, program)
   const versions = globSync('/usr/lib/postgresql/*/bin').sort((a, b) =>
     b.localeCompare(a, 'en', { numeric: true }),
   )
