@@ -62,7 +62,7 @@ export class Connector {
     this.#certificates = certificates
     let parsed: pg.Client
     try {
-      parsed = newClient({ ssl: false, sslnegotiation: 'postgres' } as pg.ClientConfig)
+      parsed = newClient({ ssl: false, sslnegotiation: 'postgres' })
     } catch {
       throw malformedUrl()
     }
@@ -94,7 +94,7 @@ export class Connector {
       ssl,
       sslnegotiation: target.tls?.isDirect === true ? 'direct' : 'postgres',
       enableChannelBinding: ssl !== false && target.channelBinding !== 'disable',
-    } as pg.ClientConfig)
+    })
     /** What the connection is waiting for, if not for the server. */
     let awaited: string | undefined
     const password = async (): Promise<string> => {
