@@ -98,6 +98,8 @@ export async function fill(db: Store, keys = 10): Promise<Fixture> {
   const { name } = await db.backup.create()
   // Written after the backup, so that a restore shows.
   const [written] = await db.putMany(['app/k', 'app/n'].map((key) => ({ key, value: 1 })))
+  // A reset that finds no counter writes nothing.
+  await db.limit('app/counted', { limit: 1, window: 86_400 })
   return { spareToken: id, backup: name, revision: written!.revision, address: 'n9:4100' }
 }
 
