@@ -55,7 +55,8 @@ export class Succession {
       Number(sinceMs !== undefined),
       // A standby of an earlier version names no plugins, and may have the required ones.
       Number(plugins === undefined || unmetPlugins(plugins, required).length === 0),
-      Object.keys(plugins ?? {}).length,
+      // A dedicated process of such a version keeps its precedence.
+      plugins === undefined && sinceMs === Infinity ? Infinity : Object.keys(plugins ?? {}).length,
       sinceMs ?? 0,
     ]
     return standbys.toSorted((a, b) => compareRanks(rankOf(a), rankOf(b))).at(-1)

@@ -192,7 +192,6 @@ test('an Express application under pm2', { timeout: 540_000 }, async (t) => {
   })
   const site = new Site(pm2)
   await site.start()
-  deployBundle(pm2.dir)
   let kills = 0
   const followers = upTo(3).map(() => new Follower(site, () => kills))
   atEnd(t, () => Promise.all(followers.map((follower) => follower.stop())))
@@ -223,27 +222,40 @@ test('an Express application under pm2', { timeout: 540_000 }, async (t) => {
     })
   }
 
-  await t.test(`${RELOADS} reloads under load fail no request`, { timeout: Infinity }, async (inner) => {
-    let logins = 0
-    const attempts: unknown[] = []
-    const login = async (): Promise<void> => assert.equal((await site.login(`user-${logins++}`)).status, 200)
-    await underLoad([visit, login, () => site.takeTicket(false)], RELOADS, async () => {
-      await pm2.run('reload', 'app')
-      attempts.push((await site.login('eve')).status)
-    })
-    assert.equal(site.workersThat('listens').length, WORKERS * (RELOADS + 1))
-    assert.deepEqual(
-      attempts,
-      upTo(RELOADS).map((attempt) => (attempt <= 5 ? 200 : 429)),
-    )
-    await checkTickets()
-    await checkFlag('dark')
-    assert.deepEqual(await site.withStore(missingReports), [])
-    assert.doesNotMatch(pm2.log('error'), /Error|"level":(?:50|60|"error"|"fatal")/)
-    const takeovers = site.workersThat('runs the node').length - 1
-    assert.ok(takeovers >= RELOADS)
-    inner.diagnostic(`${visits + logins + site.tickets.length} requests, ${takeovers} takeovers`)
-  })
+  await t.test(
+    `${RELOADS} reloads under load, which turn plugins on and off, fail no request`,
+    { timeout: Infinity },
+    async (inner) => {
+      let logins = 0
+      const attempts: unknown[] = []
+      const login = async (): Promise<void> =>
+        assert.equal((await site.login(`user-${logins++}`)).status, 200)
+      await underLoad([visit, login, () => site.takeTicket(false)], RELOADS, async () => {
+        // The first reloads turn plugins on, roll back, and turn them on again.
+        const release = [0, 2].includes(attempts.length) ? 'more-plugins' : 'example'
+        deployBundle(pm2.dir, release)
+        await pm2.run('reload', 'app')
+        // The last takeover may still be under way.
+        await until('the node has the plugins of the release', async () => {
+          const status = await site.withStore((db) => db.status()).catch(() => undefined)
+          return status?.plugins.includes('query') === (release === 'more-plugins')
+        })
+        attempts.push((await site.login('eve')).status)
+      })
+      assert.equal(site.workersThat('listens').length, WORKERS * (RELOADS + 1))
+      assert.deepEqual(
+        attempts,
+        upTo(RELOADS).map((attempt) => (attempt <= 5 ? 200 : 429)),
+      )
+      await checkTickets()
+      await checkFlag('dark')
+      assert.deepEqual(await site.withStore(missingReports), [])
+      assert.doesNotMatch(pm2.log('error'), /Error|"level":(?:50|60|"error"|"fatal")/)
+      const takeovers = site.workersThat('runs the node').length - 1
+      assert.ok(takeovers >= RELOADS)
+      inner.diagnostic(`${visits + logins + site.tickets.length} requests, ${takeovers} takeovers`)
+    },
+  )
 
   await t.test(
     `${KILLS} SIGKILLs of the owner lose no write and no change`,

@@ -1,5 +1,6 @@
 // pm2 from npm, with its daemon and the application of docs/examples/pm2 in a temporary directory.
 
+import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { cpSync, existsSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -82,11 +83,43 @@ export async function installPm2(t: TestContext, variables: Readonly<Record<stri
   }
 }
 
-/** Replaces the application by its bundle, for workers that start from now on: that takes half the CPU time. */
-export function deployBundle(dir: string): void {
+/** The example, or a later release of it with more plugins. */
+export type Release = 'example' | 'more-plugins'
+
+/** Every request needs `query`. The slice of `idle` is active from the start of the node, like that of `coordination`. */
+function withMorePlugins(source: string): string {
+  const changes = [
+    ['import { open }', "import { definePlugin } from 'concord-kv/plugin'\nimport { open }"],
+    [
+      'plugins: { coordination: true },',
+      `use: [definePlugin({ name: 'idle', version: '1.0.0', apiVersion: 1, slice: { version: 1, settings: () => ({}), apply() {} }, setup() {} })],
+      plugins: { coordination: true, query: true, idle: true },`,
+    ],
+    [
+      'const app = express()',
+      "$&\napp.use((_, __, next) => db.count({ prefix: 'flags/' }).then(() => next()))",
+    ],
+  ] as const
+  return changes.reduce((text, [from, to]) => {
+    assert.ok(text.includes(from), from)
+    return text.replace(from, to)
+  }, source)
+}
+
+/** Replaces the application by a bundle, for workers that start from now on: that takes half the CPU time. */
+export function deployBundle(dir: string, release: Release): void {
+  const outfile = join(dir, `${release}.js`)
+  if (!existsSync(outfile)) {
+    const source = readFileSync(join(root, 'docs/examples/pm2/app.ts'), 'utf8')
+    bundle(release === 'example' ? source : withMorePlugins(source), dir, outfile)
+  }
+  writeFileSync(join(dir, 'app.ts'), `import './${release}.js'\n`)
+}
+
+function bundle(contents: string, resolveDir: string, outfile: string): void {
   buildSync({
-    entryPoints: [join(dir, 'app.ts')],
-    outfile: join(dir, 'bundle.js'),
+    stdin: { contents, resolveDir, loader: 'ts' },
+    outfile,
     bundle: true,
     minifyWhitespace: true,
     platform: 'node',
@@ -97,7 +130,6 @@ export function deployBundle(dir: string): void {
     },
     logLevel: 'error',
   })
-  writeFileSync(join(dir, 'app.ts'), "import './bundle.js'\n")
 }
 
 /** The fields of /proc/PID/stat from the state on; undefined if the process has ended. */
