@@ -31,6 +31,7 @@ import type { Remote } from './client/remote-store.ts'
  * @throws `PLUGIN_…` - a plugin could not be loaded or set up.
  * @throws `SLICE_MISSING`, `UNSUPPORTED` - the data needs a plugin or a version of Concord that this process lacks.
  *   `UNSUPPORTED` also for `thread` in a bundle.
+ * @throws `PLUGIN_NOT_ENABLED` - with `shared`, the node lacks a plugin of this config, and cannot be taken over for it.
  * @throws `INVALID_OPTION` - every user can write to the data directory, or `act` has an unknown option.
  * @throws `DIRECTORY_LOCKED` - another process, or this one, uses the directory: see `shared` and `connect(dir)`. With
  *   `shared`, this or `CANNOT_CONNECT` means that the process which has the directory has not answered for 30 s.

@@ -40,6 +40,7 @@ import { type StreamInput, beginsAtCall } from '../client/stream-position.ts'
 import { type Concord, type ConcordEvents, type OpenNode, nodeListeners } from '../open/embedded-node.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { NodeHello } from '../protocol/messages.ts'
+import type { DirectCalls } from './direct-calls.ts'
 
 /**
  * What only the process that runs the node can use. It stops working when `closed` resolves. With `thread`, `local` and `plugin`
@@ -92,6 +93,8 @@ export interface NodeAccess {
   readonly hello: NodeHello
   /** The node, while it runs in this thread. */
   readonly node: OpenNode | undefined
+  /** Counts the calls that go to `node`. Only for a node that may be handed over. */
+  readonly directCalls?: DirectCalls | undefined
   /** The node, while it runs in this process. */
   readonly owned: OwnedNode | undefined
   /** Resolves when the node has ended, if it can have no successor. */
@@ -208,21 +211,28 @@ class SharedStore extends StoreMethods {
     return this.#direct.store
   }
 
+  #counted<R>(call: Promise<R>): Promise<R> {
+    return this.#access.directCalls?.track(call) ?? call
+  }
+
   override with(defaults: StoreDefaults): Store {
     const rules = rulesOf(this.#usage.client, this.#access.hello)
     return new SharedStore(this.#usage, checkDefaults(rules, this.#defaults, defaults))
   }
 
   override get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
-    return this.#directStore()?.get<T>(key, options) ?? super.get<T>(key, options)
+    const direct = this.#directStore()
+    return direct ? this.#counted(direct.get<T>(key, options)) : super.get<T>(key, options)
   }
 
   override getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
-    return this.#directStore()?.getEntry<T>(key, options) ?? super.getEntry<T>(key, options)
+    const direct = this.#directStore()
+    return direct ? this.#counted(direct.getEntry<T>(key, options)) : super.getEntry<T>(key, options)
   }
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
-    return this.#directStore()?.put(key, value, options) ?? super.put(key, value, options)
+    const direct = this.#directStore()
+    return direct ? this.#counted(direct.put(key, value, options)) : super.put(key, value, options)
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
@@ -239,19 +249,22 @@ class SharedStore extends StoreMethods {
     // The function of a transaction may run for long, and has no place in the order of writes.
     const isWrite = operation.effect !== 'read' && typeof first !== 'function'
     const call = (direct ?? this.#remoteStore())[INVOKE](operation, first, second, third)
-    return this.#usage.trackCall(call, isWrite && direct === undefined)
+    return this.#usage.trackCall(direct ? this.#counted(call) : call, isWrite && direct === undefined)
   }
 
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, given: unknown): unknown {
     const offered = this.#access.hello.operations?.[name]
-    const direct = offered?.isStream === false && !hasCode(given) ? this.#directStore() : undefined
+    // A read with a deadline of its own may wait for long. It must not delay `close`, and the client repeats it at the next node.
+    const isLongRead = offered?.effect === 'read' && offered.timeoutMs !== undefined
+    const direct =
+      offered?.isStream === false && !isLongRead && !hasCode(given) ? this.#directStore() : undefined
     const input = offered?.isResumable === true ? this.#fromCurrentRevision(given) : given
     const result = (direct ?? this.#remoteStore())[INVOKE_PLUGIN](name, method, input)
     if (result instanceof OperationStream) return this.#usage.trackStream(result)
-    // A read with a deadline of its own may wait for long, and must not delay `close`.
-    const isLongRead = offered?.effect === 'read' && offered.timeoutMs !== undefined
+    if (isLongRead) return result
+    const call = result as Promise<unknown>
     const isClientWrite = direct === undefined && offered?.effect === 'write'
-    return isLongRead ? result : this.#usage.trackCall(result as Promise<unknown>, isClientWrite)
+    return this.#usage.trackCall(direct ? this.#counted(call) : call, isClientWrite)
   }
 
   [CALLER_KEY](): string {

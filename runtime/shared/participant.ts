@@ -197,7 +197,7 @@ export class Participant implements NodeAccess {
       const reply = await (await this.client.link(request)).send(request).catch((error: unknown) => {
         if (!ConcordError.is(error) || !LOST.has(error.code)) throw error
       })
-      if (reply?.head) return reply.head as NodeTerms
+      if (reply?.head) return reply.head
       await sleep(this.client.clock, CLOSING_POLL_MS, { keepAlive: true })
     }
   }

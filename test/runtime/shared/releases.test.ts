@@ -58,15 +58,24 @@ test("a party with more plugins takes over, and the owner's writes apply once an
   assert.deepEqual(await ended, { reason: 'closed' })
 })
 
-test('the former owner keeps its locks, mirror and watch', async (t) => {
+test('the former owner keeps its transaction, locks, mirror and watch', async (t) => {
   const { party } = await setUp(t)
   const old = await party(LOCKS)
   const held = await old.lock('job', { ttl: 600 })
   const waiting = old.lock('job', { ttl: 600 })
   const mirror = await old.mirror({ prefix: 'flags/' })
   const watch = old.watch({ key: 'flags/a' })
-  await old.put('flags/a', 1)
-  await (await party(BOTH)).put('flags/a', 2)
+  const resume = Promise.withResolvers<void>()
+  const transaction = old.txn(async (tx) => {
+    await resume.promise
+    tx.put('flags/a', ((await tx.get<number>('flags/a')) ?? 0) + 1)
+  })
+  const opening = party(BOTH)
+  await until('the handover has begun', () => !old.isOwner)
+  assert.equal(await old.get('flags/a'), undefined)
+  resume.resolve()
+  await transaction
+  await (await opening).put('flags/a', 2)
   const seen: unknown[] = []
   for await (const { changes } of watch) {
     seen.push(...changes.map((change) => change.type === 'put' && change.value))
@@ -77,6 +86,20 @@ test('the former owner keeps its locks, mirror and watch', async (t) => {
   await old.put('guarded', 1, { guard: held.guard })
   await held.release()
   assert.ok((await waiting).token > held.token)
+})
+
+test('a plugin that was never used is turned on, rolled back, and turned on again', async (t) => {
+  const { party } = await setUp(t)
+  let db = await party()
+  for (const config of [LOCKS, {}, LOCKS]) {
+    const next = await party(config)
+    await next.ready()
+    await db.close()
+    db = next
+    await db.increment('n')
+    assert.equal(db.isOwner, true)
+  }
+  assert.equal(await db.lock('job', () => db.get('n')), 3)
 })
 
 test('a party that would take a plugin from the others is refused, and the node stays', async (t) => {
