@@ -14,6 +14,7 @@ const LATER = new Set([
   'concord_backup_last_success_timestamp_seconds',
   'concord_backup_first_due_timestamp_seconds',
   'concord_backup_verified',
+  'concord_node_restarts_total',
   'concord_tls_not_after_timestamp_seconds',
 ])
 
