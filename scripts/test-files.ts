@@ -108,8 +108,17 @@ const ON_PLATFORM: Readonly<Record<string, boolean>> = {
   'test/architecture.test.ts': false,
 }
 
+/** Slow files that only repeat a file of `npm test` with further seeds. The gate runs them only with `--release`. */
+export const FURTHER_SEEDS: readonly string[] = [
+  'test/core/raft-node/bootstrap.slow.test.ts',
+  'test/plugins/auth/decisions.slow.test.ts',
+  'test/plugins/backup/history.slow.test.ts',
+  'test/plugins/query/differential.slow.test.ts',
+  'test/runtime/storage/crash.slow.test.ts',
+]
+
 /** All files that are named above. */
-export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM)]
+export const NAMED_FILES: readonly string[] = [...ALONE, ...Object.keys(ON_PLATFORM), ...FURTHER_SEEDS]
 
 const OWN_SCRIPT: readonly string[] = ['system/tools', 'system/packaging']
 

@@ -19,7 +19,7 @@ import { tmpdir } from 'node:os'
 import { basename, join, relative, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FileUsage, Usage } from './test-cpu-time.ts'
-import { type TestProcess, processesFor, testProcesses } from './test-files.ts'
+import { FURTHER_SEEDS, type TestProcess, processesFor, testProcesses } from './test-files.ts'
 
 const OWN_OPTIONS = ['--slow', '--platform', '--coverage', '--all-times', '--quiet']
 /** Ends a test that hangs. Node.js 22 applies it to each process, later versions to each test. */
@@ -32,7 +32,7 @@ const HAS_SUITES = Number.parseInt(process.versions.node, 10) >= 24
 const TABLE_ROWS = 12
 /** The cache gains a file for each program that a test writes to a temporary directory. The sources need about 6,000. */
 const MAX_CACHED_FILES = 30_000
-const PRELOADED = ['test-thread-cache.ts', 'test-cpu-time.ts']
+const PRELOADED = ['test-thread-cache.ts', 'test-context.ts', 'test-cpu-time.ts']
 /** Goes into `NODE_OPTIONS`, so that child processes inherit it. A test that cleans that variable finds it in `TEST_LOADER`. */
 const TEST_LOADER = `--import=${new URL('test-loader.ts', import.meta.url).href}`
 const COVERAGE_OPTIONS = [
@@ -104,7 +104,11 @@ function printTimes(): void {
   }
 }
 
-const processes = named.length > 0 ? processesFor(root, selection, named) : testProcesses(root, selection)
+const skipped = environment['SKIP_RELEASE_TESTS'] ? FURTHER_SEEDS : []
+const processes =
+  named.length > 0
+    ? processesFor(root, selection, named)
+    : testProcesses(root, selection).filter(({ name }) => !skipped.includes(name))
 const entries = processes.map(entryOf)
 writeFileSync(timesFile, '')
 
@@ -128,6 +132,8 @@ const suite = spawn(
       NODE_OPTIONS: `${environment['NODE_OPTIONS'] ?? ''} ${TEST_LOADER}`,
       TEST_LOADER,
       CPU_TIMES_FILE: timesFile,
+      // For what several test files need, and only the first has to make.
+      TEST_RUN_DIR: own,
     },
     stdio: 'inherit',
   },

@@ -1,6 +1,9 @@
 /** A PostgreSQL server that a test can crash, restart, replicate and promote. */
-import { appendFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { execFile } from 'node:child_process'
+import { appendFileSync, existsSync } from 'node:fs'
+import { rename } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import { promisify } from 'node:util'
 import pg from 'pg'
 import { createAuthority } from '../certificates.ts'
 import { freePorts } from '../ports.ts'
@@ -18,6 +21,23 @@ export interface PostgresOptions {
 /** A new server on 127.0.0.1 with the empty database `app`. */
 export function startPostgres(options: PostgresOptions = {}): Promise<PostgresServer> {
   return PostgresServer.create(options)
+}
+
+/** Creates the data directory. In a run of scripts/test.ts, later servers copy that of the first, which is 15 times cheaper. */
+async function initialize(daemon: Daemon): Promise<void> {
+  const data = join(daemon.dir, 'data')
+  const run = process.env['TEST_RUN_DIR']
+  const template = run === undefined ? undefined : join(run, 'postgres')
+  // Unlike fs.cp, it keeps the owner.
+  const copy = (from: string, to: string): Promise<unknown> => promisify(execFile)('cp', ['-a', from, to])
+  if (template !== undefined && existsSync(template)) return void (await copy(template, data))
+  const account = ['-U', 'admin', '-A', 'scram-sha-256', '--pwfile', daemon.write('password', PASSWORD)]
+  await daemon.run('initdb', ['-D', 'data', '--no-sync', '--locale=C', '-E', 'UTF8', ...account])
+  if (template === undefined) return
+  const draft = `${template}.${basename(daemon.dir)}`
+  await copy(data, draft)
+  // It fails if another server was faster.
+  await rename(draft, template).catch(() => undefined)
 }
 
 async function queryOnce<Row>(url: string, text: string, values?: readonly unknown[]): Promise<Row[]> {
@@ -61,8 +81,7 @@ export class PostgresServer implements AsyncDisposable {
     const server = new PostgresServer(port!, authority?.cert)
     const daemon = server.#daemon
     try {
-      const account = ['-U', 'admin', '-A', 'scram-sha-256', '--pwfile', daemon.write('password', PASSWORD)]
-      await daemon.run('initdb', ['-D', 'data', '--no-sync', '--locale=C', '-E', 'UTF8', ...account])
+      await initialize(daemon)
       if (authority !== undefined) {
         const { cert, key } = authority.issueForHost('localhost')
         daemon.write('data/server.crt', cert)

@@ -155,7 +155,9 @@ describe('types', () => {
       ['nodenext', 'nodenext'],
       ['esnext', 'bundler'],
     ]) {
-      test(`${name}, ${resolution}, with library checks and without any optional peer`, () => {
+      // The gate has each resolution with the newest compiler, and the older compiler with the stricter one.
+      const options = name === 'TypeScript 5.9' && resolution === 'bundler' ? BEFORE_RELEASE : {}
+      test(`${name}, ${resolution}, with library checks and without any optional peer`, options, () => {
         // prettier-ignore
         ok(process.execPath, [
           join(project, tsc), '--noEmit', '--strict', '--exactOptionalPropertyTypes', '--noUncheckedIndexedAccess',
