@@ -51,7 +51,7 @@ export class Application {
 
   /** Follows the text of an error. Returns false if it does not say how to continue. */
   followAdvice(text: string): boolean {
-    if (!text.includes('Watch with snapshot: true')) return false
+    if (!/Watch with snapshot: true|lost in a failover: read the current state/.test(text)) return false
     this.#mustBeginAnew = true
     return true
   }

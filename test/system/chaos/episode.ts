@@ -19,7 +19,7 @@ import { type ProcessPlan, childEnvironment } from './process.ts'
 import { Recorder } from './recorder.ts'
 import { type Tally, runFaults } from './schedule.ts'
 import { settle } from './settle.ts'
-import { readObservedHistory } from './observed-changes.ts'
+import { readObservedHistories } from './observed-changes.ts'
 import { Watchers, watchPlanOf } from './watchers/watchers.ts'
 import { watchFacts } from './watchers/watch-record.ts'
 
@@ -215,7 +215,7 @@ async function checked({
 export async function historyOf(cluster: Nodes, recorder: Recorder): Promise<History> {
   const runs = [...cluster.nodes.values()].flatMap(({ histories }) => histories)
   const histories = []
-  for (const { source, file } of runs) histories.push(await readObservedHistory(source, file))
+  for (const { source, file } of runs) histories.push(...(await readObservedHistories(source, file)))
   return { operations: recorder.operations, histories, hashes: cluster.hashes }
 }
 

@@ -94,6 +94,8 @@ export interface Hashed {
 }
 
 export interface History {
+  /** The revision when the clients began. Plugins take some at their first start, without a change of a key. */
+  readonly startRevision?: number | undefined
   readonly operations: readonly Operation[]
   readonly histories: readonly ObservedHistory[]
   readonly hashes: readonly Hashed[]

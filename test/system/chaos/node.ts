@@ -6,7 +6,8 @@
  */
 import { nodeExitCodeOf } from '../../../runtime/cli/failure.ts'
 import { openResolved } from '../../../runtime/open/open.ts'
-import { type Config, resolveConfig } from '../../../runtime/config/index.ts'
+import { openNode } from '../../../runtime/open/restart/restarting-handle.ts'
+import { type Config, postgresIn, resolveConfig } from '../../../runtime/config/index.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
 import { builtins } from '../../../plugins/index.ts'
@@ -37,6 +38,7 @@ export type Command =
 /** Messages from the node. */
 export type Report =
   | { readonly kind: 'opened'; readonly socketPath: string | undefined }
+  | { readonly kind: 'restart' }
   | { readonly kind: 'leader'; readonly term: number; readonly isSelf: boolean }
   | { readonly kind: 'stall'; readonly durationMs: number }
   | { readonly kind: 'failed'; readonly code: string; readonly message: string }
@@ -55,17 +57,27 @@ try {
   }
   const resolved = await resolveConfig(watched, { builtins })
   const snapshot = { logBytes: snapshotLogBytes, keepBytes: Math.ceil(snapshotLogBytes / 4) }
-  const node = await openResolved(snapshotLogBytes === 0 ? resolved : { ...resolved, snapshot }, {
-    clock: { ...systemPorts.clock, wallMs: () => Date.now() + offsetMs },
-    openTransport: async (...all) => rerouted(await openTransport(...all), routes),
-  })
+  const own = snapshotLogBytes === 0 ? resolved : { ...resolved, snapshot }
+  // On PostgreSQL the node may start again, and has neither peers nor a use for its wall clock.
+  const node =
+    postgresIn(own) !== undefined
+      ? await openNode(own, {})
+      : await openResolved(own, {
+          clock: { ...systemPorts.clock, wallMs: () => Date.now() + offsetMs },
+          openTransport: async (...all) => rerouted(await openTransport(...all), routes),
+        })
   node.on('leader', ({ term, isSelf }) => say({ kind: 'leader', term, isSelf }))
   node.on('stall', ({ durationMs }) => say({ kind: 'stall', durationMs }))
+  const sayOpened = (): void => say({ kind: 'opened', socketPath: node[CONTROL].socketPath })
+  node.on('restart', () => {
+    say({ kind: 'restart' })
+    node.ready({ timeoutMs: 60_000 }).then(sayOpened, () => undefined)
+  })
   process.once('SIGTERM', () => void node.close())
   process.once('disconnect', () => process.exit(1))
   process.on('message', (command: Command) => obey(command))
   if (inside !== undefined) void watchInside(node, inside)
-  say({ kind: 'opened', socketPath: node[CONTROL].socketPath })
+  sayOpened()
   const { error } = await node.closed
   if (error !== undefined) say(failure(error))
   process.exitCode = error === undefined ? 0 : nodeExitCodeOf(error)

@@ -1,7 +1,7 @@
 /**
  * A plugin on every node that records the changes of its window hook: one line for each entry that changed
  * something, written synchronously, so that every change that a client knows is in the file when the process
- * is killed.
+ * is killed. An empty line begins each run of a node, because a process may start its node again.
  */
 import { closeSync, openSync, writeSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -35,7 +35,8 @@ export const reporter = definePlugin({
   apiVersion: 1,
   options: optionsSchema<{ readonly file: string }>(SCHEMA),
   setup(ctx, options) {
-    const file = openSync(options.file, 'w')
+    const file = openSync(options.file, 'a')
+    writeSync(file, '\n')
     ctx.hooks.applied.tap(({ index, term, changes }) => {
       const rows = changes.map((change): Row => {
         const { revision, type, key, createRevision, version, previousRevision, requestId, value } = change
@@ -49,13 +50,17 @@ export const reporter = definePlugin({
   },
 })
 
-/** A line that was cut by a kill was not reported to any client. */
-export async function readObservedHistory(source: string, file: string): Promise<ObservedHistory> {
+/** One history for each run of a node. A line that was cut by a kill was not reported to any client. */
+export async function readObservedHistories(source: string, file: string): Promise<ObservedHistory[]> {
   const text = await readFile(file, 'utf8').catch(() => '')
-  const lines = text.slice(0, text.lastIndexOf('\n') + 1).split('\n')
-  const changes: ObservedChange[] = []
-  for (const line of lines) {
-    if (line === '') continue
+  const histories: ObservedHistory[] = []
+  let changes: ObservedChange[] = []
+  for (const line of text.split('\n').slice(0, -1)) {
+    if (line === '') {
+      changes = []
+      histories.push({ source: histories.length === 0 ? source : `${source}.${histories.length}`, changes })
+      continue
+    }
     const [index, term, rows] = JSON.parse(line) as Line
     for (const row of rows) {
       const [revision, type, key, value, createRevision, version, previousRevision, requestId] = row
@@ -63,5 +68,5 @@ export async function readObservedHistory(source: string, file: string): Promise
       changes.push({ ...what, createRevision, version, previousRevision, requestId })
     }
   }
-  return { source, changes }
+  return histories
 }

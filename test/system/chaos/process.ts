@@ -67,6 +67,8 @@ export class NodeProcess {
   readonly histories: { readonly source: string; readonly file: string }[] = []
   /** Where clients connect: the data directory, or on PostgreSQL a directory of the last run. */
   socketDir: string
+  /** How often a node has started again within a process. */
+  restarts = 0
   wallOffsetMs = 0
   isPaused = false
   /** How the last run ended. */
@@ -116,6 +118,7 @@ export class NodeProcess {
           this.socketDir = dirname(report.socketPath!)
         opened.resolve()
       } else if (report.kind === 'failed') failure = report
+      else if (report.kind === 'restart') this.restarts++
       else if (report.kind === 'stall') this.#news.stall(name, report.durationMs)
       else if (report.kind === 'leader' && report.isSelf) this.#news.leads(name, report.term)
     })

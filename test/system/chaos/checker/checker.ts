@@ -10,8 +10,9 @@ import { checkRealTime } from './real-time.ts'
 import { timelineOf } from './timeline.ts'
 import { writesOf } from './writes.ts'
 
-export function checkHistory({ operations, histories, hashes, watchRecords = [] }: History): Problem[] {
-  const order = orderOf(histories)
+export function checkHistory(history: History): Problem[] {
+  const { operations, histories, hashes, watchRecords = [] } = history
+  const order = orderOf(histories, history.startRevision)
   const timeline = timelineOf(order.changes)
   const writes = writesOf(operations, order.changes, timeline)
   return [

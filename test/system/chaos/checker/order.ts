@@ -16,7 +16,7 @@ export interface Order {
 
 const NO_MORE_THAN = 20
 
-export function orderOf(histories: readonly ObservedHistory[]): Order {
+export function orderOf(histories: readonly ObservedHistory[], startRevision = 0): Order {
   const changes: (Change | undefined)[] = []
   const firsts: string[] = []
   const problems: Problem[] = []
@@ -44,7 +44,7 @@ export function orderOf(histories: readonly ObservedHistory[]): Order {
       }
     }
   }
-  for (let revision = 1; revision < changes.length; revision++) {
+  for (let revision = startRevision + 1; revision < changes.length; revision++) {
     if (changes[revision] === undefined) blame('no gap', `no node has reported revision ${revision}`, [])
   }
   return { changes, problems }

@@ -4,7 +4,7 @@
  */
 import type { Held, Operation, Problem, ObservedChange } from '../history.ts'
 import type { Change } from './order.ts'
-import { TTL_PREFIX } from '../watchers/ttl-writer.ts'
+import { hasTtl } from '../watchers/ttl-writer.ts'
 import type { Timeline } from './timeline.ts'
 
 export interface Writes {
@@ -25,7 +25,7 @@ export function writesOf(
   const authors = authorsOf(operations)
   const done = new Map<Operation, number>()
   for (const [revision, change] of changes.entries()) {
-    if (change === undefined || change.length === 0 || change[0]!.key.startsWith(TTL_PREFIX)) continue
+    if (change === undefined || change.length === 0 || hasTtl(change[0]!.key)) continue
     const author = authors.get(signOf(change[0]!))
     if (author === undefined) {
       blame('nothing from nowhere', `no call has requested the change at ${revision}`, change)

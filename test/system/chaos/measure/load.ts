@@ -11,7 +11,7 @@ import { Client } from '../clients.ts'
 import { pause } from '../node-cluster.ts'
 import { checkHistory } from '../checker/checker.ts'
 import { Recorder } from '../recorder.ts'
-import { readObservedHistory } from '../observed-changes.ts'
+import { readObservedHistories } from '../observed-changes.ts'
 import { type MeasuredCluster, figuresOf, withCluster, round } from './measured-cluster.ts'
 import type { Measured, Measurement } from './measure.ts'
 
@@ -133,7 +133,7 @@ async function wrongAnswers(
 ): Promise<string[]> {
   const histories = []
   for (const { histories: files } of cluster.nodes.values()) {
-    for (const { source, file } of files) histories.push(await readObservedHistory(source, file))
+    for (const { source, file } of files) histories.push(...(await readObservedHistories(source, file)))
   }
   const found = [...problems, ...checkHistory({ operations, histories, hashes: cluster.hashes })]
   return found.map(({ rule, message }) => `${rule}: ${message}`)

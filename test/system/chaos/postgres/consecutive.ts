@@ -9,6 +9,9 @@ import type { WatchEvent } from '../watchers/watch-record.ts'
 /** More than an episode has revisions. */
 const JUMP = 1_000_000
 
+/** The same for all revisions between two jumps, and higher after each. */
+export const eraOf = (revision: number): number => Math.floor(revision / JUMP)
+
 /** Real revisions rise with the consecutive ones, and all processes and clients agree on them. */
 export function checkJumps({ histories, operations }: History): Problem[] {
   const all = [
@@ -22,9 +25,14 @@ export function checkJumps({ histories, operations }: History): Problem[] {
   return [{ rule: 'revisions only jump', message, evidence: [] }]
 }
 
-export function withoutJumps({ operations, histories, hashes, watchRecords = [] }: History): History {
+/** @param isLost whether a failover has lost a revision. It becomes -1, so that it is not taken for a later one. */
+export function withoutJumps(
+  { operations, histories, watchRecords = [], ...others }: History,
+  isLost: (revision: number) => boolean,
+): History {
+  const renumber = (revision: number): number => (isLost(revision) ? -1 : revision % JUMP)
   const records = watchRecords.map((record) => ({ ...record, events: withoutReportedJumps(record.events) }))
-  return { hashes, ...renumbered({ operations, histories, watchRecords: records }) }
+  return { ...others, ...renumbered({ operations, histories, watchRecords: records }, renumber) }
 }
 
 /** A batch that only reports a jump would repeat the revision before it. */
@@ -39,11 +47,13 @@ function withoutReportedJumps(events: readonly WatchEvent[]): WatchEvent[] {
 }
 
 /** A copy in which every field that is named after a revision, and the text of a refusal, has no jumps. */
-function renumbered<T>(value: T, field = ''): T {
-  if (typeof value === 'number') return (/revisions?$/i.test(field) ? value % JUMP : value) as T
+function renumbered<T>(value: T, renumber: (revision: number) => number, field = ''): T {
+  if (typeof value === 'number') return (/revisions?$/i.test(field) ? renumber(value) : value) as T
   if (typeof value === 'string' && field === 'text')
-    return value.replaceAll(/\d{7,}/g, (digits) => String(Number(digits) % JUMP)) as T
-  if (Array.isArray(value)) return value.map((item: unknown) => renumbered(item, field)) as T
+    return value.replaceAll(/\d{7,}/g, (digits) => String(renumber(Number(digits)))) as T
+  if (Array.isArray(value)) return value.map((item: unknown) => renumbered(item, renumber, field)) as T
   if (typeof value !== 'object' || value === null) return value
-  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, renumbered(item, name)])) as T
+  return Object.fromEntries(
+    Object.entries(value).map(([name, item]) => [name, renumbered(item, renumber, name)]),
+  ) as T
 }

@@ -2,13 +2,16 @@
 import type { Stream } from '../../../../runtime/testing/prng.ts'
 import { until } from '../../../support/until.ts'
 import { pause } from '../node-cluster.ts'
-import type { PostgresFleet } from './fleet.ts'
+import { eraOf } from './consecutive.ts'
+import { POOLED, type PostgresFleet } from './fleet.ts'
 
 export interface Scene {
   readonly fleet: PostgresFleet
   readonly random: Stream
   /** Resolves when each of these processes (default: all) has acknowledged that many calls that begin from now on. */
   readonly progress: (calls: number, names?: readonly string[]) => Promise<void>
+  /** Resolves when the lock of the lockers has been granted again. */
+  readonly grant: () => Promise<void>
   /** Resolves when another call has failed. */
   readonly failure: () => Promise<void>
 }
@@ -57,6 +60,34 @@ export const POSTGRES_FAULTS: readonly PostgresFault[] = [
   },
   silence('lost-replies', 'replies'),
   silence('blackhole', 'both'),
+  {
+    // A gateway forgets the open connections without a reset. New ones work, and a lock with the default TTL survives.
+    // Not so behind PgBouncer, which hands out each of its own silent connections once.
+    name: 'silent-drop',
+    async run({ fleet, random, progress }) {
+      const holder = random.pick(othersThan(POOLED, fleet))
+      const lock = await (await fleet.remote(holder)).lock('kept')
+      fleet.servers.address.silence()
+      fleet.servers.gate.silence()
+      await progress(20)
+      if (lock.signal.aborted) throw new Error(`${holder} has lost its lock`)
+      await lock.release()
+    },
+  },
+  {
+    // The server and the file never change at the same moment, so the processes have a wrong password for a while.
+    name: 'password',
+    async run({ fleet, random, failure }) {
+      const password = `rotated-${random.below(1_000_000)}`
+      const steps = [() => fleet.servers.changePassword(password), async () => fleet.givePassword(password)]
+      if (random.chance(0.5)) steps.reverse()
+      await steps[0]!()
+      fleet.servers.address.reset()
+      fleet.servers.gate.reset()
+      await failure()
+      await steps[1]!()
+    },
+  },
   {
     name: 'crash',
     async run({ fleet, failure }) {
@@ -111,7 +142,38 @@ export const POSTGRES_FAULTS: readonly PostgresFault[] = [
       await servers.addStandby()
     },
   },
+  { name: 'async-failover', run: (scene) => loseCommits(scene, scene.fleet.founders, 15) },
+  {
+    // The paused process has seen none of the lost commits, and the others have taken snapshots of them.
+    name: 'async-failover-paused',
+    async run(scene) {
+      const node = scene.random.pick(scene.fleet.processes)
+      node.pause()
+      await loseCommits(scene, othersThan(node.name, scene.fleet), 200).finally(() => node.resume())
+    },
+  },
 ]
+
+/** Promotes a standby that lacks a grant of the lock, and that many calls of each of these processes. */
+async function loseCommits(
+  { fleet, progress, grant }: Scene,
+  names: readonly string[],
+  calls: number,
+): Promise<void> {
+  const { servers } = fleet
+  const era = eraOf((await fleet.status(names[0]!)).revision)
+  const asynchronousMs = performance.now()
+  await servers.primary.configure({ synchronous_standby_names: '' })
+  await servers.standby.stopReplication()
+  await Promise.all([progress(calls, names), grant()])
+  await servers.primary.discard()
+  const endedMs = performance.now()
+  await servers.standby.promote()
+  const [kept] = await servers.standby.query<{ idx: string }>('SELECT max(idx) AS idx FROM concord.log')
+  fleet.failovers.push({ asynchronousMs, endedMs, era, keptIndex: Number(kept!.idx) })
+  await servers.moveAddress()
+  await servers.addStandby()
+}
 
 /** @throws RangeError for an unknown fault. */
 export function postgresFaultsNamed(names: readonly string[]): readonly PostgresFault[] {

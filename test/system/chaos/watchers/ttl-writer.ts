@@ -11,6 +11,9 @@ import { valueOf } from '../history.ts'
 export const TTL_PREFIX = 'ttl'
 export const LONGEST_TTL = 2
 
+/** Whether a key belongs to this writer or to a lock, and so to no client. */
+export const hasTtl = (key: string): boolean => key.startsWith(TTL_PREFIX) || key.startsWith('locks/')
+
 const KEYS = Array.from({ length: 5 }, (_, at) => `${TTL_PREFIX}${at}`)
 const PATIENCE = { timeoutMs: 1000 }
 

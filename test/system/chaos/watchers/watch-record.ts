@@ -9,6 +9,7 @@ import type { SeenBatch } from '../../../support/watches/change-history.ts'
 import type { WatchPlan } from '../../../support/watches/watch-plan.ts'
 import type { Problem } from '../history.ts'
 import type { Change } from '../checker/order.ts'
+import { hasTtl } from './ttl-writer.ts'
 
 export type WatchEvent =
   | { readonly kind: 'begins' }
@@ -58,7 +59,7 @@ function checkRecord(
   // Nodes are wiped, fall behind and keep little, so any change may be missing if that is reported.
   const allowed = {
     isGone: () => true,
-    isOverdue: ({ key }: { readonly key: string }) => key.startsWith('ttl'),
+    isOverdue: ({ key }: { readonly key: string }) => hasTtl(key),
   }
   const checker = new WatchChecker(record.name, record.plan, history, allowed)
   for (const [at, one] of record.events.entries()) {
