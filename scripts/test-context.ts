@@ -26,7 +26,7 @@ if (isTestFile && process.versions.node.startsWith('24.')) {
       hooks.init!(id, type, triggerId, resource)
       follow(resource as AsyncResource, id)
     }
-    return createHook({ init, trackPromises: false } as HookCallbacks)
+    return createHook({ init, trackPromises: false })
   }
   // It keeps the two functions that it finds when it is loaded.
   process.getBuiltinModule('node:test')
