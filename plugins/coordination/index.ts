@@ -8,6 +8,7 @@ import { lockOperations, type LockOperations } from './locks/operations.ts'
 import { setUpLocks } from './locks/service.ts'
 import type { ElectionMethods, LockMethod } from './locks/types.ts'
 import { lockVerb } from './locks/verb.ts'
+import { endHoldingsAfterLoss } from './lost-history.ts'
 import { methods } from './methods.ts'
 import { options, type CoordinationConfig } from './options.ts'
 import { registryOperations, type RegistryOperations } from './registry-operations.ts'
@@ -31,6 +32,7 @@ export const coordination = definePlugin({
   slice,
   setup(ctx: Context, config: CoordinationConfig) {
     declareScheduleMetrics(ctx)
+    endHoldingsAfterLoss(ctx)
     return { locks: setUpLocks(ctx, config), limits: new CounterQuota(ctx, config) }
   },
   operations: { ...lockOperations, ...registryOperations, ...limitOperations, ...scheduleOperations },

@@ -17,7 +17,7 @@ import { LOCKS, nameOf, type Queue, queueFor, ticketIn, type TicketState } from 
 type TableContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signal'>
 
 /** A `read` tap that refuses an application's own key below `locks/` must not stop all locks (core/hooks/builtin-records.ts). */
-const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
+export const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
 
 /** The keys that a table follows. */
 export interface TicketKind {

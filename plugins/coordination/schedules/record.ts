@@ -64,7 +64,7 @@ export interface RunMark {
   readonly id: string
 }
 
-const hasFormat = (value: unknown): boolean => (value as Partial<RunMark> | null)?.scheduleFormat === 1
+export const hasFormat = (value: unknown): boolean => (value as Partial<RunMark> | null)?.scheduleFormat === 1
 
 /** A `Date` can represent it. */
 const isTime = (ms: unknown): boolean => typeof ms === 'number' && Math.abs(ms) <= 8.64e15

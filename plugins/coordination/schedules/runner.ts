@@ -35,6 +35,8 @@ const JUMP_MS = 60_000
 const SET_BACK_MS = 1000
 /** `Intl` accepts these, but takes BST for Bangladesh, and EST for a zone without daylight saving time. */
 const ZONE_ABBREVIATION = /^(?!utc|gmt)[a-z]{3}$/i
+/** As many planned times are remembered as can wait in a record. */
+const MAX_RAN = 1000
 
 type Job = (run: ScheduledRun) => unknown
 
@@ -111,6 +113,8 @@ class Runner {
   #handledMs: number
   #lastRead: Stamp
   #noted: readonly Span[] = []
+  /** See `ProcessState.ran`. Oldest first. */
+  readonly #ran = new Set<number>()
   #nextId: string
   /** A claim with `#nextId` has been sent, and may be in the record. */
   #mayHaveClaimed = false
@@ -171,6 +175,11 @@ class Runner {
       () => (this.#run === undefined ? this.#done : undefined),
       () => this.#work,
     )
+    // The record may lack times that have run, which a process that starts later would catch up on.
+    const removeOnRestart = this.#ctx.onRestart(() => {
+      this.#lookAtMs = 0
+      this.#woken.resolve()
+    })
     try {
       await this.#follow()
       while (this.#run !== undefined) await this.#sleep(Infinity)
@@ -181,6 +190,7 @@ class Runner {
       this.#isClosed = true
       for (const signal of signals) signal?.removeEventListener('abort', abort)
       removeOnClose()
+      removeOnRestart()
     }
   }
 
@@ -256,6 +266,7 @@ class Runner {
       if (lastMs !== undefined) this.#handledMs = lastMs - 1
     } else if (thenMs < before.wallMs - SET_BACK_MS) {
       this.#handledMs = Math.min(this.#handledMs, thenMs)
+      for (const time of this.#ran) if (time > thenMs) this.#ran.delete(time)
     }
     return now
   }
@@ -280,6 +291,7 @@ class Runner {
         handledMs: this.#handledMs,
         isNew: this.#isNew,
         noted: this.#noted,
+        ran: this.#ran,
         nextId: this.#nextId,
         mayStart: !this.#isClosed && this.#run === undefined,
         ended: this.#ended,
@@ -295,12 +307,14 @@ class Runner {
       this.#isNew = false
       this.#handledMs = Math.max(this.#handledMs, own.nowMs)
       this.#noted = step.record.noted
+      for (const run of [step.record.previous, step.record.last])
+        if (run?.endedMs !== undefined && run.plannedMs <= own.nowMs) this.#noteRan(run.plannedMs)
       if (this.#ended === own.ended) this.#ended = undefined
       this.#start()
       const { claimed } = step
       if (claimed === undefined) return this.#planLook(stored)
       if (this.#isClosed) continue
-      return this.#perform(
+      this.#perform(
         new Run({
           name,
           store: this.#store,
@@ -313,7 +327,12 @@ class Runner {
           entry: stored.run!,
         }),
       )
+      return this.#noteRan(claimed.plannedMs)
     }
+  }
+
+  #noteRan(plannedMs: number): void {
+    if (this.#ran.add(plannedMs).size > MAX_RAN) this.#ran.delete(this.#ran.values().next().value!)
   }
 
   /** Resolves with the keys after the write, or with those that have prevented it. */

@@ -34,6 +34,8 @@ export interface ProcessState {
   readonly isNew: boolean
   /** `noted` as it last saw it. */
   readonly noted: readonly Span[]
+  /** Planned times whose job it has called, or whose end it has seen in the record. */
+  readonly ran: ReadonlySet<number>
   /** The id for its next run. No job has been called under it, but a claim with it may have been applied. */
   readonly nextId: string
   readonly mayStart: boolean
@@ -57,7 +59,7 @@ export function stepOf(plan: Plan, own: ProcessState, { state, run }: Stored): S
   let record = withoutClaim(withLoss(recordIn(plan, own, state), isBusy), own.nextId)
   if (own.ended !== undefined) record = withEnd(record, own.ended)
   const skippedBefore = record.counts.skipped
-  record = withDueTimes(record, plan, own)
+  record = withoutRepeats(withDueTimes(record, plan, own), own)
   const skipped = record.counts.skipped - skippedBefore
   const [plannedMs, ...waiting] = record.waiting
   if (isBusy || !own.mayStart || plannedMs === undefined)
@@ -87,6 +89,13 @@ function recordIn(plan: Plan, own: ProcessState, state: Stored['state']): Schedu
   // The record is a copy from the past. What it has as waiting or as missed may have run since then.
   const noted = joined([...value.noted, ...own.noted], own.nowMs)
   return { ...value, origin, ...planned, noted, waiting: [] }
+}
+
+/** In a store that has lost its latest writes, times that have run may be waiting again, or be unknown. */
+function withoutRepeats(record: ScheduleRecord, { ran, nowMs }: ProcessState): ScheduleRecord {
+  const unknown = [...ran].filter((time) => !isNoted(record.noted, time)).map((time): Span => [time, time])
+  const noted = unknown.length === 0 ? record.noted : joined([...record.noted, ...unknown], nowMs)
+  return { ...record, noted, waiting: record.waiting.filter((time) => !ran.has(time)) }
 }
 
 /** Undoes a claim under which no job was called. `withLoss` has already added it to `lost`. */

@@ -1,8 +1,9 @@
 // What holds after the promotion of an asynchronous standby that lacks the latest writes.
 import assert from 'node:assert/strict'
 import { type TestContext, after, test } from 'node:test'
-import { type Concord, type ConcordError, type Config, open } from '../../../../runtime/index.ts'
+import { type Concord, type ConcordError, type Config, connect, open } from '../../../../runtime/index.ts'
 import { atEnd } from '../../../support/node.ts'
+import { rejection } from '../../../support/outcome.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
 
@@ -31,6 +32,8 @@ async function replicatedStore(t: TestContext, name: string, config: Config) {
   }
   return { standby, join, beginLoss, moveAddress }
 }
+
+const restartOf = (db: Concord): Promise<unknown> => new Promise((resolve) => db.on('restart', resolve))
 
 async function firstChange(db: Concord, revision: number): Promise<string | undefined> {
   for await (const { changes } of db.watch({ after: revision }))
@@ -77,4 +80,76 @@ test('revisions continue above a lost jump, and no process resumes a watch at a 
     assert.equal(await firstChange(each, kept.revision), 'early')
     assert.equal(await firstChange(each, early.revision), 'late')
   }
+})
+
+test('locks from before the loss end, watches say why they end, and mirrors reload', async (t) => {
+  const plugins = { coordination: true, http: { port: 0 } }
+  const store = await replicatedStore(t, 'locks', { plugins })
+  const [db, script] = [await store.join(), await store.join()]
+  const client = await connect(db.plugin('http').url!, { timeoutMs: 60_000 })
+  atEnd(t, () => client.close())
+  await db.put('flags/kept', 1)
+  const mirrors = [await db.mirror({ prefix: 'flags/' }), await client.mirror({ prefix: 'flags/' })]
+  const released = await script.lock('report', { ttl: 3600 })
+  const waiting = client.lock('report', { ttl: 3600 })
+  await until('the client waits', async () => (await db.locks.list())[0]!.waiting)
+  await db.put('locks/of/the-application', 'stays', { ttl: 3600 })
+
+  await store.beginLoss()
+  await released.release()
+  await script.close()
+  const promoted = await waiting
+  const { revision } = await db.put('flags/lost', 1)
+  await Promise.all(mirrors.map((mirror) => mirror.reached(revision, { timeoutMs: 60_000 })))
+  const ends = [db, client].map((each) => rejection(firstChange(each as Concord, revision)))
+  const restarted = restartOf(db)
+  await store.standby.promote()
+  store.moveAddress()
+  await restarted
+
+  for (const { guard } of [released, promoted])
+    await assert.rejects(db.put('guarded', 1, { guard }), { code: 'GUARD_FAILED' })
+  await until('the holder knows', () => promoted.signal.aborted)
+  await promoted.release()
+  await until('its ticket is gone', async () => (await db.locks.list())[0]!.waiting === 0)
+  const [report] = await db.locks.list()
+  assert.ok(report!.holders[0]!.ttl! <= 10, 'the released ticket blocks only briefly')
+  assert.ok((await db.getEntry('locks/of/the-application'))!.ttl! > 10)
+
+  const [own, remote] = (await Promise.all(ends)) as ConcordError[]
+  assert.deepEqual([own!.code, own!.details?.['reason']], ['STOPPED', 'history-lost'])
+  assert.equal(remote!.code, 'REVISION_UNKNOWN')
+  const next = await db.put('flags/new', 1)
+  for (const mirror of mirrors) {
+    await mirror.reached(next.revision, { timeoutMs: 60_000 })
+    assert.deepEqual([...mirror.keys()].sort(), ['flags/kept', 'flags/new'])
+  }
+})
+
+test('a schedule does not start a planned time again whose run the database has lost', async (t) => {
+  const store = await replicatedStore(t, 'schedule', { plugins: { coordination: true } })
+  const db = await store.join()
+  const started: number[] = []
+  const mayEnd = Promise.withResolvers<void>()
+  atEnd(t, async () => mayEnd.resolve())
+  await db.schedule('tick', '* * * * * *', ({ plannedAt }) => {
+    started.push(plannedAt.getTime())
+    return mayEnd.promise
+  })
+  const waitingMs = await until(
+    'a planned time waits',
+    async () => (await db.get<{ waiting: number[] }>('schedules/tick/state'))!.waiting[0],
+  )
+  await store.beginLoss()
+  mayEnd.resolve()
+  await until('that time has started', () => started.includes(waitingMs))
+  const restarted = restartOf(db)
+  await store.standby.promote()
+  store.moveAddress()
+  await restarted
+  // The key of the first run is back, and would delay the next one.
+  await db.delete('schedules/tick/run')
+  const restartedMs = Date.now()
+  await until('a later time has started', () => started.at(-1)! > restartedMs)
+  assert.deepEqual(started, [...new Set(started)])
 })
