@@ -9,6 +9,7 @@ import { Certificates } from './certificates.ts'
 import { type DatabaseOptions, type Target, malformedUrl, targetOf } from './options.ts'
 import { invalidOption } from './parameters.ts'
 import { type PasswordSource, configuredPassword, passfilePassword } from './password.ts'
+import { connectUntraced } from './untraced-client.ts'
 
 /** One connection, from before it is made. */
 export interface Attempt {
@@ -116,7 +117,7 @@ export class Connector {
         const isNamed = target.hostaddr !== undefined && /^[^/:]*[a-z][^:]*$/i.test(this.#host)
         Object.assign(ssl, isNamed && { servername: this.#host }, certificates.optionsFor(this.#host))
       }
-      await client.connect()
+      await connectUntraced(client)
     }
     const explain = (error: unknown): string => {
       if (awaited !== undefined) return `${this.describe(error)}, while waiting for ${awaited}`

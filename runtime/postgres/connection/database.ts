@@ -13,6 +13,7 @@ import { type Attempt, Connector } from './connector.ts'
 import type { DatabaseOptions } from './options.ts'
 import { SilenceCheck } from './silence-check.ts'
 import { OWN_SEARCH_PATH, identifier } from '../quoting.ts'
+import { queryUntraced } from './untraced-client.ts'
 
 export interface QueryOptions {
   /** The statement does not keep the process alive. */
@@ -322,7 +323,11 @@ export class Database {
     const name = connection.isDirect && values.length > 0 ? this.#nameOf(text) : undefined
     const tagged = `${connection.tag} ${text}`
     connection.isUsed = true
-    const sent = connection.client.query({ text: tagged, values: values as unknown[], name: name ?? '' })
+    const sent = queryUntraced(connection.client, {
+      text: tagged,
+      values: values as unknown[],
+      name: name ?? '',
+    })
     const result: pg.QueryResult | pg.QueryResult[] = await this.#request(
       connection,
       sent,
