@@ -208,7 +208,11 @@ describe('parameters of the URL', () => {
     const all = { url, tls: { ca }, schema: 'concord', timeoutMs: 60_000, ...options }
     const db = await Database.create(all, systemPorts.clock)
     const text = 'select version from pg_stat_ssl where pid = pg_backend_pid() and 1 = $1'
-    return (await db.query<{ version: string }>(text, [1]).finally(() => db.close()))[0]!.version
+    try {
+      return (await db.query<{ version: string }>(text, [1]))[0]!.version
+    } finally {
+      await db.close()
+    }
   }
 
   test('those that change nothing for Concord are accepted', async () => {

@@ -124,7 +124,8 @@ test('a snapshot outlasts the loss of its connection', async (t) => {
   proxy.beforeStatement = (text) => {
     if (!text.includes(`set state = 'complete'`)) return undefined
     proxy.beforeStatement = undefined
-    return void proxy.silence()
+    proxy.silence()
+    return undefined
   }
   assert.ok((await db.cluster.snapshot()).revision >= revision)
   assert.equal(proxy.beforeStatement, undefined)
