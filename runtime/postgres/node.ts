@@ -219,14 +219,13 @@ export class PostgresNode extends Node implements ManagedLog {
     this.processes.tick()
     this.sharedSnapshots.maybeSnapshot()
     this.#stalledSessions.maybeEnd(nowMs)
-    // The last result stays if the check fails.
-    if (nowMs >= this.#checkSettingsAtMs) this.checkSettings().catch(() => undefined)
+    if (nowMs >= this.#checkSettingsAtMs) void this.checkSettings()
   }
 
-  /** Reads the server's settings into `unsafe`, and logs those that are new. */
+  /** Reads the server's settings into `unsafe`, and logs those that are new. Never rejects: the last result stays. */
   async checkSettings(): Promise<void> {
     this.#checkSettingsAtMs = this.nowMs() + SETTINGS_MS
-    const unsafe = await unsafeSettings(this.database, { background: true })
+    const unsafe = await unsafeSettings(this.database, { background: true }).catch(() => this.unsafe)
     for (const text of unsafe) if (!this.unsafe.includes(text)) this.#logger.warn(text)
     this.unsafe = unsafe
   }
