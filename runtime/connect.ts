@@ -21,7 +21,7 @@ import {
   type WithStorage,
 } from './config/storage.ts'
 import { isGone, socketDirectoriesOf } from './protocol/socket-directories.ts'
-import type { PostgresConfig } from './config/types.ts'
+import type { PostgresConfig } from './config/index.ts'
 import { endpointFilePath, foreignOrigin, readEndpointFile } from './protocol/socket-path.ts'
 import { ConcordError } from '../core/errors.ts'
 import { isForbidden, describeOwner } from '../core/base/permission.ts'

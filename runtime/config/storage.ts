@@ -1,5 +1,12 @@
 /** The three kinds of `storage` in a resolved config: memory, a directory, PostgreSQL. */
-import type { PostgresConfig, StorageConfig } from './types.ts'
+import type { PasswordFunction } from './password.ts'
+import type { PostgresConfig as PostgresData, StorageConfig } from './types.ts'
+
+/** `storage.postgres`, with its defaults. */
+export interface PostgresConfig extends Omit<PostgresData, 'password'> {
+  /** Replaces the password of `url`. */
+  readonly password?: string | PasswordFunction | undefined
+}
 
 export type FileStorageConfig = Omit<StorageConfig, 'postgres'>
 
@@ -54,7 +61,7 @@ function serverOf(url: string): Record<'host' | 'port' | 'user' | 'database' | '
   const { PGHOST, PGPORT, PGUSER, PGDATABASE } = process.env
   const user = searchParams.get('user') || username || PGUSER || ''
   return {
-    host: searchParams.get('host') || hostname || PGHOST || 'localhost',
+    host: searchParams.get('host') || hostname || searchParams.get('hostaddr') || PGHOST || 'localhost',
     port: searchParams.get('port') || port || PGPORT || '5432',
     user,
     database: pathname.slice(1) || PGDATABASE || user,

@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import type { Clock, Timer } from '../../core/ports.ts'
 import { storeKeyOf } from '../config/storage.ts'
-import type { PostgresConfig } from '../config/types.ts'
+import type { PostgresConfig } from '../config/index.ts'
 import {
   isOwnDirectory,
   makeSocketDirectory,

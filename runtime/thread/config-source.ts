@@ -12,10 +12,18 @@ import {
   type ResolvedConfig,
   filesIn,
   loadConfig,
+  postgresIn,
   resolveConfig,
 } from '../config/index.ts'
 import { isPlainObject } from '../config/load/layers.ts'
+import {
+  type PasswordFunction,
+  passwordFunctionIn,
+  withPassword,
+  withoutPasswordFunction,
+} from '../config/password.ts'
 import { type Problem, invalid } from '../config/validate/problems.ts'
+import { requestPassword } from './password-requests.ts'
 
 export type ConfigSource = ObjectSource | FileSource
 
@@ -23,6 +31,8 @@ interface ObjectSource {
   /** Serialized, because a message would turn a `Buffer` into a `Uint8Array`. */
   readonly object: Uint8Array
   readonly baseDir: string
+  /** Set if the password is a function: how long to wait for its answer. */
+  readonly passwordLimitMs: number | undefined
 }
 
 interface FileSource extends Pick<ResolvedConfig, 'file' | 'mode'> {
@@ -32,6 +42,12 @@ interface FileSource extends Pick<ResolvedConfig, 'file' | 'mode'> {
   readonly expected: ConfigDigests
 }
 
+const passwordFunctions = new WeakMap<ConfigSource, PasswordFunction>()
+
+/** The function that was left out of a result of `sourceOf`. */
+export const passwordFunctionOf = (source: ConfigSource): PasswordFunction | undefined =>
+  passwordFunctions.get(source)
+
 /**
  * @param given the argument of `open`, from which `config` was resolved.
  * @throws `CONFIG_INVALID` - with every field that cannot be copied to a thread.
@@ -40,15 +56,28 @@ export function sourceOf(config: ResolvedConfig, given: Config | undefined): Con
   const { file, mode, baseDir } = config
   if (given === undefined)
     return { file, mode, cwd: process.cwd(), env: { ...process.env }, expected: comparable(config) }
-  const problems = problemsIn(given, '')
+  const data = withoutPasswordFunction(given)
+  const problems = problemsIn(data, '')
   if (problems.length > 0) throw invalid('config', problems)
-  return { object: serialize(given), baseDir }
+  const password = passwordFunctionIn(config)
+  const source = {
+    object: serialize(data),
+    baseDir,
+    passwordLimitMs: password && postgresIn(config)!.timeoutMs,
+  }
+  if (password !== undefined) passwordFunctions.set(source, password)
+  return source
 }
 
 /** @throws the errors of loading a config. `CONFIG_INVALID` - the file has resulted in other values this time. */
 export async function configFrom(source: ConfigSource, builtins: BuiltinPlugins): Promise<ResolvedConfig> {
-  if ('object' in source)
-    return resolveConfig(deserialize(source.object) as Config, { baseDir: source.baseDir, builtins })
+  if ('object' in source) {
+    const { object, baseDir, passwordLimitMs } = source
+    const data = deserialize(object) as Config
+    const given =
+      passwordLimitMs === undefined ? data : withPassword(data, () => requestPassword(passwordLimitMs))
+    return resolveConfig(given, { baseDir, builtins })
+  }
   const { expected, ...options } = source
   const config = await loadConfig({ ...options, builtins })
   const message =

@@ -7,9 +7,10 @@ import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { OwnedNode } from '../shared/handle.ts'
-import type { ConfigSource } from './config-source.ts'
+import { type ConfigSource, passwordFunctionOf } from './config-source.ts'
 import { ForwardedNode } from './forwarded-node.ts'
 import { type FromThread, type ThreadStart, type ToThread, decodeClosed, decodeError } from './messages.ts'
+import { answerPasswordRequests } from './password-requests.ts'
 
 /** Longest wait for the exit of a thread whose node has closed. It cannot exit while the disk does not respond. */
 const EXIT_MS = 1000
@@ -40,6 +41,7 @@ export class NodeThread {
     this.#log = log
     this.#onNode = onNode
     this.#worker = startWorker(start)
+    answerPasswordRequests(this.#worker, passwordFunctionOf(start.source))
     let cause: unknown
     this.#worker.on('message', (message: FromThread) => this.#receive(message))
     this.#worker.on('error', (error) => (cause ??= error))

@@ -95,7 +95,7 @@ async function works(db: Store): Promise<void> {
 }
 
 describe('password', () => {
-  for (const thread of [false]) {
+  for (const thread of [false, true]) {
     test(`a function is called for each connection${thread ? ', also from the thread' : ''}`, async (t) => {
       await rotate('first-secret')
       let current = (): unknown => 'first-secret'
@@ -123,6 +123,7 @@ describe('password', () => {
     await until('the log tells why', () => log.includes('from storage.postgres.passwordFile was refused'))
     write('password', '')
     await failsWith(db, /passwordFile has given no password: .* is empty/)
+    assert.match(log, /still unavailable .* is empty/)
     rmSync(passwordFile)
     await failsWith(db, /passwordFile has given no password: ENOENT/)
     write('password', 'second secret\n')
