@@ -13,6 +13,7 @@ import { LogTable, type Position, START } from '../postgres/log-table.ts'
 import { PostgresNode, type PostgresParts, type PostgresStart } from '../postgres/node.ts'
 import { findStore, openStore } from '../postgres/schema.ts'
 import { type LoadedSnapshot, SharedSnapshots } from '../postgres/shared-snapshots.ts'
+import { withUnmarked } from './unmarked-slices.ts'
 
 /** For the steps of the start that follow the replay. */
 const JOIN_MS = 30_000
@@ -46,7 +47,7 @@ export async function openPostgresLog(parts: LogParts, options: PostgresConfig):
       clock,
       entropy,
       logger,
-      slices,
+      slices: withUnmarked(slices),
       changeLog,
       config: config.snapshot,
     })
@@ -99,7 +100,7 @@ async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTa
   const { config, telemetry, logger, changeLog, slices, sliceSettings, valuePlugins, urls, reports } = parts
   const { loaded, ...tail } = await readState(snapshots, table)
   const { entries, position } = tail
-  const machine = loaded?.machine ?? createMachine(slices)
+  const machine = loaded?.machine ?? createMachine(withUnmarked(slices))
   await changeLog?.recover({ machine, snapshot: { index: machine.appliedIndex, term: TERM }, entries: [] })
   if (loaded !== undefined) {
     const facts = { index: loaded.position.index, sizeBytes: loaded.sizeBytes, durationMs: loaded.durationMs }
@@ -111,7 +112,7 @@ async function recover(parts: LogParts, snapshots: SharedSnapshots, table: LogTa
   const recoveredIndex = position.index
   return {
     machine,
-    slices,
+    slices: withUnmarked(slices),
     entries,
     position,
     recoveredIndex,

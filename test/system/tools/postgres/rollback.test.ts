@@ -104,3 +104,12 @@ test('a process announces the first use of a plugin, so that one without it wait
   const announced = rows.flatMap(({ report }) => (JSON.parse(report) as { announced: object[] }).announced)
   assert.deepEqual(announced[0], { kind: 'slice', name: 'coordination', version: 1, isFirstUse: true })
 })
+
+test('coordination has the settings that earlier versions write, and a process without it accepts them', async (t) => {
+  await (await start(t, 'earlier', true)).close()
+  const rows = await server.query<{ data: Buffer }>(
+    `select data from concord.log where store = (select id from concord.stores where name = 'earlier')`,
+  )
+  assert.ok(rows.some(({ data }) => data.includes('coordination\x01\x02{}')))
+  await (await start(t, 'earlier', false)).put('k', 1)
+})
