@@ -91,7 +91,10 @@ function createNode(parts: PostgresParts, start: PostgresStart): OpenedLog {
       await node.reader.until(replayed, 0, { deadlineMs: Infinity })
       const deadline = { deadlineMs: node.nowMs() + JOIN_MS }
       const joined = node.checkSettings().then(() => node.processes.join(deadline))
-      await keepAliveDuring(node.ports.clock, deadline, joined)
+      await keepAliveDuring(node.ports.clock, deadline, joined).catch((error: unknown) => {
+        // A node that fails closes its connection, and the statements that this ends do not know why.
+        throw node.refusal ?? error
+      })
     },
   }
 }

@@ -18,7 +18,7 @@ const hallWith = (extra: object, everyMember = false) =>
     version: '1.0.0',
     apiVersion: 1,
     everyMember,
-    slice: { version: 1, settings: () => ({ seats: 3 }), apply: () => 'sold', ...extra },
+    slice: { version: 1, settings: () => ({ seats: 3 }), apply: (_, seat: null) => seat, ...extra },
     setup: (ctx) => ({ sell: () => ctx.slice.propose(null) }),
   })
 

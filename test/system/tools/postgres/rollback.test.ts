@@ -82,6 +82,7 @@ test('a process without the plugin that starts during its first use either preve
     assert.deepEqual(
       refusals.map(({ code }) => code),
       ['SLICE_MISSING'],
+      refusals.join('; '),
     )
     if (!(other instanceof Error)) {
       await other.put('k', 1)
