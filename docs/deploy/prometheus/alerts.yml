@@ -241,6 +241,14 @@ groups:
           summary: 'Voters of {{ $labels.job }} have different states'
           runbook: docs/runbook.md#concordstatediverged
 
+      # The processes serve again by themselves, so no other alert reports the loss.
+      - alert: ConcordHistoryLost
+        expr: max by (cluster, namespace, job) (increase(concord_node_restarts_total{reason="history-lost"}[1h])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: 'PostgreSQL has lost acknowledged writes of {{ $labels.job }}'
+          runbook: docs/runbook.md#concordhistorylost
+
       # For daily backups. Each node exports only its own ones; those of a removed node count for a week.
       - alert: ConcordBackupStale
         expr: |

@@ -101,7 +101,10 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
   }
   const { groups } = await prometheus.ask<Rules>('rules')
   const rules = groups.flatMap((group) =>
-    group.rules.map(({ name, query }) => ({ title: name, expr: asBooleans(query) })),
+    group.rules
+      // Only a process on PostgreSQL has this alert's series, which postgres/restart.test.ts checks.
+      .filter(({ name }) => name !== 'ConcordHistoryLost')
+      .map(({ name, query }) => ({ title: name, expr: asBooleans(query) })),
   )
 
   await t.test('every panel, every recording rule and every alert has data', async () => {

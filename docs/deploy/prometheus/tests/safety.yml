@@ -21,6 +21,24 @@ tests:
               summary: Voters of app have different states
               runbook: docs/runbook.md#concordstatediverged
 
+  - name: one of two processes had applied writes that PostgreSQL lost
+    interval: 1m
+    input_series:
+      - series: 'concord_node_restarts_total{job="app",instance="a",reason="history-lost"}'
+        values: '0x9 1x90'
+      - series: 'concord_node_restarts_total{job="app",instance="b",reason="history-lost"}'
+        values: '0x100'
+    alert_rule_test:
+      - { alertname: ConcordHistoryLost, eval_time: 9m }
+      - alertname: ConcordHistoryLost
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: app }
+            exp_annotations:
+              summary: PostgreSQL has lost acknowledged writes of app
+              runbook: docs/runbook.md#concordhistorylost
+      - { alertname: ConcordHistoryLost, eval_time: 75m }
+
   - name: the backup to one target becomes 26 hours old, whose node is gone since; the other is younger
     interval: 1m
     input_series:
