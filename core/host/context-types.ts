@@ -126,8 +126,8 @@ export interface NodeOfPlugins {
   /** True in `testCluster`: time is simulated, and work in other threads would make runs differ. */
   readonly isSimulated?: boolean | undefined
   /**
-   * How often a node has failed before this one behind the same `db`, by reason; `setup` runs for each of them. Absent or empty if the
-   * node cannot start again.
+   * How often the node has started again behind the same `db`, by reason, such as `history-lost`. `setup` runs at each start. Absent or
+   * empty if the node cannot start again.
    */
   readonly restarts?: Readonly<Record<string, number>> | undefined
 }

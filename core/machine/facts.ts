@@ -14,7 +14,7 @@ import { FIRST_PLUGIN_SPACE } from './machine.ts'
 import { DEFAULT_SETTINGS, type Settings, changeSettings } from './settings.ts'
 import { observeChanges } from './slices/slice-observer.ts'
 import { parseSettings } from './slices/slice-settings.ts'
-import { codeOf } from './slices/slice.ts'
+import { sliceCodeOf } from './slices/slice.ts'
 import { UnsupportedByThisNode } from './unsupported.ts'
 
 const SETTING = 'setting/'
@@ -40,14 +40,14 @@ export function makeSpace(machine: Machine, name: string, revision: number): Key
   const id = FIRST_PLUGIN_SPACE + machine.spaceIds.size
   setFact(machine, SPACE + name, id, revision)
   const space = addSpace(machine, name, id)
-  for (const active of machine.active.values()) codeOf(machine, active)
+  for (const active of machine.active.values()) sliceCodeOf(machine, active)
   return space
 }
 
 /** Throws `UnsupportedByThisNode` when this node lacks the slice; then nothing has changed. */
 export function activateSlice(machine: Machine, space: number, slice: ActiveSlice, revision: number): void {
   const { name, version, settings } = slice
-  codeOf(machine, slice)
+  sliceCodeOf(machine, slice)
   machine.active.set(space, slice)
   setFact(machine, SLICE + name, version, revision)
   if (settings !== undefined) setFact(machine, SLICE_SETTINGS + name, settings.text, revision)
@@ -112,7 +112,7 @@ function restoreSlice(machine: Machine, key: string, version: Stored): void {
   const slot = find(machine.facts, SLICE_SETTINGS + name)
   const settings = slot < 0 ? {} : { settings: parseSettings(String(openAt(machine.facts, slot))) }
   const slice = { name, version, ...settings }
-  codeOf(machine, slice)
+  sliceCodeOf(machine, slice)
   machine.active.set(space, slice)
 }
 

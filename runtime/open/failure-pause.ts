@@ -7,7 +7,7 @@ const MAX_PAUSE_MS = 10_000
 /** A node that has run for this long resets the pause. */
 const STABLE_MS = 60_000
 
-/** It grows while runs fail early. */
+/** The pause grows while each node fails soon after its start. */
 export class FailurePause {
   readonly #clock: Clock
   readonly #backoff = new Backoff(FIRST_PAUSE_MS, MAX_PAUSE_MS)

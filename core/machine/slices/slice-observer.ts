@@ -11,7 +11,7 @@ import type { Keyspace } from '../keyspace/keyspace.ts'
 import type { ActiveSlice, Machine } from '../machine.ts'
 import { type Refused, refusal } from '../commands/result.ts'
 import { type PredictedChange, type Observer, setRules } from '../rules.ts'
-import { type DerivedSpace, type SeenChange, type Slice, codeOf, metaOf } from './slice.ts'
+import { type DerivedSpace, type SeenChange, type Slice, sliceCodeOf, metaOf } from './slice.ts'
 import { Failed, InvalidResult, type SliceRun, checkRunning, runSliceCode } from './slice-failure.ts'
 import { encode, ttlMsIn, ttlMsOf, usersKeys, valueIn } from './slice-space.ts'
 import type { Run } from '../write.ts'
@@ -22,7 +22,7 @@ export function observeChanges(machine: Machine): void {
   // After a load they are in another order than that in which they were registered.
   const all = [...machine.active].toSorted(([a], [b]) => a - b)
   const observers = all.flatMap(([space, active]) => {
-    const slice = codeOf(machine, active)
+    const slice = sliceCodeOf(machine, active)
     return slice?.change === undefined ? [] : [new SliceObserver(slice, active, machine.spaces.get(space)!)]
   })
   setRules(machine, { observers })

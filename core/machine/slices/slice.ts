@@ -107,7 +107,7 @@ export function requireSlice(machine: Machine, name: string, version: number): S
 }
 
 /** Like `requireSlice`, but undefined if this node does not have the slice, and can do without it. */
-export function codeOf(machine: Machine, active: ActiveSlice): Slice | undefined {
+export function sliceCodeOf(machine: Machine, active: ActiveSlice): Slice | undefined {
   if (!machine.slices.has(active.name) && isUnused(machine, active)) return undefined
   return requireSlice(machine, active.name, active.version)
 }
@@ -128,7 +128,7 @@ export function runSlice(
 
 /** Calls the slice's `configure`, if it has one, with the settings of `active`. Returns the refusal if it fails. */
 export function runConfigure(run: Run, space: Keyspace, active: ActiveSlice): Refused | undefined {
-  const slice = codeOf(run.machine, active)
+  const slice = sliceCodeOf(run.machine, active)
   if (slice?.configure === undefined) return undefined
   const meta = metaOf(run, active, active.version)
   const done = runOrUndo(run, space, active.name, 'configure', (own) => slice.configure!(own, meta))

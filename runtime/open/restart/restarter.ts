@@ -40,7 +40,7 @@ export class Restarter {
   readonly #pause = new FailurePause(clock)
   readonly #closing = new AbortController()
   readonly #closed = Promise.withResolvers<Closed>()
-  /** It may still be starting. */
+  /** The node that was created last. It may still be starting. */
   #newest: OpenNode | undefined
   /** Why `#newest` has stopped before its start was complete. */
   #earlyStop: Closed | undefined

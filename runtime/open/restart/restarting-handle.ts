@@ -1,6 +1,6 @@
 /**
  * What `open` returns for a node in this thread that can start again. It offers all that the node does, and passes each call to the
- * node of the moment. What the application holds belongs to the handle: stores of `with`, listeners, and the methods of plugins.
+ * current node. What the application holds belongs to the handle: stores of `with`, listeners, and the methods of plugins.
  */
 import type { LocalReads, Store, StoreDefaults } from '../../../core/api/store.ts'
 import type {
@@ -66,7 +66,7 @@ class Usage {
   readonly restarter: Restarter
   readonly methods: MethodRunner
   readonly waiting: WaitingCalls
-  /** The stores of the present node. Not fields of the derived stores, because an unused one would keep its node in memory. */
+  /** The stores of the current node. Not fields of the derived stores, because an unused one would keep its node in memory. */
   stores = new WeakMap<RestartingStore, Kv>()
   /** The failures after which another node was to follow. */
   readonly #causes = new WeakSet<object>()
@@ -127,7 +127,7 @@ class RestartingStore extends StoreMethods {
     this.#defaults = defaults
   }
 
-  /** On the node of the moment. While the next one starts, on the stopped one. */
+  /** On the current node. While the next one starts, on the stopped one. */
   get #store(): Kv {
     const { node } = this.#restarter
     if (this.#defaults === NO_DEFAULTS) return node
@@ -180,9 +180,9 @@ class RestartingStore extends StoreMethods {
   #read<R>(result: Promise<R>, options: ReadOptions | undefined): Promise<R> {
     const consistency =
       options?.consistency ?? this.#defaults.consistency ?? this.#restarter.config.reads.consistency
-    const isOver =
+    const isSettled =
       consistency === 'eventual' && options?.minRevision === undefined && this.#restarter.result === undefined
-    return isOver ? result : result.catch(this.#usage.rethrow)
+    return isSettled ? result : result.catch(this.#usage.rethrow)
   }
 
   override put(key: Key, value: Value, options?: PutOptions): Promise<PutResult> {
@@ -341,7 +341,7 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
   }
 }
 
-/** The service of the node of the moment, also for a caller that keeps it, or one of its functions. */
+/** The service of the current node, also for a caller that keeps it, or one of its functions. */
 function followService(restarter: Restarter, name: string): object {
   const service = (): Record<PropertyKey, unknown> => restarter.node.plugin(name as never)
   const functions = new Map<PropertyKey, unknown>()

@@ -33,13 +33,13 @@ interface SecondConnection {
 
 /** A statement or a handshake that awaits its response. */
 export interface AwaitedRequest {
-  /** Of its connection. */
+  /** The comment that identifies its connection. */
   readonly tag: string
   /** For this long its bytes may be on their way to the server. */
   readonly uploadMs: number
-  /** Of its connection, so far. */
+  /** The bytes that its connection has received so far. */
   bytesRead(): number
-  /** Its response will never arrive. */
+  /** Called when its response will never arrive. */
   lost(): void
 }
 
