@@ -111,13 +111,13 @@ export const ERROR_CODES = {
   // Files and identity
   /** A data file or a backup is damaged. `concord fsck` checks a data directory. */
   CORRUPTED: never,
-  /** The node's state differs from the majority's, or the leader lacks writes that it has committed: keep its data, and start it on an empty directory. On PostgreSQL, also: the database has lost writes, or the store. */
+  /** The node's state differs from the majority's, or the leader lacks writes that it has committed: keep its data, and start it on an empty directory. On PostgreSQL, also: the database has lost writes, or the store was dropped. */
   DIVERGED: never,
   /** A disk, or the storage for backups, failed. A node whose own files fail stops. */
   STORAGE_FAILED: unknown,
   /** Another node or plugin has the directory open. To share a node between processes, use `open({ shared: true })`. */
   DIRECTORY_LOCKED: later,
-  /** The data directory belongs to another node or cluster than the config names. */
+  /** The data directory belongs to another node or cluster than the config names, or the store in PostgreSQL was replaced under a running process. */
   IDENTITY_MISMATCH: never,
   /** The node was removed from its cluster. It can rejoin with an empty directory. */
   NODE_REMOVED: never,
@@ -139,7 +139,7 @@ export const ERROR_CODES = {
   // Plugins
   /** No plugin has this name, or its package was not found. */
   PLUGIN_UNKNOWN: never,
-  /** The plugin is off on this node. The message has the config line that turns it on. */
+  /** The plugin is off on this node. The message says how to turn it on. */
   PLUGIN_NOT_ENABLED: never,
   /** A plugin breaks the contract: an invalid definition, a tap after `setup`, a circular dependency. */
   PLUGIN_INVALID: never,

@@ -123,7 +123,7 @@ test('the first command is refused while a member runs without the plugin, which
   assert.equal((await limit()).remaining, 4)
 })
 
-test('a member without the plugin that has missed its first use stops, and the others go on', async (t) => {
+test('H102: a member without the plugin that has missed its first use stops, and the others go on', async (t) => {
   const cluster = await clusterWithPlugin(t)
   await restart(cluster, 'n3', OFF)
   const { closed } = cluster.node('n3').db

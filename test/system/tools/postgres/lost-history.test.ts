@@ -41,7 +41,7 @@ async function firstChange(db: Concord, revision: number): Promise<string | unde
   return undefined
 }
 
-test('revisions continue above a lost jump, and no process resumes a watch at a lost one', async (t) => {
+test('H100: revisions continue above a lost jump, and no process resumes a watch at a lost one', async (t) => {
   const store = await replicatedStore(t, 'jump', { plugins: { 'event-stream': true } })
   const witnesses = [await store.join(undefined, 'stop'), await store.join(undefined, 'stop')]
   const db = witnesses[0]!
@@ -82,7 +82,7 @@ test('revisions continue above a lost jump, and no process resumes a watch at a 
   }
 })
 
-test('locks from before the loss end, watches say why they end, and mirrors reload', async (t) => {
+test('H101: locks from before the loss end, watches say why they end, and mirrors reload', async (t) => {
   const plugins = { coordination: true, http: { port: 0 } }
   const store = await replicatedStore(t, 'locks', { plugins })
   const [db, script] = [await store.join(), await store.join()]
