@@ -201,7 +201,7 @@ export class Upgrades {
   }
 }
 
-const NOT_AUTHORIZED_IN_TIME = 'this node waits for a leader to check the token'
+const NOT_AUTHORIZED_IN_TIME = 'this node waits for a leader or its database to check the token'
 
 /** Node.js has no public API for the response that currently uses a socket. */
 const CURRENT_RESPONSE = '_httpMessage'
