@@ -57,7 +57,7 @@ export interface EventStreamStats extends WatchStats {
   readonly published: number
 }
 
-type ServiceState = Watching & { readonly node: Pick<Context, 'state' | 'contactMs'> }
+type ServiceState = Watching & { readonly node: Pick<Context, 'state' | 'contactMs' | 'log'> }
 
 const all = new WeakMap<EventStream, ServiceState>()
 
@@ -69,7 +69,7 @@ export function serviceOf(store: Store, watching: ServiceState): EventStream {
     enabled: true,
     subscribe: ((first?: WatchOptions | ((batch: WatchBatch) => unknown), options?: WatchOptions) =>
       typeof first === 'function'
-        ? subscribe(store, first, options)
+        ? subscribe(store, watching.node.log, first, options)
         : store.watch(first)) as EventStream['subscribe'],
     publish: (key: Key, value: Value, options?: WriteOptions) => publish(store, key, value, options),
     stats: () => ({
@@ -114,7 +114,9 @@ export interface Subscription extends Disposable {
   /**
    * Resolves when the subscription has ended through `unsubscribe`, its signal, or the closing of the node. Rejects
    * if the subscription cannot start or continue, with the error that a loop over `db.watch` would throw. If you do
-   * not handle it, it is an unhandled rejection of the application.
+   * not handle it, it is an unhandled rejection of the application. The exception is `STOPPED` with
+   * `details.reason`, such as `history-lost`, which is logged instead: after `db.on('restart')`, await `db.ready()`
+   * and subscribe again.
    */
   readonly ended: Promise<void>
   /** Stops further calls of the function; a running call is completed. */
@@ -122,7 +124,12 @@ export interface Subscription extends Disposable {
 }
 
 /** Calls a function of the application with the batches of a watch. */
-function subscribe(store: Store, fn: (batch: WatchBatch) => unknown, options?: WatchOptions): Subscription {
+function subscribe(
+  store: Store,
+  log: Context['log'],
+  fn: (batch: WatchBatch) => unknown,
+  options?: WatchOptions,
+): Subscription {
   const watch = store.watch(options)
   let revision: Revision | undefined
   const run = async (): Promise<void> => {
@@ -131,12 +138,18 @@ function subscribe(store: Store, fn: (batch: WatchBatch) => unknown, options?: W
       revision = batch.revision
     }
   }
-  const ended = run().catch((error: unknown) => {
-    // The store may go on after a failure that has a reason, and a quiet end would leave the subscriber with stale data.
-    const isClosed =
-      ConcordError.is(error) && error.code === 'STOPPED' && error.details?.['reason'] === undefined
-    const isEnd = options?.signal?.aborted === true || isClosed
-    if (!isEnd) throw error
+  const ended: Promise<void> = run().catch((error: unknown) => {
+    if (options?.signal?.aborted === true) return
+    if (!ConcordError.is(error) || error.code !== 'STOPPED') throw error
+    if (error.details?.['reason'] === undefined) return
+    // The store may go on after a failure that has a reason. A quiet end would leave the subscriber with stale data, and an
+    // unhandled rejection would end an application that is about to recover.
+    ended.catch(() => undefined)
+    log.error(
+      { err: error },
+      "a subscription has ended with its node, and gets no more changes. Subscribe again after db.on('restart') and db.ready()",
+    )
+    throw error
   })
   const unsubscribe = (): void => void watch.return?.()
   return {

@@ -119,6 +119,8 @@ test('a restart is logged and counted, ends watches, and keeps ports, services a
     }, withReason),
     assert.rejects(db.plugin('event-stream').subscribe(() => undefined).ended, withReason),
   ])
+  // An unhandled rejection of its `ended` would fail this test, as it would end an application.
+  db.plugin('event-stream').subscribe(() => undefined, { prefix: 'flags/' })
   setFlagsFromString('--expose-gc')
   const first = new WeakRef((db as NodeHandle)[CONTROL])
   const unused = db.with({ timeoutMs: 60_000 })
@@ -136,7 +138,8 @@ test('a restart is logged and counted, ends watches, and keeps ports, services a
   assert.deepEqual([local.get('kept'), local.get('lost'), service.url], [1, undefined, url])
   assert.match(await service.text(), /restarts_total{reason="history-lost"} 2/)
   assert.deepEqual(events, ['ready', null, 'postgres', null, 'postgres'])
-  assert.equal(lines.length, 2)
+  assert.equal(lines.length, 4)
+  assert.equal(lines.filter((line) => /a subscription has ended.*Subscribe again/.test(line)).length, 2)
   assert.match(lines[0]!, /"level":50.*the node starts again: the database has lost /)
   const collect = runInNewContext('gc') as (options: object) => Promise<void>
   await until('the first node is collected', async () => {
