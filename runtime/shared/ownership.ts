@@ -48,6 +48,8 @@ export interface OwnershipParts extends SystemPorts {
   readonly isDedicated?: boolean | undefined
   /** Called when a takeover has failed. Returns true if it has restored an earlier config, and reports the error itself. */
   readonly onFailedTakeover: (cause: unknown) => boolean
+  /** Gets the error with which calls are refused after a failed takeover. */
+  readonly onRefusal?: ((refusal: ConcordError) => void) | undefined
 }
 
 export class Ownership {
@@ -68,6 +70,7 @@ export class Ownership {
   /** The node that is closing for another process. */
   #handedOver: OpenNode | undefined
   #keepAlive: Timer | undefined
+  #reportedRefusal: Error | undefined
 
   constructor(parts: OwnershipParts) {
     this.#parts = parts
@@ -110,6 +113,9 @@ export class Ownership {
       signal.throwIfAborted()
       const socket = await outside(dialOwner, dir)
       if (socket !== undefined) return ignoreFailedWrites(socket)
+      const refusal = this.#reportedRefusal
+      this.#reportedRefusal = undefined
+      if (refusal !== undefined) throw refusal
       if (this.#defersToSuccessor)
         this.#lockAtMs = Math.max(this.#lockAtMs, clock.monotonicMs() + successorMs)
       this.#defersToSuccessor = false
@@ -130,11 +136,16 @@ export class Ownership {
     await sleep(clock, pauseMs * (0.5 + entropy.random() / 2), { signal, keepAlive: false })
   }
 
+  /** Makes the next attempt to connect fail with the error that another thread has got from `onRefusal`. */
+  reportRefusal(refusal: Error): void {
+    this.#reportedRefusal = refusal
+  }
+
   /** A node has answered. */
   connected(): void {
     this.#hasSeenNode = true
     this.#defersToSuccessor = false
-    this.#withoutNodeSinceMs = this.obstacle = undefined
+    this.#withoutNodeSinceMs = this.obstacle = this.#reportedRefusal = undefined
     this.#lockAtMs = -Infinity
     this.#parts.clock.cancel(this.#keepAlive)
   }
@@ -176,7 +187,9 @@ export class Ownership {
       this.#claimAtMs = clock.monotonicMs() + CLAIM_PAUSE_MS
       log.error({ err: cause }, 'this process cannot take over the shared node, and will try again')
       const text = `no process runs the shared node, and this one cannot take over: ${messageOf(cause)}`
-      throw new ConcordError('CANNOT_CONNECT', text, { cause, details: { dir } })
+      const refusal = new ConcordError('CANNOT_CONNECT', text, { cause, details: { dir } })
+      this.#parts.onRefusal?.(refusal)
+      throw refusal
     }
   }
 

@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { sleep } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
+import type { Timer } from '../../core/ports.ts'
 import { EndpointClient, type Standby } from '../client/client.ts'
 import { LOST, sendWithFailover } from '../client/failover.ts'
 import { type ConfigDigests, differences, digestsOf } from '../config/digests.ts'
@@ -19,6 +20,8 @@ import { onlyOnNode, pluginVersionsOf, unfitForData, unservedPlugins } from './p
 export const JOIN_MS = 30_000
 /** The pause before a node that is closing is asked again. */
 const CLOSING_POLL_MS = 20
+/** How often a process that lacks a plugin of the node asks whether the data needs that plugin by now. */
+const FIT_POLL_MS = 1000
 
 export interface ParticipantOptions extends Omit<
   OwnershipParts,
@@ -49,6 +52,9 @@ export class Participant implements NodeAccess {
   #differing = ''
   /** The node of this process that the client was last connected to. */
   #announced: OpenNode | undefined
+  #fitTimer: Timer | undefined
+  /** Why this process could not take over, as it was logged last. */
+  #unfit: string | undefined
 
   constructor(config: ResolvedConfig, options: ParticipantOptions) {
     const { clock, entropy, isDedicated = false } = options
@@ -157,6 +163,7 @@ export class Participant implements NodeAccess {
       if (isDeepStrictEqual(pluginVersionsOf(config), this.#plugins)) this.#use(config)
       else await this.#tryPlugins(config)
       this.#compareConfigs()
+      this.#followFit()
     })
     this.#reconfigured = done.catch(() => undefined)
     return done
@@ -222,6 +229,41 @@ export class Participant implements NodeAccess {
     if (refusal !== undefined) throw refusal
   }
 
+  /** The data may come to need a plugin after `join`. The operator must learn that while a process with the plugin still runs. */
+  #followFit(): void {
+    const { clock, isClientOnly } = this.#options
+    clock.cancel(this.#fitTimer)
+    if (isClientOnly === true || this.client.isClosed || this.hello.required === undefined) return
+    if (onlyOnNode(this.#plugins, this.hello).length === 0) return
+    this.#fitTimer = clock.after(FIT_POLL_MS, () => {
+      // Each new connection begins anew.
+      if (!this.client.isConnected) return
+      void this.#reportUnfit()
+        .catch(() => undefined)
+        .then(() => this.#followFit())
+    })
+  }
+
+  async #reportUnfit(): Promise<void> {
+    const deadline = { deadlineMs: this.client.nowMs() + FIT_POLL_MS }
+    const link = await this.client.link(deadline)
+    const head = { method: 'candidacy', candidacy: this.#candidacy() }
+    const terms = (await link.send({ head, values: [], isWrite: false, ...deadline })).head
+    if (!terms) return
+    const err = unfitForData(this.#plugins, terms, this.#dir)
+    if (err !== undefined && err.message !== this.#unfit)
+      this.log.error(
+        { err },
+        `there will be no store once the processes with more plugins have ended: ${err.message}`,
+      )
+    this.#unfit = err?.message
+  }
+
+  /** For a client whose takeovers another thread attempts: calls without a node are refused with that thread's error. */
+  reportRefusal(refusal: Error): void {
+    if (!this.client.isConnected) this.#ownership.reportRefusal(refusal)
+  }
+
   onOwner(listener: (node: OpenNode) => void): () => void {
     this.#ownerListeners.add(listener)
     return () => void this.#ownerListeners.delete(listener)
@@ -235,6 +277,7 @@ export class Participant implements NodeAccess {
   /** Disconnects, and closes the node if this process runs it. */
   async close(): Promise<void> {
     this.withdraw()
+    this.#options.clock.cancel(this.#fitTimer)
     await this.client.close()
     await this.#ownership.close()
     this.#nodeLog.flush()
@@ -248,6 +291,7 @@ export class Participant implements NodeAccess {
     // If the owner crashes, it appoints nobody. A process that has all its plugins should then get the lock.
     this.#ownership.deferToSuccessor(node === undefined && onlyOnNode(this.#plugins, hello).length > 0)
     this.#compareConfigs()
+    this.#followFit()
     if (node === this.#announced) return
     this.#announced = node
     if (node === undefined) return

@@ -29,6 +29,8 @@ export type FromThread =
   | { readonly kind: 'event'; readonly event: ForwardedEvent; readonly payload: object }
   | { readonly kind: 'restart'; readonly reason: string; readonly error: SentError }
   | { readonly kind: 'nodeClosed'; readonly closed: SentClosed }
+  /** With `shared`, the thread has failed to take over. */
+  | { readonly kind: 'refusal'; readonly error: SentError }
   /** A node answers: in this thread, or with `shared` in another process. */
   | { readonly kind: 'started' }
   /** The answer to each `reconfigure`, in their order. */

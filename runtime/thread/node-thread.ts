@@ -26,6 +26,8 @@ export class NodeThread {
   node: ForwardedNode | undefined
   /** Set when the thread has ended, or is about to. */
   result: Closed | undefined
+  /** See `OwnershipParts`. */
+  onRefusal: ((refusal: Error) => void) | undefined
   readonly #worker: Worker
   readonly #log: Log
   readonly #onNode: (node: OwnedNode) => void
@@ -100,6 +102,8 @@ export class NodeThread {
         return this.node?.emit('restart', { reason: message.reason, error: decodeError(message.error) })
       case 'nodeClosed':
         return this.#endNode(decodeClosed(message.closed))
+      case 'refusal':
+        return this.onRefusal?.(decodeError(message.error))
       case 'started':
         return this.#started.resolve()
       case 'reconfigured': {

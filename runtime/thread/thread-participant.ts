@@ -82,9 +82,11 @@ export class ThreadParticipant implements JoinableAccess {
 
   #startThread(act: StartAct, hasSeenNode: boolean): NodeThread {
     this.#failurePause.started()
-    return new NodeThread({ source: this.#source, act, hasSeenNode }, this.log, (node) => {
+    const thread = new NodeThread({ source: this.#source, act, hasSeenNode }, this.log, (node) => {
       for (const listener of this.#ownerListeners) listener(node)
     })
+    thread.onRefusal = (refusal) => this.#participant.reportRefusal(refusal)
+    return thread
   }
 
   /** Without a thread this process would never take over again, and it may be the only one. */

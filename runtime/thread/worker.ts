@@ -75,7 +75,8 @@ async function runAlone(config: ResolvedConfig): Promise<Handler> {
 }
 
 async function runShared(config: ResolvedConfig): Promise<Handler> {
-  const participant = new Participant(config, { ...systemPorts, act, hasSeenNode })
+  const onRefusal = (error: Error): void => post({ kind: 'refusal', error: encodeError(error) })
+  const participant = new Participant(config, { ...systemPorts, act, hasSeenNode, onRefusal })
   participant.onOwner(announce)
   await participant.join().catch(async (error: unknown) => {
     await participant.close()

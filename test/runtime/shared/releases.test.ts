@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { pino } from 'pino'
 import { definePlugin } from '../../../core/plugin.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
@@ -101,6 +102,35 @@ test('a plugin that was never used is turned on, rolled back, and turned on agai
   }
   assert.equal(await db.lock('job', () => db.get('n')), 3)
 })
+
+for (const thread of [false, true]) {
+  test(`a party says why it cannot take over after the first use of a plugin that it lacks (thread: ${thread})`, async (t) => {
+    const { party, handle } = await setUp(t)
+    const lines: string[] = []
+    const logger = pino({ level: 'error' }, { write: (line) => void lines.push(line) })
+    const upgraded = await party(LOCKS)
+    // A logger cannot be passed to a thread.
+    const rolledBack = await handle(thread ? { thread } : { log: { logger } })
+    await upgraded.limit('login', { limit: 1, window: 600 })
+    if (!thread) {
+      await until('it has logged an error', () => lines.length > 0)
+      assert.match(lines[0]!, /will be no store .* needs the plugin \\"coordination\\".* Turn it on/)
+    }
+    await rolledBack.put('key', 1)
+    await upgraded.close()
+    const why = /cannot take over: .* needs the plugin "coordination".* Turn the plugin on/
+    await until('ready() says why', async () =>
+      why.test((await rejection(rolledBack.ready({ timeoutMs: 50 }))).message),
+    )
+    await assert.rejects(rolledBack.put('key', 2, { timeoutMs: 50 }), {
+      code: 'CANNOT_CONNECT',
+      outcome: 'not-applied',
+      message: why,
+    })
+    await party(LOCKS)
+    assert.equal(await rolledBack.get('key'), 1)
+  })
+}
 
 test('a party that would take a plugin from the others is refused, and the node stays', async (t) => {
   const { party } = await setUp(t)
