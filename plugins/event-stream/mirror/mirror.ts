@@ -81,6 +81,9 @@ class LiveMirror<T> implements Mirror<T> {
   /** Aborts when the mirror is closed or fails, with the error for those who wait. */
   readonly #ended = new AbortController()
   #watch: Watch | undefined
+  /** The node has started again since the watch was opened. */
+  #hasRestarted = false
+  readonly #stopListening: () => void
   /** -1 until the keys are loaded. */
   #revision: Revision = -1
   /** No waiter waits for a lower revision. */
@@ -109,6 +112,7 @@ class LiveMirror<T> implements Mirror<T> {
       this.#log.error({ err, event }, 'a listener of a mirror failed'),
     )
     this.#invalidLines = new LogThrottle(ctx.clock, 10)
+    this.#stopListening = ctx.onRestart(() => this.#reload())
     ctx.signal.addEventListener('abort', this.#onStoreClosed)
     settings.signal?.addEventListener('abort', this.#onAbort)
     untraced(() => this.#follow()).catch((error: Error) => this.#fail(error))
@@ -216,6 +220,7 @@ class LiveMirror<T> implements Mirror<T> {
     const lines = new LogThrottle(clock)
     let canResume = false
     while (!signal.aborted) {
+      if (this.#hasRestarted) canResume = this.#hasRestarted = false
       const after = canResume ? this.#revision : undefined
       const watch = (this.#watch = store.watch({ ...call, prefix, heartbeatMs, snapshot: true, after }))
       let snapshot: Update<T> | undefined
@@ -244,6 +249,12 @@ class LiveMirror<T> implements Mirror<T> {
       }
       await sleep(clock, backoff.next() * (0.5 + entropy.random() / 2), { signal })
     }
+  }
+
+  /** The next node may know the mirror's revision from another history, so only a snapshot removes lost keys for certain. */
+  #reload(): void {
+    this.#hasRestarted = true
+    this.#watch?.return?.().catch(() => undefined)
   }
 
   /** Heartbeats have the current cluster time. Other batches have an earlier one, which is a lower bound. */
@@ -373,6 +384,7 @@ class LiveMirror<T> implements Mirror<T> {
 
   #end(reason: unknown): void {
     this.#ended.abort(reason)
+    this.#stopListening()
     this.#ctx.clock.cancel(this.#staleTimer)
     this.#watch?.return?.().catch(() => undefined)
     for (const { reject } of this.#waiters) reject(reason)

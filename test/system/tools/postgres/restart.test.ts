@@ -99,6 +99,31 @@ for (const thread of [false, true]) {
   })
 }
 
+for (const thread of [false, true]) {
+  test(`a mirror drops lost keys although another process has repeated their revision, thread: ${thread}`, async (t) => {
+    const { config, mark, proxy } = await storeOf(t, `repeated-${thread}`, {
+      plugins: { 'event-stream': true },
+    })
+    const db = await opened(t, { ...config, thread })
+    const mirror = await db.mirror({ prefix: '' })
+    const restore = await mark()
+    const lost = await db.put('lost', 1)
+    await mirror.reached(lost.revision)
+    proxy.refuse()
+    proxy.reset()
+    await restore()
+    const storage = { postgres: { url: server.url, name: `repeated-${thread}` } }
+    const fresh = await opened(t, { ...config, storage })
+    assert.equal((await fresh.put('early', 1)).revision, lost.revision)
+    const restarted = new Promise((resolve) => db.on('restart', resolve))
+    proxy.restore()
+    await restarted
+    await db.put('new', 1)
+    await until('the mirror has the new key', () => mirror.has('new'))
+    assert.deepEqual([...mirror.keys()].sort(), ['early', 'new'])
+  })
+}
+
 test('a restart is logged and counted, ends watches, and keeps ports, services and listeners', async (t) => {
   const lines: string[] = []
   const { pino } = await import('pino')
