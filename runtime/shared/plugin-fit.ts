@@ -54,7 +54,7 @@ function obstacleOf(plugins: PluginVersions, terms: NodeTerms): string {
   if (terms.required === undefined)
     return `its owner has an earlier version of concord-kv, which cannot hand it over. Deploy this version with the previous plugins first, or ${restart}`
   if (terms.handsOver !== true)
-    return 'it runs in "concord start", or in a process without shared: true. Restart that process with the new config first'
+    return 'it runs in a process of its own ("npx concord-kv start"), or in one without shared: true. Restart that process with the new config first'
   return `the other processes would lose ${listed(onlyOnNode(plugins, terms))}. Keep that on here, and turn it off in a later release, or ${restart}`
 }
 

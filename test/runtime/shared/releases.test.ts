@@ -179,7 +179,7 @@ test('a dedicated node keeps the node, and takes it if it has more plugins', asy
   closedAtEnd((await openDedicated(config, {}, () => assert.fail('it stands by')))!)
   const error = await rejection(party(BOTH))
   assert.equal(error.code, 'PLUGIN_NOT_ENABLED')
-  assert.match(error.message, /runs in "concord start".*Restart that process/)
+  assert.match(error.message, /runs in a process of its own.*Restart that process/)
   assert.deepEqual([await old.get('key'), old.isOwner], [undefined, false])
   await old.close()
 })
