@@ -4,6 +4,7 @@ import type { CheckResult } from '../../../core/plugin.ts'
 import type { PostgresConfig } from '../../config/index.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { Database } from '../../postgres/connection/database.ts'
+import { IS_READ_ONLY } from '../../postgres/log-functions.ts'
 import { findStore, isRenamed } from '../../postgres/schema.ts'
 import { unsafeSettings } from '../../postgres/unsafe-settings.ts'
 
@@ -14,6 +15,7 @@ const SLOW_MS = 20
 const BUSY_SHARE = 0.8
 
 interface Server {
+  readonly isReadOnly: boolean
   readonly mayCreate: boolean
 }
 
@@ -22,6 +24,7 @@ const CONNECTIONS = `select
   current_setting('max_connections')::int4 as max`
 
 const SERVER = `select
+  ${IS_READ_ONLY} as "isReadOnly",
   coalesce(
     (select has_schema_privilege(oid, 'create') from pg_catalog.pg_namespace where nspname = $1),
     has_database_privilege(current_database(), 'create')
@@ -37,8 +40,9 @@ export async function checkDatabase(postgres: PostgresConfig): Promise<CheckResu
   try {
     database = await Database.create(postgres, systemPorts.clock)
     const [server] = (await database.query<Server>(SERVER, [postgres.schema])) as [Server]
+    const name = `PostgreSQL ${database.serverVersion} at ${database.address}`
     return [
-      { ...reachable, result: 'ok', found: `PostgreSQL ${database.serverVersion} at ${database.address}` },
+      server.isReadOnly ? readOnly(name) : { ...reachable, result: 'ok', found: name },
       await checkStore(database, postgres, server),
       await checkConnections(database),
       await checkRoundTrip(database),
@@ -56,6 +60,14 @@ export async function checkDatabase(postgres: PostgresConfig): Promise<CheckResu
     await database?.end()
   }
 }
+
+const readOnly = (server: string): CheckResult => ({
+  check: 'database',
+  result: 'failed',
+  found: `${server} is read-only: writes fail, and no process can open the store`,
+  expected: 'a server that accepts writes',
+  next: 'check whether its disk is full, whether another server is the primary now, and default_transaction_read_only',
+})
 
 async function checkStore(
   database: Database,

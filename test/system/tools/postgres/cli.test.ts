@@ -132,7 +132,11 @@ test('verbs for a data directory refuse, and doctor checks the database without 
   )
   assert.match((await doctor(guest.run))['store']!.found, /the role may not create its tables/)
   await server.query('create schema theirs authorization guest')
-  assert.equal((await doctor(guest.run))['store']!.result, 'ok')
+  await server.query('alter role guest set default_transaction_read_only = on')
+  const { store, database } = await doctor(guest.run)
+  assert.equal(store!.result, 'ok')
+  assert.equal(database!.result, 'failed')
+  assert.match(database!.found, /is read-only/)
 
   const wrong = await project(t, configOf({ url: server.url.replace('@', 'x@') }))
   assert.match((await doctor(wrong.run))['database']!.found, /password authentication failed/)
