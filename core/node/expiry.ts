@@ -63,6 +63,11 @@ export class Expiry {
     this.#cleanup = cleanup
   }
 
+  /** An `expire` command waits to be applied. */
+  get isUnderWay(): boolean {
+    return this.#underWay
+  }
+
   /** Proposes what is due, if this node may. Called at every tick, and again while there is more. */
   maybeExpire(): void {
     const term = this.#policy.term()

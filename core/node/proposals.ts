@@ -258,6 +258,13 @@ export class Proposals {
     return true
   }
 
+  /** Commands whose caller still waits. */
+  get awaitedCount(): number {
+    let count = 0
+    for (const waiters of this.#waiterLists()) for (const { settled } of waiters) if (!settled) count++
+    return count
+  }
+
   /** Whether a caller still waits for one of these batches. */
   isAwaited(taken: TakenBatches): boolean {
     return this.#taken.get(taken)?.some(isAwaited) === true
@@ -270,11 +277,16 @@ export class Proposals {
 
   /** Commands of callers that are not applied yet, those whose caller has left included. */
   get count(): number {
-    let count = this.#gathering.length
-    for (const { waiters } of this.#sealed) count += waiters.length
-    for (const batches of this.#taken.values()) for (const { waiters } of batches) count += waiters.length
-    for (let at = this.#head; at < this.#placed.length; at++) count += this.#placed[at]!.waiters.length
+    let count = 0
+    for (const waiters of this.#waiterLists()) count += waiters.length
     return count
+  }
+
+  *#waiterLists(): Generator<readonly Waiter[]> {
+    yield this.#gathering
+    for (const { waiters } of this.#sealed) yield waiters
+    for (const batches of this.#taken.values()) for (const { waiters } of batches) yield waiters
+    for (let at = this.#head; at < this.#placed.length; at++) yield this.#placed[at]!.waiters
   }
 
   get isFull(): boolean {

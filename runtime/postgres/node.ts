@@ -248,7 +248,10 @@ export class PostgresNode extends Node implements ManagedLog {
   // -------------------------------------------------------------------------------------- stopping
 
   get isIdle(): boolean {
-    return this.proposals.isIdle && this.reader.isIdle
+    const { proposals, expiry } = this
+    // A read-only server refuses the deletion of an expired key until its timeout, and no read waits for it there.
+    const isOnlyExpiring = this.isReadOnly && expiry.isUnderWay && proposals.awaitedCount === 1
+    return (proposals.isIdle || isOnlyExpiring) && this.reader.isIdle
   }
 
   async yieldLeadership(): Promise<void> {}

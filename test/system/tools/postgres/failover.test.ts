@@ -149,9 +149,10 @@ test('a read-only server hides expired keys, and after its restart serves a proc
   const address = await startProxy(server)
   atEnd(t, () => address.close())
   const config = { plugins: { coordination: true } }
-  const [writer, behind] = [
+  const [writer, behind, closing] = [
     await node(t, 'due', server.url, config),
     await node(t, 'due', address.url, config),
+    await node(t, 'due', server.url, { ...config, shutdownMs: 600_000 }),
   ]
   await writer.put('sessions/ada', 1)
   address.refuse()
@@ -173,6 +174,11 @@ test('a read-only server hides expired keys, and after its restart serves a proc
     assert.deepEqual(await db.locks.list(), [])
   }
   await assertServes(writer)
+  // The deletion of the key cannot succeed, and no caller waits for it.
+  await closing.get('sessions/bob')
+  let isClosed = false
+  void closing.close().then(() => (isClosed = true))
+  await until('close() has not waited for the deletion', () => isClosed, 20_000)
   await server.stop()
   await server.start()
   address.restore()
