@@ -96,11 +96,12 @@ class Usage {
 
   /** `STOPPED` tells a caller to give up, which is wrong if another node follows, and misleading if that one could not start. */
   readonly rethrow = (error: unknown): never => {
-    if (!ConcordError.is(error) || error.code !== 'STOPPED' || !this.#causes.has(error.cause as object))
-      throw error
+    if (!isStopped(error)) throw error
+    // An operation of a plugin wraps the error of the call that it has made.
+    const cause = (isStopped(error.cause) ? error.cause : error).cause as Error
+    if (!this.#causes.has(cause)) throw error
     const { result } = this.restarter
     const { outcome, retryable } = error
-    const cause = error.cause as Error
     if (outcome === 'unknown') {
       const text = `the node started again while the call was under way; it may have taken effect: ${cause.message}`
       throw new ConcordError('CONNECTION_LOST', text, { outcome, retryable, cause })
@@ -110,6 +111,9 @@ class Usage {
     throw stoppedError(result.error)
   }
 }
+
+const isStopped = (error: unknown): error is ConcordError =>
+  ConcordError.is(error) && error.code === 'STOPPED'
 
 const notReady = (cause: Error): ConcordError =>
   new ConcordError('NOT_READY', `the node is starting again: ${cause.message}`, { cause })
@@ -324,7 +328,7 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
     const service = restarter.node.plugin(ref)
     const name = typeof ref === 'string' ? ref : ref.name
     if (typeof service !== 'object' || service === null || restarter.config.use.includes(name)) return service
-    if (!this.#services.has(name)) this.#services.set(name, followService(restarter, name))
+    if (!this.#services.has(name)) this.#services.set(name, followService(this.#usage, name))
     return this.#services.get(name) as ServiceOf<R>
   }
 
@@ -342,13 +346,16 @@ class RestartingHandle extends RestartingStore implements NodeHandle {
 }
 
 /** The service of the current node, also for a caller that keeps it, or one of its functions. */
-function followService(restarter: Restarter, name: string): object {
+function followService({ restarter, rethrow }: Usage, name: string): object {
   const service = (): Record<PropertyKey, unknown> => restarter.node.plugin(name as never)
   const functions = new Map<PropertyKey, unknown>()
   const read = (key: PropertyKey): unknown => {
     if (typeof service()[key] !== 'function' || key in Object.prototype) return service()[key]
     if (!functions.has(key)) {
-      const call = (...given: unknown[]): unknown => Reflect.apply(service()[key] as never, service(), given)
+      const call = (...given: unknown[]): unknown => {
+        const result: unknown = Reflect.apply(service()[key] as never, service(), given)
+        return result instanceof Promise ? result.catch(rethrow) : result
+      }
       functions.set(key, call)
     }
     return functions.get(key)

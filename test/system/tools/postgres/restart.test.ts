@@ -221,6 +221,26 @@ test('a call that meets the loss can be repeated, and attempts go on while the d
   assert.equal(await db.get('lost'), undefined)
 })
 
+test('operations and services of plugins do not tell their callers to give up', async (t) => {
+  const plugins = { coordination: true, query: true }
+  const { config, mark, proxy, holdStart } = await storeOf(t, 'operations', { plugins })
+  const db = await opened(t, config)
+  const limit = () => db.limit('login', { limit: 5, window: 60 })
+  await limit()
+  const restore = await mark()
+  await db.put('lost', 1)
+  proxy.refuse()
+  proxy.reset()
+  await restore()
+  const limited = assert.rejects(limit(), { code: 'CONNECTION_LOST', outcome: 'unknown' })
+  const start = holdStart()
+  proxy.restore()
+  await limited
+  await assert.rejects(db.plugin('query').count({ prefix: '' }), { code: 'NOT_READY' })
+  start()
+  assert.equal((await limit()).used, 2)
+})
+
 for (const moment of ['at once', 'while the database does not answer']) {
   test(`close() ends a restart ${moment}`, async (t) => {
     const { config, mark, proxy, holdStart } = await storeOf(t, `closed-${moment.length}`)
