@@ -141,7 +141,7 @@ test('a party that would take a plugin from the others is refused, and the node 
   assert.deepEqual([owner.isOwner, await owner.count({})], [true, 0])
 })
 
-test('parties with disjoint plugins that are left behind do not take the node from each other', async (t) => {
+test('H104: parties with disjoint plugins that are left behind do not take the node from each other', async (t) => {
   const { party } = await setUp(t)
   const owner = await party({ plugins: { query: true, 'event-stream': true } })
   const [querying, watching] = [await party(QUERY), await party({ plugins: { 'event-stream': true } })]

@@ -257,7 +257,7 @@ for (const moment of ['at once', 'while the database does not answer']) {
   })
 }
 
-test('a node does not start again on another store, and creates none', async (t) => {
+test('H103: a node does not start again on another store, and creates none', async (t) => {
   const { config, mark, holdStart } = await storeOf(t, 'replaced')
   const db = await opened(t, config)
   const letStart = holdStart()
