@@ -17,8 +17,8 @@ export const scheduleMutants: readonly Mutant[] = [
   ]),
   mutant('J02', 'runs a planned time again when it passes on a slower clock', [
     'step.ts',
-    '!isNoted(record.noted, time)',
-    '!record.waiting.includes(time) && time !== record.last?.plannedMs',
+    'due.filter((time) => !isNoted(record.noted, time))',
+    'due.filter((time) => !record.waiting.includes(time) && time !== record.last?.plannedMs)',
   ]),
   mutant('J03', 'starts a run during that of another process', ['step.ts', 'if (isBusy || ', 'if (']),
   mutant('J04', 'skips the planned times that a faster clock has left behind', [
