@@ -117,6 +117,9 @@ const suite = spawn(
   [
     '--test',
     `--test-reporter=${isQuiet ? new URL('test-reporter.ts', import.meta.url).href : 'spec'}`,
+    '--test-reporter-destination=stdout',
+    `--test-reporter=${new URL('test-exits.ts', import.meta.url).href}`,
+    '--test-reporter-destination=stderr',
     `--test-concurrency=${selection === 'slow' ? 2 : 4}`,
     `--test-timeout=${TIMEOUT_MS}`,
     ...PRELOADED.map((file) => `--import=${new URL(file, import.meta.url).href}`),
