@@ -317,3 +317,35 @@ groups:
         annotations:
           summary: 'The plugin {{ $labels.plugin }} of {{ $labels.job }} has thrown errors'
           runbook: docs/runbook.md#concordpluginfailing
+
+  # For the plugin `coordination`. A member that lags exports an older record of a schedule, so the latest time counts.
+  - name: concord-coordination
+    rules:
+      - alert: ConcordScheduleOverdue
+        expr: |
+          time() - max by (cluster, namespace, job, schedule) (
+            concord_coordination_schedule_next_run_timestamp_seconds
+          ) > 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The schedule {{ $labels.schedule }} of {{ $labels.job }} is overdue by {{ $value | humanizeDuration }}'
+          runbook: docs/runbook.md#concordscheduleoverdue
+
+      - alert: ConcordScheduleFailed
+        expr: |
+          max by (cluster, namespace, job, schedule) (
+            concord_coordination_schedule_last_run_timestamp_seconds{outcome=~"failed|lost"}
+          ) == max by (cluster, namespace, job, schedule) (concord_coordination_schedule_last_run_timestamp_seconds)
+        labels: { severity: warning }
+        annotations:
+          summary: 'The last run of the schedule {{ $labels.schedule }} of {{ $labels.job }} has failed or is lost'
+          runbook: docs/runbook.md#concordschedulefailed
+
+      - alert: ConcordLimitMemoryHigh
+        expr: max by (cluster, namespace, job) (concord_coordination_limit_memory_ratio) >= 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The counters of rate limits of {{ $labels.job }} use {{ $value | humanizePercentage }} of their share of memory'
+          runbook: docs/runbook.md#concordlimitmemoryhigh

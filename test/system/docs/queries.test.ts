@@ -1,9 +1,10 @@
 /** Checks the queries of the dashboard and of the rules against the metrics that a node exports. */
 import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
-import { test } from 'node:test'
+import { test, type TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { families } from '../../../plugins/prometheus/families.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
 import { generate } from '../../../scripts/generate-dashboard.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
@@ -104,12 +105,30 @@ test('no query selects a bucket or a quantile by one of these spellings', () => 
   for (const query of queries) assert.doesNotMatch(query, /\b(?:le|quantile)\s*=~?\s*["']\d+(?:\.0)?["']/)
 })
 
-test('every metric in a query is exported, with the labels that the query uses', () => {
-  const exported = new Map(
-    Object.values(families).flatMap((list) =>
+/** The names and labels of the metrics that the plugin `coordination` declares, from a node that has run a schedule. */
+async function ofCoordination(t: TestContext): Promise<(readonly [string, Set<string>])[]> {
+  const plugins = { coordination: true, prometheus: { listen: false } }
+  const cluster = await testCluster({ nodes: 1, config: { plugins } })
+  t.after(() => cluster.close())
+  const { db } = await cluster.leader()
+  // The first scrape starts to load the records of schedules.
+  await db.plugin('prometheus').text()
+  await db.schedule('job', '* * * * * *', () => undefined)
+  await cluster.advance(2000)
+  const text = await db.plugin('prometheus').text()
+  return [...text.matchAll(/^(concord_coordination_\w+)(\S*)/gm)].map(([, name, labels]) => [
+    name!,
+    new Set(labels!.match(/\w+(?==")/g)),
+  ])
+}
+
+test('every metric in a query is exported, with the labels that the query uses', async (t) => {
+  const exported = new Map([
+    ...Object.values(families).flatMap((list) =>
       list.map(({ name, labels = [] }) => [name, new Set<string>(labels)] as const),
     ),
-  )
+    ...(await ofCoordination(t)),
+  ])
   const ofTargets = new Set(['cluster', 'namespace', 'job', 'instance', 'le', 'quantile'])
   const recorded = new Set(
     rules.flatMap((text) => [...text.matchAll(/record: (\S+?)[,\s]/g)].map(([, name]) => name)),

@@ -93,6 +93,14 @@ test('three nodes with Prometheus', { timeout: 240_000 }, async (t) => {
   await until('all targets are up', async () => (await prometheus.query('sum(up)'))[0]?.value === 3)
   const { name: backup } = await nodes[0]!.db.backup.create()
   await nodes[0]!.db.backup.verify({ name: backup })
+  const failing = await nodes[0]!.db.schedule('report', '* * * * * *', () => assert.fail('no paper'), {
+    onError: () => void failing.close(),
+  })
+  await until('all nodes export the failed run', async () => {
+    const failed = 'concord_coordination_schedule_last_run_timestamp_seconds{outcome="failed"}'
+    return (await prometheus.query(failed)).length === 3
+  })
+  await failing.close()
   const scrapes = [await scrape(targets)]
   for (let round = 1; round <= 5; round++) {
     await Promise.all(nodes.map((node) => use(node, round)))

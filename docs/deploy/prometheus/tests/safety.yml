@@ -174,3 +174,65 @@ tests:
             exp_annotations:
               summary: The plugin acme of app has thrown errors
               runbook: docs/runbook.md#concordpluginfailing
+
+  - name: no process runs one schedule; another is on time, except in the record of a member that lags
+    interval: 1m
+    input_series:
+      - series: 'concord_coordination_schedule_next_run_timestamp_seconds{job="app",instance="a",schedule="report"}'
+        values: '600x30'
+      - series: 'concord_coordination_schedule_next_run_timestamp_seconds{job="app",instance="a",schedule="sweep"}'
+        values: '60+60x30'
+      - series: 'concord_coordination_schedule_next_run_timestamp_seconds{job="app",instance="b",schedule="sweep"}'
+        values: '60x30'
+    alert_rule_test:
+      - { alertname: ConcordScheduleOverdue, eval_time: 16m }
+      - alertname: ConcordScheduleOverdue
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app, schedule: report }
+            exp_annotations:
+              summary: The schedule report of app is overdue by 7m 0s
+              runbook: docs/runbook.md#concordscheduleoverdue
+
+  - name: a run fails and one is lost; the next ones succeed, which a member that lags does not see
+    interval: 1m
+    input_series:
+      - series: 'concord_coordination_schedule_last_run_timestamp_seconds{job="app",instance="a",schedule="report",outcome="ok"}'
+        values: '0x9 stale _x9 1200x9'
+      - series: 'concord_coordination_schedule_last_run_timestamp_seconds{job="app",instance="b",schedule="report",outcome="failed"}'
+        values: '_x10 600x19'
+      - series: 'concord_coordination_schedule_last_run_timestamp_seconds{job="app",instance="a",schedule="sweep",outcome="lost"}'
+        values: '_x10 600x9 stale'
+      - series: 'concord_coordination_schedule_last_run_timestamp_seconds{job="app",instance="a",schedule="sweep",outcome="ok"}'
+        values: '_x20 1200x9'
+    alert_rule_test:
+      - { alertname: ConcordScheduleFailed, eval_time: 9m }
+      - alertname: ConcordScheduleFailed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app, schedule: report }
+            exp_annotations:
+              summary: The last run of the schedule report of app has failed or is lost
+              runbook: docs/runbook.md#concordschedulefailed
+          - exp_labels: { severity: warning, job: app, schedule: sweep }
+            exp_annotations:
+              summary: The last run of the schedule sweep of app has failed or is lost
+              runbook: docs/runbook.md#concordschedulefailed
+      - { alertname: ConcordScheduleFailed, eval_time: 22m }
+
+  - name: counters reach 80% of their share on the node with the smaller quota
+    interval: 1m
+    input_series:
+      - series: 'concord_coordination_limit_memory_ratio{job="app",instance="a"}'
+        values: '0.79x9 0.8x20'
+      - series: 'concord_coordination_limit_memory_ratio{job="app",instance="b"}'
+        values: '0.4x30'
+    alert_rule_test:
+      - { alertname: ConcordLimitMemoryHigh, eval_time: 14m }
+      - alertname: ConcordLimitMemoryHigh
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: app }
+            exp_annotations:
+              summary: The counters of rate limits of app use 80% of their share of memory
+              runbook: docs/runbook.md#concordlimitmemoryhigh
