@@ -78,6 +78,9 @@ export async function schedule(
   })
   ctx.signal.throwIfAborted()
   if (options.signal?.aborted === true) throw new AbortError(options.signal.reason, 'not-applied')
+  // Not an error: a process that restarts after a one-time date must still start.
+  if (timetable.next(ctx.clock.wallMs()) === undefined)
+    ctx.log.warn({ schedule: name, cron, timeZone }, 'all planned times of the schedule are in the past')
   const plan = { cron, timeZone, timetable, catchUp, backlog }
   const runner = new Runner(ctx, { name, plan, job, ttl, options })
   await runner.started

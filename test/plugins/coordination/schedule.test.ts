@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { hostname } from 'node:os'
 import { type TestContext, test } from 'node:test'
+import { pino } from 'pino'
 import {
   type Clock,
   ConcordError,
@@ -117,6 +118,21 @@ test('each planned time runs once in a cluster, and the list and the metrics sho
       metric('last_run_timestamp_seconds', { host: where.host, outcome: 'failed' }),
     ],
     [2, nextMs / 1000, lastOkMs! / 1000, startedMs / 1000],
+  )
+})
+
+test('an expression with only past times is accepted, with one warning that names it', async (t) => {
+  const lines: Record<string, unknown>[] = []
+  const write = (line: string): void => void lines.push(JSON.parse(line) as Record<string, unknown>)
+  const logger = pino({ level: 'warn' }, { write })
+  const { cluster, leader, starts, note } = await fleet(t, 1, { log: { logger } })
+  const past = await leader.db.schedule('past', '0 0 3 * * * 2020', note)
+  await leader.db.schedule('future', '0 0 3 * * * 2999', note)
+  await cluster.advance(120_000)
+  assert.deepEqual([past.nextAt ?? null, starts], [null, []])
+  assert.deepEqual(
+    lines.filter((line) => 'schedule' in line).map((line) => [line['schedule'], line['cron'], line['msg']]),
+    [['past', '0 0 3 * * * 2020', 'all planned times of the schedule are in the past']],
   )
 })
 
