@@ -97,7 +97,7 @@ export interface LimitCounter {
 export interface LimitListOptions extends CallOptions {
   /** Only keys that start with this. Default: all. */
   readonly prefix?: string | undefined
-  /** `next` of the previous page. */
+  /** `next` of the previous page. Null is refused: a loop that passed it on would start again after the last page. */
   readonly after?: string | undefined
   /** The most counters in the page, 1 to 1000. Default 100. */
   readonly limit?: number | undefined

@@ -309,6 +309,7 @@ test('listings and resets by prefix cover keys of all lengths in pages, within t
   await assert.rejects(limits.list({ prefix: 'ip' }), { code: 'FORBIDDEN' })
   await assert.rejects(limits.resetPrefix({ prefix: '' }), { code: 'FORBIDDEN' })
   await assert.rejects(limits.list({ prefix: 'ip/', after: 'ip/1' }), /after: found "ip\/1"/)
+  await assert.rejects(limits.list({ prefix: 'ip/', after: null as never }), /after: found null/)
   await assert.rejects(limits.list({ prefix: 'ip/', limit: 1001 }), /limit: found 1001/)
   await assert.rejects(db.limits.resetPrefix({ prefix: 'x'.repeat(513) }), /prefix: found .* 512 bytes/)
   await assert.rejects(db.limits.resetPrefix({} as never), { code: 'INVALID_ARGUMENT' })
