@@ -24,7 +24,7 @@ export class Certificates {
     for (const [field, path] of Object.entries(target.files) as [Field, string | undefined][]) {
       if (path === undefined) continue
       files.set(field, new CredentialFile(path))
-      texts[field] = await readFirst(field, path)
+      texts[field] = await readFirst(field, path, target.fileParameters[field])
     }
     try {
       return new Certificates(target, files, texts)
@@ -80,13 +80,15 @@ export class Certificates {
 }
 
 /** Unlike later reads, it accepts a pipe, whose content then stays. */
-async function readFirst(field: Field, path: string): Promise<string> {
+async function readFirst(field: Field, path: string, parameter: string | undefined): Promise<string> {
   try {
     return await readFile(path, 'utf8')
   } catch (error) {
     // The message of the error has the path, which may be a private key that was given instead of its file.
     const why = path.includes('-----BEGIN') ? 'found PEM text, expected the path of a file' : messageOf(error)
-    throw field === 'crl' ? invalidOption('url', `sslcrl: ${why}`) : invalidOption(`tls.${field}`, why)
+    throw parameter === undefined
+      ? invalidOption(`tls.${field}`, why)
+      : invalidOption('url', `${parameter}: ${why}`)
   }
 }
 

@@ -43,6 +43,8 @@ export interface Target {
 export interface TlsTarget {
   /** Paths of PEM files. */
   readonly files: Readonly<Record<'ca' | 'cert' | 'key' | 'crl', string | undefined>>
+  /** For each file, the parameter of the URL that names it; undefined if `storage.postgres.tls` does. */
+  readonly fileParameters: Readonly<Record<keyof TlsTarget['files'], string | undefined>>
   /** The authorities of the operating system are trusted, beside those of Node.js. */
   readonly trustsSystem: boolean
   readonly passphrase: string | undefined
@@ -140,6 +142,12 @@ function tlsOf(mode: string, given: TlsOptions, parameters: Parameters): TlsTarg
       cert: given.cert ?? ofClient('sslcert'),
       key: given.key ?? ofClient('sslkey'),
       crl: parameters.get('sslcrl'),
+    },
+    fileParameters: {
+      ca: given.ca === undefined ? 'sslrootcert' : undefined,
+      cert: given.cert === undefined ? 'sslcert' : undefined,
+      key: given.key === undefined ? 'sslkey' : undefined,
+      crl: 'sslcrl',
     },
     trustsSystem: ca === undefined && rootCert === 'system',
     passphrase: parameters.get('sslpassword'),

@@ -65,6 +65,16 @@ test('an unreadable file is named, but not a key that was given in its place', a
   })
 })
 
+test('an unreadable file of the URL is reported with its parameter, unless an option overrides that', async () => {
+  const load = (query: string, tls?: object) =>
+    Certificates.load(targetOf({ url: `${url}?sslmode=require&${query}`, tls }, {}).tls!)
+  for (const parameter of ['sslrootcert', 'sslcert', 'sslkey', 'sslcrl']) {
+    const message = new RegExp(`^storage.postgres.url: ${parameter}: ENOENT.*absent.pem`)
+    await assert.rejects(load(`${parameter}=absent.pem`), { code: 'CONFIG_INVALID', message })
+  }
+  await assert.rejects(load('sslrootcert=absent.pem', { ca: 'other.pem' }), /tls\.ca: ENOENT.*other\.pem/)
+})
+
 test('a failure to connect names the option that corrects it', () => {
   const noEntry = 'no pg_hba.conf entry for host "10.0.0.7", user "app", database "app"'
   const cases: readonly [object, RegExp][] = [
