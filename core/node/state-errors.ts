@@ -51,6 +51,21 @@ export function stoppedError(cause: unknown): ConcordError {
   return new ConcordError('STOPPED', `this node has stopped${failureText(cause)}`, { cause, details })
 }
 
+/** Replaces `STOPPED`, which tells a caller to give up, if another node follows the one that has failed with `cause`. */
+export function restartingError(
+  cause: Error,
+  stopped?: Pick<ConcordError, 'outcome' | 'retryable'>,
+): ConcordError {
+  if (stopped?.outcome !== 'unknown')
+    return new ConcordError('NOT_READY', `the node is starting again: ${cause.message}`, { cause })
+  const text = `the node started again while the call was under way; it may have taken effect: ${cause.message}`
+  return new ConcordError('CONNECTION_LOST', text, {
+    outcome: 'unknown',
+    retryable: stopped.retryable,
+    cause,
+  })
+}
+
 /** Empty for a node that was closed. The message of an unexpected error may contain anything, so it stays in the log. */
 export function failureText(cause: unknown): string {
   if (!ConcordError.is(cause)) return cause === undefined ? '' : ' with an unexpected error: see its log'

@@ -22,6 +22,7 @@ import {
 import { type ClientRequest, type Link, type Reply, late, lostConnection, withTimeLeft } from './request.ts'
 import {
   type NodeHello,
+  type RestartNotice,
   carriesRecords,
   errorOf,
   iteratorIn,
@@ -74,6 +75,7 @@ export interface ConnectionOptions {
 
 export class Connection implements Link {
   hello!: NodeHello
+  restartError: Error | undefined
   readonly #socket: Socket
   readonly #clock: Clock
   readonly #onLost: () => void
@@ -357,6 +359,9 @@ export class Connection implements Link {
       this.#encoder.formats = { keepsBuffers: buffers === true, recordBytes }
       this.#reader.maxBytes = pageBytes(frameBytes, recordBytes)
       this.#handshake.resolve()
+    } else if (kind === KIND.answer && id === 0) {
+      const restart = (head as Partial<RestartNotice> | null)?.restart
+      if (restart !== undefined) this.restartError = errorOf(restart, undefined)
     } else if (kind === KIND.answer) {
       const pending = this.#settle(id, head)
       if (pending === undefined) this.#closeOrphan(head)

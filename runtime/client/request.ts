@@ -36,6 +36,8 @@ export interface ClientRequest {
  */
 export interface Link {
   readonly hello?: Pick<NodeHello, 'creditBytes'> | undefined
+  /** Set when the node has announced that it starts again: the error with which its resumable streams end. */
+  readonly restartError?: Error | undefined
   send(request: ClientRequest): Promise<Reply>
   /** A caller begins or ceases to wait for the node. The connection keeps the process alive while any caller waits. */
   countWaiting?(change: 1 | -1): void

@@ -1,8 +1,8 @@
 /**
  * A stream that the client resumes. When the connection breaks, the node closes or has no leader, or a proxy
  * ends the response, the client opens it again, at another endpoint if there is one, after the last record
- * that the reader has received. It ends when the reader ends it, or with an error that another attempt cannot
- * resolve.
+ * that the reader has received. It ends when the reader ends it, when its node announces that it starts again, or with
+ * an error that another attempt cannot resolve.
  */
 import type { Revision } from '../../core/api/types.ts'
 import { inMicrotask } from '../../core/base/deferred.ts'
@@ -83,8 +83,10 @@ export class ResumableStream {
         reply ??= yield* this.#reopened()
         yield* this.#until(reply)
       } catch (error) {
-        this.#handleFailure(error, reply !== undefined)
+        if (reply?.from.restartError === undefined) this.#handleFailure(error, reply !== undefined)
       }
+      // The next node may know the reader's revision from another history.
+      if (reply?.from.restartError !== undefined) throw reply.from.restartError
       reply = undefined
       const pause = this.#calls.client.pause(this.#backoff.next(), this.#call.signal, this.#link)
       yield* this.#outage.during(pause)

@@ -396,11 +396,13 @@ export class OpenNode extends Kv implements Concord {
     const { host, nodeLog, methods, clock } = this.#parts
     this.#lastError = why.error
     methods.abort(why.error)
-    void this.#sessions?.dismissStandbys()
     if (why.error !== undefined) {
       this.#failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
     }
     const isReported = this.#parts.run?.stopping(this, why) === true
+    // First, because a standby leaves its connection when it is dismissed.
+    if (why.error !== undefined && isReported) this.#sessions?.announceRestart(why.error)
+    void this.#sessions?.dismissStandbys()
     if (why.error !== undefined && !isReported)
       nodeLog.log.fatal({ err: why.error }, 'the node has failed and stops')
     const report = (error: unknown): void => nodeLog.log.error({ err: error }, 'while stopping')

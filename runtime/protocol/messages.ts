@@ -262,6 +262,12 @@ export function failureOf(error: unknown): Failure {
   return { ...codes, message, outcome, retryable, details, cause: why }
 }
 
+/** The head of an answer with id 0, which earlier clients take for a sign of life: the node has failed, and another follows. */
+export interface RestartNotice {
+  /** The error with which resumable streams end. */
+  readonly restart: Failure
+}
+
 /** @param reason of the caller's signal, when the call was aborted. */
 export function errorOf(head: unknown, reason: unknown): Error {
   const { abort, ownCode, message, outcome, retryable, details, cause, ...known } = head as Failure

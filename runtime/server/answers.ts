@@ -4,6 +4,7 @@ import { TimeSlice } from '../../core/base/time.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { Packed, uncompressedBytes } from '../../core/codec/index.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { restartingError } from '../../core/node/state-errors.ts'
 import type { Clock } from '../../core/ports.ts'
 import { SMALL_BYTES } from '../../core/store/read-budget.ts'
 import { ReadMemory } from '../../core/store/read-memory.ts'
@@ -183,7 +184,9 @@ export class Answers {
 
   fail(id: number, error: unknown): number {
     if (error instanceof MalformedError) throw error
-    const failure = failureOf(error)
+    let failure = failureOf(error)
+    const cause = failure.code === 'STOPPED' ? this.#options.restartCause() : undefined
+    if (cause !== undefined) failure = failureOf(restartingError(cause, failure))
     try {
       return this.send({ kind: KIND.failure, id, head: failure, values: [] })
     } catch {

@@ -37,6 +37,8 @@ export interface ClientSessionOptions {
    * may keep a signal, or leave a listener on it.
    */
   readonly spareAborts: AbortController[] | undefined
+  /** The failure of the node, if another node follows it. */
+  readonly restartCause: () => Error | undefined
   /** Called once, when the session has ended; with a reason if the client has caused it. */
   readonly ended: (reason: string | undefined) => void
 }

@@ -10,10 +10,12 @@ import { reusableAbort } from '../../core/base/reusable-abort.ts'
 import { withDeadline } from '../../core/base/time.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
+import { stoppedError } from '../../core/node/state-errors.ts'
 import type { Timer } from '../../core/ports.ts'
 import { ReadMemory } from '../../core/store/read-memory.ts'
 import { MessageEncoder } from '../protocol/encoder.ts'
 import { FrameReader, HELLO_BYTES, KIND, type Message, PROTOCOL, readMessage } from '../protocol/frames.ts'
+import { type RestartNotice, failureOf } from '../protocol/messages.ts'
 import { RequestTable } from '../protocol/request-table.ts'
 import type { Candidacy, ClosingNotice, StandbyHello } from '../protocol/standby.ts'
 import { Answers } from './answers.ts'
@@ -95,6 +97,12 @@ export class ClientSession {
     socket.on('end', () => this.#end(undefined))
     socket.on('error', () => this.#end(undefined))
     socket.on('close', () => this.#end(undefined))
+  }
+
+  announceRestart(cause: Error): void {
+    if (!this.#isKnown) return
+    const head: RestartNotice = { restart: failureOf(stoppedError(cause)) }
+    this.#answers.send({ kind: KIND.answer, id: 0, head, values: [] })
   }
 
   /**

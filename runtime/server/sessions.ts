@@ -59,6 +59,7 @@ export class Sessions {
   readonly #spareAborts: AbortController[] = []
   readonly #succession: Succession
   #isOpen = true
+  #restartCause: Error | undefined
   #warnedAtMs = -Infinity
 
   constructor(options: SessionsOptions) {
@@ -118,6 +119,7 @@ export class Sessions {
       },
       iteratorIdleMs,
       spareAborts: reusesSignals === true ? this.#spareAborts : undefined,
+      restartCause: () => this.#restartCause,
       ended: (reason) => {
         this.#sessions.delete(session)
         if (reason !== undefined) this.#warn(reason)
@@ -125,6 +127,12 @@ export class Sessions {
     })
     this.#sessions.add(session)
     return { finish: () => session.finish(FINISH_MS) }
+  }
+
+  /** Tells all clients that the node has failed, and that another one follows. From now on no call gets `STOPPED`. */
+  announceRestart(cause: Error): void {
+    this.#restartCause = cause
+    for (const session of this.#sessions) session.announceRestart(cause)
   }
 
   /**

@@ -67,10 +67,12 @@ export async function observeLeader(
         try {
           return await followWatch()
         } catch (error) {
+          // In a client, only the end of the watch reports a restart, or else that its history is gone.
+          const { code, details } = ConcordError.is(error) ? error : { code: undefined, details: undefined }
+          const isRestart = code === 'STOPPED' && details?.['reason'] !== undefined
+          hasRestarted ||= isRestart
           const isWaiting = hasRestarted && state !== undefined && isRepeatable(error)
-          // In a client, which is not told of a restart, the watch ends because its history is gone.
-          const isUndone =
-            watching.signal.aborted || (ConcordError.is(error) && error.code === 'REVISION_UNKNOWN')
+          const isUndone = watching.signal.aborted || isRestart || code === 'REVISION_UNKNOWN'
           if (closing.signal.aborted || !(isUndone || isWaiting)) throw error
           if (state !== undefined) update(state.leader, true)
         }

@@ -241,7 +241,10 @@ class LiveMirror<T> implements Mirror<T> {
           if (!this.isStale) backoff.reset()
         }
       } catch (error) {
-        if (isOwnError || this.#revision === -1 || !isTemporary(error)) throw error
+        if (isOwnError || !isTemporary(error)) throw error
+        // In a client, only the end of the watch reports a restart.
+        if (error.code === 'STOPPED' && error.details?.['reason'] !== undefined) this.#hasRestarted = true
+        else if (this.#revision === -1) throw error
         // A snapshot does not have the refused value if the key has been replaced since.
         if (NEEDS_SNAPSHOT.has(error.code) || isFromReadTap(error)) canResume = false
         if (!signal.aborted && lines.add() > 0)

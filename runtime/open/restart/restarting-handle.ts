@@ -19,7 +19,7 @@ import { copyArgument, copyOptions } from '../../../core/codec/copy-argument.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { MethodRunner, loadedMethods } from '../../../core/host/client-methods.ts'
 import { OperationStream } from '../../../core/host/operations/operation-stream.ts'
-import { stoppedError } from '../../../core/node/state-errors.ts'
+import { restartingError, stoppedError } from '../../../core/node/state-errors.ts'
 import type { Plugin, PluginName, ServiceOf } from '../../../core/plugin.ts'
 import {
   type Call,
@@ -78,7 +78,9 @@ class Usage {
       Object.values(definitions).map(({ name, methods }) => loadedMethods(name, methods)),
       { ...systemPorts, shutdownMs, logOf: (plugin) => restarter.log.child({ plugin }) },
     )
-    this.waiting = new WaitingCalls(systemPorts.clock, limits.queueBytes, () => notReady(restarter.obstacle!))
+    this.waiting = new WaitingCalls(systemPorts.clock, limits.queueBytes, () =>
+      restartingError(restarter.obstacle!),
+    )
     restarter.onChange(() => this.#changed())
     this.#changed()
   }
@@ -101,12 +103,7 @@ class Usage {
     const cause = (isStopped(error.cause) ? error.cause : error).cause as Error
     if (!this.#causes.has(cause)) throw error
     const { result } = this.restarter
-    const { outcome, retryable } = error
-    if (outcome === 'unknown') {
-      const text = `the node started again while the call was under way; it may have taken effect: ${cause.message}`
-      throw new ConcordError('CONNECTION_LOST', text, { outcome, retryable, cause })
-    }
-    if (result === undefined) throw notReady(cause)
+    if (error.outcome === 'unknown' || result === undefined) throw restartingError(cause, error)
     if (result.error === undefined) throw new ConcordError('STOPPED', 'this node is closed or closing')
     throw stoppedError(result.error)
   }
@@ -114,9 +111,6 @@ class Usage {
 
 const isStopped = (error: unknown): error is ConcordError =>
   ConcordError.is(error) && error.code === 'STOPPED'
-
-const notReady = (cause: Error): ConcordError =>
-  new ConcordError('NOT_READY', `the node is starting again: ${cause.message}`, { cause })
 
 class RestartingStore extends StoreMethods {
   readonly #usage: Usage

@@ -116,9 +116,8 @@ test('H101: locks from before the loss end, watches say why they end, and mirror
   assert.ok(report!.holders[0]!.ttl! <= 10, 'the released ticket blocks only briefly')
   assert.ok((await db.getEntry('locks/of/the-application'))!.ttl! > 10)
 
-  const [own, remote] = (await Promise.all(ends)) as ConcordError[]
-  assert.deepEqual([own!.code, own!.details?.['reason']], ['STOPPED', 'history-lost'])
-  assert.equal(remote!.code, 'REVISION_UNKNOWN')
+  for (const { code, details } of (await Promise.all(ends)) as ConcordError[])
+    assert.deepEqual([code, details?.['reason']], ['STOPPED', 'history-lost'])
   const next = await db.put('flags/new', 1)
   for (const mirror of mirrors) {
     await mirror.reached(next.revision, { timeoutMs: 60_000 })

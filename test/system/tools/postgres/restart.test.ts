@@ -99,28 +99,51 @@ for (const thread of [false, true]) {
   })
 }
 
-for (const thread of [false, true]) {
-  test(`a mirror drops lost keys although another process has repeated their revision, thread: ${thread}`, async (t) => {
-    const { config, mark, proxy } = await storeOf(t, `repeated-${thread}`, {
-      plugins: { 'event-stream': true },
-    })
-    const db = await opened(t, { ...config, thread })
-    const mirror = await db.mirror({ prefix: '' })
+for (const kind of ['open', 'thread', 'connect']) {
+  test(`callers learn of a loss whose revision another process has repeated: ${kind}`, async (t) => {
+    const name = `repeated-${kind}`
+    const plugins = { coordination: true, 'event-stream': true }
+    const { config, mark, proxy } = await storeOf(t, name, { plugins })
+    const http = kind === 'connect' && { port: 0 }
+    const node = await opened(t, { ...config, plugins: { ...plugins, http }, thread: kind === 'thread' })
+    const db = http ? await connect(node.plugin('http').url!) : node
+    atEnd(t, () => db.close())
+    const limit = () => db.limit('login', { limit: 5, window: 60 })
+    await limit()
+    const mirror = await db.mirror({ prefix: 'k/' })
+    const observer = await db.observeLeader('boss')
     const restore = await mark()
-    const lost = await db.put('lost', 1)
+    const [waiting, busy] = [db.watch({ prefix: 'none/' }), db.watch({ prefix: 'k/' })]
+    await busy.next()
+    const lost = await db.put('k/lost', 1)
     await mirror.reached(lost.revision)
+    const endOf = async (watch: AsyncIterable<unknown>): Promise<unknown[]> => {
+      try {
+        for await (const _ of watch);
+        return []
+      } catch (error) {
+        return [codeOf(error), (error as ConcordError).details?.['reason']]
+      }
+    }
+    const ended = endOf(waiting)
     proxy.refuse()
     proxy.reset()
     await restore()
-    const storage = { postgres: { url: server.url, name: `repeated-${thread}` } }
-    const fresh = await opened(t, { ...config, storage })
-    assert.equal((await fresh.put('early', 1)).revision, lost.revision)
-    const restarted = new Promise((resolve) => db.on('restart', resolve))
+    const fresh = await opened(t, { ...config, storage: { postgres: { url: server.url, name } } })
+    assert.equal((await fresh.put('k/early', 1)).revision, lost.revision)
+    const calls = Promise.all([limit().catch(codeOf), db.get('k/lost').catch(codeOf)])
+    // Its answer shows that the node has received those calls.
+    await db.get('k/lost', { consistency: 'eventual' })
     proxy.restore()
-    await restarted
-    await db.put('new', 1)
-    await until('the mirror has the new key', () => mirror.has('new'))
-    assert.deepEqual([...mirror.keys()].sort(), ['early', 'new'])
+    // With `thread`, the read is repeated at the next node.
+    assert.deepEqual(await calls, ['CONNECTION_LOST', kind === 'thread' ? undefined : 'NOT_READY'])
+
+    await node.put('k/new', 1)
+    await until('the mirror has the new key', () => mirror.has('k/new'))
+    assert.deepEqual([...mirror.keys()].sort(), ['k/early', 'k/new'])
+    for (const end of [ended, endOf(busy)]) assert.deepEqual(await end, ['STOPPED', 'history-lost'])
+    await node.elect('boss', { ttl: 600, onLeader: () => undefined })
+    await until('the observer goes on', () => observer.leader !== undefined && !observer.isStale)
   })
 }
 
