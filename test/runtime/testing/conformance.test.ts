@@ -283,13 +283,14 @@ const broken: readonly Broken[] = [
       withSetup((ctx) => {
         const forgotten = setInterval(nothing, 60_000).unref()
         ctx.clock.after(60_000, nothing)
-        process.on('SIGPIPE', nothing)
+        // Not SIGPIPE: once its last listener is removed, a write to a closed socket kills the process.
+        process.on('SIGURG', nothing)
         Reflect.set(globalThis, 'forgottenByBroken', forgotten)
       }),
     expected: [
       ['left-behind', /ctx\.clock/],
       ['left-behind', /a timer that was started .*conformance\.test/],
-      ['left-behind', /process\.on\('SIGPIPE'\)/],
+      ['left-behind', /process\.on\('SIGURG'\)/],
       ['left-behind', /the global forgottenByBroken/],
     ],
   },
@@ -425,7 +426,7 @@ describe('a plugin that', () => {
   for (const { what, plugin, options, expected } of broken) {
     test(what, async (t) => {
       t.after(() => {
-        process.removeListener('SIGPIPE', nothing)
+        process.removeListener('SIGURG', nothing)
         const timer = Reflect.get(globalThis, 'forgottenByBroken') as NodeJS.Timeout | undefined
         clearInterval(timer)
         Reflect.deleteProperty(globalThis, 'forgottenByBroken')
