@@ -31,7 +31,7 @@ export class Timetable {
     const found = `found ${describe(cron)}, expected a cron expression such as "0 3 * * *"`
     if (typeof cron !== 'string' || cron.length > MAX_CRON_LENGTH) throw refusal('cron', found)
     const Parser = await loadCronParser()
-    let why = 'there is no such time'
+    let why = 'no such time exists in the calendar'
     try {
       const timetable = new Timetable(new Parser(cron, { paused: true, timezone: timeZone }))
       if (timetable.next(0) !== undefined) return timetable

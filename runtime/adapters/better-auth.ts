@@ -25,7 +25,7 @@ export interface SecondaryStorage {
   readonly increment: (key: string, ttl: number) => Promise<number>
   /** `ttl` in seconds; without it the key does not expire. A `ttl` of 0 or less deletes the key. */
   readonly set: (key: string, value: string, ttl?: number) => Promise<void>
-  /** An absent key is no error. */
+  /** Deletes the key. Also resolves if the key does not exist. */
   readonly delete: (key: string) => Promise<void>
 }
 

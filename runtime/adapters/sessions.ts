@@ -92,7 +92,7 @@ export class Sessions {
 
   /**
    * A session that has been in the store is saved only while it is still there: a logout, an expiry or `clear()` is final.
-   * A new session of a request is not saved over a tombstone; new plain data is. A save that is skipped is no error.
+   * A new session of a request is not saved over a tombstone; new plain data is. A skipped save also resolves.
    */
   async set(id: string, session: SessionLike): Promise<undefined> {
     const write = this.#write(id, toJson(session), this.#ttlOf(session))

@@ -71,7 +71,7 @@ interface Reply {
 
 /**
  * What `read_log` would return for its arguments `$1` to `$4` if the epoch were current. No row if the caller lacks entries
- * that a standby may lack, too. It is no function, because a read-only server could not create one.
+ * that a standby may lack, too. It is a plain query, because a read-only server cannot create a function.
  */
 const readWithoutEpoch = (s: string, store: string): string => `
   select true as is_read_only, idx as head_idx, cluster_ms + greatest(0, ${s}.now_ms() - wall_ms) as cluster_now,

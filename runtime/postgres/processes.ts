@@ -174,7 +174,7 @@ export class Processes implements OtherMembers {
     if (hasRow) await this.#waitBriefly(this.#table.remove([own]), { deadlineMs: Infinity })
   }
 
-  /** A gap in the heartbeats is no proof: this process may have been frozen, and have lost its connection meanwhile. */
+  /** Only failed attempts to reach the database count. A gap in this process's heartbeats may just mean that it was frozen. */
   get #isAfterOutage(): boolean {
     return this.#hasSeenOutage || this.#node.nowMs() - this.#awaySinceMs > HEARTBEAT_MS
   }

@@ -107,7 +107,6 @@ export interface NodeAccess {
 export interface HandleParts {
   readonly access: NodeAccess
   readonly methods: MethodRunner
-  /** Longest wait for calls in progress when the handle is closed. */
   /** Called once, when `close` begins. The handle no longer needs `access` when `finished` has resolved. */
   readonly release: (finished: Promise<void>) => Promise<void>
 }

@@ -70,7 +70,7 @@ export class CounterQuota {
     })
   }
 
-  /** Proposes a command that may create a counter, unless it needs a new one for which there is no room. */
+  /** Proposes a command that may create a counter. If a new counter would exceed the share or the quota, `whenFull` decides instead. */
   take(call: Proposer, command: Take, whenFull?: LimitWhenFull): Promise<LimitResult>
   take(call: Proposer, command: CountCommand, whenFull?: LimitWhenFull): Promise<LimitCountResult>
   take(call: Proposer, command: Counting, whenFull = this.#config.limitsWhenFull): Promise<Counted> {

@@ -51,7 +51,7 @@ class Removals {
     this.#timer = this.#pending.size > 0 ? this.#checkLater() : undefined
   }
 
-  /** False if there is no room. */
+  /** Returns false if no stream accepts the holder, and the store has `MAX_STREAMS` already. */
   #subscribe(holder: Holder): boolean {
     const subscriber = { ...holder, caller: callerKey(holder.store) }
     let stream = [...this.#streams].find((one) => one.accepts(subscriber))

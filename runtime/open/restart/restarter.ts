@@ -29,7 +29,7 @@ const { clock, entropy } = systemPorts
 export class Restarter {
   /** The node that takes calls, or the last one that did. */
   node!: OpenNode
-  /** Why there is no node at the moment, while the next one is expected. */
+  /** Set during a restart: the failure of the last node, or the error of the latest attempt to start the next one. */
   obstacle: Error | undefined
   /** Set when the last node has failed, or no next one will be opened. */
   result: Closed | undefined

@@ -11,7 +11,7 @@ const INVALID_PASSWORD = '28P01'
 const LOGIN_FAILED = /(?:password|SASL|PAM|LDAP) authentication failed/
 
 /**
- * Text to append to the message of the error; empty if there is no advice.
+ * Returns advice to append to the message of the error, or an empty string for an unknown cause.
  *
  * @param password its source, if the config names one.
  */

@@ -399,7 +399,7 @@ test('bad input of a schedule is refused by name', async (t) => {
   const cases: [unknown[], string, RegExp][] = [
     [['', SECONDLY, job], 'INVALID_ARGUMENT', /name: found ""/],
     [['job', 'nightly', job], 'INVALID_ARGUMENT', /cron: found "nightly", expected a cron expression/],
-    [['job', '0 0 30 2 *', job], 'INVALID_ARGUMENT', /there is no such time/],
+    [['job', '0 0 30 2 *', job], 'INVALID_ARGUMENT', /no such time exists in the calendar/],
     [['job', SECONDLY, {}, job], 'INVALID_ARGUMENT', /job: found .*a function/],
     [['job', SECONDLY, job, { timeZone: 'Berlin' }], 'INVALID_OPTION', /timeZone: found "Berlin"/],
     [['job', SECONDLY, job, { timeZone: 'BST' }], 'INVALID_OPTION', /timeZone: found "BST".*abbreviation/],
