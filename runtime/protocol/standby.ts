@@ -22,7 +22,7 @@ export interface StandbyHello extends ClientHello {
 }
 
 /** What a node tells a standby about itself, in its hello and in the answer to `candidacy`. */
-export interface NodeTerms {
+export interface NodeProfile {
   /** A hash of each section of the node's config. Absent on nodes of earlier versions. */
   readonly config?: Readonly<Record<string, string>> | undefined
   /** The plugins without which no node starts on the data. Absent on nodes of earlier versions, which lack `candidacy`. */
@@ -31,7 +31,7 @@ export interface NodeTerms {
   readonly handsOver?: boolean | undefined
 }
 
-export interface HelloToStandby extends NodeHello, NodeTerms {}
+export interface HelloToStandby extends NodeHello, NodeProfile {}
 
 /** The head of `KIND.closing`: the node closes, and starts no further request of this client. */
 export interface ClosingNotice {

@@ -84,8 +84,8 @@ export class ClientCalls {
     if (head.method === 'progress') return Promise.resolve({ head: progress(), values: [] })
     if (head.method === 'ready' && this.isStandby) return this.#ready(head, abort)
     if (head.method === 'candidacy' && this.isStandby) {
-      const terms = this.#options.admitStandby(candidacyIn(head['candidacy']))
-      return Promise.resolve({ head: terms ?? null, values: [] })
+      const profile = this.#options.admitStandby(candidacyIn(head['candidacy']))
+      return Promise.resolve({ head: profile ?? null, values: [] })
     }
     const options = optionsOf(head, abort, memory)
     const request = {

@@ -5,7 +5,7 @@ import type { ReadBudget } from '../../core/store/read-budget.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { NodeHello, NodeProgress } from '../protocol/messages.ts'
-import type { Candidacy, NodeTerms } from '../protocol/standby.ts'
+import type { Candidacy, NodeProfile } from '../protocol/standby.ts'
 import type { IteratorLimit } from './iterator-limit.ts'
 import type { EndpointNode } from './methods.ts'
 import type { RequestLimit } from './request-limit.ts'
@@ -30,7 +30,7 @@ export interface ClientSessionOptions {
   /** The client came through the node's own socket. */
   readonly isLocal: boolean
   /** Records the candidacy of a standby. Returns what it gets in addition to `hello`; undefined once the node is closing. */
-  readonly admitStandby: (candidacy: Candidacy) => NodeTerms | undefined
+  readonly admitStandby: (candidacy: Candidacy) => NodeProfile | undefined
   readonly iteratorIdleMs?: number | undefined
   /**
    * From answered requests of all clients, for the next ones: creating a signal costs more than a read. Undefined if a hook

@@ -4,13 +4,13 @@
  * A claim is granted only to a process that has all plugins of the node and more. So no process loses a plugin by it, and the
  * node cannot move back and forth.
  */
-import { type Candidacy, type NodeTerms, type PluginVersions, unmetPlugins } from '../protocol/standby.ts'
+import { type Candidacy, type NodeProfile, type PluginVersions, unmetPlugins } from '../protocol/standby.ts'
 
 export interface SuccessionOptions {
   /** The names of the node's plugins. */
   readonly plugins: readonly string[]
-  /** See `NodeTerms`. */
-  readonly configDigests: () => NodeTerms['config']
+  /** See `NodeProfile`. */
+  readonly configDigests: () => NodeProfile['config']
   readonly required: () => PluginVersions
   /** Begins to close the node for another process. Undefined if the node's process cannot go on as a client. */
   readonly handOver: (() => void) | undefined
@@ -30,7 +30,7 @@ export class Succession {
   }
 
   /** Undefined if the node closes, possibly because of this candidacy. */
-  admit(session: Standby, candidacy: Candidacy): NodeTerms | undefined {
+  admit(session: Standby, candidacy: Candidacy): NodeProfile | undefined {
     if (this.#isClosing) return undefined
     if (this.#options === undefined) return {}
     const { configDigests, required, handOver } = this.#options

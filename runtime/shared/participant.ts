@@ -10,7 +10,7 @@ import type { ResolvedConfig } from '../config/index.ts'
 import { preloadPackages } from '../config/packages/unmet.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { type NodeLog, createLog } from '../open/node-log.ts'
-import type { Candidacy, HelloToStandby, NodeTerms, PluginVersions } from '../protocol/standby.ts'
+import type { Candidacy, HelloToStandby, NodeProfile, PluginVersions } from '../protocol/standby.ts'
 import type { DirectCalls } from './direct-calls.ts'
 import type { NodeAccess } from './handle.ts'
 import { Ownership, type OwnershipParts } from './ownership.ts'
@@ -182,8 +182,8 @@ export class Participant implements NodeAccess {
     this.#use(config)
     this.#ownership.forgetFailures()
     try {
-      const terms = await this.#sendCandidacy()
-      if (failures.length === 0) this.#checkFit(terms)
+      const profile = await this.#sendCandidacy()
+      if (failures.length === 0) this.#checkFit(profile)
       this.#endTrial = undefined
     } catch (error) {
       endTrial(error)
@@ -193,8 +193,8 @@ export class Participant implements NodeAccess {
     if (failures.length > 0) throw failures[0]
   }
 
-  /** Resolves with the terms of a node that stays: if the current one grants the claim, those of its successor. */
-  async #sendCandidacy(): Promise<NodeTerms> {
+  /** Resolves with the profile of a node that stays: if the current one grants the claim, that of its successor. */
+  async #sendCandidacy(): Promise<NodeProfile> {
     for (;;) {
       await this.#untilAnswered((waitMs) => this.client.hello(waitMs))
       if (this.hello.required === undefined) return this.hello
@@ -221,11 +221,11 @@ export class Participant implements NodeAccess {
     return { ...(isCandidate && { sinceMs: this.#sinceMs }), plugins: this.#plugins, claimsNode: mayClaim }
   }
 
-  #checkFit(terms: NodeTerms): void {
+  #checkFit(profile: NodeProfile): void {
     // A dedicated process makes no calls, so it can wait for its turn.
     const refusal =
-      unfitForData(this.#plugins, terms, this.#dir) ??
-      (this.#options.isDedicated === true ? undefined : unservedPlugins(this.#plugins, terms, this.#dir))
+      unfitForData(this.#plugins, profile, this.#dir) ??
+      (this.#options.isDedicated === true ? undefined : unservedPlugins(this.#plugins, profile, this.#dir))
     if (refusal !== undefined) throw refusal
   }
 
@@ -248,9 +248,9 @@ export class Participant implements NodeAccess {
     const deadline = { deadlineMs: this.client.nowMs() + FIT_POLL_MS }
     const link = await this.client.link(deadline)
     const head = { method: 'candidacy', candidacy: this.#candidacy() }
-    const terms = (await link.send({ head, values: [], isWrite: false, ...deadline })).head
-    if (!terms) return
-    const err = unfitForData(this.#plugins, terms, this.#dir)
+    const profile = (await link.send({ head, values: [], isWrite: false, ...deadline })).head
+    if (!profile) return
+    const err = unfitForData(this.#plugins, profile, this.#dir)
     if (err !== undefined && err.message !== this.#unfit)
       this.log.error(
         { err },

@@ -3,7 +3,7 @@ import { retireCommand } from '../../core/base/hints.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { slicesOf } from '../../core/host/host.ts'
 import type { ResolvedConfig } from '../config/index.ts'
-import { type NodeTerms, type PluginVersions, unmetPlugins } from '../protocol/standby.ts'
+import { type NodeProfile, type PluginVersions, unmetPlugins } from '../protocol/standby.ts'
 
 const SECTION = 'plugins.'
 
@@ -12,19 +12,19 @@ export function pluginVersionsOf({ definitions }: ResolvedConfig): PluginVersion
   return Object.fromEntries(Object.keys(definitions).map((name) => [name, slices.get(name) ?? 0]))
 }
 
-const pluginsOfNode = ({ config = {} }: NodeTerms): string[] =>
+const pluginsOfNode = ({ config = {} }: NodeProfile): string[] =>
   Object.keys(config)
     .filter((section) => section.startsWith(SECTION))
     .map((section) => section.slice(SECTION.length))
 
 /** The plugins that the node has on, and `plugins` lacks. */
-export const onlyOnNode = (plugins: PluginVersions, terms: NodeTerms): string[] =>
-  pluginsOfNode(terms).filter((name) => !Object.hasOwn(plugins, name))
+export const onlyOnNode = (plugins: PluginVersions, profile: NodeProfile): string[] =>
+  pluginsOfNode(profile).filter((name) => !Object.hasOwn(plugins, name))
 
 /** The error for a process that could never take over. */
 export function unfitForData(
   plugins: PluginVersions,
-  { required = {} }: NodeTerms,
+  { required = {} }: NodeProfile,
   dir: string,
 ): ConcordError | undefined {
   const [name] = unmetPlugins(plugins, required)
@@ -36,26 +36,26 @@ export function unfitForData(
 /** The error for a process whose plugins the node lacks, although it has claimed the node. */
 export function unservedPlugins(
   plugins: PluginVersions,
-  terms: NodeTerms,
+  profile: NodeProfile,
   dir: string,
 ): ConcordError | undefined {
-  if (terms.config === undefined) return undefined
-  const ofNode = pluginsOfNode(terms)
+  if (profile.config === undefined) return undefined
+  const ofNode = pluginsOfNode(profile)
   const lacking = Object.keys(plugins).filter((name) => !ofNode.includes(name))
   if (lacking.length === 0) return undefined
-  const text = `this config turns on ${listed(lacking)}, which the shared node runs without, and this process cannot take the node over: ${obstacleOf(plugins, terms)}`
+  const text = `this config turns on ${listed(lacking)}, which the shared node runs without, and this process cannot take the node over: ${obstacleOf(plugins, profile)}`
   return new ConcordError('PLUGIN_NOT_ENABLED', text, {
     details: { plugin: lacking[0], plugins: lacking, dir },
   })
 }
 
-function obstacleOf(plugins: PluginVersions, terms: NodeTerms): string {
+function obstacleOf(plugins: PluginVersions, profile: NodeProfile): string {
   const restart = 'stop all processes that have opened the directory, and start them with the new config'
-  if (terms.required === undefined)
+  if (profile.required === undefined)
     return `its owner has an earlier version of concord-kv, which cannot hand it over. Deploy this version with the previous plugins first, or ${restart}`
-  if (terms.handsOver !== true)
+  if (profile.handsOver !== true)
     return 'it runs in a process of its own ("npx concord-kv start"), or in one without shared: true. Restart that process with the new config first'
-  return `the other processes would lose ${listed(onlyOnNode(plugins, terms))}. Keep that on here, and turn it off in a later release, or ${restart}`
+  return `the other processes would lose ${listed(onlyOnNode(plugins, profile))}. Keep that on here, and turn it off in a later release, or ${restart}`
 }
 
 const listed = (names: readonly string[]): string => names.map((name) => SECTION + name).join(', ')
