@@ -16,7 +16,7 @@ import { LOCKS, nameOf, type Queue, queueFor, ticketIn, type TicketState } from 
 
 type TableContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signal'>
 
-/** A `read` tap that refuses an application's own key below `locks/` must not stop all locks (core/hooks/builtin-records.ts). */
+/** A `read` tap that refuses an application's own key among the records must not stop their reader (core/hooks/builtin-records.ts). */
 export const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
 
 /** The keys that a table follows. */

@@ -3,14 +3,12 @@
  * cluster. It follows them in the change log from the first time that an exporter asks.
  */
 import { Backoff, type Context, type Key, sleep, untraced } from '../../../core/plugin.ts'
+import { ONLY_RECORDS } from '../locks/table.ts'
 import { isRepeatable } from '../renewal.ts'
 import { infoOf, isRecord, nameOf, runKey, SCHEDULES, type ScheduleRecord } from './record.ts'
 import type { ScheduleInfo } from './types.ts'
 
 type MetricsContext = Pick<Context, 'store' | 'changes' | 'clock' | 'log' | 'signal' | 'metrics'>
-
-/** A `read` tap that refuses an application's own key below the prefix must not stop the metrics. */
-const ONLY_RECORDS = { [Symbol.for('concord.onlyRecords')]: true }
 
 export function declareScheduleMetrics(ctx: MetricsContext): void {
   const records = new Records(ctx)
