@@ -1,6 +1,6 @@
 /** Asks the other members over the network: for their objections, their status and their memory quotas. */
 import type { MemberState, MemberStatus, MemoryLimits } from '../../api/types.ts'
-import type { Membership, NodeId } from '../../raft/index.ts'
+import { type Membership, type NodeId, quorumValue } from '../../raft/index.ts'
 import type { LeaderView, NodePorts, NodeState } from '../../node/node-state.ts'
 import { decodeObjection, decodeState } from '../peers/peer-answers.ts'
 import { type PeerCall, encodeCall } from '../peers/peer-calls.ts'
@@ -50,17 +50,11 @@ export class PeerQueries implements OtherMembers {
       ),
     )
     const isFirstUse = question.kind === 'slice' && question.isFirstUse === true
-    const silent = others.filter((_, at) => !all[at]!.isAnswer).map(([id]) => id)
+    const silent = new Set(others.filter((_, at) => !all[at]!.isAnswer).map(([id]) => id))
     // A silent member has had the plugin. If it returns without it, it stops, and the quorum that has answered goes on.
-    const ignoresSilent = isFirstUse && this.#hasQuorumWithout(silent)
+    const ignoresSilent =
+      isFirstUse && quorumValue(this.#node.membership, (id) => Number(!silent.has(id))) === 1
     return all.filter(({ reason, isAnswer }) => reason !== '' && (isAnswer || !ignoresSilent))
-  }
-
-  #hasQuorumWithout(ids: readonly NodeId[]): boolean {
-    const { voters, outgoing } = this.#node.membership
-    const hasMajority = (half: readonly NodeId[]): boolean =>
-      2 * half.filter((id) => !ids.includes(id)).length > half.length
-    return hasMajority(voters) && (outgoing.length === 0 || hasMajority(outgoing))
   }
 
   /**
