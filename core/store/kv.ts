@@ -380,7 +380,7 @@ export class Kv extends StoreMethods {
     return {
       caller: this.#caller,
       rules: this.#parts.rules,
-      check: (options, allowed) => this.#check(options, allowed),
+      check: (options, allowed, start) => this.#check(options, allowed, start),
       admit: (operation, access, call) =>
         admitLinearizably(this.#log, this.#admission, operation, access, call),
       admission: this.#admission,

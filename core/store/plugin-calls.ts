@@ -5,7 +5,7 @@ import type { Store, StoreDefaults } from '../api/store.ts'
 import type { Revision } from '../api/types.ts'
 import type { AccessMonitor } from './access-monitor.ts'
 import type { Admission, Admitted } from './admission.ts'
-import type { Call, CallRules } from './call-options.ts'
+import type { Call, CallRules, ReportedStart } from './call-options.ts'
 import type { ScanParts } from './scan/key-scan.ts'
 import type { PluginMethod } from './store-methods.ts'
 import type { HoldAnswer } from './write/held-answers.ts'
@@ -28,7 +28,7 @@ export interface MethodCalls {
 export interface CalledStore {
   readonly caller: Caller
   readonly rules: CallRules
-  check(options: object | undefined, allowed: ReadonlySet<string>): Call
+  check(options: object | undefined, allowed: ReadonlySet<string>, start: ReportedStart): Call
   admit(operation: string, access: readonly Access[], call: Call): Admitted | Promise<Admitted>
   readonly admission: Admission
   readonly monitor: AccessMonitor

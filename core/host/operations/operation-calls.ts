@@ -264,7 +264,9 @@ export class OperationCalls implements PluginCalls {
       toleratedFields(operation),
       operation.input ?? {},
     )
-    const checked = store.check(options, operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.with)
+    const allowed = operation.requestId === true ? WITH_REQUEST_ID : OPTIONS.with
+    // The deadline counts from `nowMs`, as does the timeout that the calls of `run` get.
+    const checked = store.check(options, allowed, { record, startedMs: nowMs })
     // A read ignores the guard of its store.
     const hasGuard = checked.guard !== undefined && (operation.effect !== 'read' || 'guard' in options)
     if (hasGuard && !acceptsGuard(operation)) throw cannotBeGuarded(name)

@@ -10,6 +10,7 @@ import { cuttableProxy } from '../../plugins/http/proxies.ts'
 import { AbortError, type Concord, ConcordError, connect } from '../../../runtime/index.ts'
 import { definePlugin, type OperationCall, type TelemetryEvents } from '../../../core/plugin.ts'
 import { AUTHORIZE_CALL } from '../../../core/store/internal.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { rejection } from '../../support/outcome.ts'
@@ -444,4 +445,24 @@ describe('the events of calls', () => {
       ['api.put', 'api.get'],
     )
   })
+})
+
+test("the calls of an operation get at most its caller's timeoutMs, even if the process pauses while it checks the call", async (t) => {
+  const timeouts: number[] = []
+  const watcher = definePlugin({
+    name: 'watcher',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup({ hooks }) {
+      hooks.authorize.tap(({ options }) => void timeouts.push(options.timeoutMs!))
+    },
+  })
+  const peek = declared({ access: 'store', run: ({ store }: OperationCall) => store.get('a') })
+  const db = await nodeWith(t, { peek }, { use: [watcher], plugins: { watcher: true } as never })
+  let nowMs = systemPorts.clock.monotonicMs()
+  const pausing = t.mock.method(systemPorts.clock, 'monotonicMs', () => (nowMs += 5))
+  const peeked = call(db, 'peek', { timeoutMs: 60_000 })
+  pausing.mock.restore()
+  await peeked
+  assert.ok(timeouts.length > 0 && timeouts.every((ms) => ms <= 60_000), timeouts.join())
 })
