@@ -30,7 +30,8 @@ const KINDS: Readonly<Record<string, (config: Config) => Promise<Closable>>> = {
 
 /** Holds `job` with a function that never ends, and waits for it a second time. */
 async function holdAndWait(db: Store): Promise<void> {
-  void db.lock('job', { ttl }, () => new Promise(() => {}))
+  // The store lists a holder before its caller knows of the grant, and close() would then reject the call.
+  await new Promise<void>((began) => void db.lock('job', { ttl }, () => new Promise(() => began())))
   track(db.lock('job', { ttl }))
   await until('one holds and one waits', async () => (await db.locks.list())[0]?.waiting === 1)
 }
