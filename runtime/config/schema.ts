@@ -35,6 +35,14 @@ const node = {
       'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
       'x-env': 'CONCORD_NODE_ID',
     },
+    zone: {
+      type: 'string',
+      description:
+        'What fails together with this node, such as an availability zone or a machine. The plugin `autopilot` spreads the votes over the zones.',
+      pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$',
+      'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
+      'x-env': 'CONCORD_NODE_ZONE',
+    },
   },
 } as const satisfies Schema
 

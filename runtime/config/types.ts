@@ -45,6 +45,10 @@ export interface NodeOptions {
    * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id?: string | undefined
+  /**
+   * What fails together with this node, such as an availability zone or a machine. The plugin `autopilot` spreads the votes over the zones. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   */
+  readonly zone?: string | undefined
 }
 export interface StorageOptions {
   /**
@@ -349,6 +353,10 @@ export interface NodeConfig {
    * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id: string
+  /**
+   * What fails together with this node, such as an availability zone or a machine. The plugin `autopilot` spreads the votes over the zones. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   */
+  readonly zone?: string | undefined
 }
 export interface StorageConfig {
   /**
