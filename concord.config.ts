@@ -53,6 +53,8 @@ export default defineConfig({
     compression: false,
     // Backups to a directory or to S3: { schedule: '0 3 * * *' }.
     backup: false,
+    // Moves the votes of a cluster to instances that run, through deploys and failures.
+    autopilot: false,
     // Records who did what, in files that reveal tampering.
     'audit-log': false,
     // Metrics at /metrics: { port: 9568 }.

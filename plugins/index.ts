@@ -15,6 +15,7 @@ import type { BuiltinPlugin, BuiltinPlugins, OperationNames } from '../core/plug
 
 export type { AuditEntry, AuditFilter, AuditReport, AuditStats } from './audit-log/index.ts'
 export type { AuthService } from './auth/index.ts'
+export type { autopilot } from './autopilot/index.ts'
 export type {
   BackupInfo,
   BackupPlace,
@@ -173,6 +174,7 @@ export const builtins: BuiltinPlugins = {
     callOptions: ['token'],
     holdsTokens: true,
   }),
+  autopilot: () => import('./autopilot/index.ts'),
   backup: Object.assign(() => import('./backup/index.ts'), { operations: ofBackup }),
   compression: Object.assign(() => import('./compression/index.ts'), { callOptions: ['compress'] }),
   console: Object.assign(() => import('./console/index.ts'), {

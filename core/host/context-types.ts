@@ -24,6 +24,7 @@ import type { PluginTelemetry } from '../telemetry.ts'
 import type { Plugin, PluginName, ServiceOf } from './contract.ts'
 import type { Access, NodeEvents } from '../api/hook-events.ts'
 import type { PluginHooks } from '../hooks/hooks.ts'
+import type { MembershipControl } from './membership-types.ts'
 import type { PluginMetrics } from './metrics/types.ts'
 import type { OfferedRoute, Route } from './routes/routes.ts'
 import type { PluginIndexes, ScanOptions } from './state/slice.ts'
@@ -231,6 +232,8 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    * before the node runs.
    */
   figures(): NodeFigures
+  /** Sees and changes the members of the cluster. Undefined unless the plugin has `managesMembers`, and the config a `cluster` section. */
+  readonly membership: MembershipControl | undefined
   /** Serves the protocol of the node's own socket on connections that the plugin has accepted. */
   readonly endpoint: EndpointPort
   /**

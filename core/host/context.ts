@@ -35,6 +35,7 @@ import type { PluginIndexes } from './state/slice.ts'
 import type { Handler } from './steps.ts'
 import { BatchedListener } from './batched-listener.ts'
 import type { LockedDirectories } from './locked-directories.ts'
+import type { MembershipControl } from './membership-types.ts'
 import type { MetricRegistry } from './metrics/registry.ts'
 import { guarded, type ObserverGuard } from '../hooks/taps.ts'
 import { invalidArgument } from '../base/arguments.ts'
@@ -61,6 +62,8 @@ export interface HostPorts {
   contactMs(): number
   /** See `Context.figures`. */
   figures(): NodeFigures
+  /** See `Context.membership`. */
+  membership?(plugin: string): MembershipControl | undefined
   /** The node's change log. Throws `NOT_READY` before it runs; called only if a plugin has called `keepChanges`. */
   changes(): ChangeLog
   /** See `Context.lockDirectory`; `log` is that of the plugin. */
@@ -159,6 +162,7 @@ export function contextOf(plugin: Installed, host: ContextHost): Context<unknown
       runAsOperation(definition, operation, call, (called) => ports.begin(called, 'application'), work),
     contactMs: () => ports.contactMs(),
     figures: () => ports.figures(),
+    membership: membershipOf(plugin, host),
     endpoint: ports.endpoint,
     lockDirectory: (dir: string) => plugin.directories.lock(dir),
     unsafe: (text: string) => {
@@ -228,6 +232,23 @@ function memberReportOf(plugin: string, fn: () => object, { guard }: ContextHost
     guard.failed(plugin, 'reportsToMembers', error)
     return undefined
   }
+}
+
+function membershipOf(
+  { definition: { name }, unsubscribe }: Installed,
+  { ports, guard }: ContextHost,
+): MembershipControl | undefined {
+  const control = ports.membership?.(name)
+  if (control === undefined) return undefined
+  return Object.freeze<MembershipControl>({
+    ...control,
+    onChange: (fn) => {
+      const listener = guarded<undefined>(name, 'membership.onChange', fn, guard)
+      const off = control.onChange(() => listener([undefined], Number.NaN))
+      unsubscribe.push(off)
+      return off
+    },
+  })
 }
 
 function routesOf({ definition }: Installed, host: ContextHost) {

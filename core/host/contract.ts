@@ -203,6 +203,12 @@ export interface PluginDefinition<
    * writes, but not change them. Default: false. See docs/values.md.
    */
   readonly everyMember?: boolean | undefined
+  /**
+   * The plugin decides which members of a cluster vote, through `ctx.membership`. The leader then promotes no learner by itself, a
+   * node is ready only when it can take a vote, and `close()` hands the vote over. At most one plugin that is on may set it.
+   * Default: false.
+   */
+  readonly managesMembers?: boolean | undefined
   /** The plugin's part of the replicated state. */
   readonly slice?: Slice<Command, Result, Settings, NoInfer<Full>> | undefined
   /** Taps the hooks and returns the service. Must not use the store yet. */

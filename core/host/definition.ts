@@ -26,6 +26,7 @@ export interface AnyDefinition {
   readonly enables?: readonly string[] | undefined
   readonly after?: readonly string[] | undefined
   readonly everyMember?: boolean | undefined
+  readonly managesMembers?: boolean | undefined
   readonly slice?: Slice<unknown, unknown> | undefined
   readonly setup: (ctx: Context<unknown, unknown>, options: object) => unknown
   readonly callOptions?: readonly string[] | undefined
@@ -46,6 +47,7 @@ const FIELDS = [
   'after',
   'callOptions',
   'everyMember',
+  'managesMembers',
   'slice',
   'setup',
   'operations',
@@ -85,7 +87,7 @@ const SEMVER =
 /** The definition, checked, copied and frozen. Throws `PLUGIN_INVALID` naming the field. */
 export function checkDefinition<N extends string, O, S, Ops>(definition: object): Plugin<N, O, S, Ops> {
   if (!isPlainObject(definition)) throw invalid('?', 'the definition', definition, 'a plain object')
-  const { name, version, apiVersion, setup, checks, packages, everyMember } = definition
+  const { name, version, apiVersion, setup, checks, packages } = definition
   if (typeof name !== 'string' || !NAME.test(name) || name.length > NAME_LENGTH) {
     const expected = `lower case letters, digits and single dashes, a letter first, at most ${NAME_LENGTH}`
     throw invalid(typeof name === 'string' ? name : '?', 'name', name, expected)
@@ -101,8 +103,10 @@ export function checkDefinition<N extends string, O, S, Ops>(definition: object)
     throw invalid(name, 'checks', checks, 'a function')
   if (packages !== undefined && typeof packages !== 'function')
     throw invalid(name, 'packages', packages, 'a function of the options')
-  if (everyMember !== undefined && typeof everyMember !== 'boolean')
-    throw invalid(name, 'everyMember', everyMember, 'true or false')
+  for (const flag of ['everyMember', 'managesMembers']) {
+    const found = definition[flag]
+    if (found !== undefined && typeof found !== 'boolean') throw invalid(name, flag, found, 'true or false')
+  }
   checkOptions(name, definition['options'])
   checkNames(name, 'requires', definition['requires'])
   checkNames(name, 'enables', definition['enables'])

@@ -11,6 +11,7 @@ import type { AdminResult, AdminRequest } from './admin.ts'
 import type { ReadPoint } from './read-waiters.ts'
 import type { ReplayProgress } from './replay.ts'
 import type { NodeFigures } from './figures.ts'
+import type { ManagedMembership } from './managed-membership.ts'
 import type { Observer } from './waiters.ts'
 
 /** How long a caller waits, and what makes it stop waiting. */
@@ -132,6 +133,8 @@ export interface ManagedLog extends ReplicatedLog {
    * @throws `NOT_READY` - neither is known, because a member does not answer. The errors of `readPoint`.
    */
   confirmEveryMember(plugin: string, deadline: CallDeadline): Promise<boolean>
+  /** Present if a plugin manages the members of this node's cluster. */
+  readonly managed?: ManagedMembership | undefined
   /** Before a clean stop: hands leadership to another node, if one can take over in time. Never rejects. */
   yieldLeadership(timeoutMs: number): Promise<void>
   /** Accepts no new commands. Resolves when no call is waiting any more, or after the timeout. */

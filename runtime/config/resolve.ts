@@ -65,6 +65,8 @@ export interface ResolvedConfig extends Omit<CoreConfig, 'storage'>, WithStorage
   readonly offPlugins: OffPlugins
   /** The plugin, on or off, whose space holds the cluster's tokens; see `BuiltinPlugin.holdsTokens`. */
   readonly tokenPlugin: string | undefined
+  /** The plugin that is on and has `managesMembers`; undefined without a `cluster` section. */
+  readonly membershipPlugin: string | undefined
   /** Of the built-in plugins that are on. */
   readonly records: readonly RecordKind[]
   /** The definition of every plugin that is on. */
@@ -124,7 +126,7 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
     const builtIn = !gathered.known.used.includes(name)
     problems.push(...(await validatePlugin(name, definition.options?.json, own, sources, builtIn)))
   }
-  problems.push(...problemsOfOtherModes(gathered, raw.mode))
+  problems.push(...problemsOfOtherModes(gathered, raw.mode), ...problemsOfManagers(definitions))
   if (problems.length > 0) throw invalid(where, distinct(problems))
 
   const oddPaths: Problem[] = []
@@ -144,6 +146,7 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
     logger: given.logger,
     offPlugins: offPluginsIn(gathered),
     tokenPlugin: Object.keys(raw.builtins).find((name) => raw.builtins[name]?.holdsTokens),
+    membershipPlugin: config.cluster === undefined ? undefined : managersIn(definitions)[0],
     records: [...definitions.keys()].flatMap((name) => raw.builtins[name]?.records ?? []),
     definitions: Object.freeze(Object.fromEntries(definitions)),
     mode: raw.mode,
@@ -162,6 +165,17 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
   })
   origins.set(resolved, { layers, options })
   return resolved
+}
+
+const managersIn = (definitions: ReadonlyMap<string, AnyDefinition>): string[] =>
+  [...definitions].flatMap(([name, { managesMembers }]) => (managesMembers === true ? [name] : []))
+
+function problemsOfManagers(definitions: ReadonlyMap<string, AnyDefinition>): Problem[] {
+  const [first, ...others] = managersIn(definitions)
+  return others.map((name) => ({
+    path: `plugins.${name}`,
+    message: `it manages the members of the cluster, and so does plugins.${first!}. Turn one of them off`,
+  }))
 }
 
 // ------------------------------------------------------------------------------------------ the gathering

@@ -12,8 +12,14 @@ import { pluginIndexes } from '../../core/host/state/plugin-indexes.ts'
 import { PluginState } from '../../core/host/state/space.ts'
 import { StateOfCluster } from '../../core/host/restore/whole-state.ts'
 import { activeSlice } from '../../core/machine/index.ts'
-import type { ManagedLog } from '../../core/node/replicated-log.ts'
-import type { EndpointPort, NodeOfPlugins } from '../../core/plugin.ts'
+import type { ManagedMembership } from '../../core/node/managed-membership.ts'
+import type { CallDeadline, ManagedLog } from '../../core/node/replicated-log.ts'
+import type {
+  EndpointPort,
+  MembershipCallOptions,
+  MembershipControl,
+  NodeOfPlugins,
+} from '../../core/plugin.ts'
 import type { Clock, Entropy } from '../../core/ports.ts'
 import { type CallRules, OPTIONS, checkCall } from '../../core/store/call-options.ts'
 import type { Kv } from '../../core/store/kv.ts'
@@ -28,6 +34,7 @@ import { lockPluginDirectory } from './plugin-directories.ts'
 /** A node that is being opened. Components that do not exist yet are undefined. */
 export interface OpeningNode {
   readonly clock: Clock
+  readonly config: { readonly membershipPlugin: string | undefined }
   readonly rules: CallRules
   readonly host: { readonly hooks: Hooks }
   readonly reads: ReadBudget
@@ -90,6 +97,7 @@ export function hostPortsOf(
       const { reruns, waiting } = running()[KEY_LOCKS]
       return { ...log().figures(), calls: { underWay: callsUnderWay }, transactions: { reruns, waiting } }
     },
+    membership: (plugin) => (plugin === opening.config.membershipPlugin ? membershipOf(opening) : undefined),
     changes: () => {
       running()
       return present(opening.changeLog)
@@ -118,6 +126,18 @@ export function hostPortsOf(
     confirmEveryMember: (plugin, { timeoutMs, signal }) =>
       log().confirmEveryMember(plugin, checkCall(rules, {}, { timeoutMs, signal }, OPTIONS.call)),
     proposeSlice: (plugin, command, options) => stateOf(plugin).proposeSlice(command, options),
+  }
+}
+
+function membershipOf(opening: OpeningNode): MembershipControl {
+  const managed = (): ManagedMembership => present(opening.log?.managed)
+  const deadlineOf = (options: MembershipCallOptions | undefined): CallDeadline =>
+    checkCall(opening.rules, {}, options, OPTIONS.call)
+  return {
+    view: () => managed().view(),
+    change: async (step, options) => managed().change(step, deadlineOf(options)),
+    transferLeadership: async (id, options) => managed().transferLeadership(id, deadlineOf(options)),
+    onChange: (fn) => managed().onChange(fn),
   }
 }
 

@@ -38,6 +38,10 @@ const USAGES: Readonly<Record<string, Usage>> = {
       assert.equal((await db.audit.verify()).result, 'intact')
     },
   },
+  autopilot: {
+    use: async (db) =>
+      assert.ok((await db.cluster.members()).filter(({ role }) => role === 'voter').length >= 2),
+  },
   backup: {
     options: (dir) => ({ dir }),
     use: async (db, round) => {

@@ -40,6 +40,8 @@ export const BUILTINS: Readonly<Record<string, Builtin>> = {
   compression: { options: () => ({ threshold: 0 }), probe: probeCompression, isPortable: true },
   auth: { options: () => ({ embedded: 'trusted' }), probe: probeAuth, isPortable: true },
   http: { options: () => ({ port: 0, docs: false }), probe: probeHttp },
+  // It sees no keys or values.
+  autopilot: {},
   // Its page shows what the routes of `http` return.
   console: {},
   'audit-log': { options: (dir) => ({ dir: join(dir, 'audit') }), probe: probeAuditLog },

@@ -1,0 +1,35 @@
+/** What the log of a cluster offers when a plugin manages its members: to that plugin, and to the code that opens and closes a node. */
+import type { MembershipStep, MembershipView } from '../host/membership-types.ts'
+import type { NodeId } from '../raft/index.ts'
+import type { CallDeadline } from './replicated-log.ts'
+
+/**
+ * `released`: the committed membership gives this node no vote, and no leader with the plugin will give it one. `unmanaged`: the
+ * leader lacks the plugin, or is of an earlier version, and will not take the vote.
+ */
+export type LeaveOutcome = 'released' | 'unmanaged'
+
+export interface ManagedMembership {
+  view(): MembershipView
+  /** See `MembershipControl.change`. */
+  change(step: MembershipStep, deadline: CallDeadline): Promise<void>
+  /** See `MembershipControl.transferLeadership`. */
+  transferLeadership(id: NodeId, deadline: CallDeadline): Promise<void>
+  /** See `MembershipControl.onChange`; `fn` must not throw. */
+  onChange(fn: () => void): () => void
+  /** A leader has confirmed once that this node votes or can take a vote, or has turned out to lack the plugin. */
+  readonly isConfirmed: boolean
+  /** Resolves when `isConfirmed` becomes true. Never rejects, and stays pending if the node stops first. */
+  readonly confirmed: Promise<void>
+  /** From `leave` until `stay`. Meanwhile `status().ready` is false. */
+  readonly isLeaving: boolean
+  /**
+   * Announces to every leader from now on that this node leaves, and waits until it may go. The plugin on the leader moves the
+   * vote and the leadership. May be called again. The announcement stays in effect when the call rejects.
+   *
+   * @throws `TIMEOUT` - the vote is still needed, or no leader has answered. `STOPPED`, `AbortError`.
+   */
+  leave(deadline: CallDeadline): Promise<LeaveOutcome>
+  /** Withdraws the announcement. Calls of `leave` that still wait reject with `CHANGE_REFUSED`. */
+  stay(): void
+}
