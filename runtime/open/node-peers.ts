@@ -1,7 +1,7 @@
 /** Connects a node to others as the config says: transport, discovery, and the founding or joining of a cluster. */
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import { DEFAULT_LISTEN } from '../config/peer-address.ts'
-import type { DnsQuestion } from '../discovery/dns.ts'
+import type { DnsQuestion, DnsResolver } from '../discovery/dns.ts'
 import { staticDiscovery } from '../discovery/static.ts'
 import { CommitRecorder } from '../../core/raft-node/cluster/commit-recorder.ts'
 import { HistorySync } from '../../core/raft-node/cluster/history-sync.ts'
@@ -17,6 +17,11 @@ import { BootstrapLog } from './bootstrap-log.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
 
 export type ClusterConfig = NonNullable<ResolvedConfig['cluster']>
+
+export interface PeerPorts extends SystemPorts {
+  /** Answers the queries of `cluster.discovery.dns`. Default: the DNS servers of the system. */
+  readonly dns?: DnsResolver | undefined
+}
 
 /** Opens the transport to other nodes: TCP, or that of a test. */
 export type OpenTransport = (cluster: ClusterConfig, system: SystemPorts) => Promise<Transport>
@@ -83,7 +88,7 @@ export async function peersOf(
   storage: NodeStorage,
   transport: Transport,
   log: Log,
-  system: SystemPorts,
+  system: PeerPorts,
 ): Promise<Peers> {
   const { identity, runId, previousRunId, commits } = storage
   const address = addressOf(cluster, config.node.id)
@@ -186,14 +191,14 @@ async function discoveryOf(
   incarnation: string,
   address: string,
   log: Log,
-  system: SystemPorts,
+  system: PeerPorts,
 ): Promise<Discovery> {
   const warn = (problem: string): void => log.warn(problem)
   const sources: Discovery[] = [staticDiscovery(Object.values(members ?? {}))]
   if (discovery?.dns !== undefined) {
     const { dnsDiscovery } = await import('../discovery/dns.ts')
     const questions = discovery.dns.map(questionOf)
-    sources.push(dnsDiscovery({ questions, report: warn }, system))
+    sources.push(dnsDiscovery({ questions, report: warn, resolver: system.dns }, system))
   }
   if (discovery?.multicast) {
     const { multicastDiscovery } = await import('../discovery/multicast.ts')

@@ -19,6 +19,7 @@ import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { emitStatus, nodeListener } from './node-events.ts'
 import {
   type OpenTransport,
+  type PeerPorts,
   type Peers,
   certificateEnd,
   listenAddress,
@@ -40,10 +41,10 @@ import { type Telemetry, createTelemetry } from '../../core/telemetry.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import type { LogParts, OpenedLog } from './log-parts.ts'
 import { openRaftLog } from './raft-log.ts'
-import { type SystemPorts, outside, systemPorts } from '../system/system-ports.ts'
+import { outside, systemPorts } from '../system/system-ports.ts'
 
 /** All external dependencies of a node: time, randomness, storage, and the transport to its peers. */
-export interface OpenPorts extends SystemPorts {
+export interface OpenPorts extends PeerPorts {
   readonly openStorage: OpenStorage
   readonly openTransport: OpenTransport
   /** Given if another node is opened when this one fails. */

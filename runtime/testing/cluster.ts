@@ -7,25 +7,58 @@ import { type Config, type ResolvedConfig, resolveConfig } from '../config/index
 import { loadCronParser } from '../../core/base/timetable.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
-import type { Concord, OpenNode } from '../open/embedded-node.ts'
+import type { Concord } from '../open/embedded-node.ts'
+import type { NodeHandle } from '../open/restart/restarting-handle.ts'
 import type { BuiltinPlugins } from '../../core/plugin.ts'
 import { didYouMean } from '../../core/base/hints.ts'
 import { CONTROL } from '../../core/store/internal.ts'
 import { MemoryNetwork } from '../transport/memory.ts'
 import type { Clocks } from './clocks.ts'
-import { Computer, DIRECTORY } from './computer.ts'
+import { Computer, DIRECTORY, hostOf } from './computer.ts'
+import { DNS_NAME, SimulatedDns } from './dns.ts'
 import { held, Waiting } from './wait.ts'
 import { type MetricValue, metricValueIn } from './metric-value.ts'
 import { Simulation } from './simulation.ts'
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions {
-  /** How many nodes found the cluster; they are `n1`, `n2` and so on. Default 3; 1 to 15. */
+  /** How many nodes found the cluster; they are `n1`, `n2` and so on. Default 3; 1 to 15, with `discovery` also 0. */
   readonly nodes?: number | undefined
   /** Seed of all random numbers: network, disks, election timeouts, ids. Default 1; a safe integer. */
   readonly seed?: number | undefined
   /** Config of all nodes, except for id, directory and cluster: `use`, `plugins`, `limits`. */
   readonly config?: Omit<Config, 'node' | 'cluster' | 'env'> | undefined
+  /**
+   * The nodes find each other through a DNS name that lists those that run, and found the cluster that way. Default false:
+   * each node knows only the founders, as `cluster.members`.
+   */
+  readonly discovery?: boolean | TestDiscovery | undefined
+  /** `node.zone` of `n1`, `n2` and so on, repeated if there are more nodes. Default none. */
+  readonly zones?: readonly string[] | undefined
+  /** `cluster.voters` of all nodes. Default not set. */
+  readonly voters?: number | undefined
+}
+
+/** How the nodes of a test's cluster find each other. */
+export interface TestDiscovery {
+  /** Each response of DNS is out of date by up to so many milliseconds. Default 0. */
+  readonly lagMs?: number | undefined
+  /** `cluster.expect` of all nodes. Default 3, or `nodes` if that is 1 or 2. */
+  readonly expect?: number | undefined
+}
+
+/** The options of one start of a node. */
+export interface TestStart extends StartAct {
+  /** Its `node.zone`, also for later starts. Default none. */
+  readonly zone?: string | undefined
+  /** For a new node with `discovery`: the name of a removed node whose address it gets. Default: a new address. */
+  readonly addressOf?: string | undefined
+}
+
+/** What the nodes have in common, apart from their config. */
+interface Layout {
+  readonly discovery?: { readonly lagMs: number; readonly expect: number } | undefined
+  readonly voters?: number | undefined
 }
 
 /** A node of a test's cluster. */
@@ -48,6 +81,7 @@ const PATIENCE_MS = 60_000
 const POLL_MS = 10
 /** Small, so that a test of a few hundred writes has more than one. */
 const SEGMENT_BYTES = 256 * 1024
+const EXPECT = 3
 const FOUNDED_AT = Date.UTC(2026, 0, 1)
 
 /** Implements `testCluster` (see index.ts), with the plugins that a config may name. */
@@ -55,29 +89,24 @@ export async function foundCluster(
   options: TestClusterOptions,
   builtins: BuiltinPlugins,
 ): Promise<TestCluster> {
-  const { nodes = 3, seed = 1, config = {}, ...rest } = options
-  const [unknown] = Object.keys(rest)
-  if (unknown !== undefined) {
-    const hint = didYouMean(unknown, ['nodes', 'seed', 'config'])
-    throw new ConcordError('INVALID_OPTION', `testCluster has no option ${JSON.stringify(unknown)}.${hint}`)
-  }
-  if (!Number.isInteger(nodes) || nodes < 1 || nodes > 15) {
-    throw invalidArgument('nodes', nodes, 'an integer from 1 to 15', {
-      code: 'INVALID_OPTION',
-      details: null,
-    })
-  }
-  if (!Number.isSafeInteger(seed)) {
-    throw invalidArgument('seed', seed, 'a safe integer', { code: 'INVALID_OPTION', details: null })
-  }
+  const { nodes = 3, seed = 1, config = {}, zones = [], voters } = options
+  checkNames('testCluster', options, ['nodes', 'seed', 'config', 'discovery', 'zones', 'voters'])
+  const discovery = discoveryOf(options.discovery, nodes)
+  const fewest = discovery === undefined ? 1 : 0
+  if (!Number.isInteger(nodes) || nodes < fewest || nodes > 15)
+    throw invalidOption('nodes', nodes, `an integer from ${fewest} to 15`)
+  if (!Number.isSafeInteger(seed)) throw invalidOption('seed', seed, 'a safe integer')
+  if (!Array.isArray(zones)) throw invalidOption('zones', zones, 'an array of names')
   // Simulated time would run on while the first `db.schedule` imports it, and no seed would replay the run.
   await loadCronParser()
   const founders = Array.from({ length: nodes }, (_, at) => `n${at + 1}`)
-  const cluster = new TestCluster(seed, founders, config, builtins)
+  const cluster = new TestCluster(seed, founders, config, builtins, { discovery, voters })
+  if (nodes === 0) return cluster
+  const start = (name: string, at: number) => cluster.start(name, { zone: zones[at % zones.length] })
   try {
     // A plugin under test must start without a leader, as on the first real machine, so these nodes start one after another.
-    if (config.use === undefined) await Promise.all(founders.map((name) => cluster.start(name)))
-    else for (const name of founders) await cluster.start(name)
+    if (config.use === undefined) await Promise.all(founders.map(start))
+    else for (const [at, name] of founders.entries()) await start(name, at)
     await cluster.leader()
     await Promise.all(cluster.nodes.map(({ db }) => db.ready({ timeoutMs: PATIENCE_MS })))
   } catch (error) {
@@ -87,8 +116,29 @@ export async function foundCluster(
   return cluster
 }
 
+function discoveryOf(given: TestClusterOptions['discovery'], nodes: number): Layout['discovery'] {
+  if (given === undefined || given === false) return undefined
+  if (given !== true && (typeof given !== 'object' || given === null))
+    throw invalidOption('discovery', given, 'a boolean or an object')
+  const options = given === true ? {} : given
+  checkNames('discovery of testCluster', options, ['lagMs', 'expect'])
+  const { lagMs = 0, expect = Math.min(nodes || EXPECT, EXPECT) } = options
+  if (!isMs(lagMs)) throw invalidOption('discovery.lagMs', lagMs, 'a number of milliseconds from 0')
+  return { lagMs, expect }
+}
+
+function checkNames(subject: string, options: object, known: readonly string[]): void {
+  const unknown = Object.keys(options).find((name) => !known.includes(name))
+  if (unknown === undefined) return
+  const message = `${subject} has no option ${JSON.stringify(unknown)}.${didYouMean(unknown, known)}`
+  throw new ConcordError('INVALID_OPTION', message)
+}
+
+const invalidOption = (name: string, found: unknown, expected: string): Error =>
+  invalidArgument(name, found, expected, { code: 'INVALID_OPTION', details: null })
+
 interface Running {
-  readonly node: OpenNode
+  readonly node: NodeHandle
   /** The same node, wrapped for the test. */
   readonly db: Concord
 }
@@ -103,6 +153,13 @@ export class TestCluster implements AsyncDisposable {
   readonly #founders: readonly string[]
   readonly #config: NonNullable<TestClusterOptions['config']>
   readonly #builtins: BuiltinPlugins
+  readonly #layout: Layout
+  readonly #dns: SimulatedDns | undefined
+  readonly #zones = new Map<string, string>()
+  /** The nodes that have the address of a removed one, by its host. */
+  readonly #heirs = new Map<string, string>()
+  /** The addresses of removed nodes, by their names. */
+  readonly #removed = new Map<string, string>()
   readonly #computers = new Map<string, Computer>()
   readonly #running = new Map<string, Running>()
   /** Ends the calls on a node, by its name. */
@@ -113,6 +170,7 @@ export class TestCluster implements AsyncDisposable {
     founders: readonly string[],
     config: NonNullable<TestClusterOptions['config']>,
     builtins: BuiltinPlugins,
+    layout: Layout = {},
   ) {
     this.seed = seed
     this.#simulation = new Simulation(seed)
@@ -120,10 +178,12 @@ export class TestCluster implements AsyncDisposable {
     this.#founders = founders
     this.#config = config
     this.#builtins = builtins
+    this.#layout = layout
+    this.#dns = layout.discovery && new SimulatedDns(this.#simulation, layout.discovery.lagMs)
     const chance = this.#simulation.stream('network')
     this.#network = new MemoryNetwork(this.#simulation.clock, {
       delayMs: () => 0.2 + chance.exponential(0.3),
-      nodeOf: nameOf,
+      nodeOf: (end) => this.#nameOf(end),
       receive: (to, arrive) => this.#hand(to, arrive),
     })
   }
@@ -133,7 +193,7 @@ export class TestCluster implements AsyncDisposable {
     return this.#simulation.now
   }
 
-  /** All nodes that were ever started, including those that are down. */
+  /** All nodes that were started and not removed, including those that are down. */
   get nodes(): TestNode[] {
     return [...this.#computers.keys()].map((name) => this.node(name))
   }
@@ -212,30 +272,32 @@ export class TestCluster implements AsyncDisposable {
   // ------------------------------------------------------------------------------ nodes come and go
 
   /**
-   * Starts a new node, or one that is down, with its existing disk. `act` as for `open`.
+   * Starts a new node, or one that is down, with its existing disk. It resolves like `open`, before the node is ready.
    *
    * @param changes fields that replace those of the cluster's `config` for this start, such as `plugins`.
    *
-   * @throws `INVALID_ARGUMENT` - the node is running, or the name is invalid.
+   * @throws `INVALID_ARGUMENT` - the node is running, the name is invalid, or `addressOf` names no free address.
    * @throws the errors of `open`, after which the process has ended. `STOPPED` - it was crashed during its start.
    */
   async start(
     name: string,
-    act: StartAct = {},
+    { zone, addressOf: predecessor, ...act }: TestStart = {},
     changes: TestClusterOptions['config'] = {},
   ): Promise<TestNode> {
     if (this.#running.has(name)) throw new ConcordError('INVALID_ARGUMENT', `${name} runs already`)
-    const computer = this.#computers.get(name) ?? this.#build(name)
+    const computer = this.#computers.get(name) ?? this.#build(name, predecessor)
+    if (zone !== undefined) this.#zones.set(name, zone)
     const config = await this.#configOf(name, computer.address, changes)
+    if (this.#computers.get(name) !== computer) throw new ConcordError('STOPPED', `${name} was removed`)
     const killed = Promise.withResolvers<never>()
     killed.promise.catch(() => {})
     this.#killers.set(name, killed.reject)
-    const node = await this.settle(
-      Promise.race([computer.start(config, undefined, act), killed.promise]),
-    ).catch((error: unknown) => {
-      computer.kill()
-      throw error
-    })
+    const node = await this.settle(Promise.race([computer.open(config, act), killed.promise])).catch(
+      (error: unknown) => {
+        computer.kill()
+        throw error
+      },
+    )
     const db = held<Concord>(node, { waiting: this.#waiting, killed: killed.promise })
     this.#running.set(name, { node, db })
     void node.closed.then(() => this.#ended(name, node))
@@ -263,7 +325,19 @@ export class TestCluster implements AsyncDisposable {
    */
   async stop(name: string): Promise<void> {
     await this.#runningAt(name).db.close()
+    if (this.#computers.has(name)) this.crash(name)
+  }
+
+  /**
+   * Takes the machine away for good, with its disk, as a deploy does. A process that still runs is killed: `stop` it first
+   * for an orderly end. Nothing answers at its address afterwards. The cluster's membership is not changed.
+   *
+   * @throws `INVALID_ARGUMENT` - there is no node of that name.
+   */
+  remove(name: string): void {
     this.crash(name)
+    this.#removed.set(name, this.#computer(name).address)
+    for (const byName of [this.#computers, this.#killers, this.#zones]) byName.delete(name)
   }
 
   /**
@@ -311,9 +385,19 @@ export class TestCluster implements AsyncDisposable {
 
   /** If the process has ended, its computer handles what arrives. */
   #hand(to: string, arrive: () => void): void {
-    const process = this.#computers.get(nameOf(to))?.process
+    const name = this.#nameOf(to)
+    if (this.#removed.has(name)) return
+    const process = this.#computers.get(name)?.process
     if (process === undefined) arrive()
     else process.reach(arrive)
+  }
+
+  /** The node name in an id (name and incarnation) or at an address (host and port). */
+  #nameOf(end: string): string {
+    const slash = end.indexOf('/')
+    if (slash >= 0) return end.slice(0, slash)
+    const host = end.split(':', 1)[0]!
+    return this.#heirs.get(host) ?? host
   }
 
   // ---------------------------------------------------------------------------------------- the end
@@ -329,16 +413,28 @@ export class TestCluster implements AsyncDisposable {
     return this.close()
   }
 
-  #build(name: string): Computer {
+  #build(name: string, predecessor: string | undefined): Computer {
+    const address = predecessor === undefined ? addressOf(name) : this.#freeAddress(predecessor)
+    this.#heirs.set(hostOf(address), name)
+    this.#removed.delete(name)
     const chance = this.#simulation.stream(`disk:${name}`)
-    const computer = new Computer(name, addressOf(name), evenClocks(), {
+    const computer = new Computer(name, address, evenClocks(), {
       simulation: this.#simulation,
       network: this.#network,
+      dns: this.#dns,
       segmentBytes: SEGMENT_BYTES,
       diskMs: (work) => (work === 'sync' || work === 'write' ? 0.3 + chance.exponential(0.5) : 0.05),
     })
     this.#computers.set(name, computer)
     return computer
+  }
+
+  #freeAddress(predecessor: string): string {
+    const address = this.#removed.get(predecessor)
+    const isFree = address !== undefined && this.#removed.has(this.#nameOf(address))
+    if (isFree && this.#dns !== undefined) return address
+    const expected = 'a removed node whose address is free, in a cluster with discovery'
+    throw invalidArgument('addressOf', predecessor, expected, { details: null })
   }
 
   async #configOf(
@@ -348,14 +444,26 @@ export class TestCluster implements AsyncDisposable {
   ): Promise<ResolvedConfig> {
     const { log = { level: 'silent' }, storage, ...rest } = { ...this.#config, ...changes }
     const names = new Set([...this.#founders, name])
-    const members = Object.fromEntries([...names].map((each) => [each, addressOf(each)]))
+    const { discovery, voters } = this.#layout
+    const founding =
+      discovery === undefined
+        ? { members: Object.fromEntries([...names].map((each) => [each, addressOf(each)])) }
+        : { expect: discovery.expect, discovery: { dns: [addressOf(DNS_NAME)] } }
+    const zone = this.#zones.get(name)
     const files = { ...(storage === 'memory' ? {} : storage), dir: DIRECTORY, postgres: undefined }
     const config: Config = {
       ...rest,
       log,
-      node: { id: name },
+      node: { id: name, ...(zone === undefined ? {} : { zone }) },
       storage: storage === 'memory' ? storage : files,
-      cluster: { name: 'test', members, listen: address, advertise: address, insecure: true },
+      cluster: {
+        name: 'test',
+        ...founding,
+        ...(voters === undefined ? {} : { voters }),
+        listen: address,
+        advertise: address,
+        insecure: true,
+      },
     }
     return resolveConfig(config, { builtins: this.#builtins })
   }
@@ -367,8 +475,10 @@ export class TestCluster implements AsyncDisposable {
     return running
   }
 
-  #ended(name: string, node: OpenNode): void {
-    if (this.#running.get(name)?.node === node) this.#running.delete(name)
+  #ended(name: string, node: NodeHandle): void {
+    if (this.#running.get(name)?.node !== node) return
+    this.#running.delete(name)
+    this.#dns?.unlist(hostOf(this.#computer(name).address))
   }
 
   #computer(name: string): Computer {
@@ -381,13 +491,12 @@ export class TestCluster implements AsyncDisposable {
 
 const addressOf = (name: string): string => `${name}:4100`
 
-/** The node name in an id (name and incarnation) or in an address (name and port). */
-const nameOf = (to: string): string => to.split(/[/:]/, 1)[0]!
-
 const evenClocks = (): Clocks => ({ rate: 1, origin: 0, wallOffset: FOUNDED_AT, suspendedMs: 0 })
+
+const isMs = (found: unknown): boolean => typeof found === 'number' && found >= 0 && found < Infinity
 
 /** Refuses durations that would never pass. */
 function checkMs(name: string, found: unknown): void {
-  if (typeof found === 'number' && found >= 0 && found < Infinity) return
+  if (isMs(found)) return
   throw invalidArgument(name, found, 'a number of milliseconds from 0', { details: null })
 }

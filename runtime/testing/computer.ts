@@ -10,8 +10,10 @@ import { filesOf } from '../open/node-files.ts'
 import { type NodeStorage, openStorage } from '../open/node-storage.ts'
 import type { OpenNode } from '../open/embedded-node.ts'
 import { type MemoryNetwork, memoryTransport } from '../transport/memory.ts'
+import { type NodeHandle, openNode } from '../open/restart/restarting-handle.ts'
 import type { Clocks } from './clocks.ts'
 import { CrashDisk, type DiskScheduler, type Work } from './disk.ts'
+import type { SimulatedDns } from './dns.ts'
 import { SimulatedProcess } from './process.ts'
 import type { Stream } from './prng.ts'
 import type { Simulation } from './simulation.ts'
@@ -32,11 +34,15 @@ const stepClock: Clock = {
 export interface SimulatedEnvironment {
   readonly simulation: Simulation
   readonly network: MemoryNetwork
+  /** Lists the computer while a process runs on it. */
+  readonly dns?: SimulatedDns | undefined
   /** Size of the segments of the log. */
   readonly segmentBytes: number
   /** Duration of a disk operation, in milliseconds. */
   readonly diskMs: (work: Work) => number
 }
+
+export const hostOf = (address: string): string => address.slice(0, address.lastIndexOf(':'))
 
 export class Computer {
   readonly name: string
@@ -79,18 +85,32 @@ export class Computer {
     over = (storage: NodeStorage) => storage,
     act: StartAct = {},
   ): Promise<OpenNode> {
-    const process = new SimulatedProcess(this.#around.simulation, this.clocks, this.#chance)
-    this.process = process
-    return openResolved(config, this.#portsOf(process, over), act)
+    return openResolved(config, this.#portsOf(this.#spawn(), over), act)
+  }
+
+  /** Like `start`, but as `open()` does it: a node that starts again by itself does so behind the same handle. */
+  open(config: ResolvedConfig, act: StartAct): Promise<NodeHandle> {
+    return openNode(
+      config,
+      act,
+      this.#portsOf(this.#spawn(), (storage) => storage),
+    )
+  }
+
+  #spawn(): SimulatedProcess {
+    this.process = new SimulatedProcess(this.#around.simulation, this.clocks, this.#chance)
+    this.#around.dns?.list(hostOf(this.address))
+    return this.process
   }
 
   #portsOf({ clock, entropy }: SimulatedProcess, over: (storage: NodeStorage) => NodeStorage): OpenPorts {
-    const { network } = this.#around
+    const { network, dns } = this.#around
     return {
       clock,
       entropy,
       openStorage: async (config, system) => over(await this.#openStorage(config, system)),
       openTransport: async () => memoryTransport(network, this.address, clock),
+      dns: dns?.resolver(clock),
       openEndpoint: undefined,
       isDiskSimulated: true,
       stepClock,
@@ -117,6 +137,7 @@ export class Computer {
     this.process.kill()
     this.process = undefined
     this.#around.network.abandon(this.address)
+    this.#around.dns?.unlist(hostOf(this.address))
     this.disk.crash(() => this.#chance.float())
     this.disk = this.disk.processCrash()
   }

@@ -14,7 +14,7 @@ import { foundCluster, type TestCluster, type TestClusterOptions } from './clust
  * has caught up. Nothing in it waits for real time, and the same seed gives the same run.
  *
  * @throws `CONFIG_INVALID`, `PLUGIN_…` - as `open`.
- * @throws `INVALID_OPTION` - `nodes` or `seed` is invalid.
+ * @throws `INVALID_OPTION` - an option is unknown or invalid.
  */
 export const testCluster = (options: TestClusterOptions = {}): Promise<TestCluster> =>
   foundCluster(options, builtins)
@@ -36,4 +36,4 @@ export const pluginConformance = <O, S>(
 export type { ConformanceOptions } from './conformance/index.ts'
 export type { ConformanceRule, Finding, Skipped } from './conformance/findings.ts'
 export type { MetricValue } from './metric-value.ts'
-export type { TestCluster, TestClusterOptions, TestNode } from './cluster.ts'
+export type { TestCluster, TestClusterOptions, TestDiscovery, TestNode, TestStart } from './cluster.ts'

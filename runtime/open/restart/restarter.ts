@@ -12,19 +12,17 @@ import type { Timer } from '../../../core/ports.ts'
 import { CONTROL } from '../../../core/store/internal.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { restartReasons } from '../../config/storage.ts'
-import { outside, systemPorts } from '../../system/system-ports.ts'
+import { type SystemPorts, outside, systemPorts } from '../../system/system-ports.ts'
 import type { StartAct } from '../accept-loss.ts'
 import { type ConcordEvents, type OpenNode, checkListener, nodeListeners } from '../embedded-node.ts'
 import { FailurePause } from '../failure-pause.ts'
 import { type NodeLog, createLog } from '../node-log.ts'
 import type { NodeRun } from '../node-run.ts'
-import { openResolved } from '../open.ts'
+import { type OpenPorts, openResolved } from '../open.ts'
 
 /** The data needs another program or config, so further attempts would only hide that from the operator. */
 const FINAL: ReadonlySet<ErrorCode> = new Set(['SLICE_MISSING', 'UNSUPPORTED', 'IDENTITY_MISMATCH'])
 const LONGEST_TIMER_MS = 2 ** 31 - 1
-
-const { clock, entropy } = systemPorts
 
 export class Restarter {
   /** The node that takes calls, or the last one that did. */
@@ -34,10 +32,12 @@ export class Restarter {
   /** Set when the last node has failed, or no next one will be opened. */
   result: Closed | undefined
   readonly config: ResolvedConfig
+  /** The time and the randomness of all nodes, with the other ports that the caller has replaced. */
+  readonly system: SystemPorts & Partial<OpenPorts>
   readonly #nodeLog: NodeLog
   readonly #listeners: Listeners<ConcordEvents>
   readonly #restarts: Record<string, number>
-  readonly #pause = new FailurePause(clock)
+  readonly #pause: FailurePause
   readonly #closing = new AbortController()
   readonly #closed = Promise.withResolvers<Closed>()
   /** The node that was created last. It may still be starting. */
@@ -50,7 +50,9 @@ export class Restarter {
   #keepAlive: Timer
   #cleanup: Promise<void> | undefined
 
-  private constructor(config: ResolvedConfig) {
+  private constructor(config: ResolvedConfig, system: Partial<OpenPorts>) {
+    this.system = { ...systemPorts, ...system }
+    this.#pause = new FailurePause(this.system.clock)
     this.config = config
     const about = () => this.#newest?.[CONTROL].telemetry.tracer?.logFields()
     this.#nodeLog = createLog({ node: config.node.id, ...config.log, logger: config.logger, about })
@@ -59,8 +61,12 @@ export class Restarter {
   }
 
   /** Opens the first node, which is not tried again. @throws the errors of `open`. */
-  static async open(config: ResolvedConfig, act: StartAct): Promise<Restarter> {
-    const restarter = new Restarter(config)
+  static async open(
+    config: ResolvedConfig,
+    act: StartAct,
+    system: Partial<OpenPorts> = {},
+  ): Promise<Restarter> {
+    const restarter = new Restarter(config, system)
     restarter.#adopt(await restarter.#open(config, act))
     return restarter
   }
@@ -115,7 +121,7 @@ export class Restarter {
       created: (node) => this.#listenTo(node),
       stopping: (node, why) => this.#stopping(node, why),
     }
-    return openResolved(config, { run }, act)
+    return openResolved(config, { ...this.system, run }, act)
   }
 
   #listenTo(node: OpenNode): void {
@@ -168,6 +174,7 @@ export class Restarter {
   /** Never rejects. */
   async #restart(after: Error, ports: ReadonlyMap<string, number>): Promise<void> {
     const { signal } = this.#closing
+    const { clock, entropy } = this.system
     let config = withPorts(this.config, ports)
     while (this.result === undefined) {
       try {
@@ -226,11 +233,11 @@ export class Restarter {
   }
 
   #holdProcess(): void {
-    this.#keepAlive ??= clock.after(LONGEST_TIMER_MS, () => undefined, { keepAlive: true })
+    this.#keepAlive ??= this.system.clock.after(LONGEST_TIMER_MS, () => undefined, { keepAlive: true })
   }
 
   #releaseProcess(): void {
-    clock.cancel(this.#keepAlive)
+    this.system.clock.cancel(this.#keepAlive)
     this.#keepAlive = undefined
   }
 }

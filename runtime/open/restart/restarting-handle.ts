@@ -45,10 +45,9 @@ import { ViewEntries } from '../../../core/store/scan/view-revision.ts'
 import { type PluginMethod, StoreMethods } from '../../../core/store/store-methods.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { restartReasons } from '../../config/storage.ts'
-import { systemPorts } from '../../system/system-ports.ts'
 import type { StartAct } from '../accept-loss.ts'
 import type { Concord, ConcordEvents, NodeControl, OpenNode } from '../embedded-node.ts'
-import { openResolved } from '../open.ts'
+import { type OpenPorts, openResolved } from '../open.ts'
 import { Restarter } from './restarter.ts'
 import { WaitingCalls } from './waiting-calls.ts'
 
@@ -56,9 +55,13 @@ import { WaitingCalls } from './waiting-calls.ts'
 export type NodeHandle = Concord & Pick<OpenNode, typeof CONTROL>
 
 /** Opens a node in this thread. Only one that can start again gets a handle, which costs each call a promise. */
-export async function openNode(config: ResolvedConfig, act: StartAct): Promise<NodeHandle> {
-  if (restartReasons(config).length === 0) return openResolved(config, {}, act)
-  return new RestartingHandle(new Usage(await Restarter.open(config, act)))
+export async function openNode(
+  config: ResolvedConfig,
+  act: StartAct,
+  system: Partial<OpenPorts> = {},
+): Promise<NodeHandle> {
+  if (restartReasons(config).length === 0) return openResolved(config, system, act)
+  return new RestartingHandle(new Usage(await Restarter.open(config, act, system)))
 }
 
 /** What a handle has in common with the stores that `with` derives from it. */
@@ -73,14 +76,13 @@ class Usage {
 
   constructor(restarter: Restarter) {
     const { definitions, shutdownMs, limits } = restarter.config
+    const { clock, entropy } = restarter.system
     this.restarter = restarter
     this.methods = new MethodRunner(
       Object.values(definitions).map(({ name, methods }) => loadedMethods(name, methods)),
-      { ...systemPorts, shutdownMs, logOf: (plugin) => restarter.log.child({ plugin }) },
+      { clock, entropy, shutdownMs, logOf: (plugin) => restarter.log.child({ plugin }) },
     )
-    this.waiting = new WaitingCalls(systemPorts.clock, limits.queueBytes, () =>
-      restartingError(restarter.obstacle!),
-    )
+    this.waiting = new WaitingCalls(clock, limits.queueBytes, () => restartingError(restarter.obstacle!))
     restarter.onChange(() => this.#changed())
     this.#changed()
   }

@@ -1,0 +1,57 @@
+/** The DNS name of a simulated cluster. Like a headless service of Kubernetes, it lists the instances that run, ready or not. */
+import { sleep } from '../../core/base/time.ts'
+import type { Clock } from '../../core/ports.ts'
+import type { DnsResolver } from '../discovery/dns.ts'
+import type { Stream } from './prng.ts'
+import type { Simulation } from './simulation.ts'
+
+export const DNS_NAME = 'peers.test'
+
+const ANSWER_MS = 1
+
+interface Listing {
+  readonly host: string
+  readonly fromMs: number
+  untilMs: number
+}
+
+export class SimulatedDns {
+  readonly #simulation: Simulation
+  readonly #lagMs: number
+  readonly #chance: Stream
+  #listings: Listing[] = []
+
+  /** @param lagMs each response shows the hosts of one moment, which is up to so long ago, as that of one of several caches does. */
+  constructor(simulation: Simulation, lagMs: number) {
+    this.#simulation = simulation
+    this.#lagMs = lagMs
+    this.#chance = simulation.stream('dns')
+  }
+
+  list(host: string): void {
+    const { now } = this.#simulation
+    this.#listings = this.#listings.filter(({ untilMs }) => untilMs >= now - this.#lagMs)
+    this.#listings.push({ host, fromMs: now, untilMs: Infinity })
+  }
+
+  unlist(host: string): void {
+    for (const listing of this.#listings)
+      if (listing.host === host) listing.untilMs = Math.min(listing.untilMs, this.#simulation.now)
+  }
+
+  /** @param clock of the process that asks, so that a paused or ended one gets no response. */
+  resolver(clock: Clock): DnsResolver {
+    return {
+      resolve4: async () => {
+        await sleep(clock, ANSWER_MS)
+        const atMs = this.#simulation.now - this.#lagMs * this.#chance.float()
+        return this.#listings.flatMap(({ host, fromMs, untilMs }) =>
+          fromMs <= atMs && atMs < untilMs ? [host] : [],
+        )
+      },
+      resolve6: async () => [],
+      resolveSrv: async () => [],
+      cancel: () => {},
+    }
+  }
+}
