@@ -13,7 +13,7 @@ import { AccessMonitor } from '../../core/store/access-monitor.ts'
 import { Admission } from '../../core/store/admission.ts'
 import { holdingAnswers } from '../../core/store/write/held-answers.ts'
 import { KeyLocks } from '../../core/store/txn/key-locks.ts'
-import { ConcordError, messageOf } from '../../core/errors.ts'
+import { ConcordError } from '../../core/errors.ts'
 import type { NodeEvents } from '../../core/api/hook-events.ts'
 import { Kv } from '../../core/store/kv.ts'
 import { OperationCalls } from '../../core/host/operations/operation-calls.ts'
@@ -32,15 +32,15 @@ import {
 } from '../../core/machine/index.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { memoryQuotaWarning } from '../../core/node/memory-quota.ts'
-import { stoppedError } from '../../core/node/state-errors.ts'
 import type { Peers } from './node-peers.ts'
 import type { NodeRun } from './node-run.ts'
 import type { NodeStorage } from './node-storage.ts'
+import { Shutdown } from './shutdown.ts'
 import { memoryLimits, memoryOfProcess } from './memory-limits.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import type { DeclaredMetric, Log, Plugin, PluginName, ServiceOf, StatusReader } from '../../core/plugin.ts'
-import type { Clock, Failure, Timer } from '../../core/ports.ts'
+import type { Clock } from '../../core/ports.ts'
 import type { LocalReads, Store } from '../../core/api/store.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import type { CallOptions, Closed, Status } from '../../core/api/types.ts'
@@ -165,24 +165,14 @@ export class OpenNode extends Kv implements Concord {
   /** The plugin that holds the tokens, if the config turns it neither on nor off. */
   readonly #forgottenPlugin: string | undefined
   readonly #readers: OpenReaders
-  readonly #monitor: AccessMonitor
   readonly #events: CallEvents
-  readonly #operations: OperationCalls
   readonly #replicatedLog: ManagedLog
   readonly #catchUpLog: CatchUpLog | undefined
   readonly #storage: NodeStorage
   readonly #listeners: Listeners<ConcordEvents>
-  #resolveClosed!: (closed: Closed) => void
-  #closing: Promise<void> | undefined
-  #stopping: Promise<void> | undefined
-  #lastError: Error | undefined
-  /** The failure that ended this run. */
-  #failure: Failure | undefined
+  readonly #shutdown: Shutdown
   #wasReady = false
   #hasLoggedUnguarded = false
-  #endpoint: Endpoint | undefined
-  #sessions: Sessions | undefined
-  #handleMethods: MethodRunner | undefined
 
   constructor(parts: NodeParts, replicatedLog: ManagedLog, storage: NodeStorage, id: string) {
     const { config, host, rules } = parts
@@ -233,18 +223,26 @@ export class OpenNode extends Kv implements Concord {
     this.#control = OpenNode.#controlOf(this, forPlugins, withVerbs(forClients, host))
     const limits = memoryLimits(config, memoryOfProcess())
     this.#readers = new OpenReaders(parts.clock, iterators, () => replicatedLog.machine, limits)
-    this.#monitor = shared.monitor
     this.#parts = parts
     this.#listeners = nodeListeners(parts.nodeLog.log)
     this.#forgottenPlugin = isForgotten ? tokenPlugin : undefined
     this.#events = events
-    this.#operations = operations
     this.#replicatedLog = replicatedLog
     this.#catchUpLog = catchUpLog
     this.#storage = storage
-    this.closed = new Promise((resolve) => {
-      this.#resolveClosed = resolve
+    this.#shutdown = new Shutdown({
+      ...parts,
+      replicatedLog,
+      storage,
+      operations,
+      onStopping: (why) => parts.run?.stopping(this, why) === true,
+      closeReaders: () => {
+        this.#readers.close()
+        shared.monitor.close()
+      },
+      onStopped: (why) => this.#listeners.emit('stopped', why),
     })
+    this.closed = this.#shutdown.closed
   }
 
   async ready(options?: CallOptions): Promise<void> {
@@ -276,14 +274,7 @@ export class OpenNode extends Kv implements Concord {
   }
 
   close(): Promise<void> {
-    const stop = (): Promise<void> => this.#control.stop({ reason: 'closed' })
-    // Before the node refuses calls: an operation of a plugin may consist of several.
-    const dismiss = (): Promise<void> => this.#sessions?.dismissStandbys()?.then(stop) ?? stop()
-    if (this.#closing !== undefined) return this.#closing
-    const cleanups = [this.#handleMethods?.close(), this.#parts.methods.close()].filter(
-      (one) => one !== undefined,
-    )
-    return (this.#closing = cleanups.length === 0 ? dismiss() : Promise.all(cleanups).then(dismiss))
+    return this.#shutdown.close()
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -311,7 +302,7 @@ export class OpenNode extends Kv implements Concord {
         return node.#replicatedLog.machine.revision
       },
       get socketPath() {
-        return node.#endpoint?.path
+        return node.#shutdown.endpoint?.path
       },
       get clusterId() {
         return node.#storage.identity.clusterId
@@ -322,20 +313,11 @@ export class OpenNode extends Kv implements Concord {
       get telemetry() {
         return node.#parts.telemetry
       },
-      closeWith(methods) {
-        node.#handleMethods = methods
-        return node.close()
-      },
-      attach(sessions) {
-        node.#sessions = sessions
-        void node.#stopping?.then(() => sessions.close())
-      },
-      attachSocket(endpoint) {
-        node.#endpoint = endpoint
-        void node.#stopping?.then(() => endpoint?.close())
-      },
+      closeWith: (methods) => node.#shutdown.close(methods),
+      attach: (sessions) => node.#shutdown.attach(sessions),
+      attachSocket: (endpoint) => node.#shutdown.attachSocket(endpoint),
       acceptApplication(socket) {
-        node.#sessions!.accept(socket, true, withVerbs(node.with({}), node.#parts.host))
+        node.#shutdown.sessions!.accept(socket, true, withVerbs(node.with({}), node.#parts.host))
       },
       stateReplaced: () => node.#readers.replaced(),
       emitLeader: (event) => node.#emitLeader(event),
@@ -343,7 +325,7 @@ export class OpenNode extends Kv implements Concord {
         node.#parts.host.hooks.stall.call(event)
         node.#listeners.emit('stall', event)
       },
-      stop: (why) => (node.#stopping ??= node.#stop(why)),
+      stop: (why) => node.#shutdown.stop(why),
     }
   }
 
@@ -356,9 +338,7 @@ export class OpenNode extends Kv implements Concord {
   }
 
   #refusal(): Error | undefined {
-    if (this.#stopping === undefined) return this.#unguarded()
-    if (this.#lastError !== undefined) return stoppedError(this.#lastError)
-    return new ConcordError('STOPPED', 'this node is closed or closing')
+    return this.#shutdown.refusal ?? this.#unguarded()
   }
 
   /**
@@ -376,79 +356,6 @@ export class OpenNode extends Kv implements Concord {
 
   #hasTokens(plugin: string): boolean {
     return (pluginSpace(this.#replicatedLog.machine, plugin)?.count ?? 0) > 0
-  }
-
-  /**
-   * Refuses new calls, finishes those in progress, closes the plugins in reverse order, then the files. Never
-   * rejects.
-   */
-  async #stop(why: Closed): Promise<void> {
-    try {
-      await this.#shutDown(why)
-    } catch (error) {
-      this.#parts.nodeLog.log.error({ err: error }, 'while stopping')
-    } finally {
-      this.#resolveClosed(why)
-    }
-  }
-
-  async #shutDown(why: Closed): Promise<void> {
-    const { host, nodeLog, methods, clock } = this.#parts
-    this.#lastError = why.error
-    methods.abort(why.error)
-    if (why.error !== undefined) {
-      this.#failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
-    }
-    const isReported = this.#parts.run?.stopping(this, why) === true
-    // First, because a standby leaves its connection when it is dismissed.
-    if (why.error !== undefined && isReported) this.#sessions?.announceRestart(why.error)
-    void this.#sessions?.dismissStandbys()
-    if (why.error !== undefined && !isReported)
-      nodeLog.log.fatal({ err: why.error }, 'the node has failed and stops')
-    const report = (error: unknown): void => nodeLog.log.error({ err: error }, 'while stopping')
-    const stopped = stoppedError(this.#lastError)
-    const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
-    this.#operations.close(ended, 'others')
-    await host.drain().catch(report)
-    const leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
-    await this.#replicatedLog.yieldLeadership(leftMs / 2).catch(report)
-    await this.#replicatedLog.drain(leftMs).catch(report)
-    this.#operations.close(stopped, 'all')
-    host.hooks.stopped.call(why)
-    await host.close().catch(report)
-    await withStepTimeout(clock, (answered) =>
-      this.#release(why.error === undefined, report, answered),
-    ).catch(report)
-    this.#listeners.emit('stopped', why)
-    nodeLog.flush()
-  }
-
-  /** Releases the directory last, when nothing uses it any more, even if another step fails. */
-  async #release(clean: boolean, report: (error: unknown) => void, answered: () => void): Promise<void> {
-    await this.#replicatedLog.stop(this.#lastError).catch(report)
-    this.#readers.close()
-    this.#monitor.close()
-    answered()
-    await this.#sessions?.close().catch(report)
-    await this.#endpoint?.close().catch(report)
-    await this.#parts.peers?.close().catch(report)
-    answered()
-    // On a full volume, the remaining space is reserved for the mark of a clean stop.
-    if (clean && !this.#replicatedLog.isFull) await this.#parts.peers?.remember().catch(report)
-    await this.#recordFailure().catch(report)
-    answered()
-    await this.#storage.close(clean)
-  }
-
-  /**
-   * Stores the failure for `status()` after the next start, and prevents another start on a state that differs from that
-   * of the other members. Nothing is written after a failure of the disk.
-   */
-  async #recordFailure(): Promise<void> {
-    const failure = this.#failure
-    if (failure === undefined || failure.code.startsWith('STORAGE_')) return
-    const { code, message } = failure
-    await this.#storage.identity.update({ failure, ...(code === 'DIVERGED' ? { quarantine: message } : {}) })
   }
 
   #unauthenticatedClients(): string[] {
@@ -485,7 +392,7 @@ export class OpenNode extends Kv implements Concord {
       ],
       plugins: host.names,
       reports: Object.fromEntries([...host.reports].map(([plugin, report]) => [plugin, report(reader)])),
-      lastError: this.#failure ?? this.#storage.identity.failure ?? null,
+      lastError: this.#shutdown.failure ?? this.#storage.identity.failure ?? null,
       storage: storageStatus(config),
     }
   }
@@ -497,27 +404,6 @@ const withVerbs = (store: Kv, host: PluginHost): EndpointNode =>
     runCommand: (name, call) => host.runCommand(name, call),
     describeVerbs: () => host.describeVerbs(),
   })
-
-/** Time limit of each step: a disk may be slow under load, but one that hangs must not keep a node from closing. */
-const SILENCE_MS = 30_000
-const HANGS = `the disk has not responded for ${SILENCE_MS} ms; the directory stays locked until it does`
-
-/** @param work calls `answered` after each of its steps. */
-async function withStepTimeout(clock: Clock, work: (answered: () => void) => Promise<void>): Promise<void> {
-  const silence = Promise.withResolvers<never>()
-  let timer: Timer
-  const wait = (): void => {
-    clock.cancel(timer)
-    timer = clock.after(SILENCE_MS, () => silence.reject(new ConcordError('STORAGE_FAILED', HANGS)), {
-      keepAlive: true,
-    })
-  }
-  wait()
-  await Promise.race([work(wait), silence.promise]).finally(() => clock.cancel(timer))
-}
-
-const CLOSED_WHILE_READ =
-  'the node was closed while this loop was reading from it. End the loop before close(), or catch this error'
 
 const FULL = 'the volume of storage.dir is full: new writes are refused until there is space for the log'
 const OUT_OF_FILES = 'too many files are open (ulimit -n): new writes are refused until some are closed'
@@ -568,5 +454,3 @@ function unsafeSettings(config: ResolvedConfig): string[] {
   }
   return unsafe
 }
-
-const codeOf = (error: Error): string => (ConcordError.is(error) ? error.code : error.name)

@@ -1,0 +1,183 @@
+/** The end of a node, by `close` or by a failure: the order in which its parts stop, and how long each may take. */
+import type { Closed } from '../../core/api/types.ts'
+import { ConcordError, messageOf } from '../../core/errors.ts'
+import type { MethodRunner } from '../../core/host/client-methods.ts'
+import type { PluginHost } from '../../core/host/host.ts'
+import type { OperationCalls } from '../../core/host/operations/operation-calls.ts'
+import type { ManagedLog } from '../../core/node/replicated-log.ts'
+import { stoppedError } from '../../core/node/state-errors.ts'
+import type { Clock, Failure, Timer } from '../../core/ports.ts'
+import type { Sessions } from '../server/sessions.ts'
+import type { Endpoint } from '../server/socket-server.ts'
+import type { NodeLog } from './node-log.ts'
+import type { Peers } from './node-peers.ts'
+import type { NodeStorage } from './node-storage.ts'
+
+export interface ShutdownParts {
+  readonly clock: Clock
+  readonly host: PluginHost
+  readonly methods: MethodRunner
+  readonly nodeLog: NodeLog
+  readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
+  readonly replicatedLog: ManagedLog
+  readonly storage: NodeStorage
+  readonly operations: OperationCalls
+  /** See `NodeRun.stopping`. */
+  readonly onStopping: (why: Closed) => boolean
+  /** Ends the iterators and streams that are still open. */
+  readonly closeReaders: () => void
+  readonly onStopped: (why: Closed) => void
+}
+
+export class Shutdown {
+  sessions: Sessions | undefined
+  endpoint: Endpoint | undefined
+  /** The failure that ended this run. */
+  failure: Failure | undefined
+  readonly #parts: ShutdownParts
+  readonly #closed = Promise.withResolvers<Closed>()
+  #closing: Promise<void> | undefined
+  #stopping: Promise<void> | undefined
+  #lastError: Error | undefined
+  #handleMethods: MethodRunner | undefined
+
+  constructor(parts: ShutdownParts) {
+    this.#parts = parts
+  }
+
+  get closed(): Promise<Closed> {
+    return this.#closed.promise
+  }
+
+  /** The error for new calls, once the node has begun to stop. */
+  get refusal(): Error | undefined {
+    if (this.#stopping === undefined) return undefined
+    if (this.#lastError !== undefined) return stoppedError(this.#lastError)
+    return new ConcordError('STOPPED', 'this node is closed or closing')
+  }
+
+  attach(sessions: Sessions): void {
+    this.sessions = sessions
+    void this.#stopping?.then(() => sessions.close())
+  }
+
+  attachSocket(endpoint: Endpoint | undefined): void {
+    this.endpoint = endpoint
+    void this.#stopping?.then(() => endpoint?.close())
+  }
+
+  /** @param handleMethods those of a handle, which close together with the node's own. */
+  close(handleMethods?: MethodRunner): Promise<void> {
+    this.#handleMethods ??= handleMethods
+    if (this.#closing !== undefined) return this.#closing
+    const stop = (): Promise<void> => this.stop({ reason: 'closed' })
+    // Before the node refuses calls: an operation of a plugin may consist of several.
+    const dismiss = (): Promise<void> => this.sessions?.dismissStandbys()?.then(stop) ?? stop()
+    const cleanups = [handleMethods?.close(), this.#parts.methods.close()].filter((one) => one !== undefined)
+    return (this.#closing = cleanups.length === 0 ? dismiss() : Promise.all(cleanups).then(dismiss))
+  }
+
+  /**
+   * Refuses new calls, finishes those in progress, closes the plugins in reverse order, then the files. Never
+   * rejects. May be called again.
+   */
+  stop(why: Closed): Promise<void> {
+    return (this.#stopping ??= this.#stop(why))
+  }
+
+  async #stop(why: Closed): Promise<void> {
+    try {
+      await this.#shutDown(why)
+    } catch (error) {
+      this.#report(error)
+    } finally {
+      this.#closed.resolve(why)
+    }
+  }
+
+  readonly #report = (error: unknown): void => this.#parts.nodeLog.log.error({ err: error }, 'while stopping')
+
+  async #shutDown(why: Closed): Promise<void> {
+    const { host, nodeLog, methods, clock, operations, replicatedLog } = this.#parts
+    const report = this.#report
+    this.#lastError = why.error
+    methods.abort(why.error)
+    if (why.error !== undefined) {
+      this.failure = { code: codeOf(why.error), message: messageOf(why.error), at: clock.wallMs() }
+    }
+    const isReported = this.#parts.onStopping(why)
+    // First, because a standby leaves its connection when it is dismissed.
+    if (why.error !== undefined && isReported) this.sessions?.announceRestart(why.error)
+    void this.sessions?.dismissStandbys()
+    if (why.error !== undefined && !isReported)
+      nodeLog.log.fatal({ err: why.error }, 'the node has failed and stops')
+    const stopped = stoppedError(this.#lastError)
+    const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
+    operations.close(ended, 'others')
+    await host.drain().catch(report)
+    const leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
+    await replicatedLog.yieldLeadership(leftMs / 2).catch(report)
+    await replicatedLog.drain(leftMs).catch(report)
+    operations.close(stopped, 'all')
+    host.hooks.stopped.call(why)
+    await host.close().catch(report)
+    await withStepTimeout(clock, (answered) => this.#release(why.error === undefined, answered)).catch(report)
+    this.#parts.onStopped(why)
+    nodeLog.flush()
+  }
+
+  /** Releases the directory last, when nothing uses it any more, even if another step fails. */
+  async #release(clean: boolean, answered: () => void): Promise<void> {
+    const { replicatedLog, peers, storage } = this.#parts
+    const report = this.#report
+    await replicatedLog.stop(this.#lastError).catch(report)
+    this.#parts.closeReaders()
+    answered()
+    await this.sessions?.close().catch(report)
+    await this.endpoint?.close().catch(report)
+    await peers?.close().catch(report)
+    answered()
+    // On a full volume, the remaining space is reserved for the mark of a clean stop.
+    if (clean && !replicatedLog.isFull) await peers?.remember().catch(report)
+    await this.#recordFailure().catch(report)
+    answered()
+    await storage.close(clean)
+  }
+
+  /**
+   * Stores the failure for `status()` after the next start, and prevents another start on a state that differs from that
+   * of the other members. Nothing is written after a failure of the disk.
+   */
+  async #recordFailure(): Promise<void> {
+    const { failure } = this
+    if (failure === undefined || failure.code.startsWith('STORAGE_')) return
+    const { code, message } = failure
+    await this.#parts.storage.identity.update({
+      failure,
+      ...(code === 'DIVERGED' ? { quarantine: message } : {}),
+    })
+  }
+}
+
+/** Time limit of each step: a disk may be slow under load, but one that hangs must not keep a node from closing. */
+const SILENCE_MS = 30_000
+const HANGS = `the disk has not responded for ${SILENCE_MS} ms; the directory stays locked until it does`
+
+/** @param work calls `answered` after each of its steps. */
+async function withStepTimeout(clock: Clock, work: (answered: () => void) => Promise<void>): Promise<void> {
+  const silence = Promise.withResolvers<never>()
+  let timer: Timer
+  const wait = (): void => {
+    clock.cancel(timer)
+    timer = clock.after(SILENCE_MS, () => silence.reject(new ConcordError('STORAGE_FAILED', HANGS)), {
+      keepAlive: true,
+    })
+  }
+  wait()
+  await Promise.race([work(wait), silence.promise]).finally(() => clock.cancel(timer))
+}
+
+const CLOSED_WHILE_READ =
+  'the node was closed while this loop was reading from it. End the loop before close(), or catch this error'
+
+const codeOf = (error: Error): string => (ConcordError.is(error) ? error.code : error.name)
