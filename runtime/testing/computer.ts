@@ -89,12 +89,8 @@ export class Computer {
   }
 
   /** Like `start`, but as `open()` does it: a node that starts again by itself does so behind the same handle. */
-  open(config: ResolvedConfig, act: StartAct): Promise<NodeHandle> {
-    return openNode(
-      config,
-      act,
-      this.#portsOf(this.#spawn(), (storage) => storage),
-    )
+  open(config: ResolvedConfig, act: StartAct, over = (storage: NodeStorage) => storage): Promise<NodeHandle> {
+    return openNode(config, act, this.#portsOf(this.#spawn(), over))
   }
 
   #spawn(): SimulatedProcess {
