@@ -15,7 +15,7 @@ import type { BuiltinPlugin, BuiltinPlugins, OperationNames } from '../core/plug
 
 export type { AuditEntry, AuditFilter, AuditReport, AuditStats } from './audit-log/index.ts'
 export type { AuthService } from './auth/index.ts'
-export type { autopilot } from './autopilot/index.ts'
+export type { AutopilotReport, AutopilotStep } from './autopilot/index.ts'
 export type {
   BackupInfo,
   BackupPlace,

@@ -1,12 +1,29 @@
-/** Keeps the votes of a cluster on members that run. */
-import { VERSION, definePlugin } from '../../core/plugin.ts'
+/**
+ * Keeps the votes of a cluster on members that run, so that instances can be deployed, scaled and killed without a membership
+ * command. The leader decides (policy.ts) and acts (pilot.ts). The plugin stores nothing.
+ */
+import { type Context, definePlugin } from '../../core/plugin.ts'
+import { options } from './options.ts'
+import { Pilot } from './pilot.ts'
+import type { Timing } from './policy.ts'
 
+export type { AutopilotReport, AutopilotStep } from './report.ts'
+
+/** The plugin. `plugins.autopilot` turns it on by its name; applications need not import it. */
 export const autopilot = definePlugin({
   name: 'autopilot',
-  version: VERSION,
+  version: '1.0.0',
   apiVersion: 1,
+  options,
   managesMembers: true,
-  setup() {},
+  setup(ctx: Context, timing: Timing): void {
+    if (ctx.membership === undefined) return
+    const pilot = new Pilot(ctx, ctx.membership, timing)
+    ctx.reports(() => pilot.report())
+    ctx.reportsToMembers(() => pilot.report())
+    ctx.onReady(() => pilot.start())
+    ctx.onClose(() => pilot.stop())
+  },
 })
 
 declare module '../../core/plugin.ts' {
