@@ -37,6 +37,9 @@ export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^127(?:\.\d{1,3}){3}$/.test(plain)
 }
 
+/** The refusal of a handshake by which a node learns that an address is its own. */
+export const connectedToItself = (id: string): string => `${id} has connected to itself`
+
 /** A node's id in Raft, under which its votes count. */
 export const idOf = ({
   name,

@@ -151,11 +151,26 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     loop.start(this)
   }
 
-  /** The node has joined a cluster, and takes part in its consensus from now on. May only be called once. */
+  /** The node has joined a cluster, and takes part in its consensus from now on. Only while it has none. */
   begin(raft: Raft): void {
     assert(this.membership.voters.length === 0, 'a node begins once')
     this.raft = raft
     this.input({ type: 'tick' })
+  }
+
+  /**
+   * Undoes `begin`, unless this node has heard of an election or has an entry. Returns whether it has.
+   *
+   * @param empty a Raft without members.
+   */
+  stepBack(empty: Raft): boolean {
+    const { term, lastIndex } = status(this.raft)
+    if (term > 0 || lastIndex > 0) return false
+    // Messages of that cluster, which count as lost.
+    this.inputs.length = 0
+    this.raft = empty
+    this.input({ type: 'tick' })
+    return true
   }
 
   /** Passes an input to Raft, in the next turn. */

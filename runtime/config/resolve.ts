@@ -36,6 +36,7 @@ import {
   variableWord,
   type Environment,
 } from './load/environment.ts'
+import { nodeIdFrom, withInstanceDefaults } from './instance-defaults.ts'
 import { loggerIn, withoutLogger } from './logger.ts'
 import { ownCopy, pluginsIn, split, type Parts, type Switched } from './load/split-config.ts'
 import { knownPlugins, loadPlugins, type KnownPlugins } from './load/plugins.ts'
@@ -130,11 +131,14 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
   if (problems.length > 0) throw invalid(where, distinct(problems))
 
   const oddPaths: Problem[] = []
-  const config = finish(raw, values, sources, definitions, plugins, oddPaths)
+  const finished = finish(raw, values, sources, definitions, plugins, oddPaths)
+  const membershipPlugin = finished.cluster === undefined ? undefined : managersIn(definitions)[0]
+  const isManaged = membershipPlugin !== undefined
+  const config = isManaged ? await withInstanceDefaults(finished, sources) : finished
   const ofPostgres = problemsOfPostgres(config, sources, plugins)
   const together = [
     ...oddPaths,
-    ...(ofPostgres.length > 0 ? ofPostgres : checkTogether(config, sources, plugins)),
+    ...(ofPostgres.length > 0 ? ofPostgres : checkTogether(config, sources, plugins, isManaged)),
   ]
   if (together.length > 0) throw invalid(where, together)
 
@@ -146,7 +150,7 @@ export async function resolveRaw(raw: Raw): Promise<ResolvedConfig> {
     logger: given.logger,
     offPlugins: offPluginsIn(gathered),
     tokenPlugin: Object.keys(raw.builtins).find((name) => raw.builtins[name]?.holdsTokens),
-    membershipPlugin: config.cluster === undefined ? undefined : managersIn(definitions)[0],
+    membershipPlugin,
     records: [...definitions.keys()].flatMap((name) => raw.builtins[name]?.records ?? []),
     definitions: Object.freeze(Object.fromEntries(definitions)),
     mode: raw.mode,
@@ -355,11 +359,7 @@ function withOneStorage(
   }
 }
 
-/** A valid `node.id`. Of a long host name the end is kept, in which the names of pods differ. */
-function nameOfProcess(): string {
-  const name = `${hostname().split('.')[0]!}-${process.pid}`.replaceAll(/[^\w-]/g, '-')
-  return name.slice(-63).replace(/^[_-]+/, '')
-}
+const nameOfProcess = (): string => nodeIdFrom(`${hostname().split('.')[0]!}-${process.pid}`)
 
 /** Plain objects and arrays only: buffers cannot be frozen, and instances belong to the application. */
 function deepFreeze<T>(value: T): T {

@@ -29,7 +29,7 @@ const node = {
     id: {
       type: 'string',
       description:
-        'Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id.',
+        'Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. With the plugin `autopilot` and without `members`, it is the name in the data directory, or else the host name.',
       default: 'n1',
       pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$',
       'x-expected': 'a letter or digit, then up to 62 letters, digits, dots, dashes and underscores',
@@ -296,7 +296,7 @@ const cluster = {
     expect: {
       type: 'integer',
       description:
-        'Instead of `members`: the cluster is founded when this many nodes have found each other by `discovery`, but not while there are twice as many.',
+        'Instead of `members`: the cluster is founded when this many nodes have found each other by `discovery`, but not while there are twice as many. With the plugin `autopilot` the default is 3, and with `discovery.dns` any larger number founds one cluster too.',
       minimum: 1,
       maximum: 15,
       'x-env': 'CONCORD_CLUSTER_EXPECT',
@@ -313,7 +313,7 @@ const cluster = {
     replaceAfterMs: {
       type: 'integer',
       description:
-        'How long the leader must have heard nothing from a member before an empty node with its name and another address may replace it. From the same address it may do so at once.',
+        'How long the leader must have heard nothing from a member before an empty node with its name and another address may replace it. From the same address it may do so at once. With the plugin `autopilot` the default is 1000.',
       default: 60_000,
       minimum: 1000,
       maximum: 86_400_000,
@@ -331,13 +331,14 @@ const cluster = {
     listen: {
       ...address,
       description:
-        'Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent.',
+        'Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot`, `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`.',
       default: DEFAULT_LISTEN,
       'x-env': 'CONCORD_CLUSTER_LISTEN',
     },
     advertise: {
       ...address,
-      description: 'Address at which the other members reach this node. Absent: its own entry in `members`.',
+      description:
+        'Address at which the other members reach this node. Absent: its own entry in `members`, or `listen`. With the plugin `autopilot`, a node that listens on all interfaces takes the address of its machine; of several, the one that DNS lists.',
       'x-env': 'CONCORD_CLUSTER_ADVERTISE',
     },
     insecure: {

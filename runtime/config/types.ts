@@ -42,7 +42,7 @@ export interface CoreOptions {
  */
 export interface NodeOptions {
   /**
-   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. With the plugin `autopilot` and without `members`, it is the name in the data directory, or else the host name. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id?: string | undefined
   /**
@@ -142,7 +142,7 @@ export interface ClusterOptions {
   readonly name: string
   readonly members?: FoundersOptions | undefined
   /**
-   * Instead of `members`: the cluster is founded when this many nodes have found each other by `discovery`, but not while there are twice as many. (1 to 15)
+   * Instead of `members`: the cluster is founded when this many nodes have found each other by `discovery`, but not while there are twice as many. With the plugin `autopilot` the default is 3, and with `discovery.dns` any larger number founds one cluster too. (1 to 15)
    */
   readonly expect?: number | undefined
   readonly discovery?: DiscoveryOptions | undefined
@@ -151,7 +151,7 @@ export interface ClusterOptions {
    */
   readonly voters?: number | undefined
   /**
-   * How long the leader must have heard nothing from a member before an empty node with its name and another address may replace it. From the same address it may do so at once. (default 60000; 1 000 to 86 400 000; milliseconds)
+   * How long the leader must have heard nothing from a member before an empty node with its name and another address may replace it. From the same address it may do so at once. With the plugin `autopilot` the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
    */
   readonly replaceAfterMs?: number | undefined
   /**
@@ -160,11 +160,11 @@ export interface ClusterOptions {
   readonly secret?: string | undefined
   readonly tls?: PeerTlsOptions | undefined
   /**
-   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot`, `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen?: string | undefined
   /**
-   * Address at which the other members reach this node. Absent: its own entry in `members`. (host:port, an IPv6 host in brackets)
+   * Address at which the other members reach this node. Absent: its own entry in `members`, or `listen`. With the plugin `autopilot`, a node that listens on all interfaces takes the address of its machine; of several, the one that DNS lists. (host:port, an IPv6 host in brackets)
    */
   readonly advertise?: string | undefined
   /**
@@ -350,7 +350,7 @@ export interface CoreConfig {
  */
 export interface NodeConfig {
   /**
-   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
+   * Name of this node, unique in its cluster; required with several members or `expect`. It is stored in the data directory: a directory with another name is refused. With `storage.postgres` the default is the host name and the process id. With the plugin `autopilot` and without `members`, it is the name in the data directory, or else the host name. (default "n1"; a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly id: string
   /**
@@ -450,7 +450,7 @@ export interface ClusterConfig {
   readonly name: string
   readonly members?: FoundersConfig | undefined
   /**
-   * Instead of `members`: the cluster is founded when this many nodes have found each other by `discovery`, but not while there are twice as many. (1 to 15)
+   * Instead of `members`: the cluster is founded when this many nodes have found each other by `discovery`, but not while there are twice as many. With the plugin `autopilot` the default is 3, and with `discovery.dns` any larger number founds one cluster too. (1 to 15)
    */
   readonly expect?: number | undefined
   readonly discovery: DiscoveryConfig
@@ -459,7 +459,7 @@ export interface ClusterConfig {
    */
   readonly voters?: number | undefined
   /**
-   * How long the leader must have heard nothing from a member before an empty node with its name and another address may replace it. From the same address it may do so at once. (default 60000; 1 000 to 86 400 000; milliseconds)
+   * How long the leader must have heard nothing from a member before an empty node with its name and another address may replace it. From the same address it may do so at once. With the plugin `autopilot` the default is 1000. (default 60000; 1 000 to 86 400 000; milliseconds)
    */
   readonly replaceAfterMs: number
   /**
@@ -468,11 +468,11 @@ export interface ClusterConfig {
   readonly secret?: string | undefined
   readonly tls?: PeerTlsConfig | undefined
   /**
-   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
+   * Address on which this node listens for peers. Its own entry in `members` replaces the default if that is a loopback address, and `advertise` is absent. With the plugin `autopilot`, `secret` or `tls`, and without `members`, the default is all interfaces, with the port in `discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */
   readonly listen: string
   /**
-   * Address at which the other members reach this node. Absent: its own entry in `members`. (host:port, an IPv6 host in brackets)
+   * Address at which the other members reach this node. Absent: its own entry in `members`, or `listen`. With the plugin `autopilot`, a node that listens on all interfaces takes the address of its machine; of several, the one that DNS lists. (host:port, an IPv6 host in brackets)
    */
   readonly advertise?: string | undefined
   /**

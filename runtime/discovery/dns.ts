@@ -85,6 +85,12 @@ function systemResolver(servers: readonly string[] | undefined): DnsResolver {
   return resolver
 }
 
+/** The answers to one query for each question. `problem`: why they may lack addresses. */
+interface Listing {
+  readonly addresses: readonly string[]
+  readonly problem: string | undefined
+}
+
 class DnsDiscovery implements Discovery {
   readonly #options: DnsOptions
   /**
@@ -100,7 +106,8 @@ class DnsDiscovery implements Discovery {
   readonly #answers = new Map<DnsQuestion, readonly string[]>()
   readonly #reported = new Set<DnsQuestion>()
   #timer: Timer
-  #isQuerying = false
+  /** The queries under way. */
+  #asking: Promise<Listing> | undefined
   #stopped = false
 
   constructor(
@@ -125,6 +132,12 @@ class DnsDiscovery implements Discovery {
     return this.#addresses
   }
 
+  readonly lookUp = async (): Promise<readonly string[]> => {
+    const { addresses, problem } = await this.#ask()
+    if (problem !== undefined) throw new ConcordError('NOT_READY', problem)
+    return addresses
+  }
+
   findings(): readonly string[] {
     return this.#options.questions.map((question) => {
       const name = nameOf(question)
@@ -135,32 +148,41 @@ class DnsDiscovery implements Discovery {
     })
   }
 
-  async #ask(): Promise<void> {
-    if (this.#isQuerying || this.#stopped) return
-    this.#isQuerying = true
+  /** Shares the queries that are under way. Never rejects. */
+  #ask(): Promise<Listing> {
+    if (this.#stopped) return Promise.resolve({ addresses: [], problem: 'discovery has stopped' })
+    return (this.#asking ??= this.#askAll())
+  }
+
+  async #askAll(): Promise<Listing> {
+    this.#clock.cancel(this.#timer)
     this.#resolver = this.#resolverNow()
-    await Promise.all(this.#options.questions.map((question) => this.#askOne(question)))
-    this.#isQuerying = false
-    if (this.#stopped) return
-    this.#addresses = sorted([...this.#answers.values()].flat())
+    const problems = await Promise.all(this.#options.questions.map((question) => this.#askOne(question)))
+    this.#asking = undefined
+    if (this.#stopped) return this.#ask()
+    const addresses = (this.#addresses = sorted([...this.#answers.values()].flat()))
     const intervalMs = this.#options.intervalMs ?? INTERVAL_MS
     this.#timer = this.#clock.after(
       intervalMs * (0.75 + 0.5 * this.#entropy.random()),
       () => void this.#ask(),
     )
+    if (addresses.length === MAX_ADDRESSES) problems.push(`DNS lists ${MAX_ADDRESSES} addresses or more`)
+    return { addresses, problem: problems.find((problem) => problem !== undefined) }
   }
 
-  async #askOne(question: DnsQuestion): Promise<void> {
+  /** Resolves with the reason if the query fails. */
+  async #askOne(question: DnsQuestion): Promise<string | undefined> {
     try {
       const found = 'srv' in question ? await this.#service(question.srv) : await this.#hosts(question)
       this.#answers.set(question, found.filter(isAddress).slice(0, MAX_ADDRESSES))
       this.#reported.delete(question)
+      return undefined
     } catch (error) {
-      if (this.#stopped || this.#reported.has(question)) return
+      const problem = `DNS query for ${nameOf(question)} failed: ${(error as Error).message}`
+      if (this.#stopped || this.#reported.has(question)) return problem
       this.#reported.add(question)
-      this.#options.report?.(
-        `DNS query for ${nameOf(question)} failed: ${(error as Error).message}; the last response stays valid`,
-      )
+      this.#options.report?.(`${problem}; the last response stays valid`)
+      return problem
     }
   }
 
@@ -184,7 +206,7 @@ class DnsDiscovery implements Discovery {
   async close(): Promise<void> {
     this.#stopped = true
     this.#clock.cancel(this.#timer)
-    if (this.#isQuerying) this.#resolver.cancel()
+    if (this.#asking !== undefined) this.#resolver.cancel()
   }
 }
 

@@ -1,7 +1,9 @@
 /** Connects a node to others as the config says: transport, discovery, and the founding or joining of a cluster. */
 import { type ResolvedConfig, filesIn } from '../config/index.ts'
+import { routableHosts } from '../config/instance-defaults.ts'
 import { DEFAULT_LISTEN } from '../config/peer-address.ts'
 import type { DnsQuestion, DnsResolver } from '../discovery/dns.ts'
+import { ownAddress } from '../discovery/own-address.ts'
 import { staticDiscovery } from '../discovery/static.ts'
 import { CommitRecorder } from '../../core/raft-node/cluster/commit-recorder.ts'
 import { HistorySync } from '../../core/raft-node/cluster/history-sync.ts'
@@ -9,7 +11,7 @@ import { ClusterBootstrap, type BootstrapPlan } from '../../core/raft-node/clust
 import { Peering } from '../../core/raft-node/peers/peering.ts'
 import { PeerFinder } from '../../core/raft-node/peers/peer-finder.ts'
 import type { NodeStorage } from './node-storage.ts'
-import { idOf } from '../../core/base/address.ts'
+import { connectedToItself, idOf, parseAddress } from '../../core/base/address.ts'
 import type { Log } from '../../core/host/context-types.ts'
 import type { Discovery, Transport, TransportNotice } from '../../core/ports.ts'
 import type { Security } from '../transport/security.ts'
@@ -57,7 +59,8 @@ export async function listenAddress(
   sources: ResolvedConfig['sources'],
   fallback: string = DEFAULT_LISTEN,
 ): Promise<{ readonly listen: string; readonly warning?: string }> {
-  const { listen, members = {} } = cluster
+  const { listen, members } = cluster
+  if (members === undefined) return { listen }
   const isOfMember = (address: string): boolean => address.replace('localhost', '127.0.0.1') === fallback
   if (sources.has('cluster.listen') || listen === fallback || Object.values(members).some(isOfMember))
     return { listen }
@@ -91,8 +94,11 @@ export async function peersOf(
   system: PeerPorts,
 ): Promise<Peers> {
   const { identity, runId, previousRunId, commits } = storage
-  const address = addressOf(cluster, config.node.id)
-  const discovery = await discoveryOf(cluster, identity.incarnation, address, log, system)
+  const isManaged = config.membershipPlugin !== undefined
+  const dns = await dnsOf(cluster, log, system)
+  const address = await addressOf(cluster, config.node.id, dns, system)
+  const discovery = await discoveryOf(cluster, dns, identity.incarnation, address, log, system)
+  const lookUp = isManaged && cluster.members === undefined ? dns?.lookUp : undefined
   const fsync = filesIn(config)?.fsync ?? 'never'
   const peering = new Peering({
     transport,
@@ -105,7 +111,9 @@ export async function peersOf(
     replaceAfterMs: cluster.replaceAfterMs,
     report: (notice) => {
       if (QUIET.has(notice.kind)) system.clock.soon(() => historySync.sendDue())
-      logNotice(log, notice)
+      // That is how a node finds itself in the list of DNS.
+      const isOwn = lookUp !== undefined && notice.message.includes(connectedToItself(idOf(identity)))
+      if (!isOwn) logNotice(log, notice)
     },
   })
   const historySync = new HistorySync({
@@ -130,6 +138,8 @@ export async function peersOf(
     identity,
     self: peering.self,
     plan: planOf(cluster),
+    lookUp,
+    asksAllMembers: isManaged,
     candidates: () => discovery.candidates(),
     call: (at, request, deadline) => peering.call({ address: at }, request, deadline),
     waitsFor: (problem) => waiting.for(problem),
@@ -181,25 +191,56 @@ const planOf = ({ members, expect }: ClusterConfig): BootstrapPlan =>
     ? { kind: 'expect', count: expect ?? 1 }
     : { kind: 'members', names: Object.keys(members) }
 
-/** The address at which others reach this node. The validation of the config guarantees that there is one. */
-const addressOf = ({ advertise, members, listen }: ClusterConfig, name: string): string =>
-  advertise ?? members?.[name] ?? listen
+/**
+ * The address at which others reach this node. The validation of the config allows all interfaces in place of one only
+ * with a plugin that manages the members.
+ */
+async function addressOf(
+  { advertise, members, listen, discovery }: ClusterConfig,
+  name: string,
+  dns: Discovery | undefined,
+  { clock }: SystemPorts,
+): Promise<string> {
+  const given = advertise ?? members?.[name]
+  const bound = parseAddress(listen)!
+  if (given !== undefined || !['0.0.0.0', '::'].includes(bound.host)) return given ?? listen
+  const listsHosts = discovery?.dns?.some((each) => 'host' in questionOf(each)) === true
+  try {
+    return await ownAddress({
+      clock,
+      listen: bound,
+      hosts: routableHosts(),
+      lookUp: listsHosts ? dns?.lookUp : undefined,
+    })
+  } catch (error) {
+    await dns?.close()
+    throw error
+  }
+}
+
+async function dnsOf(
+  { discovery }: ClusterConfig,
+  log: Log,
+  system: PeerPorts,
+): Promise<Discovery | undefined> {
+  if (discovery?.dns === undefined) return undefined
+  const { dnsDiscovery } = await import('../discovery/dns.ts')
+  const report = (problem: string): void => log.warn(problem)
+  return dnsDiscovery({ questions: discovery.dns.map(questionOf), report, resolver: system.dns }, system)
+}
 
 /** Combines all discovery methods. Addresses are only hints: the node that responds there proves its identity. */
 async function discoveryOf(
   { name, members, discovery, secret }: ClusterConfig,
+  dns: Discovery | undefined,
   incarnation: string,
   address: string,
   log: Log,
-  system: PeerPorts,
+  system: SystemPorts,
 ): Promise<Discovery> {
   const warn = (problem: string): void => log.warn(problem)
   const sources: Discovery[] = [staticDiscovery(Object.values(members ?? {}))]
-  if (discovery?.dns !== undefined) {
-    const { dnsDiscovery } = await import('../discovery/dns.ts')
-    const questions = discovery.dns.map(questionOf)
-    sources.push(dnsDiscovery({ questions, report: warn, resolver: system.dns }, system))
-  }
+  if (dns !== undefined) sources.push(dns)
   if (discovery?.multicast) {
     const { multicastDiscovery } = await import('../discovery/multicast.ts')
     sources.push(multicastDiscovery({ cluster: name, secret, incarnation, address, report: warn }, system))

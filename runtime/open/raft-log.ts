@@ -5,6 +5,7 @@ import { isOtherHistory } from '../../core/raft-node/divergence.ts'
 import { alone, beginning, foundingOf } from '../../core/node/initial-state.ts'
 import { forgetPromise, rememberPromise } from '../../core/raft-node/cluster/lease-promise.ts'
 import type { NodeStart } from '../../core/node/node-state.ts'
+import { LIST_LAG_MS } from '../../core/raft-node/cluster/bootstrap.ts'
 import { RaftNode } from '../../core/raft-node/node.ts'
 import { noPeers } from '../../core/node/network.ts'
 import { type Recovery, inSteps, recover } from '../../core/node/recovery.ts'
@@ -24,6 +25,8 @@ const READY_BYTES = 64 * 1024
 const PERSIST_BYTES = 4 * 1024 * 1024
 /** Applied entries stay in memory up to this many of the largest size: four times what is in flight to a follower. */
 const CACHED_ENTRIES = 16
+/** A founder waits at least this many election timeouts for the first election of its cluster. */
+const ELECTIONS = 10
 
 /** Recovers the state on disk, and creates the node, which is not started yet. */
 export async function openRaftLog(parts: LogParts): Promise<OpenedLog> {
@@ -147,11 +150,12 @@ async function readSliceHistory(
 
 /** Starts discovery without waiting for other nodes. A node that belongs to no cluster yet keeps searching for one. */
 async function findCluster(
-  { config, logger, storage, events }: LogParts,
+  parts: LogParts,
   peers: Peers,
   node: RaftNode,
   consensus: RaftConfig,
 ): Promise<void> {
+  const { config, logger, events } = parts
   await peers.startDiscovery()
   const others = differing(node, config)
   if (Object.keys(others).length > 0) {
@@ -160,15 +164,39 @@ async function findCluster(
       'the cluster uses other limits; those of this config take effect when all members have them',
     )
   }
-  if (storage.identity.clusterId !== '') return
-  const begin = (founding: Founding | undefined): void => {
-    if (founding === undefined || node.isStopped) return
-    logger.info({ clusterId: founding.id }, 'joined the cluster')
+  enterCluster(parts, peers, node, consensus).catch((error: Error) => {
+    if (!node.isStopped) events.failed(error)
+  })
+}
+
+/** Resolves when the node belongs to a cluster for good, or has stopped. */
+async function enterCluster(
+  { clock, logger, storage }: LogParts,
+  { bootstrap, peering }: Peers,
+  node: RaftNode,
+  consensus: RaftConfig,
+): Promise<void> {
+  const raftOf = (founding: Founding | null): Raft => {
     const recovered = { hardState: { term: 0, votedFor: null }, snapshot: beginning(founding), entries: [] }
-    node.begin(createRaft(consensus, recovered, node.time()))
-    peers.peering.joined()
+    return createRaft(consensus, recovered, node.time())
   }
-  void peers.bootstrap.run().then(begin, (error: Error) => events.failed(error))
+  const patienceMs = Math.max(LIST_LAG_MS, ELECTIONS * consensus.electionTimeoutMs)
+  for (;;) {
+    if (storage.identity.clusterId === '') {
+      const founding = await bootstrap.run()
+      if (founding === undefined || node.isStopped) return
+      logger.info({ clusterId: founding.id }, 'joined the cluster')
+      node.begin(raftOf(founding))
+      peering.joined()
+    }
+    if (!bootstrap.mayStepBack || !(await bootstrap.wait(patienceMs))) return
+    if (node.isStopped || !node.stepBack(raftOf(null))) return
+    peering.steppedBack()
+    logger.warn(
+      'the new cluster has held no election that this node knows of: it looks for the founders again',
+    )
+    await bootstrap.stepBack()
+  }
 }
 
 /** See `RaftConfig.cacheBytes`. Only followers need applied entries, and a store in memory has no other copy. */

@@ -416,12 +416,13 @@ export class TestCluster implements AsyncDisposable {
   #build(name: string, predecessor: string | undefined): Computer {
     const address = predecessor === undefined ? addressOf(name) : this.#freeAddress(predecessor)
     this.#heirs.set(hostOf(address), name)
-    this.#removed.delete(name)
+    const builtAtMs = this.#removed.delete(name) ? this.now : undefined
     const chance = this.#simulation.stream(`disk:${name}`)
     const computer = new Computer(name, address, evenClocks(), {
       simulation: this.#simulation,
       network: this.#network,
       dns: this.#dns,
+      builtAtMs,
       segmentBytes: SEGMENT_BYTES,
       diskMs: (work) => (work === 'sync' || work === 'write' ? 0.3 + chance.exponential(0.5) : 0.05),
     })

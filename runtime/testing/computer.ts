@@ -36,6 +36,8 @@ export interface SimulatedEnvironment {
   readonly network: MemoryNetwork
   /** Lists the computer while a process runs on it. */
   readonly dns?: SimulatedDns | undefined
+  /** Set if a removed computer has had the same name, so that this one does not repeat its ids. */
+  readonly builtAtMs?: number | undefined
   /** Size of the segments of the log. */
   readonly segmentBytes: number
   /** Duration of a disk operation, in milliseconds. */
@@ -59,7 +61,8 @@ export class Computer {
     this.address = address
     this.clocks = clocks
     this.#around = around
-    this.#chance = around.simulation.stream(`computer:${name}`)
+    const suffix = around.builtAtMs === undefined ? '' : `@${around.builtAtMs}`
+    this.#chance = around.simulation.stream(`computer:${name}${suffix}`)
     this.disk = new CrashDisk(this.#scheduler())
   }
 

@@ -9,7 +9,7 @@
  * older than what its sender has acknowledged since on another connection. The owner limits the duration of
  * the handshake.
  */
-import { idOf } from '../../core/base/address.ts'
+import { connectedToItself, idOf } from '../../core/base/address.ts'
 import { MalformedError, Reader } from '../../core/codec/bytes.ts'
 import type {
   Acknowledged,
@@ -285,7 +285,7 @@ export function checkPeer(
     const message = `${id} belongs to cluster "${hello.clusterName}", but ${ownId} to "${own.clusterName}"`
     return { refuse: 'WRONG_CLUSTER', message }
   }
-  if (id === ownId) return wrong(`${id} has connected to itself`)
+  if (id === ownId) return wrong(connectedToItself(id))
   if (intendedId !== '' && intendedId !== ownId) return notExpected(intendedId, ownId)
   if (expected !== undefined && id !== expected) return notExpected(expected, id)
   const { certificateNames } = info

@@ -12,6 +12,8 @@ export type JoinRequest =
   | { readonly kind: 'who' }
   /** Accept this founding, durably, and no other until its coordinator has withdrawn it. */
   | { readonly kind: 'accept'; readonly founding: Founding }
+  /** The same promise from a node that is not among the founders. Only for a node that has `canWitness`. */
+  | { readonly kind: 'witness'; readonly founding: Founding; readonly node: NodeDescriptor }
   /** All founders have accepted: the cluster exists. */
   | { readonly kind: 'founded'; readonly founding: Founding }
   /** You have been made a member of the cluster with this founding. */
@@ -27,6 +29,8 @@ export interface NodeInfo extends NodeDescriptor {
   readonly founding: Founding | null
   /** Null while it belongs to no cluster. */
   readonly clusterId: string | null
+  /** It knows the request `witness`. */
+  readonly canWitness?: boolean
 }
 
 /** What a node needs to be a member: the cluster, and the membership that its log begins with. */
@@ -46,6 +50,8 @@ export function decodeJoinRequest(bytes: Uint8Array): JoinRequest {
     case 'founded':
     case 'welcome':
       return { kind: value['kind'], founding: founding(value['founding']) }
+    case 'witness':
+      return { kind: 'witness', founding: founding(value['founding']), node: readDescriptor(value['node']) }
     case 'join':
       return { kind: 'join', node: readDescriptor(value['node']), passedOn: value['passedOn'] === true }
     default:
@@ -71,6 +77,7 @@ export function decodeNodeInfo(bytes: Uint8Array): NodeInfo {
     ...readDescriptor(value),
     founding: value['founding'] === null ? null : founding(value['founding']),
     clusterId: clusterId === null ? null : text(clusterId),
+    ...(value['canWitness'] === true && { canWitness: true }),
   }
 }
 

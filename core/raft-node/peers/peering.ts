@@ -151,6 +151,12 @@ export class Peering implements Network, TransportHandlers {
     this.#parts.transport.reconnect()
   }
 
+  /** Undoes `joined`: no Raft message reaches the node from now on. */
+  steppedBack(): void {
+    this.#begun = false
+    this.#parts.transport.reconnect()
+  }
+
   // ------------------------------------------------------------------------------------ to the peers
 
   send(to: NodeId, message: Message): void {
@@ -362,6 +368,9 @@ export class Peering implements Network, TransportHandlers {
         return this.#bootstrap.describe()
       case 'accept':
         await this.#bootstrap.accept(request.founding)
+        return undefined
+      case 'witness':
+        await this.#bootstrap.accept(request.founding, request.node)
         return undefined
       case 'founded':
         await this.#bootstrap.founded(request.founding)

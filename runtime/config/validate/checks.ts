@@ -26,11 +26,16 @@ export function problemsOfPromises(
   })
 }
 
-/** Problems between options of a config whose defaults are filled in. */
+/**
+ * Problems between options of a config whose defaults are filled in.
+ *
+ * @param isManaged a plugin manages the members, so the defaults of instance-defaults.ts apply.
+ */
 export function checkTogether(
   config: CoreConfig,
   sources: ReadonlyMap<string, Layer>,
   plugins: Readonly<Record<string, Tree | false>>,
+  isManaged: boolean,
 ): Problem[] {
   const problems: Problem[] = []
   const wrong = (path: string, message: string) =>
@@ -75,7 +80,8 @@ export function checkTogether(
   if (cluster === undefined) return problems
 
   const isOfSeveral = Object.keys(cluster.members ?? {}).length > 1 || (cluster.expect ?? 1) > 1
-  if (isOfSeveral && !sources.has('node.id')) {
+  const isInstance = isManaged && cluster.members === undefined
+  if (isOfSeveral && !isInstance && !sources.has('node.id')) {
     const names = Object.keys(cluster.members ?? {}).join(', ')
     const known = names === '' ? 'different on each node' : `cluster.members has ${names}`
     unset('node.id', `expected the name of this node (${known}), found none`)
@@ -93,10 +99,18 @@ export function checkTogether(
   if (cluster.expect !== undefined && !finds) {
     wrong(
       'cluster.discovery',
-      'expected dns or multicast with cluster.expect, how nodes find each other; found none',
+      `expected dns or multicast${isInstance ? '' : ' with cluster.expect'}, how nodes find each other; found none`,
     )
   }
-  if (cluster.members === undefined && cluster.advertise === undefined && isWildcard(cluster.listen)) {
+  if (isInstance && !sources.has('cluster.listen') && !isWildcard(cluster.listen)) {
+    unset(
+      'cluster.secret',
+      'expected the secret of all instances, found none. Without it or cluster.tls, set cluster.listen',
+    )
+  }
+  const findsAddress = isInstance && !cluster.listen.endsWith(':0')
+  const hasAddress = cluster.members !== undefined || cluster.advertise !== undefined || findsAddress
+  if (!hasAddress && isWildcard(cluster.listen)) {
     unset('cluster.advertise', `expected, since other nodes cannot reach this node at ${cluster.listen}`)
   }
   const isFounder = cluster.members === undefined || Object.hasOwn(cluster.members, config.node.id)
@@ -161,6 +175,7 @@ function unreachable({ node, cluster }: CoreConfig, sources: ReadonlyMap<string,
   const address = cluster?.advertise ?? cluster?.members?.[node.id]
   const own = address === undefined ? undefined : parseAddress(address)
   if (cluster === undefined || own === undefined || sources.has('cluster.listen')) return []
+  if (isWildcard(cluster.listen)) return []
   const isNear = isLoopback(own.host)
   const isAlone = Object.keys(cluster.members ?? {}).length === 1
   if (isAlone || (isNear && own.port === parseAddress(cluster.listen)?.port)) return []

@@ -74,7 +74,7 @@ export function inObject(data: unknown, schema: Schema): string {
   const isFor = (option: Schema): boolean =>
     option['x-path'] === true ||
     option.enum?.includes(data) === true ||
-    (options.length === 1 && option.type === 'string')
+    ((options.length === 1 || option === object.properties?.['id']) && option.type === 'string')
   const [name] = options.find(([, option]) => isFor(option)) ?? []
   return name === undefined ? '' : ` Write { ${name}: ${inQuotes(data)} }.`
 }

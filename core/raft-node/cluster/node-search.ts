@@ -1,0 +1,112 @@
+/** Asks the addresses from the config and from discovery which node is there, for a node that belongs to no cluster. */
+import { connectedToItself, idOf } from '../../base/address.ts'
+import { messageOf } from '../../errors.ts'
+import type { Clock, NodeDescriptor, Timer } from '../../ports.ts'
+import { decodeNodeInfo, encodeJoinRequest, type NodeInfo } from '../peers/join-messages.ts'
+
+/** Once a node has answered that can admit this one, the others get this much longer. */
+const STRAGGLER_MS = 100
+/** Bounds the addresses that are remembered as this node's own. */
+const MAX_OWN = 16
+
+export interface NodeSearchParts {
+  readonly clock: Clock
+  readonly self: NodeDescriptor
+  readonly candidates: () => readonly string[]
+  /** See `Discovery.lookUp`. */
+  readonly lookUp?: (() => Promise<readonly string[]>) | undefined
+  readonly ask: (address: string, request: Uint8Array) => Promise<Uint8Array>
+}
+
+/** Results of a round of requests, for the log. */
+export interface SearchResult {
+  /** Nodes that have answered, by name and address. */
+  readonly answered: readonly string[]
+  /** Addresses at which no node has answered. */
+  readonly silent: readonly string[]
+}
+
+export interface Search extends SearchResult {
+  /** Monotonic time before the first request, also the one to DNS. */
+  readonly startedMs: number
+  /** The nodes that have answered, each once, this one excluded. */
+  readonly seen: readonly NodeInfo[]
+  /** Why addresses were silent, and why DNS has failed. */
+  readonly errors: readonly string[]
+  /** With `lookUp`: why `seen` may lack a running instance, in words that complete "waits for". */
+  readonly gap: string | undefined
+}
+
+export class NodeSearch {
+  readonly #parts: NodeSearchParts
+  /** DNS may list this node under another address than the one that it gives: a name, or that of the other IP version. */
+  readonly #own: Set<string>
+
+  constructor(parts: NodeSearchParts) {
+    this.#parts = parts
+    this.#own = new Set([parts.self.address])
+  }
+
+  /**
+   * Never rejects.
+   *
+   * @param further addresses to ask besides those of discovery.
+   * @param suffices whether an answer makes it needless to wait for silent addresses.
+   */
+  async run(further: readonly string[], suffices: (node: NodeInfo) => boolean): Promise<Search> {
+    const { clock, self, candidates, lookUp } = this.#parts
+    const startedMs = clock.monotonicMs()
+    const errors: string[] = []
+    const listed = lookUp && (await lookUp().catch((error: unknown) => void errors.push(messageOf(error))))
+    const isOther = (address: string): boolean => !this.#own.has(address)
+    const addresses = [...new Set([...(listed ?? []), ...candidates(), ...further])].filter(isOther)
+    const answers = await this.#askAll(addresses, suffices, errors)
+    const nodes = addresses.flatMap((address) => answers.get(address) ?? [])
+    const byIncarnation = new Map(nodes.map((node) => [node.incarnation, node]))
+    byIncarnation.delete(self.incarnation)
+    const silent = addresses.filter((address) => isOther(address) && !answers.has(address))
+    return {
+      startedMs,
+      seen: [...byIncarnation.values()],
+      answered: nodes.map(({ name, address }) => `${name} at ${address}`).sort(),
+      silent,
+      errors: errors.toSorted(),
+      gap: lookUp && this.#gapIn(listed, silent),
+    }
+  }
+
+  async #askAll(
+    addresses: readonly string[],
+    suffices: (node: NodeInfo) => boolean,
+    errors: string[],
+  ): Promise<ReadonlyMap<string, NodeInfo>> {
+    const { clock, self, lookUp, ask } = this.#parts
+    const request = encodeJoinRequest({ kind: 'who' })
+    const answers = new Map<string, NodeInfo>()
+    const enough = Promise.withResolvers<void>()
+    let timer: Timer
+    const askOne = async (address: string): Promise<void> => {
+      try {
+        const node = decodeNodeInfo(await ask(address, request))
+        answers.set(address, node)
+        if (suffices(node)) timer ??= clock.after(STRAGGLER_MS, enough.resolve)
+      } catch (error) {
+        const message = messageOf(error)
+        const isOwn = lookUp !== undefined && message.includes(connectedToItself(idOf(self)))
+        if (isOwn && this.#own.size < MAX_OWN) this.#own.add(address)
+        else errors.push(message)
+      }
+    }
+    await Promise.race([Promise.all(addresses.map(askOne)), enough.promise])
+    clock.cancel(timer)
+    return answers
+  }
+
+  /** A list without this node is older than this node, and may lack others that have started since. */
+  #gapIn(listed: readonly string[] | undefined, silent: readonly string[]): string | undefined {
+    if (listed === undefined) return 'DNS to answer'
+    const missing = silent.filter((address) => listed.includes(address))
+    if (missing.length > 0) return `${missing.join(', ')} to answer, or to be dropped by DNS`
+    return listed.some((address) => this.#own.has(address)) ? undefined : 'DNS to list this node'
+  }
+}

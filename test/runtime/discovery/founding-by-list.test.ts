@@ -1,0 +1,76 @@
+/** Founding by the list of DNS, on whole nodes in simulated time. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { CONTROL } from '../../../core/store/internal.ts'
+import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
+
+const config = { plugins: { autopilot: true } }
+
+const namesOf = (prefix: string, count: number): string[] =>
+  Array.from({ length: count }, (_, at) => `${prefix}${at + 1}`)
+
+const startAll = (cluster: TestCluster, names: readonly string[]) =>
+  Promise.all(names.map((name) => cluster.start(name)))
+
+const clusterIdOf = (cluster: TestCluster, name: string): string =>
+  (cluster.node(name).db as unknown as { [CONTROL]: { clusterId?: string } })[CONTROL].clusterId ?? ''
+
+async function assertOneStore(cluster: TestCluster): Promise<void> {
+  const { nodes } = cluster
+  await Promise.all(nodes.map(({ db }) => db.ready({ timeoutMs: 120_000 })))
+  await nodes[0]!.db.put('shared', 1)
+  for (const { name, db } of nodes) assert.equal(await db.get('shared'), 1, name)
+}
+
+describe('founding with a plugin that manages the members', () => {
+  test('nine replicas that start together found one cluster, although DNS lags', async () => {
+    await using cluster = await testCluster({ nodes: 0, discovery: { lagMs: 3000 }, config })
+    await startAll(cluster, namesOf('a', 9))
+    await assertOneStore(cluster)
+  })
+
+  test('new instances wait for a cluster that is cut off, and join it afterwards', async () => {
+    await using cluster = await testCluster({ discovery: true, config })
+    await cluster.node('n1').db.put('kept', 1)
+    for (const name of namesOf('n', 3)) cluster.pause(name)
+    await startAll(cluster, namesOf('a', 3))
+    await cluster.advance(40_000)
+    assert.match((await cluster.node('a1').db.status()).waitsFor ?? '', /n1:4100, n2:4100, n3:4100 to answer/)
+    for (const name of namesOf('n', 3)) cluster.resume(name)
+    await assertOneStore(cluster)
+    assert.equal(await cluster.node('a1').db.get('kept'), 1)
+  })
+
+  test('a founder whose cluster never had a majority founds another with new instances', async () => {
+    await using cluster = await testCluster({ nodes: 0, discovery: true, config })
+    await startAll(cluster, namesOf('n', 3))
+    await cluster.until(() => clusterIdOf(cluster, 'n1') !== '')
+    const first = clusterIdOf(cluster, 'n1')
+    for (const name of ['n2', 'n3']) cluster.remove(name)
+    await startAll(cluster, namesOf('a', 2))
+    await assertOneStore(cluster)
+    assert.notEqual(clusterIdOf(cluster, 'n1'), first)
+    await cluster.stop('n1')
+    await cluster.start('n1')
+    await assertOneStore(cluster)
+  })
+
+  test('a member that has seen a leader never gives its cluster up', async () => {
+    await using cluster = await testCluster({ discovery: true, config })
+    const id = clusterIdOf(cluster, 'n1')
+    for (const name of ['n2', 'n3']) cluster.remove(name)
+    await startAll(cluster, namesOf('a', 3))
+    await cluster.advance(70_000)
+    assert.deepEqual(
+      cluster.nodes.map(({ name }) => clusterIdOf(cluster, name)),
+      [id, '', '', ''],
+    )
+  })
+
+  test('a node that returns without its disk, at another address, is a member again within seconds', async () => {
+    await using cluster = await testCluster({ nodes: 4, discovery: true, config })
+    for (const name of ['n3', 'n4']) await cluster.stop(name).then(() => cluster.remove(name))
+    const { db } = await cluster.start('n3', { addressOf: 'n4' })
+    await db.ready({ timeoutMs: 5000 })
+  })
+})
