@@ -70,11 +70,11 @@ export interface Peer {
   progress: Progress
 }
 
-/** Ends when the follower has everything that the leader's log had when the round began. */
+/** Ends when the follower has everything that was committed when the round began; the first, everything in the log. */
 export interface Round {
   throughIndex: Index
   startedAtMs: number
-  /** The previous round took less than an election timeout. */
+  /** The previous round took less than an election timeout, or left the follower with every committed entry. */
   wasQuick: boolean
 }
 
@@ -128,16 +128,19 @@ export function acknowledge(peer: Peer, matchIndex: Index): boolean {
   return true
 }
 
-/** Called for each response. When it ends a round, the next one covers the log up to `lastIndex`. */
+/**
+ * Called for each response. When it ends a round, the next one covers the log up to `commitIndex`. So the follower is measured
+ * against the quorum: on a loaded machine the voters, too, may need more than `quickMs` for an entry.
+ */
 export function noteRound(
   { round, matchIndex }: Peer,
-  lastIndex: Index,
+  commitIndex: Index,
   nowMs: number,
   quickMs: number,
 ): void {
   if (matchIndex < round.throughIndex) return
-  round.wasQuick = nowMs - round.startedAtMs < quickMs
-  round.throughIndex = lastIndex
+  round.wasQuick = nowMs - round.startedAtMs < quickMs || matchIndex >= commitIndex
+  round.throughIndex = commitIndex
   round.startedAtMs = nowMs
 }
 

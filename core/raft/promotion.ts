@@ -4,8 +4,8 @@
  *
  * 4.2.1: "the replication of entries to the new server is split into rounds … If the last round lasts less
  * than an election timeout, then the leader adds the new server to the cluster". A round ends with the last
- * entry that the leader's log had when it began; the next round follows at once, as long as there is a
- * leader.
+ * entry that was committed when it began, because a new voter delays commits only by what it lags behind the
+ * quorum. The next round follows at once, as long as there is a leader.
  */
 import { effectiveMembership } from './log.ts'
 import { isJoint } from './membership.ts'
@@ -31,7 +31,7 @@ function isSilent(raft: RaftState, peer: Peer | undefined): boolean {
   return peer === undefined || raft.time.monotonicMs - peer.heardAtMs >= raft.config.electionTimeoutMs
 }
 
-/** The durable part of the peer's log is less than an election timeout behind. */
+/** The durable part of the peer's log is less than an election timeout behind the committed one. */
 export function isCaughtUp(raft: RaftState, peer: Peer): boolean {
   const { throughIndex, startedAtMs, wasQuick } = peer.round
   const isLate =

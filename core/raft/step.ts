@@ -203,7 +203,7 @@ function onResult(raft: RaftState, from: NodeId, message: Result): void {
     onAppendEntriesResult(raft, leader, peer, message)
     rewindStalled(raft, peer)
   }
-  noteRound(peer, lastIndex(raft.log), raft.time.monotonicMs, raft.config.electionTimeoutMs)
+  noteRound(peer, raft.commitIndex, raft.time.monotonicMs, raft.config.electionTimeoutMs)
 }
 
 /** The peer's acknowledgements are void: it is probed again, and does not count until it has responded. */

@@ -145,13 +145,13 @@ describe('progress', () => {
 })
 
 describe('catch-up rounds (4.2.1, H59)', () => {
-  const answer = (peer: Peer, matchIndex: number, lastIndex: number, nowMs: number) => {
+  const answer = (peer: Peer, matchIndex: number, commitIndex: number, nowMs: number) => {
     acknowledge(peer, matchIndex)
-    noteRound(peer, lastIndex, nowMs, 1000)
+    noteRound(peer, commitIndex, nowMs, 1000)
     return peer.round.wasQuick
   }
 
-  test('a round ends when the follower has what existed at its beginning, and the next one begins', () => {
+  test('a round ends when the follower has what was committed at its beginning, and the next one begins', () => {
     const peer = createPeer('n2', 11, 0)
     assert.equal(answer(peer, 9, 20, 100), false)
     assert.equal(answer(peer, 10, 20, 200), true)
@@ -163,6 +163,10 @@ describe('catch-up rounds (4.2.1, H59)', () => {
     assert.equal(answer(peer, 10, 20, 1000), false)
     assert.equal(answer(peer, 19, 30, 1500), false)
     assert.equal(answer(peer, 20, 30, 1999), true)
+  })
+
+  test('a slow round counts if the follower then has every committed entry', () => {
+    assert.equal(answer(createPeer('n2', 11, 0), 10, 10, 5000), true)
   })
 
   test('without entries to send, each response is a round', () => {
