@@ -235,18 +235,29 @@ function memberReportOf(plugin: string, fn: () => object, { guard }: ContextHost
 }
 
 function membershipOf(
-  { definition: { name }, unsubscribe }: Installed,
-  { ports, guard }: ContextHost,
+  { definition: { name }, unsubscribe, onReady }: Installed,
+  host: ContextHost,
 ): MembershipControl | undefined {
-  const control = ports.membership?.(name)
+  const control = host.ports.membership?.(name)
   if (control === undefined) return undefined
   return Object.freeze<MembershipControl>({
     ...control,
     onChange: (fn) => {
-      const listener = guarded<undefined>(name, 'membership.onChange', fn, guard)
-      const off = control.onChange(() => listener([undefined], Number.NaN))
-      unsubscribe.push(off)
-      return off
+      const listener = guarded<undefined>(name, 'membership.onChange', fn, host.guard)
+      let isRemoved = false
+      let detach: (() => void) | undefined
+      const attach = (): void => {
+        if (!isRemoved) detach = control.onChange(() => listener([undefined], Number.NaN))
+      }
+      const remove = (): void => {
+        isRemoved = true
+        detach?.()
+      }
+      // During `setup` the node has no log yet.
+      if (host.phase() === 'setup') onReady.unshift(attach)
+      else attach()
+      unsubscribe.push(remove)
+      return remove
     },
   })
 }

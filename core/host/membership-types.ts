@@ -33,7 +33,7 @@ export interface MembershipView {
   readonly isLeader: boolean
   /** `cluster.voters`, if the config sets it. */
   readonly wantedVoters: number | undefined
-  /** Voters, then learners in the order in which they became learners; empty while the node belongs to no cluster. */
+  /** Voters, then learners: those that a step has demoted, then the others in the order of joining; empty while the node belongs to no cluster. */
   readonly members: readonly ManagedMember[]
 }
 

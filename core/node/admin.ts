@@ -35,6 +35,8 @@ export interface Leader {
   readonly membership: Membership
   leader(): NodeId | null
   change(request: ChangeRequest, call: AuthorizedCall): Promise<void>
+  /** Runs an operator's promotion of this member, and records the choice if a plugin manages the members. */
+  asChoice(id: NodeId, promotion: () => Promise<void>): Promise<void>
   handOver(to?: NodeId): Promise<NodeId | null>
   /** Resolves with the id of the new member. */
   invite(address: string, call: AuthorizedCall): Promise<NodeId>
@@ -55,7 +57,8 @@ export async function execute(
   }
   const id = memberNamed(leader.membership, request.member)
   if (request.kind !== 'promote' && id === leader.leader()) await transferAway(leader, id)
-  await leader.change(requestFor(request.kind, id), call)
+  const change = (): Promise<void> => leader.change(requestFor(request.kind, id), call)
+  await (request.kind === 'promote' ? leader.asChoice(id, change) : change())
   return { leader: leader.leader() }
 }
 

@@ -27,6 +27,8 @@ export interface MemberFigures {
   readonly lagEntries: number | null
   /** Since its last answer to this leader, in ms. */
   readonly heardAgoMs: number | null
+  /** It answers, and is less than an election timeout behind the committed log, as a new voter must be. */
+  readonly isCaughtUp: boolean | null
   /** Whether this node has a connection to it. */
   readonly isConnected: boolean | null
   /** Round trip of the latest ping, in ms; null before the first. */
@@ -55,6 +57,8 @@ export interface NodeFigures {
     readonly isReady: boolean
     /** Total: how often this node has learned of another leader, or the first one. */
     readonly leaderChanges: number
+    /** `cluster.voters`, or its default; null if that is left to a plugin that manages the members, and on PostgreSQL. */
+    readonly wantedVoters: number | null
     readonly commitIndex: number
     readonly appliedIndex: number
     readonly lastIndex: number
@@ -148,7 +152,12 @@ interface ReplicationFacts {
   readonly logBytes: number
   readonly leaseLapseCount: number
   /** The followers; empty on a node that does not lead. */
-  readonly peers: readonly { readonly id: NodeId; readonly matchIndex: number; readonly heardAtMs: number }[]
+  readonly peers: readonly {
+    readonly id: NodeId
+    readonly matchIndex: number
+    readonly heardAtMs: number
+    readonly caughtUp: boolean
+  }[]
 }
 
 export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures {
@@ -166,6 +175,7 @@ export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures 
       leader,
       isReady: ready,
       leaderChanges: node.leader.changes,
+      wantedVoters: wantedVotersOf(node),
       commitIndex,
       appliedIndex,
       lastIndex,
@@ -200,6 +210,11 @@ export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures 
   }
 }
 
+function wantedVotersOf({ ports, limits: { managed, voters } }: NodeState): number | null {
+  if (ports.network === undefined) return null
+  return managed === undefined ? voters : (managed.wantedVoters ?? null)
+}
+
 function membersOf(node: NodeState, log: LogStatus, { peers: followers }: ReplicationFacts): MemberFigures[] {
   const nowMs = node.nowMs()
   const connections = new Map<NodeId, PeerStats>(node.ports.network?.peerStats.map((peer) => [peer.id, peer]))
@@ -215,6 +230,7 @@ function membersOf(node: NodeState, log: LogStatus, { peers: followers }: Replic
       isLeader: leader,
       lagEntries: follower === undefined ? null : log.lastIndex - follower.matchIndex,
       heardAgoMs: follower === undefined ? null : Math.max(0, nowMs - follower.heardAtMs),
+      isCaughtUp: follower?.caughtUp ?? null,
       isConnected: connection?.connected ?? null,
       roundTripMs: connection?.rttMs ?? null,
       queuedBytes: connection?.queuedBytes ?? null,

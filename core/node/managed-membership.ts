@@ -9,6 +9,14 @@ import type { CallDeadline } from './replicated-log.ts'
  */
 export type LeaveOutcome = 'released' | 'unmanaged'
 
+/** From the config of a node. */
+export interface ManagedSettings {
+  /** `node.zone`. */
+  readonly zone: string | undefined
+  /** `cluster.voters`. */
+  readonly wantedVoters: number | undefined
+}
+
 export interface ManagedMembership {
   view(): MembershipView
   /** See `MembershipControl.change`. */
@@ -21,6 +29,12 @@ export interface ManagedMembership {
   readonly isConfirmed: boolean
   /** Resolves when `isConfirmed` becomes true. Never rejects, and stays pending if the node stops first. */
   readonly confirmed: Promise<void>
+  /**
+   * Waits for `isConfirmed`.
+   *
+   * @throws `NOT_READY` - not by the deadline, or the node is leaving. `STOPPED`, `AbortError`.
+   */
+  ready(deadline: CallDeadline): Promise<void>
   /** From `leave` until `stay`. Meanwhile `status().ready` is false. */
   readonly isLeaving: boolean
   /**

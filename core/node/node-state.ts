@@ -18,6 +18,7 @@ import type { SliceFailures } from './agreement/slice-failures.ts'
 import type { MemoryLevel, MemoryQuota } from './memory-quota.ts'
 import type { Network } from './network.ts'
 import type { Pacing } from './pacing.ts'
+import type { ManagedSettings } from './managed-membership.ts'
 import type { Proposals } from './proposals.ts'
 import type { ReplicatedLog } from './replicated-log.ts'
 import type { Installed, SnapshotDone, Snapshots } from './snapshots.ts'
@@ -115,6 +116,8 @@ export interface NodeLimits {
   readonly memory?: MemoryLimits | undefined
   /** The intended number of voters. */
   readonly voters: number
+  /** Present if a plugin manages the members; `voters` then has no effect. */
+  readonly managed?: ManagedSettings | undefined
 }
 
 export interface NodePorts {

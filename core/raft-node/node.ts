@@ -20,6 +20,7 @@ import type { NodeId, Raft, SnapshotMeta, Term, Time } from '../raft/index.ts'
 import { Applier } from '../node/apply.ts'
 import type { AdminResult, AdminRequest } from '../node/admin.ts'
 import { ClusterChanges } from './cluster/cluster-changes.ts'
+import { ManagedMembers } from './cluster/managed-members.ts'
 import { Divergence } from './divergence.ts'
 import { MemberQueries } from '../node/agreement/member-queries.ts'
 import { PeerQueries } from './cluster/peer-queries.ts'
@@ -68,6 +69,8 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   /** Absent when no plugin reads changes. */
   readonly missingChanges: MissingChanges | undefined
   readonly changes: ClusterChanges
+  /** Absent unless a plugin manages the members. */
+  readonly managed: ManagedMembers | undefined
   readonly peerQueries = new PeerQueries(this)
   readonly memberQueries: MemberQueries
   readonly divergence = new Divergence(this)
@@ -115,6 +118,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
     this.installs = new Installs(ports, start.slices, this)
     this.missingChanges = changeLog && new MissingChanges(changeLog, network, this)
     this.changes = new ClusterChanges(this)
+    this.managed = limits.managed && new ManagedMembers(this, limits.managed)
     this.memberQueries = new MemberQueries(this, this.peerQueries, start)
     this.ticker = new Ticker(clock, {
       deadlineMs: () => nextDeadline(this.raft),
@@ -198,6 +202,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   protected rejectWaiting(stopped: () => ConcordError): void {
     this.reader.failAll(stopped)
     this.changes.failAll(stopped)
+    this.managed?.failAll(stopped)
   }
 
   protected async release(): Promise<void> {
@@ -244,7 +249,7 @@ export class RaftNode extends Node<NodePorts> implements ManagedLog, ServingNode
   status(): LogStatus {
     return logStatus(status(this.raft), {
       isStopped: this.isStopped,
-      ready: this.isReady,
+      ready: this.isReady && this.managed?.isAvailable !== false,
       appliedIndex: this.machine.appliedIndex,
       stalls: this.ticker.stalls,
       sliceFailures: Object.fromEntries(this.sliceFailures.counts),

@@ -69,8 +69,17 @@ export type {
 export { CommittedConflict } from './committed-conflict.ts'
 export { addRemoved } from './membership.ts'
 export type { MembershipChange } from './membership.ts'
-export { addLearner, changeDue, demote, promote, readdress, remove, replace } from './next-membership.ts'
-export type { CurrentMembership } from './next-membership.ts'
+export {
+  addLearner,
+  changeDue,
+  demote,
+  exchange,
+  promote,
+  readdress,
+  remove,
+  replace,
+} from './next-membership.ts'
+export type { CurrentMembership, Exchange } from './next-membership.ts'
 export { quorumValue } from './quorum.ts'
 export type { Room } from './raft.ts'
 export type { Removal } from './removal.ts'

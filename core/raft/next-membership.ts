@@ -42,6 +42,26 @@ export function demote(current: CurrentMembership, id: NodeId): MembershipChange
   return changeTo(current, without(voters, [id]), [...without(learners, [id]), id], news)
 }
 
+/** Members that change their roles together. */
+export interface Exchange {
+  readonly promote: readonly NodeId[]
+  readonly demote: readonly NodeId[]
+  readonly remove: readonly NodeId[]
+}
+
+/**
+ * One joint change without an operator's mark. Demoted voters go before the other learners, so that a namesake which has
+ * joined since still counts as the later incarnation.
+ */
+export function exchange(current: CurrentMembership, moves: Exchange): MembershipChange {
+  const { voters, learners } = current.membership
+  return changeTo(
+    current,
+    [...without(voters, [...moves.demote, ...moves.remove]), ...moves.promote],
+    [...moves.demote, ...without(learners, [...moves.promote, ...moves.remove])],
+  )
+}
+
 const unmarked = ({ name, incarnation, address }: MemberInfo): MemberInfo => ({ name, incarnation, address })
 
 /** Permanent: its id gets a tombstone. */

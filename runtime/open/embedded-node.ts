@@ -67,7 +67,7 @@ export interface Concord extends Store, AsyncDisposable {
   readonly local: LocalReads
   /**
    * Resolves once a leader is known and this node has caught up. The replicated options of plugins are then in effect, if
-   * all members respond and have the same.
+   * all members respond and have the same. With a plugin that manages the members, the node also votes or can take a vote.
    *
    * @throws `NOT_READY` - not within `timeoutMs` (default 5000); try again. `STOPPED`, `AbortError`.
    */
@@ -258,6 +258,7 @@ export class OpenNode extends Kv implements Concord {
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
     }
     this.#catchUpLog?.caughtUp()
+    await this.#replicatedLog.managed?.ready(call)
     // The node works without them: the reason is logged, and the leader tries again.
     await this.#replicatedLog.configureSlices(call).catch(() => undefined)
   }
@@ -333,6 +334,13 @@ export class OpenNode extends Kv implements Concord {
     this.#parts.host.hooks.leader.call(event)
     this.#listeners.emit('leader', event)
     if (this.#wasReady || event.leader === null) return
+    const { managed } = this.#replicatedLog
+    if (managed?.isConfirmed === false) void managed.confirmed.then(() => this.#emitReady())
+    else this.#emitReady()
+  }
+
+  #emitReady(): void {
+    if (this.#wasReady || this.#replicatedLog.managed?.isLeaving === true) return
     this.#wasReady = true
     this.#listeners.emit('ready', { revision: this.#control.appliedRevision })
   }

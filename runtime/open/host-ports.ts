@@ -12,8 +12,7 @@ import { pluginIndexes } from '../../core/host/state/plugin-indexes.ts'
 import { PluginState } from '../../core/host/state/space.ts'
 import { StateOfCluster } from '../../core/host/restore/whole-state.ts'
 import { activeSlice } from '../../core/machine/index.ts'
-import type { ManagedMembership } from '../../core/node/managed-membership.ts'
-import type { CallDeadline, ManagedLog } from '../../core/node/replicated-log.ts'
+import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import type {
   EndpointPort,
   MembershipCallOptions,
@@ -28,6 +27,7 @@ import type { ReadBudget } from '../../core/store/read-budget.ts'
 import { ReadMemory } from '../../core/store/read-memory.ts'
 import { AUTHORIZE_CALL, BEGIN_OTHER, CONTROL, KEY_LOCKS } from '../../core/store/internal.ts'
 import type { OpenNode } from './embedded-node.ts'
+import { membershipPortOf } from './membership-port.ts'
 import type { NodeStorage } from './node-storage.ts'
 import { lockPluginDirectory } from './plugin-directories.ts'
 
@@ -97,7 +97,8 @@ export function hostPortsOf(
       const { reruns, waiting } = running()[KEY_LOCKS]
       return { ...log().figures(), calls: { underWay: callsUnderWay }, transactions: { reruns, waiting } }
     },
-    membership: (plugin) => (plugin === opening.config.membershipPlugin ? membershipOf(opening) : undefined),
+    membership: (plugin) =>
+      plugin === opening.config.membershipPlugin ? membershipPortOf(opening, log) : undefined,
     changes: () => {
       running()
       return present(opening.changeLog)
@@ -126,18 +127,6 @@ export function hostPortsOf(
     confirmEveryMember: (plugin, { timeoutMs, signal }) =>
       log().confirmEveryMember(plugin, checkCall(rules, {}, { timeoutMs, signal }, OPTIONS.call)),
     proposeSlice: (plugin, command, options) => stateOf(plugin).proposeSlice(command, options),
-  }
-}
-
-function membershipOf(opening: OpeningNode): MembershipControl {
-  const managed = (): ManagedMembership => present(opening.log?.managed)
-  const deadlineOf = (options: MembershipCallOptions | undefined): CallDeadline =>
-    checkCall(opening.rules, {}, options, OPTIONS.call)
-  return {
-    view: () => managed().view(),
-    change: async (step, options) => managed().change(step, deadlineOf(options)),
-    transferLeadership: async (id, options) => managed().transferLeadership(id, deadlineOf(options)),
-    onChange: (fn) => managed().onChange(fn),
   }
 }
 

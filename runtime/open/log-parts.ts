@@ -49,5 +49,9 @@ export function nodeLimits({ config, peers }: LogParts): NodeLimits {
     snapshotLogBytes: config.snapshot.logBytes,
     memory: memoryLimits(config, memoryOfProcess()),
     voters: peers?.voters ?? 1,
+    managed:
+      config.membershipPlugin === undefined
+        ? undefined
+        : { zone: config.node.zone, wantedVoters: config.cluster?.voters },
   }
 }

@@ -141,6 +141,10 @@ export class ClusterChanges implements Leader {
     return this.#node.ports.network.invite(address, call)
   }
 
+  asChoice(id: NodeId, promotion: () => Promise<void>): Promise<void> {
+    return this.#node.managed?.asChoice(id, promotion) ?? promotion()
+  }
+
   /** Resolves when the membership is as requested, and committed. */
   change(request: ChangeRequest, { deadlineMs, rights }: AuthorizedCall): Promise<void> {
     if (!this.#node.leads) {
@@ -159,20 +163,20 @@ export class ClusterChanges implements Leader {
   /** Proposes or completes the requested changes. Called in every turn. */
   advance(): void {
     if (this.#pending.length === 0) return
-    const settled = isMembershipSettled(this.#node.raft)
-    this.#pending = this.#pending.filter((pending) => !this.#advanceOne(pending, settled))
+    this.#pending = this.#pending.filter((pending) => !this.#advanceOne(pending))
   }
 
-  /** Proposes the change that the policy requires, if this node leads. */
+  /** Proposes the change that the policy requires, if this node leads. A plugin that manages the members fills up the voters itself. */
   maybeChangeMembership(): void {
     if (!this.#node.leads) return
-    const due = membershipDue(this.#node.raft, this.#node.limits.voters)
-    if (due !== undefined && proposeMembership(this.#node.raft, this.#node.time(), due).ok)
-      this.#node.schedule()
+    const { raft, managed, limits } = this.#node
+    const due = membershipDue(raft, managed === undefined ? limits.voters : 0)
+    if (due === undefined || managed?.objectionTo(due) !== undefined) return
+    if (proposeMembership(raft, this.#node.time(), due).ok) this.#node.schedule()
   }
 
   /** True when the caller has been answered. */
-  #advanceOne(pending: Pending, settled: boolean): boolean {
+  #advanceOne(pending: Pending): boolean {
     const outcome = pending.proposed ? 'unknown' : 'not-applied'
     if (!this.#node.leads) {
       const why = 'this node does not lead any more'
@@ -184,7 +188,7 @@ export class ClusterChanges implements Leader {
       pending.reject(new ConcordError('TIMEOUT', why, { outcome, retryable: true }))
       return true
     }
-    if (!settled) return false
+    if (!isMembershipSettled(this.#node.raft)) return false
     try {
       const change = pending.request(membershipNow(this.#node.raft))
       if (change !== undefined) {
@@ -199,6 +203,8 @@ export class ClusterChanges implements Leader {
   }
 
   #propose(pending: Pending, change: MembershipChange): boolean {
+    const objection = this.#node.managed?.objectionTo(change)
+    if (objection !== undefined) throw objection
     const proposal = proposeMembership(this.#node.raft, this.#node.time(), change)
     if (proposal.ok) {
       pending.proposed = true

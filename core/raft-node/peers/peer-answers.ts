@@ -8,6 +8,7 @@ import type { MemberState } from '../../api/types.ts'
 import { memberStateOf } from '../../node/agreement/member-data.ts'
 import type { AdminResult } from '../../node/admin.ts'
 import { CALL_BYTES, MAX_OPERATION_BYTES } from './peer-calls.ts'
+import { type Presence, type Verdict, presenceOf, verdictOf } from './presence-messages.ts'
 import type { ReadPoint } from '../../node/read-waiters.ts'
 import { errorOf, refusalOf } from './refusal.ts'
 
@@ -64,6 +65,21 @@ export const encodeState = (state: MemberState): Uint8Array =>
 
 export const decodeState = (bytes: Uint8Array): MemberState =>
   opened(bytes, (reader) => memberStateOf(decodeValue(reader.bytes(reader.remaining))))
+
+export const encodePresenceAnswer = (message: Presence | Verdict): Uint8Array =>
+  answer((writer) => encodeValue(writer, message, MAX_OPERATION_BYTES))
+
+export const decodePresence = (bytes: Uint8Array): Presence =>
+  opened(bytes, (reader) => presenceOf(decodeValue(reader.bytes(reader.remaining))))
+
+export const decodeVerdict = (bytes: Uint8Array): Verdict =>
+  opened(bytes, (reader) => verdictOf(decodeValue(reader.bytes(reader.remaining))))
+
+/** The called node does not serve this kind of call. A version that cannot decode it answers `INTERNAL`. */
+export function isUnknownCall(bytes: Uint8Array): boolean {
+  const reader = new Reader(bytes)
+  return reader.u8() === REFUSED && ['UNSUPPORTED', 'INTERNAL'].includes(reader.utf8())
+}
 
 /** Empty: no objection. */
 export const encodeObjection = (why: string): Uint8Array =>

@@ -12,6 +12,7 @@ import type { Index, NodeId } from '../../raft/index.ts'
 import { type AdminRequest, adminRequestOf } from '../../node/admin.ts'
 import { settingValuesOf } from '../../node/agreement/member-data.ts'
 import type { Question } from '../../node/agreement/support-check.ts'
+import { type Presence, idsOf, presenceOf } from './presence-messages.ts'
 
 export type PeerCall =
   /** Append these entries of commands. Answer: `EntryId` of the first; the others follow it, in its term. */
@@ -32,6 +33,10 @@ export type PeerCall =
   | { readonly kind: 'hash'; readonly member: NodeId; readonly index: Index; readonly hash: string }
   /** The state of the called node, whether or not it leads. Answer: `MemberState`. */
   | { readonly kind: 'state' }
+  /** From a member to its leader. Answer: `Verdict`. */
+  | { readonly kind: 'presence'; readonly presence: Presence }
+  /** From the leader, with the voters that an operator has promoted. Answer: `Presence`. */
+  | { readonly kind: 'roll'; readonly chosen: readonly NodeId[] }
   /** Answer: why the called node does not agree, or nothing. */
   | Question
   /**
@@ -56,6 +61,8 @@ const CHANGES = 10
 const RETIRED = 11
 const SLICE_SETTINGS = 12
 const LAG = 13
+const PRESENCE = 14
+const ROLL = 15
 
 const MAX_KEYS = 65_536
 /** Initial buffer size, enough for most requests and answers; a waiting call keeps its buffer. */
@@ -104,6 +111,14 @@ export function encodeCall(call: PeerCall): Uint8Array {
       break
     case 'state':
       writer.u8(STATE)
+      break
+    case 'presence':
+      writer.u8(PRESENCE)
+      encodeValue(writer, call.presence, MAX_OPERATION_BYTES)
+      break
+    case 'roll':
+      writer.u8(ROLL)
+      encodeValue(writer, call.chosen, MAX_OPERATION_BYTES)
       break
     case 'settings':
       writer.u8(SETTINGS)
@@ -170,6 +185,10 @@ function readCall(reader: Reader): PeerCall {
       return { kind: 'hash', member: reader.utf8(), index: reader.varint(), hash: reader.utf8() }
     case STATE:
       return { kind: 'state' }
+    case PRESENCE:
+      return { kind: 'presence', presence: presenceOf(decodeValue(reader.bytes(reader.remaining))) }
+    case ROLL:
+      return { kind: 'roll', chosen: idsOf(decodeValue(reader.bytes(reader.remaining))) }
     case SETTINGS:
       return { kind: 'settings', values: settingValuesOf(decodeValue(reader.bytes(reader.remaining))) }
     case SLICE:

@@ -13,6 +13,7 @@ import {
   encodeAdminResult,
   encodePlaced,
   encodePoint,
+  encodePresenceAnswer,
   encodeRefusal,
   encodeState,
 } from './peer-answers.ts'
@@ -20,6 +21,7 @@ import { decodeCall, type PeerCall } from './peer-calls.ts'
 import type { Machine } from '../../machine/index.ts'
 import type { Reader } from '../read.ts'
 import type { ClusterChanges } from '../cluster/cluster-changes.ts'
+import type { ManagedMembers } from '../cluster/managed-members.ts'
 import type { MemberQueries } from '../../node/agreement/member-queries.ts'
 import type { Pacing } from '../../node/pacing.ts'
 import type { Divergence } from '../divergence.ts'
@@ -44,6 +46,8 @@ export interface ServingNode {
   clusterTimeNow(): number
   readonly reader: Pick<Reader, 'pointForPeer' | 'expireHere'>
   readonly changes: Pick<ClusterChanges, 'operateHere'>
+  /** Absent unless a plugin manages the members. */
+  readonly managed?: Pick<ManagedMembers, 'judge' | 'answerRoll'> | undefined
   /** Absent when no plugin reads it. */
   readonly changeLog?: Pick<NodeChangeLog, 'blockWith'> | undefined
   readonly memberQueries: Pick<MemberQueries, 'state' | 'objectionTo'>
@@ -72,6 +76,7 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
   )
     return encodeObjection(memberQueries.objectionTo(call))
   if (call.kind === 'changes') return changes(node, call)
+  if (call.kind === 'roll') return encodePresenceAnswer(managedOf(node).answerRoll(call.chosen))
   if (!node.leads)
     throw new ConcordError('NOT_LEADER', 'the node that received the request is not the leader')
   switch (call.kind) {
@@ -88,10 +93,17 @@ async function answer(node: ServingNode, call: PeerCall): Promise<Uint8Array> {
       return encodeAdminResult(
         await node.changes.operateHere(call.operation, { ...deadline, rights: call.rights }),
       )
+    case 'presence':
+      return encodePresenceAnswer(managedOf(node).judge(call.presence))
     case 'hash':
       node.divergence.reported(call.member, call.index, call.hash)
       return encodeObjection('')
   }
+}
+
+function managedOf({ managed }: ServingNode): NonNullable<ServingNode['managed']> {
+  if (managed === undefined) throw new ConcordError('UNSUPPORTED', 'no plugin manages the members here')
+  return managed
 }
 
 async function changes(

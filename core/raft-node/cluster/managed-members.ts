@@ -1,0 +1,290 @@
+/**
+ * The mechanism behind `ctx.membership`, on a node whose config has a plugin that manages the members: the view, the plugin's
+ * steps, and the rules that hold whatever the plugin decides. Presence is in own-presence.ts and roll.ts.
+ */
+import { invalidArgument } from '../../base/arguments.ts'
+import { within } from '../../base/deadline.ts'
+import { AbortError, ConcordError } from '../../errors.ts'
+import type { ManagedMember, MembershipStep, MembershipView } from '../../host/membership-types.ts'
+import type { LeaveOutcome, ManagedMembership, ManagedSettings } from '../../node/managed-membership.ts'
+import type { CallDeadline } from '../../node/replicated-log.ts'
+import { exchange, isMembershipSettled, membershipNow, status } from '../../raft/index.ts'
+import type { CurrentMembership, Exchange, Membership, MembershipChange, NodeId } from '../../raft/index.ts'
+import type { RaftNode } from '../node.ts'
+import type { Presence, Verdict } from '../peers/presence-messages.ts'
+import { OwnPresence } from './own-presence.ts'
+import { Roll } from './roll.ts'
+
+/** So long that the queue of changes always notices a deadline first, also after a stall. */
+const GRACE_MS = 60_000
+
+const refused = (reason: string, message: string, retryable = true): ConcordError =>
+  new ConcordError('CHANGE_REFUSED', message, { details: { reason }, retryable })
+
+export class ManagedMembers implements ManagedMembership {
+  readonly confirmed: Promise<void>
+  readonly #node: RaftNode
+  readonly #wantedVoters: number | undefined
+  readonly #own: OwnPresence
+  readonly #roll: Roll
+  readonly #listeners = new Set<() => void>()
+  /** Members that an operator is promoting: the plugin must see the choice as soon as it sees the vote. */
+  readonly #beingChosen: NodeId[] = []
+  /** The view that the listeners have been told of, without `silentMs`. */
+  #reported = ''
+  #isReportDue = false
+  /** The state after the previous turn. */
+  #seen: { membership: Membership; isSettled: boolean; leader: NodeId | null; leads: boolean } | undefined
+
+  constructor(node: RaftNode, { zone, wantedVoters }: ManagedSettings) {
+    this.#node = node
+    this.#wantedVoters = wantedVoters
+    this.#own = new OwnPresence(node, zone, (presence) => this.judge(presence))
+    this.#roll = new Roll(node, this.#own, () => this.#reportSoon())
+    this.confirmed = new Promise((resolve) => void this.#own.confirmation.then(resolve, () => undefined))
+  }
+
+  // ------------------------------------------------------------------------------------ for the plugin
+
+  view(): MembershipView {
+    const node = this.#node
+    const { membership, membershipIndex, peers } = status(node.raft)
+    const voters = new Set([...membership.voters, ...membership.outgoing])
+    const nowMs = node.nowMs()
+    const memberOf = (id: NodeId): ManagedMember => {
+      const isSelf = id === node.id
+      const peer = peers.find((one) => one.id === id)
+      const presence = this.#roll.presenceOf(id)
+      const { name, staysLearner } = membership.members[id]!
+      const isChosen =
+        membership.voters.includes(id) && [...this.#own.chosen, ...this.#beingChosen].includes(id)
+      return {
+        id,
+        name,
+        role: voters.has(id) ? 'voter' : 'learner',
+        isSelf,
+        silentMs: peer === undefined ? 0 : Math.max(0, nowMs - peer.heardAtMs),
+        isCaughtUp: isSelf ? this.isConfirmed : peer?.caughtUp === true && presence !== undefined,
+        isLeaving: presence?.isLeaving === true,
+        zone: presence?.zone ?? undefined,
+        operatorChoice: staysLearner === true ? 'learner' : isChosen ? 'voter' : undefined,
+      }
+    }
+    return {
+      index: membershipIndex,
+      isSettled: isMembershipSettled(node.raft),
+      isLeader: node.leads,
+      wantedVoters: this.#wantedVoters,
+      members: [...new Set([...voters, ...membership.learners])].map(memberOf),
+    }
+  }
+
+  async change(step: MembershipStep, deadline: CallDeadline): Promise<void> {
+    const node = this.#node
+    const moves = checkStep(step)
+    const { expected } = step
+    if (node.refusal !== undefined) throw node.refusal
+    if (deadline.signal?.aborted === true) throw new AbortError(deadline.signal.reason, 'not-applied')
+    const done = node.changes.change((current) => this.#changeFor(current, expected, moves), deadline)
+    // The queue of changes keeps the deadline itself, because it knows the outcome.
+    await node
+      .within(done, { ...deadline, deadlineMs: deadline.deadlineMs + GRACE_MS })
+      .catch((error: unknown) => {
+        throw error instanceof AbortError ? new AbortError(error.cause, 'unknown') : error
+      })
+  }
+
+  #changeFor(current: CurrentMembership, expected: number, moves: Exchange): MembershipChange | undefined {
+    const { voters, learners, members } = current.membership
+    const { promote, demote, remove } = moves
+    const isDone =
+      promote.every((id) => voters.includes(id)) &&
+      demote.every((id) => learners.includes(id)) &&
+      remove.every((id) => !Object.hasOwn(members, id))
+    if (isDone) return undefined
+    if (current.index !== expected)
+      throw refused(
+        'changedMeanwhile',
+        `expected the membership of index ${expected}, found ${current.index}`,
+      )
+    const stranger =
+      promote.find((id) => !learners.includes(id)) ??
+      demote.find((id) => !voters.includes(id)) ??
+      remove.find((id) => !Object.hasOwn(members, id))
+    if (stranger !== undefined) {
+      const rule = 'a step promotes learners, demotes voters and removes members'
+      throw refused('invalid', `${stranger} cannot be moved in this way: ${rule}`, false)
+    }
+    const losers = [...demote, ...remove]
+    if (losers.includes(this.#node.id))
+      throw refused('invalid', `${this.#node.id} leads: transfer its leadership first`, false)
+    const marked = promote.find((id) => members[id]!.staysLearner === true)
+    if (marked !== undefined)
+      throw refused(
+        'staysLearner',
+        `an operator has demoted ${marked}, so only an operator can promote it`,
+        false,
+      )
+    // It may know of an operator's choice that this leader does not know yet.
+    const unheard = status(this.#node.raft).peers.find(
+      ({ id, answers }) => answers && demote.includes(id) && this.#roll.presenceOf(id) === undefined,
+    )
+    if (unheard !== undefined)
+      throw refused('changedMeanwhile', `${unheard.id} has not told this leader its presence yet`)
+    return exchange(current, moves)
+  }
+
+  async transferLeadership(id: NodeId, deadline: CallDeadline): Promise<void> {
+    if (typeof id !== 'string') throw invalidArgument('id', id, 'the id of a voter')
+    const { changes, ports } = this.#node
+    const late = (): Error =>
+      new ConcordError('TIMEOUT', `${id} has not taken over in time`, { outcome: 'unknown', retryable: true })
+    await within(ports.clock, deadline, changes.handOver(id), late)
+  }
+
+  onChange(fn: () => void): () => void {
+    const listener = (): void => fn()
+    this.#listeners.add(listener)
+    return () => void this.#listeners.delete(listener)
+  }
+
+  /** Listeners run outside the turn, and may start a change. */
+  #reportSoon(): void {
+    if (this.#isReportDue || this.#listeners.size === 0) return
+    this.#isReportDue = true
+    queueMicrotask(() => {
+      this.#isReportDue = false
+      if (this.#node.isStopped) return
+      const now = JSON.stringify(this.view(), (field, value: unknown) => (field === 'silentMs' ? 0 : value))
+      if (now === this.#reported) return
+      this.#reported = now
+      for (const listener of Array.from(this.#listeners)) listener()
+    })
+  }
+
+  // -------------------------------------------------------------------------------------- for the node
+
+  get isConfirmed(): boolean {
+    return this.#own.isConfirmed
+  }
+
+  get isLeaving(): boolean {
+    return this.#own.isLeaving
+  }
+
+  /** This node's part in `status().ready`. */
+  get isAvailable(): boolean {
+    return this.isConfirmed && !this.isLeaving
+  }
+
+  async ready(deadline: CallDeadline): Promise<void> {
+    const late = (): Error =>
+      new ConcordError(
+        'NOT_READY',
+        'this node cannot take a vote yet: it does not keep up with the log of its leader',
+      )
+    if (!this.isConfirmed && !this.isLeaving)
+      await within(this.#node.ports.clock, deadline, this.#own.confirmation, late)
+    if (this.isLeaving) throw new ConcordError('NOT_READY', 'this node is leaving its cluster')
+  }
+
+  leave(deadline: CallDeadline): Promise<LeaveOutcome> {
+    this.#reportSoon()
+    return this.#own.leave(deadline)
+  }
+
+  stay(): void {
+    this.#reportSoon()
+    this.#own.stay()
+  }
+
+  /** Why no change, whoever requests it, may give these votes now. */
+  objectionTo(change: MembershipChange): ConcordError | undefined {
+    const { voters } = this.#node.membership
+    for (const id of change.voters.filter((one) => !voters.includes(one))) {
+      const presence = this.#roll.presenceOf(id)
+      if (presence?.isLeaving === true)
+        return refused('leaving', `${id} is leaving the cluster, and cannot take a vote`)
+      if (presence === undefined) return refused('notCaughtUp', `${id} has not answered this leader yet`)
+    }
+    return undefined
+  }
+
+  /** Runs an operator's promotion, and records it as the operator's choice. */
+  async asChoice(id: NodeId, promotion: () => Promise<void>): Promise<void> {
+    this.#beingChosen.push(id)
+    try {
+      await promotion()
+    } finally {
+      // Also after a timeout: the change may be in the log.
+      const told = this.#node.leads ? this.#roll.choose([id]) : undefined
+      this.#beingChosen.splice(this.#beingChosen.indexOf(id), 1)
+      this.#reportSoon()
+      await told
+    }
+  }
+
+  /** Called after every turn, so it does little unless something has changed. */
+  afterTurn(): void {
+    const { raft, leads, leader } = this.#node
+    const { membership } = membershipNow(raft)
+    const isSettled = isMembershipSettled(raft)
+    const seen = this.#seen
+    const isSame =
+      seen?.membership === membership &&
+      seen.isSettled === isSettled &&
+      seen.leader === leader.id &&
+      seen.leads === leads
+    if (isSame) return
+    this.#seen = { membership, isSettled, leader: leader.id, leads }
+    this.#update(true)
+  }
+
+  tick(): void {
+    this.#update(false)
+  }
+
+  #update(isUrgent: boolean): void {
+    this.#roll.update()
+    this.#own.tellLeader(isUrgent)
+    this.#reportSoon()
+  }
+
+  failAll(error: () => Error): void {
+    this.#own.failAll(error)
+  }
+
+  // ----------------------------------------------------------------------------------------- for peers
+
+  /** On the leader: answers the presence of a member. */
+  judge(presence: Presence): Verdict {
+    return this.#roll.judge(presence)
+  }
+
+  /** Answers the leader's roll call. */
+  answerRoll(chosen: readonly NodeId[]): Presence {
+    const { presence } = this.#own
+    if (!this.#node.leads) this.#own.chosen = chosen
+    return presence
+  }
+}
+
+/** @throws `INVALID_ARGUMENT` */
+function checkStep(step: MembershipStep): Exchange {
+  if (typeof step !== 'object' || step === null)
+    throw invalidArgument('step', step, '{ expected, promote, demote, remove }')
+  if (!Number.isSafeInteger(step.expected))
+    throw invalidArgument('step.expected', step.expected, 'the index of a view')
+  const seen = new Set<string>()
+  const idsIn = (field: keyof Exchange): NodeId[] => {
+    const ids: unknown = step[field] ?? []
+    if (!Array.isArray(ids)) throw invalidArgument(`step.${field}`, ids, 'an array of ids of members')
+    return ids.map((id: unknown, at) => {
+      if (typeof id !== 'string' || seen.has(id))
+        throw invalidArgument(`step.${field}[${at}]`, id, 'the id of a member, once in a step')
+      seen.add(id)
+      return id
+    })
+  }
+  return { promote: idsIn('promote'), demote: idsIn('demote'), remove: idsIn('remove') }
+}

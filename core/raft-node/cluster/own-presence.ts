@@ -1,0 +1,163 @@
+/**
+ * A member's side of managed membership: tells the leader its presence while it waits for a verdict, that is, until it is
+ * confirmed as ready, and while it leaves.
+ */
+import { within } from '../../base/deadline.ts'
+import { ConcordError } from '../../errors.ts'
+import type { LeaveOutcome } from '../../node/managed-membership.ts'
+import type { CallDeadline } from '../../node/replicated-log.ts'
+import { type NodeId, status } from '../../raft/index.ts'
+import type { RaftNode } from '../node.ts'
+import { decodeVerdict, isUnknownCall } from '../peers/peer-answers.ts'
+import { encodeCall } from '../peers/peer-calls.ts'
+import type { Presence, Verdict } from '../peers/presence-messages.ts'
+
+/** A call for a presence or a verdict is given up, and then repeated, after this time. */
+export const PRESENCE_MS = 2000
+/** Pause between two calls with the same presence. */
+const REPEAT_MS = 50
+
+/** A promise that may be rejected while nobody waits for it. */
+function deferred<T>(): PromiseWithResolvers<T> {
+  const result = Promise.withResolvers<T>()
+  result.promise.catch(() => undefined)
+  return result
+}
+
+export class OwnPresence {
+  /** The voters that an operator has promoted. Every member keeps a copy, so that the next leader knows them. */
+  chosen: readonly NodeId[] = []
+  isConfirmed = false
+  isLeaving = false
+  readonly #node: RaftNode
+  readonly #zone: string | null
+  readonly #run: number
+  /** The verdict of this node, when it leads. */
+  readonly #judge: (presence: Presence) => Verdict
+  readonly #confirmation = deferred<void>()
+  #sequence = 0
+  /** The last `sequence` that a leader has answered. */
+  #answered = -1
+  #isReleased = false
+  /** What the callers of `leave` wait for. */
+  #departure: PromiseWithResolvers<LeaveOutcome> | undefined
+  /** The call in flight. A later one replaces it when the leader or the presence changes. */
+  #call: { readonly leader: NodeId; readonly sequence: number } | undefined
+  #nextCallMs = -Infinity
+
+  constructor(node: RaftNode, zone: string | undefined, judge: (presence: Presence) => Verdict) {
+    this.#node = node
+    this.#zone = zone ?? null
+    this.#run = node.ports.clock.wallMs()
+    this.#judge = judge
+  }
+
+  get presence(): Presence {
+    const { id, term } = status(this.#node.raft)
+    const { isLeaving, chosen } = this
+    return { id, term, run: this.#run, sequence: this.#sequence, zone: this.#zone, isLeaving, chosen }
+  }
+
+  /** Rejects if the node stops first. */
+  get confirmation(): Promise<void> {
+    return this.#confirmation.promise
+  }
+
+  leave(deadline: CallDeadline): Promise<LeaveOutcome> {
+    const { refusal, ports } = this.#node
+    if (this.#isReleased) return Promise.resolve('released')
+    if (refusal !== undefined) return Promise.reject(refusal)
+    const { promise } = (this.#departure ??= deferred())
+    this.#announce(true)
+    const late = (): Error => {
+      const why =
+        this.#answered === this.#sequence ? 'the cluster still needs its vote' : 'no leader has answered'
+      return new ConcordError('TIMEOUT', `this node may not leave yet: ${why}`, {
+        outcome: 'unknown',
+        retryable: true,
+      })
+    }
+    return within(ports.clock, deadline, promise, late)
+  }
+
+  stay(): void {
+    const details = { reason: 'withdrawn' }
+    this.#departure?.reject(
+      new ConcordError('CHANGE_REFUSED', 'this node is not leaving any more', { details }),
+    )
+    this.#departure = undefined
+    this.#isReleased = false
+    this.#announce(false)
+  }
+
+  #announce(isLeaving: boolean): void {
+    if (isLeaving !== this.isLeaving) this.#sequence++
+    this.isLeaving = isLeaving
+    this.tellLeader(true)
+  }
+
+  /** @param isUrgent something has changed that the verdict depends on. */
+  tellLeader(isUrgent: boolean): void {
+    const node = this.#node
+    const waits = !this.isConfirmed || this.#departure !== undefined || this.#answered !== this.#sequence
+    if (!waits || node.isStopped) return
+    if (node.leads) return this.#accept(this.#sequence, this.#judge(this.presence))
+    const leader = node.leader.otherId
+    if (leader === null || (this.#call?.leader === leader && this.#call.sequence === this.#sequence)) return
+    if (isUrgent || node.nowMs() >= this.#nextCallMs) void this.#tell(leader)
+  }
+
+  async #tell(leader: NodeId): Promise<void> {
+    const node = this.#node
+    const { presence } = this
+    const call = (this.#call = { leader, sequence: presence.sequence })
+    try {
+      const deadline = { deadlineMs: node.nowMs() + PRESENCE_MS }
+      const answer = await node.ports.network.call(
+        leader,
+        encodeCall({ kind: 'presence', presence }),
+        deadline,
+      )
+      if (!isUnknownCall(answer)) this.#accept(presence.sequence, decodeVerdict(answer))
+      else if (leader === node.leader.id) this.#acceptUnmanaged(presence.sequence)
+    } catch {
+      // A later tick tells it again.
+    }
+    if (this.#call === call) this.#call = undefined
+    this.#nextCallMs = node.nowMs() + REPEAT_MS
+  }
+
+  #accept(sequence: number, { term, canVote, mayGo, chosen }: Verdict): void {
+    // A later leader may have heard that this node stays, and may promote it.
+    if (sequence !== this.#sequence || term !== status(this.#node.raft).term) return
+    this.#answered = sequence
+    this.chosen = chosen
+    if (canVote) this.#confirm()
+    if (!mayGo) return
+    this.#isReleased = true
+    this.#depart('released')
+  }
+
+  #acceptUnmanaged(sequence: number): void {
+    if (sequence !== this.#sequence) return
+    this.#answered = sequence
+    this.#confirm()
+    this.#depart('unmanaged')
+  }
+
+  #confirm(): void {
+    this.isConfirmed = true
+    this.#confirmation.resolve()
+  }
+
+  #depart(outcome: LeaveOutcome): void {
+    this.#departure?.resolve(outcome)
+    this.#departure = undefined
+  }
+
+  failAll(error: () => Error): void {
+    this.#confirmation.reject(error())
+    this.#departure?.reject(error())
+    this.#departure = undefined
+  }
+}

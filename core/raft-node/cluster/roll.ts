@@ -1,0 +1,128 @@
+/**
+ * The leader's side of managed membership: the presence of each member in this term. It is kept in memory only. A leader asks
+ * each member before it promotes it, because an earlier leader may have told the member that it may go.
+ */
+import { type NodeId, isMembershipSettled, status } from '../../raft/index.ts'
+import type { RaftNode } from '../node.ts'
+import { decodePresence, isUnknownCall } from '../peers/peer-answers.ts'
+import { encodeCall } from '../peers/peer-calls.ts'
+import type { Presence, Verdict } from '../peers/presence-messages.ts'
+import { type OwnPresence, PRESENCE_MS } from './own-presence.ts'
+
+/** A member may have restarted without the plugin, and then tells nothing by itself. */
+const REFRESH_MS = 5000
+const RETRY_MS = 100
+
+interface Line {
+  /** Undefined: not known yet. Null: the member lacks the plugin, or is of an earlier version, and never announces that it leaves. */
+  presence: Presence | null | undefined
+  nextAskMs: number
+}
+
+export class Roll {
+  readonly #node: RaftNode
+  readonly #own: OwnPresence
+  readonly #onChange: () => void
+  readonly #lines = new Map<NodeId, Line>()
+  /** The term that `#lines` belong to. */
+  #term: number | undefined
+
+  constructor(node: RaftNode, own: OwnPresence, onChange: () => void) {
+    this.#node = node
+    this.#own = own
+    this.#onChange = onChange
+  }
+
+  /** See `Line.presence`. */
+  presenceOf(id: NodeId): Presence | null | undefined {
+    if (id === this.#node.id) return this.#own.presence
+    return this.#node.leader.ownTerm === this.#term ? this.#lines.get(id)?.presence : undefined
+  }
+
+  /** Asks the members that are due, and forgets what has ended. Called at every tick, and when the membership changes. */
+  update(): void {
+    const node = this.#node
+    this.#dropEarlierTerm()
+    if (!node.leads) return
+    const { membership, peers } = status(node.raft)
+    for (const id of this.#lines.keys()) if (!Object.hasOwn(membership.members, id)) this.#lines.delete(id)
+    const { chosen } = this.#own
+    if (chosen.some((id) => !membership.voters.includes(id))) void this.choose(chosen)
+    for (const { id, answers } of peers) {
+      if (answers && Object.hasOwn(membership.members, id) && node.nowMs() >= this.#lineOf(id).nextAskMs)
+        void this.#ask(id)
+    }
+  }
+
+  /** Records the voters among `ids` as chosen by an operator. Resolves when the members that answer know it; never rejects. */
+  async choose(ids: readonly NodeId[]): Promise<void> {
+    const { membership, peers } = status(this.#node.raft)
+    const before = this.#own.chosen
+    const chosen = membership.voters.filter((id) => ids.includes(id) || before.includes(id))
+    if (chosen.length === before.length && chosen.every((id) => before.includes(id))) return
+    this.#own.chosen = chosen
+    for (const line of this.#lines.values()) line.nextAskMs = -Infinity
+    await Promise.all(peers.filter(({ answers }) => answers).map(({ id }) => this.#ask(id)))
+  }
+
+  /** Only on the leader. */
+  judge(presence: Presence): Verdict {
+    const { id } = presence
+    const isNoted = id === this.#node.id || this.#note(presence)
+    const { term, membership, peers } = status(this.#node.raft)
+    const isVoter = membership.voters.includes(id)
+    const isGone = !Object.hasOwn(membership.members, id)
+    return {
+      term,
+      canVote: isNoted && (isVoter || peers.some((peer) => peer.id === id && peer.caughtUp)),
+      mayGo: presence.isLeaving && (isNoted || isGone) && !isVoter && isMembershipSettled(this.#node.raft),
+      chosen: this.#own.chosen,
+    }
+  }
+
+  async #ask(id: NodeId): Promise<void> {
+    const node = this.#node
+    const line = this.#lineOf(id)
+    const deadlineMs = node.nowMs() + PRESENCE_MS
+    line.nextAskMs = deadlineMs
+    const { chosen } = this.#own
+    let isAnswered = false
+    try {
+      const answer = await node.ports.network.call(id, encodeCall({ kind: 'roll', chosen }), { deadlineMs })
+      isAnswered = isUnknownCall(answer)
+      if (isAnswered) line.presence = null
+      else isAnswered = this.#note({ ...decodePresence(answer), id })
+    } catch {
+      // It is asked again.
+    }
+    line.nextAskMs = node.nowMs() + (isAnswered && chosen === this.#own.chosen ? REFRESH_MS : RETRY_MS)
+    this.#onChange()
+  }
+
+  /** False if the presence is outdated, or not that of a member. */
+  #note(presence: Presence): boolean {
+    const { id, term, run, sequence } = presence
+    this.#dropEarlierTerm()
+    if (term !== this.#term || !Object.hasOwn(this.#node.membership.members, id)) return false
+    const line = this.#lineOf(id)
+    const known = line.presence
+    if (known?.run === run && known.sequence > sequence) return false
+    line.presence = presence
+    // This node may have restarted since an operator's choice.
+    if (known === undefined) void this.choose(presence.chosen)
+    if (known?.run !== run || known.sequence !== sequence) this.#onChange()
+    return true
+  }
+
+  #dropEarlierTerm(): void {
+    const term = this.#node.leader.ownTerm
+    if (term !== this.#term) this.#lines.clear()
+    this.#term = term
+  }
+
+  #lineOf(id: NodeId): Line {
+    const line = this.#lines.get(id) ?? { presence: undefined, nextAskMs: -Infinity }
+    this.#lines.set(id, line)
+    return line
+  }
+}
