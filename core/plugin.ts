@@ -57,7 +57,7 @@ export function definePlugin<
 export { VERSION } from './base/version.ts'
 export type * from './host/contract.ts'
 export type * from './host/context-types.ts'
-export type * from './host/membership-types.ts'
+export type * from './api/membership-types.ts'
 export type { OptionsOfSchema } from './host/schema-types.ts'
 export type { MemberFigures, NodeFigures } from './node/figures.ts'
 export type { Clock, Entropy, Timer } from './ports.ts'

@@ -1,5 +1,5 @@
 /** What the log of a cluster offers when a plugin manages its members: to that plugin, and to the code that opens and closes a node. */
-import type { MembershipStep, MembershipView } from '../host/membership-types.ts'
+import type { MembershipStep, MembershipView } from '../api/membership-types.ts'
 import type { NodeId } from '../raft/index.ts'
 import type { CallDeadline } from './replicated-log.ts'
 

@@ -4,8 +4,9 @@
  */
 import { invalidArgument } from '../../base/arguments.ts'
 import { within } from '../../base/deadline.ts'
+import { inMicrotask } from '../../base/deferred.ts'
 import { AbortError, ConcordError } from '../../errors.ts'
-import type { ManagedMember, MembershipStep, MembershipView } from '../../host/membership-types.ts'
+import type { ManagedMember, MembershipStep, MembershipView } from '../../api/membership-types.ts'
 import type { LeaveOutcome, ManagedMembership, ManagedSettings } from '../../node/managed-membership.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
 import { exchange, isMembershipSettled, membershipNow, status } from '../../raft/index.ts'
@@ -152,7 +153,7 @@ export class ManagedMembers implements ManagedMembership {
   #reportSoon(): void {
     if (this.#isReportDue || this.#listeners.size === 0) return
     this.#isReportDue = true
-    queueMicrotask(() => {
+    inMicrotask(() => {
       this.#isReportDue = false
       if (this.#node.isStopped) return
       const now = JSON.stringify(this.view(), (field, value: unknown) => (field === 'silentMs' ? 0 : value))

@@ -1,5 +1,5 @@
 /** `ctx.membership`, as types: how the plugin with `managesMembers` sees and changes the members of a cluster. */
-import type { CallOptions } from '../api/types.ts'
+import type { CallOptions } from './types.ts'
 
 /** A member in `MembershipView`. Only the leader knows `silentMs` and the fields after it for other members than itself. */
 export interface ManagedMember {
@@ -61,7 +61,8 @@ export interface MembershipControl {
    * operator's choice.
    *
    * @throws `CHANGE_REFUSED` - nothing was changed; `details.reason` is `changedMeanwhile`, `notCaughtUp`, `leaving`,
-   *   `staysLearner`, `noQuorum`, `stillAnswers`, `lastVoter` or `invalid`. `INVALID_ARGUMENT`, `NOT_LEADER`, `TIMEOUT`, `STOPPED`.
+   *   `staysLearner`, `noQuorum`, `stillAnswers`, `notLeader` (during a transfer), `lastVoter` or `invalid`.
+   *   `INVALID_ARGUMENT`, `NOT_LEADER`, `TIMEOUT`, `STOPPED`, `AbortError`.
    */
   change(step: MembershipStep, options?: MembershipCallOptions): Promise<void>
   /**
