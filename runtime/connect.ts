@@ -11,7 +11,7 @@ import { describe } from '../core/base/arguments.ts'
 import { inShell } from '../core/base/hints.ts'
 import type { Dialer } from './client/client.ts'
 import { type Endpoint, dialerOf } from './client/dialer.ts'
-import { dialPath } from './system/local-socket.ts'
+import { dialPath, ignoreFailedWrites } from './system/local-socket.ts'
 import {
   describeStore,
   filesIn,
@@ -313,7 +313,7 @@ async function dialDirectory(dir: string, mayAppear = false): Promise<Socket> {
     throw cannotConnect(dir, `no node runs on ${dir}, which was copied or moved from ${origin}`)
   }
   try {
-    return await dialPath(endpoint.path)
+    return ignoreFailedWrites(await dialPath(endpoint.path))
   } catch (cause) {
     if (isForbidden(cause)) throw await noPermission(dir, endpoint.path, cause)
     const why = isGone(cause)

@@ -124,6 +124,9 @@ export interface Transport {
   ): Promise<Uint8Array>
   /** For measurements: nothing in core depends on it. */
   stats(): TransportStats
-  /** Ends every call (`STOPPED` if it was not sent, else `CONNECTION_LOST`) and closes every socket. */
+  /**
+   * Ends every call (`STOPPED` if it was not sent, else `CONNECTION_LOST`) and closes every socket. The peers get the answers that
+   * were given, and learn which of their calls have not arrived. Waits for them for at most a second.
+   */
   close(): Promise<void>
 }

@@ -24,6 +24,8 @@ const TIMEOUT_MS = 10_000
  * has replaced, is lost: often it was silent for all of the election already.
  */
 const REPLACED_MS = 500
+/** How long such a call waits at least once the next leader is known: after a stall of this node, its answer may be unread. */
+const UNREAD_MS = 20
 /** Most bytes of entries in one call. */
 const CALL_BYTES = 1024 * 1024
 
@@ -36,6 +38,8 @@ interface InFlight {
   readonly leader: NodeId
   readonly giveUp: AbortController
   readonly sentMs: number
+  /** When this node learned that another one leads. */
+  replacedMs?: number | undefined
 }
 
 export class Forwarding {
@@ -76,8 +80,10 @@ export class Forwarding {
     const call = this.#inFlight
     if (call === undefined) return
     const leading = this.#node.leader.id
-    const isReplaced = leading !== null && leading !== call.leader
-    if (isReplaced && this.#node.nowMs() - call.sentMs >= REPLACED_MS) call.giveUp.abort()
+    if (leading === null || leading === call.leader) return
+    const nowMs = this.#node.nowMs()
+    call.replacedMs ??= nowMs
+    if (nowMs - call.sentMs >= REPLACED_MS && nowMs - call.replacedMs >= UNREAD_MS) call.giveUp.abort()
   }
 
   async #send(leader: NodeId, taken: TakenBatches): Promise<void> {

@@ -69,7 +69,7 @@ export interface ConnectionOptions {
   readonly onLost: () => void
   /** The connection may be dead: new calls use another one. */
   readonly onSuspect: () => void
-  /** The node starts no further requests. Only a client that has sent `standby` in its hello is told. */
+  /** The node starts no further requests. */
   readonly onClosing?: ((notice: ClosingNotice) => void) | undefined
 }
 

@@ -1,6 +1,6 @@
 /**
  * What the protocol adds for a standby: a client that shares the node, and takes over when it ends. Only clients that ask
- * for it in their hello, through the node's own socket, get any of this.
+ * for it in their hello, through the node's own socket, get any of this, except for the closing notice.
  */
 import type { ClientHello, NodeHello } from './messages.ts'
 

@@ -81,6 +81,7 @@ export class ClientSession {
     socket.unref()
     socket.setTimeout(SILENCE_MS)
     socket.on('data', (chunk) => {
+      if (this.#isOver) return
       this.#reader.push(chunk)
       this.#pump()
     })
@@ -106,7 +107,7 @@ export class ClientSession {
   }
 
   /**
-   * Tells a standby that the node closes, and starts none of its further requests: it sends them to the next node.
+   * Tells the client that the node closes, and starts none of its further requests: it sends them to the next node.
    *
    * @returns resolves when its writes in flight are answered; undefined if there are none.
    */
@@ -131,21 +132,33 @@ export class ClientSession {
   }
 
   /**
-   * Answers the requests in flight, but waits no longer than `timeoutMs`, and then closes the connection.
+   * Tells the client which of its requests have no effect, lets its writes finish, answers the other requests in flight, and
+   * closes the connection. Each step waits no longer than `timeoutMs`.
    */
   async finish(timeoutMs: number): Promise<void> {
+    const { clock } = this.#options
+    const writing = this.#isKnown && !this.#isOver ? this.dismiss(false) : undefined
+    const stopped = new ConcordError('STOPPED', 'this node has stopped')
     this.#answers.stopDeferring()
     this.#iterators.closeAll()
-    for (const { abort } of this.#inFlight.all())
-      abort.abort(new ConcordError('STOPPED', 'this node has stopped'))
-    if (this.#inFlight.size > 0) {
+    if (writing !== undefined) {
+      for (const { abort, head } of this.#inFlight.all()) if (!isWrite(head)) abort.abort(stopped)
+      await withDeadline(clock, timeoutMs, writing, () => undefined)
+    }
+    for (const { abort } of this.#inFlight.all()) abort.abort(stopped)
+    if (this.#inFlight.size > 0 && !this.#isOver) {
       const { promise, resolve } = Promise.withResolvers<void>()
       this.#idle = resolve
-      await withDeadline(this.#options.clock, timeoutMs, promise, () => undefined)
+      await withDeadline(clock, timeoutMs, promise, () => undefined)
     }
-    this.#end(undefined)
+    // A TCP socket that is closed while requests arrive is reset, and the client may lose the last answers.
+    const awaitsClient = this.#isDismissed && !this.#isOver && !this.#options.isLocal
+    this.#end(undefined, awaitsClient)
+    if (this.#socket.destroyed) return
     // In case the client does not read the last answers.
-    if (!this.#socket.destroyed) this.#options.clock.after(timeoutMs, () => this.#socket.destroy())
+    if (!awaitsClient) return void clock.after(timeoutMs, () => this.#socket.destroy())
+    const closed = new Promise((resolve) => this.#socket.once('close', resolve))
+    await withDeadline(clock, timeoutMs, closed, () => this.#socket.destroy())
   }
 
   /** No request of the queue is started: too many are in flight, or their answers are not read. */
@@ -312,11 +325,13 @@ export class ClientSession {
     this.#end(error instanceof Error ? error.message : String(error))
   }
 
-  #end(reason: string | undefined): void {
+  /** @param awaitsClient the socket stays open for reading until the client has closed its side. */
+  #end(reason: string | undefined, awaitsClient = false): void {
     if (this.#isOver) return
     this.#isOver = true
     this.#answers.end()
     this.#idle?.()
+    this.#onWritesAnswered?.()
     this.#options.clock.cancel(this.#sign)
     this.#clearQueues()
     for (const { abort } of this.#inFlight.all()) abort.abort(GAVE_UP)
@@ -324,7 +339,8 @@ export class ClientSession {
     this.#answers.stopDeferring()
     this.#calls.releaseLocks()
     this.#answers.flush()
-    this.#socket.destroySoon()
+    if (awaitsClient) this.#socket.resume().end()
+    else this.#socket.destroySoon()
     this.#options.ended(reason)
   }
 }

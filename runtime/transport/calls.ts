@@ -9,6 +9,11 @@ import { within } from '../../core/base/deadline.ts'
 import type { Deadline, Clock } from '../../core/ports.ts'
 
 export const STATUS = { answered: 0, failed: 1, busy: 2 } as const
+/**
+ * An answer with this number is the notice of a side that closes, and has the number of the last call that it has received. No
+ * call has this number, so earlier versions ignore the notice.
+ */
+export const CLOSING_NOTICE = 0
 
 export interface CallOutcome {
   readonly resolve: (answer: Uint8Array) => void
@@ -27,6 +32,7 @@ export class Calls {
   readonly #clock: Clock
   readonly #pending = new Map<number, Pending>()
   #last = 0
+  #isOtherSideClosing = false
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -42,6 +48,7 @@ export class Calls {
    */
   ask(what: string, deadline: Deadline, send: (id: number) => () => boolean): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
+      if (this.#isOtherSideClosing) return reject(isClosing(what))
       const id = ++this.#last
       const { signal, deadlineMs } = deadline
       const withdraw = send(id)
@@ -74,11 +81,23 @@ export class Calls {
     const at = reader.offset
     const status = reader.u8()
     if (id > this.#last || status > STATUS.busy) throw new MalformedError('expected an answer to a call', at)
+    if (id === CLOSING_NOTICE) return this.otherSideCloses(reader.varint())
     const pending = this.#pending.get(id)
     if (pending === undefined) return
     pending.end()
     if (status === STATUS.answered) return pending.resolve(reader.bytes(reader.remaining))
     pending.reject(status === STATUS.busy ? busy(pending.what) : failed(pending.what))
+  }
+
+  /** The other side has received the calls up to `lastId`, and serves no further one: those certainly have no effect. */
+  otherSideCloses(lastId: number): void {
+    this.#isOtherSideClosing = true
+    for (const [id, pending] of this.#pending) {
+      if (id <= lastId) continue
+      pending.end()
+      pending.withdraw()
+      pending.reject(isClosing(pending.what))
+    }
   }
 
   /** The connection has ended. Calls that were not sent reject with `notSent`. */
@@ -152,6 +171,8 @@ const tooLate = (what: string, outcome: 'not-applied' | 'unknown'): ConcordError
 
 export const cannotReach = (what: string, why?: string): ConcordError =>
   new ConcordError('CANNOT_CONNECT', `${what} cannot be reached${why === undefined ? '' : `: ${why}`}`)
+
+const isClosing = (what: string): ConcordError => cannotReach(what, 'it is closing')
 
 export const stoppedError = (): ConcordError =>
   new ConcordError('STOPPED', 'this node has closed its connections to peers')

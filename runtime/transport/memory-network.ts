@@ -32,6 +32,8 @@ export interface MemoryEndpoint {
   report(notice: TransportNotice): void
   /** One of its connections has ended. */
   ended(session: MemorySession): void
+  /** A call has arrived at this endpoint. */
+  received(session: MemorySession, callId: number): void
 }
 
 /** A connection. Both ends may use it for everything. */
@@ -44,6 +46,8 @@ export interface MemorySession {
   isOpen: boolean
   /** Calls in flight, from both ends. */
   calls: number
+  /** The end that has closed in order, and the number of the last call that it had received. Its answers still arrive. */
+  closedBy?: { readonly endpoint: MemoryEndpoint; readonly lastCallId: number } | undefined
 }
 
 export const otherEnd = (session: MemorySession, of: MemoryEndpoint): MemoryEndpoint =>

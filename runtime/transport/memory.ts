@@ -65,6 +65,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
   readonly #listen: string
   readonly #clock: Clock
   readonly #calls = new Map<MemorySession, Calls>()
+  readonly #lastCallIds = new WeakMap<MemorySession, number>()
   readonly #peers = new Map<NodeId, Dialled>()
   readonly #unidentified = new Map<string, Dialled>()
   readonly #writer = new Writer()
@@ -178,6 +179,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
   }
 
   ended(session: MemorySession): void {
+    if (session.closedBy !== undefined) this.#calls.get(session)?.otherSideCloses(session.closedBy.lastCallId)
     this.#calls.get(session)?.closed(cannotReach(otherEnd(session, this).id))
     this.#calls.delete(session)
     const dialled = [...this.#peers.values(), ...this.#unidentified.values()].find(
@@ -190,6 +192,10 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     this.report({ kind: 'disconnected', peer: session.listener.id, address: dialled.address, message })
     dialled.isSuspect = true
     void this.#dial(dialled).catch(() => {})
+  }
+
+  received(session: MemorySession, callId: number): void {
+    this.#lastCallIds.set(session, Math.max(callId, this.#lastCallIds.get(session) ?? 0))
   }
 
   report(notice: TransportNotice): void {
@@ -264,12 +270,14 @@ class MemoryTransport implements Transport, MemoryEndpoint {
         this.#writer.u8(status)
         this.#writer.bytes(answer)
         const bytes = this.#writer.take()
-        const arrive = () => session.isOpen && calls.answered(new Reader(bytes))
+        const arrive = () =>
+          (session.isOpen || session.closedBy?.endpoint === other) && calls.answered(new Reader(bytes))
         this.#network.deliver(other.id, this.id, 'control', arrive, 'answer')
       }
       const copy = Uint8Array.from(request)
       const arrive = () => {
         if (!session.isOpen) return
+        other.received(session, id)
         void other.handlers.answer(caller, copy).then(
           (answer) => reply(0, answer),
           () => reply(1, new Uint8Array(0)),
@@ -303,6 +311,10 @@ class MemoryTransport implements Transport, MemoryEndpoint {
     if (this.#stopped) return
     this.#stopped = true
     for (const { retry } of this.#peers.values()) this.#clock.cancel(retry)
+    for (const session of this.sessions) {
+      if (session.isOpen)
+        session.closedBy = { endpoint: this, lastCallId: this.#lastCallIds.get(session) ?? 0 }
+    }
     if (this.#address !== '') this.#network.leave(this.#address, this)
     for (const session of this.sessions) {
       this.#calls.get(session)?.closed(stoppedError())

@@ -75,7 +75,8 @@ export class Registry {
     return this.#of(id).findLast((session) => session.lane === lane && !session.dialled && session.isOpen)
   }
 
-  close(why: ConcordError): void {
-    for (const session of [...this.#sessions.values()].flat()) session.close('local', why)
+  /** See `PeerSession.finish`. */
+  async finish(why: ConcordError): Promise<void> {
+    await Promise.all([...this.#sessions.values()].flat().map((session) => session.finish(why)))
   }
 }

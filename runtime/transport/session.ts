@@ -6,12 +6,13 @@
  * and peer.ts do. Everything that waits here is limited in bytes.
  */
 import { atEndOfTick } from '../../core/base/deferred.ts'
+import { withDeadline } from '../../core/base/time.ts'
 import { MalformedError, Reader } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
 import type { Deadline, Caller, Hello, Timer } from '../../core/ports.ts'
 import type { Message } from '../../core/raft/message.ts'
 import type { NodeId, TermStart } from '../../core/raft/types.ts'
-import { Answering, Calls, cannotReach, STATUS } from './calls.ts'
+import { Answering, Calls, cannotReach, CLOSING_NOTICE, STATUS } from './calls.ts'
 import { type Frame, frameBytesFor, KIND } from './frames.ts'
 import type { Lane } from './hello.ts'
 import { readMessage, termStartsIn, writeMessage } from './message-codec.ts'
@@ -72,6 +73,10 @@ export class PeerSession implements PeerSessionFacts {
   /** How many checks in a row have found the peer silent for too long. */
   #silent = 0
   #isRetiring = false
+  /** The number of the last call that has arrived. */
+  #lastCallId = 0
+  /** Set by `finish`; resolves when the connection has ended. */
+  #finished: PromiseWithResolvers<void> | undefined
 
   constructor(wire: FramedSocket, facts: PeerSessionFacts, context: TransportContext) {
     this.id = facts.id
@@ -122,7 +127,25 @@ export class PeerSession implements PeerSessionFacts {
   }
 
   close(cause: Closing['cause'], error?: Error): void {
-    this.#wire.close(cause, error)
+    if (this.#finished === undefined) this.#wire.close(cause, error)
+  }
+
+  /**
+   * Tells the peer which of its calls have arrived, so that it knows that the others have no effect. Resolves when the peer has
+   * closed its side, or after a time limit: a socket that is closed while data arrives is reset, and the notice may be lost.
+   *
+   * @param why the error for calls that were not sent.
+   */
+  async finish(why: ConcordError): Promise<void> {
+    const { clock, settings } = this.#context
+    const isSilent = clock.monotonicMs() - this.#wire.heardAtMs >= settings.deadMs
+    // A peer makes its calls on the connections that it has dialled, as long as it has them.
+    const carriesCalls = !this.dialled || this.#lastCallId > 0
+    if (!this.#wire.isOpen || isSilent || !carriesCalls) return this.close('local', why)
+    this.#calls.closed(why)
+    this.#finished = Promise.withResolvers()
+    this.#endInOrder()
+    await withDeadline(clock, FLUSH_MS, this.#finished.promise, () => undefined)
   }
 
   /** Accepts nothing new, and ends when the calls in flight have ended. */
@@ -134,7 +157,18 @@ export class PeerSession implements PeerSessionFacts {
   }
 
   #endIfIdle(): void {
-    if (this.#isRetiring && this.isIdle) this.#wire.finish('local', FLUSH_MS)
+    if (this.#isRetiring && this.isIdle) this.#endInOrder()
+  }
+
+  #endInOrder(): void {
+    this.#wire.send(
+      this.#context.frames.frame(KIND.answer, (writer) => {
+        writer.varint(CLOSING_NOTICE)
+        writer.u8(STATUS.answered)
+        writer.varint(this.#lastCallId)
+      }),
+    )
+    this.#wire.finish('local', FLUSH_MS)
   }
 
   // ------------------------------------------------------------------------------------------ out
@@ -274,6 +308,7 @@ export class PeerSession implements PeerSessionFacts {
   #serve(reader: Reader): void {
     const id = reader.varint()
     const request = reader.bytes(reader.remaining)
+    this.#lastCallId = Math.max(this.#lastCallId, id)
     const answer = () => this.#context.handlers.answer(this.#caller, request)
     this.#answering.serve(request, answer, (status, found) => {
       this.#answer(id, status, found)
@@ -326,5 +361,6 @@ export class PeerSession implements PeerSessionFacts {
     const { error } = closing
     this.#calls.closed(ConcordError.is(error) ? error : cannotReach(this.id, error?.message))
     this.closed(closing)
+    this.#finished?.resolve()
   }
 }

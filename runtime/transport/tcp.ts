@@ -253,10 +253,10 @@ class TcpTransport implements Transport {
     if (this.#stopped) return
     this.#stopped = true
     const why = stoppedError()
+    const finished = this.#running?.registry.finish(why)
     for (const peer of this.#peers.values()) peer.stop(why)
     this.#running?.unidentified.close(why)
-    this.#running?.registry.close(why)
-    await this.#running?.listener.close()
+    await Promise.all([this.#running?.listener.close(), finished])
   }
 }
 

@@ -134,6 +134,7 @@ test('H31: a replaced leader has half a second to respond; commands that it may 
       each.leading = null
       await each.passes(100)
       each.leading = next
+      await each.passes(0)
       await each.passes(399)
     }
     assert.deepEqual(plain, {})
@@ -148,7 +149,7 @@ test('H31: a replaced leader has half a second to respond; commands that it may 
   }
 })
 
-test('a leader that was silent during a whole election is not waited for when another node leads', async () => {
+test('a leader that was silent during a whole election is given up soon after another node leads', async () => {
   const follower = new FollowerNode()
   const write = follower.write('1')
   await follower.passes(3000)
@@ -157,5 +158,7 @@ test('a leader that was silent during a whole election is not waited for when an
   assert.deepEqual(write, {}, 'without a leader the outcome stays open')
   follower.leading = 'b'
   await follower.passes(0)
+  assert.deepEqual(write, {}, 'its answer may have arrived together with the news')
+  await follower.passes(20)
   assert.equal(write.error?.outcome, 'unknown')
 })

@@ -1,0 +1,98 @@
+// A node that closes in order leaves no call in doubt: neither those that members forward to it, nor those of its clients.
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { suite, test } from 'node:test'
+
+import { ConcordError, type Store, connect } from '../../../runtime/index.ts'
+import { testCluster } from '../../../runtime/testing/index.ts'
+import { LONG_TIMEOUT, localCluster } from '../../support/local-cluster.ts'
+import { atEnd } from '../../support/node.ts'
+import { until } from '../../support/until.ts'
+
+/** Increments `count` on each store, in several loops. A loop ends at its first error. */
+function steadyWrites(stores: readonly Store[], loops: number) {
+  const seen = { applied: 0, errors: [] as unknown[] }
+  let isStopped = false
+  const write = async (store: Store): Promise<void> => {
+    for (;;) {
+      if (isStopped) return
+      await store.increment('count', LONG_TIMEOUT)
+      seen.applied++
+    }
+  }
+  const running = stores.flatMap((store) =>
+    Array.from({ length: loops }, () => write(store).catch((error: unknown) => void seen.errors.push(error))),
+  )
+  const stop = async (): Promise<void> => {
+    isStopped = true
+    await Promise.all(running)
+  }
+  return { seen, stop }
+}
+
+const inDoubt = (errors: readonly unknown[]): unknown[] =>
+  errors.filter((error) => !ConcordError.is(error) || error.outcome !== 'not-applied')
+
+suite('a leader that closes', () => {
+  for (const seed of [1, 2, 3]) {
+    test(`fails no write of a follower (seed ${seed})`, async (t) => {
+      const cluster = await testCluster({ nodes: 5, seed })
+      t.after(() => cluster.close())
+      for (let round = 0, applied = 0; round < 2; round++) {
+        const leader = await cluster.leader()
+        const followers = cluster.nodes.filter(({ name }) => name !== leader.name).map(({ db }) => db)
+        const writes = steadyWrites(followers, 2)
+        const own = steadyWrites([leader.db], 1)
+        await cluster.until(() => writes.seen.applied > 10)
+        await cluster.stop(leader.name)
+        await cluster.settle(Promise.all([writes.stop(), own.stop()]))
+        assert.deepEqual([writes.seen.errors, inDoubt(own.seen.errors)], [[], []])
+        applied += writes.seen.applied + own.seen.applied
+        assert.equal(await followers[0]!.get('count'), applied)
+        await cluster.start(leader.name)
+      }
+    })
+  }
+
+  test('fails no write of a follower, on real sockets', async (t) => {
+    const cluster = await localCluster(t, ['a', 'b', 'c', 'd'], { storage: 'memory', shutdownMs: 10_000 })
+    const nodes = await cluster.startAll()
+    await nodes[1]!.cluster.transferLeadership('a', LONG_TIMEOUT)
+    const writes = steadyWrites(nodes.slice(1), 3)
+    await until('writes are under way', () => writes.seen.applied > 30)
+    await nodes[0]!.close()
+    await writes.stop()
+    assert.deepEqual(writes.seen.errors, [])
+    assert.equal(await nodes[1]!.get('count', LONG_TIMEOUT), writes.seen.applied)
+  })
+})
+
+suite('a node that closes', () => {
+  for (const over of ['its socket', 'HTTP']) {
+    test(`leaves no write of a client in doubt, over ${over}`, async (t) => {
+      const cluster = await localCluster(t, ['a'], { cluster: null, plugins: { http: { port: 0 } } })
+      const node = await cluster.start('a', { cluster: null, shutdownMs: 10_000 })
+      const client = await connect(over === 'HTTP' ? node.plugin('http').url! : join(cluster.dir, 'a'))
+      atEnd(t, () => client.close())
+      // Calls that do not wait for each other, so that some are on their way at every moment.
+      const calls: Promise<unknown>[] = []
+      let applied = 0
+      let isClosed = false
+      const errors: unknown[] = []
+      const send = (): void => {
+        if (isClosed) return
+        const counted = client.increment('count', LONG_TIMEOUT).then(() => applied++)
+        calls.push(counted.catch((error: unknown) => errors.push(error)))
+        if (calls.length - applied - errors.length < 200) setImmediate(send)
+        else setTimeout(send, 1)
+      }
+      send()
+      await until('writes are under way', () => applied > 10)
+      await node.close()
+      isClosed = true
+      await Promise.all(calls)
+      assert.deepEqual(inDoubt(errors), [])
+      assert.equal(await (await cluster.start('a', { cluster: null })).get('count'), applied)
+    })
+  }
+})
