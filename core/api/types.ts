@@ -374,7 +374,7 @@ export interface Status {
   readonly node: { readonly id: string; readonly name: string; readonly incarnation: string }
   /** Empty while the node belongs to no cluster. */
   readonly clusterId: string
-  /** While the node belongs to no cluster: what it waits for, and why, in words. Otherwise null. */
+  /** While the node belongs to no cluster, or its new cluster awaits a backup: what it waits for, and why, in words. Otherwise null. */
   readonly waitsFor: string | null
   /** Its version of Concord. */
   readonly version: string

@@ -79,6 +79,8 @@ export interface KvParts extends Omit<Backend, 'buffers'> {
   readonly methods?: MethodCalls | undefined
   /** The error for new calls, once the node accepts no more from the users of this store; calls in progress are finished. */
   readonly refusal: () => Error | undefined
+  /** The error for reads of `local` alone, which cannot wait. Default: none. */
+  readonly localRefusal?: (() => Error | undefined) | undefined
   /** Delays the results of calls that may write. */
   readonly hold?: HoldAnswer | undefined
 }
@@ -134,8 +136,13 @@ export class Kv extends StoreMethods {
   get local(): LocalReads {
     this.#local ??= localReads(
       this.#backend,
-      () => this.#check(undefined, OPTIONS.read),
-      () => this.#parts.refusal() !== undefined,
+      () => {
+        const call = this.#check(undefined, OPTIONS.read)
+        const refusal = this.#parts.localRefusal?.()
+        if (refusal !== undefined) throw refusal
+        return call
+      },
+      () => (this.#parts.refusal() ?? this.#parts.localRefusal?.()) !== undefined,
     )
     return this.#local
   }

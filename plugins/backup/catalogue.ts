@@ -1,7 +1,7 @@
 /** Lists the backups in a storage place, from their first and last lines, and verifies them. */
 import { type Clock, ConcordError, abridge, quote } from '../../core/plugin.ts'
 import { usersKeys } from './format/contents.ts'
-import { LINE_BYTES_MAX, problemOf, trailerOf } from './format/header.ts'
+import { type Header, LINE_BYTES_MAX, headerOf, problemOf, trailerOf } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
 import type { BackupInfo, BackupReport } from './methods.ts'
 import type { BackupPlace, KeptFile } from './targets/place.ts'
@@ -123,8 +123,7 @@ async function infoOf(place: BackupPlace, file: KeptFile, keyring: Keyring): Pro
   const about = { name, sizeBytes, createdAt: new Date(modifiedMs).toISOString() }
   if (unreadable !== undefined) return { ...about, ...unknown, problem: unreadable }
   try {
-    const start = await bytesOf(place, name, 0, Math.min(LINE_BYTES_MAX, sizeBytes))
-    const { header } = await openedHeader(start.subarray(0, start.indexOf('\n') + 1), keyring)
+    const { header } = await openedHeader(await firstLineOf(place, file), keyring)
     const { revision, keys, node, cluster = null, version, createdMs, encryption } = header
     const end = await bytesOf(place, name, Math.max(0, sizeBytes - TRAILER_BYTES), sizeBytes)
     const last = end.subarray(Math.max(0, end.lastIndexOf('{'))).toString('latin1')
@@ -144,6 +143,15 @@ async function infoOf(place: BackupPlace, file: KeptFile, keyring: Keyring): Pro
     const isEncrypted = ConcordError.is(error) && error.details?.['keyId'] !== undefined
     return { ...about, ...unknown, isEncrypted, problem: problemOf(error as Error) }
   }
+}
+
+/** Needs no key, and so proves nothing about an encrypted file. Throws like `headerOf`, and the errors of the place. */
+export const headerIn = async (place: BackupPlace, file: KeptFile): Promise<Header> =>
+  headerOf((await firstLineOf(place, file)).toString())
+
+async function firstLineOf(place: BackupPlace, { name, sizeBytes }: KeptFile): Promise<Buffer> {
+  const start = await bytesOf(place, name, 0, Math.min(LINE_BYTES_MAX, sizeBytes))
+  return start.subarray(0, start.indexOf('\n') + 1)
 }
 
 async function bytesOf(place: BackupPlace, name: string, from: number, to: number): Promise<Buffer> {

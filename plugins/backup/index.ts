@@ -6,6 +6,7 @@ import { type Context, definePlugin, untraced } from '../../core/plugin.ts'
 import { checks } from './cli/checks.ts'
 import { commands } from './cli/commands.ts'
 import { withKey } from './format/keyring.ts'
+import { keepState, originReport } from './founding.ts'
 import type { BackupMethods } from './methods.ts'
 import { operations } from './operations.ts'
 import { type BackupConfig, options } from './options.ts'
@@ -35,11 +36,12 @@ export const backup = definePlugin({
     const config = await withKey(given, ctx.log)
     const backups = new Backups(ctx, config, await placeOf(ctx, config))
     const schedule = config.schedule === undefined ? undefined : await Schedule.of(ctx, backups, config)
+    await keepState(ctx, config, backups)
     ctx.reports(() => {
       const next = schedule?.nextMs
       const planned =
         next === undefined ? {} : { next: new Date(next).toISOString(), skipped: schedule!.skipped }
-      return { place: backups.place.name, ...backups.outcomes.report, ...planned }
+      return { place: backups.place.name, ...backups.outcomes.report, ...planned, ...originReport(ctx) }
     })
     ctx.onReady(() => {
       void schedule?.begin()

@@ -25,6 +25,10 @@ export interface BackupOptions {
   readonly schedule?: string | undefined
   /** Time zone of `schedule`, such as `Europe/Berlin`. Default UTC. */
   readonly timeZone?: string | undefined
+  /**
+   * What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. Default `restore`.
+   */
+  readonly atFounding?: 'restore' | 'empty' | undefined
   /** Number of newest backups to keep. Default 10. */
   readonly keepCount?: number | undefined
   /** Also keeps all backups that are younger than this many days. Default 30. */
@@ -114,6 +118,13 @@ export const options = optionsSchema<BackupOptions, BackupConfig>({
       ...text,
       description: 'Time zone of `schedule`, such as `Europe/Berlin`.',
       default: 'UTC',
+    },
+    atFounding: {
+      type: 'string',
+      enum: ['restore', 'empty'],
+      description:
+        'What a new cluster with `autopilot` begins with: the newest backup, for which it waits, or nothing. Default `restore`.',
+      'x-env': 'CONCORD_BACKUP_AT_FOUNDING',
     },
     keepCount: {
       type: 'integer',

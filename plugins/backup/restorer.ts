@@ -4,7 +4,14 @@
  */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { ConcordError, type Context, type StateRecord, type Store, readHooksOf } from '../../core/plugin.ts'
+import {
+  ConcordError,
+  type Context,
+  type FoundingCall,
+  type StateRecord,
+  type Store,
+  readHooksOf,
+} from '../../core/plugin.ts'
 import { type Difference, currentKeys, differenceOf, usersKeys } from './format/contents.ts'
 import { type Header, minApplyVersion } from './format/header.ts'
 import type { Keyring } from './format/keyring.ts'
@@ -95,9 +102,41 @@ export class Restorer {
       'restored from a backup',
     )
     const report = { name, dryRun, restored, removed, expired, ...ofTokens, ...ofPlugins(done), revision }
-    for (const { plugin, message } of report.leftOut ?? [])
-      this.#ctx.log.warn({ name }, `the restore has left out data of plugin "${plugin}": ${message}`)
+    this.#logLeftOut(name, report.leftOut ?? [])
     return report
+  }
+
+  /**
+   * Restores all keys, tokens and roles into a new cluster, which has nothing to compare them with. Throws like `restore`.
+   *
+   * @param after see `revision` and `skipsSinceMs` of `RestoreOptions`.
+   */
+  async restoreFirst(
+    file: string,
+    call: FoundingCall,
+    origin: { readonly name: string },
+    after: Pick<Header, 'revision' | 'skipsSinceMs'>,
+  ): Promise<void> {
+    const request = { name: origin.name, withAuth: true }
+    await this.#opened(file, async ({ header, state }) => {
+      for await (const _ of usersKeys(header, state)) call.signal.throwIfAborted()
+    })
+    const { leftOut } = await this.#opened(file, ({ header, state }) => {
+      const options = {
+        ...originOf(header, request),
+        ...after,
+        clusterTime: header.clusterTime,
+        applyVersion: minApplyVersion(header),
+        elapsedMs: this.#elapsedMs(header, request),
+      }
+      return call.restore(state, options, origin)
+    })
+    this.#logLeftOut(origin.name, leftOut)
+  }
+
+  #logLeftOut(name: string, leftOut: LeftOut): void {
+    for (const { plugin, message } of leftOut)
+      this.#ctx.log.warn({ name }, `the restore has left out data of plugin "${plugin}": ${message}`)
   }
 
   /**

@@ -1,11 +1,19 @@
 /** The backups of one cluster in one storage place, and the service that offers them to the application. */
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { ConcordError, type Context, type Store, VERSION, quote } from '../../core/plugin.ts'
+import {
+  ConcordError,
+  type Context,
+  type FoundingCall,
+  type Store,
+  VERSION,
+  quote,
+} from '../../core/plugin.ts'
 import { type Caller, isCancelled } from './caller.ts'
 import { Catalogue, mustFind, nameOf } from './catalogue.ts'
 import { formatFor, type Header } from './format/header.ts'
 import { Keyring } from './format/keyring.ts'
+import { type Origin, originOf } from './founding.ts'
 import type { BackupInfo, BackupReport, RestoreReport, RestoreRequest } from './methods.ts'
 import type { BackupConfig } from './options.ts'
 import { Outcomes } from './outcomes.ts'
@@ -27,8 +35,10 @@ const LEFT_OUT = ['audit-log', 'backup']
 /** Members that support this `applyVersion` can read backups with a stretched key. */
 const APPLY_VERSION_WITH_SCRYPT = 5
 
+const UNAUTHENTICATED = 'is not encrypted, although a key is configured: nothing proves who wrote it'
+
 interface CleanupRequest extends Retention {
-  /** Id of the cluster whose backups are deleted. Default: this one. */
+  /** Id of the cluster whose backups are deleted. Default: this one, and those that it has restored at founding. */
   readonly cluster?: string | undefined
 }
 
@@ -127,7 +137,8 @@ export class Backups {
     const all = await this.list()
     if (all.length === 0) return
     const { clusterId } = await this.#ctx.store.status()
-    const good = all.filter(({ problem, cluster }) => problem === null && cluster === clusterId)
+    const own = [clusterId, ...(originOf(this.#ctx)?.formerClusters ?? [])]
+    const good = all.filter(({ problem, cluster }) => problem === null && own.includes(cluster!))
     // A time in the future comes from a wall clock that was wrong, and would hide for long that backups fail.
     const newest = good.map(({ createdAt }) => Date.parse(createdAt)).find((createdMs) => createdMs <= nowMs)
     if (newest !== undefined) this.outcomes.found(newest)
@@ -194,6 +205,8 @@ export class Backups {
       node: node.id,
       version: VERSION,
       cluster,
+      clusterName: state.clusterName ?? null,
+      formerClusters: originOf(this.#ctx)?.formerClusters,
       createdMs,
       revision,
       skipsSinceMs,
@@ -273,13 +286,31 @@ export class Backups {
     return this.spool.with(from.place.read(name), caller.signal, restoreFrom)
   }
 
+  /** See `Restorer.restoreFirst`. */
+  restoreFirst(
+    name: string,
+    call: FoundingCall,
+    origin: Origin,
+    after: Pick<Header, 'revision' | 'skipsSinceMs'>,
+  ): Promise<void> {
+    return this.spool.with(this.place.read(name), call.signal, async (file) => {
+      // No operator has chosen this file, and it brings its own tokens.
+      if (await this.#isUnauthenticated(file)) throw new Error(`it ${UNAUTHENTICATED}`)
+      await this.#restorer.restoreFirst(file, call, origin, after)
+    })
+  }
+
   /** Only encryption authenticates a backup: any writer to the place can forge one without it. */
-  async #warningsFor(name: string, file: string): Promise<string[]> {
-    if (this.#config.key === undefined) return []
+  async #isUnauthenticated(file: string): Promise<boolean> {
+    if (this.#config.key === undefined) return false
     const content = createReadStream(file)
     const { header } = await readBackup(content, this.#keyring).finally(() => content.destroy())
-    if (header.encryption !== undefined) return []
-    const warning = `${name} is not encrypted, although a key is configured: nothing proves who wrote it`
+    return header.encryption === undefined
+  }
+
+  async #warningsFor(name: string, file: string): Promise<string[]> {
+    if (!(await this.#isUnauthenticated(file))) return []
+    const warning = `${name} ${UNAUTHENTICATED}`
     this.#ctx.log.warn(warning)
     return [warning]
   }
@@ -320,9 +351,11 @@ export class Backups {
       throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'cluster' } })
     }
     const cluster = given.cluster ?? (await store.status()).clusterId
-    const others = clusters.filter((one) => one !== cluster)
+    const former = given.cluster === undefined ? (originOf(this.#ctx)?.formerClusters ?? []) : []
+    const own = [cluster, ...former]
+    const others = clusters.filter((one) => !own.includes(one))
     if (others.length > 0) log.info({ clusters: others }, 'retention keeps the backups of other clusters')
-    const managed = all.filter((listed) => isManagedBy(cluster, listed))
+    const managed = all.filter((listed) => own.some((one) => isManagedBy(one, listed)))
     const nowMs = clock.wallMs()
     const { names, reports } = await selectOld(catalogue, managed, rules, { nowMs, signal })
     const damaged = reports.filter(({ isValid }) => !isValid)

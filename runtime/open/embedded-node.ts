@@ -20,6 +20,8 @@ import { OperationCalls } from '../../core/host/operations/operation-calls.ts'
 import type { ReadBudget } from '../../core/store/read-budget.ts'
 import { OpenReaders } from '../../core/store/scan/open-readers.ts'
 import { CatchUpLog } from './catch-up-log.ts'
+import { FirstStateLog } from './first-state-log.ts'
+import type { FirstState } from '../../core/host/restore/first-state.ts'
 import type { NodeLog } from './node-log.ts'
 import {
   type Machine,
@@ -103,6 +105,8 @@ export interface NodeParts {
   readonly telemetry: Telemetry
   /** Undefined unless the node can start again. */
   readonly run?: NodeRun | undefined
+  /** Undefined unless the cluster may await its first state. */
+  readonly firstState?: FirstState | undefined
   /** The connections to other nodes; undefined for a single node. */
   readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
 }
@@ -175,7 +179,7 @@ export class OpenNode extends Kv implements Concord {
   #hasLoggedUnguarded = false
 
   constructor(parts: NodeParts, replicatedLog: ManagedLog, storage: NodeStorage, id: string) {
-    const { config, host, rules } = parts
+    const { config, host, rules, firstState } = parts
     const { tokenPlugin } = config
     const isForgotten = tokenPlugin !== undefined && config.plugins[tokenPlugin] === undefined
     const events = new CallEvents(parts.telemetry, rules.nowMs)
@@ -192,9 +196,10 @@ export class OpenNode extends Kv implements Concord {
       replicatedLog.replay,
     )
     const mayLackPlugin = unguarded !== undefined || config.cluster !== undefined
-    const catchUpLog = mayLackPlugin
-      ? new CatchUpLog(replicatedLog, config.limits.queueBytes, unguarded, isOnPostgres)
-      : undefined
+    const { queueBytes } = config.limits
+    const catchUpLog =
+      (firstState && new FirstStateLog(firstState, replicatedLog, queueBytes, unguarded)) ??
+      (mayLackPlugin ? new CatchUpLog(replicatedLog, queueBytes, unguarded, isOnPostgres) : undefined)
     const shared = {
       log: catchUpLog ?? replicatedLog,
       clock: parts.clock,
@@ -206,6 +211,7 @@ export class OpenNode extends Kv implements Concord {
       methods: parts.methods,
       iterators,
       keyLocks: new KeyLocks(parts.clock),
+      localRefusal: firstState && (() => firstState.refusal),
       hold: holdingAnswers(host.holds),
       status: (reader: StatusReader) => this.#status(id, reader),
     }
@@ -257,6 +263,7 @@ export class OpenNode extends Kv implements Concord {
       const why = waitsFor === null ? '' : `: this node belongs to no cluster yet, and waits for ${waitsFor}`
       throw new ConcordError('NOT_READY', `no leader is known in time${why}`, { cause: error })
     }
+    if (this.#parts.firstState !== undefined) await this.#parts.firstState.wait(call)
     this.#catchUpLog?.caughtUp()
     await this.#replicatedLog.managed?.ready(call)
     // The node works without them: the reason is logged, and the leader tries again.
@@ -341,6 +348,8 @@ export class OpenNode extends Kv implements Concord {
 
   #emitReady(): void {
     if (this.#wasReady || this.#replicatedLog.managed?.isLeaving === true) return
+    const { firstState } = this.#parts
+    if (firstState?.isAwaited === true) return firstState.onPresent(() => this.#emitReady())
     this.#wasReady = true
     this.#listeners.emit('ready', { revision: this.#control.appliedRevision })
   }
@@ -377,7 +386,9 @@ export class OpenNode extends Kv implements Concord {
     const { config, host } = this.#parts
     const { name, incarnation, clusterId } = this.#storage.identity
     const { machine } = this.#replicatedLog
-    const log = this.#replicatedLog.status()
+    const { firstState } = this.#parts
+    const waitsFor = firstState?.waitsFor
+    const log = { ...this.#replicatedLog.status(), ...(waitsFor !== undefined && { waitsFor, ready: false }) }
     return {
       ...log,
       node: { id, name, incarnation },
@@ -393,6 +404,7 @@ export class OpenNode extends Kv implements Concord {
         ...(this.#storage.unsafe === undefined ? [] : [this.#storage.unsafe]),
         ...(this.#replicatedLog.unsafe ?? []),
         ...host.unsafe,
+        ...(firstState?.unsafe ?? []),
         ...this.#unauthenticatedClients(),
         ...(log.ready ? inactivePlugins(config, machine) : []),
         ...currentProblems(this.#replicatedLog, this.#storage.log.isOutOfFiles === true),

@@ -11,8 +11,9 @@ import { LazyStore } from '../../core/host/lazy-store.ts'
 import { pluginIndexes } from '../../core/host/state/plugin-indexes.ts'
 import { PluginState } from '../../core/host/state/space.ts'
 import { StateOfCluster } from '../../core/host/restore/whole-state.ts'
+import type { FirstState } from '../../core/host/restore/first-state.ts'
 import { activeSlice } from '../../core/machine/index.ts'
-import type { ManagedLog } from '../../core/node/replicated-log.ts'
+import type { ManagedLog, ReplicatedLog } from '../../core/node/replicated-log.ts'
 import type {
   EndpointPort,
   MembershipCallOptions,
@@ -34,12 +35,19 @@ import { lockPluginDirectory } from './plugin-directories.ts'
 /** A node that is being opened. Components that do not exist yet are undefined. */
 export interface OpeningNode {
   readonly clock: Clock
-  readonly config: { readonly membershipPlugin: string | undefined }
+  readonly config: {
+    readonly membershipPlugin: string | undefined
+    readonly cluster?: { readonly name: string } | undefined
+  }
   readonly rules: CallRules
   readonly host: { readonly hooks: Hooks }
   readonly reads: ReadBudget
   readonly storage: NodeStorage | undefined
   readonly log: ManagedLog | undefined
+  /** Undefined, once the plugins are set up, unless the cluster may await its first state. */
+  readonly firstState: FirstState | undefined
+  /** `log`, whose reads and writes wait for that state. */
+  readonly logOfPlugins: ReplicatedLog | undefined
   readonly node: OpenNode | undefined
   readonly sessions: Sessions | undefined
   readonly changeLog: NodeChangeLog | undefined
@@ -57,12 +65,13 @@ export function hostPortsOf(
   const { clock, rules } = opening
   const running = (): OpenNode => present(opening.node)
   const log = (): ManagedLog => present(opening.log)
+  const logOfPlugins = (): ReplicatedLog => opening.logOfPlugins ?? log()
   const hasTokens = (): boolean => rules.pluginOptions.has('token')
   const states = new Map<string, PluginState>()
   const stateOf = (plugin: string): PluginState => {
     const known = states.get(plugin)
     if (known !== undefined) return known
-    const state = new PluginState(plugin, log, rules, sliceVersion(plugin), description.dataDir)
+    const state = new PluginState(plugin, logOfPlugins, rules, sliceVersion(plugin), description.dataDir)
     states.set(plugin, state)
     return state
   }
@@ -115,14 +124,20 @@ export function hostPortsOf(
       new StateOfCluster(plugin, {
         clock,
         space: stateOf(plugin),
-        log,
+        log: logOfPlugins,
+        first: opening.firstState && {
+          state: opening.firstState,
+          space: new PluginState(plugin, log, rules, undefined),
+          log,
+        },
+        clusterName: opening.config.cluster?.name,
         hooks: () => opening.host.hooks,
         nextId: () => entropy.id(),
         clusterId: () => opening.storage?.identity.clusterId || undefined,
         admit: async (operation, token) =>
           running()[CONTROL].forClients[AUTHORIZE_CALL](operation, ADMIN, hasTokens() ? { token } : {}),
       }),
-    indexes: (plugin) => pluginIndexes(plugin, log, () => opening.host.hooks),
+    indexes: (plugin) => pluginIndexes(plugin, logOfPlugins, () => opening.host.hooks),
     sliceSettings: (plugin) => activeSlice(log().machine, plugin)?.settings?.value,
     confirmEveryMember: (plugin, { timeoutMs, signal }) =>
       log().confirmEveryMember(plugin, checkCall(rules, {}, { timeoutMs, signal }, OPTIONS.call)),
@@ -140,7 +155,7 @@ function endpointOf(opening: OpeningNode): EndpointPort {
   })
 }
 
-function present<T>(component: T | undefined): T {
+export function present<T>(component: T | undefined): T {
   if (component === undefined) throw new ConcordError('NOT_READY', 'the node is still starting')
   return component
 }

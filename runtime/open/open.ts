@@ -31,7 +31,10 @@ import type { NodeRun } from './node-run.ts'
 import { sessionsOf } from './node-sessions.ts'
 import { type NodeStorage, type OpenStorage, openStorage } from './node-storage.ts'
 import { OpenNode } from './embedded-node.ts'
-import { hostPortsOf } from './host-ports.ts'
+import { FirstStateLog } from './first-state-log.ts'
+import { FOUNDING_SPACE, FirstState, awaitsState } from '../../core/host/restore/first-state.ts'
+import { PluginState } from '../../core/host/state/space.ts'
+import { hostPortsOf, present } from './host-ports.ts'
 import type { Clock, IdentityStore } from '../../core/ports.ts'
 import type { CallRules } from '../../core/store/call-options.ts'
 import { memoryUse } from '../../core/machine/memory-use.ts'
@@ -117,6 +120,8 @@ class NodeBuilder {
   storage: NodeStorage | undefined
   peers: Peers | undefined
   log: ManagedLog | undefined
+  firstState: FirstState | undefined
+  logOfPlugins: FirstStateLog | undefined
   node: OpenNode | undefined
   sessions: Sessions | undefined
   changeLog: NodeChangeLog | undefined
@@ -219,10 +224,13 @@ class NodeBuilder {
     if (warning !== undefined) nodeLog.log.warn(warning)
     if (storage.unsafe !== undefined) nodeLog.log.warn(storage.unsafe)
     checkClusterName(identity, config)
+    const firstState = (this.firstState = this.#firstStateOf(identity))
     // Only now: a plugin may write from its setup on, and the directory could have been that of a running node.
     await withPackages(config, () => host.setup())
     const id = idOf(identity)
     const peers = (this.peers = await this.#openPeers(storage))
+    if (firstState?.hasKeeper === true)
+      peers?.bootstrap.restrict({ obstacle: () => undefined, awaitsState: true })
     const retention = storage.changes.isVolatile ? this.#readRoom.bound(host.retention) : host.retention
     const changeLog = retention && new NodeChangeLog(retention, { clock, store: storage.changes })
     this.changeLog = changeLog
@@ -256,11 +264,13 @@ class NodeBuilder {
       }),
     })
     const log = (this.log = opened.log)
+    this.logOfPlugins = firstState && new FirstStateLog(firstState, log, config.limits.queueBytes)
     const node = (this.node = new OpenNode(this, log, storage, id))
     this.run?.created(node)
     if (config.cluster !== undefined) recordClusterName(identity, config.cluster.name, node)
     await opened.listen?.()
     log.start()
+    firstState?.start()
     emitStatus(log, clock, telemetry, node.closed)
     await this.#join(opened, node)
     host.hooks.started.call({
@@ -296,6 +306,24 @@ class NodeBuilder {
         )
     })
     return node
+  }
+
+  /** Also without a plugin that manages the members, if the cluster was founded with one: it may still await its state. */
+  #firstStateOf(identity: IdentityStore): FirstState | undefined {
+    const { config, clock } = this
+    const isManaged = config.membershipPlugin !== undefined
+    if (!isManaged && !awaitsState(identity.founding)) return undefined
+    const log = (): ManagedLog => present(this.log)
+    return new FirstState({
+      clock,
+      stepClock: this.#system.stepClock ?? clock,
+      lastSaveMs: config.pluginTimeoutMs,
+      logger: this.nodeLog.log,
+      isManaged,
+      log,
+      identity,
+      space: new PluginState(FOUNDING_SPACE, log, this.rules, undefined),
+    })
   }
 
   /** The only step of the start that may wait without a limit. */

@@ -4,6 +4,7 @@ import { ConcordError, messageOf } from '../../core/errors.ts'
 import type { MethodRunner } from '../../core/host/client-methods.ts'
 import type { PluginHost } from '../../core/host/host.ts'
 import type { OperationCalls } from '../../core/host/operations/operation-calls.ts'
+import type { FirstState } from '../../core/host/restore/first-state.ts'
 import type { ManagedLog } from '../../core/node/replicated-log.ts'
 import { stoppedError } from '../../core/node/state-errors.ts'
 import type { Clock, Failure, Timer } from '../../core/ports.ts'
@@ -21,6 +22,7 @@ export interface ShutdownParts {
   readonly peers: Pick<Peers, 'close' | 'remember'> | undefined
   readonly replicatedLog: ManagedLog
   readonly storage: NodeStorage
+  readonly firstState?: FirstState | undefined
   readonly operations: OperationCalls
   /** See `NodeRun.stopping`. */
   readonly onStopping: (why: Closed) => boolean
@@ -114,10 +116,14 @@ export class Shutdown {
     const stopped = stoppedError(this.#lastError)
     const ended = why.error === undefined ? new ConcordError('STOPPED', CLOSED_WHILE_READ) : stopped
     operations.close(ended, 'others')
+    this.#parts.firstState?.stop()
     await host.drain().catch(report)
     const leftMs = Math.min(methods.shutdownLeftMs, this.#handleMethods?.shutdownLeftMs ?? Infinity)
     await replicatedLog.yieldLeadership(leftMs / 2).catch(report)
     await replicatedLog.drain(leftMs).catch(report)
+    // It still leads only if it has found no successor.
+    if (why.error === undefined && replicatedLog.status().role === 'leader')
+      await this.#parts.firstState?.saveLast()
     operations.close(stopped, 'all')
     host.hooks.stopped.call(why)
     await host.close().catch(report)

@@ -39,6 +39,40 @@ export interface WholeState {
    *   version without this call. `TIMEOUT` - no result within 30 s. `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile.
    */
   compactHistory(options?: CompactHistoryOptions): Promise<CompactedHistory>
+  /**
+   * Only during `setup`: carries the state over the loss of all members. A cluster that this node founds then serves no call
+   * until `keeper.restore` has succeeded. Returns false, and does nothing, unless a plugin manages the members of a cluster.
+   *
+   * @throws `PLUGIN_INVALID` - another plugin has done so.
+   */
+  keepWith(keeper: StateKeeper): boolean
+  /** What the keeper passed to `FoundingCall.restore` when this cluster was founded; undefined if it restored nothing. */
+  readonly origin: object | undefined
+  /** `cluster.name` of the config; undefined without a `cluster` section. */
+  readonly clusterName: string | undefined
+}
+
+/** Keeps the state in a place that outlives all members; see `ctx.state.keepWith`. */
+export interface StateKeeper {
+  /**
+   * Called on the leader of a new cluster, where the store and the plugins' spaces wait meanwhile. If it resolves without a
+   * restore, the cluster starts empty. If it rejects, `status().waitsFor` has the message, and it is called again after 2 s.
+   */
+  restore(call: FoundingCall): Promise<void>
+  /** Called when the last voter closes, after its last write: `ctx.state.read` still works. Has `pluginTimeoutMs`. */
+  save(signal: AbortSignal): Promise<void>
+}
+
+/** The argument of `StateKeeper.restore`. */
+export interface FoundingCall {
+  /** Aborts when this node closes, or no longer leads. */
+  readonly signal: AbortSignal
+  /**
+   * Like `ctx.state.restore`; pass `revision`. Takes effect at most once, whichever leaders call it.
+   *
+   * @param origin a small value that says where the state is from, for `ctx.state.origin` on every member.
+   */
+  restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions, origin: object): Promise<RestoreResult>
 }
 
 /** The options of `ctx.state.compactHistory`. */

@@ -15,6 +15,7 @@ import {
   RESTORE_VERSION,
   type RestoreDone,
   type RestorePlan,
+  type RightsRevision,
   STAGED_PREFIX,
   Trial,
   USERS,
@@ -27,6 +28,7 @@ import type { Deadline, Clock } from '../../ports.ts'
 import type { Admitted } from '../../store/admission.ts'
 import { inSteps } from '../../store/write/dry-run.ts'
 import { compactHistory } from '../state/compact-history.ts'
+import type { FirstState } from './first-state.ts'
 import { leftOutOf, SavedSlices, checkSliceVersions } from './saved-slices.ts'
 import { withinQuota } from './restore-size.ts'
 import { RestoredSlices } from './restored-slices.ts'
@@ -40,6 +42,7 @@ import type {
   ReadStateOptions,
   RestoreOptions,
   RestoreResult,
+  StateKeeper,
   StateReading,
   WholeState,
 } from './whole-state-types.ts'
@@ -62,6 +65,9 @@ export interface StatePorts {
   readonly hooks: () => Hooks
   readonly nextId: () => string
   readonly clusterId: () => string | undefined
+  readonly clusterName?: string | undefined
+  /** With the plugin's space and the log as they are before the first state, for which `space` and `log` wait. */
+  readonly first?: (Pick<StatePorts, 'space' | 'log'> & { readonly state: FirstState }) | undefined
   /**
    * Checks by a linearizable read whether the token has the permission `admin`.
    *
@@ -77,6 +83,21 @@ export class StateOfCluster implements WholeState {
   constructor(plugin: string, ports: StatePorts) {
     this.#plugin = plugin
     this.#ports = ports
+  }
+
+  keepWith(keeper: StateKeeper): boolean {
+    if (this.#ports.first === undefined) return false
+    const { state, space, log } = this.#ports.first
+    const early = new StateOfCluster(this.#plugin, { ...this.#ports, space, log })
+    return state.keepWith({ keeper, space, restore: (...call) => early.#restore(...call) })
+  }
+
+  get origin(): object | undefined {
+    return this.#ports.first?.state.origin
+  }
+
+  get clusterName(): string | undefined {
+    return this.#ports.clusterName
   }
 
   async read({ leaveOut = [], limitBytes, signal }: ReadStateOptions = {}): Promise<StateReading> {
@@ -128,7 +149,16 @@ export class StateOfCluster implements WholeState {
     return { leftOut: leftOutOf(saved, machine, { spaces, prefix }) }
   }
 
-  async restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
+  restore(state: AsyncIterable<Uint8Array>, options: RestoreOptions): Promise<RestoreResult> {
+    return this.#restore(state, options)
+  }
+
+  /** @param fence see `KeepingPlugin.restore`. */
+  async #restore(
+    state: AsyncIterable<Uint8Array>,
+    options: RestoreOptions,
+    fence?: RightsRevision,
+  ): Promise<RestoreResult> {
     const { prefix, clusterTime, elapsedMs, signal, progress } = options
     const spaces = restorable(Object.entries(options.spaces ?? {}))
     const { clock, space, nextId } = this.#ports
@@ -166,7 +196,7 @@ export class StateOfCluster implements WholeState {
         elapsedMs,
         ...(observers.length > 0 && { observers }),
       }
-      const done = await this.#commit(revision === undefined ? plan : { ...plan, revision }, options)
+      const done = await this.#commit(revision === undefined ? plan : { ...plan, revision }, options, fence)
       return { ...done, leftOut }
     } catch (error) {
       // A restore whose outcome is unknown may still be applied, and then takes the parts itself.
@@ -229,6 +259,7 @@ export class StateOfCluster implements WholeState {
   #commit(
     plan: RestorePlan,
     { token, actor, signal, timeoutMs = COMMIT_MS }: RestoreOptions,
+    fence: RightsRevision | undefined,
   ): Promise<RestoreDone> {
     const { clock, admit } = this.#ports
     const log = this.#ports.log()
@@ -236,7 +267,7 @@ export class StateOfCluster implements WholeState {
     const attempt = async (): Promise<RestoreDone> => {
       const admitted = token === undefined ? undefined : await admit(`${this.#plugin}.restore`, token)
       const space = log.machine.spaceIds.get(this.#plugin)!
-      const header = { space, actor: actor ?? admitted?.request.actor, rights: admitted?.rights }
+      const header = { space, actor: actor ?? admitted?.request.actor, rights: fence ?? admitted?.rights }
       try {
         return await log.propose<RestoreDone>((writer) => encodeRestore(writer, header, plan), deadline)
       } catch (error) {
@@ -244,7 +275,7 @@ export class StateOfCluster implements WholeState {
       }
     }
     const shouldRetry = (error: unknown): boolean =>
-      isTransient(error) || (ConcordError.is(error) && error.code === 'RIGHTS_CHANGED')
+      isTransient(error) || (fence === undefined && ConcordError.is(error) && error.code === 'RIGHTS_CHANGED')
     return retry(clock, deadline, attempt, shouldRetry)
   }
 }

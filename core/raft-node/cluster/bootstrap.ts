@@ -58,6 +58,8 @@ export interface BootstrapPorts {
 
 /** Restricts the clusters that a node founds and joins. */
 export interface FoundingRule {
+  /** See `Founding.awaitsState`; for the foundings that this node coordinates. */
+  readonly awaitsState?: true | undefined
   /**
    * Why this node takes part in no founding now, in words that complete "waits for"; undefined if it may. Called in each
    * round that finds no cluster, and before each acceptance.
@@ -319,6 +321,7 @@ export class ClusterBootstrap {
           attempt: (held?.attempt ?? 0) + 1,
           members,
           foundedAt: clock.wallMs(),
+          ...(this.#rules.some(({ awaitsState }) => awaitsState) && { awaitsState: true as const }),
         }
     // From here on an earlier attempt is withdrawn: no node can find it here any more.
     if (!isHeld) await identity.update({ founding })

@@ -116,7 +116,7 @@ function readDescriptor(value: unknown): NodeDescriptor {
 }
 
 function founding(value: unknown): Founding {
-  const { id, by, attempt, members, foundedAt } = record(value)
+  const { id, by, attempt, members, foundedAt, awaitsState } = record(value)
   const { name, incarnation } = record(by)
   if (!Array.isArray(members) || members.length === 0 || members.length > 64) {
     throw new MalformedError('expected 1 to 64 founders', 0)
@@ -130,5 +130,6 @@ function founding(value: unknown): Founding {
     attempt: attempt as number,
     members: members.map(readDescriptor),
     foundedAt,
+    ...(awaitsState === true && { awaitsState }),
   }
 }

@@ -50,6 +50,10 @@ export interface Header {
   readonly createdMs: number
   /** Id of the cluster; not secret. Absent in backups of older versions. */
   readonly cluster?: string | undefined
+  /** `cluster.name` of the config; null without a `cluster` section. Absent in backups of older versions. */
+  readonly clusterName?: string | null | undefined
+  /** Ids of the clusters that this one continues, because it restored their backup at founding. */
+  readonly formerClusters?: readonly string[] | undefined
   /** The revision of the store in the backup. */
   readonly revision: number
   /** See `StateReading.skipsSinceMs`. Only in backups of a store in PostgreSQL. */
@@ -97,7 +101,11 @@ export function headerOf(line: string): Header {
   ]
   const { keyId, salt, scryptSalt = '' } = Object(found.encryption) as Partial<Encryption>
   const texts = [node, version, cluster, ...(found.encryption === undefined ? [] : [keyId, salt, scryptSalt])]
-  const isSound = texts.every((text) => typeof text === 'string') && numbers.every(Number.isFinite)
+  const { formerClusters = [] } = found
+  const isSound =
+    Array.isArray(formerClusters) &&
+    texts.every((text) => typeof text === 'string') &&
+    numbers.every(Number.isFinite)
   if (!isSound) throw damaged('its first line is incomplete')
   return found as Header
 }

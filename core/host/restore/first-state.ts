@@ -1,0 +1,294 @@
+/**
+ * The first state of a cluster whose members are managed by a plugin. Such a cluster may replace one that was lost with all
+ * its disks, so it serves no call until a `StateKeeper` has restored the last state, or has found that there is none.
+ *
+ * The founding says whether a cluster awaits a state, so no other cluster ever restores one. One key records the progress. A
+ * leader writes it before it restores, and its restore is refused once the key has changed: so the late restore of a former
+ * leader cannot replace what the cluster has acknowledged since.
+ */
+import { within } from '../../base/deadline.ts'
+import { ConcordError, messageOf } from '../../errors.ts'
+import { type RightsRevision, STAGED_PREFIX, pluginSpace } from '../../machine/index.ts'
+import { stoppedError } from '../../node/state-errors.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
+import type { Clock, Deadline, Founding, IdentityStore, Timer } from '../../ports.ts'
+import type { Log, PluginSpace } from '../context-types.ts'
+import type { RestoreOptions, RestoreResult, StateKeeper } from './whole-state-types.ts'
+
+/** No plugin can have this name, and no backup contains the space. */
+export const FOUNDING_SPACE = '$founding'
+const KEY = 'state'
+const POLL_MS = 50
+const RETRY_MS = 2000
+const MAX_WAITING = 65_536
+const MAX_REASON_LENGTH = 1000
+/** A restore from another cluster continues above this revision, which no new cluster reaches by itself. */
+const RESTORED_REVISION = 1_000_000_000
+
+const AT_STAKE =
+  'if all instances are lost with their disks, a new cluster starts empty, and issues fencing tokens again that were used before'
+const REMEDY =
+  'Give plugins.backup a schedule and a place outside the data directory, and leave its atFounding at "restore"'
+
+export const awaitsState = (founding: Founding | null): boolean =>
+  founding !== null && 'awaitsState' in founding
+
+interface Progress {
+  readonly isDone?: true
+  /** See `WholeState.origin`. Until `isDone`: of the restore that was begun last. */
+  readonly origin?: object
+  /** Why the last attempt has failed. */
+  readonly problem?: string
+}
+
+/** A keeper, and what it needs of its plugin. Neither waits for the first state. */
+export interface KeepingPlugin {
+  readonly keeper: StateKeeper
+  readonly space: PluginSpace
+  /** @param fence the restore is refused with `RIGHTS_CHANGED` once this key has another revision. */
+  restore(
+    state: AsyncIterable<Uint8Array>,
+    options: RestoreOptions,
+    fence: RightsRevision,
+  ): Promise<RestoreResult>
+}
+
+export interface FirstStatePorts {
+  readonly clock: Clock
+  readonly logger: Log
+  /** The config has a plugin that manages the members. */
+  readonly isManaged: boolean
+  /** Measures `lastSaveMs`: the files of a plugin are real, even if the node's time is simulated. */
+  readonly stepClock: Clock
+  readonly lastSaveMs: number
+  /** Usable once the node runs; does not wait for the first state. */
+  readonly log: () => ReplicatedLog
+  readonly identity: IdentityStore
+  /** That of `FOUNDING_SPACE`. */
+  readonly space: PluginSpace
+}
+
+export class FirstState {
+  readonly #ports: FirstStatePorts
+  #plugin: KeepingPlugin | undefined
+  #isPresent = false
+  readonly #waiting = new Set<() => void>()
+  #onPresent: (() => void) | undefined
+  /** The node belonged to no cluster when it started. */
+  #isNew = false
+  #timer: Timer
+  #attempt: AbortController | undefined
+  #retryAtMs = 0
+  /** The revision of this node's last write of the key; undefined if a restore may be under way with it. */
+  #held: number | undefined
+  #loggedProblem: string | undefined
+
+  constructor(ports: FirstStatePorts) {
+    this.#ports = ports
+  }
+
+  /** See `WholeState.keepWith`. */
+  keepWith(plugin: KeepingPlugin): boolean {
+    if (!this.#ports.isManaged) return false
+    if (this.#plugin !== undefined)
+      throw new ConcordError('PLUGIN_INVALID', 'ctx.state.keepWith: another plugin keeps the state already')
+    this.#plugin = plugin
+    return true
+  }
+
+  get hasKeeper(): boolean {
+    return this.#plugin !== undefined
+  }
+
+  /** This node's state is not yet one that callers may see or change. */
+  get isAwaited(): boolean {
+    if (this.#isPresent) return false
+    const { clusterId, founding } = this.#ports.identity
+    if (clusterId === '') return this.hasKeeper
+    this.#isPresent = !awaitsState(founding) || this.#progress?.isDone === true
+    return !this.#isPresent
+  }
+
+  /** See `WholeState.origin`. */
+  get origin(): object | undefined {
+    const progress = this.#progress
+    return progress?.isDone === true ? progress.origin : undefined
+  }
+
+  /** Completes "waits for"; undefined unless the state is awaited. */
+  get waitsFor(): string | undefined {
+    if (!this.isAwaited) return undefined
+    const problem = this.#progress?.problem
+    return (
+      this.#ports.log().status().waitsFor ??
+      (problem === undefined
+        ? 'the state of its cluster, which the leader of a new cluster restores from the newest backup'
+        : `the newest backup to be restored: ${problem}`)
+    )
+  }
+
+  /** The error for a call that cannot wait; undefined unless the state is awaited. */
+  get refusal(): ConcordError | undefined {
+    return this.isAwaited ? this.#notReady() : undefined
+  }
+
+  /** For `status().unsafe`. */
+  get unsafe(): string[] {
+    if (!this.#ports.isManaged || this.hasKeeper) return []
+    return [`plugins.backup: no backup is restored at founding: ${AT_STAKE}. ${REMEDY}`]
+  }
+
+  /** @throws `NOT_READY` - the state is still awaited at the deadline. `OVERLOADED`, `STOPPED`, `AbortError`. */
+  async wait(deadline: Deadline): Promise<void> {
+    if (!this.isAwaited) return
+    if (this.#waiting.size >= MAX_WAITING) {
+      const text = `${MAX_WAITING} calls wait on this node, which waits for ${this.waitsFor}`
+      throw new ConcordError('OVERLOADED', text, { details: { limit: MAX_WAITING } })
+    }
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#waiting.add(resolve)
+    try {
+      if (this.#timer !== undefined)
+        await within(this.#ports.clock, deadline, promise, () => this.#notReady())
+    } finally {
+      this.#waiting.delete(resolve)
+    }
+    if (this.isAwaited) throw stoppedError(this.#ports.log().stopCause)
+  }
+
+  /** Calls `fn` when the state is no longer awaited. Replaces an earlier function. */
+  onPresent(fn: () => void): void {
+    this.#onPresent = fn
+  }
+
+  start(): void {
+    this.#isNew = this.#ports.identity.clusterId === ''
+    this.#tick()
+  }
+
+  /** Ends the restore of this node and the calls that wait. */
+  stop(): void {
+    this.#ports.clock.cancel(this.#timer)
+    this.#timer = undefined
+    this.#attempt?.abort(stoppedError(undefined))
+    for (const resolve of this.#waiting) resolve()
+  }
+
+  /** Saves the state for the next cluster. For the last voter, once it accepts no more writes. Never rejects. */
+  async saveLast(): Promise<void> {
+    const { stepClock: clock, lastSaveMs: timeoutMs } = this.#ports
+    if (this.#plugin === undefined || this.isAwaited || !this.#isPresent) return
+    const ended = new AbortController()
+    const late = (): Error =>
+      new ConcordError('TIMEOUT', `no result within ${timeoutMs} ms (pluginTimeoutMs)`)
+    try {
+      const deadline = { deadlineMs: clock.monotonicMs() + timeoutMs }
+      await within(clock, deadline, this.#plugin.keeper.save(ended.signal), late)
+    } catch (err) {
+      ended.abort(err)
+      this.#ports.logger.error(
+        { err },
+        'the last voter has closed without a last backup: the writes since the newest backup are only on its disk',
+      )
+    }
+  }
+
+  get #progress(): Progress | undefined {
+    return this.#ports.log().isStopped ? undefined : this.#ports.space.local.get<Progress>(KEY)
+  }
+
+  #notReady(): ConcordError {
+    return new ConcordError('NOT_READY', `this node serves no calls yet: it waits for ${this.waitsFor}`)
+  }
+
+  #tick(): void {
+    const { clock, log } = this.#ports
+    if (log().isStopped) return this.stop()
+    if (!this.isAwaited && this.#isPresent) return this.#release()
+    this.#timer = clock.after(POLL_MS, () => this.#tick())
+    if (log().status().role !== 'leader')
+      return this.#attempt?.abort(new ConcordError('NO_LEADER', 'this node no longer leads'))
+    if (this.#attempt !== undefined || clock.monotonicMs() < this.#retryAtMs) return
+    const { signal } = (this.#attempt = new AbortController())
+    void this.#provide(signal)
+      .catch((error: unknown) => this.#failed(error, signal))
+      .finally(() => (this.#attempt = undefined))
+  }
+
+  #release(): void {
+    this.#timer = undefined
+    const { founding, incarnation } = this.#ports.identity
+    if (this.#isNew && founding?.by.incarnation === incarnation && !awaitsState(founding))
+      this.#ports.logger.warn(
+        `this node has founded an empty cluster, and restores no backup: ${AT_STAKE}. ${REMEDY}`,
+      )
+    for (const resolve of this.#waiting) resolve()
+    this.#onPresent?.()
+  }
+
+  async #provide(signal: AbortSignal): Promise<void> {
+    const { space, log, logger } = this.#ports
+    const entry = await space.getEntry<Progress>(KEY, { consistency: 'strong', signal })
+    if (entry?.value.isDone === true) return
+    if (entry === undefined || entry.revision !== this.#held)
+      await this.#record(entry?.value ?? {}, entry?.revision ?? 0, signal)
+    // From here on no earlier restore can take effect.
+    const { users, revision } = log().machine
+    let origin: object | undefined
+    if (revision > RESTORED_REVISION) origin = entry?.value.origin
+    else if (users.count > 0)
+      logger.error('no backup is restored: a member with another config has accepted writes already')
+    else if (this.#plugin === undefined)
+      logger.warn(
+        `this new cluster starts empty, since its leader restores no backup: ${AT_STAKE}. ${REMEDY}`,
+      )
+    else origin = await this.#restoreBy(this.#plugin, signal)
+    await this.#record({ isDone: true, ...(origin && { origin }) }, this.#held!, signal)
+  }
+
+  async #restoreBy(plugin: KeepingPlugin, signal: AbortSignal): Promise<object | undefined> {
+    let restored: object | undefined
+    await plugin.keeper.restore({
+      signal,
+      restore: async (state, options, origin) => {
+        const revision = await this.#record({ origin }, this.#held!, signal)
+        // The parts of an interrupted restore would count against the quota for hours.
+        const parts = Array.from(plugin.space.local.scan({ prefix: STAGED_PREFIX }), ({ key }) => key)
+        for (const key of parts) await plugin.space.delete(key, { signal })
+        const { id } = pluginSpace(this.#ports.log().machine, FOUNDING_SPACE)!
+        const result = await plugin.restore(state, { ...options, signal }, { space: id, key: KEY, revision })
+        restored = origin
+        return result
+      },
+    })
+    return restored
+  }
+
+  /** @throws `CONFLICT` - the key no longer has the revision `expected`. */
+  async #record(progress: Progress, expected: number, signal: AbortSignal): Promise<number> {
+    const { succeeded, revision } = await this.#ports.space.txn(
+      { compare: [{ key: KEY, revision: expected }], success: [{ op: 'put', key: KEY, value: progress }] },
+      { signal },
+    )
+    if (!succeeded) throw new ConcordError('CONFLICT', 'another leader has taken over the restore')
+    return (this.#held = revision)
+  }
+
+  /** Tells all members why they wait. Never rejects. */
+  async #failed(error: unknown, signal: AbortSignal): Promise<void> {
+    const { clock, logger } = this.#ports
+    const progress = this.#progress
+    const held = this.#held
+    // The outcome of a restore may be unknown, so the next attempt writes the key again.
+    if (progress?.origin !== undefined) this.#held = undefined
+    if (signal.aborted) return
+    this.#retryAtMs = clock.monotonicMs() + RETRY_MS
+    const problem = messageOf(error).slice(0, MAX_REASON_LENGTH)
+    if (problem !== this.#loggedProblem)
+      logger.error(`this new cluster serves no calls until its newest backup is restored: ${problem}`)
+    this.#loggedProblem = problem
+    if (held === undefined || progress === undefined || progress.isDone || progress.problem === problem)
+      return
+    await this.#record({ ...progress, problem }, held, signal).catch(() => undefined)
+  }
+}

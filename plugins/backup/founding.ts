@@ -1,0 +1,209 @@
+/**
+ * Carries the state from a cluster that was lost to the next one of its name: the last backup when the last voter closes,
+ * and the restore of the newest backup at founding.
+ */
+import { realpath } from 'node:fs/promises'
+import { basename, dirname, isAbsolute, join, relative, resolve, sep } from 'node:path'
+import { ConcordError, type Context, type FoundingCall } from '../../core/plugin.ts'
+import { SUFFIX, headerIn } from './catalogue.ts'
+import { type Header, problemOf } from './format/header.ts'
+import type { BackupConfig } from './options.ts'
+import type { Backups } from './service.ts'
+import { type BackupPlace, type KeptFile, directoryOf } from './targets/place.ts'
+
+/** The backup with which a cluster began; `ctx.state.origin`. */
+export interface Origin {
+  readonly name: string
+  /** When the backup was started, and when it was restored; in ms since 1970 UTC. */
+  readonly createdMs: number
+  readonly restoredMs: number
+  /** Names of damaged files that may have been newer backups. */
+  readonly damaged: readonly string[]
+  /** Ids of the clusters that this one continues, as far as they had backups in the place. */
+  readonly formerClusters: readonly string[]
+}
+
+interface Candidate {
+  readonly file: KeptFile
+  /** Not authenticated yet. */
+  readonly header: Header
+}
+
+/** Bounds the lists of an `Origin`. */
+const MAX_LISTED = 100
+/** Number of files that are read in parallel. */
+const TOGETHER = 8
+const START_EMPTY =
+  'To start empty on purpose, start the instances with CONCORD_BACKUP_AT_FOUNDING=empty (plugins.backup.atFounding)'
+
+export const originOf = ({ state }: Pick<Context, 'state'>): Origin | undefined =>
+  state.origin as Origin | undefined
+
+/** How old the backup was when it was restored: the writes of that time may be lost. */
+const ageSecondsOf = ({ createdMs, restoredMs }: Origin): number => Math.max(0, restoredMs - createdMs) / 1000
+
+/** For `reports.backup` in the status. */
+export function originReport(ctx: Context): object {
+  const origin = originOf(ctx)
+  if (origin === undefined) return {}
+  const { name, createdMs, damaged } = origin
+  const createdAt = new Date(createdMs).toISOString()
+  return { foundedFrom: { name, createdAt, ageSeconds: ageSecondsOf(origin), damaged } }
+}
+
+/** Only during `setup`. Does nothing unless a plugin manages the members, and the place outlives this instance. */
+export async function keepState(ctx: Context, config: BackupConfig, backups: Backups): Promise<void> {
+  if (config.atFounding === 'empty' || (await isInDataDirectory(ctx, config))) return
+  const isKept = ctx.state.keepWith({
+    restore: (call) =>
+      restoreNewest(ctx, backups, call).catch((error: unknown) => {
+        throw new Error(`${backups.place.name}: ${(error as Error).message}. ${START_EMPTY}`, {
+          cause: error,
+        })
+      }),
+    // Without the lock, which is a write.
+    save: async (signal) => void (await backups.createLocked({ signal })),
+  })
+  if (!isKept) return
+  if (config.schedule === undefined)
+    ctx.unsafe('no schedule: if all instances are killed, every write since the newest backup is lost')
+  ctx.metrics.gauge({
+    name: 'founding_age',
+    unit: 'seconds',
+    help: 'Age of the backup that this cluster restored when it was founded; absent if it restored none',
+    collect: (set) => {
+      const origin = originOf(ctx)
+      if (origin !== undefined) set(ageSecondsOf(origin))
+    },
+  })
+}
+
+async function isInDataDirectory({ node }: Context, config: BackupConfig): Promise<boolean> {
+  const dir = directoryOf(node, config)
+  if (dir === undefined || node.dataDir === undefined) return false
+  const path = relative(node.dataDir, await realPathOf(resolve(dir)))
+  return !isAbsolute(path) && path.split(sep)[0] !== '..'
+}
+
+/** The end of the path need not exist. */
+const realPathOf = (path: string): Promise<string> =>
+  realpath(path).catch(async () =>
+    dirname(path) === path ? path : join(await realPathOf(dirname(path)), basename(path)),
+  )
+
+/** Only damage leads to an older backup: any other error may pass, or be corrected, without a loss. */
+async function restoreNewest(ctx: Context, backups: Backups, call: FoundingCall): Promise<void> {
+  const { log, clock, state } = ctx
+  const { place } = backups
+  const { found, damaged } = await headersIn(place, call.signal)
+  const own = newestFirst(ofCluster(found, state.clusterName))
+  for (const { file, header } of own) {
+    const { name } = file
+    const present = new Set(own.map((one) => one.header.cluster))
+    const formerClusters = [header.cluster!, ...(header.formerClusters ?? [])].filter((id) => present.has(id))
+    const origin: Origin = {
+      name,
+      createdMs: header.createdMs,
+      restoredMs: clock.wallMs(),
+      damaged: [...damaged.keys()].slice(-MAX_LISTED),
+      formerClusters: formerClusters.slice(0, MAX_LISTED),
+    }
+    try {
+      await backups.restoreFirst(name, call, origin, highestRevision(own))
+    } catch (error) {
+      if (!ConcordError.is(error) || error.code !== 'CORRUPTED')
+        throw new Error(`${name}: ${(error as Error).message}`, { cause: error })
+      damaged.set(name, problemOf(error))
+      continue
+    }
+    for (const [skipped, problem] of damaged)
+      log.error(
+        { name: skipped, problem },
+        'a backup is damaged: if it is the newer one, its writes are lost',
+      )
+    const ageSeconds = Math.round(ageSecondsOf(origin))
+    return log.warn(
+      { name, place: place.name, ageSeconds },
+      `this new cluster has restored a backup that is ${ageSeconds} s old: writes after that backup are lost`,
+    )
+  }
+  const [first] = damaged
+  if (first !== undefined) throw new Error(`it has only damaged backups, such as ${first.join(': ')}`)
+  const unnamed = found.find(({ header }) => header.clusterName === undefined)
+  if (unnamed !== undefined) {
+    const remedy = 'If it is of this one, start empty, and run `concord backup restore`'
+    throw new Error(`${unnamed.file.name} is of an earlier version, and does not name its cluster. ${remedy}`)
+  }
+  log.warn(
+    { place: place.name },
+    `this new cluster starts empty: the place has no backup of a cluster named "${state.clusterName}"`,
+  )
+}
+
+/** `damaged` has the problems of the files whose first line is not a header, by name. */
+async function headersIn(
+  place: BackupPlace,
+  signal: AbortSignal,
+): Promise<{ readonly found: Candidate[]; readonly damaged: Map<string, string> }> {
+  const all = (await place.list()).filter(({ name }) => name.endsWith(SUFFIX))
+  const files = all.filter(({ unreadable }) => unreadable === undefined)
+  const found: Candidate[] = []
+  const damaged = new Map<string, string>()
+  const read = async (file: KeptFile): Promise<void> => {
+    try {
+      found.push({ file, header: await headerIn(place, file) })
+    } catch (error) {
+      if (!ConcordError.is(error) || error.code !== 'CORRUPTED') throw error
+      damaged.set(file.name, problemOf(error))
+    }
+  }
+  for (let at = 0; at < files.length; at += TOGETHER) {
+    signal.throwIfAborted()
+    await Promise.all(files.slice(at, at + TOGETHER).map(read))
+  }
+  // Buckets archive their old files, which do not matter then.
+  const archived = all.find(
+    ({ unreadable, modifiedMs }) =>
+      unreadable !== undefined && found.every(({ file }) => file.modifiedMs <= modifiedMs),
+  )
+  if (archived !== undefined) throw new Error(`${archived.name}: ${archived.unreadable}`)
+  return { found, damaged }
+}
+
+/** By id, because a member of an earlier version does not name the cluster in its backups. */
+function ofCluster(all: readonly Candidate[], name: string | undefined): Candidate[] {
+  const ids = new Set(
+    all.flatMap(({ header }) => (header.clusterName === name ? (header.cluster ?? []) : [])),
+  )
+  return all.filter(({ header }) => ids.has(header.cluster!))
+}
+
+/** Wall clocks decide only between clusters of which neither continues the other. */
+function newestFirst(backups: readonly Candidate[]): Candidate[] {
+  const byRevision = backups.toSorted(
+    ({ header: a }, { header: b }) => b.revision - a.revision || b.createdMs - a.createdMs,
+  )
+  const continued = new Set(backups.flatMap(({ header }) => header.formerClusters ?? []))
+  const clusters = [...Map.groupBy(byRevision, ({ header }) => header.cluster!).values()]
+  const newest = (cluster: readonly Candidate[]): Header => cluster[0]!.header
+  const lines = clusters
+    .map(newest)
+    .filter(({ cluster }) => !continued.has(cluster!))
+    .toSorted((a, b) => b.createdMs - a.createdMs)
+  const ordered = lines.flatMap(({ cluster, formerClusters = [] }) =>
+    byRevision.filter(({ header }) => header.cluster === cluster || formerClusters.includes(header.cluster!)),
+  )
+  return [...new Set([...ordered, ...byRevision])]
+}
+
+/**
+ * From which `ctx.state.restore` computes the new revision: the highest of all backups, also of damaged ones, plus 1000 for each
+ * ms since that backup, which no cluster can write. So the result also exceeds the revisions of a cluster that restored the same
+ * backup earlier, and was lost before it made its own.
+ */
+function highestRevision(backups: readonly Candidate[]): { revision: number; skipsSinceMs: number } {
+  const { revision, createdMs } = backups
+    .map(({ header }) => header)
+    .reduce((a, b) => ((b.revision - a.revision || a.createdMs - b.createdMs) > 0 ? b : a))
+  return { revision, skipsSinceMs: createdMs }
+}
